@@ -531,7 +531,8 @@ impl Drop for Cluster {
 fn free_address_with_bus_port() -> SocketAddr {
     loop {
         let address = free_address();
-        if address.port().checked_add(10_000).is_some_and(|bus| TcpListener::bind(("127.0.0.1", bus)).is_ok()) {
+        let is_free = |bus| process::reserve_port(bus) && TcpListener::bind(("127.0.0.1", bus)).is_ok();
+        if address.port().checked_add(10_000).is_some_and(is_free) {
             return address;
         }
     }

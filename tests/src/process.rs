@@ -296,14 +296,19 @@ pub(crate) fn new_folder() -> PathBuf {
 /// Returns a port that this program has not returned before. The system may offer the same port twice before a
 /// server listens on it, and two tests would then use one server.
 pub fn free_address() -> SocketAddr {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     loop {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
         let address = listener.local_addr().expect("a listening socket has an address");
-        if GIVEN.lock().unwrap_or_else(PoisonError::into_inner).insert(address.port()) {
+        if reserve_port(address.port()) {
             return address;
         }
     }
+}
+
+/// Keeps other tests of this process from getting a port. Returns whether none had it.
+pub(crate) fn reserve_port(port: u16) -> bool {
+    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    GIVEN.lock().unwrap_or_else(PoisonError::into_inner).insert(port)
 }
 
 /// Whether a server at this address is ready. Any reply to PING counts, because a password may be required. The

@@ -20,6 +20,7 @@ use larder_cluster::control_plane::{ControlError, ControlOutput, ControlPlane, C
 use larder_cluster::id::Id;
 use larder_cluster::identity::NodeIdentity;
 use larder_cluster::joining::{JoinAttempt, JoinStep};
+use larder_cluster::orchestrator::OrchestratorSettings;
 use larder_cluster::slot_ranges::SlotRanges;
 use larder_cluster::topology::{ChangeError, NodeFacts, Topology, TopologyChange};
 use link::{LinkCloseReason, LinkDirection, LinkEvent, LinkSetup};
@@ -183,6 +184,7 @@ struct Bus {
     identity: NodeIdentity,
     identity_folder: LockedFolder,
     log_path: PathBuf,
+    settings: OrchestratorSettings,
     membership: MembershipState,
     shard_role: ShardRole,
     ticks: u64,
@@ -228,10 +230,12 @@ struct DialState {
 
 impl Bus {
     fn new(engine: Arc<Engine>, options: BusOptions, events: Sender<LinkEvent>) -> Result<Bus, BusError> {
+        let founding_nodes = options.founder_position.map_or(1, |(_, nodes)| nodes as u64);
+        let settings = OrchestratorSettings { founding_nodes, ..OrchestratorSettings::default() };
         let membership = match (options.recovered_log, options.identity.membership) {
             (Some(recovered_log), Some((_, number))) => {
                 let me = LocalNode { node: options.identity.node, number, facts: options.facts.clone() };
-                let control = ControlPlane::new(me, Default::default(), recovered_log).map_err(BusError::Control)?;
+                let control = ControlPlane::new(me, settings.clone(), recovered_log).map_err(BusError::Control)?;
                 MembershipState::Joined(Box::new(control))
             }
             _ => MembershipState::Joining(Box::new(JoinAttempt::new(
@@ -254,6 +258,7 @@ impl Bus {
             identity: options.identity,
             identity_folder: options.identity_folder,
             log_path: options.log_path,
+            settings,
             membership,
             shard_role: ShardRole::new(options.keeps_data),
             ticks: 0,
@@ -579,7 +584,7 @@ impl Bus {
         identity.save(&mut self.identity_folder).map_err(folder_error)?;
         self.identity = identity;
         let me = LocalNode { node: identity.node, number, facts: self.facts.clone() };
-        let control = ControlPlane::new(me, Default::default(), created).map_err(BusError::Control)?;
+        let control = ControlPlane::new(me, self.settings.clone(), created).map_err(BusError::Control)?;
         self.membership = MembershipState::Joined(Box::new(control));
         // Connected peers know this node as one outside any cluster, so they have to shake hands again.
         self.links.clear();

@@ -3,6 +3,7 @@
 use crate::side_by_side;
 use larder_tests::cluster::{Cluster, PATIENCE};
 use std::process::Command;
+use std::time::Duration;
 
 /// What `redis-cli --cluster check` says of a cluster, unless the machine has none: that is told.
 fn check_with_redis_cli(cluster: &Cluster) {
@@ -30,6 +31,24 @@ fn three_ready_made_nodes_share_all_slots() {
     assert_eq!(slots, [5461, 5461, 5462]);
     assert_eq!(seen.nodes.len(), 3);
     check_with_redis_cli(&cluster);
+}
+
+#[test]
+fn slots_are_placed_once_the_last_listed_node_has_joined() {
+    let _place = side_by_side();
+    let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0")]);
+    (0..2).for_each(|node| cluster.run(node));
+    cluster.wait_until("the second node knows both", |cluster| {
+        cluster.status_of(1).is_some_and(|status| status.nodes.len() == 2)
+    });
+    // It is late by many rounds of the leader's decisions, and well within the time that the leader waits.
+    std::thread::sleep(Duration::from_millis(1500));
+    cluster.run(2);
+    cluster.wait_until_whole();
+    for line in cluster.status().nodes {
+        assert!(line.slots.len() == 1 && line.slot_count() >= 5461, "{line:?}");
+    }
+    assert!(!cluster.log(0).contains("slots have moved"));
 }
 
 #[test]

@@ -54,6 +54,9 @@ pub struct OrchestratorSettings {
     /// How long to wait for missing nodes: for the founding nodes before slots are assigned,
     /// and for nodes that may come back.
     pub grace_period: Duration,
+    /// The length of `cluster-nodes`. Only the first of these founds the cluster, so the topology does not know of the
+    /// others before they join.
+    pub founding_nodes: u64,
     /// The limits for the number of slots that move at a time, from one shard and to one shard. Within them, a shard
     /// moves as many at a time as it did in the last second.
     pub moves_min: usize,
@@ -71,6 +74,7 @@ impl Default for OrchestratorSettings {
             silence_max: Duration::from_millis(1500),
             lost_after: Duration::from_secs(60),
             grace_period: Duration::from_secs(10),
+            founding_nodes: 1,
             moves_min: 64,
             moves_max: 1024,
             voters_max: 5,

@@ -134,7 +134,8 @@ fn create_shards(view: &OrchestratorView<'_>, free: &mut Vec<Id>) -> Vec<Topolog
 /// Whether all founding nodes have joined and are alive, or the grace period is over.
 fn is_complete(view: &OrchestratorView<'_>) -> bool {
     let all_alive = view.topology.nodes().keys().all(|id| view.is_alive(*id));
-    let all_joined = view.topology.nodes().len() as u64 >= view.topology.first_nodes();
+    let expected = view.topology.first_nodes().max(view.settings().founding_nodes);
+    let all_joined = view.topology.nodes().len() as u64 >= expected;
     all_alive && all_joined || view.now.saturating_sub(view.orchestrator.leader_since) > view.settings().grace_period
 }
 
