@@ -211,7 +211,8 @@ fn getuser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let reply = &mut *cx.reply;
     let (root, others) =
         user.selectors.split_first().expect("a user has the selector of the rules without parentheses");
-    reply.map(6 + usize::from(root.databases_text().is_some()));
+    let limited = cx.engine.users.limited(&user.name);
+    reply.map(6 + usize::from(root.databases_text().is_some()) + 2 * usize::from(limited.is_some()));
     reply.text("flags");
     let flags = user.flags();
     reply.set(flags.len());
@@ -225,6 +226,17 @@ fn getuser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     for selector in others {
         reply.map(3 + usize::from(selector.databases_text().is_some()));
         write_selector(reply, selector);
+    }
+    if let Some(limited) = limited {
+        reply.text("limits");
+        reply.text(&limited.limits.rules().join(" "));
+        reply.text("usage");
+        let counters = limited.usage.counters();
+        reply.map(counters.len());
+        for (name, value) in counters {
+            reply.text(name);
+            reply.int(value as i64);
+        }
     }
     REPLIED
 }

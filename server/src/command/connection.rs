@@ -52,7 +52,9 @@ fn log_in(cx: &mut Ctx<'_>, name: &[u8], password: &[u8]) -> Result<(), ErrorRep
         return Err(ErrorReply::WrongPass);
     };
     cx.session.log_in(&user);
-    Ok(())
+    cx.session.follow_users(cx.engine);
+    // Nodes of a cluster may log in as `default` before they identify themselves. It counts from its next command on.
+    cx.session.quota.as_mut().filter(|_| name != DEFAULT_USER).map_or(Ok(()), |quota| quota.admit_connection())
 }
 
 const ECHO: Command = Command {

@@ -6,7 +6,9 @@
 mod acl_log;
 mod changes;
 mod command_rules;
+mod limits;
 mod patterns;
+mod quota;
 mod selector;
 #[cfg(test)]
 mod tests;
@@ -16,8 +18,10 @@ mod user_file;
 use super::command_info::CommandInfo;
 pub use acl_log::{AclLog, AclLogEntry, DenialContext, DenialReason, DeniedCall};
 pub use changes::UserSetupError;
+use limits::UserLimits;
 use parking_lot::{Mutex, RwLock};
 pub use patterns::KeyPermissions;
+pub use quota::{UserQuota, UserUsage};
 pub use selector::Selector;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -65,6 +69,8 @@ pub enum RuleError {
     PasswordHash,
     NoSuchPassword,
     DatabaseRange,
+    /// Redis has no such rules.
+    Limit,
 }
 
 impl fmt::Display for RuleError {
@@ -86,6 +92,10 @@ impl fmt::Display for RuleError {
             }
             RuleError::NoSuchPassword => "The password you are trying to remove from the user does not exist",
             RuleError::DatabaseRange => "The provided database ID is out of range",
+            RuleError::Limit => {
+                "Limits are written as max-connections=100, max-rate=1000/s, max-bandwidth=10mb/s or \
+                 max-reply-memory=64mb"
+            }
         })
     }
 }
@@ -142,10 +152,19 @@ pub enum Denial {
     Channel(usize),
 }
 
+/// The limits of a user, and how much of them is used.
+#[derive(Clone, Default)]
+pub struct LimitedUser {
+    pub limits: UserLimits,
+    pub usage: Arc<UserUsage>,
+}
+
 /// All users of a node.
 pub struct Users {
     pub commands: CommandCatalog,
     all: RwLock<BTreeMap<Box<[u8]>, Arc<User>>>,
+    /// The users that have limits.
+    limited: RwLock<BTreeMap<Box<[u8]>, LimitedUser>>,
     /// Increases with every change. Sessions compare it.
     generation: AtomicU64,
     /// Whether connections have to log in before anything else: the user `default` needs a password, or is off.
@@ -165,6 +184,7 @@ impl Users {
         Users {
             commands,
             all: RwLock::new(BTreeMap::from([(user.name.clone(), Arc::new(user))])),
+            limited: RwLock::default(),
             generation: AtomicU64::new(0),
             needs_login: AtomicBool::new(false),
             has_restricted: AtomicBool::new(false),
@@ -193,6 +213,11 @@ impl Users {
 
     pub fn get(&self, name: &[u8]) -> Option<Arc<User>> {
         self.all.read().get(name).cloned()
+    }
+
+    /// `None` if there is no such user with limits.
+    pub fn limited(&self, name: &[u8]) -> Option<LimitedUser> {
+        self.limited.read().get(name).cloned()
     }
 
     /// All users, sorted by name.
@@ -224,6 +249,14 @@ impl Users {
         let default = &all[DEFAULT_USER];
         self.needs_login.store(!default.is_on || !default.needs_no_password, Relaxed);
         self.has_restricted.store(all.values().any(|user| !user.is_unrestricted()), Relaxed);
+        let mut limited = self.limited.write();
+        limited.retain(|name, _| all.get(name).is_some_and(|user| user.limits.is_any()));
+        for user in all.values().filter(|user| user.limits.is_any()) {
+            let known = limited.entry(user.name.clone()).or_default();
+            if std::mem::replace(&mut known.limits, user.limits) != user.limits {
+                known.usage.reset_rates();
+            }
+        }
         self.generation.fetch_add(1, Release);
         result
     }

@@ -6,7 +6,7 @@ use super::replication::{AcksNeeded, AwaitedAcks, HeldReply, ReplicaHandshake, S
 use super::row::Flags;
 use super::tracking::TrackingOptions;
 use crate::engine::Engine;
-use crate::engine::acl::User;
+use crate::engine::acl::{User, UserQuota};
 use crate::engine::cache::{ConnectionPermit, GuardScan};
 use crate::engine::cluster::{AccessNeeded, RequestTicket};
 use crate::engine::forwarding::Forwarding;
@@ -63,6 +63,8 @@ pub struct Session {
     users_seen: u64,
     /// Whether permissions have to be checked.
     is_restricted: bool,
+    /// `None` unless the user has limits. They apply at the node that a client is connected to.
+    pub quota: Option<Box<UserQuota>>,
     pub replies: ReplyMode,
     /// The worker that serves the connection.
     pub worker: usize,
@@ -155,6 +157,7 @@ impl Session {
             user: NOBODY.clone(),
             users_seen: NEVER,
             is_restricted: true,
+            quota: None,
             replies: ReplyMode::On,
             worker,
             blocked_command: None,
@@ -238,6 +241,9 @@ impl Session {
         let user = engine.users.get(&self.client.names().user).filter(|_| !self.client.is_killed() || self.is_proxy);
         self.is_restricted = !is_of_node && user.as_ref().is_none_or(|user| !user.is_unrestricted());
         self.user = user.unwrap_or_else(|| NOBODY.clone());
+        let is_limited = self.is_of_client() && !self.is_peer && !self.awaits_login(engine);
+        let limited = engine.users.limited(&self.user.name).filter(|_| is_limited);
+        self.quota = limited.map(|user| UserQuota::renew(self.quota.take(), &self.client, user));
     }
 
     /// Logs the client in.

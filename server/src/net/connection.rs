@@ -719,7 +719,7 @@ impl Connection {
     }
 
     /// Publishes the unsent output and the sizes of both buffers. Closes the connection if that is too much
-    /// before login.
+    /// before login, or for its user.
     pub fn publish_output(&mut self, engine: &Engine) {
         // Reserved room for a long word uses no memory until the bytes arrive.
         let is_filled = self.parser.missing(self.input_len()) == 0;
@@ -731,6 +731,10 @@ impl Connection {
         });
         if !self.session.authenticated || self.counts_as_unauthenticated {
             self.enforce_unauthenticated_limit(engine);
+        }
+        if self.session.quota.is_some() {
+            let bytes = self.unsent_len() as u64;
+            self.session.quota.iter_mut().for_each(|quota| quota.set_reply_bytes(bytes));
         }
     }
 

@@ -442,6 +442,9 @@ impl Call<'_> {
                 (wait, _) => wait,
             });
         }
+        if let Some(quota) = &mut session.quota {
+            quota.end_command();
+        }
         if let Ok(Err(error)) | Err(error) = &passed {
             if session.is_primary {
                 let command = info.map_or("unknown", |info| &info.name);

@@ -52,6 +52,8 @@ pub enum ErrorReply {
     ClusterDown,
     /// The node has become a replica, so a blocked command can only be served by the new primary.
     Demoted,
+    /// The user has as many connections as `max-connections` permits.
+    UserConnections,
     /// A handler panicked. The log has the command's name.
     Internal,
     /// The error text of a single command, including its code.
@@ -92,7 +94,7 @@ impl ErrorReply {
 
     /// Whether the connection closes after the error, so that the client reconnects and finds the new primary.
     pub fn closes_connection(&self) -> bool {
-        *self == ErrorReply::Demoted
+        matches!(self, ErrorReply::Demoted | ErrorReply::UserConnections)
     }
 
     /// The bytes on the wire. Line ends would break the protocol, so they become spaces.
@@ -172,6 +174,7 @@ impl fmt::Display for ErrorReply {
             ErrorReply::Demoted => f.write_str(
                 "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)",
             ),
+            ErrorReply::UserConnections => f.write_str("CONNLIMIT max number of clients reached for this user"),
             ErrorReply::Internal => f.write_str("ERR internal error"),
             ErrorReply::Text(text) => f.write_str(text),
             ErrorReply::UnknownCommand { .. } | ErrorReply::UnknownSubcommand { .. } | ErrorReply::Bytes(_) => {

@@ -67,3 +67,19 @@ fn replicas_follow_without_a_user() {
         client.text("AUTH admin x") == "OK" && client.text("INFO replication").contains("master_link_status:up")
     });
 }
+
+#[test]
+fn limits_count_clients_and_no_other_nodes() {
+    let _place = side_by_side();
+    let cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--routing", "forward")]);
+    let mut clients: Vec<_> = (0..3).map(|node| cluster.client(node)).collect();
+    clients[0].check("ACL SETUSER default max-connections=1", "OK");
+    for client in &mut clients {
+        cluster.wait_until("the node has the limit", |_| client.text("ACL LIST").contains("max-connections=1"));
+        client.check("PING", "PONG");
+    }
+    for (node, client) in clients.iter_mut().enumerate() {
+        (0..20).for_each(|number| client.check(&format!("SET k{number} x"), "OK"));
+        cluster.client(node).check_matches("PING", "CONNLIMIT *");
+    }
+}

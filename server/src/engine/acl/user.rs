@@ -1,5 +1,6 @@
 //! A user: passwords, and selectors that say what is permitted.
 
+use super::limits::UserLimits;
 use super::selector::Selector;
 use super::{CommandCatalog, Denial, RuleError, UserError, has_spaces};
 use crate::engine::command_info::CommandInfo;
@@ -53,6 +54,7 @@ pub struct User {
     /// Accepted and shown. `RESTORE` always checks its payload.
     pub sanitizes_payload: bool,
     pub passwords: Vec<PasswordHash>,
+    pub limits: UserLimits,
     /// The first one is that of the rules outside of parentheses. A command is permitted if any selector permits it.
     pub selectors: Vec<Selector>,
 }
@@ -75,6 +77,7 @@ impl User {
             needs_no_password: false,
             sanitizes_payload: true,
             passwords: Vec::new(),
+            limits: UserLimits::default(),
             selectors: vec![Selector::new(commands, permits_all_channels)],
         })
     }
@@ -87,6 +90,7 @@ impl User {
             needs_no_password: false,
             sanitizes_payload: true,
             passwords: Vec::new(),
+            limits: UserLimits::default(),
             selectors: Vec::new(),
         }
     }
@@ -103,6 +107,7 @@ impl User {
             needs_no_password: true,
             sanitizes_payload: true,
             passwords: Vec::new(),
+            limits: UserLimits::default(),
             selectors: vec![selector],
         }
     }
@@ -138,7 +143,10 @@ impl User {
             b"sanitize-payload" => self.sanitizes_payload = true,
             b"skip-sanitize-payload" => self.sanitizes_payload = false,
             b"clearselectors" => self.selectors.truncate(1),
+            b"resetlimits" => self.limits = UserLimits::default(),
+            limit if limit.starts_with(b"max-") => self.limits.apply(limit)?,
             b"reset" => {
+                self.limits = UserLimits::default();
                 (self.is_on, self.needs_no_password, self.sanitizes_payload) = (false, false, true);
                 self.passwords.clear();
                 self.selectors = vec![Selector::new(commands, permits_all_channels)];
@@ -242,6 +250,7 @@ impl User {
     pub fn text(&self) -> Vec<u8> {
         let mut parts: Vec<Vec<u8>> = self.flags().into_iter().map(|flag| flag.as_bytes().to_vec()).collect();
         parts.extend(self.passwords.iter().map(|hash| format!("#{}", hash.text()).into_bytes()));
+        parts.extend(self.limits.rules().into_iter().map(String::into_bytes));
         for (number, selector) in self.selectors.iter().enumerate() {
             let text = selector.text();
             parts.push(if number == 0 { text } else { [b"(", &text[..], b")"].concat() });

@@ -233,6 +233,7 @@ impl ServedConnection {
                 NextAction::Wait { until_ms, is_woken } if self.poll_wait(cx, until_ms, is_woken).is_ready() => {
                     self.run()
                 }
+                NextAction::Wait { .. } if self.has_enough_delayed_input() => return Poll::Pending,
                 // Reading continues while a request waits, to notice a disconnect. Further requests run after
                 // the waiting one.
                 NextAction::Wait { .. } | NextAction::Read => match self.poll_receive(cx) {
@@ -253,6 +254,12 @@ impl ServedConnection {
                 return Poll::Ready(());
             }
         }
+    }
+
+    /// Whether to leave further requests in the socket, so that a client cannot send faster than its user's limits permit.
+    fn has_enough_delayed_input(&self) -> bool {
+        let delayed = self.connection.session.quota.as_ref().and_then(|quota| quota.delayed_bytes());
+        delayed.is_some_and(|bytes| self.connection.input_len() as u64 > bytes + READ_BYTES as u64)
     }
 
     /// Whether the connection moves to another worker now. That is only possible between two requests.
@@ -369,6 +376,9 @@ impl ServedConnection {
         let stats = worker.engine.stats.worker(worker.number);
         stats.output_bytes.add(bytes as u64);
         stats.writes.add(1);
+        if let Some(quota) = &self.connection.session.quota {
+            quota.count_sent(bytes as u64, worker.engine.clock.steady_ms());
+        }
         self.connection.sent(bytes, &mut worker.scratch.borrow_mut());
     }
 

@@ -25,6 +25,9 @@ use larder_config::Durability;
 use larder_store::{AccessContext, ExpiryMode};
 use std::sync::atomic::Ordering::Relaxed;
 
+/// The interval at which a delayed command checks whether the limits of its user have changed.
+const LIMITS_RECHECK_MS: u64 = 250;
+
 /// Declares the gates with the condition that closes each.
 macro_rules! gates {
     (|$engine:ident, $session:ident, $slot_access:ident| $($(#[$doc:meta])* $gate:ident: $is_closed:expr,)*) => {
@@ -51,6 +54,8 @@ macro_rules! gates {
 gates! { |engine, session, slot_access|
     /// The connection must log in.
     Login: !session.authenticated,
+    /// The user has limits.
+    UserLimits: session.quota.is_some(),
     /// The user has restrictions. Commands that skip the other gates check them themselves.
     Permissions: session.is_restricted(),
     /// The connection belongs to another node, or stands for another connection.
@@ -297,6 +302,7 @@ impl Call<'_> {
         let engine = self.engine;
         match gate {
             Gate::Login => gate::login(!engine.users.need_login(), info.row.flags)?,
+            Gate::UserLimits => return self.pass_user_limits(info, session),
             Gate::Permissions => self.check_permissions(info, session)?,
             Gate::ConnectionLimits => self.admit_connection(info, session)?,
             Gate::Cluster => return self.pass_cluster_gate(info, flags, slot_access, session, reply),
@@ -361,6 +367,21 @@ impl Call<'_> {
             return handover();
         }
         Ok(CommandRoute::Local)
+    }
+
+    /// Counts the connection and the command for their user, and delays the command until its turn.
+    #[cold]
+    fn pass_user_limits(&self, info: &CommandInfo, session: &mut Session) -> Result<CommandRoute, ErrorReply> {
+        // Every connection starts as `default`, whose limits must not keep others from logging in. Acknowledgements of
+        // replicas cannot wait, since the replies of other users depend on them.
+        let is_exempt = info.row.flags.has(Flags::NO_AUTH) || session.client.is_replica.load(Relaxed);
+        let Some(quota) = session.quota.as_mut().filter(|_| !is_exempt) else { return Ok(CommandRoute::Local) };
+        quota.admit_connection()?;
+        let now_ms = self.engine.clock.steady_ms();
+        Ok(match quota.delay_command(self.words.byte_len() as u64, now_ms) {
+            Some(until_ms) => CommandRoute::Wait(Wait::RetryAt(until_ms.min(now_ms + LIMITS_RECHECK_MS))),
+            None => CommandRoute::Local,
+        })
     }
 
     /// Checks the rate limits of the rules for a command's keys.

@@ -1,4 +1,4 @@
-//! Limits the number of requests per second for the keys of a rule.
+//! Limits requests or bytes per second, for the keys of a rule or for a user.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,7 +23,7 @@ impl RateLimiter {
     /// larger than the limit is accepted if the full burst is available.
     pub fn admit(&self, requests: u64, per_second: u64, now_ms: u64) -> Result<(), u64> {
         let now = now_ms * 1_000_000;
-        let cost = requests * BURST_NS / per_second.max(1);
+        let cost = cost_ns(requests, per_second.max(1));
         let mut replenished = self.replenished_ns.load(Relaxed);
         loop {
             let next = replenished.max(now) + cost;
@@ -37,6 +37,35 @@ impl RateLimiter {
             }
         }
     }
+
+    /// Takes an amount from the allowance, if need be from that of the future. Returns the time in milliseconds from which
+    /// it is covered. A rate of 0 is unlimited.
+    pub fn reserve(&self, amount: u64, per_second: u64, now_ms: u64) -> u64 {
+        if per_second == 0 {
+            return now_ms;
+        }
+        let cost = cost_ns(amount, per_second);
+        let next = |replenished: u64| replenished.max(now_ms * 1_000_000).saturating_add(cost);
+        let before = self.replenished_ns.update(Relaxed, Relaxed, next);
+        next(before).saturating_sub(BURST_NS).div_ceil(1_000_000).max(now_ms)
+    }
+
+    /// Returns a reserved amount that was not used.
+    pub fn cancel(&self, amount: u64, per_second: u64) {
+        if per_second > 0 {
+            self.replenished_ns.update(Relaxed, Relaxed, |at| at.saturating_sub(cost_ns(amount, per_second)));
+        }
+    }
+
+    /// Makes the full burst available.
+    pub fn reset(&self) {
+        self.replenished_ns.store(0, Relaxed);
+    }
+}
+
+/// The time in which this amount is replenished.
+fn cost_ns(amount: u64, per_second: u64) -> u64 {
+    amount.saturating_mul(BURST_NS) / per_second
 }
 
 #[cfg(test)]
@@ -52,6 +81,17 @@ mod tests {
         assert_eq!(rate.admit(1, 100, 12_500), Err(10));
         assert_eq!(rate.admit(30, 100, 12_500), Err(300));
         assert_eq!(rate.admit(30, 100, 12_800), Ok(()));
+    }
+
+    #[test]
+    fn reservations_are_covered_in_their_order() {
+        let rate = RateLimiter::default();
+        assert_eq!([100, 1, 50].map(|amount| rate.reserve(amount, 100, 5_000)), [5_000, 5_010, 5_510]);
+        rate.cancel(50, 100);
+        assert_eq!(rate.reserve(1, 100, 5_000), 5_020);
+        assert_eq!(rate.reserve(101, 100, 60_000), 60_010, "a pause saves only one burst");
+        assert!(rate.reserve(u64::MAX, 1, 60_000) > 1 << 40);
+        assert_eq!(rate.reserve(1, 0, 60_000), 60_000);
     }
 
     #[test]

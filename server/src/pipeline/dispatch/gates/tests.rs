@@ -28,6 +28,10 @@ fn with_closed(gate: Gate) -> (TestClient, Option<TestClient>, &'static str) {
             client.session.authenticated = false;
             "-NOAUTH Authentication required. -NOAUTH Authentication required."
         }
+        Gate::UserLimits => {
+            client.check("ACL SETUSER default max-bandwidth=1", "+OK");
+            ""
+        }
         Gate::Permissions => {
             client.check("ACL SETUSER u on nopass ~* +get", "+OK");
             client.check("AUTH u x", "+OK");
