@@ -230,7 +230,7 @@ impl Batch {
             let mut number = 0;
             while number < run.len {
                 let unsampled = event_sampler::requests_to_skip();
-                if gates.are_open && !gates.is_restricted && unsampled > 0 {
+                if gates.are_open && unsampled > 0 {
                     let end = run.len.min(number + unsampled);
                     let GateState { slot_access, has_rules, .. } = gates;
                     let fast_run =

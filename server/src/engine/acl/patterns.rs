@@ -67,12 +67,19 @@ impl Pattern {
     #[inline]
     pub fn matches(&self, name: &[u8]) -> bool {
         match self.form {
-            PatternForm::Exact => *self.text == *name,
+            PatternForm::Exact => self.text.len() == name.len() && starts_with(name, &self.text),
             // As in Redis, a star does not match the empty string.
-            PatternForm::Prefix => !name.is_empty() && name.starts_with(&self.text[..self.text.len() - 1]),
+            PatternForm::Prefix => !name.is_empty() && starts_with(name, &self.text[..self.text.len() - 1]),
             PatternForm::Glob => glob::matches(&self.text, name, false),
         }
     }
+}
+
+/// Like `starts_with` of slices, but rejects most names without a call of `memcmp`. The patterns of a user tend to differ
+/// near their ends, as `shop:cart:*` and `shop:page:*` do.
+#[inline]
+fn starts_with(name: &[u8], prefix: &[u8]) -> bool {
+    name.get(..prefix.len()).is_some_and(|head| head.last_chunk::<4>() == prefix.last_chunk::<4>() && head == prefix)
 }
 
 /// A pattern for keys, with what it permits: `~a*`, `%R~a*` or `%W~a*`.
@@ -112,6 +119,9 @@ mod tests {
         };
         for _ in 0..20_000 {
             let (pattern, name) = (text(b"aab*?[]\\"), text(b"aab*"));
+            let expected = glob::matches(&pattern, &name, false);
+            assert_eq!(Pattern::new(&pattern).matches(&name), expected, "{pattern:?} {name:?}");
+            let [pattern, name] = [pattern, name].map(|end| [text(b"aaab"), b"aaa".to_vec(), end].concat());
             let expected = glob::matches(&pattern, &name, false);
             assert_eq!(Pattern::new(&pattern).matches(&name), expected, "{pattern:?} {name:?}");
         }

@@ -87,6 +87,9 @@ impl<'a> FastRun<'a> {
                 return;
             }
             let words = RequestWords { buffer, spans };
+            if session.is_restricted() && !is_permitted(info, words, session) {
+                return;
+            }
             let (key, hint) = (Key { bytes: words.get(1), place }, window.record_hint(number));
             let db = session.db;
             let call = FastCall { engine, context, db, has_observers, has_rules, key, hint, words };
@@ -112,6 +115,12 @@ impl<'a> FastRun<'a> {
         let words = RequestWords { buffer, spans: requests.words_of(run, number) };
         Call { engine, words, places: &requests.places()[run.places_of(number)], context }
     }
+}
+
+/// Not inlined, so that the loop stays short for users without restrictions.
+#[inline(never)]
+fn is_permitted(info: &CommandInfo, words: RequestWords<'_>, session: &Session) -> bool {
+    session.user.check(info, words, session.db).is_ok()
 }
 
 #[cfg(test)]
