@@ -208,7 +208,7 @@ fn text(kind: &str, values: &[Reply]) -> String {
         ("hash", [pairs]) => sorted(pairs, 2),
         ("stream", [entries, full]) => format!("{} {}", render(entries), stream(full)),
         (_, [value]) => render(value),
-        _ => panic!("a {kind} is not told by {} replies", values.len()),
+        _ => panic!("unexpected number of replies for a {kind}: {}", values.len()),
     }
 }
 

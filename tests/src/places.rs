@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// So many tests run at once even on a busy machine.
+/// This many tests run at once even on a busy machine.
 const TESTS_MIN: usize = 2;
 
 /// The highest number of tests at once whose clients write or read all the time. More would only wait for a processor.

@@ -164,7 +164,7 @@ pub(crate) fn signal(process_id: u32, name: &str) {
     let sent = Command::new("kill").arg(format!("-{name}")).arg(process_id.to_string()).status();
     assert!(sent.is_ok_and(|status| status.success()), "`kill` cannot reach the server");
     if name == "STOP" {
-        wait_until("every thread of the server stands still", || is_stopped(process_id));
+        wait_until("every thread of the server is stopped", || is_stopped(process_id));
     }
 }
 

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_inside_is_told_apart() {
+    fn nested_values_are_rendered_unambiguously() {
         let inner =
             vec![bulk("a\"b"), Reply::Int(1), Reply::Null, Reply::Error("ERR x".into()), Reply::Simple("OK".into())];
         assert_eq!(render(&Reply::Array(inner)), r#"["a\"b", 1, nil, error(ERR x), OK]"#);

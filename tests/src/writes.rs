@@ -126,7 +126,7 @@ impl WriteLoad {
             let mut tally = WriteTally { commands: 0, refused: 0, is_broken: false };
             writers.into_iter().for_each(|writer| tally.add(writer.join().expect("a writer ends well")));
             drop(end);
-            waiters.into_iter().for_each(|waiter| tally.add(waiter.join().expect("one who waits ends well")));
+            waiters.into_iter().for_each(|waiter| tally.add(waiter.join().expect("a blocking client does not fail")));
             (done, tally)
         })
     }

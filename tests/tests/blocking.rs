@@ -1,5 +1,4 @@
-//! Commands that wait for a key, between connections of several workers: who is served, by what, in which order, and how
-//! waits end.
+//! Blocking commands across several workers: which writes wake a client, in which order, and how a wait ends.
 
 use larder_tests::{Client, Node, wait_until};
 use std::sync::atomic::AtomicUsize;
@@ -13,7 +12,7 @@ fn start() -> Node {
     Node::with_workers(4)
 }
 
-/// A new connection, whose command waits by the time this returns.
+/// Opens a connection, sends a command, and returns once it blocks.
 #[track_caller]
 fn waiter(node: &mut Node, command: &str) -> Client {
     let mut client = node.connect();
@@ -21,7 +20,7 @@ fn waiter(node: &mut Node, command: &str) -> Client {
     client
 }
 
-/// Sends a command that waits by the time this returns.
+/// Sends a command and returns once it blocks.
 #[track_caller]
 fn wait_with(node: &mut Node, client: &mut Client, command: &str) {
     let waiting = node.info_number("blocked_clients");
@@ -31,7 +30,7 @@ fn wait_with(node: &mut Node, client: &mut Client, command: &str) {
 
 #[track_caller]
 fn wait_for_waiters(node: &mut Node, count: i64) {
-    wait_until("so many wait", || node.info_number("blocked_clients") == count);
+    wait_until("the expected number of clients is blocked", || node.info_number("blocked_clients") == count);
 }
 
 /// Runs commands that are divided by semicolons; `DUMPED` stands for the serialized value of the key `s`.
@@ -56,7 +55,7 @@ fn a_key_that_has_expired_meanwhile_serves_no_one() {
     client.expect(r#"["k", "b"]"#);
 }
 
-/// Every waiter must be served by every feed, which is prepared in a node that is empty.
+/// Checks that every write in `feeds` wakes every blocking command, each time on an empty node.
 fn check_feeds(waiters: &[(&str, &str)], feeds: &[(&str, &str)]) {
     let mut node = start();
     for (command, expected) in waiters {
@@ -71,10 +70,10 @@ fn check_feeds(waiters: &[(&str, &str)], feeds: &[(&str, &str)]) {
     }
 }
 
-// --- what feeds whom
+// --- which writes wake a client
 
 #[test]
-fn every_write_that_makes_a_list_feeds_who_waits_for_one() {
+fn every_write_that_creates_a_list_wakes_blocked_clients() {
     check_feeds(
         &[
             ("BLPOP q 0", r#"["q", "a"]"#),
@@ -104,7 +103,7 @@ fn every_write_that_makes_a_list_feeds_who_waits_for_one() {
 }
 
 #[test]
-fn every_write_that_makes_a_sorted_set_feeds_who_waits_for_one() {
+fn every_write_that_creates_a_sorted_set_wakes_blocked_clients() {
     check_feeds(
         &[
             ("BZPOPMIN z 0", r#"["z", "a", "*"]"#),
@@ -133,7 +132,7 @@ fn every_write_that_makes_a_sorted_set_feeds_who_waits_for_one() {
 }
 
 #[test]
-fn every_write_that_makes_entries_feeds_who_reads_a_stream() {
+fn every_write_that_adds_stream_entries_wakes_blocked_readers() {
     let entry = r#"[["x", [["7-1", ["f", "v"]]]]]"#;
     let add = "XADD s 7-1 f v";
     check_feeds(
@@ -158,7 +157,7 @@ fn every_write_that_makes_entries_feeds_who_reads_a_stream() {
 }
 
 #[test]
-fn writes_that_bring_nothing_wake_nobody() {
+fn writes_that_add_no_element_wake_no_client() {
     let mut node = start();
     let mut list = waiter(&mut node, "BLPOP q 0");
     let mut zset = waiter(&mut node, "BZPOPMIN q 0");
@@ -175,7 +174,7 @@ fn writes_that_bring_nothing_wake_nobody() {
 }
 
 #[test]
-fn a_key_that_comes_with_another_type_is_waited_past() {
+fn a_key_of_another_type_leaves_the_client_blocked() {
     let mut node = start();
     let mut client = waiter(&mut node, "BLPOP q 0");
     run(&mut node, "ZADD q 1 a; DEL q; SET q v; RENAME q p; RPUSH q a");
@@ -185,7 +184,7 @@ fn a_key_that_comes_with_another_type_is_waited_past() {
 // --- in which order
 
 #[test]
-fn who_came_first_is_served_first_whatever_it_takes() {
+fn blocked_clients_are_served_in_fifo_order_across_commands() {
     let mut node = start();
     let commands = ["BLPOP q 0", "BRPOP q 0", "BLMPOP 0 1 q LEFT", "BLMOVE q d LEFT LEFT 0", "BRPOPLPUSH q d 0"];
     let mut clients: Vec<_> = (0..20).map(|number| waiter(&mut node, commands[number % commands.len()])).collect();
@@ -202,7 +201,7 @@ fn who_came_first_is_served_first_whatever_it_takes() {
 }
 
 #[test]
-fn several_elements_serve_several_in_their_order_and_the_rest_stays() {
+fn one_push_serves_several_clients_in_order_and_leaves_the_rest() {
     let mut node = start();
     let mut clients: Vec<_> = (0..8).map(|_| waiter(&mut node, "BLPOP q 0")).collect();
     node.check("RPUSH q 0 1 2 3 4 5 6 7 8 9", "10");
@@ -237,7 +236,7 @@ fn every_reader_of_a_stream_is_served_and_a_group_shares() {
 }
 
 #[test]
-fn one_line_is_kept_for_each_of_several_keys() {
+fn each_key_has_its_own_wait_queue() {
     let mut node = start();
     let mut first = waiter(&mut node, "BLPOP a b c 0");
     let mut second = waiter(&mut node, "BLPOP c b 0");
@@ -255,7 +254,7 @@ fn one_line_is_kept_for_each_of_several_keys() {
 }
 
 #[test]
-fn a_key_that_is_named_twice_gives_once() {
+fn a_repeated_key_is_popped_once() {
     let mut node = start();
     let mut first = waiter(&mut node, "BLPOP a a a 0");
     let mut second = waiter(&mut node, "BLPOP a a 0");
@@ -267,7 +266,7 @@ fn a_key_that_is_named_twice_gives_once() {
 }
 
 #[test]
-fn what_is_moved_feeds_the_next() {
+fn a_moved_element_wakes_clients_blocked_on_the_destination() {
     let mut node = start();
     let mut last = waiter(&mut node, "BLPOP d 0");
     let mut movers: Vec<_> = [("c", "d"), ("b", "c"), ("a", "b")]
@@ -277,7 +276,7 @@ fn what_is_moved_feeds_the_next() {
     last.expect(r#"["d", "x"]"#);
     movers.iter_mut().for_each(|client| client.expect("x"));
     node.check("DBSIZE", "0");
-    // Round in one list: whoever comes behind is served as well.
+    // Rotating one list also serves the clients queued behind.
     let mut rounds: Vec<_> = (0..3).map(|_| waiter(&mut node, "BLMOVE r r LEFT RIGHT 0")).collect();
     let mut taker = waiter(&mut node, "BLPOP r 0");
     node.check("RPUSH r x", "1");
@@ -287,7 +286,7 @@ fn what_is_moved_feeds_the_next() {
 }
 
 #[test]
-fn a_mover_that_cannot_put_the_element_anywhere_is_told_and_the_next_is_served() {
+fn a_move_to_a_wrong_type_fails_and_the_next_client_is_served() {
     let mut node = start();
     node.check("SET d v", "OK");
     let mut first = waiter(&mut node, "BLMOVE q d LEFT LEFT 0");
@@ -300,7 +299,7 @@ fn a_mover_that_cannot_put_the_element_anywhere_is_told_and_the_next_is_served()
 }
 
 #[test]
-fn a_command_is_run_anew_once_it_is_served() {
+fn a_woken_command_is_executed_again_from_the_start() {
     let Some(mut node) = Node::since("7.2") else { return };
     let mut client = waiter(&mut node, "BLPOP s q 0");
     let mut other = waiter(&mut node, "BLPOP q 0");
@@ -313,7 +312,7 @@ fn a_command_is_run_anew_once_it_is_served() {
 // --- how waits end
 
 #[test]
-fn a_wait_ends_when_its_time_is_over_and_never_before() {
+fn a_timeout_never_fires_early() {
     let mut node = start();
     node.check("XGROUP CREATE x g $ MKSTREAM", "OK");
     let mut latest = Duration::ZERO;
@@ -343,7 +342,7 @@ fn a_wait_ends_when_its_time_is_over_and_never_before() {
 }
 
 #[test]
-fn times_that_are_none_are_refused() {
+fn invalid_timeouts_are_rejected() {
     let Some(mut node) = Node::since("7.2") else { return };
     for (time, fault) in [
         ("-1", "negative"),
@@ -372,7 +371,7 @@ fn a_wait_begins_when_its_command_does() {
 }
 
 #[test]
-fn others_end_a_wait() {
+fn client_unblock_ends_a_wait() {
     let mut node = start();
     node.check("XGROUP CREATE x g $ MKSTREAM", "OK");
     for command in [
@@ -402,7 +401,7 @@ fn others_end_a_wait() {
 }
 
 #[test]
-fn who_is_served_is_not_seen_to_wait_any_more() {
+fn a_served_client_no_longer_counts_as_blocked() {
     let mut node = start();
     let mut client = node.connect();
     let id = client.int("CLIENT ID");
@@ -417,7 +416,7 @@ fn who_is_served_is_not_seen_to_wait_any_more() {
 }
 
 #[test]
-fn who_waits_no_more_keeps_nobody_behind_it_waiting() {
+fn a_killed_or_unblocked_client_does_not_stall_the_queue() {
     let mut node = start();
     for end in ["CLIENT KILL ID", "CLIENT UNBLOCK"] {
         for _ in 0..30 {
@@ -430,14 +429,14 @@ fn who_waits_no_more_keeps_nobody_behind_it_waiting() {
             node.expect("1");
             node.expect("0");
             second.expect(r#"["q", "a"]"#);
-            // Who was killed counts until its worker has let it go.
+            // A killed client counts as blocked until its worker drops it.
             wait_for_waiters(&mut node, 0);
         }
     }
 }
 
 #[test]
-fn who_has_left_takes_nothing() {
+fn a_disconnected_client_pops_nothing() {
     let mut node = start();
     let leave = |node: &mut Node, client: Client| {
         drop(client);
@@ -458,7 +457,7 @@ fn who_has_left_takes_nothing() {
 }
 
 #[test]
-fn readers_of_a_group_are_told_when_it_is_gone() {
+fn group_readers_get_an_error_when_the_group_is_gone() {
     let Some(mut node) = Node::since("7.2") else { return };
     let gone = "NOGROUP No such key 'x' or consumer group 'g' in XREADGROUP with GROUP option";
     for (how, expected) in [
@@ -487,7 +486,7 @@ fn readers_of_a_group_are_told_when_it_is_gone() {
 }
 
 #[test]
-fn a_group_s_key_that_expires_tells_its_readers_with_nobody_s_help() {
+fn expiry_of_a_stream_unblocks_group_readers_on_an_idle_node() {
     let Some(mut node) = Node::since("7.2") else { return };
     node.check("XGROUP CREATE x g $ MKSTREAM", "OK");
     node.check("PEXPIRE x 100", "1");
@@ -511,7 +510,7 @@ fn nothing_waits_inside_a_transaction() {
 }
 
 #[test]
-fn what_was_sent_behind_a_waiting_command_is_run_behind_it() {
+fn pipelined_commands_run_after_the_blocking_command() {
     let mut node = start();
     let mut client = node.connect();
     let behind = "BLPOP q 0\r\nPING\r\nRPUSH r 1\r\nBLPOP q 0\r\nLLEN r\r\nBLPOP none 0.01\r\nPING x\r\n";
@@ -531,7 +530,7 @@ fn what_was_sent_behind_a_waiting_command_is_run_behind_it() {
 }
 
 #[test]
-fn a_pause_holds_feeders_back_but_no_time_out() {
+fn client_pause_delays_writers_but_not_timeouts() {
     let mut node = start();
     let mut waits = waiter(&mut node, "BLPOP q 0");
     let mut ends = waiter(&mut node, "BLPOP r 0.2");
@@ -549,7 +548,7 @@ fn a_pause_holds_feeders_back_but_no_time_out() {
 }
 
 #[test]
-fn a_node_that_stops_waits_for_nobody() {
+fn shutdown_does_not_wait_for_blocked_clients() {
     let mut node = start();
     let mut clients: Vec<_> = (0..8).map(|_| waiter(&mut node, "BLPOP q 0")).collect();
     node.send("SHUTDOWN NOSAVE");
@@ -558,7 +557,7 @@ fn a_node_that_stops_waits_for_nobody() {
 }
 
 #[test]
-fn who_waits_is_not_idle_and_speaks_its_protocol() {
+fn a_blocked_client_is_exempt_from_the_idle_timeout_and_keeps_resp3() {
     let mut node = start();
     node.check("CONFIG SET timeout 1", "OK");
     let mut idle = node.connect();
@@ -570,7 +569,7 @@ fn who_waits_is_not_idle_and_speaks_its_protocol() {
 }
 
 #[test]
-fn info_counts_who_waits_and_for_what() {
+fn info_counts_blocked_clients_and_keys() {
     let Some(mut node) = Node::since("7.2") else { return };
     node.check("XGROUP CREATE x g $ MKSTREAM", "OK");
     let waits = ["BLPOP a b 0", "BLPOP b 100", "BZPOPMIN c 100", "XREADGROUP GROUP g c BLOCK 0 STREAMS x >"];
@@ -653,7 +652,7 @@ fn every_element_is_taken_once_while_waits_end_all_the_time() {
 }
 
 #[test]
-fn a_newcomer_takes_nothing_from_who_waited_before() {
+fn a_new_client_cannot_overtake_a_blocked_one() {
     const ROUNDS: usize = 300;
     let mut node = start();
     let mut newcomer = node.connect();

@@ -1,12 +1,12 @@
 //! What client libraries send when they connect, and what they take from the replies.
 //!
-//! The real libraries run in `tests/clients/`, each in one version. Here stand the sequences of all of them, as their sources
-//! have them, so that a reply that any of them relies on cannot change unnoticed. Commands of Redis 7.2 are among them.
+//! `tests/clients/` runs one version of each real library. This file replays the handshakes found in their sources, so
+//! a reply they rely on cannot change unnoticed. Some commands need Redis 7.2.
 
 use larder_client::resp::Reply;
 use larder_tests::{Client, Node, render};
 
-/// What a node of its own answers to a client that asks whether there is a cluster.
+/// The reply of a standalone node to cluster commands.
 const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
 
 /// Sends all commands at once, as clients do with what opens a connection, and expects a reply to each.
@@ -58,7 +58,7 @@ fn redis_py_with_a_password_connects() {
 }
 
 #[test]
-fn clients_of_clusters_find_a_node_of_its_own() {
+fn cluster_clients_detect_a_standalone_node() {
     let mut node = Node::start();
     // redis-py, go-redis, Jedis and node-redis ask for the slots, Lettuce and StackExchange.Redis for the nodes.
     node.check_all(
@@ -87,7 +87,7 @@ fn ioredis_connects() {
 #[test]
 fn node_redis_connects() {
     let Some(node) = Node::since("7.2") else { return };
-    for (hello, reply, told) in [("HELLO 3", HELLO_3, "OK"), ("HELLO 2", HELLO_2, "ERR *")] {
+    for (hello, reply, maintenance_reply) in [("HELLO 3", HELLO_3, "OK"), ("HELLO 2", HELLO_2, "ERR *")] {
         let mut client = node.connect();
         open(
             &mut client,
@@ -95,7 +95,7 @@ fn node_redis_connects() {
                 (hello, reply),
                 ("CLIENT SETNAME app", "OK"),
                 ("SELECT 3", "OK"),
-                ("CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type internal-ip", told),
+                ("CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type internal-ip", maintenance_reply),
                 ("CLIENT SETINFO LIB-VER 5.8.2", "OK"),
                 ("CLIENT SETINFO LIB-NAME node-redis", "OK"),
             ],
@@ -139,9 +139,9 @@ fn jedis_lettuce_and_redis_rs_connect() {
     }
 }
 
-/// Servers before Redis 6 do not know HELLO: a client that falls back goes on with AUTH, on the same connection.
+/// Servers before Redis 6 do not know HELLO: a client that falls back continues with AUTH, on the same connection.
 #[test]
-fn a_protocol_that_is_not_there_is_refused_and_the_connection_goes_on() {
+fn an_unsupported_protocol_is_rejected_and_the_connection_stays_open() {
     let mut node = Node::start();
     node.check("HELLO 4", "NOPROTO unsupported protocol version");
     node.check_matches("HELLO 2", HELLO_2);
@@ -233,7 +233,7 @@ fn the_table_of_commands_is_readable_in_both_protocols() {
     let mut resp3 = node.resp3();
     for (client, is_3) in [(&mut *node, false), (&mut resp3, true)] {
         let table = client.call("COMMAND");
-        let entries = table.as_slice().expect("COMMAND answers an array");
+        let entries = table.as_slice().expect("COMMAND returns an array");
         assert!(entries.len() > 80, "{} commands", entries.len());
         entries.iter().for_each(|entry| check_entry(entry, is_3));
     }

@@ -11,7 +11,7 @@ const BAD_NAME: &str = "ERR Client names cannot contain spaces, newlines or spec
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
 #[test]
-fn every_command_counts_its_words() {
+fn every_command_checks_its_arity() {
     let mut node = Node::start();
     for (command, lines) in [
         ("auth", &["AUTH"][..]),
@@ -62,7 +62,7 @@ fn quit_says_ok_and_closes() {
 }
 
 #[test]
-fn what_follows_quit_is_not_done() {
+fn commands_after_quit_are_ignored() {
     let mut node = Node::start();
     let mut client = node.connect();
     client.send_raw("SET a 1\r\nQUIT\r\nSET b 2\r\n");
@@ -87,7 +87,7 @@ fn select_changes_the_database() {
 }
 
 #[test]
-fn hello_tells_and_changes_the_protocol() {
+fn hello_reports_and_changes_the_protocol() {
     let mut node = Node::start();
     let fields = |proto: u8, [open, colon, close]: [&str; 3]| {
         format!(
@@ -123,7 +123,7 @@ fn hello_takes_a_password_and_a_name() {
 }
 
 #[test]
-fn hello_refuses_what_it_cannot_mean() {
+fn hello_rejects_invalid_arguments() {
     let mut node = Node::start();
     node.check_all(&["HELLO 1", "HELLO 4", "HELLO -3", "HELLO 0"], "NOPROTO unsupported protocol version");
     node.check_all(
@@ -142,7 +142,7 @@ fn hello_refuses_what_it_cannot_mean() {
 }
 
 #[test]
-fn nothing_is_done_before_the_password() {
+fn commands_require_authentication() {
     let node = Node::start_with(&[("--requirepass", "secret")]);
     let mut client = node.connect();
     client.check_all(&["PING", "GET k", "SELECT 1", "CLIENT ID", "COMMAND", "INFO"], NO_PASSWORD_YET);
@@ -183,7 +183,7 @@ fn a_password_can_be_set_while_running() {
 }
 
 #[test]
-fn reset_makes_the_connection_new() {
+fn reset_restores_the_connection_defaults() {
     let node = Node::start();
     let mut client = node.resp3();
     client.check("SELECT 3", "OK");
@@ -230,7 +230,7 @@ fn clients_have_names() {
 }
 
 #[test]
-fn libraries_introduce_themselves() {
+fn client_setinfo_records_the_library() {
     let Some(mut node) = Node::since("7.2") else { return };
     node.check("CLIENT SETINFO lib-name redis-py", "OK");
     node.check("CLIENT SETINFO LIB-VER 5.0.1", "OK");
@@ -257,13 +257,13 @@ fn client_info_describes_this_connection() {
 /// The lines of CLIENT LIST, one per client.
 fn list(client: &mut Client, options: &str) -> Vec<String> {
     let reply = client.call(&format!("CLIENT LIST {options}"));
-    let text = String::from_utf8_lossy(reply.as_bytes().expect("CLIENT LIST answers a text")).into_owned();
+    let text = String::from_utf8_lossy(reply.as_bytes().expect("CLIENT LIST returns a string")).into_owned();
     assert!(text.is_empty() || text.ends_with('\n'), "every client has a whole line");
     text.lines().map(str::to_owned).collect()
 }
 
 #[test]
-fn client_list_shows_everyone() {
+fn client_list_shows_all_clients() {
     let mut node = Node::start();
     let mut other = node.connect();
     other.check("CLIENT SETNAME other", "OK");
@@ -338,7 +338,7 @@ fn client_kill_can_include_oneself() {
 }
 
 #[test]
-fn client_kill_refuses_what_it_cannot_mean() {
+fn client_kill_rejects_invalid_arguments() {
     let mut node = Node::start();
     node.check("CLIENT KILL nobody", "ERR No such client");
     node.check_all(
@@ -371,7 +371,7 @@ fn client_reply_silences() {
 }
 
 #[test]
-fn client_pause_holds_writes_back() {
+fn client_pause_write_delays_writes() {
     let mut node = Node::start();
     let mut writer = node.connect();
     node.check("CLIENT PAUSE 100000 WRITE", "OK");
@@ -384,7 +384,7 @@ fn client_pause_holds_writes_back() {
 }
 
 #[test]
-fn client_pause_holds_everything_back_for_a_time() {
+fn client_pause_all_delays_every_command() {
     let mut node = Node::start();
     let mut reader = node.connect();
     let start = Instant::now();
@@ -440,7 +440,7 @@ fn a_weaker_pause_leaves_a_stronger_one_on() {
 }
 
 #[test]
-fn client_pause_refuses_what_it_cannot_mean() {
+fn client_pause_rejects_invalid_arguments() {
     let mut node = Node::start();
     node.check("CLIENT PAUSE x", "ERR timeout is not an integer or out of range");
     node.check("CLIENT PAUSE -1", "ERR timeout is negative");
@@ -500,13 +500,13 @@ fn long_unknown_commands_are_shortened() {
 }
 
 #[test]
-fn protected_mode_keeps_strangers_out() {
+fn protected_mode_rejects_remote_clients() {
     let node = Node::start_with(&[("--bind", "0.0.0.0"), ("--protected-mode", "yes")]);
     node.connect().check("PING", "PONG");
     let Some(outside) = outside_address() else { return };
-    let mut stranger = node.connect_to((outside, node.address().port()).into());
-    stranger.expect_matches("DENIED *running in protected mode*");
-    stranger.expect_closed();
+    let mut remote = node.connect_to((outside, node.address().port()).into());
+    remote.expect_matches("DENIED *running in protected mode*");
+    remote.expect_closed();
     node.connect().check("CONFIG SET protected-mode no", "OK");
     node.connect_to((outside, node.address().port()).into()).check("PING", "PONG");
 }
@@ -535,25 +535,25 @@ fn many_connections_are_served() {
 }
 
 #[test]
-fn replies_that_are_sent_together_are_each_clients_own() {
+fn batched_replies_reach_the_right_clients() {
     const CLIENTS: usize = 30;
-    const ASKED: usize = 60;
+    const REQUESTS: usize = 60;
     for io_uring in ["yes", "no"] {
         let mut node = Node::start_with(&[("--io-uring", io_uring), ("--workers", "1")]);
         node.check("CONFIG GET io-uring", &format!(r#"["io-uring", "{io_uring}"]"#));
         let mut clients: Vec<_> = (0..CLIENTS).map(|_| node.connect()).collect();
-        // Some are short, and some more than sockets take at once: those go on by themselves once the client reads.
+        // Some replies exceed the socket buffer, so writing resumes when the client reads.
         let values: Vec<Vec<u8>> = (0..CLIENTS).map(|number| vec![b'a' + number as u8; 10 << (number % 15)]).collect();
         for (number, (client, value)) in clients.iter_mut().zip(&values).enumerate() {
             client.call_words(&[b"SET", format!("key:{number:02}").as_bytes(), value]);
         }
         for _ in 0..3 {
             for (number, client) in clients.iter_mut().enumerate() {
-                client.send_raw(format!("*2\r\n$3\r\nGET\r\n$6\r\nkey:{number:02}\r\n").repeat(ASKED));
+                client.send_raw(format!("*2\r\n$3\r\nGET\r\n$6\r\nkey:{number:02}\r\n").repeat(REQUESTS));
             }
             for (client, value) in clients.iter_mut().zip(&values) {
                 let reply = [format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat();
-                client.expect_raw(reply.repeat(ASKED));
+                client.expect_raw(reply.repeat(REQUESTS));
             }
         }
     }
@@ -562,7 +562,7 @@ fn replies_that_are_sent_together_are_each_clients_own() {
 #[test]
 fn clients_beyond_the_limit_are_refused() {
     let mut node = Node::start_with(&[("--maxclients", "3")]);
-    // The connection that has asked whether the server is up may not have been seen to end.
+    // The server may still count the connection of the readiness probe.
     wait_until("only one client is left", || node.info("connected_clients").as_deref() == Some("1"));
     let mut kept = [node.connect(), node.connect()];
     kept.iter_mut().for_each(|client| client.check("PING", "PONG"));
@@ -570,7 +570,7 @@ fn clients_beyond_the_limit_are_refused() {
     refused.expect("ERR max number of clients reached");
     refused.expect_closed();
     let rejected: i64 = node.info("rejected_connections").and_then(|text| text.parse().ok()).unwrap_or_default();
-    assert!(rejected >= 1, "{rejected} connections are said to be refused");
+    assert!(rejected >= 1, "rejected_connections is {rejected}");
 }
 
 #[test]
@@ -606,28 +606,28 @@ fn busy_connections_leave_a_worker_that_is_full() {
         info.trim_end_matches("\\n")
             .split(' ')
             .find_map(|field| field.strip_prefix("io-thread="))
-            .expect("it says so")
+            .expect("CLIENT INFO has io-thread")
             .to_owned()
     };
     node.check("SETRANGE long 500000 x", "500001");
     let mut clients: Vec<Client> = (0..12).map(|_| node.connect()).collect();
-    // Each worker has as many; those of one have much to do, and the others nothing.
+    // Connections are spread evenly. Keep only those of the first worker, and make them busy.
     clients.retain_mut(|client| thread(client) == "0");
     assert!(clients.len() >= 3, "{} of 12 are on the first worker", clients.len());
     let deadline = Instant::now() + Duration::from_secs(30);
-    let is_over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     let moved = std::thread::scope(|scope| {
         let work = |(number, mut client): (usize, Client)| {
-            let is_over = &is_over;
+            let stop = &stop;
             scope.spawn(move || {
                 for count in 1i64.. {
                     client.check("BITCOUNT long", "4");
                     client.check(&format!("INCR count:{number}"), &count.to_string());
                     if thread(&mut client) != "0" {
-                        is_over.store(true, Relaxed);
+                        stop.store(true, Relaxed);
                         return true;
                     }
-                    if is_over.load(Relaxed) || Instant::now() > deadline {
+                    if stop.load(Relaxed) || Instant::now() > deadline {
                         return false;
                     }
                 }

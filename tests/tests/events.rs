@@ -1,9 +1,9 @@
-//! Events of keys: which are published, where, and in which order.
+//! Keyspace notifications: which are published, on which channels, and in which order.
 
 use larder_client::resp::Reply;
 use larder_tests::{Client, Node, render};
 
-/// A node that publishes all events, and a connection that hears them by their names.
+/// A node that publishes all events, and a subscriber to its keyevent channels.
 fn start() -> (Node, Client) {
     let mut node = Node::start();
     node.check("CONFIG SET notify-keyspace-events EAnm", "OK");
@@ -11,7 +11,7 @@ fn start() -> (Node, Client) {
     (node, watcher)
 }
 
-/// A connection that hears what is published on channels of a pattern, and where a command ends.
+/// Subscribes to a pattern and to `end`, which marks the end of a command's events.
 fn watch(node: &Node, pattern: &str) -> Client {
     let mut watcher = node.connect();
     watcher.send(&format!("PSUBSCRIBE {pattern} end"));
@@ -42,12 +42,12 @@ fn next(watcher: &mut Client) -> Option<String> {
         return None;
     }
     let (channel, key) = (render(channel), render(key));
-    let event = channel.strip_prefix("__keyevent@").expect("events are heard by name").replace("__:", ":");
+    let event = channel.strip_prefix("__keyevent@").expect("a keyevent channel").replace("__:", ":");
     Some(format!("{}={}", event.strip_prefix("0:").unwrap_or(&event), key.trim_matches('"')))
 }
 
 #[test]
-fn sets_are_told_with_their_expiries() {
+fn set_publishes_set_and_expire() {
     let (mut node, mut watcher) = start();
     for (command, events) in [
         ("SET k v", "new=k set=k"),
@@ -78,7 +78,7 @@ fn sets_are_told_with_their_expiries() {
 }
 
 #[test]
-fn a_set_that_has_expired_is_told_to_its_end() {
+fn set_with_a_past_expiry_also_publishes_expired() {
     let (mut node, mut watcher) = start();
     for command in ["SET k v PXAT 1", "SET k v EXAT 1"] {
         node.check(command, "OK");
@@ -89,7 +89,7 @@ fn a_set_that_has_expired_is_told_to_its_end() {
 }
 
 #[test]
-fn edits_of_strings_are_told() {
+fn string_edits_publish_events() {
     let (mut node, mut watcher) = start();
     for (command, events) in [
         ("APPEND a x", "new=a append=a"),
@@ -121,7 +121,7 @@ fn edits_of_strings_are_told() {
 }
 
 #[test]
-fn misses_of_reads_are_told_and_those_of_writes_are_not() {
+fn only_reads_publish_keymiss() {
     let (mut node, mut watcher) = start();
     node.check("SET a v", "OK");
     check(&mut node, &mut watcher, "PING", "new=a set=a");
@@ -169,7 +169,7 @@ fn misses_of_reads_are_told_and_those_of_writes_are_not() {
 }
 
 #[test]
-fn changes_of_expiry_are_told() {
+fn expiry_changes_publish_events() {
     let (mut node, mut watcher) = start();
     for (command, events) in [
         ("SET a v", "new=a set=a"),
@@ -190,7 +190,7 @@ fn changes_of_expiry_are_told() {
 }
 
 #[test]
-fn keys_that_go_or_change_places_are_told_in_both() {
+fn rename_copy_move_and_delete_publish_events() {
     let (mut node, mut watcher) = start();
     for (command, events) in [
         ("MSET a v b v", "new=a set=a new=b set=b"),
@@ -220,7 +220,7 @@ fn keys_that_go_or_change_places_are_told_in_both() {
 }
 
 #[test]
-fn restored_keys_are_told() {
+fn restore_publishes_events() {
     let (mut node, mut watcher) = start();
     // What DUMP gives for `v`.
     let payload = r#""\x00\x01v\n\x00\x91\x08\xce\xb2\x198\x8a\xce""#;
@@ -240,7 +240,7 @@ fn restored_keys_are_told() {
 fn the_setting_chooses_classes_and_channels() {
     let mut node = Node::start();
     let mut watcher = watch(&node, "__key*");
-    let mut heard = |node: &mut Node, setting: &str| {
+    let mut events_with = |node: &mut Node, setting: &str| {
         node.check(&format!("CONFIG SET notify-keyspace-events '{setting}'"), "OK");
         for command in ["SET k v EX 100", "DEL k", "GET k", "PUBLISH end end"] {
             node.call(command);
@@ -255,16 +255,16 @@ fn the_setting_chooses_classes_and_channels() {
             seen.push(format!("{}={}", words[2].replace("@0__:", ":").replace("__key", ""), words[3]));
         }
     };
-    assert_eq!(heard(&mut node, ""), "");
-    assert_eq!(heard(&mut node, "KE"), "");
-    assert_eq!(heard(&mut node, "A"), "");
-    assert_eq!(heard(&mut node, "K$"), "space:k=set");
-    assert_eq!(heard(&mut node, "E$"), "event:set=k");
-    assert_eq!(heard(&mut node, "KE$"), "space:k=set event:set=k");
-    assert_eq!(heard(&mut node, "Eg"), "event:expire=k event:del=k");
-    assert_eq!(heard(&mut node, "Kmn"), "space:k=new space:k=keymiss");
-    assert_eq!(heard(&mut node, "EA"), "event:set=k event:expire=k event:del=k");
-    assert_eq!(heard(&mut node, "Elshzxetd"), "");
+    assert_eq!(events_with(&mut node, ""), "");
+    assert_eq!(events_with(&mut node, "KE"), "");
+    assert_eq!(events_with(&mut node, "A"), "");
+    assert_eq!(events_with(&mut node, "K$"), "space:k=set");
+    assert_eq!(events_with(&mut node, "E$"), "event:set=k");
+    assert_eq!(events_with(&mut node, "KE$"), "space:k=set event:set=k");
+    assert_eq!(events_with(&mut node, "Eg"), "event:expire=k event:del=k");
+    assert_eq!(events_with(&mut node, "Kmn"), "space:k=new space:k=keymiss");
+    assert_eq!(events_with(&mut node, "EA"), "event:set=k event:expire=k event:del=k");
+    assert_eq!(events_with(&mut node, "Elshzxetd"), "");
 }
 
 #[test]
@@ -288,7 +288,7 @@ fn the_setting_reads_back_as_redis_writes_it() {
 }
 
 #[test]
-fn who_changes_a_key_hears_of_it_behind_the_reply() {
+fn a_writer_gets_its_own_events_after_the_reply() {
     let Some(mut node) = Node::since("7.2") else { return };
     node.check("CONFIG SET notify-keyspace-events KEA", "OK");
     let mut client = node.resp3();
@@ -304,7 +304,7 @@ fn who_changes_a_key_hears_of_it_behind_the_reply() {
 }
 
 #[test]
-fn writers_on_all_workers_are_heard_each_in_its_order() {
+fn events_keep_each_writers_order_across_workers() {
     const WRITERS: usize = 4;
     const WRITES: usize = 500;
     let Some(mut node) = Node::larder() else { return };
@@ -326,7 +326,7 @@ fn writers_on_all_workers_are_heard_each_in_its_order() {
 }
 
 #[test]
-fn bitmaps_are_told_of_where_a_bit_or_the_length_changes() {
+fn bitmaps_publish_when_a_bit_or_the_length_changes() {
     let (mut node, mut watcher) = start();
     for (command, events) in [
         ("GETBIT a 1", "keymiss=a"),
@@ -356,7 +356,7 @@ fn bitmaps_are_told_of_where_a_bit_or_the_length_changes() {
 }
 
 #[test]
-fn counters_are_told_of_where_their_estimate_may_change() {
+fn hyperloglogs_publish_when_their_estimate_may_change() {
     let (mut node, mut watcher) = start();
     for (command, events) in [
         ("PFADD h a", "new=h pfadd=h"),
@@ -374,7 +374,7 @@ fn counters_are_told_of_where_their_estimate_may_change() {
 }
 
 #[test]
-fn comparisons_are_told_of_where_they_hold() {
+fn conditional_writes_publish_only_when_the_condition_holds() {
     let (mut node, mut watcher) = start();
     for (command, events) in [
         ("SET k b IFEQ a", ""),

@@ -1,4 +1,4 @@
-//! That keys go when their time has come: all of them, soon, and without keeping anybody waiting.
+//! Expiry is complete and prompt, and does not stall clients.
 
 use larder_client::resp::Reply;
 use larder_tests::load::{beside_pings, requests};
@@ -31,7 +31,7 @@ fn words(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn keys_that_expire_together_are_gone_soon_and_keep_nobody_waiting() {
+fn mass_expiry_is_prompt_and_does_not_stall_clients() {
     const KEYS: usize = 200_000;
     let mut node = Node::start_with(&[("--workers", "1")]);
     node.check("SET stays v", "OK");
@@ -92,15 +92,15 @@ fn times_to_live_are_exact_to_the_millisecond() {
 }
 
 #[test]
-fn what_has_expired_is_seen_by_no_command() {
+fn no_command_sees_an_expired_key() {
     let mut node = Node::start();
-    // Without active expiry the keys lie there until somebody comes upon them.
+    // Without active expiry, keys stay until they are accessed.
     node.check("DEBUG SET-ACTIVE-EXPIRE 0", "OK");
     let expire = |node: &mut Node| {
         node.check("FLUSHALL", "OK");
         let due = now_ms() + 5;
         node.check(&format!("SET k 5 PXAT {due}"), "OK");
-        wait_until("its time has come", || now_ms() > due);
+        wait_until("the TTL has passed", || now_ms() > due);
     };
     for (command, expected) in [
         ("GET k", "nil"),
@@ -141,7 +141,7 @@ fn what_has_expired_is_seen_by_no_command() {
 }
 
 #[test]
-fn persisting_and_expiring_race_to_one_end() {
+fn a_race_between_persist_and_expiry_has_one_winner() {
     let mut node = Node::start_with(&[("--workers", "2")]);
     let mut other = node.connect();
     for number in 0..100 {
@@ -153,7 +153,7 @@ fn persisting_and_expiring_race_to_one_end() {
                 break other.int("PERSIST k") == 1;
             }
         };
-        wait_until("its time has come", || now_ms() > due + 1);
+        wait_until("the TTL has passed", || now_ms() > due + 1);
         let expected = if persisted { format!("\"{number}\"") } else { "nil".to_owned() };
         node.check("GET k", &expected);
         node.check("TTL k", if persisted { "-1" } else { "-2" });
@@ -162,7 +162,7 @@ fn persisting_and_expiring_race_to_one_end() {
 }
 
 #[test]
-fn few_keys_are_held_after_their_time() {
+fn few_expired_keys_stay_in_memory() {
     const STEADY: usize = 50_000;
     const PER_ROUND: usize = 250;
     const ROUND: Duration = Duration::from_millis(50);
@@ -215,10 +215,10 @@ fn a_time_to_live_can_be_changed_again_and_again() {
     let reply = node.call("INFO keyspace");
     let text = String::from_utf8_lossy(reply.as_bytes().unwrap_or_default()).into_owned();
     assert!(text.contains("keys=500,expires=500"), "{text}");
-    // A change leaves nothing behind that would end the key at its former time.
+    // The old TTL must not delete the key.
     node.check("SET k v PX 30", "OK");
     node.check("PEXPIRE k 100000", "1");
     let start = Instant::now();
-    wait_until("its former time has passed", || start.elapsed() > Duration::from_millis(200));
+    wait_until("the old TTL has passed", || start.elapsed() > Duration::from_millis(200));
     assert_eq!(node.call("GET k"), Reply::Bulk("v".into()));
 }

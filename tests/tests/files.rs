@@ -32,7 +32,7 @@ fn content(client: &mut Client) -> Content {
 fn stream(client: &mut Client, key: &str) -> String {
     let entries = render(&client.call(&format!("XRANGE {key} - +")));
     let pending = render(&client.call(&format!("XPENDING {key} group - + 1000")));
-    // How long ago it was delivered is a matter of when it is asked.
+    // Idle times depend on when they are read.
     let pending: Vec<&str> = pending.split(", ").filter(|part| part.parse::<u64>().is_err()).collect();
     format!("{entries} {pending:?}")
 }
@@ -115,7 +115,7 @@ fn a_node_starts_from_what_redis_has_saved() {
     let port = launch.port();
     let mut node = launch.file("old.rdb", &file).args(&format!("old.rdb --port {port} --save ''")).node();
     assert_eq!(content(&mut node), expected);
-    // What it saves is read by itself, and the other file stays as it was.
+    // The node can load its own snapshot, and the original file is unchanged.
     node.check("SAVE", "OK");
     assert_eq!(fs::read(node.folder().join("old.rdb")).unwrap(), file);
     let mut again = Node::start_with(&at(node.folder()));
@@ -141,7 +141,7 @@ fn a_snapshot_of_an_earlier_version_loads_with_all_members() {
 }
 
 #[test]
-fn a_damaged_file_is_told_and_left_alone() {
+fn a_damaged_snapshot_is_reported_and_not_loaded_without_salvage() {
     let Some(mut node) = Node::larder() else { return };
     fill(&mut node);
     node.check("SAVE", "OK");
@@ -168,7 +168,7 @@ fn a_damaged_file_is_told_and_left_alone() {
 }
 
 #[test]
-fn a_snapshot_is_written_while_clients_go_on() {
+fn bgsave_runs_while_clients_write() {
     let Some(mut node) = Node::larder() else { return };
     fill(&mut node);
     let expected = content(&mut node);
@@ -194,7 +194,7 @@ fn a_snapshot_is_written_while_clients_go_on() {
 }
 
 #[test]
-fn a_node_that_cannot_save_does_not_leave() {
+fn a_node_that_cannot_save_does_not_exit() {
     let Some(mut node) = Node::larder() else { return };
     node.check("CONFIG SET save '3600 1'", "OK");
     node.check("SET a one", "OK");
@@ -202,7 +202,7 @@ fn a_node_that_cannot_save_does_not_leave() {
     let beside = node.folder().join(format!("temp-{}.rdb", node.process_id()));
     fs::create_dir(&beside).expect("a folder can be made");
     node.terminate();
-    wait_until("the node says that it goes on", || node.log().contains("so the node goes on"));
+    wait_until("the node logs that it keeps running", || node.log().contains("so the node goes on"));
     node.check("GET a", "one");
     node.check_matches("SET b 1", "MISCONF *");
     node.check_matches("SHUTDOWN", "ERR Errors trying to SHUTDOWN. Check logs.");
@@ -237,7 +237,7 @@ fn the_folder_and_the_name_of_the_file_can_be_changed() {
     assert!(other.join("b.rdb").exists() && !node.folder().join("dump.rdb").exists());
 }
 
-/// The files of a folder whose names begin so.
+/// The files in a folder with this name prefix.
 fn files(folder: &Path, start: &str) -> Vec<PathBuf> {
     let paths = fs::read_dir(folder).expect("the folder is there").map(|entry| entry.expect("it can be read").path());
     paths.filter(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(start))).collect()
@@ -296,7 +296,7 @@ fn a_second_node_that_writes_the_same_files_is_refused() {
     for part in [&format!("another node writes {}", file.display()), "--dir", "--dbfilename", "--save"] {
         assert!(ended.stderr.contains(part), "no {part:?} in {ended:?}");
     }
-    // Whoever saves nothing may be there, but cannot begin to save.
+    // A node without save points may share the folder, but cannot start saving.
     other.check_matches(
         "CONFIG SET save '3600 1'",
         "ERR CONFIG SET failed (possibly related to argument 'save') - another node writes *",
@@ -331,8 +331,8 @@ fn a_node_waits_for_the_last_snapshot_of_its_predecessor() {
 }
 
 #[test]
-fn what_a_killed_node_has_left_half_written_is_removed() {
-    // No system has a process of the first number; the test lives.
+fn temp_files_of_a_killed_node_are_removed() {
+    // The first pid cannot exist. The second is this test's.
     let (dead, live) = (format!("temp-{}.rdb", u32::MAX), format!("temp-{}.rdb", std::process::id()));
     let node = launch_with_save_points().file(&dead, "REDIS").file(&live, "REDIS").node();
     assert!(!node.folder().join(dead).exists() || !Path::new("/proc/self").exists());
@@ -340,7 +340,7 @@ fn what_a_killed_node_has_left_half_written_is_removed() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_written_is_reported_and_does_not_keep_a_node() {
+fn a_read_only_folder_is_reported_and_does_not_block_shutdown() {
     with_small_disks(|| {
         let holder = Launch::new();
         let disk = SmallDisk::mount(holder.folder(), 100);

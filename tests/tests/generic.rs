@@ -6,7 +6,7 @@ use larder_tests::{Node, wait_until};
 use std::collections::BTreeSet;
 
 #[test]
-fn every_command_counts_its_words() {
+fn every_command_checks_its_arity() {
     let mut node = Node::start();
     for (command, lines) in [
         ("copy", &["COPY", "COPY a"][..]),
@@ -107,7 +107,7 @@ fn a_number_that_is_kept_as_text_stays_text_under_another_name() {
 }
 
 #[test]
-fn renamenx_leaves_what_is_there() {
+fn renamenx_does_not_overwrite() {
     let mut node = Node::start();
     node.check("RENAMENX absent other", NO_SUCH_KEY);
     node.check("MSET a 1 b 2", "OK");
@@ -148,7 +148,7 @@ fn copy_reaches_other_databases() {
 }
 
 #[test]
-fn copy_refuses_what_it_cannot_mean() {
+fn copy_rejects_invalid_arguments() {
     let mut node = Node::start();
     node.check("SET a 1", "OK");
     node.check("COPY a a", "ERR source and destination objects are the same");
@@ -254,7 +254,7 @@ fn expireat_sets_the_time_itself() {
 }
 
 #[test]
-fn a_time_gone_by_deletes_at_once() {
+fn a_past_expiry_deletes_the_key() {
     let mut node = Node::start();
     for command in [
         "EXPIRE k 0",
@@ -273,7 +273,7 @@ fn a_time_gone_by_deletes_at_once() {
 }
 
 #[test]
-fn conditions_decide_about_a_new_time() {
+fn expire_honors_nx_xx_gt_and_lt() {
     let mut node = Node::start();
     node.check("SET k v", "OK");
     node.check("EXPIRE k 100 XX", "0");
@@ -335,7 +335,7 @@ fn times_beyond_64_bits_are_refused() {
     node.check_all(&["EXPIREAT k 9223372036854775807", "EXPIREAT k 9223372036854776"], &bad_expire("expireat"));
     node.check("EXPIRE k 9223372036854775808", NOT_AN_INTEGER);
     node.check("PEXPIREAT k 9223372036854775807", "1");
-    // Larder has 47 bits for the time, so what is beyond the year 6429 is then, by design.
+    // Larder stores the time in 47 bits, so it is clamped to the year 6429.
     node.check_range("PEXPIRETIME k", (1 << 47) - 2..=i64::MAX);
     node.check("PEXPIRE k -9223372036854775808", "1");
     node.check("EXISTS k", "0");
@@ -378,7 +378,7 @@ fn expired_keys_are_gone_for_every_command() {
 }
 
 #[test]
-fn keys_expire_without_being_asked_for() {
+fn keys_expire_without_being_accessed() {
     let mut node = Node::start();
     for number in 0..500 {
         node.check(&format!("PSETEX key:{number} {} v", 1 + number % 20), "OK");
@@ -446,7 +446,7 @@ fn scan_filters_by_pattern_and_type() {
 }
 
 #[test]
-fn scan_returns_what_stays_while_the_rest_changes() {
+fn scan_returns_all_stable_keys_while_others_change() {
     let mut node = Node::start();
     let keys = fill(&mut node, "stays:", 300);
     let mut seen = BTreeSet::new();
@@ -482,7 +482,7 @@ fn scan_leaves_expired_keys_out() {
 }
 
 #[test]
-fn scan_refuses_what_it_cannot_mean() {
+fn scan_rejects_invalid_arguments() {
     let mut node = Node::start();
     node.check_all(&["SCAN x", "SCAN 1x", "SCAN ' 1'"], "ERR invalid cursor");
     node.check("SCAN ''", r#"["0", []]"#);
@@ -503,7 +503,7 @@ fn scan_refuses_what_it_cannot_mean() {
 }
 
 #[test]
-fn object_tells_inner_details() {
+fn object_reports_encoding_refcount_and_idle_time() {
     let mut node = Node::start();
     node.check_all(
         &["OBJECT ENCODING absent", "OBJECT REFCOUNT absent", "OBJECT IDLETIME absent", "OBJECT FREQ absent"],
@@ -529,7 +529,7 @@ fn object_tells_inner_details() {
 }
 
 #[test]
-fn object_freq_needs_a_policy_that_counts() {
+fn object_freq_needs_an_lfu_policy() {
     let mut node = Node::start();
     node.check("SET k v", "OK");
     node.check("CONFIG SET maxmemory-policy noeviction", "OK");
@@ -549,7 +549,7 @@ fn object_freq_needs_a_policy_that_counts() {
 }
 
 #[test]
-fn object_explains_itself() {
+fn object_has_help() {
     let mut node = Node::start();
     let form = "[OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:, *, HELP,     Print* this help.]";
     node.check_matches("OBJECT HELP", form);
@@ -558,7 +558,7 @@ fn object_explains_itself() {
 }
 
 #[test]
-fn reads_do_not_touch_what_no_touch_hides() {
+fn client_no_touch_accepts_on_and_off() {
     let Some(mut node) = Node::since("7.2") else { return };
     node.check("CLIENT NO-TOUCH ON", "OK");
     node.check("CLIENT NO-TOUCH OFF", "OK");
@@ -580,7 +580,7 @@ fn restore(node: &mut Node, key: &str, payload: &[u8], options: &[&str]) -> Stri
 }
 
 #[test]
-fn what_is_dumped_can_be_restored() {
+fn dump_and_restore_round_trip() {
     let mut node = Node::start();
     node.check("DUMP absent", "nil");
     let values =
@@ -638,7 +638,7 @@ fn restore_sets_a_time_to_live() {
 }
 
 #[test]
-fn restore_refuses_what_is_damaged_or_taken() {
+fn restore_rejects_bad_payloads_and_existing_keys() {
     let mut node = Node::start();
     node.check("SET k v", "OK");
     let payload = dump(&mut node, "k");

@@ -1,4 +1,4 @@
-//! What the server refuses because it would be too much, and that others are served meanwhile.
+//! Resource limits, and that other clients are still served when one is hit.
 
 use larder_client::resp::{Reply, encode_request};
 use larder_tests::{Node, free_address, wait_until};
@@ -6,13 +6,13 @@ use std::io::{ErrorKind, Read};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// What one client too many gets.
+/// The error for a connection beyond the limit.
 const TOO_MANY_CLIENTS: &str = "ERR max number of clients reached";
 
 const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
 #[test]
-fn words_longer_than_allowed_are_refused_when_announced() {
+fn an_oversized_bulk_length_is_rejected() {
     let mut node = Node::start();
     node.check("CONFIG SET proto-max-bulk-len 1mb", "OK");
     let mut client = node.connect();
@@ -38,7 +38,7 @@ fn a_request_beyond_the_query_buffer_closes_the_connection() {
 }
 
 #[test]
-fn a_client_that_never_reads_is_cut_and_harms_no_other() {
+fn a_client_that_never_reads_is_disconnected_without_affecting_others() {
     let mut node = Node::start();
     node.check("CONFIG SET client-output-buffer-limit 'normal 4mb 0 0'", "OK");
     let value = vec![b'x'; 1 << 20];
@@ -48,12 +48,12 @@ fn a_client_that_never_reads_is_cut_and_harms_no_other() {
     let mut requests = Vec::new();
     (0..200).for_each(|_| encode_request(&["GET", "k"], &mut requests));
     greedy.send_raw(&requests);
-    wait_until("the greedy client is cut", || node.text(&format!("CLIENT LIST ID {id}")) == r#""""#);
+    wait_until("the slow client is disconnected", || node.text(&format!("CLIENT LIST ID {id}")) == r#""""#);
     node.check("STRLEN k", "1048576");
 }
 
 #[test]
-fn commands_with_very_many_words_are_done() {
+fn commands_with_very_many_arguments_work() {
     let mut node = Node::start();
     let mut words = vec!["MSET".to_owned()];
     for number in 0..100_000 {
@@ -68,7 +68,7 @@ fn commands_with_very_many_words_are_done() {
 }
 
 #[test]
-fn a_huge_count_of_words_takes_no_memory_until_they_come() {
+fn a_huge_multibulk_length_is_not_preallocated() {
     let mut node = Node::start();
     let used = |node: &mut Node| node.info("used_memory").and_then(|text| text.parse::<i64>().ok()).expect("a number");
     let before = used(&mut node);
@@ -84,7 +84,7 @@ fn a_huge_count_of_words_takes_no_memory_until_they_come() {
 }
 
 #[test]
-fn a_huge_word_takes_no_memory_until_it_comes() {
+fn a_huge_bulk_length_is_not_preallocated() {
     let mut node = Node::start();
     let used =
         |node: &mut Node| node.info("used_memory_rss").and_then(|text| text.parse::<i64>().ok()).expect("a number");
@@ -133,7 +133,7 @@ fn writes_are_refused_when_memory_is_full() {
     node.check("SET a 1", "OK");
 }
 
-/// Writes so much that about three quarters of it must go, and returns what INFO says was used at most.
+/// Writes about four times what fits, and returns the peak of `used_memory` above the limit.
 fn overfill(node: &mut Node, policy: &str, ttl: &str) -> i64 {
     let used = |node: &mut Node| node.info("used_memory").and_then(|text| text.parse::<i64>().ok()).expect("a number");
     let limit = used(node) + (4 << 20);
@@ -166,7 +166,7 @@ fn memory_stays_within_its_limit() {
         let left = node.int("DBSIZE");
         assert!((1000..6000).contains(&left), "{policy}: {left} keys are left");
         let evicted: i64 = node.info("evicted_keys").and_then(|text| text.parse().ok()).expect("a number");
-        // Keys may go between the two questions.
+        // Keys may be evicted between the two commands.
         assert!(
             (16_000 - left..=16_000).contains(&evicted),
             "{policy}: {left} keys are left and {evicted} are evicted"
@@ -185,7 +185,7 @@ fn volatile_policies_leave_keys_without_a_time_to_live_alone() {
 }
 
 #[test]
-fn volatile_policies_refuse_when_nothing_may_go() {
+fn volatile_policies_return_oom_when_nothing_is_evictable() {
     let mut node = Node::start();
     node.check("SET stays v", "OK");
     node.check("CONFIG SET maxmemory-policy volatile-lru maxmemory 1", "OK");
@@ -194,7 +194,7 @@ fn volatile_policies_refuse_when_nothing_may_go() {
 }
 
 #[test]
-fn volatile_ttl_lets_the_nearest_end_go_first() {
+fn volatile_ttl_evicts_the_shortest_ttl_first() {
     let mut node = Node::start();
     (0..50).for_each(|number| node.check(&format!("SET late:{number} v EX 100000"), "OK"));
     overfill(&mut node, "volatile-ttl", "EX 1000");
@@ -228,7 +228,7 @@ fn ticks_of(node: &Node, thread: &str) -> u64 {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn connections_are_refused_while_the_server_can_open_nothing_more() {
+fn connections_are_refused_when_file_descriptors_run_out() {
     let mut node = Node::start();
     node.check("PING", "PONG");
     let allowed = node.use_up_descriptors();
@@ -259,7 +259,7 @@ fn a_cluster_waits_for_descriptors_without_taking_processor_time() {
     let (spent, passed) = (ticks_of(&node, "larder-bus") - before, began.elapsed());
     assert!(Duration::from_millis(spent * 10) < passed / 10, "{spent} hundredths of a second in {passed:?}");
     node.allow_open_files(allowed);
-    // Once it is accepted, it is not waited for long, as it says nothing.
+    // Once accepted, the silent peer soon times out.
     let last = peers.last_mut().expect("there are five");
     last.set_read_timeout(Some(Duration::from_secs(30))).expect("a time is possible");
     let ended = last.read(&mut [0; 64]);
@@ -276,14 +276,14 @@ fn guarded_node() -> Node {
 }
 
 #[test]
-fn a_client_that_has_not_logged_in_and_never_reads_is_cut() {
+fn an_unauthenticated_client_that_never_reads_is_disconnected() {
     let mut node = guarded_node();
-    // Whatever others may leave lying.
+    // The limit applies even if normal clients have none.
     node.check("CONFIG SET client-output-buffer-limit 'normal 0 0 0'", "OK");
     let mut stranger = node.connect();
     // Its replies are far more than the system's buffers take. The server may close before it has read everything.
     let _ = stranger.connection().send_raw("PING\r\n".repeat(1_000_000).as_bytes());
-    wait_until("it is cut", || node.info_number("connected_clients") == 1);
+    wait_until("the client is disconnected", || node.info_number("connected_clients") == 1);
     assert_eq!(node.info_number("larder_clients_cut_for_output"), 1);
 }
 
@@ -298,7 +298,7 @@ fn clients_that_have_not_logged_in_take_little_memory_together() {
     for (number, stranger) in strangers.iter_mut().enumerate() {
         let _ = stranger.connection().send_raw(requests[number % 3].as_bytes());
     }
-    wait_until("some of them are cut", || node.info_number("larder_clients_cut_for_input") > 0);
+    wait_until("some clients are disconnected", || node.info_number("larder_clients_cut_for_input") > 0);
     let taken = node.info_number("mem_clients_normal");
     assert!(taken < 20 << 20, "{taken} bytes");
     let mut welcome = node.connect();

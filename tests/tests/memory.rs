@@ -1,4 +1,4 @@
-//! That a node keeps within its memory, whatever is written, and gives back what is deleted.
+//! A node stays within `maxmemory` under any writes, and releases the memory of deleted keys.
 
 use larder_client::resp::Reply;
 use larder_tests::load::{peak_bytes, requests, resident_bytes};
@@ -21,15 +21,15 @@ const POLICIES: [&str; 9] = [
 /// Requests that are sent before their replies are read.
 const DEPTH: usize = 200;
 
-/// What a flood has come to.
+/// The result of a flood of writes.
 #[derive(Default, Debug)]
 struct Flood {
     refused: usize,
-    /// The most that INFO told was used.
+    /// The highest `used_memory` seen.
     most: i64,
 }
 
-/// Sets `count` keys to values of `len` bytes, and asks now and then how much is used.
+/// Sets `count` keys to values of `len` bytes, and samples `used_memory` after each batch.
 #[track_caller]
 fn flood(client: &mut Client, prefix: &str, count: usize, len: usize, more: &str) -> Flood {
     let value = "x".repeat(len);
@@ -55,8 +55,8 @@ fn flood(client: &mut Client, prefix: &str, count: usize, len: usize, more: &str
 
 fn used(client: &mut Client) -> i64 {
     let info = client.call("INFO memory");
-    let text = String::from_utf8_lossy(info.as_bytes().expect("INFO answers a text")).into_owned();
-    let line = text.lines().find_map(|line| line.strip_prefix("used_memory:")).expect("INFO tells used_memory");
+    let text = String::from_utf8_lossy(info.as_bytes().expect("INFO returns a string")).into_owned();
+    let line = text.lines().find_map(|line| line.strip_prefix("used_memory:")).expect("INFO reports used_memory");
     line.trim().parse().expect("a number")
 }
 
@@ -90,7 +90,7 @@ fn every_policy_holds_the_limit() {
 }
 
 #[test]
-fn without_eviction_writes_are_refused_and_reads_go_on() {
+fn noeviction_rejects_writes_and_serves_reads() {
     let mut node = start("10mb", "noeviction");
     let seen = flood(&mut node, "key", 20_000, 1000, "");
     assert!(seen.refused > 5_000, "{seen:?}");
@@ -111,7 +111,7 @@ fn without_eviction_writes_are_refused_and_reads_go_on() {
 }
 
 #[test]
-fn volatile_policies_take_only_what_has_a_time_to_live() {
+fn volatile_policies_evict_only_keys_with_a_ttl() {
     for policy in ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"] {
         let mut node = start("10mb", policy);
         let steady = flood(&mut node, "steady", 3000, 1000, "");
@@ -136,7 +136,7 @@ fn a_lower_limit_is_reached_soon() {
     let before = used(&mut node);
     assert!(before > 60 << 20);
     node.check("CONFIG SET maxmemory 20mb", "OK");
-    // Nobody writes: the node does this by itself.
+    // Eviction needs no write to trigger it.
     wait_until("the limit is kept", || used(&mut node) <= with_slack(20 << 20));
     let kept = node.int("DBSIZE");
     assert!((5_000..20_000).contains(&kept), "{kept} keys are kept");
@@ -179,7 +179,7 @@ fn large_values_fit_under_a_limit() {
 }
 
 #[test]
-fn a_long_value_takes_its_memory_once() {
+fn a_large_value_is_not_copied() {
     const LEN: u64 = 100 << 20;
     let mut node = start("0", "noeviction");
     let Some(before) = peak_bytes(node.process_id()) else { return };
@@ -193,7 +193,7 @@ fn a_long_value_takes_its_memory_once() {
 }
 
 #[test]
-fn a_node_at_rest_gives_back_what_long_values_took() {
+fn an_idle_node_releases_the_memory_of_large_values() {
     let mut node = start("0", "noeviction");
     let Some(before) = resident_bytes(node.process_id()) else { return };
     for len in [100_000, 300_000, 1_000_000] {
@@ -201,14 +201,14 @@ fn a_node_at_rest_gives_back_what_long_values_took() {
         assert_eq!(seen.refused, 0);
         (0..40_000_000 / len).for_each(|number| node.check(&format!("DEL key:{number}"), "1"));
     }
-    // Nobody asks the node for anything now.
+    // The node is idle from here on.
     wait_until("resident memory falls", || {
         resident_bytes(node.process_id()).is_some_and(|now| now.saturating_sub(before) < 8 << 20)
     });
 }
 
 #[test]
-fn the_policy_can_be_changed_while_keys_go() {
+fn the_policy_can_change_during_eviction() {
     let mut node = start("10mb", "allkeys-larder");
     for round in 0..2 {
         for policy in POLICIES {
@@ -221,7 +221,7 @@ fn the_policy_can_be_changed_while_keys_go() {
 }
 
 #[test]
-fn what_is_deleted_is_given_back() {
+fn deleted_keys_release_their_memory() {
     let mut node = start("0", "noeviction");
     let used_before = used(&mut node);
     let resident_before = resident_bytes(node.process_id());
@@ -258,7 +258,7 @@ fn flushing_gives_everything_back() {
 /// Redis and Valkey report 12 to 15 for an empty server, and alerts start at much less.
 #[cfg(target_os = "linux")]
 #[test]
-fn program_code_is_no_fragmentation() {
+fn program_code_does_not_count_as_fragmentation() {
     let Some(mut node) = Node::larder() else { return };
     let number = |node: &mut Node, field| node.info(field).and_then(|value| value.parse::<f64>().ok()).expect(field);
     let [ratio, overhead] = ["mem_fragmentation_ratio", "rss_overhead_ratio"].map(|field| number(&mut node, field));

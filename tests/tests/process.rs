@@ -1,4 +1,4 @@
-//! The program as people and service managers see it: how it starts, what it prints, and how it leaves.
+//! The process as operators and service managers see it: startup, output and exit.
 
 use larder_client::connection::Connection;
 use larder_client::resp::Reply;
@@ -13,12 +13,12 @@ const LIMITS_BEFORE_LOGIN: [(&str, &str); 2] = [
     ("*2\r\n$3\r\nGET\r\n$16385\r\n", "ERR Protocol error: unauthenticated bulk length"),
 ];
 
-/// Runs the program, expects it to refuse, and returns what it says.
+/// Runs the program, expects exit code 1, and returns its stderr.
 #[track_caller]
 fn refused(launch: Launch) -> String {
     let ended = launch.run();
     assert_eq!(ended.status.code(), Some(1), "{ended:?}");
-    assert_eq!(ended.stdout, "", "mistakes are for the error output");
+    assert_eq!(ended.stdout, "", "errors go to stderr");
     ended.stderr
 }
 
@@ -37,7 +37,7 @@ fn has(text: &str, parts: &[&str]) {
     }
 }
 
-/// A launch on its free port of this machine alone.
+/// A launch on a free loopback port.
 fn launch() -> Launch {
     let launch = Launch::new();
     let port = launch.port();
@@ -45,7 +45,7 @@ fn launch() -> Launch {
 }
 
 #[test]
-fn the_log_says_where_and_with_what_a_node_runs() {
+fn the_startup_log_has_the_address_and_main_settings() {
     let launch = launch().args("--workers 2 --maxmemory 64mb --maxmemory-policy allkeys-lfu");
     let port = launch.port();
     let node = launch.node();
@@ -157,7 +157,7 @@ fn a_redis_conf_configures_a_node() {
 }
 
 #[test]
-fn environment_variables_configure_a_node_and_flags_go_before_them() {
+fn environment_variables_configure_a_node_and_flags_override_them() {
     let launch = Launch::new();
     let port = launch.port().to_string();
     let mut node =
@@ -167,47 +167,47 @@ fn environment_variables_configure_a_node_and_flags_go_before_them() {
 }
 
 #[test]
-fn wrong_settings_are_named_with_their_place_and_what_is_allowed() {
+fn invalid_settings_are_reported_with_their_location_and_allowed_values() {
     let toml = "[network]\nprot = 1\nport = \"x\"\n[memory]\nmaxmemory-policy = \"allkeys-lur\"\n";
-    let said = refused(Launch::new().file("node.toml", toml).args("node.toml"));
-    has(&said, &["node.toml:2", "prot", "did you mean port?"]);
-    has(&said, &["node.toml:3", "'x'", "1 to 65535"]);
-    has(&said, &["node.toml:5", "allkeys-lur", "allkeys-larder", "noeviction"]);
+    let stderr = refused(Launch::new().file("node.toml", toml).args("node.toml"));
+    has(&stderr, &["node.toml:2", "prot", "did you mean port?"]);
+    has(&stderr, &["node.toml:3", "'x'", "1 to 65535"]);
+    has(&stderr, &["node.toml:5", "allkeys-lur", "allkeys-larder", "noeviction"]);
     let conf = "port 7000\nmaxmemroy 10mb\ntimeout abc\n";
-    let said = refused(Launch::new().file("redis.conf", conf).args("redis.conf"));
-    has(&said, &["redis.conf:2", "did you mean maxmemory?", "redis.conf:3", "'abc'", "seconds"]);
-    let said = refused(Launch::new().args("--prot 7000"));
-    has(&said, &["--prot", "did you mean --port?"]);
-    let said = refused(Launch::new().args("--workers 0"));
-    has(&said, &["--workers", "'0'", "1 to 1024"]);
-    let said = refused(Launch::new().env("LARDER_PORT", "many"));
-    has(&said, &["LARDER_PORT", "'many'", "1 to 65535"]);
-    let said = refused(Launch::new().args("absent.toml"));
-    has(&said, &["absent.toml", "cannot read"]);
-    let said = refused(Launch::new().file("node.toml", "[network\nport = 1\n").args("node.toml"));
-    has(&said, &["node.toml:1"]);
-    let said = refused(Launch::new().args("config explain prot"));
-    has(&said, &["prot", "did you mean port?"]);
+    let stderr = refused(Launch::new().file("redis.conf", conf).args("redis.conf"));
+    has(&stderr, &["redis.conf:2", "did you mean maxmemory?", "redis.conf:3", "'abc'", "seconds"]);
+    let stderr = refused(Launch::new().args("--prot 7000"));
+    has(&stderr, &["--prot", "did you mean --port?"]);
+    let stderr = refused(Launch::new().args("--workers 0"));
+    has(&stderr, &["--workers", "'0'", "1 to 1024"]);
+    let stderr = refused(Launch::new().env("LARDER_PORT", "many"));
+    has(&stderr, &["LARDER_PORT", "'many'", "1 to 65535"]);
+    let stderr = refused(Launch::new().args("absent.toml"));
+    has(&stderr, &["absent.toml", "cannot read"]);
+    let stderr = refused(Launch::new().file("node.toml", "[network\nport = 1\n").args("node.toml"));
+    has(&stderr, &["node.toml:1"]);
+    let stderr = refused(Launch::new().args("config explain prot"));
+    has(&stderr, &["prot", "did you mean port?"]);
 }
 
 #[test]
 fn folders_and_log_files_that_cannot_be_used_are_named() {
-    let said = refused(launch().args("--dir absent/folder"));
-    has(&said, &["absent/folder", "--data-dir"]);
-    let said = refused(launch().args("--logfile absent/server.log"));
-    has(&said, &["absent/server.log", "--logfile"]);
+    let stderr = refused(launch().args("--dir absent/folder"));
+    has(&stderr, &["absent/folder", "--data-dir"]);
+    let stderr = refused(launch().args("--logfile absent/server.log"));
+    has(&stderr, &["absent/server.log", "--logfile"]);
 }
 
 #[test]
-fn a_taken_port_says_so() {
+fn a_port_in_use_is_reported() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
-    let said = refused(Launch::new().args(&format!("--port {} --bind 127.0.0.1", address.port())));
-    has(&said, &[&address.to_string(), "taken", "--port"]);
+    let stderr = refused(Launch::new().args(&format!("--port {} --bind 127.0.0.1", address.port())));
+    has(&stderr, &[&address.to_string(), "taken", "--port"]);
 }
 
 #[test]
-fn signals_end_a_node_once_what_is_in_flight_is_answered() {
+fn a_signal_stops_a_node_after_in_flight_requests_are_answered() {
     const GETS: usize = 20_000;
     for signal in ["TERM", "INT"] {
         // The clients of a busy machine take their time to read all.
@@ -237,8 +237,8 @@ fn signals_end_a_node_once_what_is_in_flight_is_answered() {
 }
 
 #[test]
-fn a_node_that_can_be_reached_heeds_signals() {
-    // Whether a signal comes early enough is chance, so it gets several.
+fn signals_are_handled_as_soon_as_a_node_listens() {
+    // Hitting the startup window is a race, so try several times.
     for _ in 0..20 {
         let mut node = launch().reachable_node();
         node.terminate();
@@ -248,7 +248,7 @@ fn a_node_that_can_be_reached_heeds_signals() {
 }
 
 #[test]
-fn signals_that_are_no_request_to_leave_are_ignored() {
+fn signals_other_than_term_and_int_are_ignored() {
     for signal in ["HUP", "PIPE", "ALRM", "XFSZ"] {
         let mut node = launch().node();
         node.signal(signal);
@@ -264,7 +264,7 @@ fn a_second_interrupt_ends_a_node_at_once() {
     let file = node.folder().join(format!("temp-{}.rdb", node.process_id()));
     assert!(Command::new("mkfifo").arg(&file).status().is_ok_and(|status| status.success()), "a pipe can be made");
     node.signal("INT");
-    wait_until("the first is obeyed", || node.log().contains("SIGINT received: "));
+    wait_until("the first signal is handled", || node.log().contains("SIGINT received: "));
     node.signal("INT");
     assert_eq!(node.wait_for_exit().code(), Some(1), "{}", node.log());
     has(&node.log(), &["SIGINT received again"]);
@@ -285,7 +285,7 @@ fn a_file_size_limit_fails_a_snapshot_and_not_the_node() {
 }
 
 #[test]
-fn a_client_that_waits_does_not_hold_up_the_end() {
+fn a_paused_client_does_not_delay_shutdown() {
     let mut node = launch().node();
     let mut paused = node.connect();
     node.check("CLIENT PAUSE 100000 WRITE", "OK");
@@ -299,7 +299,7 @@ fn a_client_that_waits_does_not_hold_up_the_end() {
 }
 
 #[test]
-fn shutdown_leaves_with_success() {
+fn shutdown_exits_with_status_zero() {
     for command in ["SHUTDOWN NOSAVE", "SHUTDOWN", "SHUTDOWN NOW FORCE"] {
         let mut node = launch().node();
         node.send(command);
@@ -309,7 +309,7 @@ fn shutdown_leaves_with_success() {
 }
 
 #[test]
-fn habits_from_redis_server_are_kept() {
+fn redis_server_flags_work() {
     let launch = Launch::new();
     let (port, folder) = (launch.port(), launch.folder().to_str().unwrap().to_owned());
     // `--data-dir` is what Larder itself calls `--dir`.
@@ -373,14 +373,14 @@ fn a_node_that_works_in_another_folder_rewrites_its_configuration() {
     has(&written(), &[&format!("dir = \"{}\"", data.join("inner").display())]);
 }
 
-/// Has a node log a line.
+/// Makes a node log one line.
 #[track_caller]
 fn log_line(node: &mut Node) {
     node.check("CONFIG SET crash-log-enabled no", "OK");
 }
 
 #[test]
-fn a_rotated_log_file_is_made_anew() {
+fn a_rotated_log_file_is_recreated() {
     let mut node = launch().args("--logfile node.log").node();
     let log = node.folder().join("node.log");
     let (moved, read) = (node.folder().join("node.log.1"), |path| std::fs::read_to_string(path).unwrap_or_default());
@@ -401,13 +401,13 @@ fn a_rotated_log_file_is_made_anew() {
 }
 
 #[test]
-fn a_reader_of_the_log_that_stops_holds_nobody_up() {
+fn a_stalled_log_reader_does_not_block_the_node() {
     const LINES: usize = 10_000;
     let (mut reader, writer) = std::io::pipe().unwrap();
     let mut node = launch().output(writer).node();
     (0..LINES).for_each(|_| log_line(&mut node));
     node.check("SAVE", "OK");
-    // It reads on: the lines that were kept come, and then how many were not.
+    // When reading resumes, the buffered lines arrive, followed by the count of dropped ones.
     let mut text = Vec::new();
     let mut buffer = [0; 64 << 10];
     wait_until("the loss is reported", || {
@@ -439,7 +439,7 @@ fn a_log_file_on_a_full_disk_loses_lines_and_no_more() {
 }
 
 #[test]
-fn a_reader_of_the_log_that_dies_holds_nobody_up() {
+fn a_closed_log_pipe_does_not_block_the_node() {
     let (reader, writer) = std::io::pipe().unwrap();
     let mut node = launch().output(writer).node();
     drop(reader);
@@ -481,7 +481,7 @@ fn the_limit_of_open_files_is_raised_for_the_clients() {
     let node = launch().args("--maxclients 5000").node();
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.process_id()));
     let Ok(limits) = limits else { return };
-    let line = limits.lines().find(|line| line.starts_with("Max open files")).expect("the kernel tells all limits");
+    let line = limits.lines().find(|line| line.starts_with("Max open files")).expect("the kernel lists all limits");
     let numbers: Vec<u64> = line.split_whitespace().filter_map(|word| word.parse().ok()).collect();
     let [soft, hard] = numbers[..] else { panic!("{line}") };
     assert!(soft >= hard.min(5000 + 32), "{line}");
@@ -513,13 +513,13 @@ fn maxclients_is_reduced_to_what_the_limit_of_open_files_allows() {
 }
 
 #[test]
-fn a_node_without_enough_descriptors_for_itself_says_so() {
-    let told = refused(launch().args("--workers 2").open_files(60));
-    has(&told, &["the system allows 60 open files", "needs at least 77", "ulimit -n"]);
+fn a_too_low_open_files_limit_is_reported() {
+    let stderr = refused(launch().args("--workers 2").open_files(60));
+    has(&stderr, &["the system allows 60 open files", "needs at least 77", "ulimit -n"]);
 }
 
 #[test]
-fn it_is_said_why_io_uring_is_not_used() {
+fn the_reason_for_not_using_io_uring_is_reported() {
     let mut node = launch().args("--workers 2 --io-uring no").node();
     let why = "turned off by the setting io-uring";
     assert_eq!(node.info("larder_io_uring"), Some(format!("no, {why}")));

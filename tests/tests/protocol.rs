@@ -94,7 +94,7 @@ fn lengths_of_words_must_be_plain_numbers() {
 }
 
 #[test]
-fn lines_of_lengths_have_a_length() {
+fn length_lines_and_inline_requests_are_bounded() {
     let node = Node::start();
     let long = "1".repeat(64 * 1024 + 1);
     refused(&node, format!("*{long}"), "too big mbulk count string");
@@ -103,7 +103,7 @@ fn lines_of_lengths_have_a_length() {
 }
 
 #[test]
-fn strangers_may_say_little() {
+fn unauthenticated_requests_have_tight_size_limits() {
     let node = Node::start_with(&[("--requirepass", "secret")]);
     refused(&node, "*11\r\n", "unauthenticated multibulk length");
     refused(&node, "*1000000\r\n", "unauthenticated multibulk length");
@@ -119,7 +119,7 @@ fn strangers_may_say_little() {
 }
 
 #[test]
-fn requests_without_words_are_passed_over() {
+fn empty_requests_are_skipped() {
     let node = Node::start();
     for nothing in ["*0\r\n", "*-1\r\n", "*-10\r\n", "\r\n", "\n", "   \r\n", "\t\r\n"] {
         answered(&node, format!("{nothing}PING\r\n{nothing}{nothing}"), "+PONG\r\n");
@@ -127,7 +127,7 @@ fn requests_without_words_are_passed_over() {
 }
 
 #[test]
-fn what_came_before_a_malformed_frame_is_done() {
+fn requests_before_a_malformed_frame_are_executed() {
     let mut node = Node::start();
     let mut client = node.connect();
     client.send_raw("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n*1\r\n$4\r\nPING\r\n*1\r\n!4\r\nPING\r\nSET b 2\r\n");
@@ -179,7 +179,7 @@ fn inline_quotes_must_be_closed() {
 }
 
 #[test]
-fn web_requests_are_cut_without_an_answer() {
+fn http_requests_close_the_connection() {
     let node = Node::start();
     for bytes in ["POST / HTTP/1.1\r\n", "post /\r\n", "Host: localhost\r\n", "*2\r\n$5\r\nhost:\r\n$1\r\nx\r\n"] {
         let mut client = node.connect();
@@ -207,18 +207,18 @@ fn an_unfinished_request_does_nothing() {
     let mut node = Node::start();
     let mut client = node.connect();
     client.send_raw("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nhel");
-    client.connection().finish_sending().expect("the connection stands");
+    client.connection().finish_sending().expect("the connection is open");
     client.expect_closed();
     node.check("EXISTS k", "0");
 }
 
 #[test]
-fn replies_still_come_to_who_has_finished_sending() {
+fn a_half_closed_connection_is_closed_after_its_replies() {
     let node = Node::start();
     let mut client = node.connect();
     client.send_raw("SET k v\r\nGET k\r\n");
     client.expect_raw("+OK\r\n$1\r\nv\r\n");
-    client.connection().finish_sending().expect("the connection stands");
+    client.connection().finish_sending().expect("the connection is open");
     client.expect_closed();
 }
 

@@ -1,4 +1,4 @@
-//! Publish and subscribe between connections: who receives what, in which order, and who is cut off.
+//! Pub/sub between connections: delivery, ordering and output limits.
 
 use larder_tests::texts::arity;
 use larder_tests::{Client, Node, wait_until};
@@ -12,7 +12,7 @@ fn check(client: &mut Client, command: &str, messages: &[&str]) {
 }
 
 #[test]
-fn every_command_counts_its_words() {
+fn every_command_checks_its_arity() {
     let mut node = Node::start();
     for (command, lines) in [
         ("subscribe", &["SUBSCRIBE"][..]),
@@ -78,7 +78,7 @@ fn resp3_brings_messages_between_replies() {
 }
 
 #[test]
-fn who_publishes_to_itself_is_answered_first() {
+fn a_publisher_gets_its_reply_before_its_own_message() {
     let Some(node) = Node::since("7.2") else { return };
     let mut client = node.resp3();
     check(&mut client, "SUBSCRIBE a b", &[r#">["subscribe", "a", 1]"#, r#">["subscribe", "b", 2]"#]);
@@ -89,7 +89,7 @@ fn who_publishes_to_itself_is_answered_first() {
 }
 
 #[test]
-fn those_who_want_no_replies_get_their_messages() {
+fn client_reply_off_does_not_suppress_messages() {
     let mut node = Node::start();
     let mut client = node.connect();
     client.send("CLIENT REPLY OFF");
@@ -127,7 +127,7 @@ fn subscribers_are_listed_counted_and_killed() {
 }
 
 #[test]
-fn who_leaves_without_a_word_is_forgotten() {
+fn a_disconnect_removes_subscriptions() {
     let mut node = Node::start();
     let mut clients: Vec<_> = (0..20).map(|_| node.connect()).collect();
     for client in &mut clients {
@@ -152,7 +152,7 @@ fn subscribers_are_not_idle() {
 }
 
 #[test]
-fn a_subscriber_that_does_not_read_is_cut_at_the_hard_limit() {
+fn a_slow_subscriber_is_disconnected_at_the_hard_limit() {
     let mut node = Node::start();
     node.check("CONFIG SET client-output-buffer-limit 'pubsub 1mb 0 0'", "OK");
     let mut slow = node.connect();
@@ -162,19 +162,19 @@ fn a_subscriber_that_does_not_read_is_cut_at_the_hard_limit() {
     }
     let message = "x".repeat(100_000);
     let mut published = 0;
-    wait_until("the slow one is cut", || {
+    wait_until("the slow one is disconnected", || {
         let receivers = node.int(&format!("PUBLISH a {message}"));
         quick.expect(&format!(r#"["message", "a", "{message}"]"#));
         published += 1;
         receivers == 1
     });
-    assert!(published > 10, "it was cut after {published} messages of 100 kB");
+    assert!(published > 10, "it was disconnected after {published} messages of 100 kB");
     node.check("PUBLISH a short", "1");
     quick.expect(r#"["message", "a", "short"]"#);
 }
 
 #[test]
-fn a_subscriber_that_does_not_read_is_cut_when_it_is_above_the_soft_limit_for_long() {
+fn a_slow_subscriber_is_disconnected_after_the_soft_limit_time() {
     let mut node = Node::start();
     node.check("CONFIG SET client-output-buffer-limit 'pubsub 0 100kb 1'", "OK");
     let mut slow = node.connect();
@@ -184,11 +184,11 @@ fn a_subscriber_that_does_not_read_is_cut_when_it_is_above_the_soft_limit_for_lo
     for _ in 0..20 {
         node.check(&format!("PUBLISH a {message}"), "1");
     }
-    wait_until("the slow one is cut", || node.int("PUBLISH a x") == 0);
+    wait_until("the slow one is disconnected", || node.int("PUBLISH a x") == 0);
 }
 
 #[test]
-fn many_publish_to_many_at_once_and_each_is_heard_in_its_order() {
+fn concurrent_publishers_each_keep_their_order() {
     const PUBLISHERS: usize = 4;
     const SUBSCRIBERS: usize = 4;
     const MESSAGES: usize = 1_000;

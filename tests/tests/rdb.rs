@@ -13,14 +13,14 @@ use std::{env, fs};
 /// How many elements make collections leave their small forms.
 const MANY: usize = 2000;
 
-/// Runs a verb on a file with these bytes, which is called `dump.rdb`.
-fn look(verb: &str, file: &[u8]) -> ProgramOutput {
+/// Runs `larder rdb VERB` on a `dump.rdb` with these bytes.
+fn run_rdb(verb: &str, file: &[u8]) -> ProgramOutput {
     Launch::new().file("dump.rdb", file).args(&format!("rdb {verb} dump.rdb")).run()
 }
 
 #[track_caller]
 fn printed(verb: &str, file: &[u8]) -> String {
-    let ended = look(verb, file);
+    let ended = run_rdb(verb, file);
     assert!(ended.status.success() && ended.stderr.is_empty(), "{ended:?}");
     ended.stdout
 }
@@ -32,7 +32,7 @@ fn has(text: &str, parts: &[&str]) {
     }
 }
 
-/// A key with so many elements, each of them two words where `pairs` says so.
+/// Fills a key with `MANY` elements. `word` returns the arguments for each.
 fn fill(server: &mut Node, command: &str, key: &str, word: impl Fn(usize) -> Vec<String>) {
     let words = [command.to_owned(), key.to_owned()].into_iter().chain((0..MANY).flat_map(word));
     server.call_words(&words.collect::<Vec<_>>());
@@ -68,14 +68,14 @@ fn fill_all(server: &mut Node) {
     server.check("SELECT 0", "OK");
 }
 
-/// What a server saves that does not look at expiry while the test does.
+/// Runs SAVE and returns the file.
 fn saved(server: &mut Node) -> Vec<u8> {
     server.check("SAVE", "OK");
     fs::read(server.folder().join("dump.rdb")).expect("the server has saved")
 }
 
 #[test]
-fn what_redis_saves_is_sound_and_counted() {
+fn a_redis_snapshot_is_valid_and_counted() {
     let Some(mut server) = Node::reference(&[("--maxmemory-policy", "allkeys-lfu")]) else { return };
     server.check("DEBUG SET-ACTIVE-EXPIRE 0", "OK");
     fill_all(&mut server);
@@ -100,7 +100,7 @@ fn what_redis_saves_is_sound_and_counted() {
 }
 
 #[test]
-fn what_valkey_saves_is_sound_and_loaded() {
+fn a_valkey_snapshot_is_valid_and_loads() {
     let Some(mut server) = Node::valkey(&[]) else { return };
     server.check("DEBUG SET-ACTIVE-EXPIRE 0", "OK");
     fill_all(&mut server);
@@ -113,7 +113,7 @@ fn what_valkey_saves_is_sound_and_loaded() {
     for compression in ["yes", "no"] {
         server.check(&format!("CONFIG SET rdbcompression {compression}"), "OK");
         let file = saved(&mut server);
-        let version = server.info("valkey_version").expect("INFO tells the version");
+        let version = server.info("valkey_version").expect("INFO reports the version");
         let text = printed("check", &file);
         has(&text, &["a sound RDB file", "80 of Valkey", &format!("Valkey {version}"), "16, 3 expire, 1 of them"]);
         has(&text, &["db9: 1\n", "libraries of functions: 1\n", "check sum   right"]);
@@ -122,7 +122,7 @@ fn what_valkey_saves_is_sound_and_loaded() {
     }
     let folder = server.folder().to_str().expect("temporary folders have plain names").to_owned();
     let mut larder = Node::start_with(&[("--dir", &folder)]);
-    // What has expired goes from a Valkey that is asked for it.
+    // Valkey deletes the expired key on access.
     assert_eq!(check_alike(&[&server, &larder]), 15);
     larder.check("GET gone", "nil");
     for line in [
@@ -144,17 +144,17 @@ fn a_file_that_was_damaged_or_cut_short_is_refused() {
     let mut damaged = file.clone();
     let hello = file.windows(5).position(|bytes| bytes == b"hello").expect("short strings are not compressed");
     damaged[hello] ^= 0x10;
-    for (bytes, said) in [(&damaged[..], "the checksum is"), (&file[..middle], "the file ends at byte")] {
+    for (bytes, message) in [(&damaged[..], "the checksum is"), (&file[..middle], "the file ends at byte")] {
         for verb in ["check", "stats"] {
-            let ended = look(verb, bytes);
+            let ended = run_rdb(verb, bytes);
             assert_eq!((ended.status.code(), ended.stdout.as_str()), (Some(1), ""), "{ended:?}");
-            has(&ended.stderr, &["dump.rdb: ", "byte ", said]);
+            has(&ended.stderr, &["dump.rdb: ", "byte ", message]);
         }
     }
 }
 
 #[test]
-fn files_that_are_none_are_told_apart() {
+fn missing_empty_and_foreign_files_get_distinct_errors() {
     let refused = |args: &str| {
         let ended = Launch::new().file("empty.rdb", "").file("node.toml", "[network]\n").args(args).run();
         assert_eq!((ended.status.code(), ended.stdout.as_str()), (Some(1), ""), "{ended:?}");
@@ -215,9 +215,9 @@ fn run_all(server: &mut Node, lines: &[&str]) {
 }
 
 /// The file that a server saves after these commands, or the one that stands in for it.
-fn file_of(make: ServerKind, lines: &[&str], name: &str) -> Vec<u8> {
+fn file_of(kind: ServerKind, lines: &[&str], name: &str) -> Vec<u8> {
     let stand_in = Path::new(env!("CARGO_MANIFEST_DIR")).join("files").join(name);
-    let Some(mut server) = make.start(&[]) else { return fs::read(stand_in).expect("it is checked in") };
+    let Some(mut server) = kind.start(&[]) else { return fs::read(stand_in).expect("it is checked in") };
     run_all(&mut server, lines);
     let file = saved(&mut server);
     if env::var_os("UPDATE_FILES").is_some() {
@@ -237,23 +237,23 @@ fn started_with(file: &[u8]) -> Node {
 fn files_of_all_servers_are_loaded() {
     let Some(mut expected) = Node::larder() else { return };
     run_all(&mut expected, SAMPLE);
-    for (make, name) in [
+    for (kind, name) in [
         (ServerKind::Redis, "redis-7.0.rdb"),
         (ServerKind::Redis8, "redis-8.8.rdb"),
         (ServerKind::Valkey, "valkey-9.1.rdb"),
     ] {
-        let larder = started_with(&file_of(make, SAMPLE, name));
-        assert_eq!(check_alike(&[&expected, &larder]), 11, "{make:?}");
+        let larder = started_with(&file_of(kind, SAMPLE, name));
+        assert_eq!(check_alike(&[&expected, &larder]), 11, "{kind:?}");
     }
 }
 
 #[test]
 fn all_servers_load_what_larder_has() {
-    for make in [ServerKind::Redis, ServerKind::Redis8, ServerKind::Valkey] {
+    for kind in [ServerKind::Redis, ServerKind::Redis8, ServerKind::Valkey] {
         let Some(mut larder) = Node::larder() else { return };
         run_all(&mut larder, SAMPLE);
         let folder = larder.folder().to_str().expect("temporary folders have plain names").to_owned();
-        if make == ServerKind::Redis {
+        if kind == ServerKind::Redis {
             // Redis 7.0 does not read the format of SAVE, but that of snapshots for replicas.
             let port = larder.address().port().to_string();
             let mut backup = Command::new("redis-cli");
@@ -263,35 +263,35 @@ fn all_servers_load_what_larder_has() {
         } else {
             larder.check("SAVE", "OK");
         }
-        let Some(server) = make.start(&[("--dir", &folder)]) else { continue };
-        assert_eq!(check_alike(&[&larder, &server]), 11, "{make:?}");
+        let Some(server) = kind.start(&[("--dir", &folder)]) else { continue };
+        assert_eq!(check_alike(&[&larder, &server]), 11, "{kind:?}");
     }
 }
 
 #[test]
 fn payloads_are_restored_on_both_sides() {
-    for make in [ServerKind::Redis, ServerKind::Redis8, ServerKind::Valkey] {
+    for kind in [ServerKind::Redis, ServerKind::Redis8, ServerKind::Valkey] {
         let Some(mut larder) = Node::larder() else { return };
         run_all(&mut larder, SAMPLE);
-        let (Some(mut server), mut last) = (make.start(&[]), Node::start()) else { continue };
+        let (Some(mut server), mut last) = (kind.start(&[]), Node::start()) else { continue };
         for [from, to] in [[0, 1], [1, 2]] {
             let nodes = [&mut larder, &mut server, &mut last];
             let keys = nodes[from].call("KEYS *");
-            for key in keys.as_slice().expect("KEYS answers an array") {
+            for key in keys.as_slice().expect("KEYS returns an array") {
                 let key = key.as_bytes().expect("keys are texts");
                 let payload = nodes[from].call_words(&[b"DUMP", key]);
                 let expiry = render(&nodes[from].call_words(&[b"PEXPIRETIME", key])).replace("-1", "0");
-                let payload = payload.as_bytes().expect("DUMP answers a text");
+                let payload = payload.as_bytes().expect("DUMP returns a string");
                 let restored = nodes[to].call_words(&[b"RESTORE", key, expiry.as_bytes(), payload, b"ABSTTL"]);
-                assert_eq!(render(&restored), "OK", "{} to {make:?}", key.escape_ascii());
+                assert_eq!(render(&restored), "OK", "{} to {kind:?}", key.escape_ascii());
             }
         }
-        assert_eq!(check_alike(&[&larder, &server, &last]), 11, "{make:?}");
+        assert_eq!(check_alike(&[&larder, &server, &last]), 11, "{kind:?}");
     }
 }
 
 #[test]
-fn what_only_redis_8_has_costs_no_other_key() {
+fn unsupported_redis_8_types_do_not_affect_other_keys() {
     let file = file_of(ServerKind::Redis8, SAMPLE_OF_REDIS_8, "redis-8.8-only.rdb");
     let mut larder = started_with(&file);
     larder.check("DBSIZE", "4");

@@ -1,4 +1,4 @@
-//! That a node bears what clients do to it: very many of them, greedy ones, slow ones, broken ones.
+//! A node withstands very many clients, and greedy, slow or broken ones.
 
 use larder_client::resp::{Reply, encode_request};
 use larder_tests::load::{
@@ -46,7 +46,7 @@ fn ten_thousand_idle_connections_are_held_at_little_cost() {
     let mut node = Node::start_with(&[("--workers", "2"), ("--maxclients", "10100")]);
     let before = resident_bytes(node.process_id());
     let connect = || {
-        let mut stream = TcpStream::connect(node.address()).expect("a connection stands");
+        let mut stream = TcpStream::connect(node.address()).expect("the connection is open");
         // A request each, so that buffers are made and given back.
         stream.write_all(b"PING\r\n").expect("a request is taken");
         let mut pong = [0; 7];
@@ -69,7 +69,7 @@ fn ten_thousand_idle_connections_are_held_at_little_cost() {
     wait_until("all are gone", || node.info("connected_clients").as_deref() == Some("1"));
 }
 
-/// CPU time that a node uses while nothing is asked of it.
+/// CPU time that an idle node uses in two seconds.
 fn idle_cpu_time(node: &Node) -> Option<Duration> {
     const SPAN: Duration = Duration::from_secs(2);
     let before = cpu_time(node.process_id())?;
@@ -85,7 +85,7 @@ fn ten_thousand_blocked_connections_cost_nothing_while_idle() {
     let idle = idle_cpu_time(&node);
     let address = node.address();
     let block = |number: usize| {
-        let mut stream = TcpStream::connect(address).expect("a connection stands");
+        let mut stream = TcpStream::connect(address).expect("the connection is open");
         let timeout = if number.is_multiple_of(2) { 0 } else { 1_000 + number };
         stream.write_all(format!("BLPOP q {timeout}\r\n").as_bytes()).expect("a request is taken");
         stream
@@ -143,7 +143,7 @@ fn fill(node: &mut Node, kind: &str) {
 
 #[test]
 fn a_huge_collection_is_freed_without_a_stall() {
-    // Of the worker's CPU time. To free such a collection takes several times as much.
+    // Limits on the worker's CPU time. Freeing such a collection takes several times as long.
     const WORK_MAX: Duration = Duration::from_millis(20);
     const PING_MAX: Duration = Duration::from_micros(50);
     let mut node = start("1");
@@ -190,7 +190,7 @@ fn a_huge_collection_is_freed_without_a_stall() {
 }
 
 #[test]
-fn clients_beyond_maxclients_are_told_and_the_others_go_on() {
+fn clients_beyond_maxclients_get_an_error_and_the_others_are_served() {
     let mut node = Node::start();
     node.check("CONFIG SET maxclients 20", "OK");
     let mut kept: Vec<_> = (0..19).map(|_| node.connect()).collect();
@@ -208,7 +208,7 @@ fn clients_beyond_maxclients_are_told_and_the_others_go_on() {
 }
 
 #[test]
-fn a_client_that_never_reads_is_cut_and_keeps_no_other_waiting() {
+fn a_client_that_never_reads_is_disconnected_and_delays_no_other() {
     let mut node = start("1");
     node.check("CONFIG SET client-output-buffer-limit 'normal 2mb 0 0'", "OK");
     node.call_words(&[&b"SET"[..], b"k", &[b'x'; 10_000]]);
@@ -220,7 +220,7 @@ fn a_client_that_never_reads_is_cut_and_keeps_no_other_waiting() {
             let id = client.int("CLIENT ID");
             // It is cut before it has sent everything.
             let _ = client.connection().send_raw(&wire);
-            wait_until("the greedy client is cut", || !is_connected(&mut node, id));
+            wait_until("the greedy client is disconnected", || !is_connected(&mut node, id));
         }
     });
     check_reply_times("beside a client that never reads", waits);
@@ -229,7 +229,7 @@ fn a_client_that_never_reads_is_cut_and_keeps_no_other_waiting() {
 }
 
 #[test]
-fn a_client_above_its_soft_limit_is_cut_after_its_time() {
+fn a_client_above_the_soft_limit_is_disconnected_after_its_time() {
     let mut node = Node::start();
     node.check("CONFIG SET client-output-buffer-limit 'normal 1gb 1mb 1'", "OK");
     node.call_words(&[&b"SET"[..], b"k", &vec![b'x'; 1 << 20]]);
@@ -237,9 +237,9 @@ fn a_client_above_its_soft_limit_is_cut_after_its_time() {
     let id = greedy.int("CLIENT ID");
     let start = Instant::now();
     greedy.send_raw(requests(20, |_| vec!["GET", "k"]));
-    wait_until("the greedy client is cut", || !is_connected(&mut node, id));
-    assert!(start.elapsed() >= Duration::from_secs(1), "it was cut after {:?}", start.elapsed());
-    // Who reads is not cut, however much comes.
+    wait_until("the greedy client is disconnected", || !is_connected(&mut node, id));
+    assert!(start.elapsed() >= Duration::from_secs(1), "it was disconnected after {:?}", start.elapsed());
+    // A client that reads stays connected, however much it receives.
     let mut reader = node.connect();
     for _ in 0..100 {
         assert_eq!(reader.call("GET k").as_bytes().map(<[u8]>::len), Some(1 << 20));
@@ -247,20 +247,20 @@ fn a_client_above_its_soft_limit_is_cut_after_its_time() {
 }
 
 #[test]
-fn an_output_limit_holds_for_what_lies_there_already() {
+fn a_new_output_limit_applies_to_buffered_replies() {
     let mut node = Node::start();
     node.call_words(&[&b"SET"[..], b"k", &vec![b'x'; 1 << 20]]);
     let mut greedy = node.connect();
     let id = greedy.int("CLIENT ID");
     greedy.send_raw(requests(30, |_| vec!["GET", "k"]));
-    wait_until("replies lie there", || node.text(&format!("CLIENT LIST ID {id}")).contains("cmd=get"));
+    wait_until("replies are buffered", || node.text(&format!("CLIENT LIST ID {id}")).contains("cmd=get"));
     assert!(is_connected(&mut node, id));
     node.check("CONFIG SET client-output-buffer-limit 'normal 1mb 0 0'", "OK");
-    wait_until("the greedy client is cut", || !is_connected(&mut node, id));
+    wait_until("the greedy client is disconnected", || !is_connected(&mut node, id));
 }
 
 #[test]
-fn an_endless_request_is_cut() {
+fn an_endless_request_closes_the_connection() {
     let mut node = start("1");
     node.check("CONFIG SET client-query-buffer-limit 2mb", "OK");
     let mut other = node.connect();
@@ -277,7 +277,7 @@ fn an_endless_request_is_cut() {
 }
 
 #[test]
-fn an_endless_transaction_is_cut() {
+fn an_endless_transaction_closes_the_connection() {
     let mut node = start("1");
     node.check("CONFIG SET client-query-buffer-limit 2mb", "OK");
     let mut endless = node.connect();
@@ -290,7 +290,7 @@ fn an_endless_transaction_is_cut() {
         queued += 10;
         assert!(queued < 1_000, "{queued} commands of 10 kB are queued");
     }
-    assert!(queued > 150, "it was cut after {queued} commands of 10 kB");
+    assert!(queued > 150, "it was disconnected after {queued} commands of 10 kB");
     assert_eq!(node.info_number("larder_clients_cut_for_input"), 1);
     node.check("EXISTS k", "0");
 }
@@ -324,7 +324,7 @@ fn a_batch_of_huge_replies_is_not_made_beyond_the_output_limit() {
     let id = greedy.int("CLIENT ID");
     // They are read at once, and would come to half a gigabyte.
     greedy.send_raw(requests(64, |_| vec!["GET", "k"]));
-    wait_until("the greedy client is cut", || !is_connected(&mut node, id));
+    wait_until("the greedy client is disconnected", || !is_connected(&mut node, id));
     let peak = peak_bytes(node.process_id()).unwrap_or(0);
     assert!(peak.saturating_sub(before) < 128 << 20, "{} MiB more than before", (peak - before) >> 20);
     node.check("STRLEN k", "8388608");
@@ -345,7 +345,7 @@ fn a_request_may_come_in_single_bytes() {
 }
 
 #[test]
-fn an_announced_word_takes_no_memory_when_its_sender_leaves() {
+fn an_unfinished_bulk_string_is_freed_on_disconnect() {
     let mut node = Node::start();
     let Some(before) = resident_bytes(node.process_id()) else { return };
     for _ in 0..200 {
@@ -361,7 +361,7 @@ fn an_announced_word_takes_no_memory_when_its_sender_leaves() {
 }
 
 #[test]
-fn clients_that_come_and_go_keep_no_other_waiting() {
+fn connection_churn_delays_no_other_client() {
     let mut node = start("2");
     let address = node.address();
     let mut other = node.connect();
@@ -370,8 +370,8 @@ fn clients_that_come_and_go_keep_no_other_waiting() {
             for _ in 0..4 {
                 scope.spawn(|| {
                     for number in 0..250 {
-                        let mut stream = TcpStream::connect(address).expect("a connection stands");
-                        // Some leave without a word, some in the middle of one, some with a reply under way.
+                        let mut stream = TcpStream::connect(address).expect("the connection is open");
+                        // Clients disconnect before a request, in the middle of one, or before reading the reply.
                         let bytes: &[u8] = [&b""[..], b"*2\r\n$3\r\nGE", b"PING\r\n"][number % 3];
                         stream.write_all(bytes).expect("a few bytes are taken");
                     }
@@ -421,7 +421,7 @@ fn a_pause_holds_all_workers_back_until_it_is_ended() {
         client.send(&format!("SET k{number} v"));
         client.send("PING");
     }
-    // Each has sent 41 bytes.
+    // Each has sent 42 bytes.
     wait_until("all requests are there", || node.text("CLIENT LIST").matches("qbuf=42").count() == 6);
     node.check("CLIENT UNPAUSE", "OK");
     for client in &mut clients {
@@ -467,7 +467,7 @@ fn a_monitor_sees_the_commands_of_all_workers() {
 }
 
 #[test]
-fn a_monitor_that_does_not_read_is_cut() {
+fn a_monitor_that_does_not_read_is_disconnected() {
     let mut node = start("2");
     node.check("CONFIG SET client-output-buffer-limit 'pubsub 1mb 0 0'", "OK");
     let mut monitor = node.connect();
@@ -476,14 +476,14 @@ fn a_monitor_that_does_not_read_is_cut() {
     let mut client = node.connect();
     let value = "x".repeat(10_000);
     let mut written = 0;
-    wait_until("the monitor is cut", || {
+    wait_until("the monitor is disconnected", || {
         for _ in 0..50 {
             client.check(&format!("SET k {value}"), "OK");
             written += 1;
         }
         !is_connected(&mut node, id)
     });
-    assert!(written >= 100, "it was cut after {written} commands of 10 kB");
+    assert!(written >= 100, "it was disconnected after {written} commands of 10 kB");
     client.check("PING", "PONG");
     assert!(node.info_number("larder_clients_cut_for_output") >= 1);
 }
@@ -508,14 +508,14 @@ fn whole_databases_change_while_others_write() {
             admin.check("CONFIG SET maxmemory-samples 6", "OK");
         }
         over.store(true, Relaxed);
-        let rounds: usize = writers.into_iter().map(|writer| writer.join().expect("a writer ends well")).sum();
+        let rounds: usize = writers.into_iter().map(|writer| writer.join().expect("a writer does not fail")).sum();
         assert!(rounds > 0);
     });
     node.check("FLUSHALL", "OK");
     node.check("DBSIZE", "0");
 }
 
-/// Writes and reads in pipelines; every request has to be answered, with what can be true.
+/// Writes and reads in pipelines, and checks that every reply is a possible one.
 fn write_until(client: &mut Client, number: usize, over: &AtomicBool) -> usize {
     const DEPTH: usize = 50;
     let mut rounds = 0;
@@ -541,7 +541,7 @@ fn a_sleep_holds_the_whole_node() {
     let mut others: Vec<_> = (0..4).map(|_| node.connect()).collect();
     node.send("DEBUG SLEEP 0.3");
     let start = Instant::now();
-    // Whoever is asked before the sleep has begun answers at once, so it is asked until one had to wait.
+    // A PING before the sleep starts returns at once, so keep sending them.
     let longest = AtomicBool::new(false);
     thread::scope(|scope| {
         for client in &mut others {
@@ -561,7 +561,7 @@ fn a_sleep_holds_the_whole_node() {
 }
 
 #[test]
-fn more_clients_than_the_system_allows_are_refused_in_words() {
+fn maxclients_above_the_system_limit_is_rejected() {
     let Some(mut node) = Node::larder() else { return };
     node.check_matches(
         "CONFIG SET maxclients 4000000000",

@@ -1,4 +1,4 @@
-//! Rules, as plain cache-aside clients meet them: GET, and if there is nothing, ask the database and SET. None of them knows of a rule.
+//! Cache rules as seen by plain cache-aside clients: GET, and on a miss query the database and SET.
 
 use larder_tests::random::{Random, seed};
 use larder_tests::{Client, Launch, Node, wait_until};
@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A database that takes its time, and counts what it is asked.
+/// A slow database that counts its queries.
 #[derive(Default)]
 struct Origin {
     queries: AtomicUsize,
@@ -25,8 +25,8 @@ impl Origin {
 
     fn query(&self, key: &str) -> String {
         let number = self.queries.fetch_add(1, Relaxed);
-        *self.by_key.lock().expect("nobody panics who holds it").entry(key.to_owned()).or_default() += 1;
-        // What a query takes, not what a test waits for.
+        *self.by_key.lock().expect("the lock is not poisoned").entry(key.to_owned()).or_default() += 1;
+        // Simulates query latency.
         thread::sleep(self.takes);
         format!("value-{number}")
     }
@@ -34,15 +34,15 @@ impl Origin {
 
 /// What one client saw.
 #[derive(Default)]
-struct Seen {
+struct ReadStats {
     gets: usize,
     /// The longest a GET took.
     longest: Duration,
 }
 
 /// Reads one key until the time is over.
-fn read_through_origin(client: &mut Client, origin: &Origin, until: Instant, ttl_ms: u64) -> Seen {
-    let mut seen = Seen::default();
+fn read_through_origin(client: &mut Client, origin: &Origin, until: Instant, ttl_ms: u64) -> ReadStats {
+    let mut seen = ReadStats::default();
     while Instant::now() < until {
         let begin = Instant::now();
         let value = client.call("GET hot:page");
@@ -57,7 +57,7 @@ fn read_through_origin(client: &mut Client, origin: &Origin, until: Instant, ttl
     seen
 }
 
-/// Has many clients read one key for some of its lifetimes. Returns the queries, and the longest a GET took.
+/// Reads one key from many clients for five TTLs. Returns the number of queries and the slowest GET.
 fn flood(rule: Option<&str>, clients: usize) -> (usize, Duration) {
     const TTL_MS: u64 = 500;
     const LASTS: Duration = Duration::from_millis(5 * TTL_MS);
@@ -67,7 +67,7 @@ fn flood(rule: Option<&str>, clients: usize) -> (usize, Duration) {
     }
     let origin = Origin::taking(100);
     let until = Instant::now() + LASTS;
-    let seen: Vec<Seen> = thread::scope(|scope| {
+    let seen: Vec<ReadStats> = thread::scope(|scope| {
         let read = |_| {
             let (mut client, origin) = (node.connect(), &origin);
             scope.spawn(move || read_through_origin(&mut client, origin, until, TTL_MS))
@@ -83,9 +83,9 @@ fn flood(rule: Option<&str>, clients: usize) -> (usize, Duration) {
 }
 
 #[test]
-fn a_flood_on_a_hot_key_asks_the_database_once_per_lifetime() {
+fn a_hot_key_is_loaded_once_per_ttl() {
     const CLIENTS: usize = 200;
-    /// It lives five times, and once more at the edges.
+    /// Five TTLs, plus one for the boundaries.
     const LIVES: usize = 6;
     let (without, _) = flood(None, CLIENTS);
     assert!(without > 5 * LIVES, "{without} queries without a rule");
@@ -98,7 +98,7 @@ fn a_flood_on_a_hot_key_asks_the_database_once_per_lifetime() {
 }
 
 #[test]
-fn absent_keys_are_asked_for_once_while_they_count_as_absent() {
+fn an_absent_key_is_loaded_once_per_negative_ttl() {
     const CLIENTS: usize = 20;
     const KEYS: usize = 200;
     let seed = seed();
@@ -124,24 +124,24 @@ fn absent_keys_are_asked_for_once_while_they_count_as_absent() {
             });
         }
     });
-    let by_key = origin.by_key.lock().expect("nobody panics who holds it");
+    let by_key = origin.by_key.lock().expect("the lock is not poisoned");
     assert_eq!(by_key.len(), KEYS);
     assert!(by_key.values().all(|queries| *queries == 1), "{by_key:?}");
 }
 
-/// What plain clients meet that read keys a database has, while random ones are asked for, too.
+/// The result of reading existing keys mixed with random absent ones.
 struct MissFlood {
     /// Queries for keys that the database does not have, and the most for one of them.
     outside: usize,
     most: usize,
-    /// Of the keys that it has, in the second half.
+    /// Of the existing keys, in the second half of the run.
     hit_ratio: f64,
 }
 
 /// Keys that the database has.
 const REAL: usize = 50_000;
 
-/// Has clients read keys that there are, the lower their numbers the more, and in between so many random ones.
+/// Reads existing keys, skewed to low numbers, mixed with `random_keys` absent ones.
 fn flood_with_misses(node: &Node, random_keys: usize) -> MissFlood {
     const CLIENTS: usize = 4;
     const READS: usize = 100_000;
@@ -154,17 +154,17 @@ fn flood_with_misses(node: &Node, random_keys: usize) -> MissFlood {
             scope.spawn(move || {
                 let mut random = Random::new(seed + number as u64);
                 let value = "v".repeat(1000);
-                let (mut reads, mut asked) = (READS / CLIENTS, random_keys / CLIENTS);
-                let all = reads + asked;
-                while reads + asked > 0 {
-                    if random.below(reads + asked) < asked {
-                        asked -= 1;
+                let (mut reads, mut random_reads) = (READS / CLIENTS, random_keys / CLIENTS);
+                let all = reads + random_reads;
+                while reads + random_reads > 0 {
+                    if random.below(reads + random_reads) < random_reads {
+                        random_reads -= 1;
                         let key = (REAL + random.below(1 << 40)) as u64;
                         if client.call(&format!("GET item:{key}")).as_bytes().is_none() {
-                            *outside.lock().expect("nobody panics who holds it").entry(key).or_default() += 1;
+                            *outside.lock().expect("the lock is not poisoned").entry(key).or_default() += 1;
                             client.check(&format!("SET item:{key} (none) EX 600"), "OK");
                         }
-                        // Who attacks asks again.
+                        // An attacker repeats the request.
                         assert!(
                             client.call(&format!("GET item:{key}")).as_bytes().is_none_or(|value| value == b"(none)")
                         );
@@ -175,7 +175,7 @@ fn flood_with_misses(node: &Node, random_keys: usize) -> MissFlood {
                     let key = random.below(below);
                     let found = client.call(&format!("GET item:{key}"));
                     assert_ne!(found.as_bytes(), Some(&b"(none)"[..]), "item:{key} is there");
-                    let is_late = reads + asked < all / 2;
+                    let is_late = reads + random_reads < all / 2;
                     gets.fetch_add(usize::from(is_late), Relaxed);
                     match found.as_bytes() {
                         Some(_) => _ = hits.fetch_add(usize::from(is_late), Relaxed),
@@ -185,7 +185,7 @@ fn flood_with_misses(node: &Node, random_keys: usize) -> MissFlood {
             });
         }
     });
-    let outside = outside.into_inner().expect("nobody panics who holds it");
+    let outside = outside.into_inner().expect("the lock is not poisoned");
     MissFlood {
         outside: outside.values().sum(),
         most: outside.values().max().copied().unwrap_or_default(),
@@ -195,15 +195,15 @@ fn flood_with_misses(node: &Node, random_keys: usize) -> MissFlood {
 
 /// `LARDER_RANDOM_KEYS=1000000 cargo test -p larder-tests --test rules -- --nocapture random_keys` asks for a million.
 #[test]
-fn random_keys_reach_no_database_that_a_guard_stands_before() {
+fn random_keys_never_reach_a_guarded_database() {
     const RATE: f64 = 1e-9;
     const MEMORY: &str = "20mb";
     let keys = std::env::var("LARDER_RANDOM_KEYS").map_or(20_000, |keys| keys.parse().expect("it is a number"));
     let rule = "absent-value (none) negative-ttl 10m";
-    let show = |what: &str, siege: &MissFlood| {
+    let show = |what: &str, flooded: &MissFlood| {
         println!(
             "{keys} random keys, {what}: {} queries for them, {} for one at most; {:.4} of the GETs of real keys hit",
-            siege.outside, siege.most, siege.hit_ratio
+            flooded.outside, flooded.most, flooded.hit_ratio
         );
     };
     let guarded = || {
@@ -219,14 +219,14 @@ fn random_keys_reach_no_database_that_a_guard_stands_before() {
         node.check(&format!("CACHE.RULE SET item: {rule} guard items"), "OK");
         node
     };
-    let calm = flood_with_misses(&guarded(), 0);
-    show("none asked for", &calm);
+    let baseline = flood_with_misses(&guarded(), 0);
+    show("none asked for", &baseline);
     let mut node = guarded();
-    let siege = flood_with_misses(&node, keys);
-    show("a guard", &siege);
+    let flooded = flood_with_misses(&node, keys);
+    show("a guard", &flooded);
     println!("{}", node.text("CACHE.GUARD INFO items"));
-    assert_eq!(siege.outside, 0);
-    assert!(siege.hit_ratio > calm.hit_ratio - 0.02, "{} where it was {}", siege.hit_ratio, calm.hit_ratio);
+    assert_eq!(flooded.outside, 0);
+    assert!(flooded.hit_ratio > baseline.hit_ratio - 0.02, "{} where it was {}", flooded.hit_ratio, baseline.hit_ratio);
     // All filters are there, though other keys had to make room.
     assert!(node.info_number("evicted_keys") > 0);
     assert!(node.text("CACHE.GUARD INFO items").contains("16384"));
@@ -236,7 +236,7 @@ fn random_keys_reach_no_database_that_a_guard_stands_before() {
     let without = flood_with_misses(&node, keys);
     show("no guard", &without);
     assert!(without.outside > keys * 99 / 100);
-    assert_eq!(without.most, 1, "one was asked for again");
+    assert_eq!(without.most, 1, "an absent key was loaded twice");
 }
 
 #[test]
@@ -284,7 +284,7 @@ fn callers_that_share_a_connection_load_a_key_once() {
 
 /// Clients that share one connection among many callers may each have what the other waits for.
 #[test]
-fn a_get_that_waits_holds_up_nothing_that_comes_behind_it() {
+fn a_waiting_get_does_not_delay_pipelined_commands() {
     let node = Node::start_with(&[("--rule", "hot: lease on lease-wait 10m lease-time 10m")]);
     let (mut one, mut other) = (node.connect(), node.connect());
     one.check("GET hot:a", "nil");
@@ -299,7 +299,7 @@ fn a_get_that_waits_holds_up_nothing_that_comes_behind_it() {
     other.expect("\"1\"");
     other.check("SET hot:b 2", "OK");
     third.check("MGET hot:a hot:b", r#"["1", "2"]"#);
-    // What comes then waits for as long as it says itself.
+    // A blocking command behind the GET keeps its own timeout.
     third.check("DEL hot:a", "1");
     third.check("GET hot:a", "nil");
     one.send("GET hot:a");
@@ -310,7 +310,7 @@ fn a_get_that_waits_holds_up_nothing_that_comes_behind_it() {
 }
 
 #[test]
-fn rules_stand_in_files_and_flags_and_mistakes_are_told_with_their_place() {
+fn rules_load_from_files_and_flags_and_errors_name_the_line() {
     let mut node = Node::start_with(&[("--rule", "hot: lease on")]);
     node.check("CACHE.RULE LIST", r#"["hot:", ["lease", "on"]]"#);
     let toml = "[[rule]]\nprefix = \"hot:\"\nlease = true\nttl-jitter = \"20%\"\n\n[[rule]]\nprefix = \"cold:\"\nttl-jitter = 5\n";
@@ -333,8 +333,8 @@ fn rules_stand_in_files_and_flags_and_mistakes_are_told_with_their_place() {
         ),
     ] {
         let ended = Launch::new().file("node.toml", text).args("node.toml").run();
-        let told = format!("{}{}", ended.stdout, ended.stderr);
-        assert!(!ended.status.success() && told.contains(expected), "{text}: {told}");
+        let output = format!("{}{}", ended.stdout, ended.stderr);
+        assert!(!ended.status.success() && output.contains(expected), "{text}: {output}");
     }
 }
 
@@ -418,12 +418,12 @@ fn soft_ttls_and_guards_survive_a_restart() {
     node.connect().check("GET hot:1", "v");
 }
 
-/// Keys that are given one tag at a time.
+/// Keys tagged per pipeline.
 const TAGGED_AT_ONCE: usize = 1000;
 
-/// `LARDER_TAGGED_KEYS=1000000` makes as many, and prints how long it takes to declare them wrong.
+/// `LARDER_TAGGED_KEYS=1000000` sets the number of keys. Prints the time to invalidate them.
 #[test]
-fn a_tag_of_many_keys_is_declared_wrong_in_one_go() {
+fn one_command_invalidates_a_large_tag() {
     let keys: usize = std::env::var("LARDER_TAGGED_KEYS").map_or(50_000, |keys| keys.parse().expect("a number"));
     let node = Node::start();
     let mut client = node.connect();
@@ -438,12 +438,12 @@ fn a_tag_of_many_keys_is_declared_wrong_in_one_go() {
     let begin = Instant::now();
     client.check("CACHE.INVALIDATE shop", &keys.to_string());
     let took = begin.elapsed();
-    // None is read, though next to none has been swept.
+    // No key is readable, although few have been swept yet.
     for _ in 0..1000 {
         let begin = Instant::now();
         other.check(&format!("GET page:{}", random.below(keys)), "nil");
         longest = longest.max(begin.elapsed());
     }
     client.check("DBSIZE", "0");
-    println!("{keys} keys were declared wrong in {took:.1?}; the longest GET behind that took {longest:.1?}");
+    println!("{keys} keys were invalidated in {took:.1?}; the slowest GET afterwards took {longest:.1?}");
 }

@@ -1,4 +1,4 @@
-//! Scripts of clients on all workers: each runs as one, whatever it reaches for.
+//! Scripts on several workers: each is atomic, whichever keys it accesses.
 
 use larder_tests::chain::{follow, settle};
 use larder_tests::random::Random;
@@ -10,7 +10,7 @@ use std::thread;
 /// Keys in different slots, so in different stripes.
 const ACCOUNTS: usize = 24;
 
-/// What each holds at first.
+/// The initial balance of each account.
 const DEPOSIT: i64 = 1000;
 
 const TRANSFERS: usize = 1500;
@@ -81,7 +81,7 @@ fn no_reader_ever_sees_a_part_of_a_script() {
             .collect();
         let moved: Vec<_> = movers.into_iter().map(thread::ScopedJoinHandle::join).collect();
         over.store(true, Relaxed);
-        moved.into_iter().for_each(|ended| ended.expect("seen above"));
+        moved.into_iter().for_each(|ended| ended.expect("the thread does not panic"));
     });
     assert_eq!(eval(&mut node, SUM, &names, &[]), total);
 }
@@ -108,7 +108,7 @@ fn a_script_that_never_ends_is_ended_by_another_worker() {
             .collect();
         runs.check_matches("EVAL \"while true do end\" 0", "ERR Script killed by user with SCRIPT KILL... script: *");
         is_ended.store(true, Relaxed);
-        assert!(killers.into_iter().map(|killer| killer.join().expect("seen above")).sum::<usize>() > 0);
+        assert!(killers.into_iter().map(|killer| killer.join().expect("the thread does not panic")).sum::<usize>() > 0);
     });
     runs.check("EVAL \"return 1\" 0", "1");
 }
@@ -134,12 +134,12 @@ fn a_replica_has_what_scripts_have_written() {
     );
 }
 
-/// What Redis answers to everybody while a script takes too long.
+/// Redis's reply to all clients while a script is busy.
 const BUSY: &str = "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
 
 const KILLED: &str = "ERR Script killed by user with SCRIPT KILL... script: *";
 
-/// A server whose two workers have ten idle connections each, and soon say that a script takes too long.
+/// A server with two workers, ten idle connections on each, and a short busy threshold.
 fn server_with_idle_connections() -> (Node, Vec<Client>) {
     let mut node = Node::with_workers(2);
     node.check("CONFIG SET busy-reply-threshold 100", "OK");
@@ -148,7 +148,7 @@ fn server_with_idle_connections() -> (Node, Vec<Client>) {
     (node, idle)
 }
 
-/// Has a script run that takes too long, and returns its connection once others hear of it.
+/// Starts a long script, and returns its connection once other clients get BUSY.
 fn run_for_long(node: &mut Node, script: &str) -> Client {
     let mut runs = node.connect();
     runs.send(&format!("EVAL \"{script}\" 1 a"));
@@ -157,7 +157,7 @@ fn run_for_long(node: &mut Node, script: &str) -> Client {
 }
 
 #[test]
-fn everybody_is_answered_while_a_script_takes_too_long() {
+fn all_clients_get_busy_while_a_script_runs_too_long() {
     let (mut node, mut idle) = server_with_idle_connections();
     for script in
         ["while true do end", "while true do redis.call('get', KEYS[1]) end", "while true do redis.call('dbsize') end"]
@@ -181,7 +181,7 @@ fn everybody_is_answered_while_a_script_takes_too_long() {
 }
 
 #[test]
-fn a_script_that_has_written_ends_with_the_server_alone() {
+fn only_shutdown_nosave_stops_a_script_that_has_written() {
     let (mut node, mut idle) = server_with_idle_connections();
     let mut runs = run_for_long(&mut node, "redis.call('set', KEYS[1], 1) while true do end");
     for client in idle.iter_mut().chain([&mut node.connect()]) {
@@ -197,7 +197,7 @@ fn a_script_that_has_written_ends_with_the_server_alone() {
 fn a_pattern_that_takes_for_ever_can_be_killed() {
     let (mut node, mut idle) = server_with_idle_connections();
     if node.info("larder_version").is_none() {
-        eprintln!("skipped: others look at nothing while they match a pattern");
+        eprintln!("skipped: other servers cannot interrupt a pattern match");
         return;
     }
     let mut runs = run_for_long(&mut node, "return string.find(('a'):rep(60), ('a*'):rep(30) .. 'b')");

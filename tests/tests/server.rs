@@ -6,7 +6,7 @@ use larder_tests::{Client, Node, render, wait_until};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[test]
-fn every_command_counts_its_words() {
+fn every_command_checks_its_arity() {
     let mut node = Node::start();
     for (command, lines) in [
         ("command|count", &["COMMAND COUNT x"][..]),
@@ -108,11 +108,11 @@ fn swapdb_exchanges_databases_for_everyone() {
 }
 
 #[test]
-fn time_tells_seconds_and_microseconds() {
+fn time_returns_seconds_and_microseconds() {
     let mut node = Node::start();
     node.check_matches("TIME", r##"["1#", "#"]"##);
     let reply = node.call("TIME");
-    let seconds = reply.as_slice().and_then(|parts| parts[0].as_int()).expect("TIME answers digits");
+    let seconds = reply.as_slice().and_then(|parts| parts[0].as_int()).expect("TIME returns digits");
     let now = std::time::UNIX_EPOCH.elapsed().expect("the clock is past 1970").as_secs() as i64;
     assert!((now - seconds).abs() <= 2, "{seconds} is not about {now}");
 }
@@ -124,7 +124,7 @@ fn role_is_primary_without_replicas() {
 }
 
 #[test]
-fn lolwut_draws_and_tells_the_version() {
+fn lolwut_prints_the_version() {
     let mut node = Node::start();
     let version = node.redis_version();
     let drawn = node.text("LOLWUT");
@@ -136,7 +136,7 @@ fn lolwut_draws_and_tells_the_version() {
 /// The fields of a section of INFO, by name.
 fn info(client: &mut Client, sections: &str) -> BTreeMap<String, String> {
     let reply = client.call(&format!("INFO {sections}"));
-    let text = String::from_utf8_lossy(reply.as_bytes().expect("INFO answers a text")).into_owned();
+    let text = String::from_utf8_lossy(reply.as_bytes().expect("INFO returns a string")).into_owned();
     assert!(text.is_empty() || text.ends_with("\r\n"));
     let fields = text.split("\r\n").filter(|line| !line.is_empty() && !line.starts_with("# "));
     fields
@@ -223,7 +223,7 @@ fn info_takes_many_sections_and_ignores_unknown_ones() {
 }
 
 #[test]
-fn info_tells_the_truth() {
+fn info_values_are_accurate() {
     let mut node = Node::start();
     node.check("MSET a 1 b 2 c 3", "OK");
     node.check("EXPIRE a 1000", "1");
@@ -248,7 +248,7 @@ fn info_tells_the_truth() {
 }
 
 #[test]
-fn config_resetstat_forgets() {
+fn config_resetstat_clears_the_counters() {
     let mut node = Node::start();
     node.check("GET absent", "nil");
     assert_eq!(node.info("keyspace_misses").as_deref(), Some("1"));
@@ -309,7 +309,7 @@ fn memory_reports() {
 #[test]
 fn config_get_finds_by_pattern() {
     let mut node = Node::start();
-    let policy = node.info("maxmemory_policy").expect("INFO tells the policy");
+    let policy = node.info("maxmemory_policy").expect("INFO reports the policy");
     node.check("CONFIG GET maxmemory-policy nonsense", &format!("[\"maxmemory-policy\", \"{policy}\"]"));
     node.check("CONFIG GET nonsense", "[]");
     node.check("CONFIG GET DATABASES", r#"["DATABASES", "16"]"#);
@@ -450,7 +450,7 @@ fn config_rewrite_needs_a_file() {
 }
 
 #[test]
-fn slowlog_keeps_what_was_slow() {
+fn slowlog_records_slow_commands() {
     let mut node = Node::start();
     node.check("SLOWLOG LEN", "0");
     node.check("SLOWLOG GET", "[]");
@@ -735,7 +735,7 @@ fn shutdown_ends_the_server_cleanly() {
 }
 
 #[test]
-fn shutdown_refuses_what_it_cannot_mean() {
+fn shutdown_rejects_invalid_arguments() {
     let mut node = Node::start();
     node.check_all(&["SHUTDOWN nonsense", "SHUTDOWN SAVE NOSAVE", "SHUTDOWN ABORT NOW"], SYNTAX);
     node.check("SHUTDOWN ABORT", "ERR No shutdown in progress.");
@@ -743,7 +743,7 @@ fn shutdown_refuses_what_it_cannot_mean() {
 }
 
 #[test]
-fn cluster_commands_say_that_there_is_no_cluster() {
+fn cluster_commands_fail_on_a_standalone_node() {
     let mut node = Node::start();
     node.check_all(
         &["READONLY", "READWRITE", "ASKING", "CLUSTER INFO", "CLUSTER SLOTS", "CLUSTER KEYSLOT k"],
@@ -752,7 +752,7 @@ fn cluster_commands_say_that_there_is_no_cluster() {
 }
 
 #[test]
-fn larder_tells_its_own_version() {
+fn info_has_the_larder_version() {
     let Some(mut node) = Node::larder() else { return };
     assert_eq!(node.info("larder_version").as_deref(), Some(env!("CARGO_PKG_VERSION")));
     assert!(node.redis_version().starts_with("8.4."), "{}", node.redis_version());

@@ -203,7 +203,7 @@ fn replicas_understand_the_original_names() {
 }
 
 #[test]
-fn a_health_check_tells_whether_clients_are_served() {
+fn the_health_check_reports_whether_clients_are_served() {
     let health = |port: u16, secret: &str| {
         let ended = Launch::new().env("LARDER_REQUIREPASS", secret).args(&format!("health --port {port}")).run();
         assert_eq!(ended.stdout, "");

@@ -1,4 +1,4 @@
-//! The 22 commands of strings: every option, every refusal.
+//! The 22 string commands: every option and every error.
 
 use larder_client::resp::Reply;
 use larder_tests::texts::{NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, arity, bad_expire};
@@ -8,7 +8,7 @@ const OVERFLOW: &str = "ERR increment or decrement would overflow";
 const TOO_LONG: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 
 #[test]
-fn every_command_counts_its_words() {
+fn every_command_checks_its_arity() {
     let mut node = Node::start();
     for (command, lines) in [
         ("append", &["APPEND", "APPEND k", "APPEND k a b"][..]),
@@ -88,13 +88,13 @@ fn values_of_every_size_are_kept() {
     }
 }
 
-/// Bytes of which each tells where it stands.
+/// Bytes whose values depend on their position.
 fn pattern(len: usize, first: usize) -> Vec<u8> {
     (first..first + len).map(|at| (at / 3 % 251) as u8).collect()
 }
 
 #[test]
-fn long_values_are_whole_however_their_requests_are_cut() {
+fn large_values_survive_any_split_of_the_request() {
     let mut node = Node::start();
     for len in [16_000, 70_000, 262_144, 262_145, 300_000, 3_000_000] {
         let value = pattern(len, len);
@@ -131,7 +131,7 @@ fn a_long_value_that_is_being_sent_does_not_change() {
 }
 
 #[test]
-fn set_nx_and_xx_look_whether_the_key_is_there() {
+fn set_nx_and_xx_check_whether_the_key_exists() {
     let mut node = Node::start();
     node.check("SET k 1 XX", "nil");
     node.check("EXISTS k", "0");
@@ -192,7 +192,7 @@ fn set_keepttl_keeps_the_time_to_live() {
 }
 
 #[test]
-fn set_to_a_time_gone_by_deletes() {
+fn set_with_a_past_expiry_deletes_the_key() {
     let mut node = Node::start();
     node.check("SET k v", "OK");
     node.check("SET k w EXAT 1", "OK");
@@ -277,7 +277,7 @@ fn setex_psetex_setnx_are_short_forms() {
 }
 
 #[test]
-fn a_value_is_gone_when_its_time_has_come() {
+fn a_value_expires_after_its_ttl() {
     let mut node = Node::start();
     node.check("PSETEX k 20 v", "OK");
     wait_until("the key has expired", || node.text("GET k") == "nil");
@@ -331,7 +331,7 @@ fn getex_reads_and_changes_the_time_to_live() {
 }
 
 #[test]
-fn getex_refuses_what_is_no_option() {
+fn getex_rejects_invalid_options() {
     let mut node = Node::start();
     node.check("SET k v", "OK");
     node.check_all(
@@ -389,7 +389,7 @@ fn strlen_counts_bytes() {
 }
 
 #[test]
-fn getrange_cuts_out() {
+fn getrange_returns_a_substring() {
     let mut node = Node::start();
     node.check("SET k 'This is a string'", "OK");
     for command in ["GETRANGE", "SUBSTR"] {
@@ -439,7 +439,7 @@ fn setrange_overwrites_and_fills_with_zeros() {
 }
 
 #[test]
-fn setrange_refuses_places_that_cannot_be() {
+fn setrange_rejects_invalid_offsets() {
     let mut node = Node::start();
     node.check("SETRANGE k -1 v", "ERR offset is out of range");
     node.check("SETRANGE k x v", NOT_AN_INTEGER);
@@ -498,7 +498,7 @@ fn counters_refuse_to_overflow() {
 }
 
 #[test]
-fn counters_refuse_what_is_no_integer() {
+fn counters_reject_non_integers() {
     let mut node = Node::start();
     for value in ["abc", "", " 1", "1 ", "1.5", "+1", "01", "0x10", "9223372036854775808", "1e3", "-", "--1"] {
         node.check(&format!("SET n '{value}'"), "OK");
@@ -541,7 +541,7 @@ fn incrbyfloat_adds_in_decimal() {
 }
 
 #[test]
-fn incrbyfloat_refuses_what_is_no_number() {
+fn incrbyfloat_rejects_non_numbers() {
     let mut node = Node::start();
     node.check("SET n 1", "OK");
     for step in ["abc", "''", "' 1'", "'1 '", "nan", "1.5x", "1e", "."] {
@@ -616,7 +616,7 @@ fn lcs_finds_the_longest_common_subsequence() {
 }
 
 #[test]
-fn lcs_refuses_what_it_cannot_mean() {
+fn lcs_rejects_invalid_arguments() {
     let mut node = Node::start();
     node.check("MSET a ohmytext b mynewtext", "OK");
     node.check_all(

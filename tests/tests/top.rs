@@ -1,4 +1,4 @@
-//! What fills a node and who uses it: `CACHE.TOP`, `larder top`, `HOTKEYS`, and the scans of `redis-cli`.
+//! Memory and access reports: `CACHE.TOP`, `larder top`, `HOTKEYS`, and the scans of `redis-cli`.
 //!
 //! `LARDER_TEST_LONG=1` makes the node ten times as large, and the samples large enough for narrow limits.
 
@@ -37,7 +37,7 @@ fn bulk_len(len: usize) -> usize {
     "$\r\n\r\n".len() + len.to_string().len() + len
 }
 
-/// What is true of a prefix.
+/// The exact statistics of a prefix.
 #[derive(Default, Debug)]
 struct PrefixTruth {
     keys: usize,
@@ -47,7 +47,7 @@ struct PrefixTruth {
 }
 
 #[test]
-fn figures_of_prefixes_are_true_under_load() {
+fn prefix_statistics_are_accurate_under_load() {
     let is_long = larder_testing::is_long();
     // Entries and bytes are counted, while reads are sampled.
     let (keys, reads, sampled_error) = if is_long { (1_000_000, 12_000_000, 0.05) } else { (60_000, 400_000, 0.3) };

@@ -1,4 +1,4 @@
-//! Client tracking between connections of several workers: who is told of which change, in what form, and what is kept for it.
+//! Client tracking across several workers: which clients get which invalidations, and the tracking table.
 
 use larder_client::resp::Reply;
 use larder_tests::{Client, Node, wait_until};
@@ -17,16 +17,15 @@ fn tracked(node: &Node, options: &str) -> Client {
     client
 }
 
-fn gone(key: &str) -> String {
+fn invalidation(key: &str) -> String {
     format!(r#">["invalidate", ["{key}"]]"#)
 }
 
 const FLUSHED: &str = r#">["invalidate", nil]"#;
 
-/// Expects that nothing has come to a connection that speaks RESP3. What was sent before is on its way by the time of the
-/// first answer.
+/// Expects no push on a RESP3 connection. Any earlier push is in flight by the time of the first reply.
 #[track_caller]
-fn check_nothing_came(client: &mut Client) {
+fn check_no_push(client: &mut Client) {
     for text in ["1", "2"] {
         client.send(&format!("ECHO x{text}"));
         client.expect(&format!("x{text}"));
@@ -34,7 +33,7 @@ fn check_nothing_came(client: &mut Client) {
 }
 
 #[test]
-fn who_has_read_a_key_is_told_once_whoever_changes_it() {
+fn a_reader_gets_one_invalidation_for_any_change() {
     let mut node = start();
     let mut client = tracked(&node, "");
     for (key, change) in [
@@ -57,40 +56,40 @@ fn who_has_read_a_key_is_told_once_whoever_changes_it() {
         node.check("SET c v", "OK");
         client.check_matches(&format!("EXISTS {key}"), "#");
         node.connect().call(change);
-        client.expect(&gone(key));
+        client.expect(&invalidation(key));
         node.connect().call(change);
-        check_nothing_came(&mut client);
+        check_no_push(&mut client);
     }
 }
 
 #[test]
-fn keys_of_all_databases_are_one_and_a_transaction_tells_of_each() {
+fn tracking_ignores_databases_and_covers_transactions() {
     let mut node = start();
     let mut client = tracked(&node, "");
     client.check("MGET a b", "[nil, nil]");
     node.check("SELECT 3", "OK");
     node.check("SET a 1", "OK");
-    client.expect(&gone("a"));
+    client.expect(&invalidation("a"));
     node.check("MULTI", "OK");
     node.check_all(&["SET b 1", "SET b 2", "SET c 1"], "QUEUED");
     node.check("EXEC", "[OK, OK, OK]");
-    client.expect(&gone("b"));
-    check_nothing_came(&mut client);
+    client.expect(&invalidation("b"));
+    check_no_push(&mut client);
     // What it reads in a transaction is tracked.
     client.check("MULTI", "OK");
     client.check("GET d", "QUEUED");
     client.check("EXEC", "[nil]");
     node.check("SET d 1", "OK");
-    client.expect(&gone("d"));
+    client.expect(&invalidation("d"));
 }
 
 #[test]
-fn what_goes_by_itself_is_told_as_well() {
+fn expiry_and_eviction_send_invalidations() {
     let mut node = start();
     let mut client = tracked(&node, "");
     node.check("SET a v PX 300", "OK");
     client.check("GET a", "v");
-    client.expect(&gone("a"));
+    client.expect(&invalidation("a"));
     node.check("SET b v", "OK");
     client.check("GET b", "v");
     node.check("CONFIG SET maxmemory-policy allkeys-random", "OK");
@@ -102,11 +101,11 @@ fn what_goes_by_itself_is_told_as_well() {
         node.call(&format!("EVAL \"{fill}\" 0 other:{number}:"));
         node.text("EXISTS b") == "0"
     });
-    client.expect(&gone("b"));
+    client.expect(&invalidation("b"));
 }
 
 #[test]
-fn a_flush_is_told_to_all_even_to_who_flushed() {
+fn a_flush_notifies_all_tracking_clients_including_the_caller() {
     let mut node = start();
     let mut reader = tracked(&node, "");
     let mut other = tracked(&node, "BCAST PREFIX p");
@@ -116,7 +115,7 @@ fn a_flush_is_told_to_all_even_to_who_flushed() {
         node.check(flush, "OK");
         [&mut reader, &mut other, &mut own].iter_mut().for_each(|client| client.expect(FLUSHED));
         node.check("SET a 1", "OK");
-        check_nothing_came(&mut reader);
+        check_no_push(&mut reader);
     }
     own.send("FLUSHALL");
     own.expect("OK");
@@ -124,21 +123,21 @@ fn a_flush_is_told_to_all_even_to_who_flushed() {
 }
 
 #[test]
-fn own_changes_are_told_behind_their_reply_unless_it_wants_none() {
+fn own_invalidations_follow_the_reply_unless_noloop_is_set() {
     let node = start();
     let mut client = tracked(&node, "");
     client.check("GET a", "nil");
     client.send_raw("SET a 1\r\nPING\r\n");
     client.expect("OK");
-    client.expect(&gone("a"));
+    client.expect(&invalidation("a"));
     client.expect("PONG");
     let mut silent = tracked(&node, "NOLOOP");
     silent.call("GET a");
     silent.check("SET a 2", "OK");
-    check_nothing_came(&mut silent);
+    check_no_push(&mut silent);
     silent.call("GET a");
     node.connect().check("SET a 3", "OK");
-    silent.expect(&gone("a"));
+    silent.expect(&invalidation("a"));
 }
 
 #[test]
@@ -157,14 +156,14 @@ fn opt_in_remembers_what_follows_caching_yes() {
     for key in ["a", "b", "c", "d", "e"] {
         node.check(&format!("SET {key} 1"), "OK");
     }
-    client.expect(&gone("b"));
-    client.expect(&gone("d"));
-    check_nothing_came(&mut client);
+    client.expect(&invalidation("b"));
+    client.expect(&invalidation("d"));
+    check_no_push(&mut client);
     client.check("CLIENT CACHING NO", "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.");
 }
 
 #[test]
-fn the_choice_of_caching_is_for_the_next_command_that_is_not_about_the_client() {
+fn client_caching_applies_to_the_next_non_client_command() {
     let mut node = start();
     let mut client = tracked(&node, "OPTIN");
     for (between, is_tracked) in
@@ -175,9 +174,9 @@ fn the_choice_of_caching_is_for_the_next_command_that_is_not_about_the_client() 
         client.call("GET a");
         node.check("SET a 1", "OK");
         if is_tracked {
-            client.expect(&gone("a"));
+            client.expect(&invalidation("a"));
         }
-        check_nothing_came(&mut client);
+        check_no_push(&mut client);
     }
 }
 
@@ -192,14 +191,14 @@ fn opt_out_remembers_all_but_what_follows_caching_no() {
     for key in ["b", "a", "c"] {
         node.check(&format!("SET {key} 1"), "OK");
     }
-    client.expect(&gone("a"));
-    client.expect(&gone("c"));
-    check_nothing_came(&mut client);
+    client.expect(&invalidation("a"));
+    client.expect(&invalidation("c"));
+    check_no_push(&mut client);
     client.check("CLIENT CACHING YES", "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.");
 }
 
 #[test]
-fn broadcasts_tell_of_every_change_below_their_prefixes() {
+fn broadcast_mode_reports_every_change_under_its_prefixes() {
     let mut node = start();
     let mut some = tracked(&node, "BCAST PREFIX user: PREFIX order:");
     let mut all = tracked(&node, "BCAST");
@@ -207,23 +206,23 @@ fn broadcasts_tell_of_every_change_below_their_prefixes() {
     node.check("SET user:1 v", "OK");
     node.check("SET other v", "OK");
     node.connect().check("DEL user:1", "1");
-    all.expect_matches(&gone("user:1"));
-    all.expect(&gone("other"));
-    all.expect(&gone("user:1"));
+    all.expect_matches(&invalidation("user:1"));
+    all.expect(&invalidation("other"));
+    all.expect(&invalidation("user:1"));
     for client in [&mut some, &mut silent] {
-        client.expect(&gone("user:1"));
-        client.expect(&gone("user:1"));
+        client.expect(&invalidation("user:1"));
+        client.expect(&invalidation("user:1"));
     }
     silent.check("SET user:2 v", "OK");
-    some.expect(&gone("user:2"));
-    check_nothing_came(&mut silent);
+    some.expect(&invalidation("user:2"));
+    check_no_push(&mut silent);
     some.check("CLIENT TRACKING ON BCAST PREFIX item:", "OK");
     node.check("SET item:1 v", "OK");
-    some.expect(&gone("item:1"));
+    some.expect(&invalidation("item:1"));
     assert_eq!(node.info_number("tracking_total_prefixes"), 4);
     some.check("CLIENT TRACKING OFF", "OK");
     node.check("SET item:1 v", "OK");
-    check_nothing_came(&mut some);
+    check_no_push(&mut some);
     drop((all, silent));
     wait_until("prefixes are forgotten", || node.info_number("tracking_total_prefixes") == 0);
 }
@@ -246,7 +245,7 @@ fn a_broadcast_names_each_key_of_a_command_once() {
     }
     silent.check("MSET k2 1 k1 1", "OK");
     client.expect(r#">["invalidate", ["k1", "k2"]]"#);
-    check_nothing_came(&mut silent);
+    check_no_push(&mut silent);
 }
 
 #[test]
@@ -257,9 +256,9 @@ fn reads_before_a_switch_to_broadcasting_are_forgotten() {
     client.check("CLIENT TRACKING OFF", "OK");
     client.check("CLIENT TRACKING ON BCAST PREFIX b", "OK");
     node.check("SET a 1", "OK");
-    check_nothing_came(&mut client);
+    check_no_push(&mut client);
     node.check("SET b 1", "OK");
-    client.expect(&gone("b"));
+    client.expect(&invalidation("b"));
 }
 
 #[test]
@@ -271,22 +270,22 @@ fn invalidations_by_a_blocked_command_follow_its_reply() {
     client.send("BLMOVE source target LEFT LEFT 0");
     wait_until("it waits", || node.info_number("blocked_clients") == 1);
     node.check("RPUSH source a", "1");
-    client.expect(&gone("source"));
+    client.expect(&invalidation("source"));
     client.expect("a");
-    client.expect(&gone("target"));
+    client.expect(&invalidation("target"));
 }
 
 #[test]
-fn what_a_blocked_read_returns_is_tracked() {
+fn a_blocking_read_is_tracked() {
     let Some(mut node) = Node::since("7.2") else { return };
     let mut client = tracked(&node, "");
     client.send("XREAD BLOCK 0 STREAMS s $");
     wait_until("it waits", || node.info_number("blocked_clients") == 1);
     node.check("XADD s 1-1 f v", "1-1");
-    client.expect(&gone("s"));
+    client.expect(&invalidation("s"));
     client.expect_matches("*1-1*");
     node.check("XADD s 2-1 f v", "2-1");
-    client.expect(&gone("s"));
+    client.expect(&invalidation("s"));
 }
 
 #[test]
@@ -305,11 +304,11 @@ fn reads_that_wait_for_a_lease_are_tracked() {
             if value == "v" {
                 wait_until("it waits", || node.info_number("blocked_clients") == 1);
                 node.check(&format!("SET {key} v"), "OK");
-                client.expect(&gone(key));
+                client.expect(&invalidation(key));
             }
             client.expect(value);
             node.check(&format!("SET {key} w"), "OK");
-            client.expect(&gone(key));
+            client.expect(&invalidation(key));
         }
     }
 }
@@ -328,7 +327,7 @@ fn a_connection_is_set_up_in_one_pipeline() {
             client.expect_matches(reply);
         }
         node.check("SET a 1", "OK");
-        client.expect(&gone("a"));
+        client.expect(&invalidation("a"));
     }
 }
 
@@ -339,43 +338,43 @@ fn a_soft_ttl_invalidates_copies() {
     let mut client = tracked(&node, "");
     node.check("SET s:a v EX 100", "OK");
     client.check("GET s:a", "v");
-    client.expect(&gone("s:a"));
+    client.expect(&invalidation("s:a"));
     // The client gets the lease. Another one gets the old value, and asks again soon.
     client.check("GET s:a", "nil");
     let mut other = tracked(&node, "");
     other.check("GET s:a", "v");
-    other.expect(&gone("s:a"));
+    other.expect(&invalidation("s:a"));
 }
 
 #[test]
-fn another_connection_is_told_in_its_stead() {
+fn redirect_sends_invalidations_to_another_connection() {
     let mut node = start();
-    let mut told = node.connect();
-    let id = told.int("CLIENT ID");
-    told.send("SUBSCRIBE __redis__:invalidate");
-    told.expect(r#"["subscribe", "__redis__:invalidate", 1]"#);
+    let mut target = node.connect();
+    let id = target.int("CLIENT ID");
+    target.send("SUBSCRIBE __redis__:invalidate");
+    target.expect(r#"["subscribe", "__redis__:invalidate", 1]"#);
     let mut client = node.connect();
     client.check(&format!("CLIENT TRACKING ON REDIRECT {id}"), "OK");
     client.check("CLIENT GETREDIR", &id.to_string());
     client.check("GET a", "nil");
     node.check("SET a 1", "OK");
-    told.expect(r#"["message", "__redis__:invalidate", ["a"]]"#);
+    target.expect(r#"["message", "__redis__:invalidate", ["a"]]"#);
     node.check("FLUSHALL", "OK");
-    told.expect_raw("*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n$-1\r\n");
+    target.expect_raw("*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n$-1\r\n");
     // One that speaks RESP3 gets pushes.
     let mut newer = node.resp3();
     let id = newer.int("CLIENT ID");
     client.check(&format!("CLIENT TRACKING ON REDIRECT {id}"), "OK");
     client.check("GET a", "nil");
     node.check("SET a 1", "OK");
-    newer.expect(&gone("a"));
+    newer.expect(&invalidation("a"));
     client.check("PING", "PONG");
 }
 
 #[test]
-fn who_is_told_by_another_is_told_when_that_one_is_gone() {
+fn a_broken_redirect_is_reported() {
     let mut node = start();
-    let told = node.connect();
+    let bystander = node.connect();
     let mut other = node.connect();
     let id = other.int("CLIENT ID");
     let mut client = tracked(&node, &format!("REDIRECT {id}"));
@@ -390,11 +389,11 @@ fn who_is_told_by_another_is_told_when_that_one_is_gone() {
     );
     client.check("CLIENT TRACKING ON", "OK");
     client.check("CLIENT TRACKINGINFO", r#"{"flags": ~["on"], "redirect": 0, "prefixes": []}"#);
-    drop(told);
+    drop(bystander);
 }
 
 #[test]
-fn a_connection_says_how_it_is_tracked() {
+fn trackinginfo_reports_the_mode() {
     let mut node = start();
     let mut client = node.resp3();
     client.check("CLIENT GETREDIR", "-1");
@@ -407,7 +406,7 @@ fn a_connection_says_how_it_is_tracked() {
     );
     client.check_matches("CLIENT LIST", "*flags=t *");
     assert_eq!(node.info_number("tracking_clients"), 1);
-    // What is said again replaces what was said.
+    // A new CLIENT TRACKING ON replaces the options.
     client.check("CLIENT TRACKING ON", "OK");
     client.check("CLIENT TRACKINGINFO", r#"{"flags": ~["on"], "redirect": 0, "prefixes": []}"#);
     client.check("CLIENT TRACKING ON OPTOUT", "OK");
@@ -440,7 +439,7 @@ fn a_connection_says_how_it_is_tracked() {
 }
 
 #[test]
-fn keys_are_remembered_up_to_a_number_and_readers_of_others_are_told() {
+fn a_full_tracking_table_evicts_keys_and_sends_invalidations() {
     const READ: usize = 1_000;
     let mut node = start();
     node.check("CONFIG SET tracking-table-max-keys 600", "OK");
@@ -448,7 +447,7 @@ fn keys_are_remembered_up_to_a_number_and_readers_of_others_are_told() {
     for number in 0..READ {
         client.send(&format!("GET key:{number}"));
     }
-    let told = |client: &mut Client, answers: usize, pushes: usize| {
+    let drain = |client: &mut Client, answers: usize, pushes: usize| {
         let mut seen = (0, 0);
         while seen.0 < answers || seen.1 < pushes {
             match client.connection().receive().expect("something comes") {
@@ -457,13 +456,13 @@ fn keys_are_remembered_up_to_a_number_and_readers_of_others_are_told() {
             }
         }
     };
-    told(&mut client, READ, READ - 600);
+    drain(&mut client, READ, READ - 600);
     wait_until("no more are remembered", || node.info_number("tracking_total_keys") == 600);
     assert_eq!(node.info_number("tracking_total_items"), 600);
     node.check("CONFIG SET tracking-table-max-keys 3", "OK");
-    told(&mut client, 0, 597);
+    drain(&mut client, 0, 597);
     wait_until("few are remembered", || node.info_number("tracking_total_keys") == 3);
-    check_nothing_came(&mut client);
+    check_no_push(&mut client);
 }
 
 #[test]
@@ -478,7 +477,7 @@ fn readers_that_have_left_are_forgotten() {
 }
 
 #[test]
-fn a_copy_is_never_older_than_what_has_been_told() {
+fn no_stale_copy_remains_after_all_invalidations() {
     const KEYS: usize = 40;
     const READS: usize = 4_000;
     const WRITERS: usize = 4;
@@ -516,10 +515,10 @@ fn read(reader: &mut Client, copies: &mut BTreeMap<String, String>, number: usiz
     copies.insert(key, value);
 }
 
-/// Drops the copies that the connection has been told of.
+/// Drops the copies that were invalidated.
 fn forget(reader: &mut Client, copies: &mut BTreeMap<String, String>) {
     for push in reader.connection().take_pushes() {
-        let keys = push[1].as_slice().expect("keys are told");
+        let keys = push[1].as_slice().expect("an invalidation lists keys");
         for key in keys {
             copies.remove(&String::from_utf8_lossy(key.as_bytes().expect("a key is a string")).into_owned());
         }

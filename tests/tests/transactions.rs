@@ -1,4 +1,4 @@
-//! Transactions between connections on all workers: nobody ever sees a part of one.
+//! Transactions are atomic across all workers.
 
 use larder_tests::{Client, Node, wait_until};
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,7 +8,7 @@ use std::thread;
 /// Keys in different slots, so in different stripes.
 const ACCOUNTS: usize = 24;
 
-/// What all accounts hold together.
+/// The sum of all balances.
 const TOTAL: i64 = 24_000;
 
 /// Transfers that each mover makes.
@@ -41,7 +41,7 @@ impl Random {
 }
 
 /// Moves an amount from one account to another. Half of the movers rely on the transaction alone, half read first and rely
-/// on `WATCH`, in which case somebody else may have been faster: then nothing is moved, and `false` returned.
+/// on `WATCH`, in which case another client may have been faster: then nothing is moved, and `false` returned.
 fn transfer(client: &mut Client, random: &mut Random, watches: bool) -> bool {
     let (from, step) = (random.below(ACCOUNTS), 1 + random.below(ACCOUNTS - 1));
     let (from, to) = (account(from), account((from + step) % ACCOUNTS));
@@ -114,7 +114,7 @@ fn no_reader_ever_sees_a_part_of_a_transaction() {
         let moved: Vec<_> = movers.into_iter().map(thread::ScopedJoinHandle::join).collect();
         over.store(true, Relaxed);
         moved.into_iter().chain(readers.into_iter().map(thread::ScopedJoinHandle::join)).for_each(|ended| {
-            ended.expect("seen above");
+            ended.expect("the thread does not panic");
         });
     });
     let seen = larder_tests::render(&node.call(&format!("MGET {names}")));
@@ -124,7 +124,7 @@ fn no_reader_ever_sees_a_part_of_a_transaction() {
 }
 
 #[test]
-fn a_transaction_about_everything_is_seen_whole_too() {
+fn a_transaction_on_the_whole_keyspace_is_atomic() {
     let mut node = several_workers();
     let mut other = node.connect();
     let over = AtomicBool::new(false);
@@ -146,12 +146,12 @@ fn a_transaction_about_everything_is_seen_whole_too() {
             }
         }
         over.store(true, Relaxed);
-        reader.join().expect("seen above");
+        reader.join().expect("the thread does not panic");
     });
 }
 
 #[test]
-fn a_connection_that_goes_leaves_no_watch() {
+fn a_disconnect_discards_watches_and_queued_commands() {
     let mut node = several_workers();
     for _ in 0..50 {
         let mut client = node.connect();
@@ -164,7 +164,7 @@ fn a_connection_that_goes_leaves_no_watch() {
 }
 
 #[test]
-fn an_exec_that_is_refused_ends_its_transaction_and_says_why() {
+fn a_rejected_exec_discards_its_transaction_with_the_reason() {
     let mut node = Node::start_with(&[("--requirepass", "secret")]);
     let abort = "EXECABORT Transaction discarded because of:";
     node.check("EXEC", &format!("{abort} NOAUTH Authentication required."));

@@ -1,4 +1,4 @@
-//! Warm starts: the hottest keys are there again when a node comes back.
+//! Warm starts: a restarted node preloads its hottest keys.
 
 use larder_tests::cluster::Cluster;
 use larder_tests::{Client, Launch, Node, wait_until};
@@ -17,10 +17,10 @@ fn stop(mut node: Node) {
     assert!(node.wait_for_exit().success());
 }
 
-/// How the preload has ended, once it has.
+/// Waits for the preload and returns its result.
 fn preloaded(node: &mut Node) -> String {
     wait_until("the list is loaded or refused", || node.info("larder_warm_state").as_deref() == Some("on"));
-    node.info("larder_warm_preload").expect("INFO tells of it")
+    node.info("larder_warm_preload").expect("INFO has the field")
 }
 
 fn fill(client: &mut Client, keys: usize, value: &str) {
@@ -31,7 +31,7 @@ fn fill(client: &mut Client, keys: usize, value: &str) {
 }
 
 #[test]
-fn a_node_that_was_stopped_has_its_hottest_keys_and_their_times() {
+fn a_restarted_node_has_its_hottest_keys_and_their_ttls() {
     let home = Launch::new();
     let mut node = start(home.folder(), &[("--warm-keys", "50")]);
     fill(&mut node, 200, "value");
@@ -51,7 +51,7 @@ fn a_node_that_was_stopped_has_its_hottest_keys_and_their_times() {
 }
 
 #[test]
-fn a_node_that_was_killed_has_what_it_had_listed_last() {
+fn a_killed_node_preloads_its_last_list() {
     let home = Launch::new();
     let mut node = start(home.folder(), &[("--warm-every", "1")]);
     fill(&mut node, 10, "value");
@@ -78,7 +78,7 @@ fn without_the_setting_a_node_comes_back_empty() {
 }
 
 #[test]
-fn a_damaged_or_foreign_file_is_told_of_and_kept() {
+fn a_damaged_or_foreign_file_is_reported_and_kept() {
     let home = Launch::new();
     fs::write(home.folder().join("hot.rdb"), b"REDIS0011 and then nonsense").expect("a file can be written");
     let mut node = start(home.folder(), &[]);
@@ -91,7 +91,7 @@ fn a_damaged_or_foreign_file_is_told_of_and_kept() {
 }
 
 #[test]
-fn what_is_written_or_deleted_while_a_node_warms_stays_so() {
+fn preloading_does_not_undo_writes_and_deletes() {
     const KEYS: usize = 30_000;
     let home = Launch::new();
     let mut node = start(home.folder(), &[]);
@@ -114,7 +114,7 @@ fn what_is_written_or_deleted_while_a_node_warms_stays_so() {
 }
 
 #[test]
-fn keys_come_back_with_their_tags_and_not_if_they_were_declared_wrong_meanwhile() {
+fn preloading_restores_tags_and_skips_invalidated_keys() {
     const KEYS: usize = 20_000;
     let home = Launch::new();
     let mut node = start(home.folder(), &[]);
@@ -127,10 +127,10 @@ fn keys_come_back_with_their_tags_and_not_if_they_were_declared_wrong_meanwhile(
     node.check("CACHE.CLEAR key:77", "OK");
     assert_eq!(preloaded(&mut node), "done");
     for number in 0..KEYS {
-        let is_wrong = number % 4 == 1 || number.to_string().starts_with("77");
+        let is_invalidated = number % 4 == 1 || number.to_string().starts_with("77");
         node.send(&format!("CACHE.TAGS key:{number}"));
         let tags = format!(r#"["all", "t{}"]"#, number % 4);
-        node.expect(if is_wrong { "[]" } else { &tags });
+        node.expect(if is_invalidated { "[]" } else { &tags });
     }
     let left = node.int("DBSIZE");
     assert_eq!(node.int("CACHE.INVALIDATE all"), left);
@@ -194,7 +194,7 @@ fn a_replica_loads_no_list_and_forgets_what_it_had() {
 }
 
 #[test]
-fn who_follows_a_node_that_warms_gets_what_that_loads() {
+fn preloaded_keys_are_replicated() {
     let home = Launch::new();
     let mut node = start(home.folder(), &[]);
     fill(&mut node, 20_000, "value");

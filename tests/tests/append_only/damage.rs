@@ -17,7 +17,7 @@ fn with_files(base: &[u8], increment: &[u8]) -> Launch {
         .file(&format!("appendonlydir/{PREFIX}.manifest"), manifest)
 }
 
-/// Runs a node that does not start. Returns what it says.
+/// Runs a node that fails to start, and returns its stderr.
 #[track_caller]
 fn refused(launch: Launch, flags: &str) -> String {
     let port = launch.port();
@@ -47,9 +47,9 @@ fn an_incomplete_end_is_cut_off() {
     for end in [&command[..command.len() - 3], &transaction] {
         let increment = [&complete[..], end].concat();
         let launch = with_files(&complete, &increment);
-        let said = refused(with_files(&complete, &increment), "--aof-load-truncated no");
+        let stderr = refused(with_files(&complete, &increment), "--aof-load-truncated no");
         let place = format!("ends within the command or transaction at byte {}", complete.len());
-        assert!(said.contains(&place) && said.contains("--salvage"), "{said}");
+        assert!(stderr.contains(&place) && stderr.contains("--salvage"), "{stderr}");
         let mut node = start_in(launch.folder(), &ALWAYS);
         assert!(node.log().contains(&place), "{}", node.log());
         node.check("MGET a b c", r#"["1", nil, nil]"#);
@@ -57,8 +57,8 @@ fn an_incomplete_end_is_cut_off() {
         restart(launch.folder(), &mut node, &ALWAYS);
         node.check("MGET a b c d", r#"["1", nil, nil, "4"]"#);
         // Only the last file may be incomplete.
-        let said = refused(with_files(&increment, &complete), "");
-        assert!(said.contains(&place), "{said}");
+        let stderr = refused(with_files(&increment, &complete), "");
+        assert!(stderr.contains(&place), "{stderr}");
     }
 }
 
@@ -67,9 +67,9 @@ fn damage_is_reported_with_its_offset_and_can_be_salvaged() {
     let complete = recorded(&["SET a 1"]);
     let damaged = [&complete[..], b"\0\0garbage\r\n", &recorded(&["SET b 2"])].concat();
     let launch = with_files(&complete, &damaged);
-    let said = refused(with_files(&complete, &damaged), "");
+    let stderr = refused(with_files(&complete, &damaged), "");
     for part in [&format!("{PREFIX}.1.incr.aof"), &format!("at byte {}", complete.len()), "--salvage yes"] {
-        assert!(said.contains(part), "{part}: {said}");
+        assert!(stderr.contains(part), "{part}: {stderr}");
     }
     let flags = [&ALWAYS[..], &[("--salvage", "yes")]].concat();
     let mut node = start_in(launch.folder(), &flags);
@@ -82,8 +82,8 @@ fn damage_is_reported_with_its_offset_and_can_be_salvaged() {
 #[test]
 fn an_unreadable_manifest_is_reported() {
     let launch = with_files(b"", b"").file(&format!("appendonlydir/{PREFIX}.manifest"), "file x\n");
-    let said = refused(launch, "");
-    assert!(said.contains("appendonly.aof.manifest: line 1: expected"), "{said}");
+    let stderr = refused(launch, "");
+    assert!(stderr.contains("appendonly.aof.manifest: line 1: expected"), "{stderr}");
 }
 
 #[test]

@@ -13,7 +13,7 @@ use std::thread;
 
 const WRITERS: usize = 4;
 
-/// What a writer knows of its list, to which it appends ascending numbers.
+/// A writer's progress in appending ascending numbers to its list.
 #[derive(Clone, Copy, Default)]
 struct Appended {
     /// The next number.
@@ -127,7 +127,7 @@ fn a_full_disk_refuses_writes_and_loses_none() {
             disk.fill();
             writer.join().expect("a writer does not fail")
         });
-        wait_until("the node says so", || node.info("aof_last_write_status").as_deref() == Some("err"));
+        wait_until("the node reports the write error", || node.info("aof_last_write_status").as_deref() == Some("err"));
         let refusal = "MISCONF Errors writing to the AOF file: No space left on device";
         let mut client: Client = node.connect();
         client.check("SET a 1", refusal);

@@ -35,7 +35,7 @@ fn turning_the_setting_on_loses_no_data() {
 }
 
 #[test]
-fn a_node_says_which_newer_data_it_does_not_load() {
+fn a_node_logs_which_newer_data_it_does_not_load() {
     let launch = Launch::new();
     let mut node = start_in(launch.folder(), &ALWAYS);
     node.check("SET a 1", "OK");

@@ -34,7 +34,7 @@ fn it_can_be_turned_on_and_off() {
 }
 
 #[test]
-fn whoever_waits_for_it_gets_an_error_when_it_is_turned_off() {
+fn waitaof_fails_when_appendonly_is_turned_off() {
     let launch = Launch::new();
     let mut node = start_in(launch.folder(), &ALWAYS);
     let mut waiting = node.connect();
@@ -101,7 +101,7 @@ fn a_replica_has_its_own_file() {
     let upstream = format!("127.0.0.1 {}", primary.address().port());
     let flags = [&ALWAYS[..], &[("--replicaof", &upstream)]].concat();
     let mut replica = start_in(launch.folder(), &flags);
-    wait_until("it follows", || replica.info("master_link_status").as_deref() == Some("up"));
+    wait_until("the node is a replica", || replica.info("master_link_status").as_deref() == Some("up"));
     wait_for_rewrites(&mut replica);
     primary.check("SET b 2", "OK");
     primary.check("WAITAOF 0 1 0", "[0, 1]");

@@ -26,7 +26,7 @@ fn a_server_is_reached_by_its_unix_socket() {
 }
 
 #[test]
-fn a_client_talks_in_the_version_that_its_address_names() {
+fn the_url_selects_the_protocol_version() {
     let node = Node::start();
     runtime::run(async {
         for (setting, version) in [("", "3"), ("?protocol=resp3", "3"), ("?protocol=3", "3"), ("?protocol=resp2", "2")]

@@ -1,4 +1,4 @@
-//! What the client knows of commands, and what servers say of them.
+//! The client's command metadata, compared with the server's.
 
 use crate::connect;
 use larder_client::resp::Reply;
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 async fn check_reads(client: &Client) {
     // Name, arity, flags, three positions, categories, tips, specifications of keys, subcommands.
     let rows: Vec<Vec<Reply>> = client.run(cmd("COMMAND")).await.unwrap();
-    assert!(rows.len() > 200, "only {} commands are told", rows.len());
+    assert!(rows.len() > 200, "only {} commands are listed", rows.len());
     let subcommands =
         |row: &[Reply]| row.get(9).and_then(|all| all.as_slice().map(<[Reply]>::to_vec)).unwrap_or_default();
     let nested = rows.iter().flat_map(|row| subcommands(row)).map(|row| row.as_slice().unwrap().to_vec());
@@ -23,23 +23,23 @@ async fn check_reads(client: &Client) {
             differing.push((name, reads));
         }
     }
-    assert!(differing.is_empty(), "the server says otherwise of these (true: they only read): {differing:?}");
+    assert!(differing.is_empty(), "the server disagrees on these (true: read-only): {differing:?}");
 }
 
 #[test]
-fn the_client_knows_what_only_reads_as_redis_does() {
+fn read_only_flags_match_redis() {
     let Some(node) = Node::reference(&[]) else { return };
     runtime::run(async { check_reads(&connect(&node).await).await });
 }
 
 #[test]
-fn the_client_knows_what_only_reads_as_larder_does() {
+fn read_only_flags_match_larder() {
     let node = Node::start();
     runtime::run(async { check_reads(&connect(&node).await).await });
 }
 
-/// Commands that have no method, as they are about a connection of one's own or scripts, deprecated, for those who run a server, or
-/// behind `memcached-port`.
+/// Commands without a method: those for dedicated connections, scripts, administration or `memcached-port`, and
+/// deprecated ones.
 const WITHOUT_METHOD: &str = "\
     acl asking auth bgrewriteaof debug discard eval eval_ro evalsha evalsha_ro exec failover fcall fcall_ro function hello lolwut migrate module monitor multi pfdebug pfselftest psubscribe psync \
     punsubscribe quit readonly readwrite replconf replicaof reset restore-asking scan script select shutdown slaveof ssubscribe subscribe \

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// Larder, and the Redis at hand if there is one.
+/// Larder, and Redis if it is installed.
 fn servers(flags: &[(&str, &str)]) -> Vec<Node> {
     [Some(Node::start_with(flags)), Node::reference(flags)].into_iter().flatten().collect()
 }
 
 #[test]
-fn answers_become_values() {
+fn replies_convert_to_rust_values() {
     for node in servers(&[]) {
         runtime::run(async {
             let client = connect(&node).await;
@@ -30,7 +30,7 @@ fn answers_become_values() {
 }
 
 #[test]
-fn a_meter_hears_how_commands_went() {
+fn a_meter_records_each_command_and_its_outcome() {
     struct RecordingMeter(mpsc::Sender<String>);
     impl Meter for RecordingMeter {
         fn measured(&self, command: &Measured<'_>) {
@@ -40,16 +40,16 @@ fn a_meter_hears_how_commands_went() {
     }
     let node = Node::start();
     runtime::run(async {
-        let (sender, heard) = mpsc::channel();
+        let (sender, received) = mpsc::channel();
         let client = connect_with(&node, |options| options.meter(RecordingMeter(sender))).await;
         client.run::<()>(cmd("SET").key("a").arg("x")).await.unwrap();
         client.run::<i64>(cmd("INCR").key("a")).await.unwrap_err();
-        assert_eq!(heard.try_iter().collect::<Vec<_>>(), ["SET well", "INCR ERR"]);
+        assert_eq!(received.try_iter().collect::<Vec<_>>(), ["SET well", "INCR ERR"]);
     });
 }
 
 #[test]
-fn refusals_have_codes_and_wrong_types_are_told() {
+fn server_errors_have_codes_and_type_mismatches_are_reported() {
     for node in servers(&[]) {
         runtime::run(async {
             let client = connect(&node).await;
@@ -96,7 +96,7 @@ fn a_thousand_tasks_get_their_own_answers() {
     }
 }
 
-/// Values differ in length and content, and some callers lose patience in between.
+/// Values differ in length and content, and some calls are cancelled.
 async fn ask_for_own(client: Client, number: usize) {
     for round in 0..20 {
         let value = format!("{number}:{round}:").repeat(1 + number * 7 % 90);
@@ -123,7 +123,7 @@ fn more_callers_than_may_be_in_flight_are_all_served() {
 }
 
 #[test]
-fn nobody_there_is_told_with_the_address() {
+fn a_connect_error_names_the_address() {
     runtime::run(async {
         let address = free_address();
         let options = Options::new(address.ip().to_string(), address.port());
@@ -136,7 +136,7 @@ fn nobody_there_is_told_with_the_address() {
 #[test]
 fn threads_have_connections_of_their_own_until_the_last_clone_is_dropped() {
     let mut node = Node::start();
-    // That which runs the test asks as well, beside four workers.
+    // The test thread sends commands too, in addition to the four workers.
     for (allowed, expected) in [(1, 1), (2, 2), (9, 5)] {
         runtime::run_on_threads(async {
             let client = connect_with(&node, |options| options.name("short").connections(allowed)).await;
@@ -149,7 +149,8 @@ fn threads_have_connections_of_their_own_until_the_last_clone_is_dropped() {
     }
 }
 
-/// Adds to a number from many tasks until so many connections are listed in that way. Returns how often that was.
+/// Increments a counter from many tasks until `connections` entries of CLIENT LIST contain `listed`. Returns the number
+/// of increments.
 async fn use_on_all_threads(client: &Client, listed: &str, connections: usize) -> usize {
     let (mut count, mut seen) = (0, String::new());
     // It is the runtime that decides when all threads have something to do.

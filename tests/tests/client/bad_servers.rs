@@ -7,27 +7,27 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How a fake server goes on once a connection is greeted: it gets the connection and its number, from 0.
-type Manner = fn(&mut TcpStream, usize);
+/// What a fake server does after the handshake. It gets the connection and its zero-based index.
+type Behavior = fn(&mut TcpStream, usize);
 
-/// A server that knows no RESP3 and answers any greeting. It ends with the test's process.
-fn fake(manner: Manner) -> SocketAddr {
+/// A server without RESP3 that answers any handshake. It runs until the test process exits.
+fn fake(behavior: Behavior) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     thread::spawn(move || {
         for (number, stream) in listener.incoming().enumerate() {
             let mut stream = stream.unwrap();
             thread::spawn(move || {
-                greet(&mut stream);
-                manner(&mut stream, number);
+                handshake(&mut stream);
+                behavior(&mut stream, number);
             });
         }
     });
     address
 }
 
-/// Answers requests until the one that ends a greeting, which every client of Redis's clusters sends.
-fn greet(stream: &mut TcpStream) {
+/// Answers requests up to the last one of the handshake.
+fn handshake(stream: &mut TcpStream) {
     for last in ["MAINT_NOTIFICATIONS", "READWRITE"] {
         let mut seen = String::new();
         while !seen.contains(last) || !seen.ends_with("\r\n") {
@@ -38,7 +38,7 @@ fn greet(stream: &mut TcpStream) {
     }
 }
 
-/// Some bytes that came; nothing if the client has hung up.
+/// Reads once. The result is empty if the client has disconnected.
 fn receive(stream: &mut TcpStream) -> String {
     let mut bytes = [0; 4096];
     let len = stream.read(&mut bytes).unwrap_or(0);
@@ -50,7 +50,7 @@ async fn connect(address: SocketAddr, timeout: Duration) -> Client {
     Client::connect_with(options).await.unwrap()
 }
 
-const PATIENT: Duration = Duration::from_secs(10);
+const LONG_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[test]
 fn a_write_whose_reply_was_cut_is_not_repeated_and_a_read_is() {
@@ -63,7 +63,7 @@ fn a_write_whose_reply_was_cut_is_not_repeated_and_a_read_is() {
         }
     });
     runtime::run(async {
-        let client = connect(address, PATIENT).await;
+        let client = connect(address, LONG_TIMEOUT).await;
         let cut = client.run::<String>(cmd("GETSET").key("a").arg("b")).await.unwrap_err();
         assert!(matches!(cut, Error::Closed { may_have_run: true, .. }), "{cut:?}");
         assert_eq!(client.run(cmd("GET").key("a")).await, Ok("hello".to_owned()));
@@ -85,12 +85,12 @@ fn a_silent_server_costs_the_timeout_and_no_more() {
         for task in tasks {
             assert_eq!(task.await.unwrap(), Err(Error::TimedOut { may_have_run: true }));
         }
-        assert!((Duration::from_millis(100)..PATIENT).contains(&start.elapsed()), "{:?}", start.elapsed());
+        assert!((Duration::from_millis(100)..LONG_TIMEOUT).contains(&start.elapsed()), "{:?}", start.elapsed());
     });
 }
 
 #[test]
-fn nonsense_is_told_and_the_connection_closed() {
+fn a_malformed_reply_is_an_error_and_closes_the_connection() {
     let address = fake(|stream, number| {
         receive(stream);
         let reply: &[u8] = if number == 0 { b"HTTP/1.1 400 Bad Request\r\n\r\n" } else { b"+fine\r\n" };
@@ -98,7 +98,7 @@ fn nonsense_is_told_and_the_connection_closed() {
         assert_eq!(receive(stream), "", "the client hangs up");
     });
     runtime::run(async {
-        let client = connect(address, PATIENT).await;
+        let client = connect(address, LONG_TIMEOUT).await;
         let error = client.run::<String>(cmd("GET").key("a")).await.unwrap_err();
         assert!(matches!(error, Error::Malformed(_)), "{error:?}");
         assert_eq!(client.run(cmd("GET").key("a")).await, Ok("fine".to_owned()));
@@ -113,14 +113,14 @@ fn an_endless_reply_is_refused_before_it_fills_the_memory() {
         while stream.write_all(&b":1\r\n".repeat(1000)).is_ok() {}
     });
     runtime::run(async {
-        let client = connect(address, PATIENT).await;
+        let client = connect(address, LONG_TIMEOUT).await;
         let error = client.run::<Vec<i64>>(cmd("GET").key("a")).await.unwrap_err();
         assert!(matches!(error, Error::TooLarge { what: "elements in a frame", .. }), "{error:?}");
     });
 }
 
 #[test]
-fn an_answer_that_nobody_asked_for_ends_the_connection() {
+fn an_unsolicited_reply_closes_the_connection() {
     let address = fake(|stream, number| {
         receive(stream);
         let reply: &[u8] = if number == 0 { b"+mine\r\n+whose?\r\n" } else { b"+mine again\r\n" };
@@ -128,7 +128,7 @@ fn an_answer_that_nobody_asked_for_ends_the_connection() {
         receive(stream);
     });
     runtime::run(async {
-        let client = connect(address, PATIENT).await;
+        let client = connect(address, LONG_TIMEOUT).await;
         assert_eq!(client.run(cmd("GET").key("a")).await, Ok("mine".to_owned()));
         assert_eq!(client.run(cmd("GET").key("a")).await, Ok("mine again".to_owned()));
     });

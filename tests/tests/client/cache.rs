@@ -1,4 +1,4 @@
-//! Caches in front of something that takes its time, on Larder and on Redis.
+//! Caches in front of a slow origin, on Larder and on Redis.
 
 use crate::connect;
 use larder_client::{Cache, CacheBuilder, LoadError, Loaded, cmd};
@@ -28,7 +28,7 @@ impl Origin {
         self.0.queries.load(Relaxed)
     }
 
-    /// The value as it is now, which takes some time to get here.
+    /// Reads the current value and returns it after a delay.
     fn query(&self, takes: Duration) -> impl Future<Output = io::Result<u64>> + Send + 'static + use<> {
         let row = Arc::clone(&self.0);
         async move {
@@ -56,7 +56,7 @@ async fn cache(node: &Node, set: impl FnOnce(CacheBuilder<u64>) -> CacheBuilder<
 async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(10);
     while !condition().await {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
@@ -83,7 +83,7 @@ fn one_load_serves_all_processes() {
 }
 
 #[test]
-fn a_redis_does_as_well_with_one_load_in_a_process() {
+fn single_flight_within_a_process_works_on_redis() {
     let Some(mut node) = Node::reference(&[]) else { return };
     runtime::run_on_threads(async {
         let origin = Origin::default();
@@ -113,7 +113,7 @@ fn a_redis_does_as_well_with_one_load_in_a_process() {
 }
 
 #[test]
-fn an_old_value_is_served_while_one_loads_and_if_that_fails() {
+fn a_stale_value_is_served_during_a_reload_and_after_a_failed_one() {
     let node = Node::start();
     runtime::run_on_threads(async {
         let origin = Origin::default();
@@ -133,14 +133,14 @@ fn an_old_value_is_served_while_one_loads_and_if_that_fails() {
             let failing = || async { Err::<u64, _>(io::Error::other("the database is down")) };
             assert_eq!(caches[0].get_or_load("row", failing).await.unwrap(), Some(1));
         }
-        // Where there is no old value, the error is told.
+        // Without a stale value, the error is returned.
         let error = caches[0].get_or_load("other", || async { Err::<u64, _>(io::Error::other("it is down")) }).await;
         assert_eq!(error.unwrap_err().to_string(), "the value could not be loaded: it is down");
     });
 }
 
 #[test]
-fn a_rule_may_have_an_old_value_served_only_if_a_load_fails() {
+fn stale_if_error_serves_the_stale_value_after_a_failed_load() {
     let node = Node::start();
     runtime::run(async {
         let cache = cache(&node, short_lived).await;
@@ -159,7 +159,7 @@ fn a_rule_may_have_an_old_value_served_only_if_a_load_fails() {
         assert_eq!(failed.unwrap(), Some(1));
         let origin = Origin::default();
         origin.change(2);
-        assert_eq!(origin.through(&cache, QUICK).await, 1, "nobody is sent for a while");
+        assert_eq!(origin.through(&cache, QUICK).await, 1, "no lease is granted for a while");
     });
 }
 
@@ -168,7 +168,7 @@ fn short_lived(cache: CacheBuilder<u64>) -> CacheBuilder<u64> {
 }
 
 #[test]
-fn what_changes_while_it_is_loaded_is_not_kept() {
+fn a_value_invalidated_during_its_load_is_not_stored() {
     let node = Node::start();
     runtime::run_on_threads(async {
         let origin = Origin::default();
@@ -180,7 +180,7 @@ fn what_changes_while_it_is_loaded_is_not_kept() {
         eventually("the load has begun", async || origin.queries() == 1).await;
         origin.change(1);
         caches[1].remove("row").await.unwrap();
-        // Whoever asks from now on has to see the change, also by way of the load that began before it.
+        // Every later read must see the change, even in the cache whose load started before it.
         for cache in &caches {
             assert_eq!(origin.through(cache, QUICK).await, 1);
         }
@@ -191,7 +191,7 @@ fn what_changes_while_it_is_loaded_is_not_kept() {
 }
 
 #[test]
-fn a_loader_that_panics_or_hangs_ends_in_an_error_and_the_next_is_sent() {
+fn a_loader_that_panics_or_hangs_fails_and_the_next_caller_loads() {
     let node = Node::start();
     runtime::run_on_threads(async {
         let cache = cache(&node, |cache| cache.timeout(Duration::from_secs(2))).await;
@@ -234,7 +234,7 @@ fn many_keys_are_loaded_together() {
 }
 
 #[test]
-fn tags_and_the_prefix_take_values_out_together() {
+fn values_are_invalidated_by_tag_and_by_prefix() {
     let node = Node::start();
     runtime::run_on_threads(async {
         let cache = cache(&node, |cache| cache.near(1 << 20)).await;
@@ -266,7 +266,7 @@ fn a_near_copy_goes_when_the_key_changes() {
             for value in 0..20 {
                 set(value).await;
                 let is_new = async || origin.through(&near, QUICK).await == value;
-                eventually("the change is heard of", is_new).await;
+                eventually("the invalidation arrives", is_new).await;
                 let before = near.stats();
                 eventually("there is a copy", async || {
                     assert_eq!(origin.through(&near, QUICK).await, value);
@@ -276,7 +276,7 @@ fn a_near_copy_goes_when_the_key_changes() {
             }
             assert_eq!(origin.queries(), 0);
             other.run::<()>(cmd("FLUSHALL")).await.unwrap();
-            eventually("it is heard that all is gone", async || near.get("row").await == Ok(None)).await;
+            eventually("the flush invalidates the near cache", async || near.get("row").await == Ok(None)).await;
         });
     }
 }

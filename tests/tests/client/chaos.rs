@@ -1,4 +1,4 @@
-//! A thousand tasks behind a cache, while the cluster under it is killed, joined and moved, and its rows change all the time.
+//! A thousand tasks read changing rows through a cache while nodes are killed and added, and slots move.
 
 use crate::alone;
 use larder_client::{Cache, Client, Options};
@@ -36,28 +36,28 @@ struct Row {
     /// The loads of this moment, by the versions that the cache knew of when they began.
     loading: Mutex<Vec<usize>>,
     /// Loads that began while another was under way since the same change.
-    needless: AtomicU64,
+    redundant: AtomicU64,
 }
 
-struct Scene {
+struct Workload {
     rows: Vec<Row>,
-    is_over: AtomicBool,
+    stop: AtomicBool,
     reads: AtomicU64,
 }
 
-/// A value tells of which row it is.
+/// A value encodes its row and version.
 fn value(row: u64, version: u64) -> u64 {
     row * 1_000_000 + version
 }
 
-impl Scene {
+impl Workload {
     fn new() -> Arc<Self> {
         let rows = (0..ROWS).map(|_| Row { settled: Mutex::new(vec![Instant::now()]), ..Row::default() }).collect();
-        Arc::new(Self { rows, is_over: AtomicBool::new(false), reads: AtomicU64::new(0) })
+        Arc::new(Self { rows, stop: AtomicBool::new(false), reads: AtomicU64::new(0) })
     }
 
-    fn needless(&self) -> u64 {
-        self.rows.iter().map(|row| row.needless.load(Relaxed)).sum()
+    fn redundant(&self) -> u64 {
+        self.rows.iter().map(|row| row.redundant.load(Relaxed)).sum()
     }
 
     fn print(&self) {
@@ -67,7 +67,7 @@ impl Scene {
             self.reads.load(Relaxed),
             sum(|row| &row.version),
             sum(|row| &row.queries),
-            self.needless()
+            self.redundant()
         );
     }
 
@@ -76,10 +76,10 @@ impl Scene {
         row.queries.fetch_add(1, Relaxed);
         let known = row.settled.lock().unwrap().len();
         let version = row.version.load(Relaxed);
-        // While a change is being told to the cache, a load may be overtaken by it and another begin.
+        // While an invalidation is in flight, it may cancel one load and let another start.
         let is_settled = version as usize + 1 == known;
-        let is_needless = is_settled && row.loading.lock().unwrap().contains(&known);
-        row.needless.fetch_add(u64::from(is_needless), Relaxed);
+        let is_redundant = is_settled && row.loading.lock().unwrap().contains(&known);
+        row.redundant.fetch_add(u64::from(is_redundant), Relaxed);
         if is_settled {
             row.loading.lock().unwrap().push(known);
         }
@@ -95,10 +95,11 @@ impl Scene {
     /// Reads row after row, and checks that each is that row and not too old.
     async fn read(self: Arc<Self>, cache: Cache<u64>, first: u64) {
         let mut number = first % ROWS;
-        while !self.is_over.load(Relaxed) {
+        while !self.stop.load(Relaxed) {
             let asked_at = Instant::now();
-            let scene = Arc::clone(&self);
-            let seen = cache.get_or_load(number, move || scene.query(number)).await.unwrap().expect("there is a row");
+            let workload = Arc::clone(&self);
+            let seen =
+                cache.get_or_load(number, move || workload.query(number)).await.unwrap().expect("there is a row");
             let took = asked_at.elapsed();
             assert!(took < CALL_MAX, "row {number} took {took:?}");
             self.check(number, seen, asked_at);
@@ -108,7 +109,7 @@ impl Scene {
         }
     }
 
-    /// Whether a value is of that row, and of a version that was not known to be overtaken for long when it was asked for.
+    /// Checks that a value belongs to the row and was at most `AGE_MAX` stale when the read began.
     fn check(&self, number: u64, seen: u64, asked_at: Instant) {
         let (row, version) = (seen / 1_000_000, seen % 1_000_000);
         assert_eq!(row, number, "another row than was asked for");
@@ -122,7 +123,7 @@ impl Scene {
     /// Changes rows, and takes each out of the cache until that has succeeded.
     async fn write(self: Arc<Self>, cache: Cache<u64>) {
         let mut number = 0;
-        while !self.is_over.load(Relaxed) {
+        while !self.stop.load(Relaxed) {
             let row = &self.rows[number as usize];
             row.version.fetch_add(1, Relaxed);
             while cache.remove(number).await.is_err() {
@@ -142,80 +143,80 @@ async fn cache(server: SocketAddr, is_near: bool) -> Cache<u64> {
     cache.build().await.unwrap()
 }
 
-/// Reads and writes until the scene is over.
-async fn play(scene: Arc<Scene>, server: SocketAddr) {
+/// Reads and writes until the workload is stopped.
+async fn run_workload(workload: Arc<Workload>, server: SocketAddr) {
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..PROCESSES {
         let cache = cache(server, true).await;
         (0..TASKS / PROCESSES as u64).for_each(|first| {
-            tasks.spawn(Arc::clone(&scene).read(cache.clone(), first));
+            tasks.spawn(Arc::clone(&workload).read(cache.clone(), first));
         });
     }
-    tasks.spawn(Arc::clone(&scene).write(cache(server, false).await));
+    tasks.spawn(Arc::clone(&workload).write(cache(server, false).await));
     while let Some(ended) = tasks.join_next().await {
         // The first that fails ends the others.
-        scene.is_over.store(true, Relaxed);
+        workload.stop.store(true, Relaxed);
         ended.unwrap();
     }
 }
 
 /// Begins to read and write through a server, in another thread.
-fn begin(server: SocketAddr) -> (Arc<Scene>, JoinHandle<()>) {
-    let scene = Scene::new();
-    let playing = std::thread::spawn({
-        let scene = Arc::clone(&scene);
-        move || runtime::run_on_threads(play(scene, server))
+fn begin(server: SocketAddr) -> (Arc<Workload>, JoinHandle<()>) {
+    let workload = Workload::new();
+    let runner = std::thread::spawn({
+        let workload = Arc::clone(&workload);
+        move || runtime::run_on_threads(run_workload(workload, server))
     });
-    (scene, playing)
+    (workload, runner)
 }
 
 #[test]
-fn values_are_those_asked_for_and_not_old_whatever_happens_to_the_cluster() {
+fn values_stay_correct_and_fresh_through_failover_and_resharding() {
     let _alone = alone();
     let mut cluster = Cluster::start(6, &[("--cluster-replicas", "2"), ("--durability", "quorum")]);
-    let (scene, playing) = begin(cluster.address(0));
-    let go_on = |cluster: &Cluster| {
-        let so_far = scene.reads.load(Relaxed);
-        let is_further = || scene.reads.load(Relaxed) > so_far + 50 * TASKS;
-        cluster.wait_until("reading goes on", |_| is_further() || scene.is_over.load(Relaxed));
+    let (workload, runner) = begin(cluster.address(0));
+    let wait_for_reads = |cluster: &Cluster| {
+        let so_far = workload.reads.load(Relaxed);
+        let is_further = || workload.reads.load(Relaxed) > so_far + 50 * TASKS;
+        cluster.wait_until("reading continues", |_| is_further() || workload.stop.load(Relaxed));
     };
-    go_on(&cluster);
-    assert_eq!(scene.needless(), 0, "loads of a row that was being loaded, while nothing was wrong");
+    wait_for_reads(&cluster);
+    assert_eq!(workload.redundant(), 0, "loads of a row that was being loaded, while nothing was wrong");
     let first = cluster.primary_of("row:1");
     cluster.kill(first);
-    cluster.wait_until("another leads", |cluster| cluster.primary_of("row:1") != first);
-    go_on(&cluster);
+    cluster.wait_until("another node is the primary", |cluster| cluster.primary_of("row:1") != first);
+    wait_for_reads(&cluster);
     cluster.run(first);
     let node = cluster.add();
     cluster.run(node);
     cluster.wait_until_whole();
-    go_on(&cluster);
-    scene.is_over.store(true, Relaxed);
-    playing.join().expect("no task has failed");
-    scene.print();
+    wait_for_reads(&cluster);
+    workload.stop.store(true, Relaxed);
+    runner.join().expect("no task has failed");
+    workload.print();
 }
 
 #[test]
-fn replies_that_are_cut_short_reach_nobody() {
+fn truncated_replies_never_reach_a_caller() {
     const CUTS: u64 = 40;
     let _alone = alone();
     let node = Node::start();
     let link = FaultProxy::to(node.address());
-    let (scene, playing) = begin(link.address());
+    let (workload, runner) = begin(link.address());
     let mut random = Random::new(seed());
-    wait_until("all read", || scene.reads.load(Relaxed) > TASKS);
+    wait_until("all read", || workload.reads.load(Relaxed) > TASKS);
     for _ in 0..CUTS {
-        let so_far = scene.reads.load(Relaxed);
-        // A reply to one question has some fifty bytes, and many are asked at once.
+        let so_far = workload.reads.load(Relaxed);
+        // A reply has about fifty bytes, and many requests are in flight.
         link.cut_after(1 + random.below(5000) as u64);
-        wait_until("the connections are cut and reading goes on", || {
-            !link.is_waiting() && scene.reads.load(Relaxed) > so_far + TASKS || scene.is_over.load(Relaxed)
+        wait_until("the connections are cut and reading continues", || {
+            !link.is_waiting() && workload.reads.load(Relaxed) > so_far + TASKS || workload.stop.load(Relaxed)
         });
     }
-    scene.is_over.store(true, Relaxed);
-    playing.join().expect("no task has failed");
-    scene.print();
-    // Whose lease is cut off on its way is followed by another.
-    let needless = scene.needless();
-    assert!(needless <= CUTS, "{needless} loads of a row that was being loaded");
+    workload.stop.store(true, Relaxed);
+    runner.join().expect("no task has failed");
+    workload.print();
+    // A cut can lose a lease, which causes one more load.
+    let redundant = workload.redundant();
+    assert!(redundant <= CUTS, "{redundant} loads of a row that was being loaded");
 }

@@ -1,4 +1,4 @@
-//! A cluster found out by itself, whose slots move and whose primaries die.
+//! Cluster discovery, slot migration and failover.
 
 use crate::alone;
 use larder_client::commands::ChannelCommands;
@@ -42,26 +42,26 @@ fn one_address_is_enough_and_requests_are_split_by_slot() {
         assert_eq!(together.run().await, Ok((1, 1)));
         assert_eq!(client.dedicated().run(cmd("GET").key("{a}1")).await, Ok(1));
     });
-    // The nodes tell clients where to ask, so nobody else has asked for them.
+    // The nodes redirect instead of forwarding, so the client did the routing.
     let served = (0..3).map(|node| cluster.client(node).text("DBSIZE").parse::<usize>().unwrap());
     assert!(served.clone().all(|keys| keys > 100), "{:?}", served.collect::<Vec<_>>());
 }
 
-/// Counts for a while on many keys at once, while `meanwhile` does something to the cluster. No count may be lost or doubled;
-/// what may have been executed without an answer is told.
+/// Increments many counters while `meanwhile` disturbs the cluster. No increment may be lost or applied twice. Returns
+/// how many are still in doubt at the end.
 fn count_while(cluster: &mut Cluster, meanwhile: impl FnOnce(&mut Cluster)) -> usize {
     const TASKS: usize = 50;
-    let is_over = Arc::new(AtomicBool::new(false));
+    let stop = Arc::new(AtomicBool::new(false));
     let address = cluster.address(0);
     let counted = Arc::new(AtomicUsize::new(0));
     let counting = std::thread::spawn({
-        let (is_over, counted) = (Arc::clone(&is_over), Arc::clone(&counted));
+        let (stop, counted) = (Arc::clone(&stop), Arc::clone(&counted));
         move || {
             runtime::run_on_threads(async move {
                 let options = Options::new(address.ip().to_string(), address.port()).timeout(PATIENCE);
                 let client = Client::connect_with(options).await.unwrap();
                 let tasks: Vec<_> = (0..TASKS)
-                    .map(|task| tokio::spawn(count(client.clone(), task, Arc::clone(&is_over), Arc::clone(&counted))))
+                    .map(|task| tokio::spawn(count(client.clone(), task, Arc::clone(&stop), Arc::clone(&counted))))
                     .collect();
                 let mut doubtful = 0;
                 for task in tasks {
@@ -74,16 +74,16 @@ fn count_while(cluster: &mut Cluster, meanwhile: impl FnOnce(&mut Cluster)) -> u
     cluster.wait_until("counting has begun", |_| counted.load(Relaxed) > 10 * TASKS);
     meanwhile(cluster);
     let so_far = counted.load(Relaxed);
-    cluster.wait_until("counting goes on", |_| counted.load(Relaxed) > so_far + 10 * TASKS);
-    is_over.store(true, Relaxed);
+    cluster.wait_until("counting continues", |_| counted.load(Relaxed) > so_far + 10 * TASKS);
+    stop.store(true, Relaxed);
     counting.join().unwrap()
 }
 
 /// Returns how many increments had no answer.
-async fn count(client: Client, task: usize, is_over: Arc<AtomicBool>, counted: Arc<AtomicUsize>) -> usize {
+async fn count(client: Client, task: usize, stop: Arc<AtomicBool>, counted: Arc<AtomicUsize>) -> usize {
     let key = format!("count:{task}");
     let (mut least, mut doubtful) = (0, 0);
-    while !is_over.load(Relaxed) {
+    while !stop.load(Relaxed) {
         match client.run::<usize>(cmd("INCR").key(&key)).await {
             Ok(count) => {
                 assert!(
@@ -101,7 +101,7 @@ async fn count(client: Client, task: usize, is_over: Arc<AtomicBool>, counted: A
 }
 
 #[test]
-fn slots_that_move_cost_no_error_and_no_count() {
+fn slot_migration_causes_no_error_and_loses_no_increment() {
     let _alone = alone();
     let mut cluster = Cluster::start(2, &[]);
     let doubtful = count_while(&mut cluster, |cluster| {
@@ -113,18 +113,18 @@ fn slots_that_move_cost_no_error_and_no_count() {
 }
 
 #[test]
-fn a_primary_that_is_killed_is_succeeded_without_a_word_to_the_callers() {
+fn callers_carry_on_through_a_failover() {
     let _alone = alone();
     let mut cluster = Cluster::start(6, &[("--cluster-replicas", "2"), ("--durability", "quorum")]);
     count_while(&mut cluster, |cluster| {
         let primary = cluster.primary_of("count:1");
         cluster.kill(primary);
-        cluster.wait_until("another leads", |cluster| cluster.primary_of("count:1") != primary);
+        cluster.wait_until("another node is the primary", |cluster| cluster.primary_of("count:1") != primary);
     });
 }
 
 #[test]
-fn replicas_answer_what_only_reads_if_they_may() {
+fn reads_go_to_replicas_when_enabled() {
     let _alone = alone();
     let cluster = Cluster::start(2, &[("--cluster-replicas", "1")]);
     runtime::run(async {
@@ -142,7 +142,7 @@ fn replicas_answer_what_only_reads_if_they_may() {
 }
 
 #[test]
-fn events_of_keys_come_from_all_nodes_and_shard_channels_from_theirs() {
+fn key_events_and_shard_channels_work_across_nodes() {
     let _alone = alone();
     let cluster = Cluster::start(3, &[("--notify-keyspace-events", "E$")]);
     runtime::run(async {
@@ -152,13 +152,13 @@ fn events_of_keys_come_from_all_nodes_and_shard_channels_from_theirs() {
             assert_eq!(events.next().await, KeyEvent::Gap);
         }
         let keys: BTreeSet<String> = (0..50).map(|number| format!("key:{number}")).collect();
-        let mut heard = BTreeSet::new();
+        let mut received = BTreeSet::new();
         for key in &keys {
             client.run::<()>(cmd("SET").key(key).arg("x")).await.unwrap();
             let KeyEvent::Happened { key, .. } = events.next().await else { panic!("no connection was lost") };
-            heard.insert(String::from_utf8(key.to_vec()).unwrap());
+            received.insert(String::from_utf8(key.to_vec()).unwrap());
         }
-        assert_eq!(heard, keys);
+        assert_eq!(received, keys);
         for channel in ["news", "sport", "weather"] {
             let mut subscription = client.subscribe_to_shard(channel).await.unwrap();
             assert_eq!(client.spublish(channel, "x").await, Ok(1));

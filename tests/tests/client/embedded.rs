@@ -31,7 +31,7 @@ fn a_program_has_its_own_node() {
 }
 
 #[test]
-fn a_client_of_a_node_that_has_stopped_is_told() {
+fn a_client_of_a_stopped_node_gets_an_error() {
     let node = Node::start(Run::embedded([]).unwrap()).unwrap();
     runtime::run(async {
         let client = connect(&node).await.with_timeout(Duration::from_millis(200));
@@ -43,8 +43,8 @@ fn a_client_of_a_node_that_has_stopped_is_told() {
 }
 
 #[test]
-fn settings_that_make_no_sense_are_refused() {
-    let told = |settings: &[(&str, &str)]| Run::embedded(settings.iter().copied()).unwrap_err().to_string();
-    assert!(told(&[("maxmemry", "64mb")]).contains("maxmemory"), "the nearest right name");
-    assert!(told(&[("data-dir", "/tmp")]).contains("leave data-dir out"));
+fn invalid_settings_are_rejected() {
+    let error_of = |settings: &[(&str, &str)]| Run::embedded(settings.iter().copied()).unwrap_err().to_string();
+    assert!(error_of(&[("maxmemry", "64mb")]).contains("maxmemory"), "the nearest right name");
+    assert!(error_of(&[("data-dir", "/tmp")]).contains("leave data-dir out"));
 }

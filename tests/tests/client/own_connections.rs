@@ -6,7 +6,7 @@ use larder_tests::{FaultProxy, Node, runtime};
 use std::time::Duration;
 
 #[test]
-fn a_pipeline_tells_of_each_answer() {
+fn a_pipeline_returns_a_result_per_command() {
     let node = Node::start();
     runtime::run(async {
         let client = connect_with(&node, |options| options.connections(2)).await;
@@ -33,7 +33,7 @@ fn a_transaction_is_executed_whole_or_not_at_all() {
 }
 
 #[test]
-fn a_watched_key_that_changes_keeps_the_transaction_back() {
+fn a_change_to_a_watched_key_aborts_the_transaction() {
     let node = Node::start();
     runtime::run(async {
         let client = connect(&node).await;
@@ -49,7 +49,7 @@ fn a_watched_key_that_changes_keeps_the_transaction_back() {
 }
 
 #[test]
-fn who_waits_alone_holds_nobody_up() {
+fn a_blocked_dedicated_connection_delays_no_other_command() {
     let node = Node::start();
     runtime::run(async {
         let client = connect_with(&node, |options| options.timeout(Duration::from_millis(500))).await;
@@ -69,7 +69,7 @@ fn message(channel: &str, payload: &str, pattern: Option<&str>) -> Event {
 }
 
 #[test]
-fn messages_come_in_their_order_and_a_gap_is_told() {
+fn messages_arrive_in_order_and_a_gap_is_reported() {
     let node = Node::start();
     let link = FaultProxy::to(node.address());
     runtime::run(async {
@@ -95,7 +95,7 @@ fn messages_come_in_their_order_and_a_gap_is_told() {
 }
 
 #[test]
-fn a_server_that_is_back_is_found_again() {
+fn the_client_reconnects_when_the_server_is_back() {
     let node = Node::start();
     let link = FaultProxy::to(node.address());
     runtime::run(async {
@@ -114,7 +114,7 @@ fn a_server_that_is_back_is_found_again() {
 }
 
 #[test]
-fn what_happens_to_keys_is_told() {
+fn key_events_are_delivered() {
     for node in [Some(Node::start()), Node::reference(&[])].into_iter().flatten() {
         runtime::run(async {
             let client = connect(&node).await;

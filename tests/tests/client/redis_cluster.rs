@@ -33,8 +33,8 @@ fn id(node: &mut Node) -> String {
 }
 
 #[test]
-fn nodes_that_do_not_tell_their_host_are_asked_where_the_first_was() {
-    // Without a name to announce, the second of these tells `?`.
+fn an_unknown_endpoint_falls_back_to_the_seed_host() {
+    // Without a hostname to announce, the second mode reports `?`.
     for (endpoint, host) in [("unknown-endpoint", ""), ("hostname", "?")] {
         let flags = [("--cluster-preferred-endpoint-type", endpoint)];
         let (Some((mut one, _)), Some((mut other, bus))) = (start_with(&flags), start_with(&flags)) else { return };
@@ -62,7 +62,7 @@ fn nodes_that_do_not_tell_their_host_are_asked_where_the_first_was() {
 }
 
 #[test]
-fn a_node_that_does_not_know_its_own_host_is_asked_where_it_was_found() {
+fn an_empty_host_in_cluster_slots_falls_back_to_the_seed_host() {
     let Some((mut node, _)) = start() else { return };
     node.check("CLUSTER ADDSLOTSRANGE 0 16383", "OK");
     wait_until("it serves its slots", || node.text("CLUSTER INFO").contains("cluster_state:ok"));

@@ -27,7 +27,7 @@ fn certify(folder: &Path) -> bool {
 }
 
 #[test]
-fn only_a_server_with_a_trusted_certificate_is_talked_to() {
+fn the_server_certificate_is_verified() {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("client-tls");
     if !certify(&folder) {
         return;

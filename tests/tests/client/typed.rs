@@ -38,7 +38,7 @@ fn methods_take_and_return_values() {
 }
 
 #[test]
-fn who_waits_keeps_nobody_else_waiting() {
+fn blocking_commands_do_not_delay_other_commands() {
     for node in [Some(Node::start()), Node::reference(&[])].into_iter().flatten() {
         runtime::run(async {
             let client = connect(&node).await;

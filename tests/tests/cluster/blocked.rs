@@ -4,7 +4,7 @@ use crate::side_by_side;
 use larder_tests::cluster::Cluster;
 use larder_tests::{Client, wait_until};
 
-/// A cluster of two shards whose nodes are asked with this routing.
+/// A cluster of two shards with this routing mode.
 fn start(routing: &str) -> Cluster {
     Cluster::start(4, &[("--cluster-replicas", "1"), ("--routing", routing)])
 }
@@ -32,13 +32,13 @@ fn flags(line: &str) -> &str {
 fn hand_over(cluster: &Cluster, primary: usize) -> usize {
     let replica = cluster.replicas_of(primary)[0];
     cluster.client(replica).check("CLUSTER FAILOVER", "OK");
-    cluster.wait_until("the replica leads", |cluster| cluster.replicas_of(replica) == [primary]);
+    cluster.wait_until("the replica is promoted", |cluster| cluster.replicas_of(replica) == [primary]);
     cluster.wait_until_whole();
     replica
 }
 
 #[test]
-fn a_client_that_knows_no_cluster_goes_on_waiting_whichever_node_leads() {
+fn a_standalone_client_stays_blocked_across_a_failover() {
     let _place = side_by_side();
     let cluster = start("forward");
     let primary = cluster.primary_of("key");
@@ -58,7 +58,7 @@ fn a_client_that_knows_no_cluster_goes_on_waiting_whichever_node_leads() {
 }
 
 #[test]
-fn a_client_of_a_cluster_is_sent_after_the_key_it_waits_for() {
+fn a_blocked_cluster_client_is_redirected_after_a_failover() {
     let _place = side_by_side();
     let cluster = start("redirect");
     let primary = cluster.primary_of("key");

@@ -1,4 +1,4 @@
-//! What a client meets on a node of a cluster.
+//! Command behaviour on a cluster node.
 
 use crate::{side_by_side, under_load};
 use larder_client::slot;
@@ -6,7 +6,7 @@ use larder_tests::cluster::Cluster;
 use std::time::{Duration, Instant};
 
 #[test]
-fn a_node_serves_its_own_keys_and_says_who_serves_the_others() {
+fn a_node_serves_its_own_keys_and_redirects_the_others() {
     let _place = side_by_side();
     let cluster = Cluster::start(3, &[]);
     let own = cluster.primary_of("mine");
@@ -30,7 +30,7 @@ fn a_node_serves_its_own_keys_and_says_who_serves_the_others() {
 }
 
 #[test]
-fn a_replica_serves_reads_to_those_who_ask_for_that() {
+fn a_replica_serves_reads_after_readonly() {
     let _place = side_by_side();
     let cluster = Cluster::start(2, &[("--cluster-replicas", "1")]);
     let primary = cluster.primary_of("k");
@@ -55,7 +55,7 @@ fn a_command_that_waits_for_the_cluster_keeps_no_other_client_waiting() {
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--workers", "1")]);
     let [mut one, mut other] = [cluster.client(2), cluster.client(2)];
     other.check("PING", "PONG");
-    // Nobody is left who could make a change: the first node leads.
+    // Kill the leader (node 0) and the majority, so that no change can commit.
     [0, 1].into_iter().for_each(|node| cluster.kill(node));
     one.send("CLUSTER CHANGE REPLICAS 1");
     let mut longest = Duration::ZERO;
@@ -64,7 +64,7 @@ fn a_command_that_waits_for_the_cluster_keeps_no_other_client_waiting() {
         other.check("PING", "PONG");
         longest = longest.max(begin.elapsed());
     }
-    let told = one.connection().receive().expect("a node answers when it has waited for long");
-    assert!(told.is_error(), "{told:?}");
+    let reply = one.connection().receive().expect("the node replies after its timeout");
+    assert!(reply.is_error(), "{reply:?}");
     assert!(longest < Duration::from_secs(1), "a PING was answered after {longest:?}");
 }

@@ -217,7 +217,7 @@ fn slots_move_with_the_keys_of_all_databases() {
     wait_until_even(&cluster, 3);
     tagged.check("CACHE.INVALIDATE row", "20");
     (0..3).for_each(|node| model.check(&cluster, node));
-    // What has left is deleted where it was.
+    // Migrated keys are deleted from the source.
     let own = |node| -> i64 {
         let mut client = cluster.client(node);
         let sections = client.text("INFO keyspace");
@@ -273,7 +273,7 @@ fn all_databases_survive_a_failover_and_a_restart_of_all_nodes() {
     }
     let killed = cluster.primary_of("key0");
     cluster.kill(killed);
-    cluster.wait_until("another node leads", |cluster| cluster.primary_of("key0") != killed);
+    cluster.wait_until("another node is the primary", |cluster| cluster.primary_of("key0") != killed);
     let left = cluster.running_nodes()[0];
     // What was read from the old primary counts only once the new one has confirmed it.
     cluster.wait_until("the shard reads at quorum", |cluster| {
@@ -309,8 +309,8 @@ fn a_url_with_a_database_works_in_other_clients() {
         pipeline.atomic().cmd("INCR").arg("key7").cmd("GET").arg("key7");
         assert_eq!(pipeline.query::<(i32, i32)>(&mut connection), Ok((db + 1, db + 1)));
     }
-    let mut guide = cluster.guide();
-    let (value, _) = guide.call(PATIENCE, &["GET", "key7"]);
+    let mut router = cluster.guide();
+    let (value, _) = router.call(PATIENCE, &["GET", "key7"]);
     assert_eq!(render(&value), "nil", "database 0 is empty");
     // A client that knows the nodes selects the database on each.
     larder_tests::runtime::run(async {

@@ -14,24 +14,24 @@ use std::time::Duration;
 const GAP_MAX: Duration = Duration::from_secs(3);
 
 #[test]
-fn others_go_on_without_a_node_that_has_no_room_for_its_log_until_it_has() {
+fn a_node_with_a_full_disk_drops_out_and_rejoins_when_there_is_space() {
     let _place = under_load();
     with_small_disks(|| {
-        // One shard, of which the first node leads, as it leads the cluster.
+        // One shard. The first node is both its primary and the cluster's leader.
         let mut cluster = Cluster::prepare(4, &[("--cluster-replicas", "3")]);
         let full = if Random::new(seed()).percent(50) { 0 } else { 3 };
         let disk = SmallDisk::mount(&cluster.data(full).join("cluster"), 1024);
         cluster.run_all();
         cluster.wait_until_whole();
         let is_primary = cluster.primary_of("list") == full;
-        let (is_over, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
+        let (stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
         let histories = thread::scope(|scope| {
-            let _ending = Ending(&is_over);
-            let guide = cluster.guide().at_quorum();
-            let writer = scope.spawn(|| append_to_the_end(guide, vec!["list".to_owned()], &is_over, &acknowledged));
+            let _ending = Ending(&stop);
+            let router = cluster.guide().at_quorum();
+            let writer = scope.spawn(|| append_to_the_end(router, vec!["list".to_owned()], &stop, &acknowledged));
             let wait_for_writes = || {
                 let enough = acknowledged.load(Relaxed) + 100;
-                cluster.wait_until("writes go on", |_| acknowledged.load(Relaxed) >= enough);
+                cluster.wait_until("writes succeed", |_| acknowledged.load(Relaxed) >= enough);
             };
             wait_for_writes();
             fill(&cluster, full, &disk);
@@ -39,7 +39,7 @@ fn others_go_on_without_a_node_that_has_no_room_for_its_log_until_it_has() {
             disk.make_room();
             cluster.wait_until_whole();
             wait_for_writes();
-            is_over.store(true, Relaxed);
+            stop.store(true, Relaxed);
             writer.join().expect("a writer does not fail")
         });
         let gap = histories.iter().map(WriteHistory::gap).max().unwrap_or_default();
@@ -68,20 +68,20 @@ fn a_node_that_cannot_create_its_log_joins_once_it_can() {
     cluster.wait_until_whole();
 }
 
-/// Fills the disk of a node, and waits until the node has said so and others count on it no longer.
+/// Fills a node's disk, and waits until the node logs the error and the others mark it as failed.
 #[track_caller]
 fn fill(cluster: &Cluster, full: usize, disk: &SmallDisk) {
     disk.fill();
     let other = (full + 1) % 4;
     let mut wanted = 3;
-    cluster.wait_until("the node says that it has no room", |cluster| {
-        // Something for the log that changes nothing, as one shard has all nodes either way. What is answered is of no interest: the
-        // node may lead the cluster.
+    cluster.wait_until("the node logs the full disk", |cluster| {
+        // Append a log entry without effect: one shard has all nodes either way. The reply is ignored because the full
+        // node may be the leader.
         wanted = 7 - wanted;
         cluster.client(other).call(&format!("CLUSTER CHANGE REPLICAS {wanted}"));
         cluster.log(full).contains("the log of the cluster cannot be written, and others go on without this node")
     });
-    cluster.wait_until("others see that it takes no part, and leads no shard", |cluster| {
+    cluster.wait_until("the others see it as failed and without slots", |cluster| {
         let line = cluster.status_of(other).and_then(|seen| seen.at(cluster.address(full).port()).cloned());
         line.is_some_and(|line| line.is_failed && line.slots.is_empty())
     });

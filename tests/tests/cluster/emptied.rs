@@ -6,9 +6,9 @@ use larder_tests::cluster::{Cluster, NodeLine, PATIENCE};
 const SIX: (usize, &[(&str, &str)]) = (6, &[("--cluster-replicas", "1")]);
 
 fn fill(cluster: &Cluster) {
-    let mut guide = cluster.guide().at_quorum();
+    let mut router = cluster.guide().at_quorum();
     for number in 0..300 {
-        guide.call(PATIENCE, &["SET", &format!("key {number}"), &number.to_string()]);
+        router.call(PATIENCE, &["SET", &format!("key {number}"), &number.to_string()]);
     }
 }
 
@@ -35,9 +35,9 @@ fn a_rolling_restart_with_empty_folders_loses_no_key() {
         cluster.run(node);
         wait_for_three_pairs(&cluster);
     }
-    let mut guide = cluster.guide();
+    let mut router = cluster.guide();
     for number in 0..300 {
-        let (value, _) = guide.call(PATIENCE, &["GET", &format!("key {number}")]);
+        let (value, _) = router.call(PATIENCE, &["GET", &format!("key {number}")]);
         assert_eq!(value.as_bytes(), Some(number.to_string().as_bytes()), "key {number}");
     }
 }

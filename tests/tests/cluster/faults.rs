@@ -1,4 +1,4 @@
-//! Faults at random, of the network, of nodes and of their clocks, while writers write and readers read: what was promised holds all the same.
+//! Durability and read guarantees under random network, node and clock faults.
 
 use crate::load::Ending;
 use crate::{alone, some_of, under_load};
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 const NODES: usize = 6;
 const WRITERS: usize = 3;
 const READERS: usize = 2;
-/// Of each writer in each round. Lists stay short that way.
+/// Keys per writer and round. New keys in each round keep the lists short.
 const KEYS: usize = 4;
 
 /// Between two writes or reads of one client, so that the nodes have time for each other.
@@ -27,47 +27,47 @@ const PAUSE: Duration = Duration::from_millis(2);
 /// How long clients wait for a reply.
 const WAIT: Duration = Duration::from_millis(700);
 
-/// How long writes to a slot may fail when its primary is cut off: far longer than they do, on a slow machine and with voters that
-/// split. How long they do is printed.
+/// How long writes to a slot may fail when its primary is partitioned. It allows for a slow machine and split votes.
+/// The measured gap is printed.
 const GAP_MAX: Duration = Duration::from_secs(10);
 
 /// Writes that are waited for when nothing is wrong.
 const WRITES: usize = 100;
 
-/// How long it may take until writes go on when all faults are over.
+/// How long writes may take to resume after all faults have ended.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Brings a fault about, and tells what it concerns.
-type Inflict = fn(&mut Play<'_>) -> String;
+/// Injects a fault and returns its description.
+type InjectFault = fn(&mut FaultRun<'_>) -> String;
 
-/// All kinds of faults, each with how often it comes beside the others.
-const KINDS: &[(&str, usize, Inflict)] = &[
-    ("a node alone", 3, |play| play.cut_off()),
-    ("halves", 3, |play| play.halve()),
-    ("a bridge", 2, |play| play.bridge()),
-    ("one direction", 3, |play| play.cut_one_direction()),
-    ("one link", 1, |play| play.cut_link()),
-    ("a node without clients", 1, |play| play.cut_from_clients()),
-    ("slow links", 2, |play| play.slow_down()),
-    ("lossy links", 2, |play| play.lose_some()),
-    ("a primary stands still", 2, |play| play.hold_primary()),
-    ("a replica stands still", 1, |play| play.hold_replica()),
-    ("a node is killed", 3, |play| play.kill()),
-    ("two are killed", 1, |play| play.kill_two()),
-    ("a clock jumps", 3, |play| play.set_clock()),
+/// All faults, with their relative weights.
+const FAULTS: &[(&str, usize, InjectFault)] = &[
+    ("a node alone", 3, |faults| faults.cut_off()),
+    ("halves", 3, |faults| faults.halve()),
+    ("a bridge", 2, |faults| faults.bridge()),
+    ("one direction", 3, |faults| faults.cut_one_direction()),
+    ("one link", 1, |faults| faults.cut_link()),
+    ("a node without clients", 1, |faults| faults.cut_from_clients()),
+    ("slow links", 2, |faults| faults.slow_down()),
+    ("lossy links", 2, |faults| faults.lose_some()),
+    ("a primary is paused", 2, |faults| faults.pause_primary()),
+    ("a replica is paused", 1, |faults| faults.pause_replica()),
+    ("a node is killed", 3, |faults| faults.kill()),
+    ("two are killed", 1, |faults| faults.kill_two()),
+    ("a clock jumps", 3, |faults| faults.set_clock()),
 ];
 
-/// The name of what comes between rounds.
+/// The name of the fault that is injected between rounds.
 const ALL_KILLED: &str = "all are killed";
 
-/// What becomes of packets that a primary sends to another node, which may be its replica, and is sent by it.
+/// The outbound and inbound routes between a primary and another node, which may be its replica.
 type Cut = fn(is_replica: bool) -> [Route; 2];
 
-/// How a primary loses touch.
+/// Ways to partition a primary.
 const CUTS: &[(&str, Cut)] = &[
     ("reaches nobody", |_| [Route::Cut, Route::Cut]),
-    ("is not heard", |_| [Route::Cut, Route::Open]),
-    ("hears nobody", |_| [Route::Open, Route::Cut]),
+    ("cannot send", |_| [Route::Cut, Route::Open]),
+    ("cannot receive", |_| [Route::Open, Route::Cut]),
     ("reaches its replica alone", |is_replica| if is_replica { [Route::Open; 2] } else { [Route::Cut; 2] }),
 ];
 
@@ -81,20 +81,20 @@ fn a_primary_that_is_cut_off_in_any_way_is_replaced_and_becomes_a_replica() {
             cluster.wait_until_whole();
             let old = cluster.primary_of("key");
             let new = cluster.replicas_of(old)[0];
-            let mut guide = cluster.guide().waiting(WAIT);
-            guide.call(PATIENCE, &["SET", "key", "before"]);
+            let mut router = cluster.guide().waiting(WAIT);
+            router.call(PATIENCE, &["SET", "key", "before"]);
             for other in (0..NODES).filter(|node| *node != old) {
                 let [there, back] = cut(other == new);
                 network.set(old, other, there);
                 network.set(other, old, back);
             }
             let mut gap = Duration::ZERO;
-            cluster.wait_until("the replica leads", |cluster| {
-                gap = gap.max(guide.call(PATIENCE, &["SET", "key", name]).1);
+            cluster.wait_until("the replica is promoted", |cluster| {
+                gap = gap.max(router.call(PATIENCE, &["SET", "key", name]).1);
                 let seen = cluster.status_of(new);
                 seen.is_some_and(|seen| seen.at(cluster.address(new).port()).is_some_and(|line| !line.slots.is_empty()))
             });
-            gap = gap.max(guide.call(PATIENCE, &["SET", "key", "after"]).1);
+            gap = gap.max(router.call(PATIENCE, &["SET", "key", "after"]).1);
             eprintln!("a primary {name}: no writes for {gap:?}");
             assert!(gap <= GAP_MAX, "a primary {name}: no writes for {gap:?}");
             cluster.client(old).check_matches("GET key", "CLUSTERDOWN *");
@@ -109,11 +109,11 @@ fn a_primary_that_is_cut_off_in_any_way_is_replaced_and_becomes_a_replica() {
 /// How long a primary and its replica do not reach each other.
 const CUTS_BETWEEN: &[u64] = &[300, 700, 1200, 2200, 4000, 7000];
 
-/// How long writes at `quorum` may fail beyond that, on a busy machine. How long they do is printed.
-const BEYOND_MAX: Duration = Duration::from_millis(1500);
+/// How long `quorum` writes may still fail after the partition heals. The measured time is printed.
+const RECOVERY_MAX: Duration = Duration::from_millis(1500);
 
 #[test]
-fn writes_at_quorum_go_on_soon_after_a_replica_is_reached_again() {
+fn quorum_writes_resume_soon_after_the_replica_is_reachable() {
     let _place = under_load();
     on_a_network(NODES, |network| {
         let mut cluster = Cluster::prepare_on(network, &[("--cluster-replicas", "1")]);
@@ -123,44 +123,44 @@ fn writes_at_quorum_go_on_soon_after_a_replica_is_reached_again() {
         let replica = cluster.replicas_of(primary)[0];
         let full_resyncs = |cluster: &Cluster| {
             let info = cluster.client(primary).call("INFO stats");
-            let info = String::from_utf8_lossy(info.as_bytes().expect("INFO answers a text")).into_owned();
+            let info = String::from_utf8_lossy(info.as_bytes().expect("INFO returns a string")).into_owned();
             info.lines().find(|line| line.starts_with("sync_full:")).map(str::to_owned)
         };
         let before = full_resyncs(&cluster);
-        let mut guide = cluster.guide().waiting(WAIT).at_quorum();
+        let mut router = cluster.guide().waiting(WAIT).at_quorum();
         let mut longest = Duration::ZERO;
         for lasts in some_of(CUTS_BETWEEN, &mut Random::new(seed())).into_iter().map(Duration::from_millis) {
-            guide.call(PATIENCE, &["SET", "key", "before"]);
+            router.call(PATIENCE, &["SET", "key", "before"]);
             network.set_both(primary, replica, Route::Cut);
             let begin = Instant::now();
             while begin.elapsed() < lasts {
-                // Writes go on, so that TCP has something to try again.
+                // Keep writing, so that TCP has something to retransmit.
                 let left = lasts.saturating_sub(begin.elapsed());
                 cluster.client(primary).call("SET key meanwhile");
                 thread::sleep(left.min(Duration::from_millis(20)));
             }
             network.set_both(primary, replica, Route::Open);
-            let (_, beyond) = guide.call(PATIENCE, &["SET", "key", "after"]);
+            let (_, beyond) = router.call(PATIENCE, &["SET", "key", "after"]);
             eprintln!("{lasts:?} without the replica: no writes at quorum for {beyond:?} beyond");
             longest = longest.max(beyond);
             cluster.wait_until_whole();
         }
         assert_eq!(cluster.primary_of("key"), primary);
-        assert_eq!(full_resyncs(&cluster), before, "the replica goes on where it was");
-        assert!(longest <= BEYOND_MAX, "{longest:?}");
+        assert_eq!(full_resyncs(&cluster), before, "the replica needs no full resync");
+        assert!(longest <= RECOVERY_MAX, "{longest:?}");
     });
 }
 
 #[test]
 fn faults_lose_nothing_that_a_quorum_acknowledged_or_showed() {
     let _place = under_load();
-    on_a_network(NODES, |network| Play::run(network, 1, AckLevel::Quorum, Duration::from_secs(runs(25))));
+    on_a_network(NODES, |network| FaultRun::run(network, 1, AckLevel::Quorum, Duration::from_secs(runs(25))));
 }
 
 #[test]
-fn faults_lose_at_most_what_a_primary_had_not_passed_on() {
+fn faults_lose_only_unreplicated_async_writes() {
     let _place = under_load();
-    on_a_network(NODES, |network| Play::run(network, 1, AckLevel::Async, Duration::from_secs(runs(8))));
+    on_a_network(NODES, |network| FaultRun::run(network, 1, AckLevel::Async, Duration::from_secs(runs(8))));
 }
 
 #[test]
@@ -168,85 +168,101 @@ fn faults_lose_at_most_what_a_primary_had_not_passed_on() {
 fn many_faults() {
     let _alone = alone();
     let minutes = setting("LARDER_TEST_MINUTES").unwrap_or(10);
-    for (replicas, promise, tenths) in [(1, AckLevel::Quorum, 5), (2, AckLevel::Quorum, 4), (1, AckLevel::Async, 1)] {
-        on_a_network(NODES, |network| Play::run(network, replicas, promise, Duration::from_secs(minutes * 6 * tenths)));
+    for (replicas, ack_level, tenths) in [(1, AckLevel::Quorum, 5), (2, AckLevel::Quorum, 4), (1, AckLevel::Async, 1)] {
+        on_a_network(NODES, |network| {
+            FaultRun::run(network, replicas, ack_level, Duration::from_secs(minutes * 6 * tenths))
+        });
     }
 }
 
-/// A cluster on its network, and what is wrong with it at the moment.
-struct Play<'a> {
+/// A cluster, its network, and the active faults.
+struct FaultRun<'a> {
     network: &'a Network,
     cluster: Cluster,
-    promise: AckLevel,
+    ack_level: AckLevel,
     random: Random,
     begin: Instant,
-    /// How many each shard has.
+    /// Replicas per shard.
     replicas: usize,
-    /// As they were when all was well: each primary with its replicas behind it.
+    /// The last healthy topology: each primary followed by its replicas.
     shards: Vec<Vec<usize>>,
-    held: Vec<usize>,
-    /// Whether a node was killed in this round: what it alone had can be told by nobody.
+    paused: Vec<usize>,
+    /// Whether a node was killed in this round. The loss of writes that only it had cannot be reported.
     has_killed: bool,
-    /// Elements that nodes said to have lost, each with its key.
-    told_lost: BTreeSet<(String, String)>,
+    /// Elements that nodes reported as lost, each with its key.
+    reported_lost: BTreeSet<(String, String)>,
     counts: BTreeMap<&'static str, usize>,
 }
 
-impl<'a> Play<'a> {
-    /// Plays rounds until this time has passed, and prints what came of them.
+impl<'a> FaultRun<'a> {
+    /// Runs rounds for the given time and prints the totals.
     #[track_caller]
-    fn run(network: &'a Network, replicas: usize, promise: AckLevel, time: Duration) {
+    fn run(network: &'a Network, replicas: usize, ack_level: AckLevel, time: Duration) {
         let seed = seed();
         let mut cluster = Cluster::prepare_on(network, &[("--cluster-replicas", &replicas.to_string())]);
         cluster.run_all();
         let (random, begin) = (Random::new(seed), Instant::now());
-        let (shards, held, counts) = (Vec::new(), Vec::new(), BTreeMap::new());
-        let (has_killed, told_lost) = (false, BTreeSet::new());
-        let mut play =
-            Self { network, cluster, promise, random, begin, replicas, shards, held, has_killed, told_lost, counts };
-        play.mend();
+        let (shards, paused, counts) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let (has_killed, reported_lost) = (false, BTreeSet::new());
+        let mut faults = Self {
+            network,
+            cluster,
+            ack_level,
+            random,
+            begin,
+            replicas,
+            shards,
+            paused,
+            has_killed,
+            reported_lost,
+            counts,
+        };
+        faults.recover();
         let (mut sum, mut rounds) = (CheckTotals::default(), 0);
-        while play.begin.elapsed() < time {
-            sum.add(play.round(rounds));
+        while faults.begin.elapsed() < time {
+            sum.add(faults.round(rounds));
             rounds += 1;
         }
-        eprintln!("{promise:?}, replicas: {replicas}, seed {seed}: {rounds} rounds in {:.0?}", play.begin.elapsed());
-        eprintln!("{:?}", play.counts);
+        eprintln!(
+            "{ack_level:?}, replicas: {replicas}, seed {seed}: {rounds} rounds in {:.0?}",
+            faults.begin.elapsed()
+        );
+        eprintln!("{:?}", faults.counts);
         eprintln!("{sum}");
         assert!(sum.acknowledged >= rounds * 2 * WRITES, "{sum}");
     }
 
-    /// Has writers and readers go on during some faults, and looks back when all is well again.
+    /// Runs writers and readers through some faults, and checks their histories after recovery.
     fn round(&mut self, round: usize) -> CheckTotals {
         self.has_killed = false;
         let keys = |writer: usize| (0..KEYS).map(move |key| format!("list {round} {writer} {key}"));
-        let (is_over, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
+        let (stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
         let (histories, readings) = thread::scope(|scope| {
-            let _ending = Ending(&is_over);
-            let (is_over, acknowledged) = (&is_over, &acknowledged);
-            let guide = || match self.promise {
+            let _ending = Ending(&stop);
+            let (stop, acknowledged) = (&stop, &acknowledged);
+            let router = || match self.ack_level {
                 AckLevel::Async => self.cluster.guide().waiting(WAIT),
                 AckLevel::Quorum => self.cluster.guide().waiting(WAIT).at_quorum(),
             };
             let writer = |writer: usize| {
-                let (guide, keys) = (guide(), keys(writer).collect());
-                scope.spawn(move || write(guide, keys, is_over, acknowledged))
+                let (router, keys) = (router(), keys(writer).collect());
+                scope.spawn(move || write(router, keys, stop, acknowledged))
             };
             let writers: Vec<_> = (0..WRITERS).map(writer).collect();
             let reader = |reader: usize| {
-                let (guide, keys) = (guide(), (0..WRITERS).flat_map(keys).collect());
+                let (router, keys) = (router(), (0..WRITERS).flat_map(keys).collect());
                 let random = Random::new(reader as u64);
-                scope.spawn(move || read_to_the_end(guide, keys, random, is_over))
+                scope.spawn(move || read_to_the_end(router, keys, random, stop))
             };
             let readers: Vec<_> = (0..READERS).map(reader).collect();
             let wait_for_writes = |when: &str| {
                 let enough = acknowledged.load(Relaxed) + WRITES;
-                wait_long(PATIENCE, &format!("writes go on {when}"), || {
+                wait_long(PATIENCE, &format!("writes succeed {when}"), || {
                     let done = acknowledged.load(Relaxed);
                     (done >= enough, format!("{done} of {enough} are acknowledged"))
                 });
             };
-            wait_for_writes("before anything is wrong");
+            wait_for_writes("before the faults");
             for _ in 0..1 + self.random.below(3) {
                 self.fault();
                 // Some faults come on top of others.
@@ -254,9 +270,9 @@ impl<'a> Play<'a> {
                     self.end_faults();
                 }
             }
-            self.mend();
-            wait_for_writes("when nothing is wrong any longer");
-            is_over.store(true, Relaxed);
+            self.recover();
+            wait_for_writes("after recovery");
+            stop.store(true, Relaxed);
             let histories: Vec<WriteHistory> =
                 writers.into_iter().flat_map(|writer| writer.join().expect("a writer does not fail")).collect();
             let mut readings = ListReads::new();
@@ -268,53 +284,53 @@ impl<'a> Play<'a> {
             (histories, readings)
         });
         let gap = histories.iter().map(WriteHistory::gap).max().unwrap_or_default();
-        let sum = check_readings(&mut self.cluster.guide(), self.promise, &histories, &readings);
-        self.tell(&format!("round {round}: {sum}; no writes to one key for {gap:.1?} at most"));
-        if self.promise == AckLevel::Async {
-            self.told_lost.extend(self.cluster.reported_lost_writes());
+        let sum = check_readings(&mut self.cluster.guide(), self.ack_level, &histories, &readings);
+        self.log_event(&format!("round {round}: {sum}; no writes to one key for {gap:.1?} at most"));
+        if self.ack_level == AckLevel::Async {
+            self.reported_lost.extend(self.cluster.reported_lost_writes());
             let is_all = !self.has_killed;
-            let (gone, told) = check_losses(&mut self.cluster.guide(), &histories, &self.told_lost, is_all);
-            self.tell(&format!("round {round}: {gone} are gone, of {told} of them nodes told"));
+            let (gone, reported) = check_losses(&mut self.cluster.guide(), &histories, &self.reported_lost, is_all);
+            self.log_event(&format!("round {round}: {gone} writes lost, {reported} of them reported"));
         }
         if self.random.percent(20) {
             self.kill_all();
-            let after = check_readings(&mut self.cluster.guide(), self.promise, &histories, &readings);
+            let after = check_readings(&mut self.cluster.guide(), self.ack_level, &histories, &readings);
             assert_eq!(after.lost, sum.lost, "nothing that was saved is lost");
         }
         sum
     }
 
-    fn tell(&self, what: &str) {
+    fn log_event(&self, what: &str) {
         eprintln!("{:7.1} s: {what}", self.begin.elapsed().as_secs_f64());
     }
 
-    /// Has one fault last for some time.
+    /// Injects one fault and waits for a random time.
     fn fault(&mut self) {
-        let total: usize = KINDS.iter().map(|(_, share, _)| share).sum();
+        let total: usize = FAULTS.iter().map(|(_, share, _)| share).sum();
         let mut at = self.random.below(total);
-        let kind = KINDS.iter().find(|(_, share, _)| {
+        let kind = FAULTS.iter().find(|(_, share, _)| {
             let is_it = at < *share;
             at = at.saturating_sub(*share);
             is_it
         });
-        let (name, _, inflict) = kind.expect("shares add up");
+        let (name, _, inject) = kind.expect("shares add up");
         *self.counts.entry(name).or_default() += 1;
-        let told = inflict(self);
+        let details = inject(self);
         let lasts = Duration::from_millis(100 + self.random.below(3900) as u64);
-        self.tell(&format!("{name}: {told}, for {lasts:?}"));
+        self.log_event(&format!("{name}: {details}, for {lasts:?}"));
         thread::sleep(lasts);
     }
 
-    /// Ends all faults, and starts who was killed.
+    /// Ends all faults and restarts the killed nodes.
     fn end_faults(&mut self) {
         self.network.heal();
         (0..NODES).for_each(|node| self.cluster.set_clock(node, 0));
-        self.held.drain(..).for_each(|node| self.cluster.resume(node));
+        self.paused.drain(..).for_each(|node| self.cluster.resume(node));
         self.cluster.run_all();
     }
 
     /// Ends all faults, and waits until the cluster is whole.
-    fn mend(&mut self) {
+    fn recover(&mut self) {
         self.end_faults();
         self.cluster.wait_until_whole();
         let mut shards = Vec::new();
@@ -339,7 +355,7 @@ impl<'a> Play<'a> {
         self.shards[shard][1 + self.random.below(self.replicas)]
     }
 
-    /// One of a shard's. The primaries are of more interest.
+    /// A random node of a shard, biased towards the primary.
     fn any_of(&mut self, shard: usize) -> usize {
         if self.random.percent(65) { self.shards[shard][0] } else { self.any_replica_of(shard) }
     }
@@ -353,7 +369,7 @@ impl<'a> Play<'a> {
         (0..NODES).filter(move |other| *other != node)
     }
 
-    /// Divides the nodes into two that are not empty.
+    /// Splits the nodes into two non-empty groups.
     fn sides(&mut self, nodes: Vec<usize>) -> [Vec<usize>; 2] {
         let mut nodes = nodes;
         (1..nodes.len()).rev().for_each(|at| nodes.swap(at, self.random.below(at + 1)));
@@ -389,12 +405,12 @@ impl<'a> Play<'a> {
     }
 
     fn cut_one_direction(&mut self) -> String {
-        let (node, hears) = (self.any_node(), self.random.percent(50));
+        let (node, can_receive) = (self.any_node(), self.random.percent(50));
         for other in Self::others(node) {
-            let (from, to) = if hears { (node, other) } else { (other, node) };
+            let (from, to) = if can_receive { (node, other) } else { (other, node) };
             self.network.set(from, to, Route::Cut);
         }
-        format!("{node} {}", if hears { "is not heard" } else { "hears nobody" })
+        format!("{node} {}", if can_receive { "cannot send" } else { "cannot receive" })
     }
 
     /// Between a primary and its replica, or any two.
@@ -442,26 +458,26 @@ impl<'a> Play<'a> {
         self.set_many(Route::Lossy(percent))
     }
 
-    fn hold(&mut self, node: usize) -> String {
+    fn pause_node(&mut self, node: usize) -> String {
         if self.cluster.running_nodes().contains(&node) {
             self.cluster.pause(node);
-            self.held.push(node);
+            self.paused.push(node);
         }
         format!("{node}")
     }
 
-    fn hold_primary(&mut self) -> String {
+    fn pause_primary(&mut self) -> String {
         let shard = self.any_shard();
-        self.hold(self.shards[shard][0])
+        self.pause_node(self.shards[shard][0])
     }
 
-    fn hold_replica(&mut self) -> String {
+    fn pause_replica(&mut self) -> String {
         let shard = self.any_shard();
         let replica = self.any_replica_of(shard);
-        self.hold(replica)
+        self.pause_node(replica)
     }
 
-    /// Puts the clock of a node, or of half of them, forward or back: by a blink, some seconds, or up to a month.
+    /// Shifts the clock of one node, or of about half of them, in either direction by up to a month.
     fn set_clock(&mut self) -> String {
         const MILLIS: &[usize] = &[100, 5_000, 600_000, 2_600_000_000];
         let mut nodes = vec![self.any_node()];
@@ -469,34 +485,34 @@ impl<'a> Play<'a> {
             nodes = (0..NODES).filter(|_| self.random.percent(50)).collect();
         }
         let most = MILLIS[self.random.below(MILLIS.len())];
-        let mut told = Vec::new();
+        let mut details = Vec::new();
         for node in nodes {
             let millis = self.random.below(2 * most) as i64 - most as i64;
             self.cluster.set_clock(node, millis);
-            told.push(format!("that of {node} by {millis} ms"));
+            details.push(format!("that of {node} by {millis} ms"));
         }
-        told.join(", ")
+        details.join(", ")
     }
 
-    /// Kills nodes of so many shards, which have another copy of what these held; sometimes while that can't be reached.
+    /// Kills one node in each of `shards` shards, sometimes while a surviving copy is partitioned.
     fn kill_of(&mut self, shards: usize) -> String {
         self.has_killed = true;
-        self.mend();
+        self.recover();
         let first = self.any_shard();
-        let mut told = Vec::new();
+        let mut details = Vec::new();
         for next in 0..shards {
             let shard = (first + next) % self.shards.len();
             let node = self.any_of(shard);
             let left = *self.shards[shard].iter().find(|other| **other != node).expect("a shard has a replica");
             if self.random.percent(25) {
                 Self::others(left).for_each(|other| self.network.set_both(left, other, Route::Cut));
-                told.push(format!("{node} while {left} is alone"));
+                details.push(format!("{node} while {left} is alone"));
             } else {
-                told.push(format!("{node}"));
+                details.push(format!("{node}"));
             }
             self.cluster.kill(node);
         }
-        told.join(" and ")
+        details.join(" and ")
     }
 
     fn kill(&mut self) -> String {
@@ -510,33 +526,33 @@ impl<'a> Play<'a> {
     /// Kills all when they have saved what they hold, and starts them again.
     fn kill_all(&mut self) {
         *self.counts.entry(ALL_KILLED).or_default() += 1;
-        self.tell(ALL_KILLED);
+        self.log_event(ALL_KILLED);
         (0..NODES).for_each(|node| self.cluster.client(node).check("SAVE", "OK"));
         self.cluster.kill_all();
-        self.mend();
+        self.recover();
     }
 }
 
 fn write(
-    mut guide: ClusterClient,
+    mut router: ClusterClient,
     keys: Vec<String>,
-    is_over: &AtomicBool,
+    stop: &AtomicBool,
     acknowledged: &AtomicUsize,
 ) -> Vec<WriteHistory> {
     let mut histories: Vec<_> = keys.into_iter().map(WriteHistory::new).collect();
-    while !is_over.load(Relaxed) {
+    while !stop.load(Relaxed) {
         for history in &mut histories {
-            acknowledged.fetch_add(usize::from(history.append(&mut guide)), Relaxed);
+            acknowledged.fetch_add(usize::from(history.append(&mut router)), Relaxed);
             thread::sleep(PAUSE);
         }
     }
     histories
 }
 
-fn read_to_the_end(mut guide: ClusterClient, keys: Vec<String>, mut random: Random, is_over: &AtomicBool) -> ListReads {
+fn read_to_the_end(mut router: ClusterClient, keys: Vec<String>, mut random: Random, stop: &AtomicBool) -> ListReads {
     let mut readings = ListReads::new();
-    while !is_over.load(Relaxed) {
-        read(&mut guide, &keys[random.below(keys.len())], &mut readings);
+    while !stop.load(Relaxed) {
+        read(&mut router, &keys[random.below(keys.len())], &mut readings);
         thread::sleep(PAUSE);
     }
     readings

@@ -1,4 +1,4 @@
-//! Hot keys, which nodes other than their primary may answer: how old the answers are, whatever happens.
+//! Staleness bounds for hot keys that nodes other than the primary serve.
 
 use crate::load::{Ending, pause};
 use crate::{alone, under_load};
@@ -33,7 +33,7 @@ fn count(cluster: &Cluster, node: usize, name: &str) -> u64 {
     rest.split([',', ']']).next().and_then(|number| number.parse().ok()).expect("CACHE.STATS has the counter")
 }
 
-/// Waits until a node has answered so many more reads without the primary.
+/// Waits until a node has served `more` further reads without the primary.
 fn wait_for_reads(cluster: &Cluster, node: usize, more: u64) {
     let total = || count(cluster, node, "copy_reads") + count(cluster, node, "replica_reads");
     let enough = total() + more;
@@ -56,9 +56,9 @@ impl Writes {
     }
 
     /// Writes until it is over.
-    fn write(&self, mut client: ClusterClient, key: &str, is_over: &AtomicBool) {
+    fn write(&self, mut client: ClusterClient, key: &str, stop: &AtomicBool) {
         for number in 0.. {
-            if is_over.load(Relaxed) {
+            if stop.load(Relaxed) {
                 return;
             }
             let result = client.attempt(&["SET", key, &number.to_string()]);
@@ -72,13 +72,13 @@ impl Writes {
     /// Waits until the key is written to again.
     fn wait_for_more(&self) {
         let enough = self.count.load(Relaxed) + 100;
-        wait_long(PATIENCE, "writes go on", || (self.count.load(Relaxed) >= enough, String::new()));
+        wait_long(PATIENCE, "writes succeed", || (self.count.load(Relaxed) >= enough, String::new()));
     }
 
     /// Reads through one node until it is over. Returns the greatest age of a value.
-    fn read(&self, address: SocketAddr, key: &str, is_over: &AtomicBool) -> Duration {
+    fn read(&self, address: SocketAddr, key: &str, stop: &AtomicBool) -> Duration {
         let (mut connection, mut oldest) = (None, Duration::ZERO);
-        while !is_over.load(Relaxed) {
+        while !stop.load(Relaxed) {
             let options = Options { read_timeout: Some(Duration::from_secs(10)), ..Options::default() };
             let Some(mut opened) = connection.take().or_else(|| Connection::open_with(address, options).ok()) else {
                 thread::sleep(Duration::from_millis(10));
@@ -99,21 +99,21 @@ impl Writes {
 
 /// Writes the key all the time and reads it through all nodes, while `events` happen. No value may be older than [`AGE_MAX`].
 fn check_ages(cluster: &mut Cluster, key: &str, events: impl FnOnce(&mut Cluster, &Writes)) {
-    let (writes, is_over) = (Writes::default(), AtomicBool::new(false));
+    let (writes, stop) = (Writes::default(), AtomicBool::new(false));
     let addresses: Vec<SocketAddr> = cluster.running_nodes().iter().map(|node| cluster.address(*node)).collect();
     let writer = cluster.guide().redirected().at_quorum();
     let ages: Vec<Duration> = thread::scope(|scope| {
-        let (writes, is_over) = (&writes, &is_over);
-        let _ending = Ending(is_over);
-        scope.spawn(move || writes.write(writer, key, is_over));
+        let (writes, stop) = (&writes, &stop);
+        let _ending = Ending(stop);
+        scope.spawn(move || writes.write(writer, key, stop));
         writes.wait_for_more();
         let readers: Vec<_> = addresses
             .iter()
             .flat_map(|address| [*address; 2])
-            .map(|address| scope.spawn(move || writes.read(address, key, is_over)))
+            .map(|address| scope.spawn(move || writes.read(address, key, stop)))
             .collect();
         events(cluster, writes);
-        is_over.store(true, Relaxed);
+        stop.store(true, Relaxed);
         readers.into_iter().map(|reader| reader.join().expect("a reader does not fail")).collect()
     });
     for node in cluster.running_nodes() {
@@ -142,13 +142,13 @@ fn values_are_never_older_than_allowed_when_the_primary_hangs_or_dies() {
         cluster.resume(primary);
         writes.wait_for_more();
         cluster.pause(primary);
-        cluster.wait_until("another leads", |cluster| cluster.primary_of(key) != primary);
+        cluster.wait_until("another node is the primary", |cluster| cluster.primary_of(key) != primary);
         cluster.resume(primary);
         writes.wait_for_more();
         cluster.wait_until_whole();
         let primary = cluster.primary_of(key);
         cluster.kill(primary);
-        cluster.wait_until("another leads", |cluster| cluster.primary_of(key) != primary);
+        cluster.wait_until("another node is the primary", |cluster| cluster.primary_of(key) != primary);
         cluster.run(primary);
         cluster.wait_until_whole();
         writes.wait_for_more();
@@ -205,13 +205,13 @@ fn measure_one_hot_key() {
     for hot_copies in ["0s", "10ms", "100ms", "1s"] {
         set_rule(&cluster, hot_copies);
         let times = || (0..3).map(|node| processor_time(&cluster, node)).collect::<Vec<f64>>();
-        let (is_over, reads, before, began) = (AtomicBool::new(false), AtomicUsize::new(0), times(), Instant::now());
+        let (stop, reads, before, began) = (AtomicBool::new(false), AtomicUsize::new(0), times(), Instant::now());
         thread::scope(|scope| {
-            let (reads, is_over) = (&reads, &is_over);
+            let (reads, stop) = (&reads, &stop);
             for node in (0..3).flat_map(|node| [node; 4]) {
                 let mut connection = Connection::open(cluster.address(node)).expect("the node listens");
                 scope.spawn(move || {
-                    while !is_over.load(Relaxed) {
+                    while !stop.load(Relaxed) {
                         let replies = connection.pipeline(&[["GET", key]; PIPELINE]).expect("they are answered");
                         assert!(replies.iter().all(|reply| reply.as_bytes().is_some_and(|value| value.len() == 100)));
                         reads.fetch_add(PIPELINE, Relaxed);
@@ -219,7 +219,7 @@ fn measure_one_hot_key() {
                 });
             }
             thread::sleep(TIME);
-            is_over.store(true, Relaxed);
+            stop.store(true, Relaxed);
         });
         let (reads, seconds) = (reads.load(Relaxed) as f64, began.elapsed().as_secs_f64());
         let used: Vec<f64> = times().iter().zip(&before).map(|(after, before)| after - before).collect();
@@ -233,15 +233,15 @@ fn clients_of_one_node_read_their_own_writes() {
     let _place = under_load();
     let cluster = Cluster::start(3, &[("--cluster-replicas", "1"), FORWARDS]);
     set_rule(&cluster, "10s");
-    let (key, is_over) = ("hot", AtomicBool::new(false));
+    let (key, stop) = ("hot", AtomicBool::new(false));
     let primary = cluster.primary_of(key);
     thread::scope(|scope| {
-        let (cluster, is_over) = (&cluster, &is_over);
-        let _ending = Ending(is_over);
+        let (cluster, stop) = (&cluster, &stop);
+        let _ending = Ending(stop);
         for node in (0..3).filter(|node| *node != primary) {
             let address = cluster.address(node);
             // They keep the key hot.
-            scope.spawn(move || Writes::default().read(address, key, is_over));
+            scope.spawn(move || Writes::default().read(address, key, stop));
             let [mut writer, mut reader] = [(); 2].map(|()| cluster.client(node));
             let key = format!("{key}{{{key}}}{node}");
             for number in 0..300 {

@@ -1,4 +1,4 @@
-//! What is declared wrong by a tag is read on no node once that is answered, while slots move and a primary dies.
+//! Once a tag invalidation is acknowledged, no node serves the old values, even while slots move or a primary dies.
 
 use crate::load::{Ending, pause};
 use crate::moves::wait_until_even;
@@ -18,27 +18,27 @@ use std::time::{Duration, Instant};
 const TAGS: usize = 8;
 const KEYS: usize = 240;
 
-/// In so many parts, more reads and changes are waited for.
+/// The wait for more reads and invalidations is split into this many steps.
 const PARTS: u64 = 10;
 
-/// A database: each of its rows has a version, and many keys are made of one row.
+/// A database of versioned rows. Many keys derive from each row.
 #[derive(Default)]
 struct Origin {
     rows: [AtomicU64; TAGS],
-    /// The version from which on each row's keys may be read, as everything older was declared wrong.
+    /// The oldest version of each row that a read may return. Older ones are invalidated.
     floor: [AtomicU64; TAGS],
 }
 
-/// What was seen.
+/// What the clients observed.
 #[derive(Default, Debug)]
-struct Tally {
-    /// Of those who read replicas, and of those who load.
+struct Counters {
+    /// Hits of the replica readers and of the loaders.
     hits: [AtomicU64; 2],
     fills: AtomicU64,
     refused: AtomicU64,
     invalidations: AtomicU64,
-    again: AtomicU64,
-    /// Each with the key, what was read, and what was the least that is right.
+    retries: AtomicU64,
+    /// Stale reads: the key, the version read, and the oldest valid version.
     stale: Mutex<Vec<(String, u64, u64)>>,
 }
 
@@ -52,7 +52,7 @@ fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
     pairs.find(|pair| pair[0].as_bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
 }
 
-/// A connection that is made anew where it breaks: a node closes it if a write was on its way to one that died.
+/// A connection that reconnects. A node closes it if a forwarded write was in flight to a node that died.
 struct Link {
     address: SocketAddr,
     is_reader: bool,
@@ -81,16 +81,16 @@ impl Link {
     }
 }
 
-struct Stage<'a> {
+struct Workload<'a> {
     origin: &'a Origin,
-    tally: &'a Tally,
-    is_over: &'a AtomicBool,
+    counters: &'a Counters,
+    stop: &'a AtomicBool,
 }
 
-impl Stage<'_> {
-    /// Reads keys at any node. `loads` says whether what is missing is loaded, or the node's own copies are read, if it is a replica.
+impl Workload<'_> {
+    /// Reads keys on random nodes. With `loads`, it loads missing keys. Otherwise it reads a replica's local data.
     fn read(&self, mut links: Vec<Link>, mut random: Random, loads: bool) {
-        while !self.is_over.load(SeqCst) {
+        while !self.stop.load(SeqCst) {
             pause();
             let number_of_key = random.below(KEYS);
             let (row, key) = (number_of_key % TAGS, format!("page:{number_of_key}"));
@@ -101,14 +101,14 @@ impl Stage<'_> {
                 let token = field(&reply, "token").and_then(Reply::as_int).unwrap_or(0);
                 (field(&reply, "value").and_then(number), token)
             } else {
-                // It sends nobody.
+                // MGET grants no lease.
                 let Some(reply) = links[at].call(&format!("MGET {key}")) else { continue };
                 (reply.as_slice().and_then(|values| number(&values[0])), 0)
             };
             if let Some(version) = version {
-                self.tally.hits[usize::from(loads)].fetch_add(1, SeqCst);
+                self.counters.hits[usize::from(loads)].fetch_add(1, SeqCst);
                 if version < floor {
-                    self.tally.stale.lock().expect("nobody panics who holds it").push((key, version, floor));
+                    self.counters.stale.lock().expect("the lock is not poisoned").push((key, version, floor));
                 }
             } else if token > 0 {
                 self.load(&mut links[at], &key, token, row);
@@ -120,26 +120,27 @@ impl Stage<'_> {
     fn load(&self, link: &mut Link, key: &str, token: i64, row: usize) {
         let version = self.origin.rows[row].load(SeqCst);
         let filled = link.call(&format!("CACHE.FILL {key} {token} {version} EX 100 TAGS 1 row:{row}"));
-        let count = if filled.is_none_or(|reply| reply.is_error()) { &self.tally.refused } else { &self.tally.fills };
+        let count =
+            if filled.is_none_or(|reply| reply.is_error()) { &self.counters.refused } else { &self.counters.fills };
         count.fetch_add(1, SeqCst);
     }
 
-    /// Changes rows, and declares wrong what was made of them.
+    /// Updates rows and invalidates their tags.
     fn change(&self, mut links: Vec<Link>, mut random: Random) {
-        while !self.is_over.load(SeqCst) {
+        while !self.stop.load(SeqCst) {
             pause();
             let row = random.below(TAGS);
             let version = self.origin.rows[row].fetch_add(1, SeqCst) + 1;
             let at = random.below(links.len());
-            // Whoever is refused says it again.
+            // Retry until the invalidation is acknowledged.
             while links[at].call(&format!("CACHE.INVALIDATE row:{row}")).and_then(|reply| reply.as_int()).is_none() {
-                self.tally.again.fetch_add(1, SeqCst);
-                if self.is_over.load(SeqCst) {
+                self.counters.retries.fetch_add(1, SeqCst);
+                if self.stop.load(SeqCst) {
                     return;
                 }
             }
             self.origin.floor[row].fetch_max(version, SeqCst);
-            self.tally.invalidations.fetch_add(1, SeqCst);
+            self.counters.invalidations.fetch_add(1, SeqCst);
         }
     }
 }
@@ -153,40 +154,40 @@ fn nothing_stale_is_read_anywhere_once_a_tag_is_invalidated() {
     cluster.wait_until("all have the rule", |cluster| {
         (0..6).all(|node| cluster.client(node).text("CACHE.RULE LIST") != "[]")
     });
-    let (origin, tally, is_over) = (Origin::default(), Tally::default(), AtomicBool::new(false));
-    let stage = &Stage { origin: &origin, tally: &tally, is_over: &is_over };
+    let (origin, counters, stop) = (Origin::default(), Counters::default(), AtomicBool::new(false));
+    let workload = &Workload { origin: &origin, counters: &counters, stop: &stop };
     let seed = seed();
     let victim = cluster.primary_of("page:0");
-    let asked: Vec<usize> = (0..6).filter(|node| *node != victim).collect();
+    let survivors: Vec<usize> = (0..6).filter(|node| *node != victim).collect();
     let links = |is_reader: bool| -> Vec<Link> {
-        asked.iter().map(|node| Link::new(cluster.address(*node), is_reader)).collect()
+        survivors.iter().map(|node| Link::new(cluster.address(*node), is_reader)).collect()
     };
     let readers: Vec<_> = (0..4).map(|number| links(number % 2 == 0)).collect();
-    let changers: Vec<_> = (0..2).map(|_| links(false)).collect();
+    let writers: Vec<_> = (0..2).map(|_| links(false)).collect();
     let count = |of: &AtomicU64| of.load(SeqCst);
     thread::scope(|scope| {
-        let _ending = Ending(&is_over);
+        let _ending = Ending(&stop);
         for (number, links) in readers.into_iter().enumerate() {
-            scope.spawn(move || stage.read(links, Random::new(seed + number as u64), number % 2 == 1));
+            scope.spawn(move || workload.read(links, Random::new(seed + number as u64), number % 2 == 1));
         }
-        for (number, links) in changers.into_iter().enumerate() {
-            scope.spawn(move || stage.change(links, Random::new(seed + 100 + number as u64)));
+        for (number, links) in writers.into_iter().enumerate() {
+            scope.spawn(move || workload.change(links, Random::new(seed + 100 + number as u64)));
         }
         let wait_for_more = |what: &str| {
-            let (invalidations, fills) = (count(&tally.invalidations), count(&tally.fills));
-            let hits: Vec<u64> = tally.hits.iter().map(count).collect();
-            // Each part has a time limit of its own, so a slow machine only has to get on.
+            let (invalidations, fills) = (count(&counters.invalidations), count(&counters.fills));
+            let hits: Vec<u64> = counters.hits.iter().map(count).collect();
+            // Each step has its own timeout, so a slow machine only has to make progress.
             for part in 1..=PARTS {
                 wait_long(PATIENCE, what, || {
-                    let is_read = tally.hits.iter().zip(&hits).all(|(now, before)| count(now) > before + 15 * part);
-                    let is_changed = count(&tally.invalidations) > invalidations + 30 * part;
-                    let is_more = is_read && is_changed && count(&tally.fills) > fills + 100 * part;
-                    (is_more, format!("part {part} of {PARTS}: {tally:?}"))
+                    let is_read = counters.hits.iter().zip(&hits).all(|(now, before)| count(now) > before + 15 * part);
+                    let is_changed = count(&counters.invalidations) > invalidations + 30 * part;
+                    let is_more = is_read && is_changed && count(&counters.fills) > fills + 100 * part;
+                    (is_more, format!("part {part} of {PARTS}: {counters:?}"))
                 });
             }
-            eprintln!("{what}: {tally:?}");
+            eprintln!("{what}: {counters:?}");
         };
-        wait_for_more("with all at rest");
+        wait_for_more("in a stable cluster");
         for _ in 0..2 {
             let node = cluster.add();
             cluster.run(node);
@@ -195,19 +196,19 @@ fn nothing_stale_is_read_anywhere_once_a_tag_is_invalidated() {
         wait_for_more("after slots have moved");
         cluster.kill(victim);
         wait_for_more("after a primary was killed");
-        is_over.store(true, SeqCst);
+        stop.store(true, SeqCst);
     });
-    let stale = tally.stale.into_inner().expect("nobody panics who holds it");
+    let stale = counters.stale.into_inner().expect("the lock is not poisoned");
     assert!(stale.is_empty(), "{} stale reads: {:?}", stale.len(), &stale[..stale.len().min(5)]);
-    assert!(tally.hits.into_iter().all(|hits| hits.into_inner() > 450), "hardly anything was read");
+    assert!(counters.hits.into_iter().all(|hits| hits.into_inner() > 450), "hardly anything was read");
 }
 
-/// Keys that are given a tag in one go.
+/// Keys tagged per pipeline.
 const TAGGED_AT_ONCE: usize = 1000;
 
-/// `LARDER_TAGGED_KEYS=1000000` makes as many, and prints how long it takes to declare them wrong, and one alone.
+/// `LARDER_TAGGED_KEYS=1000000` sets the number of keys. Prints the time to invalidate all of them, and a single key.
 #[test]
-fn a_tag_of_many_keys_is_declared_wrong_on_all_nodes_in_one_go() {
+fn one_command_invalidates_a_large_tag_on_all_nodes() {
     let _place = under_load();
     let keys: usize = std::env::var("LARDER_TAGGED_KEYS").map_or(6_000, |keys| keys.parse().expect("a number"));
     let cluster = Cluster::start(6, &[("--cluster-replicas", "1"), ("--routing", "auto")]);
@@ -237,8 +238,5 @@ fn a_tag_of_many_keys_is_declared_wrong_on_all_nodes_in_one_go() {
         let mut random = Random::new(seed());
         (0..100).for_each(|_| reader.check(&format!("GET page:{}", random.below(keys)), "nil"));
     }
-    println!(
-        "{keys} keys were declared wrong on six nodes in {took:.1?}; one key in {:.1?}, the median of 21",
-        alone[10]
-    );
+    println!("{keys} keys were invalidated on six nodes in {took:.1?}; one key in {:.1?}, the median of 21", alone[10]);
 }

@@ -1,4 +1,4 @@
-//! Primaries that die or stand still.
+//! Primaries that are killed or paused.
 
 use crate::load::{Ending, append_to_the_end};
 use crate::{alone, under_load};
@@ -19,10 +19,10 @@ const SIX: (usize, &[(&str, &str)]) = (6, &[("--cluster-replicas", "1")]);
 /// Kills the primary of a key, waits until the key can be written to, and starts it again. Returns how long that took.
 fn fail_over(cluster: &mut Cluster, key: &str) -> Duration {
     let old = cluster.primary_of(key);
-    let mut guide = cluster.guide();
-    guide.call(PATIENCE, &["SET", key, "before"]);
+    let mut router = cluster.guide();
+    router.call(PATIENCE, &["SET", key, "before"]);
     cluster.kill(old);
-    let (_, gap) = guide.call(PATIENCE, &["SET", key, "after"]);
+    let (_, gap) = router.call(PATIENCE, &["SET", key, "after"]);
     cluster.run(old);
     cluster.wait_until_whole();
     let new = cluster.primary_of(key);
@@ -37,7 +37,7 @@ fn check_alike(cluster: &Cluster, one: usize, other: usize) {
     let [mut one, mut other] = [one, other].map(|node| cluster.client(node));
     other.check("READONLY", "OK");
     let keys = one.call("KEYS *");
-    let mut keys: Vec<_> = keys.as_slice().expect("KEYS answers a list").iter().map(render).collect();
+    let mut keys: Vec<_> = keys.as_slice().expect("KEYS returns a list").iter().map(render).collect();
     wait_until("both have as many keys", || one.int("DBSIZE") == other.int("DBSIZE"));
     keys.sort();
     for key in keys {
@@ -51,8 +51,8 @@ fn a_killed_primary_is_replaced_within_three_seconds_and_comes_back_as_a_replica
     let _place = under_load();
     let mut cluster = Cluster::start(SIX.0, SIX.1);
     let mut random = Random::new(seed());
-    let mut guide = cluster.guide();
-    (0..200).for_each(|number| drop(guide.call(PATIENCE, &["SET", &format!("key {number}"), "from the beginning"])));
+    let mut router = cluster.guide();
+    (0..200).for_each(|number| drop(router.call(PATIENCE, &["SET", &format!("key {number}"), "from the beginning"])));
     for _ in 0..runs(3) {
         let gap = fail_over(&mut cluster, &format!("key {}", random.below(200)));
         eprintln!("no writes for {gap:?}");
@@ -86,27 +86,27 @@ fn no_write_acknowledged_at_quorum_is_lost_with_the_primary_of_two_replicas() {
     kill_under_load("2", runs(5));
 }
 
-/// Kills primaries of six nodes with so many replicas each while writers write at quorum, and compares what is there in the end with
-/// what they were told.
+/// Kills primaries in a six-node cluster under `quorum` writes, then compares the data with the replies that the
+/// writers got.
 fn kill_under_load(replicas: &str, kills: u64) {
     const WRITERS: usize = 4;
     const KEYS: usize = 4;
     let mut cluster = Cluster::start(6, &[("--cluster-replicas", replicas)]);
     let mut random = Random::new(seed());
-    let (is_over, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let (stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
     let histories: Vec<WriteHistory> = thread::scope(|scope| {
-        let _ending = Ending(&is_over);
+        let _ending = Ending(&stop);
         let writers: Vec<_> = (0..WRITERS)
             .map(|writer| {
                 let keys = (0..KEYS).map(|key| format!("list {writer} {key}")).collect();
-                let guide = cluster.guide().at_quorum();
-                let (is_over, acknowledged) = (&is_over, &acknowledged);
-                scope.spawn(move || append_to_the_end(guide, keys, is_over, acknowledged))
+                let router = cluster.guide().at_quorum();
+                let (stop, acknowledged) = (&stop, &acknowledged);
+                scope.spawn(move || append_to_the_end(router, keys, stop, acknowledged))
             })
             .collect();
         let wait_for_writes = |more: usize| {
             let enough = acknowledged.load(Relaxed) + more;
-            cluster_wait("writes go on", || acknowledged.load(Relaxed) >= enough);
+            cluster_wait("writes succeed", || acknowledged.load(Relaxed) >= enough);
         };
         for kill in 0..kills {
             wait_for_writes(1 + random.below(500));
@@ -118,7 +118,7 @@ fn kill_under_load(replicas: &str, kills: u64) {
             cluster.wait_until_whole();
             eprintln!("kill {kill}: {} acknowledged writes so far", acknowledged.load(Relaxed));
         }
-        is_over.store(true, Relaxed);
+        stop.store(true, Relaxed);
         writers.into_iter().flat_map(|writer| writer.join().expect("a writer does not fail")).collect()
     });
     let [acknowledged, unknown, refused] = check_histories(&mut cluster.guide(), &histories);
@@ -131,10 +131,10 @@ fn cluster_wait(what: &str, mut condition: impl FnMut() -> bool) {
 }
 
 #[test]
-fn a_primary_that_stood_still_takes_no_write_when_it_goes_on_and_becomes_a_replica() {
+fn a_paused_primary_rejects_writes_on_resume_and_becomes_a_replica() {
     let _place = under_load();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1")]);
-    stand_still(&mut cluster, runs(2) as usize, |cluster, old, _| cluster.resume(old));
+    pause_primaries(&mut cluster, runs(2) as usize, |cluster, old, _| cluster.resume(old));
 }
 
 #[test]
@@ -144,44 +144,44 @@ fn a_primary_whose_machine_was_suspended_takes_no_write_when_it_wakes() {
     cluster.give_clocks();
     cluster.run_all();
     cluster.wait_until_whole();
-    stand_still(&mut cluster, 1, |cluster, old, slept| cluster.wake(old, slept));
+    pause_primaries(&mut cluster, 1, |cluster, old, slept| cluster.wake(old, slept));
 }
 
-/// Lets so many primaries stand still, one after the other, until others lead, and go on by `go_on`, which is told for how long each has
-/// stood still.
-fn stand_still(cluster: &mut Cluster, primaries_max: usize, go_on: impl Fn(&mut Cluster, usize, Duration)) {
-    const HELD: Duration = Duration::from_secs(3);
+/// Pauses up to `primaries_max` primaries in turn, each until it is replaced. Then calls `resume` with the length of
+/// the pause.
+fn pause_primaries(cluster: &mut Cluster, primaries_max: usize, resume: impl Fn(&mut Cluster, usize, Duration)) {
+    const PAUSE_TIME: Duration = Duration::from_secs(3);
     // Of both shards: one of their primaries may lead the cluster, too.
     let primaries: Vec<_> = cluster.status().primaries().iter().map(|line| cluster.at_port(line.port)).collect();
     assert_eq!(primaries.len(), 2);
     for old in primaries.into_iter().take(primaries_max) {
         let key =
             (0..).map(|number| format!("key{number}")).find(|key| cluster.primary_of(key) == old).expect("a number");
-        let mut guide = cluster.guide().waiting(Duration::from_millis(100));
-        guide.call(PATIENCE, &["SET", &key, "before"]);
+        let mut router = cluster.guide().waiting(Duration::from_millis(100));
+        router.call(PATIENCE, &["SET", &key, "before"]);
         let mut clients: Vec<_> = (0..8).map(|_| cluster.client(old)).collect();
         cluster.pause(old);
         let begin = Instant::now();
-        // They arrive, and are looked at in the moment that it goes on.
+        // These wait in the sockets and are read as soon as the node resumes.
         clients.iter_mut().for_each(|client| client.send(&format!("SET {key} late")));
-        let (_, gap) = guide.call(PATIENCE, &["SET", &key, "new"]);
+        let (_, gap) = router.call(PATIENCE, &["SET", &key, "new"]);
         eprintln!("no writes for {gap:?}");
         assert!(gap <= GAP_MAX, "no writes for {gap:?}");
-        cluster_wait("it has stood still for long", || begin.elapsed() >= HELD);
-        go_on(cluster, old, begin.elapsed());
+        cluster_wait("the pause has lasted long enough", || begin.elapsed() >= PAUSE_TIME);
+        resume(cluster, old, begin.elapsed());
         let is_refusal = |text: &str| text.starts_with("MOVED ") || text.starts_with("CLUSTERDOWN ");
         for client in &mut clients {
-            let seen = client.connection().receive().expect("a node that goes on answers");
+            let seen = client.connection().receive().expect("the resumed node replies");
             assert!(is_refusal(&render(&seen)), "{seen:?}");
         }
         let mut client = cluster.client(old);
-        cluster_wait("it follows", || {
+        cluster_wait("the node is a replica", || {
             let seen = client.text(&format!("SET {key} later"));
             assert!(is_refusal(&seen), "{seen}");
             client.text("ROLE").starts_with("[\"slave\"")
         });
         cluster.wait_until_whole();
-        let AttemptResult::Answered(value) = guide.attempt(&["GET", &key]) else { panic!("the new primary answers") };
+        let AttemptResult::Answered(value) = router.attempt(&["GET", &key]) else { panic!("the new primary answers") };
         assert_eq!(render(&value), "new");
         assert!(cluster.replicas_of(cluster.primary_of(&key)).contains(&old));
     }

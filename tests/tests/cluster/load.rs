@@ -1,4 +1,4 @@
-//! Writers that go on while something happens to the cluster.
+//! Background writers for cluster tests.
 
 use larder_tests::cluster::{ClusterClient, WriteHistory};
 use std::sync::atomic::Ordering::Relaxed;
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::thread;
 use std::time::Duration;
 
-/// Has writers come to an end, also when the test fails.
+/// Stops the writers when dropped, even if the test fails.
 pub struct Ending<'a>(pub &'a AtomicBool);
 
 impl Drop for Ending<'_> {
@@ -15,7 +15,7 @@ impl Drop for Ending<'_> {
     }
 }
 
-/// Lets the nodes and other tests run between two commands of a client that goes on all the time. With `LARDER_TEST_LONG=1`, clients
+/// Yields to the nodes and other tests between two commands of a background client. With `LARDER_TEST_LONG=1`, clients
 /// do not pause.
 pub fn pause() {
     if !larder_testing::is_long() {
@@ -25,15 +25,15 @@ pub fn pause() {
 
 /// Appends to each key in turn until it is over.
 pub fn append_to_the_end(
-    mut guide: ClusterClient,
+    mut router: ClusterClient,
     keys: Vec<String>,
-    is_over: &AtomicBool,
+    stop: &AtomicBool,
     acknowledged: &AtomicUsize,
 ) -> Vec<WriteHistory> {
     let mut histories: Vec<_> = keys.into_iter().map(WriteHistory::new).collect();
-    while !is_over.load(Relaxed) {
+    while !stop.load(Relaxed) {
         for history in &mut histories {
-            acknowledged.fetch_add(usize::from(history.append(&mut guide)), Relaxed);
+            acknowledged.fetch_add(usize::from(history.append(&mut router)), Relaxed);
             pause();
         }
     }

@@ -1,4 +1,4 @@
-//! A primary that comes back after another was promoted: what it alone had taken is told, in full.
+//! A primary that returns after a failover reports all of its unreplicated writes.
 
 use crate::side_by_side;
 use larder_client::slot;
@@ -10,7 +10,7 @@ use std::fs;
 const WRITES: usize = 50;
 
 #[test]
-fn a_primary_that_stood_still_tells_what_its_successor_has_never_seen() {
+fn a_paused_primary_reports_the_writes_that_its_successor_lacks() {
     let _place = side_by_side();
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "1")]);
     cluster.set(2, "--cluster-witness", "yes");
@@ -23,7 +23,7 @@ fn a_primary_that_stood_still_tells_what_its_successor_has_never_seen() {
     client.check("SET key before", "OK");
     client.check("CLIENT DURABILITY async", "OK");
 
-    // The replica stands still and its link is gone: nothing that is written now can reach it, not even the memory of its socket.
+    // With the replica paused and disconnected, new writes cannot even reach its socket buffer.
     cluster.pause(new);
     client.call("CLIENT KILL TYPE replica");
     wait(&mut || field(&mut client, "connected_slaves").as_deref() == Some("0"), "the replica is cut off");
@@ -31,7 +31,7 @@ fn a_primary_that_stood_still_tells_what_its_successor_has_never_seen() {
     for number in 0..WRITES {
         let key = format!("key:{number}");
         slots.insert(slot::of(key.as_bytes()));
-        // The witness may have to see first who leads the cluster now; a refused write is not in the stream.
+        // The witness may first have to learn the new leader. A refused write is not in the stream.
         wait(
             &mut || match client.text(&format!("SET {key} {number}")).as_str() {
                 "OK" => true,
@@ -48,28 +48,28 @@ fn a_primary_that_stood_still_tells_what_its_successor_has_never_seen() {
     let mut promoted = cluster.client(new);
     wait(
         &mut || {
-            // It lacks something if it was seen to be gone, and is not promoted by itself then.
+            // A replica that was seen offline is out of sync, and is not promoted automatically.
             promoted.call("CLUSTER FAILOVER FORCE");
             promoted.text("ROLE").starts_with("[\"master\"")
         },
-        "the replica leads",
+        "the replica is promoted",
     );
     cluster.resume(old);
     cluster.wait_until_whole();
     assert_eq!((cluster.primary_of("key"), cluster.replicas_of(new)), (new, vec![old]));
 
     let mut client = cluster.client(old);
-    let mut told = |name: &str| field(&mut client, &format!("larder_lost_writes_{name}"));
-    assert_eq!(told("total"), Some(WRITES.to_string()));
-    assert_eq!(told("last_count"), Some(WRITES.to_string()));
-    assert_eq!(told("last_is_all").as_deref(), Some("1"));
-    assert_eq!(told("last_slots"), Some(runs(&slots.iter().map(|slot| slot.number()).collect::<Vec<_>>())));
+    let mut lost_writes = |name: &str| field(&mut client, &format!("larder_lost_writes_{name}"));
+    assert_eq!(lost_writes("total"), Some(WRITES.to_string()));
+    assert_eq!(lost_writes("last_count"), Some(WRITES.to_string()));
+    assert_eq!(lost_writes("last_is_all").as_deref(), Some("1"));
+    assert_eq!(lost_writes("last_slots"), Some(runs(&slots.iter().map(|slot| slot.number()).collect::<Vec<_>>())));
     let offset = |text: Option<String>| text.and_then(|text| text.parse::<u64>().ok()).expect("an offset");
-    let parting = offset(field(&mut promoted, "second_repl_offset")) - 1;
-    assert_eq!(offset(told("last_from")), parting);
-    let file = told("last_file").expect("INFO names the file");
+    let divergence = offset(field(&mut promoted, "second_repl_offset")) - 1;
+    assert_eq!(offset(lost_writes("last_from")), divergence);
+    let file = lost_writes("last_file").expect("INFO names the file");
     let lost = fs::read_to_string(&file).expect("the file is there");
-    assert!(offset(told("last_to")) >= parting + lost.len() as u64);
+    assert!(offset(lost_writes("last_to")) >= divergence + lost.len() as u64);
     let expected: String = (0..WRITES)
         .map(|number| {
             let (key, value) = (format!("key:{number}"), number.to_string());
@@ -84,7 +84,7 @@ fn a_primary_that_stood_still_tells_what_its_successor_has_never_seen() {
 
 fn field(client: &mut Client, name: &str) -> Option<String> {
     let info = client.call("INFO replication");
-    let info = String::from_utf8_lossy(info.as_bytes().expect("INFO answers a text")).into_owned();
+    let info = String::from_utf8_lossy(info.as_bytes().expect("INFO returns a string")).into_owned();
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':').map(str::to_owned))
 }
 

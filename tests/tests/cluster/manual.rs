@@ -97,14 +97,14 @@ fn a_cluster_is_created_changed_and_taken_apart_under_load() {
     assert_eq!(status.primaries().len(), 3, "{status:?}");
     assert!(status.primaries().iter().all(|primary| status.replicas_of(&primary.id).len() == 1), "{status:?}");
     let [first, seventh, eighth] = [0, 6, 7].map(|node| cluster.address(node).to_string());
-    let (is_over, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let (stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
     let histories: Vec<WriteHistory> = thread::scope(|scope| {
-        let _ending = Ending(&is_over);
+        let _ending = Ending(&stop);
         let writers: Vec<_> = (0..2)
             .map(|writer| {
-                let (guide, is_over, acknowledged) = (cluster.guide_to_first(6), &is_over, &acknowledged);
+                let (router, stop, acknowledged) = (cluster.guide_to_first(6), &stop, &acknowledged);
                 let lists = (0..50).map(|key| format!("list {writer} {key}")).collect();
-                scope.spawn(move || append_to_the_end(guide, lists, is_over, acknowledged))
+                scope.spawn(move || append_to_the_end(router, lists, stop, acknowledged))
             })
             .collect();
         manage(&["check", &first]);
@@ -133,7 +133,7 @@ fn a_cluster_is_created_changed_and_taken_apart_under_load() {
         wait_until_ok(&cluster, 6);
         assert_eq!(cluster.status().nodes.len(), 6);
         manage(&["check", &first]);
-        is_over.store(true, Relaxed);
+        stop.store(true, Relaxed);
         writers.into_iter().flat_map(|writer| writer.join().expect("a writer does not fail")).collect()
     });
     let [acknowledged, unknown, refused] = check_histories(&mut cluster.guide_to_first(6), &histories);

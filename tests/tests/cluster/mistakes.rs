@@ -1,4 +1,4 @@
-//! What people do wrong: nothing breaks, and a node says what is wrong and what to do.
+//! Operator mistakes: nothing breaks, and the node reports the problem and the fix.
 
 use crate::side_by_side;
 use larder_tests::cluster::Cluster;
@@ -6,7 +6,7 @@ use larder_tests::random::{Random, seed};
 use std::fs;
 use std::path::Path;
 
-/// Expects a node to leave at its start with these words.
+/// Expects a node to exit at startup with these messages.
 #[track_caller]
 fn check_refused(cluster: &mut Cluster, node: usize, words: &[&str]) {
     let ended = cluster.run_until_exit(node);
@@ -30,7 +30,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn a_node_with_another_secret_is_not_talked_to() {
+fn a_node_with_another_secret_is_rejected() {
     let _place = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-secret", "one")]);
     let before = cluster.status();
@@ -42,11 +42,11 @@ fn a_node_with_another_secret_is_not_talked_to() {
     cluster.kill(stranger);
     cluster.set(stranger, "--cluster-secret", "one");
     cluster.run(stranger);
-    cluster.wait_until("it is known", |cluster| cluster.status().nodes.len() == 4);
+    cluster.wait_until("the node has joined", |cluster| cluster.status().nodes.len() == 4);
 }
 
 #[test]
-fn a_secret_is_asked_for_where_others_can_connect() {
+fn a_secret_is_required_on_a_public_address() {
     let _place = side_by_side();
     let mut cluster = Cluster::prepare(1, &[("--bind", "0.0.0.0")]);
     check_refused(&mut cluster, 0, &["needs a secret: set cluster-secret to the same long random text on all nodes"]);
@@ -56,7 +56,7 @@ fn a_secret_is_asked_for_where_others_can_connect() {
 }
 
 #[test]
-fn a_node_of_another_cluster_is_told_how_to_join_this_one() {
+fn a_node_of_another_cluster_is_rejected_with_advice() {
     let _place = side_by_side();
     let mut cluster = Cluster::start(3, &[]);
     let before = cluster.status();
@@ -66,25 +66,25 @@ fn a_node_of_another_cluster_is_told_how_to_join_this_one() {
     copy(&other.data(1), &cluster.data(stranger));
     cluster.run(stranger);
     let words = "to let it join this one, stop it and empty its data folder";
-    let is_told = |cluster: &Cluster| (0..4).any(|node| cluster.log(node).contains(words));
-    cluster.wait_until("somebody says that it is of another cluster", is_told);
+    let is_logged = |cluster: &Cluster| (0..4).any(|node| cluster.log(node).contains(words));
+    cluster.wait_until("a node logs the cluster mismatch", is_logged);
     assert_eq!(cluster.status(), before);
     cluster.kill(stranger);
     fs::remove_dir_all(cluster.data(stranger)).expect("a folder can be removed");
     fs::create_dir(cluster.data(stranger)).expect("a folder can be created");
     cluster.run(stranger);
-    cluster.wait_until("it is known", |cluster| cluster.status().nodes.len() == 4);
+    cluster.wait_until("the node has joined", |cluster| cluster.status().nodes.len() == 4);
 }
 
 #[test]
-fn a_copied_data_folder_is_told_of() {
+fn a_copied_data_folder_is_reported() {
     let _place = side_by_side();
     let mut cluster = Cluster::start(3, &[]);
     let before = cluster.status();
     let twin = cluster.add();
     copy(&cluster.data(2), &cluster.data(twin));
     cluster.run(twin);
-    cluster.wait_until("somebody says that a data folder was copied", |cluster| {
+    cluster.wait_until("a node logs the copied data folder", |cluster| {
         (0..4).any(|node| cluster.log(node).contains("a data folder was copied"))
     });
     assert_eq!(cluster.status().roles(), before.roles());
@@ -92,7 +92,7 @@ fn a_copied_data_folder_is_told_of() {
     fs::remove_dir_all(cluster.data(twin)).expect("a folder can be removed");
     fs::create_dir(cluster.data(twin)).expect("a folder can be created");
     cluster.run(twin);
-    cluster.wait_until("it is known", |cluster| cluster.status().nodes.len() == 4);
+    cluster.wait_until("the node has joined", |cluster| cluster.status().nodes.len() == 4);
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn two_nodes_do_not_share_a_data_folder() {
 }
 
 #[test]
-fn a_node_whose_log_is_damaged_says_how_it_goes_on() {
+fn a_damaged_log_is_reported_with_recovery_advice() {
     let _place = side_by_side();
     let mut cluster = Cluster::start(3, &[]);
     let mut random = Random::new(seed());
@@ -117,7 +117,7 @@ fn a_node_whose_log_is_damaged_says_how_it_goes_on() {
     for file in files {
         let whole = fs::read(file).expect("a file can be read");
         let mut damaged = whole.clone();
-        // What was written last may be taken for something that was not written to its end.
+        // Damage near the end could be mistaken for a torn write.
         let at = random.below(whole.len() / 2);
         damaged[at] ^= 1 << random.below(8);
         eprintln!("{}: byte {at} of {}", file.display(), whole.len());
@@ -139,7 +139,7 @@ fn a_node_that_has_lost_its_log_joins_as_a_new_one_in_place_of_the_old_one() {
     check_refused(&mut cluster, 2, &["there is no journal in the folder", "empty the folder that it is in"]);
     fs::remove_dir_all(home).expect("a folder can be removed");
     cluster.run(2);
-    cluster.wait_until("it is known", |cluster| cluster.status().nodes.len() == 4);
+    cluster.wait_until("the node has joined", |cluster| cluster.status().nodes.len() == 4);
     assert_ne!(cluster.id(2), old);
     let mut client = cluster.client(0);
     client.check_matches(&format!("CLUSTER CHANGE FORGET {old} FORCE"), "#");

@@ -1,4 +1,4 @@
-//! Slots that move to nodes that come, and away from nodes that leave.
+//! Slot migration to joining nodes and from leaving ones.
 
 use crate::load::{Ending, append_to_the_end};
 use crate::under_load;
@@ -22,8 +22,8 @@ fn owners(seen: &ClusterStatus) -> Vec<u16> {
     (0..16384).map(owner).collect()
 }
 
-/// Waits until so many shards share all slots evenly, as every node says. A slow machine only has to get on: each change has a time
-/// limit of its own.
+/// Waits until every node sees the slots spread evenly over `shards` shards. The timeout restarts on each change, so a
+/// slow machine only has to make progress.
 #[track_caller]
 pub fn wait_until_even(cluster: &Cluster, shards: usize) {
     let counts = |seen: &ClusterStatus| seen.nodes.iter().map(|line| line.slot_count()).collect::<Vec<_>>();
@@ -45,7 +45,7 @@ pub fn wait_until_even(cluster: &Cluster, shards: usize) {
     }
 }
 
-/// What keys of all types hold, besides what is written to meanwhile.
+/// Static keys of several types: the write, the read, and its expected reply.
 const KINDS: &[(&str, &str, &str)] = &[
     ("SET string:# hello:#", "GET string:#", "hello:#"),
     ("HSET hash:# f 1 g #", "HGET hash:# g", "#"),
@@ -55,11 +55,11 @@ const KINDS: &[(&str, &str, &str)] = &[
     ("SET short:# soon PX 3600000", "GET short:#", "soon"),
 ];
 
-fn each_kind(guide: &mut ClusterClient, mut with: impl FnMut(&mut ClusterClient, [&str; 3])) {
+fn each_kind(router: &mut ClusterClient, mut with: impl FnMut(&mut ClusterClient, [&str; 3])) {
     for number in 0..100 {
         for (make, ask, expected) in KINDS {
             let of = |text: &str| text.replace('#', &number.to_string());
-            with(guide, [&of(make), &of(ask), &of(expected)]);
+            with(router, [&of(make), &of(ask), &of(expected)]);
         }
     }
 }
@@ -73,15 +73,15 @@ fn shards_come_and_go_with_the_fewest_moves_and_no_write_is_lost_or_refused() {
     let _place = under_load();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
     wait_until_even(&cluster, 3);
-    let mut guide = cluster.guide();
-    each_kind(&mut guide, |guide, [make, ..]| drop(guide.call(PATIENCE, &words(make))));
-    let (is_over, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let mut router = cluster.guide();
+    each_kind(&mut router, |router, [make, ..]| drop(router.call(PATIENCE, &words(make))));
+    let (stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
     let histories: Vec<WriteHistory> = thread::scope(|scope| {
-        let _ending = Ending(&is_over);
+        let _ending = Ending(&stop);
         let writers: Vec<_> = (0..2)
             .map(|writer| {
-                let (guide, is_over, acknowledged) = (cluster.guide(), &is_over, &acknowledged);
-                scope.spawn(move || append_to_the_end(guide, lists(writer), is_over, acknowledged))
+                let (router, stop, acknowledged) = (cluster.guide(), &stop, &acknowledged);
+                scope.spawn(move || append_to_the_end(router, lists(writer), stop, acknowledged))
             })
             .collect();
         let mut before = owners(&cluster.status());
@@ -99,45 +99,45 @@ fn shards_come_and_go_with_the_fewest_moves_and_no_write_is_lost_or_refused() {
             before = after;
         }
         let id = cluster.id(4);
-        let told = cluster.client(0).text(&format!("CLUSTER CHANGE leave {id}"));
-        assert!(!told.starts_with("ERR"), "{told}");
+        let leave_reply = cluster.client(0).text(&format!("CLUSTER CHANGE leave {id}"));
+        assert!(!leave_reply.starts_with("ERR"), "{leave_reply}");
         wait_until_even(&cluster, 4);
         let after = owners(&cluster.status());
         let left = cluster.address(4).port();
         assert!(before.iter().zip(&after).all(|(before, after)| before == after || *before == left));
-        is_over.store(true, Relaxed);
+        stop.store(true, Relaxed);
         writers.into_iter().flat_map(|writer| writer.join().expect("a writer does not fail")).collect()
     });
-    let [acknowledged, unknown, refused] = check_histories(&mut guide, &histories);
+    let [acknowledged, unknown, refused] = check_histories(&mut router, &histories);
     eprintln!("{acknowledged} acknowledged, {unknown} unknown, {refused} refused");
     assert!(acknowledged > 1000 && unknown == 0);
-    // For a moment both ends of a move may send a client to each other, more often than it follows.
+    // Source and target may briefly redirect to each other, beyond the client's redirect limit.
     assert!(refused <= 1 + acknowledged / 1000, "{refused} of {acknowledged} writes were refused");
-    each_kind(&mut guide, |guide, [_, ask, expected]| {
-        let (reply, _) = guide.call(PATIENCE, &words(ask));
+    each_kind(&mut router, |router, [_, ask, expected]| {
+        let (reply, _) = router.call(PATIENCE, &words(ask));
         assert_eq!(render(&reply).trim_matches('"'), expected.trim_matches('"'), "{ask}");
     });
-    let (ttl, _) = guide.call(PATIENCE, &["PTTL", "short:7"]);
+    let (ttl, _) = router.call(PATIENCE, &["PTTL", "short:7"]);
     assert!(ttl.as_int().is_some_and(|ttl| ttl > 3_000_000 && ttl <= 3_600_000), "{ttl:?}");
-    // What has left is deleted where it was.
+    // Migrated keys are deleted from the source.
     let keys = |cluster: &Cluster| (0..4).map(|node| cluster.client(node).int("DBSIZE")).sum::<i64>();
     cluster.wait_until("no key is there twice", |cluster| keys(cluster) == 700);
     assert_eq!(cluster.client(4).int("DBSIZE"), 0);
 }
 
 #[test]
-fn ends_that_die_while_slots_move_leave_each_slot_with_one_owner_and_its_data() {
+fn kills_during_migration_leave_each_slot_with_one_owner_and_its_data() {
     let _place = under_load();
     let mut random = Random::new(seed());
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1")]);
     cluster.wait_until_whole();
-    let (is_over, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let (stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
     let histories: Vec<WriteHistory> = thread::scope(|scope| {
-        let _ending = Ending(&is_over);
+        let _ending = Ending(&stop);
         let writers: Vec<_> = (0..2)
             .map(|writer| {
-                let (guide, is_over, acknowledged) = (cluster.guide().at_quorum(), &is_over, &acknowledged);
-                scope.spawn(move || append_to_the_end(guide, lists(writer), is_over, acknowledged))
+                let (router, stop, acknowledged) = (cluster.guide().at_quorum(), &stop, &acknowledged);
+                scope.spawn(move || append_to_the_end(router, lists(writer), stop, acknowledged))
             })
             .collect();
         let new = [cluster.add(), cluster.add()];
@@ -158,7 +158,7 @@ fn ends_that_die_while_slots_move_leave_each_slot_with_one_owner_and_its_data() 
             cluster.wait_until_whole();
         }
         wait_until_even(&cluster, 3);
-        is_over.store(true, Relaxed);
+        stop.store(true, Relaxed);
         writers.into_iter().flat_map(|writer| writer.join().expect("a writer does not fail")).collect()
     });
     cluster.wait_until_whole();

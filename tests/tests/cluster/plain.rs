@@ -1,4 +1,4 @@
-//! Clients that know of no cluster: any node serves them, and asks the others for what it has not.
+//! Standalone clients: any node serves them by forwarding to the key's owner.
 
 use crate::load::{Ending, pause};
 use crate::{side_by_side, under_load};
@@ -22,12 +22,12 @@ fn three() -> (Cluster, Client) {
     (cluster, client)
 }
 
-/// A key that another node than the first has.
+/// A key that the first node does not own.
 fn elsewhere(cluster: &Cluster, name: &str) -> String {
     elsewhere_than(cluster, 0, name)
 }
 
-/// A key that another node than this one has.
+/// A key that `node` does not own.
 fn elsewhere_than(cluster: &Cluster, node: usize, name: &str) -> String {
     (0..).map(|number| format!("{name}{number}")).find(|key| cluster.primary_of(key) != node).expect("a number")
 }
@@ -180,28 +180,29 @@ fn transactions_and_waits_reach_other_nodes() {
     let list = elsewhere(&cluster, "list");
     client.send(&format!("BLPOP {list} 0"));
     let owner = cluster.primary_of(&list);
-    cluster.wait_until("somebody waits", |cluster| {
+    cluster.wait_until("a client is blocked", |cluster| {
         cluster.client(owner).text("INFO clients").contains("blocked_clients:1")
     });
     other.check(&format!("RPUSH {list} x"), "1");
     client.expect(&format!("[\"{list}\", \"x\"]"));
     client.check(&format!("BLPOP {list} 0.05"), "nil");
-    // Who goes away while it waits takes nothing along.
+    // A client that disconnects while blocked pops nothing.
     client.send(&format!("BLPOP {list} 0"));
-    cluster.wait_until("somebody waits", |cluster| {
+    cluster.wait_until("a client is blocked", |cluster| {
         cluster.client(owner).text("INFO clients").contains("blocked_clients:1")
     });
     drop(client);
-    cluster
-        .wait_until("nobody waits", |cluster| cluster.client(owner).text("INFO clients").contains("blocked_clients:0"));
+    cluster.wait_until("no client is blocked", |cluster| {
+        cluster.client(owner).text("INFO clients").contains("blocked_clients:0")
+    });
     other.check(&format!("RPUSH {list} y"), "1");
     other.check(&format!("LRANGE {list} 0 -1"), r#"["y"]"#);
     let mut waiting = cluster.client(0);
     let id = waiting.int("CLIENT ID");
     waiting.send(&format!("BLPOP {far}0 0"));
-    wait_long(PATIENCE, "it is called off", || {
-        let told = cluster.client(0).int(&format!("CLIENT UNBLOCK {id} ERROR"));
-        (told == 1, told.to_string())
+    wait_long(PATIENCE, "the client is unblocked", || {
+        let unblocked = cluster.client(0).int(&format!("CLIENT UNBLOCK {id} ERROR"));
+        (unblocked == 1, unblocked.to_string())
     });
     waiting.expect("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 }
@@ -215,8 +216,8 @@ fn messages_reach_the_subscribers_of_every_node() {
         subscriber.check("SUBSCRIBE news", r#"["subscribe", "news", 1]"#);
     }
     for publisher in 0..4 {
-        let told = cluster.client(publisher).int(&format!("PUBLISH news from{publisher}"));
-        assert!(told >= 1, "{told}");
+        let receivers = cluster.client(publisher).int(&format!("PUBLISH news from{publisher}"));
+        assert!(receivers >= 1, "{receivers}");
         for subscriber in &mut subscribers {
             subscriber.expect(&format!(r#"["message", "news", "from{publisher}"]"#));
         }
@@ -236,14 +237,14 @@ fn messages_reach_the_subscribers_of_every_node() {
     listener.expect(&format!(r#"["smessage", "{channel}", "hello"]"#));
 }
 
-/// Counts with the keys of one client, through one node, and sees each reply; as long as nothing fails. Returns how many
-/// commands were run, and how often the connection broke.
-fn count_on(address: SocketAddr, name: &str, is_over: &AtomicBool) -> (usize, usize) {
+/// Increments one client's counters through one node and checks each reply. Returns the number of commands and of
+/// broken connections.
+fn count_on(address: SocketAddr, name: &str, stop: &AtomicBool) -> (usize, usize) {
     let keys = 100;
     let mut counts: Vec<Option<i64>> = vec![Some(0); keys];
     let (mut done, mut breaks, mut random) = (0, 0, Random::new(seed()));
     let mut connection = Connection::open(address).expect("the node listens");
-    while !is_over.load(Relaxed) {
+    while !stop.load(Relaxed) {
         pause();
         let chosen: Vec<usize> = (0..20).map(|_| random.below(keys)).collect();
         let requests: Vec<Vec<String>> =
@@ -260,7 +261,7 @@ fn count_on(address: SocketAddr, name: &str, is_over: &AtomicBool) -> (usize, us
                 done += chosen.len();
             }
             Err(_) => {
-                // What was said and not answered may have been run.
+                // Commands without a reply may have run.
                 breaks += 1;
                 chosen.iter().for_each(|key| counts[*key] = None);
                 connection = Connection::open(address).expect("the node listens");
@@ -275,13 +276,13 @@ fn nothing_is_lost_or_done_twice_while_nodes_come_and_go() {
     let _place = under_load();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), FORWARDS]);
     cluster.wait_until_whole();
-    let is_over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     let sums: Vec<(usize, usize)> = thread::scope(|scope| {
-        let _ending = Ending(&is_over);
+        let _ending = Ending(&stop);
         let clients: Vec<_> = (0..4)
             .map(|node| {
-                let (address, is_over) = (cluster.address(node), &is_over);
-                scope.spawn(move || count_on(address, &format!("client {node} "), is_over))
+                let (address, stop) = (cluster.address(node), &stop);
+                scope.spawn(move || count_on(address, &format!("client {node} "), stop))
             })
             .collect();
         let slots = |cluster: &Cluster, node: usize| {
@@ -295,10 +296,10 @@ fn nothing_is_lost_or_done_twice_while_nodes_come_and_go() {
         let leader = if slots(&cluster, new[0]) > 0 { new[0] } else { new[1] };
         cluster.wait_until_whole();
         let id = cluster.id(leader);
-        let told = cluster.client(0).text(&format!("CLUSTER CHANGE leave {id}"));
-        assert!(!told.starts_with("ERR"), "{told}");
-        cluster.wait_until("it has given up its part", |cluster| slots(cluster, leader) == 0);
-        is_over.store(true, Relaxed);
+        let reply = cluster.client(0).text(&format!("CLUSTER CHANGE leave {id}"));
+        assert!(!reply.starts_with("ERR"), "{reply}");
+        cluster.wait_until("it owns no slots", |cluster| slots(cluster, leader) == 0);
+        stop.store(true, Relaxed);
         clients.into_iter().map(|client| client.join().expect("a client does not fail")).collect()
     });
     eprintln!("commands, breaks: {sums:?}");
@@ -306,7 +307,7 @@ fn nothing_is_lost_or_done_twice_while_nodes_come_and_go() {
 }
 
 #[test]
-fn others_go_on_when_a_primary_is_killed() {
+fn forwarding_continues_after_a_primary_is_killed() {
     let _place = side_by_side();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), FORWARDS]);
     let killed = cluster.primary_of("k");
@@ -319,37 +320,37 @@ fn others_go_on_when_a_primary_is_killed() {
     client.check(&format!("SET {lost} before"), "OK");
     client.check("CLIENT DURABILITY async", "OK");
     cluster.kill(killed);
-    // It is served as soon as somebody has taken over: a read, and a write that nobody can have been sent.
+    // A read, and a write that never reached the old primary, are served once the failover ends.
     client.check(&format!("GET {lost}"), "before");
     client.check(&format!("SET {lost} after"), "OK");
     client.check(&format!("GET {lost}"), "after");
     cluster.run(killed);
     wait_long(Duration::from_secs(30), "it serves again", || {
-        let told = cluster.client(killed).text(&format!("GET {lost}"));
-        (told == "after", told)
+        let reply = cluster.client(killed).text(&format!("GET {lost}"));
+        (reply == "after", reply)
     });
 }
 
 #[test]
-fn who_asks_a_node_that_is_shut_down_is_sent_to_another() {
+fn a_node_that_shuts_down_sends_its_clients_moving() {
     let _place = side_by_side();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), FORWARDS]);
     let leaving = cluster.primary_of("k");
-    let (heir, far) = (cluster.replicas_of(leaving)[0], elsewhere_than(&cluster, leaving, "far"));
+    let (successor, far) = (cluster.replicas_of(leaving)[0], elsewhere_than(&cluster, leaving, "far"));
     let mut client = cluster.client(leaving);
     client.check_matches("HELLO 3", "*");
     client.check("CLIENT MAINT_NOTIFICATIONS ON MOVING-ENDPOINT-TYPE internal-ip", "OK");
     client.check("SET k v", "OK");
     client.check(&format!("SET {far} w"), "OK");
     cluster.client(leaving).send("SHUTDOWN NOSAVE");
-    let mut told = Vec::new();
-    wait_long(PATIENCE, "the client is told to go", || {
+    let mut pushes = Vec::new();
+    wait_long(PATIENCE, "the client gets a MOVING push", || {
         client.check("PING", "PONG");
-        told.extend(client.connection().take_pushes());
-        let is_told = |push: &Vec<Reply>| push[0].as_bytes() == Some(b"MOVING");
-        (told.iter().any(is_told), format!("{told:?}"))
+        pushes.extend(client.connection().take_pushes());
+        let is_moving = |push: &Vec<Reply>| push[0].as_bytes() == Some(b"MOVING");
+        (pushes.iter().any(is_moving), format!("{pushes:?}"))
     });
-    let moving = told.iter().find(|push| push[0].as_bytes() == Some(b"MOVING")).expect("it was told");
+    let moving = pushes.iter().find(|push| push[0].as_bytes() == Some(b"MOVING")).expect("the push has arrived");
     let place = String::from_utf8_lossy(moving[3].as_bytes().expect("a place")).into_owned();
     let other = (0..4).find(|node| cluster.address(*node).to_string() == place).expect("it is a node");
     assert_ne!(other, leaving);
@@ -358,15 +359,15 @@ fn who_asks_a_node_that_is_shut_down_is_sent_to_another() {
     there.check(&format!("GET {far}"), "w");
     drop(client);
     wait_long(PATIENCE, "the node ends", || (cluster.has_left(leaving), String::new()));
-    // It may hear of that after the other has left.
+    // The successor may learn of its promotion after the old primary has exited.
     wait_long(PATIENCE, "the shard was handed over", || {
-        let role = cluster.client(heir).text("ROLE");
+        let role = cluster.client(successor).text("ROLE");
         (role.contains("\"master\""), role)
     });
 }
 
 #[test]
-fn a_second_port_serves_clients_that_know_of_no_cluster() {
+fn the_forward_port_serves_standalone_clients() {
     let _place = side_by_side();
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0"), FORWARDS]);
     let forwards = free_address();
@@ -375,7 +376,7 @@ fn a_second_port_serves_clients_that_know_of_no_cluster() {
     cluster.wait_until_whole();
     let key = elsewhere(&cluster, "key");
     let mut plain = cluster.client_at(0, forwards);
-    // Whatever it asks, it is served.
+    // Cluster commands do not turn forwarding off.
     plain.check_matches("CLUSTER SLOTS", "*");
     plain.check(&format!("SET {key} value"), "OK");
     plain.check(&format!("GET {key}"), "value");

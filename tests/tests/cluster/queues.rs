@@ -68,13 +68,13 @@ fn commands_on_several_slots_remain_whole_while_slots_move() {
     let lists = 20;
     let mut client = cluster.client(0);
     (0..lists).for_each(|number| client.check(&format!("RPUSH list{number} {number}"), "1"));
-    let is_over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     let (moved, refused) = thread::scope(|scope| {
-        let _ending = Ending(&is_over);
-        let (mut client, mut random, is_over) = (cluster.client(0), Random::new(seed()), &is_over);
+        let _ending = Ending(&stop);
+        let (mut client, mut random, stop) = (cluster.client(0), Random::new(seed()), &stop);
         let worker = scope.spawn(move || {
             let (mut moved, mut refused) = (0, 0);
-            while !is_over.load(Relaxed) {
+            while !stop.load(Relaxed) {
                 pause();
                 let (from, to) = (random.below(lists), random.below(lists));
                 let script = "local one = redis.call('lpop', ARGV[1]) if one then redis.call('rpush', ARGV[2], one) end return 1";
@@ -95,7 +95,7 @@ fn commands_on_several_slots_remain_whole_while_slots_move() {
         let new = cluster.add();
         cluster.run(new);
         wait_until_even(&cluster, 2);
-        is_over.store(true, Relaxed);
+        stop.store(true, Relaxed);
         worker.join().expect("the worker does not fail")
     });
     eprintln!("{moved} moved, {refused} refused");

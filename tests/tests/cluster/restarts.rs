@@ -4,29 +4,29 @@ use crate::side_by_side;
 use larder_tests::cluster::{Cluster, ClusterStatus, PATIENCE};
 use larder_tests::wait_until;
 
-/// Ids, and the slots of each shard: what has to be the same after a restart, whoever leads a shard.
-fn lasting(seen: &ClusterStatus) -> (Vec<String>, Vec<Vec<(u16, u16)>>) {
+/// Node ids and the slots of each shard. They survive a restart even if the primaries change.
+fn stable_topology(seen: &ClusterStatus) -> (Vec<String>, Vec<Vec<(u16, u16)>>) {
     let mut shards: Vec<_> = seen.primaries().iter().map(|line| line.slots.clone()).collect();
     shards.sort();
     (seen.nodes.iter().map(|line| line.id.clone()).collect(), shards)
 }
 
-/// Writes something and has all nodes save it. Says what lasts.
+/// Writes some keys, saves on all nodes, and returns the topology.
 fn fill_and_save(cluster: &Cluster) -> (Vec<String>, Vec<Vec<(u16, u16)>>) {
-    // Shards that have come late are still given their slots.
-    wait_until("all slots are where they stay", || cluster.status().is_settled);
-    let mut guide = cluster.guide().at_quorum();
+    // Slots may still be migrating to shards that joined late.
+    wait_until("the slots are settled", || cluster.status().is_settled);
+    let mut router = cluster.guide().at_quorum();
     for number in 0..100 {
-        guide.call(PATIENCE, &["SET", &format!("key {number}"), &number.to_string()]);
+        router.call(PATIENCE, &["SET", &format!("key {number}"), &number.to_string()]);
     }
     cluster.running_nodes().into_iter().for_each(|node| cluster.client(node).check("SAVE", "OK"));
-    lasting(&cluster.status())
+    stable_topology(&cluster.status())
 }
 
 fn check_filled(cluster: &Cluster) {
-    let mut guide = cluster.guide();
+    let mut router = cluster.guide();
     for number in 0..100 {
-        let (value, _) = guide.call(PATIENCE, &["GET", &format!("key {number}")]);
+        let (value, _) = router.call(PATIENCE, &["GET", &format!("key {number}")]);
         assert_eq!(value.as_bytes(), Some(number.to_string().as_bytes()), "key {number}");
     }
 }
@@ -39,12 +39,12 @@ fn a_cluster_of_which_all_nodes_were_killed_comes_back_as_it_was() {
     cluster.kill_all();
     cluster.run_all();
     cluster.wait_until_whole();
-    assert_eq!(lasting(&cluster.status()), before);
+    assert_eq!(stable_topology(&cluster.status()), before);
     check_filled(&cluster);
 }
 
 #[test]
-fn clients_wait_while_all_nodes_start_again_and_the_state_says_when_they_serve() {
+fn clients_wait_through_a_full_restart_until_the_cluster_state_is_ok() {
     let _place = side_by_side();
     let flags = [("--cluster-replicas", "0"), ("--routing", "auto"), ("--forward-timeout", "30000")];
     let mut cluster = Cluster::start(3, &flags);
@@ -62,7 +62,7 @@ fn clients_wait_while_all_nodes_start_again_and_the_state_says_when_they_serve()
     }
     cluster.kill_all();
     cluster.run_all();
-    cluster.wait_until("a node says that all is well", |cluster| {
+    cluster.wait_until("a node reports cluster_state:ok", |cluster| {
         cluster.client(0).text("CLUSTER INFO").contains("cluster_state:ok")
     });
     for (node, key) in keys.iter().enumerate() {
@@ -78,27 +78,27 @@ fn nodes_that_all_come_back_under_other_addresses_find_each_other() {
     let _place = side_by_side();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1")]);
     let before = fill_and_save(&cluster);
-    let everybody = 0..4;
-    for is_told_by_join in [false, true] {
+    let all_nodes = 0..4;
+    for uses_join in [false, true] {
         cluster.kill_all();
-        for node in everybody.clone() {
+        for node in all_nodes.clone() {
             cluster.move_elsewhere(node);
-            if is_told_by_join {
+            if uses_join {
                 cluster.let_join(node);
             }
         }
         cluster.run_all();
         cluster.wait_until_whole();
-        assert_eq!(lasting(&cluster.status()), before, "told by join: {is_told_by_join}");
+        assert_eq!(stable_topology(&cluster.status()), before, "with --join: {uses_join}");
         check_filled(&cluster);
     }
 }
 
 #[test]
-fn a_node_that_comes_back_under_another_address_is_still_itself() {
+fn a_node_keeps_its_id_when_its_address_changes() {
     let _place = side_by_side();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1")]);
-    let before = lasting(&cluster.status());
+    let before = stable_topology(&cluster.status());
     let id = cluster.id(3);
     cluster.kill(3);
     cluster.move_elsewhere(3);
@@ -106,7 +106,7 @@ fn a_node_that_comes_back_under_another_address_is_still_itself() {
     cluster.run(3);
     cluster.wait_until_whole();
     assert_eq!(cluster.id(3), id);
-    assert_eq!(lasting(&cluster.status()), before);
+    assert_eq!(stable_topology(&cluster.status()), before);
 }
 
 #[test]
@@ -117,18 +117,18 @@ fn two_nodes_with_data_and_a_witness_survive_one_of_them() {
     cluster.set(witness, "--cluster-witness", "yes");
     cluster.run_all();
     cluster.wait_until_whole();
-    let mut guide = cluster.guide().at_quorum();
-    guide.call(PATIENCE, &["SET", "k", "before"]);
+    let mut router = cluster.guide().at_quorum();
+    router.call(PATIENCE, &["SET", "k", "before"]);
     let old = cluster.primary_of("k");
     let new = cluster.replicas_of(old)[0];
     assert!(old != witness && new != witness);
     cluster.client(witness).check_matches("SET k v", "MOVED #*");
     cluster.kill(old);
-    let (value, gap) = guide.call(PATIENCE, &["GET", "k"]);
+    let (value, gap) = router.call(PATIENCE, &["GET", "k"]);
     assert_eq!(value.as_bytes(), Some(&b"before"[..]));
     eprintln!("nothing for {gap:?}");
     assert_eq!(cluster.primary_of("k"), new);
-    // One of two is no quorum, which only those notice who have asked for one.
+    // One of two nodes is no quorum. Only `quorum` writes are affected.
     let mut client = cluster.client(new);
     client.check("CLIENT DURABILITY quorum", "OK");
     client.check_matches("SET k alone", "NOTDURABLE *");

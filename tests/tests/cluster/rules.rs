@@ -1,4 +1,4 @@
-//! Rules that all nodes have.
+//! Cache rules across a cluster.
 
 use crate::moves::wait_until_even;
 use crate::side_by_side;
@@ -9,7 +9,7 @@ const RULE: &str = "lease on lease-wait 5s stale-while-revalidate 1m";
 const LISTED: &str = r#"["lease", "on", "lease-wait", "5s", "stale-while-revalidate", "1m"]"#;
 
 #[test]
-fn a_rule_that_one_node_is_told_all_have_and_those_that_come_later() {
+fn a_rule_reaches_all_nodes_including_later_ones() {
     let _place = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
     cluster.client(0).check(&format!("CACHE.RULE SET hot: {RULE}"), "OK");
@@ -22,7 +22,7 @@ fn a_rule_that_one_node_is_told_all_have_and_those_that_come_later() {
         let has_it = |cluster: &Cluster| cluster.client(node).text("CACHE.RULE GET hot:") == LISTED;
         cluster.wait_until("the node has the rule", has_it);
     }
-    // All are stopped, and still know it.
+    // The rule survives a full restart.
     cluster.kill_all();
     cluster.run_all();
     cluster.wait_until_whole();
@@ -39,7 +39,7 @@ fn a_rule_that_one_node_is_told_all_have_and_those_that_come_later() {
 }
 
 #[test]
-fn a_lease_ends_with_its_primary_and_others_ask_through_any_node() {
+fn a_lease_ends_with_its_primary_and_works_through_forwarding() {
     let _place = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "1"), ("--routing", "auto")]);
     cluster.wait_until_whole();
@@ -52,69 +52,70 @@ fn a_lease_ends_with_its_primary_and_others_ask_through_any_node() {
     holder.check("SET hot:1 old PX 1", "OK");
     cluster.wait_until("it has expired", |cluster| cluster.client(primary).text("EXISTS hot:1") == "0");
     holder.check("GET hot:1", "nil");
-    // One that asks through another node gets the old value.
+    // A forwarded read gets the stale value.
     cluster.client(others[0]).check("GET hot:1", "old");
     cluster.kill(primary);
     let mut next = None;
-    wait_long(PATIENCE, "another leads", || {
+    wait_long(PATIENCE, "another node is the primary", || {
         let seen = cluster.status();
         let line = seen.nodes.iter().find(|line| line.has_slot(larder_client::slot::of(b"hot:1").number()));
         next = line.map(|line| cluster.at_port(line.port)).filter(|node| *node != primary);
         (next.is_some(), format!("{seen:?}"))
     });
     let next = next.expect("it was just seen");
-    let asked = *others.iter().find(|node| **node != next).expect("there are two");
+    let gateway = *others.iter().find(|node| **node != next).expect("there are two");
     let mut client = cluster.client(next);
-    wait_long(PATIENCE, "somebody is sent", || {
+    wait_long(PATIENCE, "a lease is granted", || {
         let answer = client.text("GET hot:1");
         (answer == "nil", answer)
     });
     client.check("SET hot:1 new", "OK");
-    // Of those that ask through one node one is sent, too, and the others wait for it.
-    let (mut sent, mut waits) = (cluster.client(asked), cluster.client(asked));
-    sent.check("GET hot:1", "new");
-    sent.check("DEL hot:1", "1");
-    sent.check("GET hot:1", "nil");
-    let before = forwarded(&cluster, asked);
-    waits.send("GET hot:1");
-    cluster.wait_until("it is asked for", |cluster| forwarded(cluster, asked) > before);
-    sent.check("SET hot:1 newer", "OK");
-    waits.expect("newer");
-    waits.check("DEL hot:1", "1");
-    sent.check("GET hot:1", "nil");
-    // What has something behind it does not wait.
-    waits.send_raw("GET hot:1\r\nPING\r\n");
-    waits.expect("nil");
-    waits.expect("PONG");
-    sent.check("SET hot:1 new", "OK");
-    waits.check("GET hot:1", "new");
-    // Who leaves before it has set the key makes way for the next, wherever it has asked.
+    // Among forwarded reads, too, one gets the lease and the others wait.
+    let (mut loader, mut waiter) = (cluster.client(gateway), cluster.client(gateway));
+    loader.check("GET hot:1", "new");
+    loader.check("DEL hot:1", "1");
+    loader.check("GET hot:1", "nil");
+    let before = forwarded(&cluster, gateway);
+    waiter.send("GET hot:1");
+    cluster.wait_until("the read is forwarded", |cluster| forwarded(cluster, gateway) > before);
+    loader.check("SET hot:1 newer", "OK");
+    waiter.expect("newer");
+    waiter.check("DEL hot:1", "1");
+    loader.check("GET hot:1", "nil");
+    // A read with a pipelined command behind it does not wait.
+    waiter.send_raw("GET hot:1\r\nPING\r\n");
+    waiter.expect("nil");
+    waiter.expect("PONG");
+    loader.check("SET hot:1 new", "OK");
+    waiter.check("GET hot:1", "new");
+    // If the lease holder disconnects, the lease passes to the next client, on any node.
     cluster.client(next).check("CACHE.RULE SET slow: lease on lease-wait 10m lease-time 10m", "OK");
     let knows =
-        |cluster: &Cluster| [next, asked].iter().all(|at| cluster.client(*at).text("CACHE.RULE GET slow:") != "nil");
+        |cluster: &Cluster| [next, gateway].iter().all(|at| cluster.client(*at).text("CACHE.RULE GET slow:") != "nil");
     cluster.wait_until("both have the rule", knows);
-    sent.check("GET slow:{hot:1}", "nil");
-    let before = forwarded(&cluster, asked);
-    waits.send("GET slow:{hot:1}");
-    cluster.wait_until("it is asked for", |cluster| forwarded(cluster, asked) > before);
-    drop(sent);
-    waits.expect("nil");
-    waits.check("SET slow:{hot:1} v", "OK");
-    // So does who leaves before it has heard that it is sent. A read that waits gets what its own connection sets.
-    waits.check("DEL slow:{hot:1}", "1");
-    cluster.client(asked).send("GET slow:{hot:1}");
+    loader.check("GET slow:{hot:1}", "nil");
+    let before = forwarded(&cluster, gateway);
+    waiter.send("GET slow:{hot:1}");
+    cluster.wait_until("the read is forwarded", |cluster| forwarded(cluster, gateway) > before);
+    drop(loader);
+    waiter.expect("nil");
+    waiter.check("SET slow:{hot:1} v", "OK");
+    // That also holds if it disconnects before reading the reply. A waiting read gets the value that its own connection
+    // sets.
+    waiter.check("DEL slow:{hot:1}", "1");
+    cluster.client(gateway).send("GET slow:{hot:1}");
     let is_third =
         |cluster: &Cluster| cluster.client(next).text("CACHE.STATS slow:").contains(r#""leases_granted", 3"#);
-    cluster.wait_until("somebody is sent", is_third);
-    waits.check("GET slow:{hot:1}", "nil");
-    let mut other = cluster.client(asked);
-    let before = forwarded(&cluster, asked);
+    cluster.wait_until("a lease is granted", is_third);
+    waiter.check("GET slow:{hot:1}", "nil");
+    let mut other = cluster.client(gateway);
+    let before = forwarded(&cluster, gateway);
     other.send("GET slow:{hot:1}");
-    cluster.wait_until("it is asked for", |cluster| forwarded(cluster, asked) > before);
+    cluster.wait_until("the read is forwarded", |cluster| forwarded(cluster, gateway) > before);
     other.send("SET slow:{hot:1} w");
     other.expect("w");
     other.expect("OK");
-    let stats = waits.text("CACHE.STATS slow:");
+    let stats = waiter.text("CACHE.STATS slow:");
     assert!(!stats.contains(r#""waits", 0"#), "{stats}");
 }
 
@@ -127,8 +128,8 @@ fn soft_ttls_and_guards_move_with_their_slots() {
     let has_it = |cluster: &Cluster| (0..3).all(|node| cluster.client(node).text("CACHE.RULE GET hot:") != "nil");
     cluster.wait_until("all have the rule", has_it);
     let keys: Vec<String> = (0..100).map(|number| format!("hot:{number}")).collect();
-    let mut guide = cluster.guide();
-    keys.iter().for_each(|key| drop(guide.call(PATIENCE, &["SET", key, "v"])));
+    let mut router = cluster.guide();
+    keys.iter().for_each(|key| drop(router.call(PATIENCE, &["SET", key, "v"])));
     (0..3).for_each(|node| cluster.client(node).check("CACHE.GUARD RESERVE known 0.01 1000", "OK"));
     let node = cluster.add();
     cluster.run(node);
@@ -168,10 +169,10 @@ fn callers_that_share_a_connection_to_any_node_load_a_key_once() {
     shared.check("GET hot:page", "new");
 }
 
-/// How many commands a node has asked others for.
+/// How many commands a node has forwarded.
 fn forwarded(cluster: &Cluster, node: usize) -> u64 {
     let info = cluster.client(node).call("INFO stats");
-    let info = String::from_utf8_lossy(info.as_bytes().expect("INFO answers a text")).into_owned();
+    let info = String::from_utf8_lossy(info.as_bytes().expect("INFO returns a string")).into_owned();
     let count = info.lines().find_map(|line| line.strip_prefix("larder_forwarded_commands:")?.parse().ok());
-    count.expect("INFO tells it")
+    count.expect("INFO has the field")
 }

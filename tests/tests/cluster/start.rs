@@ -1,19 +1,19 @@
-//! How nodes come together.
+//! Cluster formation.
 
 use crate::side_by_side;
 use larder_tests::cluster::{Cluster, PATIENCE};
 use std::process::Command;
 use std::time::Duration;
 
-/// What `redis-cli --cluster check` says of a cluster, unless the machine has none: that is told.
+/// Runs `redis-cli --cluster check`, or prints a note if `redis-cli` is missing.
 fn check_with_redis_cli(cluster: &Cluster) {
     let address = cluster.address(0).to_string();
     match Command::new("redis-cli").args(["--cluster", "check", &address]).output() {
         Err(error) => eprintln!("not checked by redis-cli, which `apt-get install redis-tools` brings: {error}"),
         Ok(output) => {
-            let told = String::from_utf8_lossy(&output.stdout);
+            let stdout = String::from_utf8_lossy(&output.stdout);
             for expected in ["All nodes agree about slots configuration", "All 16384 slots covered"] {
-                assert!(output.status.success() && told.contains(expected), "no {expected:?}: {told}");
+                assert!(output.status.success() && stdout.contains(expected), "no {expected:?}: {stdout}");
             }
         }
     }
@@ -63,19 +63,19 @@ fn six_ready_made_nodes_are_three_primaries_and_a_replica_of_each() {
         assert_eq!(seen.replicas_of(&primary.id).len(), 1, "{seen:?}");
     }
     check_with_redis_cli(&cluster);
-    let mut guide = cluster.guide();
+    let mut router = cluster.guide();
     for number in 0..100 {
         let key = format!("key {number}");
-        assert_eq!(guide.call(PATIENCE, &["RPUSH", &key, "x"]).0.as_int(), Some(1));
+        assert_eq!(router.call(PATIENCE, &["RPUSH", &key, "x"]).0.as_int(), Some(1));
     }
 }
 
 #[test]
-fn a_further_node_that_is_told_of_one_becomes_a_further_replica() {
+fn an_extra_node_that_joins_becomes_another_replica() {
     let _place = side_by_side();
     let mut cluster = Cluster::start(6, &[("--cluster-replicas", "1")]);
-    let mut guide = cluster.guide();
-    (0..100).for_each(|number| drop(guide.call(PATIENCE, &["SET", &format!("key {number}"), "before"])));
+    let mut router = cluster.guide();
+    (0..100).for_each(|number| drop(router.call(PATIENCE, &["SET", &format!("key {number}"), "before"])));
     let before = cluster.status();
     let seventh = cluster.add();
     cluster.run(seventh);

@@ -1,4 +1,4 @@
-//! What `larder cluster` and the log say while nodes are away, or wait for others.
+//! The output of `larder cluster` and the log while nodes are down or waiting to join.
 
 use crate::side_by_side;
 use larder_tests::cluster::Cluster;
@@ -6,7 +6,7 @@ use larder_tests::{Launch, free_address, wait_until};
 use std::thread;
 use std::time::Duration;
 
-/// What `larder cluster` prints, asked at a node.
+/// Runs `larder cluster` against a node and returns its output.
 fn run_cluster_command(cluster: &Cluster, node: usize, words: &str) -> String {
     let ended = Launch::new().args(&format!("cluster {words} --at {}", cluster.address(node))).run();
     ended.stdout + &ended.stderr
@@ -19,14 +19,14 @@ fn line_of(cluster: &Cluster, status: &str, node: usize) -> String {
 }
 
 #[test]
-fn a_survivor_says_who_does_not_answer_and_when_it_does_again() {
+fn a_survivor_reports_unreachable_nodes_and_their_return() {
     let _place = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
     let status = run_cluster_command(&cluster, 2, "status");
     assert!(status.contains("states are those known to the cluster's leader, 127.0.0.1:"), "{status}");
     assert!(line_of(&cluster, &status, 0).ends_with("up, only copy"), "{status}");
     [0, 1].into_iter().for_each(|node| cluster.kill(node));
-    cluster.wait_until("both are said to be unreachable", |cluster| {
+    cluster.wait_until("both are listed as unreachable", |cluster| {
         let status = run_cluster_command(cluster, 2, "status");
         let is_away = |node| line_of(cluster, &status, node).ends_with("unreachable");
         let source = format!("states are what {} can reach itself", cluster.address(2));
@@ -43,14 +43,14 @@ fn a_survivor_says_who_does_not_answer_and_when_it_does_again() {
 }
 
 #[test]
-fn a_node_that_is_in_no_cluster_yet_says_what_it_waits_for() {
+fn a_joining_node_logs_what_it_waits_for() {
     let _place = side_by_side();
     let mut cluster = Cluster::prepare(2, &[]);
-    let nobody = free_address();
+    let unused_address = free_address();
     cluster.let_join(1);
-    cluster.set(1, "--join", &nobody.to_string());
+    cluster.set(1, "--join", &unused_address.to_string());
     cluster.run(1);
-    cluster.wait_for_log(1, &format!("serves no keys before it is in a cluster: waiting for {nobody} (join)"));
+    cluster.wait_for_log(1, &format!("serves no keys before it is in a cluster: waiting for {unused_address} (join)"));
     assert!(!cluster.log(1).contains(" ready "), "{}", cluster.log(1));
     cluster.wait_for_log(1, "this node is in no cluster yet: none of the nodes in `join` belongs to a cluster yet");
     cluster.wait_for_log(1, "(nothing listens there)");
@@ -70,14 +70,14 @@ fn a_node_listens_for_others_on_all_its_addresses() {
 }
 
 #[test]
-fn a_drain_that_cannot_end_says_why() {
+fn a_drain_that_cannot_finish_reports_why() {
     let _place = side_by_side();
     let cluster = Cluster::start(1, &[]);
-    let told = run_cluster_command(&cluster, 0, &format!("drain {}", cluster.address(0)));
-    assert!(told.contains("still holds data: no other node is there to take what it holds"), "{told}");
+    let output = run_cluster_command(&cluster, 0, &format!("drain {}", cluster.address(0)));
+    assert!(output.contains("still holds data: no other node is there to take what it holds"), "{output}");
 }
 
-/// An election may take longer than a node waits for an answer when there is nobody to give one.
+/// An election may outlast the time that a stopping node waits for a leader's reply.
 #[test]
 fn a_node_that_is_stopped_during_an_election_learns_from_the_new_leader_that_its_vote_is_needed() {
     let _place = side_by_side();

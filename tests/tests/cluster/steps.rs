@@ -1,5 +1,5 @@
-//! Moves of slots that are broken off at one of their steps: an end is killed, or both, or the cluster calls them off. Afterwards each
-//! slot has one owner, with all its data.
+//! Slot migrations interrupted at each step: the source or target is killed, or both, or the migration is cancelled.
+//! Afterwards each slot has one owner with all its data.
 
 use crate::load::{Ending, append_to_the_end};
 use crate::moves::wait_until_even;
@@ -16,17 +16,17 @@ use std::time::Duration;
 /// As `DEBUG MOVE-STOP` names them.
 const STEPS: &[&str] = &["cleared", "copied", "confirmed", "held", "brought", "asked", "handed-over"];
 
-/// What breaks a move off.
+/// How a migration is interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Interruption {
     SourceDies,
     TargetDies,
     BothDie,
-    CalledOff,
+    Cancelled,
 }
 
 const INTERRUPTIONS: &[Interruption] =
-    &[Interruption::SourceDies, Interruption::TargetDies, Interruption::BothDie, Interruption::CalledOff];
+    &[Interruption::SourceDies, Interruption::TargetDies, Interruption::BothDie, Interruption::Cancelled];
 
 const WRITERS: usize = 2;
 /// Keys of each writer.
@@ -37,39 +37,39 @@ fn all() -> Vec<(&'static str, Interruption)> {
 }
 
 #[test]
-fn moves_that_break_off_leave_each_slot_with_one_owner_and_all_its_data() {
+fn interrupted_migrations_leave_each_slot_with_one_owner_and_all_its_data() {
     let _place = under_load();
     let mut random = Random::new(seed());
     let some: Vec<_> = (0..runs(2)).map(|_| all()[random.below(all().len())]).collect();
-    play(&some, &mut random);
+    run_cases(&some, &mut random);
 }
 
 #[test]
 #[ignore = "takes some minutes"]
-fn moves_that_break_off_at_each_step_leave_each_slot_with_one_owner_and_all_its_data() {
+fn migrations_interrupted_at_each_step_leave_each_slot_with_one_owner_and_all_its_data() {
     let _alone = alone();
-    play(&all(), &mut Random::new(seed()));
+    run_cases(&all(), &mut Random::new(seed()));
 }
 
-fn play(scenes: &[(&str, Interruption)], random: &mut Random) {
-    for (step, interruption) in scenes {
+fn run_cases(cases: &[(&str, Interruption)], random: &mut Random) {
+    for (step, interruption) in cases {
         eprintln!("{step}: {interruption:?}");
         let mut cluster = Cluster::start(6, &[("--cluster-replicas", "1"), ("--enable-debug-command", "local")]);
         wait_until_even(&cluster, 3);
         let keys = |writer| (0..KEYS).map(|key| format!("list {writer} {key}")).collect();
-        let (is_over, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
+        let (stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
         let histories: Vec<WriteHistory> = thread::scope(|scope| {
-            let _ending = Ending(&is_over);
-            let (is_over, acknowledged) = (&is_over, &acknowledged);
+            let _ending = Ending(&stop);
+            let (stop, acknowledged) = (&stop, &acknowledged);
             let writer = |writer| {
-                let (guide, keys) = (cluster.guide().at_quorum(), keys(writer));
-                scope.spawn(move || append_to_the_end(guide, keys, is_over, acknowledged))
+                let (router, keys) = (cluster.guide().at_quorum(), keys(writer));
+                scope.spawn(move || append_to_the_end(router, keys, stop, acknowledged))
             };
             let writers: Vec<_> = (0..WRITERS).map(writer).collect();
             wait_for_writes(acknowledged);
-            break_off(&mut cluster, step, *interruption, random);
+            interrupt_migration(&mut cluster, step, *interruption, random);
             wait_for_writes(acknowledged);
-            is_over.store(true, Relaxed);
+            stop.store(true, Relaxed);
             writers.into_iter().flat_map(|writer| writer.join().expect("a writer does not fail")).collect()
         });
         let [acknowledged, unknown, refused] = check_histories(&mut cluster.guide(), &histories);
@@ -85,13 +85,13 @@ fn play(scenes: &[(&str, Interruption)], random: &mut Random) {
 /// Waits until every key has been written to some times more.
 fn wait_for_writes(acknowledged: &AtomicUsize) {
     let enough = acknowledged.load(Relaxed) + 5 * WRITERS * KEYS;
-    wait_long(PATIENCE, "writes go on", || {
+    wait_long(PATIENCE, "writes succeed", || {
         (acknowledged.load(Relaxed) >= enough, format!("{acknowledged:?} of {enough}"))
     });
 }
 
-/// Has a shard come, and breaks one of the moves to it off after a step.
-fn break_off(cluster: &mut Cluster, step: &str, interruption: Interruption, random: &mut Random) {
+/// Adds a shard and interrupts one migration to it after `step`.
+fn interrupt_migration(cluster: &mut Cluster, step: &str, interruption: Interruption, random: &mut Random) {
     let primaries: Vec<usize> = cluster.status().primaries().iter().map(|line| cluster.at_port(line.port)).collect();
     let source = primaries[random.below(primaries.len())];
     let logged = cluster.log(source).len();
@@ -99,7 +99,7 @@ fn break_off(cluster: &mut Cluster, step: &str, interruption: Interruption, rand
     let new = [cluster.add(), cluster.add()];
     cluster.run_all();
     let mut target = None;
-    cluster.wait_until("a move stands still", |cluster| {
+    cluster.wait_until("a migration stops at the step", |cluster| {
         let log = cluster.log(source).split_off(logged);
         let address = log.split_once("MOVE-STOP: the move to ").and_then(|(_, rest)| rest.split(' ').next());
         target = address.and_then(|address| Some(cluster.at_port(address.rsplit_once(':')?.1.parse().ok()?)));
@@ -110,10 +110,10 @@ fn break_off(cluster: &mut Cluster, step: &str, interruption: Interruption, rand
         Interruption::SourceDies => kill_for_a_while(cluster, &[source], random),
         Interruption::TargetDies => kill_for_a_while(cluster, &[target], random),
         Interruption::BothDie => kill_for_a_while(cluster, &[source, target], random),
-        Interruption::CalledOff => leave(cluster, source, new),
+        Interruption::Cancelled => leave(cluster, source, new),
     }
     cluster.client(source).check("DEBUG MOVE-STOP off", "OK");
-    if interruption == Interruption::CalledOff {
+    if interruption == Interruption::Cancelled {
         cluster.wait_until("the nodes that leave serve no slots", |cluster| {
             let seen = cluster.status();
             let is_empty =
@@ -134,12 +134,12 @@ fn kill_for_a_while(cluster: &mut Cluster, nodes: &[usize], random: &mut Random)
     nodes.iter().for_each(|node| cluster.run(*node));
 }
 
-/// Has nodes leave the cluster.
-fn leave(cluster: &Cluster, told: usize, nodes: [usize; 2]) {
+/// Removes nodes from the cluster.
+fn leave(cluster: &Cluster, via: usize, nodes: [usize; 2]) {
     for node in nodes {
         let id = cluster.id(node);
         cluster.wait_until("the cluster takes the change", |cluster| {
-            let answer = cluster.client(told).text(&format!("CLUSTER CHANGE LEAVE {id}"));
+            let answer = cluster.client(via).text(&format!("CLUSTER CHANGE LEAVE {id}"));
             // The cluster may be about to change its leader.
             let not_yet = ["TRYAGAIN", "CLUSTERDOWN", "ERR Unknown node"];
             let is_late = not_yet.iter().any(|text| answer.starts_with(text));

@@ -1,14 +1,14 @@
-//! What is drawn at random: both servers draw what they hold, each another. What was taken away is made the same.
+//! Commands with random replies: validates the picks and makes both servers' data equal again.
 
 use crate::script::is;
-use crate::servers::Gap;
+use crate::servers::Mismatch;
 use crate::side::Side;
 use crate::words::Words;
 use larder_client::resp::Reply;
 use larder_tests::{render, split};
 use std::collections::BTreeSet;
 
-/// Looks after two replies whose shapes are the same.
+/// Checks two replies of the same shape.
 pub fn settle(
     ours: &mut Side,
     theirs: &mut Side,
@@ -16,7 +16,7 @@ pub fn settle(
     words: &Words,
     here: &Reply,
     there: &Reply,
-) -> Option<Gap> {
+) -> Option<Mismatch> {
     if matches!(here, Reply::Error(_) | Reply::Null) {
         return None;
     }
@@ -42,14 +42,14 @@ pub fn settle(
     let is_distinct = words.get(2).is_some_and(|count| !count.starts_with(b"-"));
     let mut seen = BTreeSet::new();
     let wrong = drawn.find(|parts| !held.contains(*parts) || is_distinct && !seen.insert(parts.to_vec()));
-    wrong.map(|parts| Gap {
+    wrong.map(|parts| Mismatch {
         words: words.clone(),
         ours: format!("{parts:?} is not held, or drawn twice"),
         theirs: render(there),
     })
 }
 
-/// Takes what either has popped out of both.
+/// Removes the members that either server popped from both.
 fn even_out(
     ours: &mut Side,
     theirs: &mut Side,
@@ -57,7 +57,7 @@ fn even_out(
     words: &Words,
     here: &Reply,
     there: &Reply,
-) -> Option<Gap> {
+) -> Option<Mismatch> {
     let members = |reply: &Reply| -> BTreeSet<Vec<u8>> {
         match reply {
             Reply::Array(all) | Reply::Set(all) => all.iter().filter_map(Reply::as_bytes).map(<[u8]>::to_vec).collect(),
@@ -74,21 +74,21 @@ fn even_out(
     call.extend(union.iter().cloned());
     let expected = Some(Reply::Int((union.len() - there.len()) as i64));
     let removed = [ours.call(client, &call), theirs.call(client, &call)];
-    removed.iter().any(|count| *count != expected).then(|| Gap {
+    removed.iter().any(|count| *count != expected).then(|| Mismatch {
         words: words.clone(),
         ours: format!("popped what was not held: {:?}", removed[0]),
         theirs: format!("{:?}", removed[1]),
     })
 }
 
-/// All that is in a reply, in order, with numbers written in one way.
+/// Flattens a reply and normalizes its numbers.
 fn leaves(reply: &Reply) -> Vec<String> {
     match reply {
         Reply::Array(all) | Reply::Set(all) => all.iter().flat_map(leaves).collect(),
         Reply::Map(pairs) => pairs.iter().flat_map(|(key, value)| [leaves(key), leaves(value)].concat()).collect(),
         Reply::Bulk(bytes) => {
             let number = str::from_utf8(bytes).ok().and_then(|text| text.parse::<f64>().ok());
-            // Only such as scores are written differently by the versions.
+            // Only scores are formatted differently between versions.
             let is_score = number.is_some_and(|number| number.fract() != 0.0 || number.abs() > 1e15);
             vec![if is_score { format!("{:?}", number.unwrap_or_default()) } else { render(reply) }]
         }

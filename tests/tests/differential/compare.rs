@@ -1,5 +1,4 @@
-//! Whether two replies to one request are the same, as far as they can be: some have no order, some are drawn at random,
-//! some tell the time. What is meant to differ stands in `intended.rs`.
+//! Compares replies, allowing for order, randomness and time. Intended differences are in `intended.rs`.
 
 use crate::intended::{NEW_FIELDS, is_cut, is_intended};
 use crate::words::Words;
@@ -16,10 +15,9 @@ pub fn is_same(words: &Words, ours: &Reply, theirs: &Reply) -> bool {
     }
     let name = |index: usize| words.get(index).map(|word| word.to_ascii_lowercase()).unwrap_or_default();
     match (&name(0)[..], &name(1)[..], ours, theirs) {
-        // Larder's help is told from its rows.
+        // Larder generates its help from the command table.
         (_, b"help", Reply::Array(_), Reply::Array(_)) => true,
-        // Small integers are one object for all keys in the reference, and idle since anybody used them;
-        // a copy is an object of its own there.
+        // The reference shares small integers between keys, along with their idle time. It does not share a copy.
         (b"object", b"idletime" | b"refcount", Reply::Int(_), Reply::Int(_)) => true,
         (b"expiretime" | b"ttl", _, Reply::Int(ours), Reply::Int(theirs)) => {
             is_near(*ours, *theirs, CLOCKS_APART_MS / 1000)
@@ -60,8 +58,8 @@ pub fn is_near(ours: i64, theirs: i64, apart: i64) -> bool {
     ours >= 0 && theirs >= 0 && ours.abs_diff(theirs) <= apart as u64
 }
 
-/// Whether two texts are the same, or the same floating-point number: the reference writes all 17 digits, and since 7.2 they
-/// are as few as tell the number.
+/// Whether two texts are equal or the same floating-point number. The reference prints 17 digits, while 7.2 prints the
+/// shortest form that round-trips.
 pub fn alike(ours: &str, theirs: &str) -> bool {
     if ours == theirs {
         return true;
@@ -82,9 +80,8 @@ pub fn alike_replies(ours: &Reply, theirs: &Reply) -> bool {
     }
 }
 
-/// Whether two replies are the same but for clocks: fields that tell how long ago something was, which since 7.2 may be the
-/// last attempt, and times in milliseconds. How far a consumer group has read differs as well: since 8.0, entries that were
-/// trimmed do not lag, and count as read.
+/// Whether two replies are equal apart from timestamps and idle times, which since 7.2 may count from the last attempt.
+/// Consumer group progress is ignored too: since 8.0, trimmed entries count as read.
 pub fn near_times(ours: &Reply, theirs: &Reply) -> bool {
     near(&without_new_fields(ours, theirs), theirs, false)
 }
@@ -174,7 +171,7 @@ fn is_without_order(words: &Words) -> bool {
     by.is_some_and(|pattern| place("ALPHA").is_some() || !pattern.contains(&b'*'))
 }
 
-/// Whether two replies are drawn from the same, as far as their shapes tell.
+/// Whether two random replies have the same shape.
 fn is_drawn_alike(ours: &Reply, theirs: &Reply) -> bool {
     match (ours, theirs) {
         (Reply::Bulk(_), Reply::Bulk(_)) => true,
@@ -187,8 +184,7 @@ fn is_drawn_alike(ours: &Reply, theirs: &Reply) -> bool {
     }
 }
 
-/// Whether two answers to a search of places are the same. Their order is open unless one is asked for, as is the choice of
-/// ANY.
+/// Whether two geo search replies match. The order is unspecified unless requested, as is the choice of ANY.
 fn are_places_alike(words: &Words, ours: &Reply, theirs: &Reply) -> bool {
     let has = |name: &str| words.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
     if has("ANY") {
@@ -211,7 +207,7 @@ fn pairs(reply: &Reply) -> Vec<(String, String)> {
     pairs
 }
 
-/// What `HELLO` tells of any server alike. Vector sets are a module of Redis 8.
+/// The `HELLO` fields that are equal on all servers. Vector sets are a module of Redis 8.
 const HELLO: &[&str] = &["server", "proto", "mode", "role"];
 
 fn fields(pairs: &[(String, String)], names: &[&str]) -> Vec<(String, String)> {

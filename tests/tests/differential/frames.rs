@@ -1,4 +1,4 @@
-//! Bytes that are hardly requests, which both servers must answer with the same bytes.
+//! Malformed requests, which both servers must answer with the same bytes.
 
 use crate::random::{Random, seed};
 use larder_testing::runs;
@@ -67,7 +67,7 @@ fn mangled(random: &mut Random) -> Vec<u8> {
     stream
 }
 
-/// Everything that is answered to a stream of bytes that ends.
+/// Sends the bytes, closes the write side, and returns all replies.
 fn answer(address: SocketAddr, stream: &[u8]) -> Vec<u8> {
     let mut socket = TcpStream::connect(address).expect("the server takes connections");
     socket.set_read_timeout(Some(Duration::from_secs(10))).expect("a time can be set");

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_say_how_often_an_item_stands() {
+    fn quantifiers_set_how_often_an_item_repeats() {
         let lengths =
             |line: &str| (0..200).map(|seed| call(line, seed).len()).collect::<std::collections::BTreeSet<_>>();
         assert_eq!(lengths("X a b").into_iter().collect::<Vec<_>>(), [3]);
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn words_stand_for_themselves_but_for_names_and_quotes() {
+    fn words_are_literal_except_for_placeholders_and_quotes() {
         assert_eq!(call("TTL '+' 'a b' '' w:* CALL", 1), ["TTL", "+", "a b", "", "w:*", "PING"]);
         assert!(["a", "b"].contains(&call("X a|b", 3)[1].as_str()));
         assert!(call("X DBNO", 3)[1].len() <= 2);

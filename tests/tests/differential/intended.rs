@@ -1,17 +1,17 @@
-//! Where Larder is meant to answer otherwise than the reference: it follows Redis 7.2, and the reference is 7.0.15.
+//! Intended differences: Larder follows Redis 7.2, and the reference is 7.0.15.
 //!
-//! What replies may differ in by chance or by the clock stands in `compare.rs`.
+//! `compare.rs` handles differences due to randomness or time.
 
 use crate::words::Words;
 use larder_client::resp::Reply;
 use larder_tests::{matches, render};
 
-/// A call that is answered otherwise, on purpose. All are patterns of [`matches`], the call's in lower case.
+/// An intended difference. The fields are patterns for [`matches`], with `call` in lower case.
 struct Intended {
     call: &'static str,
     ours: &'static str,
     theirs: &'static str,
-    /// Why. Only for who reads this.
+    /// Documentation only.
     _reason: &'static str,
 }
 
@@ -20,11 +20,11 @@ const TOO_MANY_FOR_KEYS: &str = "ERR Invalid number of arguments specified for c
 const TOO_MANY_FOR_ZRANK: &str = "ERR wrong number of arguments for 'zrank' command";
 const TOO_MANY_FOR_ZREVRANK: &str = "ERR wrong number of arguments for 'zrevrank' command";
 
-/// What SORT says if `errno` is set when it begins.
+/// SORT's error if `errno` is already set when it starts.
 const STALE_ERRNO: &str = "ERR One or more scores can't be converted into double*";
 const STALE_ERRNO_IN_EXEC: &str = "[*ERR One or more scores can't be converted into double*";
 
-/// A transaction has fed two keys that one waits for.
+/// A transaction wrote two keys that one client is blocked on.
 const FIRST_OF_SEVERAL: &str = "since 7.2 the call is made again, and takes the first of its keys that holds something; before, \
                                 the one that was fed first";
 
@@ -41,12 +41,12 @@ const INTENDED: &[Intended] = &[
         theirs: TOO_MANY_FOR_ZRANK,
         _reason: "since 7.2 the fourth word may be WITHSCORE, so another is an error of syntax, if the call gets so far",
     },
-    Intended { call: "zrevrank * * *", ours: "ERR *", theirs: TOO_MANY_FOR_ZREVRANK, _reason: "as of ZRANK" },
+    Intended { call: "zrevrank * * *", ours: "ERR *", theirs: TOO_MANY_FOR_ZREVRANK, _reason: "as for ZRANK" },
     Intended {
         call: "bitcount *",
         ours: "ERR *",
         theirs: "0",
-        _reason: "since 7.2 what is wrong with a range is told without a key, too",
+        _reason: "since 7.2 an invalid range is an error even if the key is missing",
     },
     Intended {
         call: "command getkeys* xread*",
@@ -78,8 +78,8 @@ const INTENDED: &[Intended] = &[
         theirs: "[*]",
         _reason: "Larder has some commands of later versions",
     },
-    Intended { call: "bitpos *", ours: "ERR *", theirs: "0", _reason: "as of BITCOUNT; looking for 0 without a key" },
-    Intended { call: "bitpos *", ours: "ERR *", theirs: "-1", _reason: "as of BITCOUNT; looking for 1 without a key" },
+    Intended { call: "bitpos *", ours: "ERR *", theirs: "0", _reason: "as for BITCOUNT; looking for 0 without a key" },
+    Intended { call: "bitpos *", ours: "ERR *", theirs: "-1", _reason: "as for BITCOUNT; looking for 1 without a key" },
     Intended {
         call: "b*",
         ours: "ERR timeout is out of range",
@@ -102,19 +102,19 @@ const INTENDED: &[Intended] = &[
         call: "xreadgroup * block *",
         ours: "NOGROUP *",
         theirs: "UNBLOCKED *",
-        _reason: "since 7.2 who waits for a stream is told that the group is gone when the stream is",
+        _reason: "since 7.2 a blocked client gets NOGROUP when the stream is deleted",
     },
     Intended {
         call: "xreadgroup * block *",
         ours: "WRONGTYPE *",
         theirs: "UNBLOCKED *",
-        _reason: "since 7.2 who waits for a stream is told so when another type takes its place",
+        _reason: "since 7.2 a blocked client gets WRONGTYPE when another type replaces the stream",
     },
     Intended {
         call: "xreadgroup * block *",
         ours: "NOGROUP No such key *",
         theirs: "NOGROUP the consumer group this client was blocked on no longer exists",
-        _reason: "since 7.2 the call is made again when the group is destroyed, and its own text tells",
+        _reason: "since 7.2 the command runs again when the group is destroyed, and returns its usual error",
     },
     Intended {
         call: "object encoding *",
@@ -142,8 +142,8 @@ const INTENDED: &[Intended] = &[
     },
 ];
 
-/// Differences after which the servers hold different things, so that a script ends there.
-const PARTINGS: &[Intended] = &[
+/// Differences after which the servers' data diverges, which ends the script.
+const DIVERGENCES: &[Intended] = &[
     Intended {
         call: "lrem *",
         ours: "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
@@ -160,7 +160,7 @@ const PARTINGS: &[Intended] = &[
         call: "b* *",
         ours: "WRONGTYPE *",
         theirs: "*",
-        _reason: "since 7.2 who waits for several keys has its call made again when one of them is ready, and another may \
+        _reason: "since 7.2 a command blocked on several keys runs again when one of them is ready, and another may \
                   hold something else by then",
     },
     Intended { call: "blpop q* q* *", ours: "[*", theirs: "[*", _reason: FIRST_OF_SEVERAL },
@@ -174,19 +174,24 @@ const PARTINGS: &[Intended] = &[
         theirs: "*",
         _reason: "what is left once a call has waited that the reference ends otherwise, as above",
     },
-    Intended { call: "command getkeys* zrank *", ours: "[*", theirs: TOO_MANY_FOR_KEYS, _reason: "as of ZRANK itself" },
+    Intended {
+        call: "command getkeys* zrank *",
+        ours: "[*",
+        theirs: TOO_MANY_FOR_KEYS,
+        _reason: "as for ZRANK itself",
+    },
     Intended {
         call: "command getkeys* zrevrank *",
         ours: "[*",
         theirs: TOO_MANY_FOR_KEYS,
-        _reason: "as of ZRANK itself",
+        _reason: "as for ZRANK itself",
     },
-    Intended { call: "xread *block *", ours: "WRONGTYPE *", theirs: "*", _reason: "as of BLPOP and its like" },
+    Intended { call: "xread *block *", ours: "WRONGTYPE *", theirs: "*", _reason: "as for BLPOP and its like" },
     Intended {
         call: "xread * qx1 qx2 *",
         ours: "(it was served)",
         theirs: "(it waits still)",
-        _reason: "as of BLPOP and its like: the stream that became ready has nothing new",
+        _reason: "as for BLPOP and its like: the stream that became ready has nothing new",
     },
     Intended {
         call: "sort*",
@@ -194,7 +199,7 @@ const PARTINGS: &[Intended] = &[
         theirs: STALE_ERRNO,
         _reason: "the reference takes a failure left by an earlier call",
     },
-    Intended { call: "exec", ours: "[*", theirs: STALE_ERRNO_IN_EXEC, _reason: "as of SORT alone" },
+    Intended { call: "exec", ours: "[*", theirs: STALE_ERRNO_IN_EXEC, _reason: "as for SORT alone" },
 ];
 
 /// Encodings of values of a type that Larder names otherwise.
@@ -221,10 +226,10 @@ pub fn is_intended(words: &Words, ours: &Reply, theirs: &Reply) -> bool {
     INTENDED.iter().any(|row| matches(row.call, &call) && matches(row.ours, &ours) && matches(row.theirs, &theirs))
 }
 
-/// Whether the servers go different ways from here on, on purpose, given the replies to a call as texts.
-pub fn is_parting(words: &Words, ours: &str, theirs: &str) -> bool {
+/// Whether these rendered replies are an intended divergence.
+pub fn is_intended_divergence(words: &Words, ours: &str, theirs: &str) -> bool {
     let call = call(words);
-    PARTINGS.iter().any(|row| matches(row.call, &call) && matches(row.ours, ours) && matches(row.theirs, theirs))
+    DIVERGENCES.iter().any(|row| matches(row.call, &call) && matches(row.ours, ours) && matches(row.theirs, theirs))
 }
 
 /// A request as one line, in lower case.

@@ -3,7 +3,7 @@
 use crate::compare::{CLOCKS_APART_MS, alike_replies, is_near, near_times};
 use crate::groups::Group;
 use crate::intended::is_same_encoding;
-use crate::servers::Gap;
+use crate::servers::Mismatch;
 use crate::words::Words;
 use larder_client::resp::Reply;
 use larder_tests::{Client, render, split};
@@ -47,7 +47,7 @@ impl fmt::Display for Value {
 }
 
 /// The first key that the servers hold differently.
-pub fn compare(ours: &mut Client, theirs: &mut Client) -> Option<Gap> {
+pub fn compare(ours: &mut Client, theirs: &mut Client) -> Option<Mismatch> {
     DATABASES.iter().find_map(|database| {
         let (here, there) = thread::scope(|scope| {
             let here = scope.spawn(|| read(ours, *database));
@@ -65,7 +65,7 @@ pub fn compare(ours: &mut Client, theirs: &mut Client) -> Option<Gap> {
             values.get(key).map_or_else(|| "(no such key)".to_owned(), ToString::to_string)
         };
         let words = vec![format!("(key in database {database})").into_bytes(), key.clone()];
-        Some(Gap { words, ours: text(&here), theirs: text(&there) })
+        Some(Mismatch { words, ours: text(&here), theirs: text(&there) })
     })
 }
 
@@ -169,7 +169,7 @@ fn reading(kind: &str) -> &'static str {
     }
 }
 
-/// Sorts what has no order of its own.
+/// Sorts the content of unordered types.
 fn in_one_order(kind: &str, content: Reply) -> Reply {
     let width = match kind {
         "hash" => 2,

@@ -1,15 +1,14 @@
-//! Larder and Debian's redis-server are asked the same at random, and have to answer the same and hold the same.
+//! Sends the same random commands to Larder and Debian's redis-server, and compares their replies and data.
 //!
-//! Several connections take turns, some in RESP2 and some in RESP3, with calls that are right and calls that are not; they
-//! wait for each other, watch, subscribe and run transactions. See `groups/mod.rs` for what is tried, `compare.rs` for what
-//! cannot be equal and `intended.rs` for what is not meant to be. A difference is told with the shortest script that shows
-//! it. Without a redis-server on the machine the tests are skipped, with a note; commands that the server does not know are
-//! left out with their group, with a note as well.
+//! Several RESP2 and RESP3 connections take turns with valid and invalid commands. They block, watch, subscribe and run
+//! transactions. See `groups/mod.rs` for the commands, `compare.rs` for unavoidable differences and `intended.rs` for
+//! intended ones. A failure prints a minimized script. The tests are skipped with a note if redis-server is missing, as
+//! is a group with a command that the server lacks.
 //!
 //! * `LARDER_TEST_SEED=7` repeats a run; the seed of every run is printed.
-//! * `LARDER_TEST_COMMANDS=200000` tries so many commands instead of 2 000, or 20 000 with `LARDER_TEST_LONG=1`.
+//! * `LARDER_TEST_COMMANDS=200000` runs that many commands instead of 2 000, or 20 000 with `LARDER_TEST_LONG=1`.
 //! * `LARDER_TEST_GROUPS=hash,transaction` tries these groups alone; the names stand in `groups/mod.rs`.
-//! * `LARDER_TEST_SERVER=/usr/bin/redis-server` compares the reference with itself, to test the test.
+//! * `LARDER_TEST_SERVER=/usr/bin/redis-server` compares the reference with itself, to check the harness.
 
 mod chance;
 mod compare;
@@ -28,14 +27,14 @@ use groups::Group;
 use larder_testing::runs;
 use larder_tests::random;
 use random::{Random, seed, setting};
-use script::{Author, Step};
+use script::{ScriptGenerator, Step};
 use servers::Servers;
 use shorten::{quoted, shorten, show};
 
 /// Commands of a long run.
 const COMMANDS: u64 = 20_000;
 
-/// Steps after which both servers begin anew: a difference is found again among so many.
+/// Steps per script. Both servers are reset between scripts, which bounds the replay of a difference.
 const SCRIPT_STEPS: usize = 2_000;
 
 #[test]
@@ -53,28 +52,28 @@ fn random_commands_are_answered_alike() {
         let some = some_of(&groups, &mut random);
         let has_rule = random.percent(50);
         servers.set_foreign_rule(has_rule);
-        let mut author = Author::new(&mut random, &payloads, &some);
+        let mut generator = ScriptGenerator::new(&mut random, &payloads, &some);
         let mut script: Vec<Step> = Vec::new();
         while left > 0 && script.len() < SCRIPT_STEPS {
-            script.push(author.step());
+            script.push(generator.step());
             left = left.saturating_sub(script.last().map_or(1, Step::len));
         }
         if let Some(difference) = servers.run(&script) {
             let (script, difference) =
                 shorten(&mut servers, &script).unwrap_or((script[..=difference.step].to_vec(), difference));
             panic!(
-                "\nLarder answers otherwise than the reference (a rule for other keys: {has_rule}):\n{}\n    to: {}\n  ours: {}\ntheirs: {}\n",
+                "\nLarder differs from the reference (a rule for other keys: {has_rule}):\n{}\n    to: {}\n  ours: {}\ntheirs: {}\n",
                 show(&script[script.len().saturating_sub(50)..]),
-                quoted(&difference.gap.words),
-                difference.gap.ours,
-                difference.gap.theirs
+                quoted(&difference.mismatch.words),
+                difference.mismatch.ours,
+                difference.mismatch.theirs
             );
         }
     }
 }
 
-/// Some groups for one script: among all of them, two commands would seldom meet on one key. A group that is left out still
-/// has its turn in another script, and each third script has all.
+/// Picks the groups for one script. With all groups, two commands would rarely touch the same key. About a third of the
+/// scripts still use all.
 fn some_of<'a>(groups: &[&'a Group], random: &mut Random) -> Vec<&'a Group> {
     let mut some = groups.to_vec();
     if !random.percent(33) {

@@ -1,4 +1,4 @@
-//! Random scripts: which connection says what.
+//! Generates random scripts of requests on several connections.
 
 use crate::grammar::fill;
 use crate::groups::{Group, Line};
@@ -6,14 +6,14 @@ use crate::random::Random;
 use crate::words::{Dictionary, Words};
 use larder_tests::split;
 
-/// What is done before both servers are looked at.
+/// One step of a script.
 #[derive(Clone, Debug)]
 pub enum Step {
     /// One connection sends requests at once, all of which are answered.
     Batch { client: usize, requests: Vec<Words> },
     /// One connection sends requests of which only the last is answered.
     Silent { client: usize, requests: Vec<Words> },
-    /// Connections send requests that may wait for one another's. Those who wait say nothing more; in the end they are woken.
+    /// Requests that may block. A blocked connection sends nothing more, and is unblocked at the end of the step.
     Waiting(Vec<(usize, Words)>),
 }
 
@@ -45,7 +45,7 @@ impl Step {
         step
     }
 
-    /// Its requests and who sends them.
+    /// The requests, each with its connection.
     pub fn requests(&self) -> Vec<(usize, &Words)> {
         match self {
             Self::Batch { client, requests } | Self::Silent { client, requests } => {
@@ -59,11 +59,11 @@ impl Step {
 /// Connections that take turns.
 pub const CLIENTS: usize = 6;
 
-/// Of these, the first may be made to wait, and the last subscribes: in RESP2 it can do little else while it does.
+/// The first `WAITERS` connections may block. The last subscribes, which in RESP2 allows little else.
 const WAITERS: usize = 3;
 const SUBSCRIBER: usize = CLIENTS - 1;
 
-/// Words that stand where others should.
+/// Unusual arguments for mutations.
 const ODD: &[&str] = &[
     "",
     "x",
@@ -101,23 +101,23 @@ const ODD: &[&str] = &[
     "(1",
 ];
 
-/// Requests that end a silence themselves, or that a silent connection's state would hang on, that need another before
-/// them, or whose reply tells that the servers part.
+/// Commands that are never sent with replies off. They turn replies on, change the connection's state, need a preceding
+/// request, or reveal a divergence in their reply.
 const NEVER_SILENT: &[&str] =
     &["QUIT", "RESET", "CLIENT", "MULTI", "EXEC", "DISCARD", "XCLAIM", "XAUTOCLAIM", "XREADGROUP", "SORT"];
 
-/// Makes steps of the lines of some groups.
-pub struct Author<'a> {
+/// Generates steps from the templates of some groups.
+pub struct ScriptGenerator<'a> {
     dictionary: Dictionary<'a>,
     lines: Vec<Line>,
     subscribing: Vec<Line>,
     waiting: Vec<Line>,
     feeding: Vec<Line>,
-    /// Which connections have begun a transaction, as far as the author knows.
+    /// Which connections have begun a transaction, as far as the generator knows.
     in_transaction: [bool; CLIENTS],
 }
 
-impl<'a> Author<'a> {
+impl<'a> ScriptGenerator<'a> {
     /// `payloads` are what the reference's DUMP has returned.
     pub fn new(random: &'a mut Random, payloads: &'a [Vec<u8>], groups: &[&Group]) -> Self {
         let all = |lines: fn(&Group) -> &'static [Line]| -> Vec<Line> {
@@ -137,7 +137,7 @@ impl<'a> Author<'a> {
 
     pub fn step(&mut self) -> Step {
         if !self.waiting.is_empty() && (self.lines.is_empty() || self.random().percent(4)) {
-            return self.meeting();
+            return self.blocking_step();
         }
         let client = if self.random().percent(4) { SUBSCRIBER } else { self.random().below(SUBSCRIBER) };
         match self.random().below(40) {
@@ -166,22 +166,22 @@ impl<'a> Author<'a> {
 
     /// Requests without replies, and one with, which shows where they end.
     fn silent(&mut self, client: usize) -> Step {
-        let hushed = loop {
+        let silenced = loop {
             let words = self.call();
             if !NEVER_SILENT.iter().any(|name| is(&words, name)) {
                 break words;
             }
         };
         let requests = if self.random().percent(50) {
-            vec![split("CLIENT REPLY OFF"), hushed, split("CLIENT REPLY ON")]
+            vec![split("CLIENT REPLY OFF"), silenced, split("CLIENT REPLY ON")]
         } else {
-            vec![split("CLIENT REPLY SKIP"), hushed, split("PING")]
+            vec![split("CLIENT REPLY SKIP"), silenced, split("PING")]
         };
         Step::Silent { client, requests }
     }
 
-    /// Some wait, others do what may end the waiting.
-    fn meeting(&mut self) -> Step {
+    /// Some connections block, and others send writes that may wake them.
+    fn blocking_step(&mut self) -> Step {
         let mut events = Vec::new();
         let feeder = WAITERS + self.random().below(SUBSCRIBER - WAITERS);
         if self.random().percent(70) {
@@ -191,7 +191,7 @@ impl<'a> Author<'a> {
             let client = self.random().below(WAITERS);
             let line = draw(&self.waiting, self.dictionary.random);
             let words = self.fill(line);
-            let words = self.maybe_spoiled(words, 6);
+            let words = self.maybe_mutated(words, 6);
             events.extend(consumers_of(&words).into_iter().map(|words| (client, words)));
             events.push((client, words));
         }
@@ -204,7 +204,7 @@ impl<'a> Author<'a> {
         Step::Waiting(events)
     }
 
-    /// A call that suits what the connection has said before.
+    /// A request that fits the connection's state.
     fn request(&mut self, client: usize) -> Words {
         let words = match self.random().below(100) {
             0..14 if self.in_transaction[client] => split("EXEC"),
@@ -212,7 +212,7 @@ impl<'a> Author<'a> {
             0..50 if client == SUBSCRIBER && !self.subscribing.is_empty() => {
                 let line = draw(&self.subscribing, self.dictionary.random);
                 let words = self.fill(line);
-                self.maybe_spoiled(words, 4)
+                self.maybe_mutated(words, 4)
             }
             50..55 if client == SUBSCRIBER => split("RESET"),
             55..60 if client == SUBSCRIBER => split("HELLO 3"),
@@ -229,7 +229,7 @@ impl<'a> Author<'a> {
             Some(line) => self.fill(line),
             None => {
                 let words = self.fill(line);
-                self.maybe_spoiled(words, 12)
+                self.maybe_mutated(words, 12)
             }
         }
     }
@@ -246,11 +246,11 @@ impl<'a> Author<'a> {
         fill(line, &mut self.dictionary, &mut another)
     }
 
-    fn maybe_spoiled(&mut self, mut words: Words, chance: usize) -> Words {
+    fn maybe_mutated(&mut self, mut words: Words, chance: usize) -> Words {
         if self.random().percent(chance) {
-            self.spoil(&mut words);
+            self.mutate(&mut words);
         }
-        self.put_off(&mut words);
+        self.postpone_expiry(&mut words);
         // The reference lets the sum with the present time overflow, and deletes the key; in Larder it lives on.
         if is(&words, "RESTORE") && words.get(2).is_some_and(|ttl| ttl == b"9223372036854775807") {
             words[2] = b"0".into();
@@ -258,13 +258,13 @@ impl<'a> Author<'a> {
         words
     }
 
-    /// Makes times that come while the script runs, or have come, into later ones: when a key goes would hang on chance, and
-    /// since 7.2 SET with a time gone by deletes at once.
-    fn put_off(&mut self, words: &mut Words) {
+    /// Moves near and past expiry times far into the future. Otherwise results would depend on timing, and since 7.2
+    /// SET with a past time deletes the key at once.
+    fn postpone_expiry(&mut self, words: &mut Words) {
         let has = |token: &str| words.iter().any(|word| word.eq_ignore_ascii_case(token.as_bytes()));
         let is_restore = is(words, "RESTORE");
         let is_millis = ["PX", "PSETEX", "PEXPIRE"].iter().any(|name| has(name));
-        // The first time that is late enough, and one that is.
+        // The smallest safe time, and a replacement.
         let (enough, later) = match () {
             () if has("PXAT") || has("PEXPIREAT") || is_restore && has("ABSTTL") => {
                 (3_000_000_000_000, 4_000_000_000_000)
@@ -283,8 +283,8 @@ impl<'a> Author<'a> {
         }
     }
 
-    /// Makes one thing wrong with a call, or at least unusual.
-    fn spoil(&mut self, words: &mut Words) {
+    /// Applies one random mutation to a call.
+    fn mutate(&mut self, words: &mut Words) {
         let at = self.random().below(words.len());
         let odd: Vec<u8> = self.random().pick(ODD).into();
         match self.random().below(6) {
@@ -299,7 +299,7 @@ impl<'a> Author<'a> {
     }
 }
 
-/// Draws a line by its share.
+/// Picks a template by weight.
 fn draw(lines: &[Line], random: &mut Random) -> &'static str {
     let total: u32 = lines.iter().map(|(share, _)| share).sum();
     let mut left = random.below(total as usize) as u32;
@@ -312,19 +312,19 @@ fn draw(lines: &[Line], random: &mut Random) -> &'static str {
     unreachable!("`left` is less than the sum of the shares")
 }
 
-/// What creates the consumers that a request is about: since 7.2 it does so itself, even where there is nothing to read or claim.
+/// Requests that create the consumers a request names. Since 7.2 that is implicit, even with nothing to read or claim.
 fn consumers_of(words: &Words) -> Vec<Words> {
-    let create = |key: &Vec<u8>, team: &Vec<u8>, consumer: &Vec<u8>| -> Words {
-        vec![b"XGROUP".into(), b"CREATECONSUMER".into(), key.clone(), team.clone(), consumer.clone()]
+    let create = |key: &Vec<u8>, group: &Vec<u8>, consumer: &Vec<u8>| -> Words {
+        vec![b"XGROUP".into(), b"CREATECONSUMER".into(), key.clone(), group.clone(), consumer.clone()]
     };
     match words.as_slice() {
-        [_, key, team, consumer, ..] if is(words, "XCLAIM") || is(words, "XAUTOCLAIM") => {
-            vec![create(key, team, consumer)]
+        [_, key, group, consumer, ..] if is(words, "XCLAIM") || is(words, "XAUTOCLAIM") => {
+            vec![create(key, group, consumer)]
         }
-        [_, _, team, consumer, rest @ ..] if is(words, "XREADGROUP") => {
+        [_, _, group, consumer, rest @ ..] if is(words, "XREADGROUP") => {
             let streams = rest.iter().position(|word| word.eq_ignore_ascii_case(b"STREAMS"));
             let keys = streams.map_or(&[][..], |at| &rest[at + 1..]);
-            keys[..keys.len() / 2].iter().map(|key| create(key, team, consumer)).collect()
+            keys[..keys.len() / 2].iter().map(|key| create(key, group, consumer)).collect()
         }
         _ => Vec::new(),
     }

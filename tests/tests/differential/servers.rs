@@ -1,8 +1,8 @@
-//! Larder and the reference side by side: a script is run on both, and what they say is compared.
+//! Runs a script on Larder and the reference, and compares their replies.
 
 use crate::compare::{alike, is_same};
 use crate::groups::Group;
-use crate::intended::{is_of_other_length, is_parting};
+use crate::intended::{is_intended_divergence, is_of_other_length};
 use crate::script::{CLIENTS, Step, is};
 use crate::side::{LISTENER, Side};
 use crate::words::Words;
@@ -12,7 +12,7 @@ use larder_client::resp::Reply;
 use larder_tests::{Node, render};
 
 /// Steps after which everything that is stored, and what was published, is compared.
-const LOOK_EVERY: usize = 250;
+const COMPARE_EVERY: usize = 250;
 
 /// Settings that both servers get, if both know them, so that values leave their small encodings more often.
 const SETTINGS: &[(&str, &str)] = &[
@@ -45,17 +45,17 @@ pub struct Servers {
 pub struct Difference {
     /// The place of its step in the script.
     pub step: usize,
-    pub gap: Gap,
+    pub mismatch: Mismatch,
 }
 
-/// What was asked, and two answers.
-pub struct Gap {
+/// A request and its two differing replies.
+pub struct Mismatch {
     pub words: Words,
     pub ours: String,
     pub theirs: String,
 }
 
-impl Gap {
+impl Mismatch {
     pub fn new(words: &Words, ours: &Reply, theirs: &Reply) -> Self {
         Self { words: words.clone(), ours: render(ours), theirs: render(theirs) }
     }
@@ -72,7 +72,7 @@ impl Servers {
         Some(servers)
     }
 
-    /// Of the groups, those that our server can do; says which it cannot.
+    /// Returns the groups that our server supports, and prints the others.
     pub fn known<'a>(&mut self, groups: &[&'a Group]) -> Vec<&'a Group> {
         let mut known = groups.to_vec();
         known.retain(|group| {
@@ -128,21 +128,22 @@ impl Servers {
         keyspace::payloads(self.theirs.node(), groups)
     }
 
-    /// Runs a script on servers without data, to its end, to the first difference, or to where they part on purpose.
+    /// Runs a script on empty servers until it ends, a reply differs, or they diverge as intended.
     pub fn run(&mut self, script: &[Step]) -> Option<Difference> {
         self.ours.clear(self.listens);
         self.theirs.clear(self.listens);
         self.queues = vec![None; CLIENTS];
         self.subscribed = vec![false; CLIENTS];
-        let (index, gap) = script.iter().enumerate().find_map(|(index, step)| {
-            let is_time = (index + 1) % LOOK_EVERY == 0 || index + 1 == script.len();
-            let gap = self.step(step).or_else(|| is_time.then(|| self.look()).flatten());
-            gap.map(|gap| (index, gap))
+        let (index, mismatch) = script.iter().enumerate().find_map(|(index, step)| {
+            let is_time = (index + 1) % COMPARE_EVERY == 0 || index + 1 == script.len();
+            let mismatch = self.step(step).or_else(|| is_time.then(|| self.compare_state()).flatten());
+            mismatch.map(|mismatch| (index, mismatch))
         })?;
-        (!is_parting(&gap.words, &gap.ours, &gap.theirs)).then_some(Difference { step: index, gap })
+        (!is_intended_divergence(&mismatch.words, &mismatch.ours, &mismatch.theirs))
+            .then_some(Difference { step: index, mismatch })
     }
 
-    fn step(&mut self, step: &Step) -> Option<Gap> {
+    fn step(&mut self, step: &Step) -> Option<Mismatch> {
         match step {
             Step::Batch { client, requests } if requests.len() > 1 && requests.iter().any(is_on_its_own) => {
                 requests.iter().find_map(|words| self.batch(*client, std::slice::from_ref(words)))
@@ -154,11 +155,11 @@ impl Servers {
     }
 
     /// Compares what both hold, and what subscribers were sent.
-    fn look(&mut self) -> Option<Gap> {
-        self.compare_messages().or_else(|| keyspace::compare(&mut self.ours.aside, &mut self.theirs.aside))
+    fn compare_state(&mut self) -> Option<Mismatch> {
+        self.compare_messages().or_else(|| keyspace::compare(&mut self.ours.control, &mut self.theirs.control))
     }
 
-    fn batch(&mut self, client: usize, requests: &[Words]) -> Option<Gap> {
+    fn batch(&mut self, client: usize, requests: &[Words]) -> Option<Mismatch> {
         let is_alone = requests.len() == 1;
         if self.queues[client].is_some() && requests.iter().any(|words| self.is_never_queued(client, words)) {
             return None;
@@ -175,10 +176,10 @@ impl Servers {
             let (ours, theirs) = (self.ours.receive(client), self.theirs.receive(client));
             let (Some(ours), Some(theirs)) = (&ours, &theirs) else {
                 let text = |reply: Option<Reply>| reply.map_or_else(|| "(no reply)".to_owned(), |reply| render(&reply));
-                return Some(Gap { words: words.clone(), ours: text(ours), theirs: text(theirs) });
+                return Some(Mismatch { words: words.clone(), ours: text(ours), theirs: text(theirs) });
             };
-            if let Some(gap) = self.compare(client, words, ours, theirs, is_alone) {
-                return Some(gap);
+            if let Some(mismatch) = self.compare(client, words, ours, theirs, is_alone) {
+                return Some(mismatch);
             }
             self.follow(client, words, theirs);
         }
@@ -191,7 +192,7 @@ impl Servers {
         None
     }
 
-    fn silent(&mut self, client: usize, requests: &[Words]) -> Option<Gap> {
+    fn silent(&mut self, client: usize, requests: &[Words]) -> Option<Mismatch> {
         // In these states more or fewer would be answered.
         if self.queues[client].is_some() || self.subscribed[client] || requests.iter().any(is_on_its_own) {
             return None;
@@ -200,13 +201,15 @@ impl Servers {
         self.theirs.send(client, requests);
         let words = requests.last()?;
         match (self.ours.receive(client), self.theirs.receive(client)) {
-            (Some(ours), Some(theirs)) => (!is_same(words, &ours, &theirs)).then(|| Gap::new(words, &ours, &theirs)),
-            _ => Some(Gap { words: words.clone(), ours: "(silence)".to_owned(), theirs: "(silence)".to_owned() }),
+            (Some(ours), Some(theirs)) => {
+                (!is_same(words, &ours, &theirs)).then(|| Mismatch::new(words, &ours, &theirs))
+            }
+            _ => Some(Mismatch { words: words.clone(), ours: "(silence)".to_owned(), theirs: "(silence)".to_owned() }),
         }
     }
 
-    /// Lets connections wait and others serve them; wakes whoever still waits in the end.
-    fn waiting(&mut self, events: &[(usize, Words)]) -> Option<Gap> {
+    /// Runs blocking commands and writes, then unblocks the clients that still wait.
+    fn waiting(&mut self, events: &[(usize, Words)]) -> Option<Mismatch> {
         let mut waiters: Vec<(usize, &Words)> = Vec::new();
         for (client, words) in events {
             if waiters.iter().any(|(waiter, _)| waiter == client) {
@@ -214,7 +217,7 @@ impl Servers {
             }
             if !may_wait(words) || self.queues[*client].is_some() {
                 match self.batch(*client, std::slice::from_ref(words)) {
-                    Some(gap) => return Some(gap),
+                    Some(mismatch) => return Some(mismatch),
                     None => continue,
                 }
             }
@@ -228,19 +231,19 @@ impl Servers {
                         Ok(reply) => reply.map_or_else(|| "(it waits)".to_owned(), |reply| render(&reply)),
                         Err(text) => text,
                     };
-                    return Some(Gap { words: words.clone(), ours: text(ours), theirs: text(theirs) });
+                    return Some(Mismatch { words: words.clone(), ours: text(ours), theirs: text(theirs) });
                 }
             }
         }
         self.wake(&waiters)
     }
 
-    fn wake(&mut self, waiters: &[(usize, &Words)]) -> Option<Gap> {
+    fn wake(&mut self, waiters: &[(usize, &Words)]) -> Option<Mismatch> {
         let woken = waiters.iter().enumerate().find_map(|(index, (client, words))| {
             let how = if index % 2 == 0 { "TIMEOUT" } else { "ERROR" };
             let (ours, theirs) = (self.ours.wake(*client, how), self.theirs.wake(*client, how));
             let text = |reply: &Reply| if *reply == Reply::Int(1) { "(it waits still)" } else { "(it was served)" };
-            (ours != theirs).then(|| Gap {
+            (ours != theirs).then(|| Mismatch {
                 words: (*words).clone(),
                 ours: text(&ours).to_owned(),
                 theirs: text(&theirs).to_owned(),
@@ -249,36 +252,36 @@ impl Servers {
         woken.or_else(|| {
             waiters.iter().find_map(|(client, words)| {
                 let (ours, theirs) = (self.ours.receive(*client)?, self.theirs.receive(*client)?);
-                (!is_same(words, &ours, &theirs)).then(|| Gap::new(words, &ours, &theirs))
+                (!is_same(words, &ours, &theirs)).then(|| Mismatch::new(words, &ours, &theirs))
             })
         })
     }
 
-    fn subscription(&mut self, client: usize, words: &Words) -> Option<Gap> {
+    fn subscription(&mut self, client: usize, words: &Words) -> Option<Mismatch> {
         self.subscribed[client] = true;
         let ours = self.ours.call_open_ended(client, words);
         let theirs = self.theirs.call_open_ended(client, words);
         // Without names, channels are left in any order.
         let same = if words.len() == 1 { left(&ours) == left(&theirs) } else { ours == theirs };
-        (!same).then(|| Gap::new(words, &Reply::Array(ours), &Reply::Array(theirs)))
+        (!same).then(|| Mismatch::new(words, &Reply::Array(ours), &Reply::Array(theirs)))
     }
 
-    fn compare_messages(&mut self) -> Option<Gap> {
+    fn compare_messages(&mut self) -> Option<Mismatch> {
         let subscribers = (0..CLIENTS).filter(|client| self.subscribed[*client] && self.queues[*client].is_none());
         let listeners = subscribers.chain(self.listens.then_some(LISTENER)).collect::<Vec<_>>();
         listeners.into_iter().find_map(|client| {
             let theirs = self.theirs.messages(client, 0);
             let ours = self.ours.messages(client, theirs.len());
             let [ours, theirs] = [ours, theirs].map(of_scripts);
-            first_gap(client, &in_order(ours), &in_order(theirs))
+            first_mismatch(client, &in_order(ours), &in_order(theirs))
         })
     }
 
-    /// Whether a transaction would hide what must be seen at once, be one on one server alone, or have messages in the middle
-    /// of its reply, as the reference does where a subscriber hears itself.
+    /// Whether a request stays out of transactions: its reply is needed at once, only one server would queue it, or the
+    /// reference would put a message to the publisher inside the EXEC reply.
     fn is_never_queued(&self, client: usize, words: &Words) -> bool {
-        let hears_itself = self.subscribed[client] && (is(words, "PUBLISH") || is(words, "SPUBLISH"));
-        is_subscription(words) || is(words, "SPOP") || is_of_other_length(words) || hears_itself
+        let publishes_to_itself = self.subscribed[client] && (is(words, "PUBLISH") || is(words, "SPUBLISH"));
+        is_subscription(words) || is(words, "SPOP") || is_of_other_length(words) || publishes_to_itself
     }
 
     /// Keeps track of what transactions will run.
@@ -296,19 +299,26 @@ impl Servers {
     }
 
     /// Compares two replies to one request. One that came alone may be followed by others to see what it has done.
-    fn compare(&mut self, client: usize, words: &Words, ours: &Reply, theirs: &Reply, is_alone: bool) -> Option<Gap> {
+    fn compare(
+        &mut self,
+        client: usize,
+        words: &Words,
+        ours: &Reply,
+        theirs: &Reply,
+        is_alone: bool,
+    ) -> Option<Mismatch> {
         if let (Some(queue), true, Some(all), Some(others)) =
             (&self.queues[client], is(words, "EXEC"), ours.as_slice(), theirs.as_slice())
         {
             let mut parts = queue.iter().zip(all.iter().zip(others));
-            let gap = parts.find(|(words, (ours, theirs))| !is_same(words, ours, theirs));
-            return match gap {
-                Some((words, (ours, theirs))) => Some(Gap::new(words, ours, theirs)),
-                None => (all.len() != others.len()).then(|| Gap::new(words, ours, theirs)),
+            let mismatch = parts.find(|(words, (ours, theirs))| !is_same(words, ours, theirs));
+            return match mismatch {
+                Some((words, (ours, theirs))) => Some(Mismatch::new(words, ours, theirs)),
+                None => (all.len() != others.len()).then(|| Mismatch::new(words, ours, theirs)),
             };
         }
         if !is_alone || self.queues[client].is_some() {
-            return (!is_same(words, ours, theirs)).then(|| Gap::new(words, ours, theirs));
+            return (!is_same(words, ours, theirs)).then(|| Mismatch::new(words, ours, theirs));
         }
         if is_scan_reply(words, ours) && is_scan_reply(words, theirs) {
             return self.compare_scans(client, words, ours, theirs);
@@ -319,13 +329,13 @@ impl Servers {
             return self.compare_dumps(words, ours, theirs);
         }
         if !is_same(words, ours, theirs) {
-            return Some(Gap::new(words, ours, theirs));
+            return Some(Mismatch::new(words, ours, theirs));
         }
         chance::settle(&mut self.ours, &mut self.theirs, client, words, ours, theirs)
     }
 
-    fn compare_scans(&mut self, client: usize, words: &Words, ours: &Reply, theirs: &Reply) -> Option<Gap> {
-        // Where a cursor other than 0 stands is a server's own affair.
+    fn compare_scans(&mut self, client: usize, words: &Words, ours: &Reply, theirs: &Reply) -> Option<Mismatch> {
+        // Non-zero cursors are specific to each server.
         let cursor = if is(words, "SCAN") { 1 } else { 2 };
         if words[cursor] != b"0" {
             return None;
@@ -333,20 +343,20 @@ impl Servers {
         let ours = self.ours.scan(client, words, ours);
         let theirs = self.theirs.scan(client, words, theirs);
         let is_alike = ours.len() == theirs.len() && ours.iter().zip(&theirs).all(|(ours, theirs)| alike(ours, theirs));
-        (!is_alike).then(|| Gap { words: words.clone(), ours: format!("{ours:?}"), theirs: format!("{theirs:?}") })
+        (!is_alike).then(|| Mismatch { words: words.clone(), ours: format!("{ours:?}"), theirs: format!("{theirs:?}") })
     }
 
     /// Payloads differ, but what they are restored to may not.
-    fn compare_dumps(&mut self, words: &Words, ours: &[u8], theirs: &[u8]) -> Option<Gap> {
-        let expected = keyspace::restored(&mut self.theirs.aside, theirs);
+    fn compare_dumps(&mut self, words: &Words, ours: &[u8], theirs: &[u8]) -> Option<Mismatch> {
+        let expected = keyspace::restored(&mut self.theirs.control, theirs);
         let mut restored =
-            vec![keyspace::restored(&mut self.ours.aside, ours), keyspace::restored(&mut self.ours.aside, theirs)];
+            vec![keyspace::restored(&mut self.ours.control, ours), keyspace::restored(&mut self.ours.control, theirs)];
         // Strings are written alike in both versions.
         if ours[0] == 0 {
-            restored.push(keyspace::restored(&mut self.theirs.aside, &in_older_version(ours)));
+            restored.push(keyspace::restored(&mut self.theirs.control, &in_older_version(ours)));
         }
         let wrong = restored.into_iter().find(|value| !value.is_like(&expected));
-        wrong.map(|value| Gap { words: words.clone(), ours: value.to_string(), theirs: expected.to_string() })
+        wrong.map(|value| Mismatch { words: words.clone(), ours: value.to_string(), theirs: expected.to_string() })
     }
 }
 
@@ -378,7 +388,7 @@ fn is_scan_reply(words: &Words, reply: &Reply) -> bool {
     is_scan && matches!(reply.as_slice(), Some([Reply::Bulk(_), Reply::Array(_)]))
 }
 
-/// What was left, and how many are subscribed to after each, without saying in which order.
+/// The channels and counts of unsubscribe replies, sorted.
 fn left(replies: &[Reply]) -> Vec<String> {
     let parts = replies.iter().flat_map(|reply| match reply {
         Reply::Array(parts) | Reply::Push(parts) => parts.iter().map(render).collect(),
@@ -389,13 +399,13 @@ fn left(replies: &[Reply]) -> Vec<String> {
     parts
 }
 
-/// What scripts have caused: events where dumped values are restored are no part of it, as the servers get different ones.
+/// Drops events from the scratch database, where the servers restore different payloads.
 fn of_scripts(mut messages: Vec<Reply>) -> Vec<Reply> {
     messages.retain(|message| !render(message).contains("@9__:"));
     messages
 }
 
-/// Puts what one message brought to several patterns of a connection in one order.
+/// Sorts the deliveries of one message to several patterns.
 fn in_order(messages: Vec<Reply>) -> Vec<String> {
     let texts: Vec<String> = messages.iter().map(render).collect();
     // The channel and the payload, which follow the kind and, of four parts, the pattern.
@@ -413,11 +423,11 @@ fn in_order(messages: Vec<Reply>) -> Vec<String> {
 }
 
 /// The first message that differs.
-fn first_gap(client: usize, ours: &[String], theirs: &[String]) -> Option<Gap> {
+fn first_mismatch(client: usize, ours: &[String], theirs: &[String]) -> Option<Mismatch> {
     let at = (0..ours.len().max(theirs.len())).find(|at| ours.get(*at) != theirs.get(*at))?;
     let text = |messages: &[String]| messages.get(at).cloned().unwrap_or_else(|| "(nothing)".to_owned());
     let words = vec![format!("(message {} to client {client})", at + 1).into_bytes()];
-    Some(Gap { words, ours: text(ours), theirs: text(theirs) })
+    Some(Mismatch { words, ours: text(ours), theirs: text(theirs) })
 }
 
 /// A payload of DUMP with the version of the format that the reference writes.

@@ -8,42 +8,42 @@ use larder_tests::{Client, Node, render, split};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// The connection that hears of keyspace events; those before it are the script's.
+/// The connection that subscribes to keyspace events. Lower indexes belong to the script.
 pub const LISTENER: usize = CLIENTS;
 
 /// The database in which what is dumped is restored; scripts leave it alone.
-const ASIDE: &str = "SELECT 9";
+const SELECT_SCRATCH: &str = "SELECT 9";
 
-/// How long to wait for what should be there.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long to wait for an expected reply.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a request with a short time to wait may take to be answered.
-const BRIEFLY: Duration = Duration::from_secs(2);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long messages may be on their way once they have been published.
 const DELIVERY: Duration = Duration::from_secs(1);
 
 pub struct Side {
     node: Node,
-    /// A connection for what scripts do not see.
-    pub aside: Client,
+    /// A control connection that scripts do not use.
+    pub control: Client,
     sessions: Vec<Session>,
 }
 
-/// A connection of a script, and what it was sent without asking.
+/// A script's connection and the messages pushed to it.
 struct Session {
     client: Client,
     id: i64,
     messages: Vec<Reply>,
-    /// Makes the texts of PING that end a number of replies unlike any other.
+    /// A counter that makes each marker PING unique.
     pings: u64,
 }
 
 impl Side {
     pub fn new(node: Node) -> Self {
-        let mut aside = node.connect();
-        aside.check(ASIDE, "OK");
-        Self { node, aside, sessions: Vec::new() }
+        let mut control = node.connect();
+        control.check(SELECT_SCRATCH, "OK");
+        Self { node, control, sessions: Vec::new() }
     }
 
     /// The server's own connection, for settings.
@@ -51,7 +51,7 @@ impl Side {
         &mut self.node
     }
 
-    /// Takes everything away that a script may have left behind. `listens` asks for a connection that hears of all events.
+    /// Resets the data and connections. With `listens`, one connection subscribes to all events.
     pub fn clear(&mut self, listens: bool) {
         self.sessions.clear();
         self.node.check("FLUSHALL", "OK");
@@ -100,11 +100,11 @@ impl Side {
     /// If it neither answers nor waits.
     pub fn receive_or_wait(&mut self, client: usize, words: &Words) -> Result<Option<Reply>, String> {
         if is_brief(words)
-            && let Some(reply) = self.sessions[client].receive_within(BRIEFLY)
+            && let Some(reply) = self.sessions[client].receive_within(SHORT_TIMEOUT)
         {
             return Ok(Some(reply));
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             if self.is_waiting(client) {
                 return Ok(None);
@@ -117,13 +117,13 @@ impl Side {
     }
 
     fn is_waiting(&mut self, client: usize) -> bool {
-        let line = self.aside.text(&format!("CLIENT LIST ID {}", self.sessions[client].id));
+        let line = self.control.text(&format!("CLIENT LIST ID {}", self.sessions[client].id));
         line.split(' ').any(|field| field.strip_prefix("flags=").is_some_and(|flags| flags.contains('b')))
     }
 
-    /// Wakes a connection that waits, and tells whether it did.
+    /// Unblocks a connection. The reply is 1 if it was blocked.
     pub fn wake(&mut self, client: usize, how: &str) -> Reply {
-        self.aside.call(&format!("CLIENT UNBLOCK {} {how}", self.sessions[client].id))
+        self.control.call(&format!("CLIENT UNBLOCK {} {how}", self.sessions[client].id))
     }
 
     /// The messages that have come since the last time. They are waited for until there are `expected`.
@@ -134,7 +134,7 @@ impl Side {
         std::mem::take(&mut session.messages)
     }
 
-    /// Goes on with a SCAN, or one of its relatives, to its end, and returns what it has found: elements, or pairs.
+    /// Continues a SCAN-family iteration to its end and returns the elements or pairs.
     pub fn scan(&mut self, client: usize, words: &Words, first: &Reply) -> BTreeSet<String> {
         /// Enough for a cursor that moves by one bucket each time.
         const STEPS_MAX: usize = 100_000;
@@ -165,7 +165,7 @@ impl Session {
     fn new(mut client: Client) -> Self {
         let id = client.int("CLIENT ID");
         let mut session = Self { client, id, messages: Vec::new(), pings: 0 };
-        session.set_patience(PATIENCE);
+        session.set_timeout(TIMEOUT);
         session
     }
 
@@ -181,13 +181,13 @@ impl Session {
 
     /// `None` if there is no reply in time.
     fn receive_within(&mut self, time: Duration) -> Option<Reply> {
-        self.set_patience(time);
+        self.set_timeout(time);
         let reply = self.receive();
-        self.set_patience(PATIENCE);
+        self.set_timeout(TIMEOUT);
         reply.ok()
     }
 
-    fn set_patience(&mut self, time: Duration) {
+    fn set_timeout(&mut self, time: Duration) {
         self.client.connection().set_read_timeout(Some(time)).expect("the time is not zero");
     }
 
@@ -218,7 +218,7 @@ impl Session {
     }
 }
 
-/// Whether this was sent because somebody published something.
+/// Whether this is a pub/sub message.
 fn is_message(reply: &Reply) -> bool {
     const KINDS: [&[u8]; 3] = [b"message", b"pmessage", b"smessage"];
     let (Reply::Push(parts) | Reply::Array(parts)) = reply else { return false };

@@ -157,7 +157,7 @@ const SCORES: &[&str] = &[
     "123456789012345678",
 ];
 
-/// Ends of ranges, and what is none.
+/// Range bounds: usual ones, then odd ones.
 const SCORES_FROM: [&[&str]; 2] =
     [&["-inf", "-inf", "0", "(0", "1", "(1", "-1", "3.3", "(-inf", "10"], &["nan", "x", "(", "", "inf"]];
 const SCORES_TO: [&[&str]; 2] =
@@ -209,12 +209,12 @@ impl<'a> Dictionary<'a> {
         }
     }
 
-    /// How many keys, and the keys; at times the number is another.
+    /// Adds `numkeys` and the keys. The count is sometimes wrong.
     fn add_numbered(&mut self, name: &str, words: &mut Words) {
         let count = 1 + self.random.below(3);
-        let told =
+        let numkeys =
             if self.random.percent(4) { self.random.pick(&["0", "-1", "9", "x"]).into() } else { decimal(count) };
-        words.push(told);
+        words.push(numkeys);
         (0..count).for_each(|_| words.push(self.word(name)));
     }
 
@@ -390,7 +390,7 @@ impl<'a> Dictionary<'a> {
         }
     }
 
-    /// Longitude and latitude. Places seldom coincide, as the order of what is equally far is not told.
+    /// Longitude and latitude. Positions rarely coincide, since the order at equal distance is unspecified.
     fn place(&mut self) -> [Vec<u8>; 2] {
         const ODD: &[&str] = &["181", "-181", "90", "-86", "x", "nan", "1e400", "0", "180", "85.05112878"];
         if self.random.percent(4) {
@@ -403,7 +403,7 @@ impl<'a> Dictionary<'a> {
         [degrees(5.0, 20.0), degrees(40.0, 15.0)]
     }
 
-    /// A relative time that no command comes near to by itself; at times none that can be.
+    /// A TTL that outlasts the test, or sometimes an edge case or invalid one.
     fn seconds(&mut self, unit: i64) -> Vec<u8> {
         if self.random.percent(8) {
             return self
@@ -417,7 +417,7 @@ impl<'a> Dictionary<'a> {
         (seconds * unit).to_string().into()
     }
 
-    /// What DUMP has returned, at times not quite.
+    /// A DUMP payload, sometimes corrupted.
     fn payload(&mut self) -> Vec<u8> {
         let mut payload = self.payloads[self.random.below(self.payloads.len())].clone();
         match self.random.below(6) {

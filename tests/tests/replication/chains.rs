@@ -1,4 +1,4 @@
-//! Servers in a row, each of which follows the one before.
+//! Chained replication: each server is a replica of the previous one.
 
 use larder_tests::chain::{ServerKind, follow, makes, settle_within};
 use larder_tests::digest::check_alike;
@@ -9,24 +9,24 @@ use std::time::{Duration, Instant};
 
 const KEYS: u64 = 20_000;
 
-/// How long a row of full resyncs may take: a minute, and for a million keys six more.
+/// How long the chain's full resyncs may take: one minute, plus six per million keys.
 fn patience(keys: usize) -> Duration {
     Duration::from_secs(60) + Duration::from_micros(360) * keys as u32
 }
 
 #[test]
-fn a_chain_that_is_linked_under_load_holds_the_same_everywhere() {
+fn a_chain_linked_under_load_converges() {
     link_under_load(makes(), setting("LARDER_TEST_KEYS").unwrap_or(KEYS));
 }
 
 #[test]
-fn a_chain_with_valkey_at_both_ends_holds_the_same_everywhere() {
-    // More keys are for the chain that is asked for.
+fn a_chain_with_valkey_at_both_ends_converges() {
+    // `LARDER_TEST_KEYS` applies only to the configured chain.
     link_under_load(vec![ServerKind::Valkey, ServerKind::Larder, ServerKind::Larder, ServerKind::Valkey], KEYS);
 }
 
-fn link_under_load(makes: Vec<ServerKind>, keys: u64) {
-    let Some(mut nodes) = makes.into_iter().map(|make| make.start(&[])).collect::<Option<Vec<Node>>>() else {
+fn link_under_load(kinds: Vec<ServerKind>, keys: u64) {
+    let Some(mut nodes) = kinds.into_iter().map(|kind| kind.start(&[])).collect::<Option<Vec<Node>>>() else {
         return;
     };
     let seed = seed();
@@ -37,7 +37,7 @@ fn link_under_load(makes: Vec<ServerKind>, keys: u64) {
     let addresses: Vec<_> = [primary.address()].into_iter().chain(replicas.iter().map(|node| node.address())).collect();
     let start = Instant::now();
     let ((), tally) = writes.beside(primary, || {
-        // In any order: who follows a replica that only now begins to follow has to begin again with it.
+        // Link in random order. When a replica attaches to its primary, its own replicas must resync.
         let mut order: Vec<_> = (0..replicas.len()).collect();
         let mut random = Random::new(seed);
         while !order.is_empty() {
@@ -52,7 +52,7 @@ fn link_under_load(makes: Vec<ServerKind>, keys: u64) {
     eprintln!("linked after {:?}, beside which {tally:?}", start.elapsed());
     assert!(!tally.is_broken, "the primary has closed a connection");
     check(&mut nodes, keys);
-    // Now all is passed on as it comes.
+    // From here on, writes arrive through the replication stream.
     let tally = WriteLoad { seed: seed + 1, commands: 10_000, ..writes }.run(&nodes[0]);
     eprintln!("on the linked chain: {tally:?}");
     assert!(!tally.is_broken, "the primary has closed a connection");

@@ -1,4 +1,4 @@
-//! Links that break: under way, for a while, or in silence.
+//! Replication links that are cut, refused or stalled.
 
 use larder_testing::runs;
 use larder_tests::chain::{ReplicationPair, Resyncs, follow, for_pairs};
@@ -6,7 +6,7 @@ use larder_tests::random::{Random, seed, setting};
 use larder_tests::wait_until;
 use larder_tests::writes::WriteLoad;
 
-/// In a long run.
+/// The number of cuts in a long run.
 const CUTS: u64 = 20;
 
 /// A load that is over in a moment.
@@ -15,11 +15,11 @@ fn some_writes(seed: u64, commands: usize) -> WriteLoad {
 }
 
 #[test]
-fn a_link_that_is_cut_again_and_again_goes_on_where_it_was() {
+fn repeated_cuts_need_only_partial_resyncs() {
     let cuts = setting("LARDER_TEST_CUTS").unwrap_or_else(|| runs(CUTS));
-    for_pairs(|makes| {
-        // Whatever is written meanwhile is kept for the replica.
-        let Some(mut pair) = ReplicationPair::start(makes, &[("--repl-backlog-size", "64mb")]) else { return };
+    for_pairs(|kinds| {
+        // The backlog holds all writes made during a cut.
+        let Some(mut pair) = ReplicationPair::start(kinds, &[("--repl-backlog-size", "64mb")]) else { return };
         let seed = seed();
         let mut random = Random::new(seed);
         some_writes(seed, 0).fill(&pair.primary);
@@ -27,7 +27,7 @@ fn a_link_that_is_cut_again_and_again_goes_on_where_it_was() {
         let before = Resyncs::of(&mut pair.primary);
         for number in 0..cuts {
             let connections = pair.link.connections();
-            // Some cuts come in the middle of a command, some in that of a handshake, and some when nothing is said.
+            // A cut may hit a command, a handshake or an idle link.
             pair.link.cut_after(random.below(40_000) as u64);
             let tally = some_writes(seed + number, 600).run(&pair.primary);
             assert!(!tally.is_broken, "the primary has closed a connection");
@@ -36,30 +36,28 @@ fn a_link_that_is_cut_again_and_again_goes_on_where_it_was() {
                 pair.link.cut();
             }
             if random.percent(70) {
-                wait_until("the replica comes again", || pair.link.connections() > connections);
+                wait_until("the replica reconnects", || pair.link.connections() > connections);
             }
         }
         let held = pair.settle_alike();
         let after = Resyncs::of(&mut pair.primary);
         eprintln!("{held} keys are alike after {cuts} cuts; before: {before:?}, after: {after:?}");
         assert_eq!(after.full, before.full, "the backlog had all that was missed");
-        // A cut in the middle of a handshake ends none of the stream.
+        // A cut during the handshake causes no extra partial resync.
         assert!(after.partial - before.partial >= cuts as i64 / 4, "{after:?} after {cuts} cuts");
     });
 }
 
 #[test]
-fn what_the_backlog_has_lost_is_sent_anew() {
-    for_pairs(|makes| {
-        let Some(mut pair) = ReplicationPair::start(makes, &[("--repl-backlog-size", "16kb")]) else { return };
+fn a_backlog_overrun_causes_a_full_resync() {
+    for_pairs(|kinds| {
+        let Some(mut pair) = ReplicationPair::start(kinds, &[("--repl-backlog-size", "16kb")]) else { return };
         let seed = seed();
         some_writes(seed, 0).fill(&pair.primary);
         pair.settle();
         let before = Resyncs::of(&mut pair.primary);
         pair.link.refuse();
-        wait_until("the replica misses its primary", || {
-            pair.replica.info("master_link_status").as_deref() == Some("down")
-        });
+        wait_until("the replica's link is down", || pair.replica.info("master_link_status").as_deref() == Some("down"));
         let offset = pair.primary.info_number("master_repl_offset");
         let mut round = 0;
         while pair.primary.info_number("master_repl_offset") - offset < 200_000 {
@@ -75,15 +73,15 @@ fn what_the_backlog_has_lost_is_sent_anew() {
 }
 
 #[test]
-fn a_transfer_that_is_cut_begins_again() {
-    for_pairs(|makes| {
-        let Some(mut pair) = ReplicationPair::start(makes, &[]) else { return };
+fn an_interrupted_full_resync_restarts() {
+    for_pairs(|kinds| {
+        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
         let seed = seed();
         let mut random = Random::new(seed);
         pair.replica.check("REPLICAOF NO ONE", "OK");
         let writes = WriteLoad { keys: 10_000, ..some_writes(seed, 3_000) };
         writes.fill(&pair.primary);
-        // This is not the primary's, and has to go.
+        // The primary lacks this key, so the resync must remove it.
         pair.replica.check("SET own value", "OK");
         for number in 0..runs(6) {
             let connections = pair.link.connections();
@@ -109,18 +107,18 @@ fn is_linked(pair: &mut ReplicationPair) -> bool {
 }
 
 #[test]
-fn a_silent_link_is_given_up_and_made_again() {
-    for_pairs(|makes| {
+fn a_stalled_link_times_out_and_reconnects() {
+    for_pairs(|kinds| {
         let flags = [("--repl-timeout", "2"), ("--repl-ping-replica-period", "1"), ("--repl-backlog-size", "64mb")];
-        let Some(mut pair) = ReplicationPair::start(makes, &flags) else { return };
+        let Some(mut pair) = ReplicationPair::start(kinds, &flags) else { return };
         let seed = seed();
         some_writes(seed, 2_000).run(&pair.primary);
         pair.settle();
         let before = Resyncs::of(&mut pair.primary);
         pair.link.stall();
         some_writes(seed + 1, 2_000).run(&pair.primary);
-        wait_until("the replica misses its primary", || !is_linked(&mut pair));
-        wait_until("the primary misses its replica", || pair.primary.info_number("connected_slaves") == 0);
+        wait_until("the replica's link is down", || !is_linked(&mut pair));
+        wait_until("the primary drops its replica", || pair.primary.info_number("connected_slaves") == 0);
         some_writes(seed + 2, 2_000).run(&pair.primary);
         pair.link.mend();
         pair.settle_alike();

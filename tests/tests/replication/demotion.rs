@@ -1,11 +1,11 @@
-//! Clients that wait at a server while it comes to follow another one.
+//! Blocked clients on a server that becomes a replica.
 
 use larder_tests::chain::{follow, makes};
 use larder_tests::{Client, Node, free_address, wait_until};
 
 const UNBLOCKED: &str = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
 
-/// Connections whose commands wait, each with another one behind.
+/// Opens connections that block, each with a PING pipelined behind.
 fn block(node: &mut Node, commands: &[&str]) -> Vec<Client> {
     let clients = commands.iter().map(|command| {
         let mut client = node.connect();
@@ -27,9 +27,9 @@ fn check_disconnected(clients: Vec<Client>) {
 }
 
 #[test]
-fn whoever_waits_at_a_primary_that_becomes_a_replica_is_told_and_disconnected() {
-    for make in [makes()[0], makes()[1]] {
-        let Some(mut node) = make.start(&[]) else { return };
+fn demotion_unblocks_clients_with_an_error_and_disconnects_them() {
+    for kind in [makes()[0], makes()[1]] {
+        let Some(mut node) = kind.start(&[]) else { return };
         node.check("XGROUP CREATE stream group $ MKSTREAM", "OK");
         let waiting = block(
             &mut node,

@@ -1,4 +1,4 @@
-//! `CLIENT DURABILITY replica`: what is answered is on a replica, whatever becomes of the primary.
+//! `CLIENT DURABILITY replica`: an acknowledged write is on a replica, even if the primary dies.
 
 use larder_client::resp::Reply;
 use larder_tests::chain::{ReplicationPair, ServerKind, makes};
@@ -18,10 +18,10 @@ const CONNECTIONS: usize = 4;
 /// On a loaded machine a second may not be enough to answer, and a refusal is a failure here.
 const FLAGS: [(&str, &str); 1] = [("--durability-timeout", "10000")];
 
-/// Whether this can be asked of the servers at hand: Redis has no such thing.
+/// Whether the servers under test support it. Redis does not.
 fn is_possible() -> bool {
     if !makes().contains(&ServerKind::Larder) {
-        eprintln!("skipped: is about Larder alone, which has no place in the chain");
+        eprintln!("skipped: needs Larder in the chain");
         return false;
     }
     Node::larder().is_some()
@@ -59,14 +59,14 @@ fn kill_and_count(pair: &mut ReplicationPair, depth_max: usize) -> usize {
             })
             .collect();
         wait_until("some writes are acknowledged", || acknowledged.load(Relaxed) > 0);
-        // A patience of its own for each part, since many writes may be asked for.
+        // Each step has its own timeout, since the number of writes may be large.
         let mut seen = 0;
         while seen < enough {
             wait_until("more writes are acknowledged", || acknowledged.load(Relaxed) > seen);
             seen = acknowledged.load(Relaxed);
         }
         pair.primary.signal("KILL");
-        writers.into_iter().map(|writer| writer.join().expect("a writer ends well")).collect()
+        writers.into_iter().map(|writer| writer.join().expect("a writer does not fail")).collect()
     });
     assert!(!pair.primary.wait_for_exit().success());
     pair.replica.check("REPLICAOF NO ONE", "OK");

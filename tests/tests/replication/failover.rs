@@ -6,13 +6,13 @@ use larder_tests::{Client, FaultProxy, Node, wait_until};
 use std::net::SocketAddr;
 use std::thread;
 
-/// No ping comes between what is compared and what is done then.
+/// Rare pings keep the replication offsets stable during a test.
 const FLAGS: [(&str, &str); 2] = [("--repl-ping-replica-period", "3600"), ("--repl-backlog-size", "16mb")];
 
 const REFUSED: &str = "READONLY You can't write against a read only replica.";
 
 fn state(node: &mut Node) -> String {
-    node.info("master_failover_state").expect("INFO tells the state of a failover")
+    node.info("master_failover_state").expect("INFO reports the state of a failover")
 }
 
 fn at(address: SocketAddr) -> String {
@@ -21,7 +21,7 @@ fn at(address: SocketAddr) -> String {
 
 /// Waits until two servers have changed roles and hold the same.
 fn wait_for_change(old: &mut Node, new: &mut Node) {
-    wait_until("the replica leads", || new.info("role").as_deref() == Some("master"));
+    wait_until("the replica is promoted", || new.info("role").as_deref() == Some("master"));
     wait_until("the failover is over", || state(old) == "no-failover");
     settle(&mut [new, old]);
     check_alike(&[new, old]);
@@ -41,9 +41,9 @@ fn push_until_refused(mut client: Client) -> usize {
 
 #[test]
 fn no_write_is_lost_when_a_primary_and_its_replica_change_roles() {
-    for_pairs(|makes| {
+    for_pairs(|kinds| {
         let Some(ReplicationPair { primary: mut old, replica: mut new, link: _link }) =
-            ReplicationPair::start(makes, &FLAGS)
+            ReplicationPair::start(kinds, &FLAGS)
         else {
             return;
         };
@@ -57,17 +57,17 @@ fn no_write_is_lost_when_a_primary_and_its_replica_change_roles() {
             wait_for_change(&mut old, &mut new);
             let pushed = writing.join().expect("every push was answered as it must be");
             new.check("LLEN list", &pushed.to_string());
-            let goes_on = Resyncs { partial: before.partial + 1, ..before };
-            assert_eq!(Resyncs::of(&mut new), goes_on, "the old primary goes on where it was");
+            let expected = Resyncs { partial: before.partial + 1, ..before };
+            assert_eq!(Resyncs::of(&mut new), expected, "the old primary resyncs partially");
             std::mem::swap(&mut old, &mut new);
         }
     });
 }
 
 #[test]
-fn other_replicas_go_on_below_the_new_primary() {
-    for_neighbours(|makes| {
-        let [Some(mut old), Some(mut new), Some(mut other)] = makes.map(|make| make.start(&FLAGS)) else { return };
+fn other_replicas_resync_partially_with_the_new_primary() {
+    for_neighbours(|kinds| {
+        let [Some(mut old), Some(mut new), Some(mut other)] = kinds.map(|kind| kind.start(&FLAGS)) else { return };
         for replica in [&mut new, &mut other] {
             follow(replica, old.address());
         }
@@ -87,9 +87,9 @@ fn other_replicas_go_on_below_the_new_primary() {
 }
 
 #[test]
-fn writes_wait_until_the_failover_is_given_up() {
-    for_pairs(|makes| {
-        let Some(ReplicationPair { mut primary, replica, link: _link }) = ReplicationPair::start(makes, &FLAGS) else {
+fn writes_wait_until_the_failover_is_aborted() {
+    for_pairs(|kinds| {
+        let Some(ReplicationPair { mut primary, replica, link: _link }) = ReplicationPair::start(kinds, &FLAGS) else {
             return;
         };
         primary.check("SET soon x PX 1", "OK");
@@ -115,10 +115,10 @@ fn writes_wait_until_the_failover_is_given_up() {
 }
 
 #[test]
-fn a_forced_failover_does_not_wait_longer_than_it_may() {
-    for_pairs(|makes| {
+fn a_forced_failover_proceeds_after_its_timeout() {
+    for_pairs(|kinds| {
         let Some(ReplicationPair { primary: mut old, replica: mut new, link: _link }) =
-            ReplicationPair::start(makes, &FLAGS)
+            ReplicationPair::start(kinds, &FLAGS)
         else {
             return;
         };
@@ -126,7 +126,7 @@ fn a_forced_failover_does_not_wait_longer_than_it_may() {
         old.check("SET k lost-or-not", "OK");
         let mut writer = old.connect();
         old.check(&format!("FAILOVER {} FORCE TIMEOUT 200", at(new.address())), "OK");
-        wait_until("the time is over", || state(&mut old) == "failover-in-progress");
+        wait_until("the timeout has passed", || state(&mut old) == "failover-in-progress");
         writer.send("SET k late");
         old.check_matches("ROLE", r#"["slave", "127.0.0.1", #, *]"#);
         new.signal("CONT");
@@ -136,15 +136,15 @@ fn a_forced_failover_does_not_wait_longer_than_it_may() {
 }
 
 #[test]
-fn a_forced_failover_can_be_given_up_even_then() {
-    for_pairs(|makes| {
-        let Some(ReplicationPair { mut primary, replica, link: _link }) = ReplicationPair::start(makes, &FLAGS) else {
+fn a_forced_failover_can_be_aborted_after_its_timeout() {
+    for_pairs(|kinds| {
+        let Some(ReplicationPair { mut primary, replica, link: _link }) = ReplicationPair::start(kinds, &FLAGS) else {
             return;
         };
         replica.signal("STOP");
         primary.check("SET k v", "OK");
         primary.check(&format!("FAILOVER {} FORCE TIMEOUT 100", at(replica.address())), "OK");
-        wait_until("the time is over", || state(&mut primary) == "failover-in-progress");
+        wait_until("the timeout has passed", || state(&mut primary) == "failover-in-progress");
         primary.check("FAILOVER ABORT", "OK");
         primary.check_matches("ROLE", r#"["master", #, []]"#);
         primary.check("SET k w", "OK");
@@ -152,7 +152,7 @@ fn a_forced_failover_can_be_given_up_even_then() {
     });
 }
 
-/// What Redis does not promise: its failover would end with two primaries here.
+/// Redis does not guarantee this: its failover would end with two primaries.
 #[test]
 fn a_failover_whose_answer_is_lost_ends_with_one_primary() {
     let Some(mut old) = Node::larder() else { return };
@@ -163,7 +163,7 @@ fn a_failover_whose_answer_is_lost_ends_with_one_primary() {
     follow(&mut new, old.address());
     settle(&mut [&mut old, &mut new]);
     wait_until("it is online", || old.info("slave0").is_some_and(|line| line.contains("state=online")));
-    // PONG and three times OK are let through, and a part of the answer to the question.
+    // Let through PONG, three OKs and part of the PSYNC reply.
     back.cut_after(7 + 3 * 5 + 12);
     old.check(&format!("FAILOVER {}", at(back.address())), "OK");
     wait_for_change(&mut old, &mut new);
@@ -172,9 +172,9 @@ fn a_failover_whose_answer_is_lost_ends_with_one_primary() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
-    let makes = [ServerKind::Larder; 2];
-    let Some(ReplicationPair { mut primary, mut replica, link: _link }) = ReplicationPair::start(makes, &FLAGS) else {
+fn invalid_failover_arguments_are_rejected() {
+    let kinds = [ServerKind::Larder; 2];
+    let Some(ReplicationPair { mut primary, mut replica, link: _link }) = ReplicationPair::start(kinds, &FLAGS) else {
         return;
     };
     for (command, error) in [

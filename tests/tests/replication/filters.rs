@@ -1,4 +1,4 @@
-//! Guards and their filters on those who follow: a Larder has them, and a Redis, which knows none, all the rest.
+//! Guards on replicas: Larder gets their filters, and Redis gets everything else.
 
 use larder_tests::Node;
 use larder_tests::chain::{ServerKind, follow, settle};
@@ -13,7 +13,7 @@ fn write(primary: &mut Node, name: &str) {
 }
 
 #[test]
-fn a_guard_goes_on_where_a_replica_is_promoted() {
+fn a_guard_works_on_a_promoted_replica() {
     let (mut primary, mut replica) = (Node::start(), Node::start());
     primary.check("CACHE.GUARD RESERVE g 0.0005 20000", "OK");
     primary.check("CACHE.RULE SET p: guard g", "OK");
@@ -33,7 +33,7 @@ fn a_guard_goes_on_where_a_replica_is_promoted() {
 }
 
 #[test]
-fn a_redis_that_follows_has_all_but_filters() {
+fn a_redis_replica_gets_everything_but_filters() {
     let (mut primary, Some(mut replica)) = (Node::start(), ServerKind::Redis.start(&[])) else { return };
     primary.check("CACHE.GUARD RESERVE g 0.01 1000", "OK");
     primary.check("CACHE.RULE SET p: guard g", "OK");

@@ -44,7 +44,7 @@ fn messages_that_producers_repeat_are_added_once() {
     assert_eq!(pair.settle_alike(), 1);
 }
 
-/// What a primary sends that holds `k` with the value `v`, in a format version that does not exist.
+/// A snapshot with `k` set to `v`, in a format version that does not exist.
 const SNAPSHOT: &[u8] = b"REDIS0079\x00\x01k\x01v\xff\0\0\0\0\0\0\0\0";
 
 /// A primary that sends this snapshot to its replicas, and then nothing.

@@ -1,11 +1,11 @@
-//! Tags, and what is declared wrong by one or by a prefix: a replica has them as its primary has.
+//! Replication of tags, and of invalidation by tag or prefix.
 
 use larder_tests::chain::{ReplicationPair, ServerKind, follow, settle};
 use larder_tests::random::{Random, seed};
 use larder_tests::{Launch, Node, wait_until};
 
 #[test]
-fn tags_come_with_all_data_with_the_stream_and_with_a_file() {
+fn tags_survive_full_resync_streaming_and_restart() {
     let (mut primary, mut replica) = (Node::start(), Node::start());
     primary.check("CACHE.SET page one EX 1000 TAGS 2 t u", "OK");
     primary.check("HSET hash f v", "1");
@@ -86,7 +86,7 @@ fn a_replica_agrees_about_each_key_after_a_random_history() {
     }
     pair.settle();
     for key in 0..60 {
-        // GET could be told nil in order to load it.
+        // GET could return nil with a lease.
         for ask in ["MGET", "CACHE.TAGS"] {
             let ask = format!("{ask} k{key}");
             assert_eq!(pair.replica.text(&ask), pair.primary.text(&ask), "{ask} at the replica, seed {seed}");
@@ -96,7 +96,7 @@ fn a_replica_agrees_about_each_key_after_a_random_history() {
 }
 
 #[test]
-fn what_may_be_served_stale_is_gone_for_what_is_written() {
+fn writes_treat_a_stale_key_as_missing() {
     let Some(mut pair) = ReplicationPair::start([ServerKind::Larder, ServerKind::Larder], &[]) else { return };
     for node in [&mut pair.primary, &mut pair.replica] {
         node.check("CACHE.RULE SET k lease on stale-while-revalidate 1h", "OK");

@@ -1,13 +1,13 @@
-//! Writes that a primary took after another had begun to lead: when it follows that one they are gone, and it tells so.
+//! An old primary that becomes a replica discards and reports the writes it accepted after the failover.
 
 use larder_tests::chain::{ServerKind, follow, settle};
 use larder_tests::{Node, wait_until};
 use std::fs;
 
-/// No ping comes between what is compared and what is done then.
+/// Rare pings keep the replication offsets stable during a test.
 const FLAGS: [(&str, &str); 2] = [("--repl-ping-replica-period", "3600"), ("--repl-backlog-size", "1mb")];
 
-/// A primary and one that has followed it and leads by now; both have the same.
+/// A primary and its promoted replica, with the same data.
 fn diverged_primaries() -> Option<[Node; 2]> {
     Node::larder()?;
     let [mut old, mut new] = [ServerKind::Larder.start(&FLAGS)?, ServerKind::Larder.start(&FLAGS)?];
@@ -25,18 +25,18 @@ fn lost_writes(node: &mut Node, name: &str) -> Option<String> {
 }
 
 /// Commands as a client sends them.
-fn spelled(lines: &[&str]) -> String {
+fn encoded(lines: &[&str]) -> String {
     let command = |line: &&str| {
         let words: Vec<&str> = line.split(' ').collect();
-        let words_spelled: String = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
-        format!("*{}\r\n{words_spelled}", words.len())
+        let encoded_words: String = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+        format!("*{}\r\n{encoded_words}", words.len())
     };
     lines.iter().map(command).collect()
 }
 
 #[test]
-fn what_only_the_old_primary_took_is_told_and_kept() {
-    // It may keep what it holds until the new data is whole, or throw it away before.
+fn diverged_writes_are_reported_and_saved_to_a_file() {
+    // The node either keeps its data until the resync ends, or drops it first.
     for serves_stale in ["yes", "no"] {
         let Some([mut old, mut new]) = diverged_primaries() else { return };
         old.check(&format!("CONFIG SET replica-serve-stale-data {serves_stale}"), "OK");
@@ -69,25 +69,25 @@ fn what_only_the_old_primary_took_is_told_and_kept() {
         let lost = fs::read_to_string(&file).expect("the file can be read");
         let written =
             ["SET a one", "SET a two", "DEL both nosuch", "MULTI", "LPUSH b x", "SELECT 3", "SET c 3", "EXEC"];
-        assert_eq!(lost, spelled(&written));
+        assert_eq!(lost, encoded(&written));
         let log = old.log();
         let lines: Vec<&str> = log.lines().filter(|line| line.contains("are lost")).collect();
         assert!(lines.len() == 1 && lines[0].contains("WARN"), "{log}");
         assert!(lines[0].contains(" 5 writes ") && lines[0].contains(&file), "{}", lines[0]);
         assert_eq!(lost_writes(&mut new, "total").as_deref(), Some("0"));
 
-        // Sent to the new primary they are there again.
+        // Replaying the file on the new primary restores the writes.
         new.connect().send_raw(&lost);
         wait_until("they are written again", || new.int("EXISTS a b") == 2);
         new.check("GET both", "nil");
         settle(&mut [&mut new, &mut old]);
         old.check("GET a", "two");
-        assert_eq!(lost_writes(&mut old, "total").as_deref(), Some("5"), "it is told once");
+        assert_eq!(lost_writes(&mut old, "total").as_deref(), Some("5"), "the loss is counted once");
     }
 }
 
 #[test]
-fn who_took_nothing_alone_tells_nothing() {
+fn nothing_is_reported_without_diverged_writes() {
     let Some([mut old, mut new]) = diverged_primaries() else { return };
     follow(&mut old, new.address());
     settle(&mut [&mut new, &mut old]);
@@ -98,7 +98,7 @@ fn who_took_nothing_alone_tells_nothing() {
 }
 
 #[test]
-fn more_than_the_backlog_holds_is_told_as_the_least() {
+fn a_loss_beyond_the_backlog_is_reported_as_a_lower_bound() {
     const WRITES: usize = 40;
     let Some([mut old, mut new]) = diverged_primaries() else { return };
     let value = "x".repeat(100_000);
@@ -106,7 +106,7 @@ fn more_than_the_backlog_holds_is_told_as_the_least() {
     follow(&mut old, new.address());
     settle(&mut [&mut new, &mut old]);
     let count: usize = lost_writes(&mut old, "last_count").and_then(|count| count.parse().ok()).expect("a number");
-    // Those of one megabyte, with the block that it begins in.
+    // The writes of the last megabyte, rounded up to a backlog block.
     assert!((10..=12).contains(&count), "{count}");
     assert_eq!(lost_writes(&mut old, "last_is_all").as_deref(), Some("0"));
     assert_eq!(lost_writes(&mut old, "last_slots").as_deref(), Some("15495"));
@@ -114,6 +114,6 @@ fn more_than_the_backlog_holds_is_told_as_the_least() {
         fs::read_to_string(lost_writes(&mut old, "last_file").expect("INFO names the file")).expect("it is there");
     let last: Vec<String> = (WRITES - count..WRITES).map(|number| format!("SET {{a}}{number} {value}")).collect();
     let last: Vec<&str> = last.iter().map(String::as_str).collect();
-    assert!(lost == spelled(&last), "the file holds the last ones");
+    assert!(lost == encoded(&last), "the file holds the last ones");
     assert!(old.log().contains(&format!("at least {count} writes ")));
 }

@@ -1,4 +1,4 @@
-//! A replica that becomes the primary: the others go on with it where they were.
+//! Promotion of a replica: the other nodes resync partially with it.
 
 use larder_tests::chain::{Resyncs, ServerKind, follow, for_neighbours, for_pairs, settle};
 use larder_tests::digest::check_alike;
@@ -6,7 +6,7 @@ use larder_tests::random::seed;
 use larder_tests::writes::WriteLoad;
 use larder_tests::{Node, wait_until};
 
-/// No ping comes between what is compared and what is done then.
+/// Rare pings keep the replication offsets stable during a test.
 const FLAGS: [(&str, &str); 2] = [("--repl-ping-replica-period", "3600"), ("--repl-backlog-size", "16mb")];
 
 fn some_writes(seed: u64, commands: usize) -> WriteLoad {
@@ -14,8 +14,8 @@ fn some_writes(seed: u64, commands: usize) -> WriteLoad {
 }
 
 /// A primary and two replicas of it, with some data.
-fn start(makes: [ServerKind; 3], seed: u64) -> Option<[Node; 3]> {
-    let [mut primary, mut one, mut other] = makes.map(|make| make.start(&FLAGS));
+fn start(kinds: [ServerKind; 3], seed: u64) -> Option<[Node; 3]> {
+    let [mut primary, mut one, mut other] = kinds.map(|kind| kind.start(&FLAGS));
     let [primary, one, other] = [primary.take()?, one.take()?, other.take()?];
     let mut nodes = [primary, one, other];
     let address = nodes[0].address();
@@ -27,9 +27,9 @@ fn start(makes: [ServerKind; 3], seed: u64) -> Option<[Node; 3]> {
 
 #[test]
 fn the_other_replica_resyncs_partially_with_the_promoted_one() {
-    for_neighbours(|makes| {
+    for_neighbours(|kinds| {
         let seed = seed();
-        let Some(mut nodes) = start(makes, seed) else { return };
+        let Some(mut nodes) = start(kinds, seed) else { return };
         some_writes(seed, 5_000).run(&nodes[0]);
         settle(&mut nodes.each_mut());
         let [mut old, mut promoted, mut other] = nodes;
@@ -38,7 +38,7 @@ fn the_other_replica_resyncs_partially_with_the_promoted_one() {
         follow(&mut other, promoted.address());
         settle(&mut [&mut promoted, &mut other]);
         assert_eq!(Resyncs::of(&mut promoted), Resyncs { full: 0, partial: 1, refused: 0 });
-        assert_eq!(promoted.info("master_replid2").as_ref(), Some(&id), "it remembers whom it followed");
+        assert_eq!(promoted.info("master_replid2").as_ref(), Some(&id), "it keeps the previous replication id");
         assert_eq!(promoted.info_number("second_repl_offset"), offset + 1);
         assert_ne!(promoted.info("master_replid").as_ref(), Some(&id));
         check_alike(&[&old, &promoted, &other]);
@@ -56,15 +56,15 @@ fn the_other_replica_resyncs_partially_with_the_promoted_one() {
 
 #[test]
 fn after_a_primary_has_died_the_replica_that_is_ahead_can_be_followed() {
-    for_neighbours(|makes| {
+    for_neighbours(|kinds| {
         let seed = seed();
-        let Some(mut nodes) = start(makes, seed) else { return };
+        let Some(mut nodes) = start(kinds, seed) else { return };
         let (primary, replicas) = nodes.split_first_mut().expect("there are three");
         let ((), tally) = some_writes(seed, 1_000_000).beside(primary, || {
             let much = replicas[0].info_number("slave_repl_offset") + 300_000;
             wait_until("much is written", || replicas[0].info_number("slave_repl_offset") > much);
             primary.signal("KILL");
-            wait_until("both miss it", || {
+            wait_until("both links are down", || {
                 replicas.iter_mut().all(|replica| replica.info("master_link_status").as_deref() == Some("down"))
             });
         });
@@ -83,13 +83,13 @@ fn after_a_primary_has_died_the_replica_that_is_ahead_can_be_followed() {
 fn replica_offset(replica: &Node) -> i64 {
     let mut client = replica.connect();
     let info = client.text("INFO replication");
-    let at = info.find("slave_repl_offset:").expect("a replica tells its offset") + "slave_repl_offset:".len();
+    let at = info.find("slave_repl_offset:").expect("a replica reports its offset") + "slave_repl_offset:".len();
     let digits: String = info[at..].chars().take_while(char::is_ascii_digit).collect();
     digits.parse().expect("an offset is a number")
 }
 
 #[test]
-fn a_primary_that_wrote_on_its_own_gives_that_up() {
+fn a_diverged_primary_discards_its_own_writes() {
     for_pairs(|[first, second]| {
         let seed = seed();
         let (Some(mut one), Some(mut other)) = (first.start(&FLAGS), second.start(&FLAGS)) else { return };
@@ -97,7 +97,7 @@ fn a_primary_that_wrote_on_its_own_gives_that_up() {
         some_writes(seed, 3_000).run(&one);
         settle(&mut [&mut one, &mut other]);
         other.check("REPLICAOF NO ONE", "OK");
-        // Both go on by themselves from the same place.
+        // Both diverge from the same offset.
         some_writes(seed + 1, 3_000).run(&one);
         some_writes(seed + 2, 2_000).run(&other);
         one.check("SET only:here 1", "OK");

@@ -14,8 +14,8 @@ fn field(node: &mut Node, name: &str) -> String {
 
 #[test]
 fn a_replica_refuses_writes_of_clients() {
-    for_pairs(|makes| {
-        let Some(mut pair) = ReplicationPair::start(makes, &[]) else { return };
+    for_pairs(|kinds| {
+        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
         pair.primary.check("SET k v", "OK");
         pair.settle();
         let replica = &mut pair.replica;
@@ -28,7 +28,7 @@ fn a_replica_refuses_writes_of_clients() {
         replica.check("SET k w", READONLY);
         replica.check("EXEC", "EXECABORT Transaction discarded because of previous errors.");
         replica.check("GET k", "v");
-        // What is written there on request is not the primary's matter.
+        // Writes to a writable replica stay local.
         replica.check("CONFIG SET replica-read-only no", "OK");
         replica.check("SET own 1", "OK");
         replica.check("CONFIG SET replica-read-only yes", "OK");
@@ -40,7 +40,7 @@ fn a_replica_refuses_writes_of_clients() {
 }
 
 #[test]
-fn roles_are_told_at_both_ends() {
+fn role_is_reported_on_both_sides() {
     for_pairs(|[first, second]| {
         let (Some(mut primary), Some(mut replica)) = (first.start(&[]), second.start(&[])) else { return };
         primary.check("ROLE", r#"["master", 0, []]"#);
@@ -55,9 +55,10 @@ fn roles_are_told_at_both_ends() {
         replica.check_matches("ROLE", &format!(r#"["slave", "127.0.0.1", {}, "connected", #]"#, address.port()));
         // The offset that the replica has acknowledged comes once a second.
         let port = replica.address().port();
-        let told = format!(r#"["master", #, [["127.0.0.1", "{port}", "{offset}"]]]"#);
-        wait_until("the primary has heard", || {
-            larder_tests::matches(&told, &primary.text("ROLE")) || primary.info_number("master_repl_offset") > offset
+        let expected = format!(r#"["master", #, [["127.0.0.1", "{port}", "{offset}"]]]"#);
+        wait_until("the primary has the acknowledgement", || {
+            larder_tests::matches(&expected, &primary.text("ROLE"))
+                || primary.info_number("master_repl_offset") > offset
         });
         primary.check_matches("ROLE", &format!(r##"["master", #, [["127.0.0.1", "{port}", "#"]]]"##));
         replica.check("REPLICAOF NO ONE", "OK");
@@ -67,7 +68,7 @@ fn roles_are_told_at_both_ends() {
 }
 
 #[test]
-fn a_primary_tells_of_its_replicas() {
+fn info_on_a_primary_lists_its_replicas() {
     for_pairs(|[first, second]| {
         let Some(mut primary) = first.start(&[("--repl-backlog-size", "2mb")]) else { return };
         assert_eq!(field(&mut primary, "role"), "master");
@@ -91,9 +92,9 @@ fn a_primary_tells_of_its_replicas() {
         wait_until("the replica is online", || larder_tests::matches(&line, &field(&mut primary, "slave0")));
         assert_eq!(field(&mut primary, "repl_backlog_active"), "1");
         assert_eq!(field(&mut primary, "repl_backlog_size"), "2097152");
-        // In one piece, as pings move the offset.
+        // Read INFO once, since pings move the offset.
         let info = primary.call("INFO replication");
-        let info = String::from_utf8_lossy(info.as_bytes().expect("INFO answers a text")).into_owned();
+        let info = String::from_utf8_lossy(info.as_bytes().expect("INFO returns a string")).into_owned();
         let number = |name: &str| -> i64 {
             let line = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
             line.and_then(|text| text.parse().ok()).unwrap_or_else(|| panic!("no number {name} in {info}"))
@@ -108,10 +109,10 @@ fn a_primary_tells_of_its_replicas() {
 }
 
 #[test]
-fn a_replica_tells_of_its_primary() {
-    for_pairs(|makes| {
+fn info_on_a_replica_describes_its_primary() {
+    for_pairs(|kinds| {
         // Valkey's own is larger.
-        let Some(mut pair) = ReplicationPair::start(makes, &[("--repl-backlog-size", "1mb")]) else { return };
+        let Some(mut pair) = ReplicationPair::start(kinds, &[("--repl-backlog-size", "1mb")]) else { return };
         pair.primary.check("SET k v", "OK");
         pair.settle();
         let port = pair.link.address().port().to_string();
@@ -149,13 +150,13 @@ fn a_replica_tells_of_its_primary() {
 
 #[test]
 fn wait_counts_the_replicas_that_hold_a_write() {
-    for_pairs(|makes| {
-        let Some(mut pair) = ReplicationPair::start(makes, &[]) else { return };
+    for_pairs(|kinds| {
+        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
         pair.primary.check("SET k v", "OK");
         pair.primary.check("WAIT 1 0", "1");
         pair.replica.check("GET k", "v");
         pair.primary.check("SET k w", "OK");
-        // It counts those that have said so already.
+        // It counts the replicas that have already acknowledged.
         pair.primary.check_range("WAIT 0 100", 0..=1);
         pair.primary.check("WAIT 1 5000", "1");
         pair.primary.check("SET k x", "OK");
@@ -163,9 +164,9 @@ fn wait_counts_the_replicas_that_hold_a_write() {
         pair.replica.signal("STOP");
         pair.primary.check("SET k y", "OK");
         pair.primary.check("WAIT 1 100", "0");
-        // Whoever has written nothing since has nothing to wait for.
+        // A connection without writes has nothing to wait for.
         pair.primary.connect().check("WAIT 1 100", "1");
-        // It is answered as soon as the replica goes on.
+        // WAIT returns as soon as the replica resumes.
         pair.primary.send("WAIT 1 0");
         pair.replica.signal("CONT");
         pair.primary.expect("1");
@@ -175,17 +176,17 @@ fn wait_counts_the_replicas_that_hold_a_write() {
 }
 
 #[test]
-fn a_write_can_be_refused_for_want_of_replicas() {
+fn min_replicas_to_write_rejects_writes() {
     const REFUSAL: &str = "NOREPLICAS Not enough good replicas to write.";
-    for_pairs(|makes| {
+    for_pairs(|kinds| {
         let flags = [("--min-replicas-to-write", "1"), ("--min-replicas-max-lag", "10")];
-        let Some(mut primary) = makes[0].start(&flags) else { return };
+        let Some(mut primary) = kinds[0].start(&flags) else { return };
         primary.check_all(&["SET k v", "LPUSH l a", "FLUSHALL"], REFUSAL);
         primary.check("GET k", "nil");
         primary.check("MULTI", "OK");
         primary.check("SET k v", REFUSAL);
         primary.check("EXEC", "EXECABORT Transaction discarded because of previous errors.");
-        let Some(mut replica) = makes[1].start(&[]) else { return };
+        let Some(mut replica) = kinds[1].start(&[]) else { return };
         let link = FaultProxy::to(primary.address());
         follow(&mut replica, link.address());
         wait_until("a write is taken", || primary.text("SET k v") == "OK");
@@ -198,35 +199,35 @@ fn a_write_can_be_refused_for_want_of_replicas() {
 }
 
 #[test]
-fn stale_data_can_be_kept_back() {
+fn a_replica_can_refuse_to_serve_stale_data() {
     const REFUSAL: &str = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
-    for_pairs(|makes| {
-        let Some(mut pair) = ReplicationPair::start(makes, &[]) else { return };
+    for_pairs(|kinds| {
+        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
         pair.primary.check("SET k v", "OK");
         pair.settle();
         pair.replica.check("CONFIG SET replica-serve-stale-data no", "OK");
         pair.replica.check("GET k", "v");
         pair.link.refuse();
-        wait_until("nothing is told any more", || pair.replica.text("GET k") == REFUSAL);
+        wait_until("reads are refused", || pair.replica.text("GET k") == REFUSAL);
         pair.replica.check_all(&["EXISTS k", "KEYS *", "PING"], REFUSAL);
-        // What is about the server and not about data is answered.
+        // Commands that read no data still work.
         pair.replica.check_matches("ROLE", r#"["slave", *]"#);
         assert_eq!(field(&mut pair.replica, "master_link_status"), "down");
         pair.replica.check("CONFIG SET replica-serve-stale-data yes", "OK");
         pair.replica.check("GET k", "v");
         pair.replica.check("CONFIG SET replica-serve-stale-data no", "OK");
         pair.link.mend();
-        wait_until("it is told again", || pair.replica.text("GET k") == "v");
+        wait_until("reads are served again", || pair.replica.text("GET k") == "v");
     });
 }
 
 #[test]
-fn a_replica_may_follow_from_its_start_and_take_a_snapshot_in_either_form() {
-    for_pairs(|makes| {
+fn replicaof_at_startup_works_with_disk_and_diskless_sync() {
+    for_pairs(|kinds| {
         for diskless in ["yes", "no"] {
-            let Some(mut primary) = makes[0].start(&[("--repl-diskless-sync", diskless)]) else { return };
+            let Some(mut primary) = kinds[0].start(&[("--repl-diskless-sync", diskless)]) else { return };
             WriteLoad { seed: seed(), keys: 2_000, writers: 1, commands: 0 }.fill(&primary);
-            let Some(mut replica) = makes[1].start(&[("--replicaof", &following(primary.address()))]) else { return };
+            let Some(mut replica) = kinds[1].start(&[("--replicaof", &following(primary.address()))]) else { return };
             settle(&mut [&mut primary, &mut replica]);
             assert!(check_alike(&[&primary, &replica]) > 2_000);
         }
@@ -235,14 +236,14 @@ fn a_replica_may_follow_from_its_start_and_take_a_snapshot_in_either_form() {
 
 #[test]
 fn a_primary_may_ask_for_a_password() {
-    for_pairs(|makes| {
-        let Some(mut primary) = makes[0].start(&[("--requirepass", "secret")]) else { return };
+    for_pairs(|kinds| {
+        let Some(mut primary) = kinds[0].start(&[("--requirepass", "secret")]) else { return };
         primary.check("AUTH secret", "OK");
         primary.check("SET k v", "OK");
-        let Some(mut replica) = makes[1].start(&[("--masterauth", "wrong")]) else { return };
+        let Some(mut replica) = kinds[1].start(&[("--masterauth", "wrong")]) else { return };
         let link = FaultProxy::to(primary.address());
         follow(&mut replica, link.address());
-        wait_until("it has tried in vain", || link.connections() >= 2);
+        wait_until("the replica has failed and retried", || link.connections() >= 2);
         assert_eq!(field(&mut replica, "master_link_status"), "down");
         replica.check("CONFIG SET masterauth secret", "OK");
         settle(&mut [&mut primary, &mut replica]);
@@ -251,23 +252,23 @@ fn a_primary_may_ask_for_a_password() {
 }
 
 #[test]
-fn a_replica_may_say_where_it_is() {
-    for_pairs(|makes| {
-        let Some(mut primary) = makes[0].start(&[]) else { return };
+fn a_replica_can_announce_its_address() {
+    for_pairs(|kinds| {
+        let Some(mut primary) = kinds[0].start(&[]) else { return };
         let flags = [("--replica-announce-ip", "10.1.2.3"), ("--replica-announce-port", "1234")];
-        let Some(mut replica) = makes[1].start(&flags) else { return };
+        let Some(mut replica) = kinds[1].start(&flags) else { return };
         follow(&mut replica, primary.address());
         settle(&mut [&mut primary, &mut replica]);
-        wait_until("the primary has heard", || {
+        wait_until("the primary lists the announced address", || {
             field(&mut primary, "slave0").starts_with("ip=10.1.2.3,port=1234,state=online,")
         });
     });
 }
 
 #[test]
-fn who_follows_whom_can_be_changed_and_is_told() {
-    for_pairs(|makes| {
-        let Some(mut pair) = ReplicationPair::start(makes, &[]) else { return };
+fn replicaof_changes_the_primary_and_shows_in_config() {
+    for_pairs(|kinds| {
+        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
         let (host, port) = (pair.link.address().ip(), pair.link.address().port());
         // It is linked already.
         pair.replica.check(&format!("REPLICAOF {host} {port}"), "OK Already connected to specified master");
@@ -284,9 +285,9 @@ fn who_follows_whom_can_be_changed_and_is_told() {
 }
 
 #[test]
-fn messages_reach_those_who_subscribe_at_a_replica() {
-    for_pairs(|makes| {
-        let Some(mut pair) = ReplicationPair::start(makes, &[]) else { return };
+fn messages_reach_subscribers_on_a_replica() {
+    for_pairs(|kinds| {
+        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
         let mut subscriber = pair.replica.connect();
         subscriber.check("SUBSCRIBE news", r#"["subscribe", "news", 1]"#);
         pair.primary.check("PUBLISH news hello", "0");

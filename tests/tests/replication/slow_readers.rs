@@ -1,4 +1,4 @@
-//! Replicas and backups that read the data slowly, or stand still while it comes: they get the snapshot as it is.
+//! Replicas and backups that read slowly or pause still get an intact snapshot.
 
 use larder_base::crc64::crc64;
 use larder_tests::chain::{ServerKind, follow, settle};
@@ -11,8 +11,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use std::{fs, thread};
 
-/// How often a reader stops reading, and for how long: longer than the second after which a primary that has nothing to send says
-/// that it is there.
+/// How often a reader pauses, and for how long. A pause exceeds the primary's keepalive interval of one second.
 const STOPS: usize = 3;
 const STOP: Duration = Duration::from_millis(1400);
 
@@ -99,16 +98,16 @@ fn check_slow_replica(capabilities: &str) {
 }
 
 #[test]
-fn a_slow_replica_that_finds_the_end_by_a_mark_gets_the_snapshot_alone() {
+fn a_slow_replica_gets_an_intact_eof_delimited_snapshot() {
     check_slow_replica("capa eof capa psync2");
 }
 
 #[test]
-fn a_slow_replica_that_is_told_the_length_gets_the_snapshot_alone() {
+fn a_slow_replica_gets_an_intact_length_prefixed_snapshot() {
     check_slow_replica("capa psync2");
 }
 
-/// Stops a process that reads through this link, which is to stall after the first bytes, and lets it go on.
+/// Repeatedly pauses and resumes a process that reads through `link`. The link must be set to stall.
 fn stop_now_and_then(link: &FaultProxy, process_id: u32) {
     let signal = |name: &str| {
         let sent = Command::new("kill").args([name, &process_id.to_string()]).status();
@@ -127,7 +126,7 @@ fn stop_now_and_then(link: &FaultProxy, process_id: u32) {
 }
 
 #[test]
-fn a_replica_that_is_stopped_while_the_data_comes_gets_it_whole() {
+fn a_replica_paused_during_a_full_resync_gets_all_data() {
     let Some(mut primary) = primary() else { return };
     let Some(mut replica) = ServerKind::Redis.start(&[]) else { return };
     let link = FaultProxy::to(primary.address());
@@ -140,7 +139,7 @@ fn a_replica_that_is_stopped_while_the_data_comes_gets_it_whole() {
 }
 
 #[test]
-fn a_backup_by_a_redis_cli_that_is_stopped_is_whole() {
+fn a_backup_by_a_paused_redis_cli_is_intact() {
     let Some(primary) = primary() else { return };
     let link = FaultProxy::to(primary.address());
     link.stall_after(READ_BETWEEN as u64);
@@ -152,7 +151,7 @@ fn a_backup_by_a_redis_cli_that_is_stopped_is_whole() {
     };
     stop_now_and_then(&link, backup.id());
     let status = poll(|| backup.try_wait().expect("a child can be waited for"));
-    // It fails if it has left by itself.
+    // This fails if it has already exited.
     let _ = backup.kill();
     assert!(status.is_some_and(|status| status.success()), "redis-cli has ended: {status:?}");
     check_snapshot(&fs::read(&file).expect("the backup is there"));

@@ -1,4 +1,4 @@
-//! That the tools of these tests see what they are there to see.
+//! Tests of the test helpers: digests, write loads and the fault proxy.
 
 use larder_tests::chain::makes;
 use larder_tests::digest::{Digest, check_alike, difference};
@@ -10,8 +10,8 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 
 fn two() -> Option<[Node; 2]> {
-    let make = makes()[0];
-    Some([make.start(&[])?, make.start(&[])?])
+    let kind = makes()[0];
+    Some([kind.start(&[])?, kind.start(&[])?])
 }
 
 /// Something of every type.
@@ -86,7 +86,7 @@ fn a_digest_sees_every_difference() {
 }
 
 #[test]
-fn a_digest_tells_what_differs_and_minds_no_order() {
+fn a_digest_reports_differences_and_ignores_order() {
     let Some([mut one, mut other]) = two() else { return };
     one.call("SADD set x y z");
     other.call("SADD set z y x");
@@ -96,9 +96,9 @@ fn a_digest_tells_what_differs_and_minds_no_order() {
     one.call("SELECT 7");
     one.call_words(&[b"SET".as_slice(), b"key\xff", b"here"]);
     one.call("SELECT 0");
-    let told = difference(&mut one, &mut other).expect("a key is missing");
+    let report = difference(&mut one, &mut other).expect("a key is missing");
     for part in ["3 keys here, 2 there", r"key\xff in database 7", "string, expires -1: here", "(nothing)"] {
-        assert!(told.contains(part), "no {part:?} in {told}");
+        assert!(report.contains(part), "no {part:?} in {report}");
     }
 }
 
@@ -111,14 +111,14 @@ fn servers_that_differ_fail_the_test() {
 }
 
 #[test]
-fn the_writes_make_sense_and_reach_all_types() {
+fn the_write_load_is_mostly_valid_and_covers_all_types() {
     let Some([mut node, _]) = two() else { return };
     let writes = WriteLoad { seed: seed(), keys: 2_000, writers: 2, commands: 20_000 };
     writes.fill(&node);
     node.check("CONFIG RESETSTAT", "OK");
     let tally = writes.run(&node);
     assert!(!tally.is_broken && tally.commands > 15_000, "{tally:?}");
-    // Refused are wrong types, missing groups and the like.
+    // Wrong types, missing groups and the like cause errors.
     assert!(tally.refused * 5 < tally.commands, "{tally:?}");
     let info = node.text("INFO commandstats");
     for name in ["spop", "xclaim", "xautoclaim", "blpop", "bzmpop", "restore", "swapdb", "exec", "geosearchstore"] {
@@ -126,7 +126,7 @@ fn the_writes_make_sense_and_reach_all_types() {
     }
 }
 
-/// A server that sends `bytes` to whoever connects and then waits for the end.
+/// A server that sends `bytes` bytes to each client and waits for it to close.
 fn sender(bytes: usize) -> std::net::SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
     let address = listener.local_addr().expect("a listening socket has an address");
@@ -152,7 +152,7 @@ fn read_all(link: &FaultProxy) -> usize {
 }
 
 #[test]
-fn a_link_is_cut_after_exactly_so_many_bytes() {
+fn the_proxy_cuts_at_the_exact_byte() {
     let link = FaultProxy::to(sender(200_000));
     for bytes in [1, 1_000, 16 << 10, 150_001] {
         link.cut_after(bytes as u64);
@@ -169,13 +169,13 @@ fn a_link_that_stalls_loses_nothing() {
     link.stall_after(5_000);
     let mut socket = TcpStream::connect(link.address()).expect("a link listens");
     let mut seen = vec![0; 5_000];
-    socket.read_exact(&mut seen).expect("so much passes");
+    socket.read_exact(&mut seen).expect("the first bytes pass");
     wait_until("it stalls", || !link.is_waiting());
-    socket.set_nonblocking(true).expect("a socket can be made so");
+    socket.set_nonblocking(true).expect("the blocking mode can be set");
     assert!(socket.read(&mut [0]).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock));
     assert_eq!(link.open_connections(), 1);
     link.mend();
-    socket.set_nonblocking(false).expect("a socket can be made so");
+    socket.set_nonblocking(false).expect("the blocking mode can be set");
     let mut rest = vec![0; 95_000];
     socket.read_exact(&mut rest).expect("the rest passes");
     assert_eq!(link.passed(), 100_000);
@@ -184,7 +184,7 @@ fn a_link_that_stalls_loses_nothing() {
 }
 
 #[test]
-fn a_link_refuses_until_it_is_mended_and_leads_elsewhere() {
+fn the_proxy_refuses_until_mended_and_can_be_redirected() {
     let link = FaultProxy::to(sender(10));
     link.refuse();
     assert_eq!(read_all(&link), 0);

@@ -1,9 +1,9 @@
-//! What Valkey has and Redis 7.0 has not, between Larder and a Valkey. Without a Valkey the tests are skipped, with a note.
+//! Replication of Valkey features that Redis 7.0 lacks. Without Valkey the tests are skipped, with a note.
 
 use larder_tests::chain::{ReplicationPair, ServerKind, follow, settle};
 use larder_tests::{Node, wait_until};
 
-/// Either follows the other.
+/// Both directions of replication.
 const BOTH: [[ServerKind; 2]; 2] = [[ServerKind::Valkey, ServerKind::Larder], [ServerKind::Larder, ServerKind::Valkey]];
 
 /// More fields than a hash in its small form has.
@@ -33,9 +33,9 @@ pub fn put_hashes(server: &mut Node) {
 #[track_caller]
 pub fn check_hashes(primary: &mut Node, replica: &mut Node, keys: &[&str]) {
     for key in keys {
-        let told = primary.call(&format!("HKEYS {key}"));
+        let reply = primary.call(&format!("HKEYS {key}"));
         let fields: Vec<_> =
-            told.as_slice().expect("HKEYS answers an array").iter().map(larder_tests::render).collect();
+            reply.as_slice().expect("HKEYS returns an array").iter().map(larder_tests::render).collect();
         for line in [
             format!("HLEN {key}"),
             format!("PEXPIRETIME {key}"),
@@ -48,7 +48,7 @@ pub fn check_hashes(primary: &mut Node, replica: &mut Node, keys: &[&str]) {
     }
 }
 
-/// Expects Larder to have understood all that its primary said.
+/// Expects no replication errors in the logs.
 #[track_caller]
 fn check_understood(nodes: [&Node; 2]) {
     for node in nodes {
@@ -59,7 +59,7 @@ fn check_understood(nodes: [&Node; 2]) {
 }
 
 #[test]
-fn fields_that_expire_come_with_all_data() {
+fn field_ttls_survive_a_full_resync() {
     for [first, second] in BOTH {
         let Some(mut primary) = first.start(&[]) else { return };
         put_hashes(&mut primary);
@@ -68,14 +68,14 @@ fn fields_that_expire_come_with_all_data() {
         settle(&mut [&mut primary, &mut replica]);
         check_hashes(&mut primary, &mut replica, &["some", "all", "none", "large"]);
         primary.check("HPEXPIRE some 1 FIELDS 1 b", "[1]");
-        wait_until("the replica is told that a field is over", || replica.int("HLEN some") == 2);
+        wait_until("the expired field is deleted on the replica", || replica.int("HLEN some") == 2);
     }
 }
 
 #[test]
-fn fields_that_expire_come_in_the_stream() {
-    for makes in BOTH {
-        let Some(mut pair) = ReplicationPair::start(makes, &[]) else { return };
+fn field_ttls_are_replicated_in_the_stream() {
+    for kinds in BOTH {
+        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
         put_hashes(&mut pair.primary);
         for line in [
             "HSETEX some PX 100000 FIELDS 2 d 4 e 5",
@@ -97,7 +97,7 @@ fn fields_that_expire_come_in_the_stream() {
         pair.settle();
         check_hashes(&mut pair.primary, &mut pair.replica, &["some", "all", "none", "large", "copy", "renamed"]);
         pair.primary.check("HPEXPIRE some 1 FIELDS 2 d e", "[1, 1]");
-        wait_until("the replica is told that fields are over", || pair.replica.int("HLEN some") == 2);
+        wait_until("the expired fields are deleted on the replica", || pair.replica.int("HLEN some") == 2);
         pair.settle();
         check_understood([&pair.primary, &pair.replica]);
     }
@@ -108,18 +108,18 @@ fn a_hash_that_is_restored_keeps_its_fields_expiries() {
     for [first, second] in BOTH {
         let Some(mut pair) = ReplicationPair::start([first, second], &[]) else { return };
         // As each of the two dumps it.
-        for make in [first, second] {
-            let Some(mut other) = make.start(&[]) else { return };
+        for kind in [first, second] {
+            let Some(mut other) = kind.start(&[]) else { return };
             put_hashes(&mut other);
             for key in ["some", "all", "none", "large"] {
                 let payload = other.call(&format!("DUMP {key}"));
-                let payload = payload.as_bytes().expect("DUMP answers a text");
+                let payload = payload.as_bytes().expect("DUMP returns a string");
                 let words = [b"RESTORE", key.as_bytes(), b"9000000000000", payload, b"REPLACE", b"ABSTTL"];
                 let reply = pair.primary.call_words(&words);
                 let reply = larder_tests::render(&reply);
                 // A Valkey reads no fields that expire in the form of Redis.
-                let is_foreign = pair.primary.info("valkey_version").is_some() && make == ServerKind::Larder;
-                assert!(reply == "OK" || is_foreign && key != "none", "{key} of {make:?}: {reply}");
+                let is_foreign = pair.primary.info("valkey_version").is_some() && kind == ServerKind::Larder;
+                assert!(reply == "OK" || is_foreign && key != "none", "{key} of {kind:?}: {reply}");
             }
             pair.settle();
             for key in ["some", "all", "none", "large"] {
@@ -134,8 +134,8 @@ fn a_hash_that_is_restored_keeps_its_fields_expiries() {
 
 #[test]
 fn new_forms_of_commands_mean_the_same_on_both_sides() {
-    for makes in BOTH {
-        let Some(mut pair) = ReplicationPair::start(makes, &[]) else { return };
+    for kinds in BOTH {
+        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
         for line in [
             "SET k v",
             "SET k w IFEQ v EX 100",
@@ -164,7 +164,7 @@ fn new_forms_of_commands_mean_the_same_on_both_sides() {
 }
 
 #[test]
-fn what_a_polygon_holds_is_stored_on_both_sides() {
+fn a_stored_polygon_search_is_replicated() {
     let Some(mut pair) = ReplicationPair::start([ServerKind::Valkey, ServerKind::Larder], &[]) else { return };
     pair.primary.check("GEOADD geo 13.361389 38.115556 Palermo 15.087269 37.502669 Catania 2.35 48.85 Paris", "3");
     pair.primary.check("GEOSEARCHSTORE near geo BYPOLYGON 4 12 37 12 40 16 40 16 37", "2");
@@ -174,7 +174,7 @@ fn what_a_polygon_holds_is_stored_on_both_sides() {
 }
 
 #[test]
-fn scripts_and_functions_of_a_primary_lead_to_what_they_have_done() {
+fn effects_of_scripts_and_functions_are_replicated() {
     let Some(mut pair) = ReplicationPair::start([ServerKind::Valkey, ServerKind::Larder], &[]) else { return };
     pair.primary.check("EVAL \"return server.call('hsetex', 'h', 'ex', 100, 'fields', 1, 'a', 'b')\" 0", "1");
     load(&mut pair.primary, "one");
@@ -200,7 +200,7 @@ fn replicated_libraries(larder: &Node) -> Option<String> {
     follow(&mut last, larder.address());
     wait_until("the last is linked", || last.info("master_link_status").as_deref() == Some("up"));
     let reply = last.call("FUNCTION LIST");
-    let libraries = reply.as_slice().expect("FUNCTION LIST answers an array").iter();
+    let libraries = reply.as_slice().expect("FUNCTION LIST returns an array").iter();
     let mut names: Vec<_> =
         libraries.map(|library| larder_tests::render(&library.as_slice().expect("it has fields")[1])).collect();
     names.sort();
@@ -208,13 +208,13 @@ fn replicated_libraries(larder: &Node) -> Option<String> {
 }
 
 #[test]
-fn libraries_of_functions_are_handed_on() {
+fn function_libraries_reach_sub_replicas() {
     let Some(mut primary) = ServerKind::Valkey.start(&[]) else { return };
     load(&mut primary, "one");
     let Some(mut larder) = ServerKind::Larder.start(&[]) else { return };
     follow(&mut larder, primary.address());
     settle(&mut [&mut primary, &mut larder]);
-    // With all data, and then in the stream.
+    // By full resync, and then in the stream.
     assert_eq!(replicated_libraries(&larder).as_deref(), Some("one"));
     load(&mut primary, "two");
     load(&mut primary, "one");
@@ -228,7 +228,7 @@ fn libraries_of_functions_are_handed_on() {
     settle(&mut [&mut primary, &mut larder]);
     assert_eq!(replicated_libraries(&larder).as_deref(), Some(""));
     load(&mut primary, "three");
-    let dump = dump.as_bytes().expect("FUNCTION DUMP answers a text");
+    let dump = dump.as_bytes().expect("FUNCTION DUMP returns a string");
     let restored = primary.call_words(&[b"FUNCTION", b"RESTORE".as_slice(), dump, b"APPEND"]);
     assert_eq!(larder_tests::render(&restored), "OK");
     settle(&mut [&mut primary, &mut larder]);
@@ -238,8 +238,8 @@ fn libraries_of_functions_are_handed_on() {
 
 #[test]
 fn a_primary_may_hand_its_place_over_to_its_replica() {
-    for make in [ServerKind::Valkey, ServerKind::Redis] {
-        let Some(pair) = ReplicationPair::start([make, ServerKind::Larder], &[]) else { continue };
+    for kind in [ServerKind::Valkey, ServerKind::Redis] {
+        let Some(pair) = ReplicationPair::start([kind, ServerKind::Larder], &[]) else { continue };
         hand_over(pair);
     }
 }
@@ -247,22 +247,22 @@ fn a_primary_may_hand_its_place_over_to_its_replica() {
 fn hand_over(mut pair: ReplicationPair) {
     pair.primary.check("SET k v", "OK");
     pair.settle();
-    // Not through the relay: it is to reach the replica where that says it is.
+    // Bypass the proxy: FAILOVER needs the address that the replica announces.
     let (host, port) = (pair.replica.address().ip(), pair.replica.address().port());
     pair.primary.check(&format!("FAILOVER TO {host} {port} TIMEOUT 9000"), "OK");
-    wait_until("the replica leads", || pair.replica.info("role").as_deref() == Some("master"));
-    wait_until("who led follows", || pair.primary.info("master_link_status").as_deref() == Some("up"));
+    wait_until("the replica is promoted", || pair.replica.info("role").as_deref() == Some("master"));
+    wait_until("the old primary is a replica", || pair.primary.info("master_link_status").as_deref() == Some("up"));
     pair.replica.check("SET k w", "OK");
     settle(&mut [&mut pair.replica, &mut pair.primary]);
     pair.primary.check("GET k", "w");
-    assert_eq!(pair.replica.info_number("sync_full"), 0, "it goes on where it was");
+    assert_eq!(pair.replica.info_number("sync_full"), 0, "no full resync is needed");
 }
 
 #[test]
-fn a_valkey_that_would_use_two_links_makes_do_with_one() {
-    for makes in BOTH {
-        let Some(mut primary) = makes[0].start(&[]) else { return };
-        let Some(mut replica) = makes[1].start(&[]) else { return };
+fn dual_channel_replication_falls_back_to_one_link() {
+    for kinds in BOTH {
+        let Some(mut primary) = kinds[0].start(&[]) else { return };
+        let Some(mut replica) = kinds[1].start(&[]) else { return };
         for node in [&mut primary, &mut replica] {
             if node.info("valkey_version").is_some() {
                 node.check("CONFIG SET dual-channel-replication-enabled yes", "OK");

@@ -1,4 +1,4 @@
-//! What is done to nodes, and how it is undone.
+//! Faults: how each is injected and undone.
 
 use crate::service::{Service, data_folder};
 use larder_tests::random::Random;
@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::{fs, io};
 
-/// Descriptors that a node is left beside those that it uses, and connections that want some.
+/// The spare descriptors that a node keeps, and the connections that compete for them.
 const DESCRIPTORS_LEFT: usize = 4;
 const CONNECTIONS: usize = 20;
 
@@ -28,7 +28,7 @@ pub enum Kind {
     TakeDescriptors,
 }
 
-/// All kinds, each with how often it comes beside the others.
+/// All kinds, with their relative weights.
 const KINDS: &[(Kind, usize)] = &[
     (Kind::Kill, 3),
     (Kind::Empty, 2),
@@ -51,7 +51,7 @@ impl Kind {
         kinds[random.below(kinds.len())]
     }
 
-    /// Whether the node loses what it holds in memory. The others have to have that.
+    /// Whether the node loses its in-memory data, so that another node needs a copy.
     pub fn loses_data(self) -> bool {
         matches!(self, Kind::Kill | Kind::Empty)
     }
@@ -62,7 +62,7 @@ impl Kind {
 pub struct Fault {
     pub kind: Kind,
     pub node: usize,
-    /// What ends with the fault by itself.
+    /// Undoes the fault when dropped.
     _held: FaultGuard,
 }
 
@@ -88,7 +88,7 @@ impl Fault {
             Kind::SlowDown => held = FaultGuard::Slow { _process: SlowProcess::new(service.nodes().process_id(node)) },
             Kind::FillDisk => service.disks()[node].fill(),
             Kind::TakeDescriptors => {
-                // One that is still starting rightly gives up.
+                // Wait for startup: a starting node exits if it lacks descriptors.
                 service.nodes().client(node).text("PING");
                 let limit = FewDescriptors::leave(service.nodes().process_id(node), DESCRIPTORS_LEFT)?;
                 let address = service.nodes().address(node);

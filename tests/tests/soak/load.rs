@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 /// Between two writes of one client, so that the nodes have time for each other.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// What one client was told, and the longest time that it has waited for an answer.
+/// One client's write histories and its longest wait for a reply.
 #[derive(Debug)]
 pub struct Written {
     pub histories: Vec<WriteHistory>,
@@ -29,13 +29,13 @@ pub struct Wait {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Connections {
     Kept,
-    /// For each write there is a new one: that is how it is seen whether nodes take any.
+    /// A new connection for each write, which shows whether nodes still accept any.
     New,
 }
 
 /// Appends to each key in turn until `is_over`. Counts what is acknowledged.
 pub fn write(
-    mut guide: ClusterClient,
+    mut router: ClusterClient,
     connections: Connections,
     keys: Vec<String>,
     is_over: &AtomicBool,
@@ -46,10 +46,10 @@ pub fn write(
     while !is_over.load(Relaxed) {
         for history in &mut histories {
             if connections == Connections::New {
-                guide.disconnect();
+                router.disconnect();
             }
             let begin = Instant::now();
-            acknowledged.fetch_add(usize::from(history.append(&mut guide)), Relaxed);
+            acknowledged.fetch_add(usize::from(history.append(&mut router)), Relaxed);
             let time = begin.elapsed();
             if time > longest.time {
                 longest = Wait { time, key: history.key.clone(), begin: Some(begin) };

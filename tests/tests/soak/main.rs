@@ -1,4 +1,4 @@
-//! Faults at random for as long as is wished for, while clients write at `quorum`: by this a release is judged.
+//! The release soak test: random faults for a configurable time, while clients write at `quorum`.
 //!
 //! ```sh
 //! LARDER_TEST_SECONDS=1200 cargo test -p larder-tests --test soak -- --nocapture
@@ -15,7 +15,7 @@
 //! | Variable | |
 //! |---|---|
 //! | `LARDER_TEST_SECONDS` | how long it takes; 30 with `LARDER_TEST_LONG=1`, and otherwise one round of each half |
-//! | `LARDER_TEST_SEED` | chooses the same faults again; every seed is printed. What happens at the same time differs all the same |
+//! | `LARDER_TEST_SEED` | chooses the same faults again; every seed is printed. Timing still varies |
 //! | `LARDER_TEST_EMPTIED` | 1 or 0: whether nodes of a cluster lose their files, too |
 //!
 //! A failure prints the seed, what was done to which node and when, and the end of each node's log.

@@ -1,4 +1,4 @@
-//! The two ways in which nodes hold data together: a primary with replicas, and a cluster.
+//! The two deployments under test: a primary with replicas, and a cluster.
 
 use larder_tests::cluster::{Cluster, ClusterClient, NodeLine};
 use larder_tests::random::setting;
@@ -6,13 +6,13 @@ use larder_tests::small_disk::SmallDisk;
 use larder_tests::{Client, wait_long};
 use std::time::Duration;
 
-/// How long it may take until all is well once all faults have ended.
+/// How long recovery may take after all faults have ended.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// KiB of a node's disk, of which its data takes little.
 const DISK_KIB: usize = 8 << 10;
 
-/// Nodes that hold data together, so that one of each shard may lose what it has.
+/// A replicated deployment in which one node per shard may lose its data.
 pub trait Service {
     fn nodes(&self) -> &Cluster;
 
@@ -27,7 +27,7 @@ pub trait Service {
     /// The nodes of each shard, the primary first.
     fn shards(&self) -> Vec<Vec<usize>>;
 
-    /// Does what has to be done when a node was killed so that others go on.
+    /// Fails over after a node was killed, unless that is automatic.
     fn replace(&mut self, killed: usize);
 
     /// Starts a node that was killed.
@@ -59,10 +59,10 @@ pub fn data_folder(nodes: &Cluster, node: usize) -> std::path::PathBuf {
     nodes.data(node).join("data")
 }
 
-/// Nodes save all the time, as they do unless told otherwise, so that a full disk matters.
+/// Nodes save constantly, so that a full disk matters.
 const SAVES: (&str, &str) = ("--save", "1 1");
 
-/// A primary and its replicas outside a cluster. Another takes the primary's place when an operator says so.
+/// A primary and its replicas outside a cluster, with manual failover.
 pub struct Replicated {
     disks: Vec<SmallDisk>,
     nodes: Cluster,
@@ -92,16 +92,16 @@ impl Replicated {
         format!("{} {}", address.ip(), address.port())
     }
 
-    /// What is still to come until the primary has all of its replicas.
-    fn lack(&self) -> Option<String> {
+    /// Describes a replication link that is not up yet, if there is one.
+    fn missing_link(&self) -> Option<String> {
         let primary = Replication::of(&mut self.nodes.client(self.primary));
         let online = (0..REPLICAS).filter_map(|number| primary.field(&format!("slave{number}")));
         if online.filter(|line| line.contains("state=online")).count() < REPLICAS {
-            return Some(format!("the primary has not all replicas: {}", primary.0));
+            return Some(format!("the primary lacks replicas: {}", primary.0));
         }
         self.replicas().find_map(|replica| {
-            let told = Replication::of(&mut self.nodes.client(replica));
-            (told.field("master_link_status") != Some("up")).then(|| format!("{replica} has no link: {}", told.0))
+            let info = Replication::of(&mut self.nodes.client(replica));
+            (info.field("master_link_status") != Some("up")).then(|| format!("{replica} has no link: {}", info.0))
         })
     }
 }
@@ -137,9 +137,9 @@ impl Service for Replicated {
             let mut offset = None;
             // Until then something may still be on its way.
             wait_long(PATIENCE, "a replica has read all that its primary has sent", || {
-                let told = Replication::of(&mut client);
-                offset = told.field("slave_repl_offset").and_then(|offset| offset.parse::<u64>().ok());
-                (told.field("master_link_status") == Some("down"), told.0)
+                let info = Replication::of(&mut client);
+                offset = info.field("slave_repl_offset").and_then(|offset| offset.parse::<u64>().ok());
+                (info.field("master_link_status") == Some("down"), info.0)
             });
             offset
         };
@@ -160,8 +160,8 @@ impl Service for Replicated {
 
     fn wait_until_whole(&self) {
         wait_long(PATIENCE, "the primary has its replicas", || {
-            let lack = self.lack();
-            (lack.is_none(), lack.unwrap_or_default())
+            let missing_link = self.missing_link();
+            (missing_link.is_none(), missing_link.unwrap_or_default())
         });
     }
 
@@ -170,7 +170,7 @@ impl Service for Replicated {
     }
 }
 
-/// What a node says of its replication.
+/// A node's `INFO replication`.
 struct Replication(String);
 
 impl Replication {
@@ -184,7 +184,7 @@ impl Replication {
     }
 }
 
-/// A cluster of three shards with one replica each, which helps itself.
+/// A cluster of three shards with one replica each, and automatic failover.
 pub struct Clustered {
     disks: Vec<SmallDisk>,
     nodes: Cluster,

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 const WRITERS: usize = 3;
 
-/// Of each writer in each round. Lists stay short that way.
+/// Keys per writer and round. New keys in each round keep the lists short.
 const KEYS: usize = 4;
 
 /// Writes that are waited for when nothing is wrong, and how long that may take.
@@ -24,10 +24,10 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// How long any client may wait for an answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// When a client gives a connection up: later, so that it is seen.
+/// The clients' timeout. It exceeds `ANSWER_MAX`, so that a violation shows.
 const TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How long a fault lasts, in milliseconds. A node that stands still answers nobody meanwhile.
+/// How long a fault lasts, in milliseconds. A paused node replies to no client for that long.
 const LASTS_MIN: usize = 100;
 const LASTS_MAX: usize = 2500;
 
@@ -36,11 +36,11 @@ pub struct Soak<S: Service> {
     seed: u64,
     random: Random,
     begin: Instant,
-    /// What was done and found, with the time.
+    /// A timestamped log of faults and results.
     events: Vec<String>,
-    /// Those that last.
+    /// The active faults.
     faults: Vec<Fault>,
-    /// The nodes of each shard when all was well, the primary first.
+    /// The last healthy topology: each shard's nodes, the primary first.
     shards: Vec<Vec<usize>>,
     /// What was written in each round.
     rounds: Vec<Vec<WriteHistory>>,
@@ -55,9 +55,9 @@ impl<S: Service> Soak<S> {
         Self { seed, random, begin, events, faults, shards, rounds, service }
     }
 
-    /// Plays rounds until this time has passed.
+    /// Runs rounds for the given time.
     pub fn run(mut self, time: Duration) {
-        self.mend();
+        self.recover();
         // The time that the nodes took to start does not count.
         self.begin = Instant::now();
         while self.rounds.is_empty() || self.begin.elapsed() < time {
@@ -73,7 +73,7 @@ impl<S: Service> Soak<S> {
         self.events.push(event);
     }
 
-    /// Has clients write during some faults, and looks back when all is well again.
+    /// Runs writers through some faults, and checks their histories after recovery.
     fn round(&mut self) {
         let round = self.rounds.len();
         let (is_over, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
@@ -81,18 +81,18 @@ impl<S: Service> Soak<S> {
             let _end = SetOnDrop(&is_over);
             let (is_over, acknowledged) = (&is_over, &acknowledged);
             let writer = |writer: usize| {
-                let guide = self.service.nodes().guide().waiting(TIMEOUT).at_quorum();
+                let router = self.service.nodes().guide().waiting(TIMEOUT).at_quorum();
                 let keys = (0..KEYS).map(|key| format!("list {round} {writer} {key}")).collect();
                 let connections = if writer == 0 { Connections::New } else { Connections::Kept };
-                scope.spawn(move || write(guide, connections, keys, is_over, acknowledged))
+                scope.spawn(move || write(router, connections, keys, is_over, acknowledged))
             };
             let writers: Vec<_> = (0..WRITERS).map(writer).collect();
-            wait_for_writes(acknowledged, "before anything is wrong");
+            wait_for_writes(acknowledged, "before the faults");
             for _ in 0..1 + self.random.below(3) {
                 self.fault();
             }
-            self.mend();
-            wait_for_writes(acknowledged, "when nothing is wrong any longer");
+            self.recover();
+            wait_for_writes(acknowledged, "after recovery");
             is_over.store(true, Relaxed);
             writers.into_iter().map(|writer| writer.join().expect("a writer does not fail")).collect()
         });
@@ -110,17 +110,17 @@ impl<S: Service> Soak<S> {
         format!("the longest wait for an answer was {:.1?}, from {begin:.1} s on, for {}", longest.time, longest.key)
     }
 
-    /// Expects all that was acknowledged in a round to be there. Returns how many writes that are.
+    /// Checks that all acknowledged writes of a round are present, and returns their number.
     fn check(&self, round: usize) -> usize {
         let [acknowledged, _, _] = check_histories(&mut self.service.reader(), &self.rounds[round]);
         acknowledged
     }
 
-    /// Has one fault last for some time, and sometimes until others have come on top of it.
+    /// Injects one fault for a random time. It sometimes stays active during the next ones.
     fn fault(&mut self) {
         let kind = Kind::any(&mut self.random, &self.service);
         if kind.loses_data() {
-            self.mend();
+            self.recover();
         }
         let node = self.node_for(kind);
         let lasts = Duration::from_millis((LASTS_MIN + self.random.below(LASTS_MAX - LASTS_MIN)) as u64);
@@ -139,7 +139,7 @@ impl<S: Service> Soak<S> {
         self.end_faults(|fault| fault.kind == Kind::Stop || !others_follow);
     }
 
-    /// A node for this kind of fault. Primaries are of more interest, but for those that are slow.
+    /// Picks a node for a fault, biased towards primaries. Only replicas are slowed down.
     fn node_for(&mut self, kind: Kind) -> usize {
         let shard = self.random.below(self.shards.len());
         let replica = 1 + self.random.below(self.shards[shard].len() - 1);
@@ -154,11 +154,11 @@ impl<S: Service> Soak<S> {
         over.into_iter().for_each(|fault| fault.end(&mut self.service));
     }
 
-    /// Ends all faults, and waits until all is well.
-    fn mend(&mut self) {
+    /// Ends all faults and waits for recovery.
+    fn recover(&mut self) {
         self.end_faults(|_| true);
         for node in self.shards.iter().flatten() {
-            assert!(!self.service.nodes_mut().has_left(*node), "node {node} has left by itself");
+            assert!(!self.service.nodes_mut().has_left(*node), "node {node} exited unexpectedly");
         }
         self.service.wait_until_whole();
         self.shards = self.service.shards();
@@ -167,7 +167,7 @@ impl<S: Service> Soak<S> {
 
 fn wait_for_writes(acknowledged: &AtomicUsize, when: &str) {
     let enough = acknowledged.load(Relaxed) + WRITES;
-    wait_long(PATIENCE, &format!("writes go on {when}"), || {
+    wait_long(PATIENCE, &format!("writes succeed {when}"), || {
         let done = acknowledged.load(Relaxed);
         (done >= enough, format!("{done} of {enough} are acknowledged"))
     });

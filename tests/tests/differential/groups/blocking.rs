@@ -1,4 +1,4 @@
-//! Calls that wait until another connection brings what they want, or for a short time, or until they are woken.
+//! Blocking commands, which end with a write, a timeout or CLIENT UNBLOCK.
 
 use super::Group;
 
@@ -6,7 +6,7 @@ pub const GROUP: Group = Group {
     name: "blocking",
     waiting: &[
         (10, "BLPOP|BRPOP QLIST+ SECONDS"),
-        // What is moved to a list that somebody waits for who also waits for this one goes another way since 7.2.
+        // Since 7.2, the result differs if a client is blocked on both the source and the destination.
         (6, "BLMOVE QLIST LKEY LEFT|RIGHT LEFT|RIGHT SECONDS"),
         (4, "BRPOPLPUSH QLIST LKEY SECONDS"),
         (6, "BLMPOP SECONDS QLISTS LEFT|RIGHT (COUNT FEW)?"),
@@ -27,7 +27,7 @@ pub const GROUP: Group = Group {
         (2, "XGROUP DESTROY QSTREAM TEAM"),
         (3, "RENAME|COPY LKEY QLIST"),
         (3, "RENAME|COPY ZKEY QZSET"),
-        // No stream is brought under a name that is waited for: if it is empty, it ends the wait before 7.2.
+        // No stream is renamed to an awaited key: before 7.2, an empty one unblocks the client.
         (2, "LMOVE LKEY QLIST LEFT|RIGHT LEFT|RIGHT"),
         (2, "LINSERT QLIST BEFORE MEMBER MEMBER"),
         (2, "ZUNIONSTORE QZSET 1 ZKEY"),
@@ -35,8 +35,8 @@ pub const GROUP: Group = Group {
         (2, "SET QSTREAM VALUE"),
         (2, "SORT nl1 STORE QLIST"),
         (2, "RESTORE QLIST|QZSET 0 PAYLOAD REPLACE"),
-        // Of several keys that come at once, who waits for them is served from the first since 7.2, and from the one that was
-        // written first before: so these are about one key each.
+        // If several keys become ready at once, 7.2 serves the first in the command and 7.0 the first written. So each
+        // of these writes one key.
         (3, "MULTI ; RPUSH q1 MEMBER+ ; LPUSH q1 MEMBER ; EXEC"),
         (3, "MULTI ; RPUSH q2 MEMBER+ ; LPUSH q2 MEMBER ; EXEC"),
         (4, "MULTI ; RPUSH QLIST MEMBER ; DEL QLIST ; EXEC"),
@@ -44,7 +44,7 @@ pub const GROUP: Group = Group {
         (4, "MULTI ; ZADD QZSET 1 a 2 b ; ZREM QZSET a ; EXEC"),
         (3, "MULTI ; XADD qx2 XID a b ; XADD qx2 XID c d ; EXEC"),
         (3, "MULTI ; BLPOP q1 q2 0 ; XREAD BLOCK 0 STREAMS qx1 $ ; BZPOPMIN qz1 0 ; EXEC"),
-        // Of several keys that come with another database, the reference serves any first.
+        // If SWAPDB makes several keys ready, the reference serves them in any order.
         (
             2,
             "SELECT 0 ; DEL q1 q2 qz1 qz2 qx1 qx2 ; SELECT 1 ; DEL q1 q2 qz1 qz2 qx1 qx2 ; RPUSH QLIST MEMBER ; SELECT 0 ; SWAPDB 0 1",

@@ -1,4 +1,4 @@
-//! Keyspace notifications: a connection on each server hears of all events, and what it hears is compared.
+//! Keyspace notifications: one connection per server subscribes to all events, and the messages are compared.
 
 use super::Group;
 

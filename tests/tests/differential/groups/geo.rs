@@ -1,4 +1,4 @@
-//! Places, which are sorted sets.
+//! Geospatial indexes.
 
 use super::Group;
 

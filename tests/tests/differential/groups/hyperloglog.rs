@@ -12,7 +12,7 @@ pub const GROUP: Group = Group {
         (5, "PFCOUNT PKEY+"),
         (6, "PFMERGE PKEY PKEY+"),
         (3, "GET|STRLEN PKEY"),
-        // What a counter that is broken further on makes of each element depends on where its reader stops.
+        // Damage only the start: with damage further in, the result depends on where the decoder stops.
         (2, "SETRANGE PKEY 0 VALUE"),
         (1, "SET PKEY VALUE"),
     ],

@@ -1,7 +1,7 @@
 //! The commands that are tried, in groups of those that work on one kind of value. A group is left out if a server does not
 //! know all of its commands.
 //!
-//! Each command stands in a line from which calls are made:
+//! Calls are generated from templates, one per line:
 //!
 //! | In a line | stands for |
 //! |---|---|
@@ -38,7 +38,7 @@ mod zset;
 use std::collections::BTreeSet;
 use std::env;
 
-/// The share of a line among all, and the line.
+/// A template with its relative weight.
 pub type Line = (u32, &'static str);
 
 /// Commands that are tried together.
@@ -46,9 +46,9 @@ pub struct Group {
     pub name: &'static str,
     /// Calls that are answered at once.
     pub lines: &'static [Line],
-    /// Calls that may wait for what others do.
+    /// Calls that may block.
     pub waiting: &'static [Line],
-    /// What others do meanwhile: several requests of one connection, with `;` between them.
+    /// Writes that may unblock them: requests of one connection, separated by `;`.
     pub feeding: &'static [Line],
     /// Commands that the group needs beside those of its lines.
     pub needs: &'static [&'static str],

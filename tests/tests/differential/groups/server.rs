@@ -1,4 +1,4 @@
-//! What is asked of the node itself.
+//! Server commands.
 
 use super::Group;
 

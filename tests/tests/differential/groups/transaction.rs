@@ -1,4 +1,4 @@
-//! Transactions, which the author of a script keeps short, and watched keys.
+//! Transactions, which the generator keeps short, and watched keys.
 
 use super::Group;
 
@@ -8,7 +8,8 @@ pub const GROUP: Group = Group {
         (40, "!MULTI"),
         (6, "!EXEC"),
         (3, "!DISCARD"),
-        // No bits: a BITFIELD of which all is refused makes the key all the same, and the reference does not tell.
+        // No bitmaps: a BITFIELD whose operations all fail still creates the key, and the reference does not signal
+        // that.
         (20, "WATCH STR|HKEY|LKEY|SKEY|ZKEY|XKEY|PKEY|GKEY+"),
         (4, "UNWATCH"),
         (1, "!EXEC x"),

@@ -1,4 +1,4 @@
-//! Sorted sets. Ranges by member are asked of sets whose scores are all equal: what others answer is left to chance.
+//! Sorted sets. Lexicographic ranges use sets with equal scores, since the result is otherwise unspecified.
 
 use super::Group;
 
