@@ -87,7 +87,7 @@ pub struct BlockedCommand {
     /// When it has to run again although no key has changed, in `Clock::steady_ms`. `u64::MAX` if that is not needed.
     pub(crate) retry_at_ms: AtomicU64,
     pub(crate) timeout_reply: fn(&mut Reply),
-    /// What `CLIENT CACHING` has said about it.
+    /// The `CLIENT CACHING` choice that applies to it.
     pub(crate) caching: Option<bool>,
     /// Locked while a worker runs the command. This lock is taken before those of stripes.
     pub(crate) state: Mutex<BlockedState>,

@@ -23,7 +23,7 @@ pub struct HotKeyOptions {
     pub count: usize,
     /// When the session ends by itself.
     pub duration: Option<Duration>,
-    /// One in so many commands is measured.
+    /// One in this many commands is measured.
     pub sample_ratio: u64,
     /// The slots whose keys are measured; empty for all.
     pub slots: BTreeSet<u16>,

@@ -182,7 +182,7 @@ impl LoadingProgress {
 }
 
 impl Engine {
-    /// Loads a file, and calls `tell` now and then with the progress from 0 to 1 and the number of keys.
+    /// Loads a file, and calls `report_progress` periodically with the progress from 0 to 1 and the number of keys.
     ///
     /// # Errors
     ///

@@ -135,9 +135,9 @@ struct ReplicationState {
     last_aof_epoch: u64,
     ack_waiters: Vec<AckWaiter>,
     quorum_rule: QuorumRule,
-    /// Who must acknowledge the data that a read returns.
+    /// The replicas that must acknowledge the data that a read returns.
     candidates: QuorumRule,
-    /// Who must acknowledge commands that concern the whole cluster.
+    /// The replicas that must acknowledge commands that concern the whole cluster.
     synced: QuorumRule,
     /// The previous primary, if this node was promoted, and the offset up to which it certainly has the stream.
     former_primary: Option<(Id, u64)>,

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_taken_port_says_so() {
+    fn a_port_in_use_is_reported() {
         let first = listen("127.0.0.1:0".parse().unwrap(), 16).unwrap();
         let address = first.local_addr().unwrap();
         let refusal = listen(address, 16).expect_err("the port is taken").to_string();

@@ -638,7 +638,7 @@ impl Arena {
     /// Repeats the size in the last four bytes of a hole, where the next block finds it. In the smallest holes, they
     /// share a word with [`Arena::next`].
     fn set_tail(&mut self, hole: BlockRef, units: usize) {
-        // SAFETY: the hole has so many units, and the arena is borrowed mutably.
+        // SAFETY: the hole has `units` units, and the arena is borrowed mutably.
         unsafe { self.at(hole).as_ptr().cast::<u32>().add(units * 2 - 1).write(units as u32) }
     }
 

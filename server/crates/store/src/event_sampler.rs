@@ -1,6 +1,6 @@
 //! Samples frequent events, so that counting them costs next to nothing.
 //!
-//! A few events are counted exactly. Of the others, one in 128 is sampled and counts as so many. If there are very many,
+//! A few events are counted exactly. Of the others, one in 128 is sampled and counts 128 times. If there are very many,
 //! fewer are sampled, so that the cost has a limit. A thread that skips an event only decrements a number.
 
 use super::policy::lfu::random;

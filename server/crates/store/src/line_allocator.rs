@@ -75,7 +75,7 @@ impl LineAllocator {
         run(number, 0)
     }
 
-    /// The smallest gap with room for so many lines. The untouched end of a segment counts as larger than any gap.
+    /// The smallest gap with room for `count` lines. The untouched end of a segment counts as larger than any gap.
     fn best_fit(&self, count: u32) -> Option<(usize, u32)> {
         let mut best: Option<(u32, usize, u32)> = None;
         for (number, part) in self.segments.iter().enumerate() {
@@ -258,7 +258,7 @@ mod tests {
         for number in 0..200u32 {
             let count = 1 + number * 7 % 11;
             let run = lines.take(count);
-            // SAFETY: the run has so many lines.
+            // SAFETY: the run has `count` lines.
             unsafe { lines.at(run).as_ptr().write_bytes(number as u8, count as usize * LINE_BYTES) };
             live.push((run, count, number as u8));
         }

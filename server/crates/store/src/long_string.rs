@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-/// A value keeps the buffer of its request, without a copy, if it fills at least so many eighths of it.
+/// A value keeps the buffer of its request, without a copy, if it fills at least this many eighths of it.
 const EIGHTHS_MIN: usize = 7;
 
 /// An immutable long string. Clones share the bytes.

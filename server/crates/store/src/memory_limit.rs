@@ -36,7 +36,7 @@ const SLACK_BYTES: RangeInclusive<u64> = 2 << 20..=3 << 20;
 /// The most evictions in one call, so that the caller gets on.
 const EVICTIONS_MAX: usize = 4096;
 
-/// A volatile policy may draw so many keys for each sample, since keys without an expiry do not count.
+/// A volatile policy may draw this many keys for each sample, since keys without an expiry do not count.
 const DRAWS_PER_SAMPLE: u32 = 8;
 
 pub(super) struct MemoryLimit {
@@ -147,7 +147,7 @@ impl MemoryLimit {
         self.is_near_limit_for(key_len + placed.len + placed.external_bytes())
     }
 
-    /// Whether so many bytes might exceed the limit.
+    /// Whether this many bytes might exceed the limit.
     #[inline]
     pub fn is_near_limit_for(&self, bytes: usize) -> bool {
         let limit = self.limit.load(Relaxed);

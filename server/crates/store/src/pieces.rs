@@ -111,7 +111,7 @@ pub(super) fn write(at: NonNull<u8>, next: BlockRef, bytes: &[u8]) {
 /// Writes the value's bytes of a piece, which must be [`PIECE_LEN`].
 pub(super) fn rewrite(at: NonNull<u8>, bytes: &[u8]) {
     assert_eq!(bytes.len(), PIECE_LEN, "a piece is full");
-    // SAFETY: the block has room for so many bytes behind the head of a piece.
+    // SAFETY: the block has room for `PIECE_LEN` bytes behind the head of a piece.
     unsafe { at.as_ptr().add(PIECE_HEAD).copy_from_nonoverlapping(bytes.as_ptr(), PIECE_LEN) };
 }
 
@@ -256,7 +256,7 @@ impl<'a> Iterator for Slices<'a> {
         }
         let at = of.arena.at(self.next);
         self.next = next_prefetched(at, of.arena);
-        // SAFETY: a piece holds so many bytes, and stays as long as the stripe is borrowed.
+        // SAFETY: a piece holds `PIECE_LEN` bytes, and stays as long as the stripe is borrowed.
         Some(unsafe { std::slice::from_raw_parts(at.as_ptr().add(PIECE_HEAD), PIECE_LEN) })
     }
 }
@@ -264,7 +264,7 @@ impl<'a> Iterator for Slices<'a> {
 /// The tail of the value, which is stored in the record.
 fn rest<'a>(at: NonNull<u8>) -> &'a [u8] {
     let len = len(at) % PIECE_LEN;
-    // SAFETY: the record has so many bytes after the reference to the pieces and the length.
+    // SAFETY: the record has `len` bytes after the reference to the pieces and the length.
     unsafe { std::slice::from_raw_parts(parts(at).add(RECORD_HEAD), len) }
 }
 

@@ -184,7 +184,7 @@ pub mod lfu {
         pack(if draw < chance { counter.saturating_add(1) } else { counter }, context.now_ms)
     }
 
-    /// The count to expect after so many accesses in a short time.
+    /// The count to expect after this many accesses in a short time.
     pub fn after(accesses: u64, log_factor: u32) -> u8 {
         // An access adds one with a probability of 1 / (count * factor + 1); this is the integral of that.
         let (accesses, factor) = (accesses as f64, f64::from(log_factor));

@@ -11,7 +11,7 @@ use super::{Store, record};
 /// outstanding cache misses and drops further prefetches. So a batch is not prefetched all at once.
 const GROUP: usize = 8;
 
-/// The next group is prefetched when so many prefetched keys are left.
+/// The next group is prefetched when this many prefetched keys are left.
 const WIDTH: usize = 4;
 
 /// The most keys of one command that are prefetched.

@@ -11,7 +11,7 @@ use std::ops::AddAssign;
 /// The number of prefixes at which the rarer half is dropped.
 const PREFIXES_MAX: usize = 4096;
 
-/// Prefixes are only looked for in so many bytes of a key, and no deeper than this.
+/// Prefixes are only looked for in this many bytes of a key, and no deeper than this.
 const PREFIX_LEN_MAX: usize = 128;
 const DEPTH_MAX: usize = 6;
 

@@ -79,7 +79,7 @@ pub enum NewValue<'a> {
     Object(Box<Object>),
 }
 
-/// When a value was written: Unix time in steps of 16 ms, modulo 2^32 steps. It can tell ages of up to two years.
+/// When a value was written: Unix time in steps of 16 ms, modulo 2^32 steps. It represents ages of up to two years.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteTime(u32);
 
@@ -505,7 +505,7 @@ pub(super) fn copy_reshaped(
     debug_assert_eq!(lengths(header), lengths(self::header(from)), "both headers have the same lengths");
     let (skip_from, skip_to) = (prefix_len(self::header(from)), prefix_len(header));
     set_header(to, header);
-    // SAFETY: both blocks were sized for the same key and value, and for the expiry their headers tell of.
+    // SAFETY: both blocks were sized for the same key and value, and for the expiry their headers declare.
     unsafe {
         if header.has_expiry_word() {
             to.as_ptr().cast::<u64>().add(1).write(new_expiry_word(expiry, date.is_some()));

@@ -231,7 +231,7 @@ pub struct SnapshotStep {
     pub captured: EncodedRecords,
     /// Shared collections, and large values of deleted records.
     pub(super) large: Vec<LargeRecord>,
-    /// A buffer that must be copied block by block before the snapshot goes on.
+    /// A buffer that must be copied block by block before the snapshot continues.
     pub(super) unfinished: Option<BufferCopy>,
 }
 

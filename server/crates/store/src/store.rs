@@ -61,7 +61,7 @@ const NEGATIVES_SHARE: usize = 16;
 /// How often the reaper looks for slabs to turn into huge pages while nothing is to be freed.
 const REAPER_PAUSE: Duration = Duration::from_millis(100);
 
-/// How often free memory that nobody needed is returned to the system.
+/// How often unused free memory is returned to the system.
 const TRIM_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How many segments of a stripe move at a time, under its lock. Each takes about a microsecond.

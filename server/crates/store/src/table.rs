@@ -483,7 +483,7 @@ impl Leaf {
         assert!(count <= RUN_MAX, "a slot holds at most 75 million keys");
         let run = lines.take(count);
         let first = lines.at(run);
-        // SAFETY: the run has so many lines, and all-zero bytes are empty ones.
+        // SAFETY: the run has `count` lines, and all-zero bytes are empty ones.
         unsafe { first.as_ptr().write_bytes(0, count as usize * LINE_BYTES) };
         Leaf { lines: first.cast(), run, keys: 0, count: count as u8, mark: LeafMark::Leaf }
     }
@@ -654,7 +654,7 @@ fn larger(lines: u32) -> u32 {
     if lines < 8 { lines + 1 } else { lines + (1 << (lines.ilog2() - 2)) }
 }
 
-/// The smallest size that holds so many keys.
+/// The smallest size that holds this many keys.
 fn fitting(keys: u32) -> u32 {
     let mut lines = 1;
     while capacity(lines) < keys {

@@ -86,7 +86,7 @@ impl StoreResult {
     }
 }
 
-/// Serves a complete `set` while nobody has to see it: no replica, no subscriber of events, and no rule.
+/// Serves a complete `set` if nothing observes it: no replica, no subscriber of events, and no rule.
 fn set_fast_path(call: &FastCall<'_>, reply: &mut Reply) -> bool {
     let FastCall { engine, context, db, has_observers, has_rules, key, words, .. } = *call;
     if has_observers || has_rules || words.len() != 7 || words.get(2) != b"set" || engine.store.is_over() {

@@ -13,7 +13,7 @@ use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
-/// How long to wait after a failure before the next attempt that nobody has requested.
+/// How long to wait after a failure before the next automatic attempt.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 
 /// How often to check whether another snapshot has ended, or the writer.
@@ -164,7 +164,7 @@ impl Engine {
         }
     }
 
-    /// Makes the writer go on in another file, from the present position of the stream.
+    /// Switches the writer to another file at the current position of the stream.
     fn start_increment(&self, file: &ManifestFile) -> AofPosition {
         let committed_epoch = self.aof.state.lock().committed_epoch;
         let continued = self.aof_position().filter(|position| position.epoch == committed_epoch);
@@ -207,7 +207,7 @@ impl Engine {
         let keeps_replaced = std::mem::take(&mut state.keeps_replaced);
         state.are_known = true;
         drop(state);
-        // Removing large files takes time, and the writer goes on meanwhile.
+        // Removing large files takes time, and the writer continues meanwhile.
         let discarded = folder.discard(&history, keeps_replaced, self.clock.now_ms() / 1000).and_then(|()| {
             let manifest = &mut self.aof.state.lock().manifest;
             manifest.history.clear();

@@ -129,7 +129,7 @@ fn step(engine: &Engine, open: &mut Option<OpenFile>, sleeps: bool, is_ending: b
     })
 }
 
-/// Whether the writer has to go on in another file now.
+/// Whether the writer has to switch to another file now.
 fn is_reached(next: &StartedFile, pending: &PendingWrites) -> bool {
     next.position.epoch == pending.epoch && next.position.offset <= pending.offset && !pending.is_replaced
 }

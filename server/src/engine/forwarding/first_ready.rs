@@ -34,7 +34,7 @@ enum WaitStep {
     Block,
     /// A node gives up an element if it has one. These are the keys of the nodes that follow.
     Take(Vec<Vec<u32>>),
-    /// All nodes wait for data, for so many milliseconds. 0 is forever.
+    /// All nodes wait for data, for this many milliseconds. 0 is forever.
     Await(u64),
     /// The reply is known.
     Finished,

@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// A key is hot if this node forwards so many reads of it within the maximum age of a copy. A copy then saves at least
+/// A key is hot if this node forwards this many reads of it within the maximum age of a copy. A copy saves at least
 /// four of five requests, as it is fetched at most twice in that time.
 pub const HOT_READS_MIN: u64 = 10;
 

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-/// Who must acknowledge a write.
+/// Which replicas must acknowledge a write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum QuorumRule {
     /// Enough replicas to form a majority together with the primary.
@@ -236,7 +236,7 @@ impl Replication {
         (state.has_on_disk(offset, self.aof_synced.load(Relaxed)), state.synced_by(offset))
     }
 
-    /// Whether an offset has the acknowledgements that somebody waits for.
+    /// Whether an offset has the required acknowledgements.
     pub fn is_acked(&self, offset: u64, needed: AcksNeeded) -> bool {
         self.state.lock().is_met(offset, needed, self.aof_synced.load(Relaxed))
     }
@@ -296,7 +296,7 @@ impl Replication {
         self.written_floor.fetch_max(offset, Relaxed);
     }
 
-    /// Sets who must acknowledge writes, reads, and commands that concern the whole cluster.
+    /// Sets which replicas must acknowledge writes, reads, and commands that concern the whole cluster.
     pub fn set_quorum(&self, of: QuorumRule, candidates: QuorumRule, synced: QuorumRule) {
         let mut state = self.state.lock();
         if state.quorum_rule == of && state.candidates == candidates && state.synced == synced {

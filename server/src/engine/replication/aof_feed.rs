@@ -218,7 +218,7 @@ impl Replication {
 
     fn hold_until_synced(&self, session: &mut Session, reply: &Reply) {
         let end = match self.has_aof_failed() {
-            // Reads go on. No new write can be acknowledged.
+            // Reads continue. No new write can be acknowledged.
             true => session.client.last_write_offset.load(Relaxed).min(self.offset()),
             false => self.offset(),
         };

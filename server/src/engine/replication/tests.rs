@@ -579,7 +579,7 @@ fn a_wrong_form_is_detected() {
         (0..4).any(|seed| {
             let mut sequence = RandomSequence::new(seed, StoreOptions::default());
             let (mut replica, mut sent) = (TestClient::replica(), Vec::new());
-            let told = catch_unwind(AssertUnwindSafe(|| {
+            let outcome = catch_unwind(AssertUnwindSafe(|| {
                 for step in 0..1_500 {
                     sequence.step();
                     if step % 40 == 39 {
@@ -587,7 +587,7 @@ fn a_wrong_form_is_detected() {
                     }
                 }
             }));
-            told.is_err()
+            outcome.is_err()
         })
     };
     let missed: Vec<_> = DAMAGED.iter().filter(|spoilt| !is_found(**spoilt)).collect();

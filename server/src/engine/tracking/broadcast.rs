@@ -1,4 +1,4 @@
-//! Broadcasting mode: clients hear of all changes to keys with their prefixes.
+//! Broadcasting mode: clients are notified of all changes to keys with their prefixes.
 //!
 //! As in Redis, a client gets one message for each prefix with all keys that a command has changed, in alphabetical
 //! order. So workers collect the changes of a command. Other threads announce each change at once.

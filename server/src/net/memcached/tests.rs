@@ -262,7 +262,7 @@ fn one_client_gets_the_task_to_load_a_key() {
     other.check("mg a R30 t -> HD t100");
     other.check("mg a R200 t -> HD t100 W");
     client.check("mg a R200 t -> HD t100 Z");
-    // An invalidated value is still there for those who ask for it.
+    // An invalidated value is still there for clients that ask for it.
     client.check("ms a 5|value -> HD");
     client.check("md a I T60 -> HD");
     client.check("get a -> END");

@@ -123,7 +123,7 @@ impl std::fmt::Display for AofFiles {
     }
 }
 
-/// Who has written a snapshot, and when.
+/// The writer and the time of a snapshot.
 struct SnapshotOrigin {
     is_larder: bool,
     /// Since 1970.

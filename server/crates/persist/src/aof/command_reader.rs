@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn an_incomplete_command_is_told_from_the_end() {
+    fn a_truncated_command_is_distinguished_from_a_clean_end() {
         let (first, second) = (encode(&[b"SET", b"a", b"1"]), encode(&[b"SET", b"b", b"2"]));
         for cut in 1..second.len() {
             let mut reader = CommandReader::default();

@@ -228,7 +228,7 @@ fn stats_show_which_keys_take_the_space() {
 fn progress_is_reported_in_bytes() {
     let file = sample();
     let written = Written::new("progress", &file);
-    let mut told = Vec::new();
-    check(&written.0, false, &mut |done, all| told.push((done, all)));
-    assert_eq!(told, [(file.len() as u64, file.len() as u64)]);
+    let mut progress = Vec::new();
+    check(&written.0, false, &mut |done, all| progress.push((done, all)));
+    assert_eq!(progress, [(file.len() as u64, file.len() as u64)]);
 }

@@ -17,7 +17,7 @@ pub enum LoadError {
     Empty,
     /// A value of a type that Larder does not have. RESTORE rejects it, and files skip its key.
     Unsupported(UnsupportedType),
-    /// The type does not exist, or not yet. Nobody knows where such a value ends.
+    /// The type does not exist, or not yet. The length of such a value is unknown.
     UnknownType(u8),
 }
 

@@ -166,12 +166,12 @@ fn unpack_some(call: LuaCall<'_>, limit: i64, from: i64) -> c_int {
     let text = call.text(1);
     let is_all = limit == 0 && from == 0;
     // Redis prints an `int`.
-    let told = from as c_int;
+    let shown_offset = from as c_int;
     if limit < 0 || from < 0 {
-        call.fail(format_args!("Invalid request to unpack with offset of {told} and limit of {}.", text.len()));
+        call.fail(format_args!("Invalid request to unpack with offset of {shown_offset} and limit of {}.", text.len()));
     }
     let Some(rest) = text.get(from as usize..) else {
-        call.fail(format_args!("Start offset {told} greater than input length {}.", text.len()))
+        call.fail(format_args!("Start offset {shown_offset} greater than input length {}.", text.len()))
     };
     if !is_all {
         // A placeholder for the offset.

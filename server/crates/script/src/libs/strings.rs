@@ -37,11 +37,11 @@ fn match_first(call: LuaCall<'_>) -> c_int {
     find_match(call, false)
 }
 
-fn find_match(call: LuaCall<'_>, tells_place: bool) -> c_int {
+fn find_match(call: LuaCall<'_>, returns_position: bool) -> c_int {
     let (text, pattern) = (call.text(1), call.text(2));
     let from = offset(call.integer_or(3, 1), text.len());
     let is_plain = || call.is_true(4) || !until_nul(pattern).iter().any(|byte| b"^$*+?.([%-".contains(byte));
-    if tells_place && is_plain() {
+    if returns_position && is_plain() {
         return match memmem::find(&text[from..], pattern) {
             Some(at) => push_place(call, from + at..from + at + pattern.len()),
             None => push_nothing(call),
@@ -51,7 +51,7 @@ fn find_match(call: LuaCall<'_>, tells_place: bool) -> c_int {
     let mut matcher = PatternMatcher::new(text, pattern, &may_continue);
     match checked(call, matcher.find(from, is_anchored)) {
         None => push_nothing(call),
-        Some(found) if tells_place => {
+        Some(found) if returns_position => {
             push_place(call, found);
             2 + push_captures(call, text, matcher.captures(), None)
         }

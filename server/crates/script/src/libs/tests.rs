@@ -96,7 +96,7 @@ fn libraries_respect_the_memory_limit() {
     ] {
         let error = lua.load(script).eval::<Value>().expect_err("it has no room").to_string();
         assert!(error.contains("not enough memory"), "{script}: {error}");
-        assert_eq!(answer(&lua, "", "cjson.encode({1})"), "'[1]'", "it goes on after: {script}");
+        assert_eq!(answer(&lua, "", "cjson.encode({1})"), "'[1]'", "the interpreter still works after: {script}");
     }
 }
 

@@ -7,7 +7,7 @@ use super::chunk::{Code, HEAD, QueueChunk, SIZES, words_of};
 use super::{QueueEntry, QueuePosition};
 use std::collections::VecDeque;
 
-/// If an age exceeds that of its chunk by more than so many slacks, it cannot be stored precisely enough. Then a new
+/// If an age exceeds that of its chunk by more than this many slacks, it cannot be stored precisely enough. Then a new
 /// chunk begins.
 const SLACKS_MAX: f64 = (1 << 20) as f64;
 const SIZE_MAX: usize = SIZES[SIZES.len() - 1];

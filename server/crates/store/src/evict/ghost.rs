@@ -20,7 +20,7 @@ const TICKS: u64 = 2048;
 const TICKS_MAX: u64 = 3072;
 /// The number of ticks in which the cursor passes all sets.
 const ROUND: u64 = 256;
-/// The intended load: so many of 10 places.
+/// The target load factor, in tenths.
 const LOAD: usize = 8;
 
 // The cursor returns to each entry before its time stamp wraps around.
@@ -127,7 +127,7 @@ impl Ghost {
         self.tables().map(|table| size_of::<GhostTable>() + size_of_val(&*table.sets)).sum()
     }
 
-    /// The bytes that the ghost will take at the first eviction in a stripe with so many records; 0 if it has memory
+    /// The bytes that the ghost will take at the first eviction in a stripe with this many records; 0 if it has memory
     /// already.
     pub fn bytes_reserved(&self, records: usize) -> usize {
         if self.table.is_some() || records == 0 {
@@ -230,7 +230,7 @@ impl GhostTable {
         }
     }
 
-    /// Removes expired entries from the sets that are due for cleaning after so many ticks.
+    /// Removes expired entries from the sets that are due for cleaning after this many ticks.
     fn clean(&mut self, ticks: u64, capacity: u64) {
         self.owed += ticks * self.sets.len() as u64;
         let (sets, now, life) = (self.owed / ROUND, self.now, self.life(capacity));

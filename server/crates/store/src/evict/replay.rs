@@ -8,7 +8,7 @@
 //! A trace is a text file, gzipped or not, with one request in each line: `key [value_bytes]`. Each request is a GET,
 //! and a miss is followed by a SET.
 //!
-//! * `LARDER_COPIES`: interleaves so many copies with distinct keys (default 1).
+//! * `LARDER_COPIES`: interleaves this many copies with distinct keys (default 1).
 //! * `LARDER_SHARES`: the memory limits in percent of all key and value bytes (10).
 //! * `LARDER_OVERHEAD`: the bytes of a record in addition to 16 bytes of key and the value (20).
 //! * `LARDER_META_KV=1`: draws value sizes from [`META_KV`], as for traces without sizes.
@@ -59,7 +59,7 @@ const KEY: u32 = 16;
 enum Victim {
     /// The stripe that is written to.
     Own,
-    /// The stripe with the lowest age among that one and so many random ones.
+    /// The stripe with the lowest age among that one and this many random ones.
     LowestAge(u32),
 }
 

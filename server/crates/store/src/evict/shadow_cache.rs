@@ -9,7 +9,7 @@ use super::load_cost::LoadCost;
 use super::queues::Queues;
 use super::{EvictionDecision, QueueEntry, QueuePosition, QueuedRecord, RecordHash, USES_MAX, uses};
 
-/// The highest load: so many of ten places.
+/// The maximum load factor, in tenths.
 const LOAD: usize = 8;
 /// Places of the smallest table.
 const SIZE_MIN: usize = 64;

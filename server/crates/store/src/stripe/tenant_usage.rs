@@ -205,7 +205,7 @@ impl Stripe {
             seen += found.len();
             for found in found {
                 let place = self.key_place_of(found);
-                // Leaves may merge while the counting goes on. Then a leaf also has keys that were counted before.
+                // Leaves may merge during the recount. Then a leaf also has keys that were counted before.
                 let is_new = table::LeafPosition::of(place.hash) >= leaf;
                 if is_new && !record::cache_meta(self.arena.at(found)).is_uncounted() {
                     self.count_added(place, found);

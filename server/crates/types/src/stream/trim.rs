@@ -82,7 +82,7 @@ impl EntryLog {
         before - self.length
     }
 
-    /// Like [`EntryLog::trim`], but keeps the entries for which `is_removable` returns false, and goes on behind them.
+    /// Like [`EntryLog::trim`], but keeps the entries for which `is_removable` returns false, and continues past them.
     /// Returns the removed entries.
     ///
     /// As in Redis, the trim is exact even if an approximate one is requested, and ends with the first node that has

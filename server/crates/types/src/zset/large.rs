@@ -26,7 +26,7 @@ pub(super) struct LargeZSet {
     origin: MemberOwnership,
 }
 
-/// Who owns the members that the tree refers to.
+/// The owner of the members that the tree refers to.
 enum MemberOwnership {
     /// The members are in the table, or were while they were in the tree.
     Owned(DeferredFree),

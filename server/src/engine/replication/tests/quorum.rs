@@ -32,9 +32,9 @@ impl Shard {
     fn enter(&self, node: Option<Id>) -> u64 {
         let client = self.writer.connect().session.client.clone();
         let node = node.map(|node| (node, 1));
-        let who = ReplicaInfo { client, host: "h".into(), port: 1, never_acks: false, node };
+        let replica_info = ReplicaInfo { client, host: "h".into(), port: 1, never_acks: false, node };
         let shared = &self.writer.node;
-        let number = shared.barrier.run_exclusive(|| shared.attach_for_full_resync(who)).number;
+        let number = shared.barrier.run_exclusive(|| shared.attach_for_full_resync(replica_info)).number;
         shared.replication.set_phase(number, ReplicaPhase::Online);
         number
     }
@@ -318,9 +318,13 @@ fn bytes_in_flight_are_kept_for_a_reconnecting_node() {
         // The next write trims what nobody needs.
         more(&mut shard);
         let client = shard.writer.connect().session.client.clone();
-        let who = |node| ReplicaInfo { client: client.clone(), host: "h".into(), port: 1, never_acks: false, node };
+        let replica_info =
+            |node| ReplicaInfo { client: client.clone(), host: "h".into(), port: 1, never_acks: false, node };
         let history = node.replication.id();
-        assert!(node.replication.attach_partial(who(Some((id(2), 1))), &history, acknowledged).is_some());
-        assert!(node.replication.attach_partial(who(None), &history, 0).is_none(), "it was trimmed all the same");
+        assert!(node.replication.attach_partial(replica_info(Some((id(2), 1))), &history, acknowledged).is_some());
+        assert!(
+            node.replication.attach_partial(replica_info(None), &history, 0).is_none(),
+            "it was trimmed all the same"
+        );
     }
 }

@@ -255,8 +255,8 @@ fn supported_versions_match_those_of_payloads() {
         ("PK\u{3}\u{4}", "this is no RDB file"),
         ("REDIX", "this is no RDB file"),
     ] {
-        let said = refused(&seal(start(magic)));
-        assert!(said.starts_with(expected), "{magic}: {said}");
+        let message = refused(&seal(start(magic)));
+        assert!(message.starts_with(expected), "{magic}: {message}");
     }
     assert_eq!(refused(b""), "the file is empty");
 }
@@ -340,11 +340,11 @@ fn metadata_of_modules_precedes_a_key() {
 #[test]
 fn errors_name_the_position_and_the_key() {
     let damaged = [at_millis(7), b"\x0d\x03foo\x05world".to_vec()].concat();
-    let said = refused(&sealed(&[string_entry("a", "1"), damaged].concat()));
-    assert_eq!(said, "at byte 14: a truncated or inconsistent value (key \"foo\")");
+    let message = refused(&sealed(&[string_entry("a", "1"), damaged].concat()));
+    assert_eq!(message, "at byte 14: a truncated or inconsistent value (key \"foo\")");
     let long = [b"\x01".to_vec(), text(&[0xff; 100]), vec![0x82]].concat();
-    let said = refused(&sealed(&long));
-    assert!(said.contains(r#"(key "\xff\xff"#) && said.ends_with("...)") && said.len() < 400, "{said}");
+    let message = refused(&sealed(&long));
+    assert!(message.contains(r#"(key "\xff\xff"#) && message.ends_with("...)") && message.len() < 400, "{message}");
 }
 
 #[test]

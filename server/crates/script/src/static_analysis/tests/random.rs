@@ -54,13 +54,13 @@ fn scripts_access_no_more_than_predicted() {
         let script = Writer { random: seed, odd: 0, text: String::new() }.script();
         let calls: Option<Vec<Vec<String>>> = run.call(script.as_str()).unwrap_or_default();
         let Some(calls) = calls else { continue };
-        let said = analyze(script.as_bytes(), command);
+        let predicted = analyze(script.as_bytes(), command);
         let reached = calls.iter().map(|words| actual_access(words)).max();
         assert!(
-            reached <= Some(said) || said == ScriptAccess::UnknownCommands,
-            "seed {seed} was said to reach {said:?}, and reached {reached:?}:\n{script}\n{calls:?}"
+            reached <= Some(predicted) || predicted == ScriptAccess::UnknownCommands,
+            "seed {seed} was predicted to reach {predicted:?}, and reached {reached:?}:\n{script}\n{calls:?}"
         );
-        *seen.entry((said, reached)).or_insert(0) += 1;
+        *seen.entry((predicted, reached)).or_insert(0) += 1;
     }
     assert!(
         seen.get(&(ScriptAccess::DeclaredKeys, Some(ScriptAccess::DeclaredKeys))) > Some(&20),
