@@ -62,7 +62,9 @@ pub const BLMOVE: Command = Command {
 fn blmove(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let list_move =
         ListMove { source: args.key()?, destination: args.key()?, from: parse_end(args)?, to: parse_end(args)? };
-    list_move.run_or_block(cx, args.word()?)
+    let side = |end| if end == ListEnd::Head { &b"LEFT"[..] } else { b"RIGHT" };
+    let ListMove { source, destination, from, to } = list_move;
+    list_move.run_or_block(cx, args.word()?, &[b"LMOVE", source.bytes, destination.bytes, side(from), side(to)])
 }
 
 pub const BRPOPLPUSH: Command = Command {
@@ -78,7 +80,7 @@ pub const BRPOPLPUSH: Command = Command {
 
 fn brpoplpush(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let list_move = ListMove { source: args.key()?, destination: args.key()?, from: ListEnd::Tail, to: ListEnd::Head };
-    list_move.run_or_block(cx, args.word()?)
+    list_move.run_or_block(cx, args.word()?, &[b"RPOPLPUSH", list_move.source.bytes, list_move.destination.bytes])
 }
 
 /// The move of one element. Source and destination may be the same list.
@@ -97,11 +99,12 @@ impl ListMove<'_> {
         REPLIED
     }
 
-    fn run_or_block(&self, cx: &mut Ctx<'_>, timeout: &[u8]) -> Outcome {
+    /// `replicated` is the non-blocking variant of the command.
+    fn run_or_block(&self, cx: &mut Ctx<'_>, timeout: &[u8], replicated: &[&[u8]]) -> Outcome {
         let for_ms = parse_timeout_seconds(timeout, cx.now_ms())?;
         let is_behind = cx.has_earlier_waiters::<List>(std::iter::once(self.source), BlockedOn::List);
         if !is_behind && self.move_element(cx)? {
-            self.replicate(cx);
+            cx.replicate(replicated);
             return REPLIED;
         }
         // On a timeout, Redis replies with a null array, although the regular reply is a string.
@@ -114,16 +117,6 @@ impl ListMove<'_> {
             timeout_reply: nothing,
             words: None,
         })
-    }
-
-    /// Replicates the move as its non-blocking variant.
-    fn replicate(&self, cx: &Ctx<'_>) {
-        let side = |end| if end == ListEnd::Head { &b"LEFT"[..] } else { b"RIGHT" };
-        let (source, destination) = (self.source.bytes, self.destination.bytes);
-        match cx.command.name {
-            "BRPOPLPUSH" => cx.replicate(&[b"RPOPLPUSH", source, destination]),
-            _ => cx.replicate(&[b"LMOVE", source, destination, side(self.from), side(self.to)]),
-        }
     }
 
     /// Moves an element and replies with it. Returns `false` if the source is empty.

@@ -5,6 +5,7 @@ use crate::command::table;
 use crate::engine::Engine;
 use crate::engine::aof::AofStart;
 use crate::engine::loading::{SnapshotLoadError, SnapshotLoader};
+use crate::engine::row::Flags;
 use crate::net::replay::CommandReplay;
 use larder_config::Config;
 use larder_persist::aof::command_reader::{AofFormatError, CommandReader};
@@ -251,14 +252,12 @@ impl<'a> AofLoader<'a> {
     ) -> Result<(), AofLoadProblem> {
         let mut commands = Vec::new();
         while let Some(command) = reader.next_command().map_err(AofLoadProblem::Format)? {
-            let is = |name: &str| command.name.eq_ignore_ascii_case(name.as_bytes());
-            if is("MULTI") {
-                *transaction = Some(command.offset);
-            } else if is("EXEC") {
-                *transaction = None;
-            }
-            let is_known = table::find(command.name).or_else(|| table::find_renamed(command.name)).is_some();
-            if is_known || is("FUNCTION") {
+            if let Some(info) = table::find(command.name).or_else(|| table::find_renamed(command.name)) {
+                if info.row.flags.has(Flags::STARTS_TRANSACTION) {
+                    *transaction = Some(command.offset);
+                } else if info.row.flags.has(Flags::ENDS_TRANSACTION) {
+                    *transaction = None;
+                }
                 commands.extend_from_slice(command.bytes);
             } else {
                 self.unknown.count += 1;
