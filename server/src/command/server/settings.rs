@@ -154,11 +154,8 @@ fn system_text(error: &std::io::Error) -> String {
 
 /// Writes the settings to the configuration file.
 pub fn rewrite(engine: &Engine) -> Result<(), ErrorReply> {
-    let users = engine.user_lines().map_err(|name| {
-        ErrorReply::owned(format!(
-            "ERR Rewriting config file: the rules of user '{name}' are not UTF-8 text, so they need an aclfile"
-        ))
-    })?;
+    let users =
+        engine.user_lines().map_err(|error| ErrorReply::owned(format!("ERR Rewriting config file: {error}")))?;
     engine.settings.record_users(users);
     engine.settings.rewrite().map_err(|fault| ErrorReply::owned(fault.to_string()))?;
     engine.rules_written();

@@ -25,6 +25,8 @@ pub enum UserSetupError {
     },
     /// There are both `user` lines and an `aclfile`.
     TwoSources,
+    /// The rules of the user with this name cannot be written to the configuration.
+    NotText(String),
 }
 
 impl fmt::Display for UserSetupError {
@@ -32,6 +34,9 @@ impl fmt::Display for UserSetupError {
         match self {
             UserSetupError::Line { name, error } => write!(f, "user {name}: {error}"),
             UserSetupError::File { path, error } => write!(f, "aclfile {path}: {error}"),
+            UserSetupError::NotText(name) => {
+                write!(f, "the rules of user '{name}' are not UTF-8 text, so they need an aclfile")
+            }
             UserSetupError::TwoSources => {
                 f.write_str("users are in an aclfile or in 'user' lines of the configuration, not in both: move them all to one place")
             }
@@ -212,8 +217,8 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// The name of a user whose rules are not text.
-    pub fn user_lines(&self) -> Result<Vec<UserLine>, String> {
+    /// If the rules of a user are not text.
+    pub fn user_lines(&self) -> Result<Vec<UserLine>, UserSetupError> {
         if self.user_file().is_some() {
             return Ok(Vec::new());
         }
@@ -229,7 +234,8 @@ impl Engine {
                 lines.push(line.clone());
             } else if *user != by_password {
                 let text = String::from_utf8([&user.name, &b" "[..], &user.text()].concat());
-                let text = text.map_err(|_| String::from_utf8_lossy(&user.name).into_owned())?;
+                let text =
+                    text.map_err(|_| UserSetupError::NotText(String::from_utf8_lossy(&user.name).into_owned()))?;
                 lines.extend(UserLine::parse(&text.split(' ').collect::<Vec<_>>()));
             }
         }

@@ -1,6 +1,6 @@
 //! The rules of users, without a node.
 
-use super::{User, Users, parse_users};
+use super::{User, UserFileError, Users, parse_users};
 use crate::command::table::CATALOG;
 use larder_testing::Random;
 
@@ -72,7 +72,9 @@ fn the_text_of_a_user_leads_to_an_equal_one() {
 #[test]
 fn mistakes_in_a_file_are_all_reported() {
     let text = b"user a on +get\nuser b on +nosuch\nfoo\nuser a on\n\n# a comment\n  user c (+get\n";
-    let mistakes = parse_users("f.acl", text, &CATALOG, false).unwrap_err();
+    let Err(UserFileError::Invalid(mistakes)) = parse_users("f.acl", text, &CATALOG, false) else {
+        panic!("it is invalid")
+    };
     assert_eq!(
         mistakes,
         "f.acl:2: Error in applying operation '+nosuch': Unknown command or category name in ACL. f.acl:3 should start with \

@@ -37,7 +37,7 @@ impl std::error::Error for UserFileError {}
 /// [`UserFileError`]
 pub fn read(path: &Path, commands: &CommandCatalog, permits_all_channels: bool) -> Result<Vec<User>, UserFileError> {
     let text = fs::read(path).map_err(UserFileError::Unreadable)?;
-    parse_users(&path.display().to_string(), &text, commands, permits_all_channels).map_err(UserFileError::Invalid)
+    parse_users(&path.display().to_string(), &text, commands, permits_all_channels)
 }
 
 /// Parses the text of a file with this name. The error has all mistakes.
@@ -46,7 +46,7 @@ pub fn parse_users(
     text: &[u8],
     commands: &CommandCatalog,
     permits_all_channels: bool,
-) -> Result<Vec<User>, String> {
+) -> Result<Vec<User>, UserFileError> {
     let mut users: BTreeMap<Box<[u8]>, User> = BTreeMap::new();
     let mut mistakes = String::new();
     for (number, line) in text.split(|&byte| byte == b'\n').enumerate().map(|(index, line)| (index + 1, line)) {
@@ -74,7 +74,7 @@ pub fn parse_users(
             }
         }
     }
-    if mistakes.is_empty() { Ok(users.into_values().collect()) } else { Err(mistakes) }
+    if mistakes.is_empty() { Ok(users.into_values().collect()) } else { Err(UserFileError::Invalid(mistakes)) }
 }
 
 /// Replaces a file atomically, even if the process crashes.
