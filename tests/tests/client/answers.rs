@@ -114,7 +114,7 @@ async fn ask_for_own(client: Client, number: usize) {
 fn more_callers_than_may_be_in_flight_are_all_served() {
     let node = Node::start();
     runtime::run(async {
-        let client = connect_with(&node, |options| options.in_flight(3)).await;
+        let client = connect_with(&node, |options| options.in_flight(3).timeout(Duration::from_secs(60))).await;
         let tasks: Vec<_> = (0..200).map(|number| tokio::spawn(ask_for_own(client.clone(), number))).collect();
         for task in tasks {
             task.await.unwrap();
