@@ -6,6 +6,8 @@
 mod link;
 mod meeting;
 mod reachability;
+#[cfg(all(test, not(miri)))]
+mod tests;
 
 use super::acceptor::{Acceptor, ListeningSocket};
 use super::transport::Transport;
@@ -191,6 +193,8 @@ struct Bus {
     events: Sender<LinkEvent>,
     links: BTreeMap<u64, BusLink>,
     next_link: u64,
+    /// The last link whose handshake began before the node joined or left a cluster.
+    last_outdated_link: u64,
     /// The most recent link to each connected node.
     links_by_node: BTreeMap<Id, u64>,
     /// Nodes and seeds that are being dialed, or that failed recently.
@@ -207,6 +211,7 @@ enum MembershipState {
 }
 
 struct BusLink {
+    direction: LinkDirection,
     peer: PeerIdentity,
     outbox: Sender<Message>,
 }
@@ -265,6 +270,7 @@ impl Bus {
             events,
             links: BTreeMap::new(),
             next_link: 0,
+            last_outdated_link: 0,
             links_by_node: BTreeMap::new(),
             dials: BTreeMap::new(),
             handshakes: 0,
@@ -375,6 +381,10 @@ impl Bus {
 
     fn link_connected(&mut self, link: u64, direction: LinkDirection, peer: PeerIdentity, outbox: Sender<Message>) {
         let queued = self.finish_attempt(direction, Duration::ZERO);
+        if link <= self.last_outdated_link {
+            // Dropping the outbox closes the link.
+            return;
+        }
         if let LinkDirection::ToNode(id) = direction
             && id != peer.node
         {
@@ -389,12 +399,20 @@ impl Bus {
             self.finish_attempt(direction, REDIAL_DELAY);
             return;
         }
-        self.links.insert(link, BusLink { peer, outbox });
+        self.links.insert(link, BusLink { direction, peer, outbox });
         self.links_by_node.insert(peer.node, link);
         if let MembershipState::Joining(attempt) = &mut self.membership {
             attempt.peer_seen(peer.node, peer.cluster);
         }
         queued.into_iter().for_each(|message| self.send(peer.node, message));
+    }
+
+    /// Closes all links, also those that are still in their handshake. A peer knows this node's cluster from the
+    /// handshake alone, so it needs a new one after a change.
+    fn close_links(&mut self) {
+        self.links.clear();
+        self.links_by_node.clear();
+        self.last_outdated_link = self.next_link;
     }
 
     /// Ends a dial attempt, or an incoming handshake. Returns the messages that were queued for the link.
@@ -586,9 +604,7 @@ impl Bus {
         let me = LocalNode { node: identity.node, number, facts: self.facts.clone() };
         let control = ControlPlane::new(me, self.settings.clone(), created).map_err(BusError::Control)?;
         self.membership = MembershipState::Joined(Box::new(control));
-        // Connected peers know this node as one outside any cluster, so they have to shake hands again.
-        self.links.clear();
-        self.links_by_node.clear();
+        self.close_links();
         self.outage = OutageTimer::default();
         self.finish_switch();
         Ok(())

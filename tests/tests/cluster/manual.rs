@@ -18,7 +18,14 @@ fn run_redis_cli(arguments: &[&str]) -> Option<Output> {
         Ok(mut child) => {
             // `fix` asks all the same. Others end without reading the answer.
             let _ = child.stdin.take().map(|mut answers| answers.write_all(b"yes\n"));
-            Some(child.wait_with_output().expect("redis-cli ends"))
+            // It waits without a limit for nodes that never agree.
+            let id = child.id().to_string();
+            let (sender, output) = std::sync::mpsc::channel();
+            thread::spawn(move || sender.send(child.wait_with_output().expect("its output can be read")));
+            Some(output.recv_timeout(5 * PATIENCE).unwrap_or_else(|_| {
+                let _ = Command::new("kill").arg(id).status();
+                panic!("redis-cli --cluster {arguments:?} does not end")
+            }))
         }
         Err(error) => {
             eprintln!("skipped: redis-cli, which `apt-get install redis-tools` installs, does not run: {error}");

@@ -1,6 +1,7 @@
 //! What an operator requests of this node's membership: `CLUSTER MEET` and `CLUSTER RESET`.
 
-use super::{Bus, BusError, DialTarget, MembershipState, random};
+use super::link::{LinkCloseReason, LinkDirection};
+use super::{Bus, BusError, BusLink, DialTarget, MembershipState, random};
 use crate::engine::cluster::ClusterRequest;
 use crate::engine::replication::ShardRole;
 use larder_cluster::bus::{ChangeOutcome, Message, PeerIdentity};
@@ -130,6 +131,7 @@ impl Bus {
             goes_on
         });
         steps.into_iter().for_each(|step| self.take_meeting_step(step));
+        self.close_meeting_links();
         if !self.operator.meetings.is_asking() {
             self.submit_deferred();
         }
@@ -213,12 +215,27 @@ impl Bus {
 
     /// A link to a node that this node is to meet has been established. Returns whether it is of use.
     pub(super) fn meeting_connected(&mut self, at: usize, peer: PeerIdentity) -> bool {
-        let MembershipState::Joined(control) = &self.membership else { return false };
-        let is_member = [self.identity.node, peer.node].iter().all(|id| control.topology().node(*id).is_some());
+        let MembershipState::Joined(_) = &self.membership else { return false };
         if let Some((host, bus_port)) = self.operator.addresses.get(at) {
             self.operator.meetings.connected((host, *bus_port), peer.node, peer.cluster);
         }
-        !is_member || peer.cluster != control.topology().cluster()
+        !self.has_met(peer)
+    }
+
+    /// Whether this node and the peer are members of the same cluster.
+    fn has_met(&self, peer: PeerIdentity) -> bool {
+        let MembershipState::Joined(control) = &self.membership else { return false };
+        let topology = control.topology();
+        peer.cluster == topology.cluster()
+            && [self.identity.node, peer.node].iter().all(|id| topology.node(*id).is_some())
+    }
+
+    /// Closes the links of meetings that are over. This node has named no cluster on them, so a member would ignore it.
+    fn close_meeting_links(&mut self) {
+        let is_over = |link: &BusLink| matches!(link.direction, LinkDirection::ToMeeting(_)) && self.has_met(link.peer);
+        let over: Vec<_> =
+            self.links.iter().filter(|(_, link)| is_over(link)).map(|(at, link)| (*at, link.direction)).collect();
+        over.into_iter().for_each(|(link, direction)| self.link_closed(link, direction, LinkCloseReason::Closed));
     }
 
     /// Handles what nodes of other clusters send. Returns the messages for the control plane.
@@ -305,8 +322,7 @@ impl Bus {
         }
         self.identity = identity;
         self.membership = MembershipState::Joining(Box::new(next));
-        self.links.clear();
-        self.links_by_node.clear();
+        self.close_links();
         self.shard_role = ShardRole::new(keeps_data);
         self.engine.cluster.set_lease(0, Duration::ZERO);
         self.engine.cluster.forget_manual_state();
