@@ -2,6 +2,7 @@
 
 mod arguments;
 mod cluster;
+mod connect;
 #[cfg(unix)]
 mod daemon;
 mod demo;

@@ -17,6 +17,7 @@ use crate::resp::{Decoder, Limits, Malformed, Reply, encode_request};
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 use std::{error, fmt};
 
@@ -141,11 +142,17 @@ impl From<Malformed> for Error {
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
+    /// What reads and writes in place of the socket.
+    layer: Option<AssertUnwindSafe<Box<dyn Stream>>>,
     decoder: Decoder,
     request: Vec<u8>,
     pushes: VecDeque<Vec<Reply>>,
     pushes_max: usize,
 }
+
+trait Stream: Read + Write + fmt::Debug + Send + Sync {}
+
+impl<S: Read + Write + fmt::Debug + Send + Sync> Stream for S {}
 
 impl Connection {
     /// Connects with the default [`Options`].
@@ -179,11 +186,25 @@ impl Connection {
         stream.set_write_timeout(options.write_timeout)?;
         Ok(Self {
             stream,
+            layer: None,
             decoder: Decoder::new(options.limits),
             request: Vec::new(),
             pushes: VecDeque::new(),
             pushes_max: options.pushes_max,
         })
+    }
+
+    /// Puts a protocol such as TLS between a new connection and its socket. The timeouts also apply to `wrap`.
+    ///
+    /// # Errors
+    ///
+    /// That of `wrap`, or [`Error::Io`] if the process has no descriptor left.
+    pub fn with_layer<S>(mut self, wrap: impl FnOnce(TcpStream) -> io::Result<S>) -> Result<Self, Error>
+    where
+        S: Read + Write + fmt::Debug + Send + Sync + 'static,
+    {
+        self.layer = Some(AssertUnwindSafe(Box::new(wrap(self.stream.try_clone()?)?)));
+        Ok(self)
     }
 
     /// Sends a request and waits for its reply. Earlier push messages are kept for [`Connection::take_pushes`].
@@ -209,7 +230,7 @@ impl Connection {
         for words in requests {
             encode_request(words.as_ref(), &mut self.request);
         }
-        self.stream.write_all(&self.request)?;
+        self.send_request()?;
         requests.iter().map(|_| self.receive_answer()).collect()
     }
 
@@ -231,7 +252,7 @@ impl Connection {
     pub fn send(&mut self, words: &[impl AsRef<[u8]>]) -> Result<(), Error> {
         self.request.clear();
         encode_request(words, &mut self.request);
-        Ok(self.stream.write_all(&self.request)?)
+        self.send_request()
     }
 
     /// Sends raw bytes.
@@ -249,7 +270,9 @@ impl Connection {
     /// # }
     /// ```
     pub fn send_raw(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        Ok(self.stream.write_all(bytes)?)
+        let stream = self.outermost();
+        stream.write_all(bytes)?;
+        Ok(stream.flush()?)
     }
 
     /// Waits for the next reply or push message.
@@ -353,6 +376,20 @@ impl Connection {
         Ok(self.stream.local_addr()?)
     }
 
+    fn outermost(&mut self) -> &mut dyn Stream {
+        match &mut self.layer {
+            Some(layer) => layer.0.as_mut(),
+            None => &mut self.stream,
+        }
+    }
+
+    fn send_request(&mut self) -> Result<(), Error> {
+        let request = std::mem::take(&mut self.request);
+        let sent = self.send_raw(&request);
+        self.request = request;
+        sent
+    }
+
     fn receive_answer(&mut self) -> Result<Reply, Error> {
         loop {
             match self.receive()? {
@@ -366,7 +403,7 @@ impl Connection {
     fn read_some(&mut self) -> Result<(), Error> {
         let mut chunk = [0; 16 * 1024];
         loop {
-            match self.stream.read(&mut chunk) {
+            match self.outermost().read(&mut chunk) {
                 Ok(0) => return Err(Error::Closed),
                 Ok(len) => {
                     self.decoder.extend(&chunk[..len]);

@@ -3,9 +3,10 @@
 
 mod details;
 
+use super::connect::{self, ConnectError};
 use crate::progress::ProgressBar;
 use details::{TopologyDetails, find_obstacle};
-use larder_config::{ClusterAction, ClusterCommand, Config};
+use larder_config::{ClusterAction, ClusterCommand, Config, ConnectOptions};
 use larder_wire::connection::{self, Connection};
 use larder_wire::resp::Reply;
 use std::fmt;
@@ -50,10 +51,7 @@ impl NodeStatus {
 /// Why a subcommand of `larder cluster` failed.
 #[derive(Debug)]
 pub enum AdminError {
-    Unreachable {
-        address: String,
-        error: connection::Error,
-    },
+    Connect(ConnectError),
     Connection(connection::Error),
     /// The error reply to a command.
     Refused(String),
@@ -80,9 +78,7 @@ pub enum AdminError {
 impl fmt::Display for AdminError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            AdminError::Unreachable { address, error } => {
-                write!(f, "no node answers at {address}: {error}. Choose another with --at HOST:PORT")
-            }
+            AdminError::Connect(error) => error.fmt(f),
             AdminError::Connection(error) => error.fmt(f),
             AdminError::Refused(text) => f.write_str(without_code(text)),
             AdminError::NoPassword(text) => write!(f, "{text}. Set the password with --requirepass"),
@@ -119,7 +115,7 @@ pub struct AdminConnection(Connection);
 ///
 /// [`AdminError`], which says what to do.
 pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
-    let at = job.at.clone().unwrap_or_else(|| format!("127.0.0.1:{}", config.port));
+    let at = connect::address(job.at.as_deref(), &job.connect, config);
     if job.action == ClusterAction::Add {
         print(&format!(
             "Start the node with the address of a member, its own folder and port, and the cluster's secret:\n\n  \
@@ -129,7 +125,7 @@ pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
         ));
         return Ok(());
     }
-    let mut cluster = AdminConnection::open(&at, &config.requirepass)?;
+    let mut cluster = AdminConnection::open(&at, &job.connect, config)?;
     match &job.action {
         ClusterAction::Status if job.json => print(&(cluster.call(&["CLUSTER", "TOPOLOGY"])? + "\n")),
         ClusterAction::Status => print(&cluster.status()?),
@@ -167,14 +163,8 @@ impl AdminConnection {
     /// # Errors
     ///
     /// If no node answers, or if it refuses the password.
-    pub fn open(at: &str, password: &str) -> Result<AdminConnection, AdminError> {
-        let connection = Connection::open(at);
-        let connection = connection.map_err(|error| AdminError::Unreachable { address: at.to_owned(), error })?;
-        let mut cluster = AdminConnection(connection);
-        if !password.is_empty() {
-            cluster.call(&["AUTH", password])?;
-        }
-        Ok(cluster)
+    pub fn open(at: &str, options: &ConnectOptions, config: &Config) -> Result<AdminConnection, AdminError> {
+        connect::open(at, options, config).map(AdminConnection).map_err(AdminError::Connect)
     }
 
     /// Sets how long to wait for replies.

@@ -1,6 +1,7 @@
 //! `larder health`: whether a node has its data and serves clients, for health checks of containers and service managers.
 
 use super::cluster::{AdminConnection, AdminError};
+use super::connect;
 use larder_config::{Config, HealthCommand};
 use std::fmt;
 use std::time::Duration;
@@ -47,8 +48,8 @@ impl std::error::Error for HealthError {}
 ///
 /// [`HealthError`], if the node cannot be reached, is loading, or waits for its cluster or its primary.
 pub fn run(job: &HealthCommand, config: &Config) -> Result<(), HealthError> {
-    let at = job.at.clone().unwrap_or_else(|| format!("127.0.0.1:{}", config.port));
-    let mut node = AdminConnection::open(&at, &config.requirepass)?;
+    let at = connect::address(job.at.as_deref(), &job.connect, config);
+    let mut node = AdminConnection::open(&at, &job.connect, config)?;
     node.set_timeout(TIMEOUT)?;
     node.reply(&["PING"])?;
     let info = |node: &mut AdminConnection, section: &str| -> Result<String, AdminError> {

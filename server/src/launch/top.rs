@@ -5,6 +5,7 @@ mod screen;
 mod table;
 
 use super::cluster::{AdminConnection, AdminError};
+use super::connect;
 use crate::engine::top_report::{TopReport, TopView};
 use larder_config::{Config, TopCommand};
 use std::io::{self, IsTerminal, Write};
@@ -26,8 +27,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// [`AdminError`], which says what to do.
 pub fn run(job: &TopCommand, config: &Config) -> Result<(), AdminError> {
-    let at = job.at.clone().unwrap_or_else(|| format!("127.0.0.1:{}", config.port));
-    let mut node = AdminConnection::open(&at, &config.requirepass)?;
+    let at = connect::address(job.at.as_deref(), &job.connect, config);
+    let mut node = AdminConnection::open(&at, &job.connect, config)?;
     node.set_timeout(TIMEOUT)?;
     if !job.json && io::stdout().is_terminal() && io::stdin().is_terminal() {
         return live::run(node, &at);

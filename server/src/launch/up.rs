@@ -1,12 +1,12 @@
 //! `larder up`: runs all nodes of a folder as child processes, with one log. They stop together. On Linux, they
 //! also end if the parent is killed.
 
+use super::connect;
 use super::error::LaunchError;
 use super::parent_death::end_with_parent;
 use super::signals::Signals;
 use larder_base::files::FileIoError;
-use larder_config::{Invocation, Run};
-use larder_wire::connection::Connection;
+use larder_config::{Config, ConnectOptions, Invocation, Run};
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
@@ -24,8 +24,7 @@ const STOP_MAX: Duration = Duration::from_secs(20);
 
 struct ChildNode {
     name: String,
-    port: u16,
-    password: String,
+    config: Config,
     child: Child,
 }
 
@@ -113,7 +112,7 @@ fn start(file: &Path, run: &Run, nodes_with_data: usize) -> Result<ChildNode, La
         // The thread ends with the child.
         let _ = std::thread::Builder::new().name("larder-log".into()).spawn(move || pass_on(&prefix, stream));
     }
-    Ok(ChildNode { name, port: run.config.port, password: run.config.requirepass.clone(), child })
+    Ok(ChildNode { name, config: run.config.clone(), child })
 }
 
 /// The prefix of a node's log lines. On a terminal, each node has its own color.
@@ -135,11 +134,10 @@ fn pass_on(prefix: &str, stream: impl Read) {
 /// Asks all nodes to stop, waits for them, and kills those that do not.
 fn stop(nodes: &mut [ChildNode]) {
     for node in nodes.iter() {
+        let options = ConnectOptions::default();
+        let at = connect::address(None, &options, &node.config);
         // If the terminal has already sent SIGINT to the node, it accepts no connections.
-        if let Ok(mut connection) = Connection::open(("127.0.0.1", node.port)) {
-            if !node.password.is_empty() {
-                let _ = connection.call(&["AUTH", &node.password]);
-            }
+        if let Ok(mut connection) = connect::open(&at, &options, &node.config) {
             let _ = connection.send(&["SHUTDOWN"]);
         }
     }

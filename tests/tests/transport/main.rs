@@ -1,5 +1,7 @@
 //! Clients that connect in other ways than by plain TCP.
 
+mod certificates;
 mod tls;
+mod tools;
 #[cfg(unix)]
 mod unix_socket;

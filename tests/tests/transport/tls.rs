@@ -1,64 +1,13 @@
 //! TLS for clients and replicas, with certificates of the test's own.
 
+use crate::certificates::{Certificates, free_port, text};
 use larder_client::{Client, cmd};
 use larder_testing::certificates::{Authority, CertificateFiles};
-use larder_tests::{Node, free_address, poll, runtime, wait_until};
+use larder_tests::{Node, poll, runtime, wait_until};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
-
-/// The certificates of a test, in a folder that is removed with this.
-struct Certificates {
-    folder: PathBuf,
-    authority: Authority,
-    node: CertificateFiles,
-}
-
-impl Certificates {
-    fn new(name: &str) -> Certificates {
-        let folder = std::env::temp_dir().join(format!("larder-{name}-{}", std::process::id()));
-        let authority = Authority::new(&folder, "authority");
-        Certificates { node: authority.issue("node", 90), authority, folder }
-    }
-
-    /// The flags of a node that listens on `port` with TLS.
-    fn flags<'a>(&'a self, port: &'a str, more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
-        let flags = [
-            ("--tls-port", port),
-            ("--tls-cert-file", text(&self.node.certificate)),
-            ("--tls-key-file", text(&self.node.key)),
-            ("--tls-ca-cert-file", text(&self.authority.certificate)),
-        ];
-        flags.into_iter().chain(more.iter().copied()).collect()
-    }
-
-    /// Runs redis-cli over TLS. `None` if it is not installed.
-    fn redis_cli(&self, port: &str, own: Option<&CertificateFiles>, words: &[&str]) -> Option<Output> {
-        let mut command = Command::new("redis-cli");
-        command.args(["-p", port, "--tls", "--cacert"]).arg(&self.authority.certificate);
-        if let Some(own) = own {
-            command.arg("--cert").arg(&own.certificate).arg("--key").arg(&own.key);
-        }
-        command.args(words).output().inspect_err(|_| eprintln!("skipped: redis-cli is not installed")).ok()
-    }
-}
-
-impl Drop for Certificates {
-    fn drop(&mut self) {
-        // Nothing depends on it.
-        let _ = fs::remove_dir_all(&self.folder);
-    }
-}
-
-fn text(path: &Path) -> &str {
-    path.to_str().expect("temporary folders have plain names")
-}
-
-fn free_port() -> String {
-    free_address().port().to_string()
-}
+use std::process::Command;
 
 async fn connect(port: &str, certificates: &Certificates) -> Client {
     let url = format!("rediss://127.0.0.1:{port}?ca={}", text(&certificates.authority.certificate));

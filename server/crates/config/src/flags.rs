@@ -4,6 +4,7 @@
 //! arguments (`--save 900 1`, `--bind A B`, `--save ""`), its name may be in upper case, and the first argument may be
 //! a configuration file.
 
+use super::connect_flags::{self, ConnectOptions};
 use super::explain::StyledText;
 use super::kind::SettingKind;
 use super::raw::{ConfigError, ErrorSubject, ParsedSource, RawSetting, SettingSource, split_args};
@@ -45,6 +46,7 @@ pub enum CliAction {
 pub struct TopCommand {
     /// `HOST:PORT` of the node. The default is this machine and the setting `port`.
     pub at: Option<String>,
+    pub connect: ConnectOptions,
     /// Whether to print JSON.
     pub json: bool,
 }
@@ -54,6 +56,7 @@ pub struct TopCommand {
 pub struct HealthCommand {
     /// `HOST:PORT` of the node. The default is this machine and the setting `port`.
     pub at: Option<String>,
+    pub connect: ConnectOptions,
 }
 
 /// A subcommand of `larder cluster`. It is sent to any node of the cluster.
@@ -62,6 +65,7 @@ pub struct ClusterCommand {
     pub action: ClusterAction,
     /// `HOST:PORT` of a node. The default is this machine and the setting `port`.
     pub at: Option<String>,
+    pub connect: ConnectOptions,
     /// Whether to print JSON.
     pub json: bool,
 }
@@ -160,10 +164,17 @@ fn action_of(matches: &ArgMatches) -> CliAction {
         return CliAction::Up(options.get_one("folder").cloned().unwrap_or_default());
     }
     if let Some(("top", options)) = matches.subcommand() {
-        return CliAction::Top(TopCommand { at: options.get_one("at").cloned(), json: options.get_flag("json") });
+        return CliAction::Top(TopCommand {
+            at: options.get_one("at").cloned(),
+            connect: ConnectOptions::of(options),
+            json: options.get_flag("json"),
+        });
     }
     if let Some(("health", options)) = matches.subcommand() {
-        return CliAction::Health(HealthCommand { at: options.get_one("at").cloned() });
+        return CliAction::Health(HealthCommand {
+            at: options.get_one("at").cloned(),
+            connect: ConnectOptions::of(options),
+        });
     }
     if let Some(("demo", group)) = matches.subcommand() {
         let is_json = |(_, options): (&str, &ArgMatches)| options.get_flag("json");
@@ -196,7 +207,12 @@ fn cluster_command(name: &str, matches: &ArgMatches) -> ClusterCommand {
         "replicas" => ClusterAction::Replicas { count: matches.get_one("count").copied().unwrap_or(0) },
         _ => ClusterAction::Status,
     };
-    ClusterCommand { action, at: matches.get_one("at").cloned(), json: matches.get_flag("json") }
+    ClusterCommand {
+        action,
+        at: matches.get_one("at").cloned(),
+        connect: ConnectOptions::of(matches),
+        json: matches.get_flag("json"),
+    }
 }
 
 fn rdb_command(action: RdbAction, matches: &ArgMatches) -> RdbCommand {
@@ -246,8 +262,11 @@ fn join_flag_args(args: impl Iterator<Item = OsString>, parsed: &mut ParsedSourc
         // As in Redis, `"--port 7000"` is a flag and its value in one argument.
         let end = flag.find(|letter: char| letter == '=' || letter.is_ascii_whitespace()).unwrap_or(flag.len());
         let (name, rest) = flag.split_at(end);
-        let id = table::find(name);
-        if let (Some(id), Some(value)) = (id, rest.strip_prefix('=')) {
+        let connects = out.iter().any(|word| CONNECTING_COMMANDS.iter().any(|command| word == command));
+        let id = table::find(if connects && name == connect_flags::PASSWORD { "requirepass" } else { name });
+        if connects && connect_flags::NAMES.contains(&name) {
+            out.push(arg);
+        } else if let (Some(id), Some(value)) = (id, rest.strip_prefix('=')) {
             out.push(flag_of(id, value.as_ref()));
         } else if let Some(id) = id {
             match values_after(id, rest, &mut args).and_then(|values| value_of(id, values)) {
@@ -302,6 +321,9 @@ fn values_after(
 
 /// The first words of all commands, except `help`.
 const COMMANDS: &[&str] = &["config", "rdb", "cluster", "top", "health", "up", "demo"];
+
+/// The commands that have [`connect_flags::args`].
+const CONNECTING_COMMANDS: &[&str] = &["cluster", "top", "health"];
 
 /// The error for a first argument that looks like a command, but is neither one nor a file.
 fn unknown_command(args: &[OsString]) -> Option<ConfigError> {
@@ -453,6 +475,7 @@ fn top() -> Command {
         .about("Show which prefixes and keys fill a node or cluster and get its requests")
         .disable_version_flag(true)
         .arg(at.help("A node, or the forward-port of one for its whole cluster [default: this machine, setting port]"))
+        .args(connect_flags::args())
         .arg(json)
 }
 
@@ -462,6 +485,7 @@ fn health() -> Command {
         .about("Check whether a node has its data and serves clients; exits with 1 if not")
         .disable_version_flag(true)
         .arg(at.help("The node [default: this machine, setting port]"))
+        .args(connect_flags::args())
 }
 
 fn up() -> Command {
@@ -482,7 +506,12 @@ fn cluster() -> Command {
     };
     let flag = |name: &'static str, help: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help);
     let subcommand = |name: &'static str, about: &'static str| {
-        Command::new(name).about(about).disable_version_flag(true).arg(at()).arg(flag("json", "Print JSON"))
+        Command::new(name)
+            .about(about)
+            .disable_version_flag(true)
+            .arg(at())
+            .args(connect_flags::args())
+            .arg(flag("json", "Print JSON"))
     };
     let node = || {
         Arg::new("node")
@@ -784,7 +813,10 @@ mod tests {
             other => panic!("{words:?}: {other:?}"),
         };
         let status = job(&["cluster", "status", "--json", "--port", "7001"]);
-        assert_eq!(status, ClusterCommand { action: ClusterAction::Status, at: None, json: true });
+        assert_eq!(
+            status,
+            ClusterCommand { action: ClusterAction::Status, at: None, connect: ConnectOptions::default(), json: true }
+        );
         let drain = job(&["cluster", "drain", "7005", "--at", "10.0.0.1:7001"]);
         assert_eq!(drain.action, ClusterAction::Drain { node: "7005".into(), cancel: false });
         assert_eq!(drain.at.as_deref(), Some("10.0.0.1:7001"));
@@ -808,10 +840,10 @@ mod tests {
         );
         assert!(errors(&["cluster", "drain"])[0].contains("required arguments were not provided"));
         assert!(
-            matches!(ask(&["top", "--at", "h:1"]).action, CliAction::Top(job) if job == TopCommand { at: Some("h:1".into()), json: false })
+            matches!(ask(&["top", "--at", "h:1"]).action, CliAction::Top(job) if job.at == Some("h:1".into()) && !job.json)
         );
         assert!(
-            matches!(ask(&["health", "--at", "h:1"]).action, CliAction::Health(job) if job == HealthCommand { at: Some("h:1".into()) })
+            matches!(ask(&["health", "--at", "h:1"]).action, CliAction::Health(job) if job.at == Some("h:1".into()))
         );
         assert!(matches!(ask(&["demo", "flood", "--json"]).action, CliAction::Demo { json: true }));
         assert!(

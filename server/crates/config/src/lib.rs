@@ -6,6 +6,7 @@
 
 pub mod checked;
 pub mod choices;
+mod connect_flags;
 mod embedded;
 pub mod explain;
 mod file_text;
@@ -36,6 +37,7 @@ pub use choices::{
     Access, AppendSync, ChannelDefault, Durability, EvictionPolicy, LogFormat, LogLevel, NamedVariants,
     RdbVersionCheck, Routing, Supervisor,
 };
+pub use connect_flags::ConnectOptions;
 pub use explain::StyledText;
 use flags::CliAction;
 pub use flags::{ClusterAction, ClusterCommand, HealthCommand, RdbAction, RdbCommand, TopCommand};

@@ -2,12 +2,12 @@
 
 use crate::certificate::CertificateFacts;
 use crate::ciphers;
-use crate::error::{TlsConfigError, TlsConfigProblem};
+use crate::error::{KEY_FLAG, TlsConfigError, TlsConfigProblem};
 use crate::file_stamps::files_in;
 use crate::private_key;
 use crate::session_cache::SessionCache;
-use larder_config::Config;
 use larder_config::choices::TlsClientAuth;
+use larder_config::{Config, ConnectOptions};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
@@ -37,6 +37,8 @@ pub struct TlsContext {
 struct Identity {
     certificates: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
+    /// The setting that names the key.
+    key_setting: &'static str,
 }
 
 impl Identity {
@@ -49,7 +51,23 @@ impl Identity {
         let missing = || TlsConfigProblem::Missing { needed_by: setting }.of(key_setting);
         let key_path = key_path.as_deref().ok_or_else(missing)?;
         let key = private_key::read(key_path, password).map_err(|problem| problem.of(key_setting))?;
-        Ok(Identity { certificates, key })
+        Ok(Identity { certificates, key, key_setting })
+    }
+
+    fn of_server(config: &Config) -> Result<Option<Identity>, TlsConfigError> {
+        let key = ("tls-key-file", &config.tls_key_file);
+        let read = |path| Identity::read(("tls-cert-file", path), key, &config.tls_key_file_pass);
+        config.tls_cert_file.as_deref().map(read).transpose()
+    }
+
+    fn of_client(config: &Config) -> Result<Option<Identity>, TlsConfigError> {
+        let key = ("tls-client-key-file", &config.tls_client_key_file);
+        let read = |path| Identity::read(("tls-client-cert-file", path), key, &config.tls_client_key_file_pass);
+        config.tls_client_cert_file.as_deref().map(read).transpose()
+    }
+
+    fn duplicate(&self) -> Identity {
+        Identity { certificates: self.certificates.clone(), key: self.key.clone_key(), key_setting: self.key_setting }
     }
 
     fn facts(&self) -> Option<CertificateFacts> {
@@ -79,25 +97,19 @@ impl TlsContext {
             0 => "tls-replication",
             _ => "tls-port",
         };
-        let path = config.tls_cert_file.as_deref();
-        let path = path.ok_or_else(|| TlsConfigProblem::Missing { needed_by }.of("tls-cert-file"))?;
-        let identity =
-            Identity::read(("tls-cert-file", path), ("tls-key-file", &config.tls_key_file), &config.tls_key_file_pass)?;
+        let identity = Identity::of_server(config)?;
+        let identity = identity.ok_or_else(|| TlsConfigProblem::Missing { needed_by }.of("tls-cert-file"))?;
         let (roots, authority) = read_authorities(config)?;
+        if let Some(needed_by) = setting_that_needs_authorities(config).filter(|_| roots.is_empty()) {
+            return Err(TlsConfigProblem::Missing { needed_by }.of("tls-ca-cert-file"));
+        }
         let provider = provider(config)?;
         let versions = ciphers::versions(&config.tls_protocols)?;
         let mut context = TlsContext { server_certificate: identity.facts(), authority, ..TlsContext::default() };
         if connects {
-            let own = match config.tls_client_cert_file.as_deref() {
-                Some(path) => Identity::read(
-                    ("tls-client-cert-file", path),
-                    ("tls-client-key-file", &config.tls_client_key_file),
-                    &config.tls_client_key_file_pass,
-                )?,
-                None => Identity { certificates: identity.certificates.clone(), key: identity.key.clone_key() },
-            };
+            let own = Identity::of_client(config)?.unwrap_or_else(|| identity.duplicate());
             context.client_certificate = config.tls_client_cert_file.is_some().then(|| own.facts()).flatten();
-            context.client = Some(client_config(own, &roots, &provider, &versions)?);
+            context.client = Some(client_config(Some(own), &roots, &provider, &versions)?);
         }
         context.server = Some(server_config(config, identity, &roots, &provider, &versions)?);
         Ok(context)
@@ -138,14 +150,58 @@ fn read_authorities(config: &Config) -> Result<(Arc<RootCertStore>, Option<Certi
             return Err(TlsConfigProblem::Nothing(folder.clone(), "certificate").of("tls-ca-cert-dir"));
         }
     }
-    let needed_by = match config.tls_auth_clients {
-        _ if !roots.is_empty() => return Ok((roots.into(), first)),
-        _ if config.tls_replication => "tls-replication",
-        TlsClientAuth::No => return Ok((roots.into(), None)),
-        TlsClientAuth::Yes => "tls-auth-clients yes, the default,",
-        TlsClientAuth::Optional => "tls-auth-clients optional",
+    Ok((roots.into(), first))
+}
+
+fn setting_that_needs_authorities(config: &Config) -> Option<&'static str> {
+    match config.tls_auth_clients {
+        _ if config.tls_replication => Some("tls-replication"),
+        TlsClientAuth::No => None,
+        TlsClientAuth::Yes => Some("tls-auth-clients yes, the default,"),
+        TlsClientAuth::Optional => Some("tls-auth-clients optional"),
+    }
+}
+
+/// The configuration of a command such as `larder top`. Files that its flags do not name are those of the node's settings.
+///
+/// # Errors
+///
+/// [`TlsConfigError`], which names the flag or the setting.
+pub fn tool_config(options: &ConnectOptions, config: &Config) -> Result<Arc<ClientConfig>, TlsConfigError> {
+    let config = &with_paths_in_data_folder(config.clone());
+    let roots = match &options.cacert {
+        Some(path) => {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(read_certificates(path).map_err(|problem| problem.of("--cacert"))?);
+            Arc::new(roots)
+        }
+        None => read_authorities(config)?.0,
     };
-    Err(TlsConfigProblem::Missing { needed_by }.of("tls-ca-cert-file"))
+    if roots.is_empty() {
+        return Err(TlsConfigProblem::Missing { needed_by: "TLS" }.of("--cacert"));
+    }
+    let identity = match &options.cert {
+        Some(path) => {
+            Some(Identity::read(("--cert", path), (KEY_FLAG, &options.key), &config.tls_client_key_file_pass)?)
+        }
+        None if config.tls_client_cert_file.is_some() => Identity::of_client(config)?,
+        None => Identity::of_server(config)?,
+    };
+    client_config(identity, &roots, &provider(config)?, &ciphers::versions(&config.tls_protocols)?)
+}
+
+/// A node reads its files after it has changed to its data folder.
+fn with_paths_in_data_folder(mut config: Config) -> Config {
+    let paths = [
+        &mut config.tls_cert_file,
+        &mut config.tls_key_file,
+        &mut config.tls_client_cert_file,
+        &mut config.tls_client_key_file,
+        &mut config.tls_ca_cert_file,
+        &mut config.tls_ca_cert_dir,
+    ];
+    paths.into_iter().flatten().for_each(|path| *path = config.dir.join(&path));
+    config
 }
 
 fn provider(config: &Config) -> Result<Arc<CryptoProvider>, TlsConfigError> {
@@ -195,7 +251,7 @@ fn unusable_authorities(error: rustls::server::VerifierBuilderError) -> TlsConfi
 }
 
 fn client_config(
-    identity: Identity,
+    identity: Option<Identity>,
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
@@ -204,8 +260,9 @@ fn client_config(
     let builder = ClientConfig::builder_with_provider(provider.clone());
     let builder = builder.with_protocol_versions(versions).map_err(rejected("tls-protocols"))?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let Some(identity) = identity else { return Ok(Arc::new(builder.with_no_client_auth())) };
     let client = builder.with_client_auth_cert(identity.certificates, identity.key);
-    Ok(Arc::new(client.map_err(rejected("tls-client-key-file"))?))
+    Ok(Arc::new(client.map_err(rejected(identity.key_setting))?))
 }
 
 /// Accepts other nodes whose certificate comes from a trusted authority, whatever its names are.

@@ -3,6 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
+/// The flag for the key of a command such as `larder top`. It shares the password of `tls-client-key-file`.
+pub(crate) const KEY_FLAG: &str = "--key";
+
 /// A setting, and why it cannot be used. The text says what to do.
 #[derive(Debug)]
 pub struct TlsConfigError {
@@ -44,15 +47,16 @@ impl fmt::Display for TlsConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let file = |path: &Path| path.display().to_string();
         write!(f, "{}: ", self.setting)?;
+        let key_setting = if self.setting == KEY_FLAG { "tls-client-key-file" } else { self.setting };
         match &self.problem {
             TlsConfigProblem::Missing { needed_by } => write!(f, "{needed_by} needs it, and it is not set"),
             TlsConfigProblem::Unreadable(path, error) => write!(f, "cannot read {}: {error}", file(path)),
             TlsConfigProblem::Nothing(path, what) => write!(f, "there is no {what} in {}", file(path)),
             TlsConfigProblem::NoPassword(path) => {
-                write!(f, "the key in {} is encrypted: set {}-pass", file(path), self.setting)
+                write!(f, "the key in {} is encrypted: set {key_setting}-pass", file(path))
             }
             TlsConfigProblem::WrongPassword(path) => {
-                write!(f, "the password in {}-pass does not decrypt {}", self.setting, file(path))
+                write!(f, "the password in {key_setting}-pass does not decrypt {}", file(path))
             }
             TlsConfigProblem::OldEncryption(path) => write!(
                 f,

@@ -3,6 +3,7 @@
 //!
 //! rustls does the work, with the cryptography of ring, which a C compiler alone can build.
 
+pub mod blocking;
 pub mod certificate;
 mod ciphers;
 pub mod context;

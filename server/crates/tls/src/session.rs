@@ -7,6 +7,7 @@ use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{ConnectionState, EncodeError, EncryptError, UnbufferedStatus};
 use rustls::{ClientConfig, ServerConfig};
 use std::fmt;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 /// The first byte of a connection with TLS: that of a handshake record.
@@ -221,6 +222,11 @@ fn append(
     written.map(drop).map_err(|_| rustls::Error::EncryptError)
 }
 
+/// The name to ask a host for. The verifier of nodes ignores it, so a host that is no valid name gets none.
+pub(crate) fn server_name(host: &str) -> ServerName<'static> {
+    ServerName::try_from(host.to_owned()).unwrap_or(ServerName::from(Ipv4Addr::UNSPECIFIED))
+}
+
 impl TlsSession {
     /// The side that accepted the connection.
     ///
@@ -237,10 +243,7 @@ impl TlsSession {
     ///
     /// [`TlsError::Protocol`] if the system has no randomness.
     pub fn connect(config: Arc<ClientConfig>, host: &str) -> Result<TlsSession, TlsError> {
-        // The verifier of nodes ignores the name, so that of an address which is none does not matter.
-        let name = ServerName::try_from(host.to_owned());
-        let name = name.or_else(|_| ServerName::try_from("node".to_owned())).map_err(|_| TlsError::NotTls)?;
-        Ok(TlsSession::new(Role::Client(UnbufferedClientConnection::new(config, name)?)))
+        Ok(TlsSession::new(Role::Client(UnbufferedClientConnection::new(config, server_name(host))?)))
     }
 
     fn new(role: Role) -> TlsSession {

@@ -1,0 +1,81 @@
+//! The flags by which commands such as `larder top` encrypt their connection to a node and log in. They have the names
+//! that redis-cli uses.
+
+use clap::{Arg, ArgAction, ArgMatches, ValueHint};
+use std::path::PathBuf;
+
+/// How to connect to a node. The password is the setting `requirepass`, so it can also come from a variable or a file.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ConnectOptions {
+    /// Whether `--tls` or one of its files was given.
+    pub tls: bool,
+    /// The authorities to trust.
+    pub cacert: Option<PathBuf>,
+    /// The client's certificate.
+    pub cert: Option<PathBuf>,
+    /// The private key of `cert`.
+    pub key: Option<PathBuf>,
+    /// The user to log in as.
+    pub user: Option<String>,
+}
+
+/// The flags that are no settings when they follow a command.
+pub(crate) const NAMES: &[&str] = &["tls", "cacert", "cert", "key", "user"];
+
+/// The flag that stands for `--requirepass` when it follows a command.
+pub(crate) const PASSWORD: &str = "pass";
+
+/// The flags of every command that connects to a node.
+pub(crate) fn args() -> [Arg; 6] {
+    let flag = |name: &'static str, help: &'static str| Arg::new(name).long(name).help(help);
+    let file = |name, help| {
+        flag(name, help).value_name("FILE").value_hint(ValueHint::FilePath).value_parser(clap::value_parser!(PathBuf))
+    };
+    [
+        flag("tls", "Connect with TLS [default: if the setting port is 0]").action(ArgAction::SetTrue),
+        file("cacert", "The authority of the node's certificate [default: setting tls-ca-cert-file]"),
+        file("cert", "The certificate to show to the node [default: that of the settings]").requires("key"),
+        file("key", "The private key of --cert").requires("cert"),
+        flag("user", "The user to log in as").value_name("NAME"),
+        flag(PASSWORD, "The password [default: setting requirepass, such as LARDER_REQUIREPASS]").value_name("TEXT"),
+    ]
+}
+
+impl ConnectOptions {
+    /// Reads the flags of [`args`].
+    pub(crate) fn of(matches: &ArgMatches) -> ConnectOptions {
+        let [cacert, cert, key] = ["cacert", "cert", "key"].map(|name| matches.get_one::<PathBuf>(name).cloned());
+        let tls = matches.get_flag("tls") || cacert.is_some() || cert.is_some();
+        ConnectOptions { tls, cacert, cert, key, user: matches.get_one("user").cloned() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ClusterAction, Invocation, read, secrets};
+    use std::ffi::OsString;
+
+    fn words(line: &str) -> impl Iterator<Item = OsString> {
+        line.split(' ').map(OsString::from)
+    }
+
+    #[test]
+    fn a_command_takes_the_flags_of_redis_cli() {
+        let line = "larder cluster drain --cacert=ca --cert c --key k --pass hush --user app 7001";
+        let Ok(Invocation::Cluster(job, config)) = read(words(line), std::iter::empty()) else { panic!("{line}") };
+        let [cacert, cert, key] = ["ca", "c", "k"].map(|path| Some(path.into()));
+        assert_eq!(job.connect, ConnectOptions { tls: true, cacert, cert, key, user: Some("app".into()) });
+        assert_eq!(job.action, ClusterAction::Drain { node: "7001".into(), cancel: false });
+        assert_eq!(config.requirepass, "hush");
+        assert!(secrets(words(line)).contains(&"hush".to_owned()));
+    }
+
+    #[test]
+    fn other_commands_do_not() {
+        for line in ["larder --tls", "larder --pass hush", "larder up folder --tls", "larder health --cert c"] {
+            assert!(read(words(line), std::iter::empty()).is_err(), "{line}");
+        }
+        assert!(read(words("larder config explain user --user app on nopass"), std::iter::empty()).is_ok());
+    }
+}
