@@ -53,6 +53,7 @@ use std::{fmt, io};
 /// | `name` | the name in `CLIENT LIST` | none |
 /// | `in-flight` | maximum number of requests per connection that wait for replies | 65536 |
 /// | `ca` | a file of certificates (PEM) to trust instead of the system's. Requires TLS | none |
+/// | `cert`, `key` | the files (PEM) of the client's own certificate and its private key. Requires TLS | none |
 #[derive(Clone)]
 #[must_use = "options do nothing until a client is connected with them"]
 pub struct Options {
@@ -62,6 +63,8 @@ pub struct Options {
     pub(crate) database: u32,
     pub(crate) tls: bool,
     pub(crate) ca: Option<String>,
+    pub(crate) cert: Option<String>,
+    pub(crate) key: Option<String>,
     pub(crate) timeout: Duration,
     pub(crate) connect_timeout: Duration,
     pub(crate) connections: usize,
@@ -144,6 +147,8 @@ impl Options {
             database: 0,
             tls: false,
             ca: None,
+            cert: None,
+            key: None,
             timeout: Duration::from_secs(5),
             connect_timeout: Duration::from_secs(2),
             connections: 1,
@@ -205,6 +210,18 @@ impl Options {
     #[cfg(feature = "tls")]
     pub fn tls(mut self, ca: Option<&str>) -> Self {
         (self.tls, self.ca) = (true, ca.map(str::to_owned));
+        self
+    }
+
+    /// Uses TLS, and shows a certificate to servers that ask for one. Both files are PEM, and the key is not encrypted.
+    /// They are read once, when the client is created.
+    ///
+    /// ```
+    /// let options = larder_client::Options::new("cache", 6379).tls(Some("ca.crt")).certificate("app.crt", "app.key");
+    /// ```
+    #[cfg(feature = "tls")]
+    pub fn certificate(mut self, cert: impl Into<String>, key: impl Into<String>) -> Self {
+        (self.tls, self.cert, self.key) = (true, Some(cert.into()), Some(key.into()));
         self
     }
 

@@ -31,7 +31,7 @@ impl Dialer {
     pub(crate) fn new(options: Options) -> Result<Self, Error> {
         Ok(Self {
             #[cfg(feature = "tls")]
-            tls: if options.tls { Some(super::tls::Tls::new(options.ca.as_deref())?) } else { None },
+            tls: if options.tls { Some(super::tls::Tls::new(&options)?) } else { None },
             threads: Arc::new(ThreadConnections::new(options.connections)),
             options: Arc::new(options),
             runtime: Handle::current(),

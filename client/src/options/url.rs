@@ -81,6 +81,16 @@ const URL_OPTIONS: &[UrlOption] = &[
             options.tls.then_some(options)
         },
     },
+    UrlOption {
+        name: "cert",
+        allowed: "the file of a certificate, with larders://, rediss:// or valkeys://",
+        set: |options, text| options.tls.then(|| Options { cert: Some(text.to_owned()), ..options }),
+    },
+    UrlOption {
+        name: "key",
+        allowed: "the file of a private key, with larders://, rediss:// or valkeys://",
+        set: |options, text| options.tls.then(|| Options { key: Some(text.to_owned()), ..options }),
+    },
 ];
 
 const TIME: &str = "a time such as 500ms or 5s";
@@ -126,6 +136,9 @@ pub(super) fn parse(url: &str) -> Result<Options, Error> {
     let options = settings.split('&').filter(|setting| !setting.is_empty()).try_fold(options, apply)?;
     if options.user.is_some() && options.password.is_none() {
         return Err(Error::Config("there is a user and no password; write USER:PASSWORD@ or :PASSWORD@".to_owned()));
+    }
+    if options.cert.is_some() != options.key.is_some() {
+        return Err(Error::Config("cert and key belong together; write cert=FILE&key=FILE".to_owned()));
     }
     Ok(options)
 }
@@ -336,6 +349,8 @@ mod tests {
             ("larder://a?timeout=5", "timeout can't be '5'; it has to be a time such as 500ms or 5s"),
             ("larder://a?connections=0", "connections can't be '0'; it has to be a number from 1 to 1024"),
             ("larder://a?ca=x", "ca can't be 'x'; it has to be a file of certificates, with larders://"),
+            ("larder://a?cert=x&key=y", "cert can't be 'x'; it has to be the file of a certificate, with larders://"),
+            ("larders://a?cert=x", "cert and key belong together"),
             ("larder://a?name=%zz", "a % has to be followed by two hexadecimal digits"),
         ] {
             let error = parse(url).expect_err(url).to_string();

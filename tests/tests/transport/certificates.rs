@@ -31,6 +31,12 @@ impl Certificates {
         flags.into_iter().chain(more.iter().copied()).collect()
     }
 
+    /// The URL for a client with a certificate. `server` may begin with a login.
+    pub fn url(&self, server: &str, own: &CertificateFiles) -> String {
+        let [ca, cert, key] = [&self.authority.certificate, &own.certificate, &own.key].map(|path| text(path));
+        format!("rediss://{server}?ca={ca}&cert={cert}&key={key}&timeout=60s&connect-timeout=20s")
+    }
+
     /// Runs redis-cli over TLS. `None` if it is not installed.
     pub fn redis_cli(&self, port: &str, own: Option<&CertificateFiles>, words: &[&str]) -> Option<Output> {
         let mut command = Command::new("redis-cli");

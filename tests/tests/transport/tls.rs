@@ -63,6 +63,21 @@ fn clients_need_a_certificate_by_default() {
 }
 
 #[test]
+fn the_client_shows_its_certificate_and_logs_in() {
+    let (certificates, port) = (Certificates::new("own"), free_port());
+    let mut node = Node::start_with(&certificates.flags(&port, &[]));
+    node.check("ACL SETUSER app on >pw +@all", "OK");
+    let (own, server) = (certificates.authority.issue("client", 2), format!("app:pw@127.0.0.1:{port}"));
+    runtime::run(async {
+        let client = Client::connect(&certificates.url(&server, &own)).await.unwrap();
+        assert_eq!(client.run::<String>(cmd("ACL WHOAMI")).await.unwrap(), "app");
+        let mixed = CertificateFiles { key: certificates.node.key.clone(), ..own.clone() };
+        let error = Client::connect(&certificates.url(&server, &mixed)).await.unwrap_err().to_string();
+        assert!(error.contains("are not a certificate and its key"), "{error}");
+    });
+}
+
+#[test]
 fn certificates_are_renewed_under_load() {
     let (certificates, port) = (Certificates::new("renewed"), free_port());
     let mut node = Node::start_with(&certificates.flags(&port, &[("--tls-auth-clients", "no")]));
