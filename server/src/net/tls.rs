@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 use std::{fmt, io};
-use tokio::io::ReadBuf;
+use tokio::io::{Interest, ReadBuf};
 use tokio::net::TcpStream;
 
 /// Ciphertext that is read from a socket at a time, at least and at most.
@@ -46,7 +46,10 @@ pub struct AcceptedClient {
 /// The state of a connection without its socket, so that it can move to another thread.
 pub struct TlsConnection {
     session: TlsSession,
+    /// Until the end of the handshake.
     accepted: Option<AcceptedClient>,
+    /// Whether errors go to the log. Those of links to other nodes go to the caller, which may try again and again.
+    is_of_client: bool,
     /// Ciphertext for the peer, and how much of it was sent.
     out: Vec<u8>,
     sent: usize,
@@ -66,7 +69,16 @@ impl fmt::Debug for TlsConnection {
 
 impl TlsConnection {
     pub fn new(session: TlsSession, accepted: Option<AcceptedClient>) -> TlsConnection {
-        TlsConnection { session, accepted, out: Vec::new(), sent: 0, replies_len: 0, is_drained: false, is_over: false }
+        TlsConnection {
+            session,
+            is_of_client: accepted.is_some(),
+            accepted,
+            out: Vec::new(),
+            sent: 0,
+            replies_len: 0,
+            is_drained: false,
+            is_over: false,
+        }
     }
 
     /// Records the end of the handshake.
@@ -79,6 +91,9 @@ impl TlsConnection {
     /// Records why the connection has to be closed, and prepares the last message for the peer.
     fn fail(&mut self, error: &TlsError) {
         self.is_over = true;
+        if !self.is_of_client {
+            return;
+        }
         let Some(AcceptedClient { client, plain_port }) = &self.accepted else {
             return tracing::warn!("closed a connection with TLS: {error}");
         };
@@ -162,12 +177,12 @@ impl TlsStream {
         (self.socket, self.connection.into_inner())
     }
 
-    /// Performs the handshake of the side that has connected.
+    /// Performs the handshake with another node. That with a client is part of the first reads.
     ///
     /// # Errors
     ///
     /// That of the socket, or a [`TlsError`], for example if the certificate of the peer is not trusted.
-    pub async fn connect(&mut self) -> io::Result<()> {
+    pub async fn handshake(&mut self) -> io::Result<()> {
         self.process(&mut [], &mut self.connection.borrow_mut(), &mut [])?;
         loop {
             loop {
@@ -248,6 +263,18 @@ impl TlsStream {
         self.connection.borrow().is_drained
     }
 
+    /// After a read that has drained the socket, saves the system call by which the runtime would learn that.
+    fn clear_read_ready(&self) {
+        if cfg!(unix) && self.is_drained() {
+            let _ = self.socket.try_io(Interest::READABLE, || Err::<(), _>(io::ErrorKind::WouldBlock.into()));
+        }
+    }
+
+    /// The bytes of an incomplete write. The peer may have any part of them.
+    pub fn bytes_in_flight(&self) -> usize {
+        self.connection.borrow().replies_len
+    }
+
     /// Reads plaintext. `read` reads from the socket.
     pub fn read_with(
         &self,
@@ -255,6 +282,8 @@ impl TlsStream {
         mut read: impl FnMut(&TcpStream, &mut [u8]) -> io::Result<usize>,
     ) -> io::Result<usize> {
         let connection = &mut *self.connection.borrow_mut();
+        // Plaintext from an earlier read says nothing about what has arrived since.
+        connection.is_drained = false;
         loop {
             let len = connection.session.take_plaintext(room);
             if len > 0 || connection.is_over || connection.session.is_closed() {
@@ -263,7 +292,7 @@ impl TlsStream {
             match self.receive(connection, room, &mut read) {
                 Ok(0) => {}
                 // The log has the reason. For the worker, the connection has ended.
-                Err(_) if connection.is_over => return Ok(0),
+                Err(_) if connection.is_over && connection.is_of_client => return Ok(0),
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
                 result => return result,
             }
@@ -275,6 +304,7 @@ impl TlsStream {
         let from = buffer.len();
         buffer.resize(from + (buffer.capacity() - from).min(VALUE_BYTES), 0);
         let result = self.read_with(&mut buffer[from..], |socket, chunk| socket.try_read(chunk));
+        self.clear_read_ready();
         buffer.truncate(from + result.as_ref().copied().unwrap_or(0));
         result
     }
@@ -311,7 +341,10 @@ impl TlsStream {
                     }
                     ready!(self.socket.poll_read_ready(cx))?;
                 }
-                result => return Poll::Ready(result.map(|len| buffer.advance(len))),
+                result => {
+                    self.clear_read_ready();
+                    return Poll::Ready(result.map(|len| buffer.advance(len)));
+                }
             }
         }
     }
@@ -350,3 +383,6 @@ impl TlsStream {
         socket.shutdown(Shutdown::Both)
     }
 }
+
+#[cfg(all(test, unix, not(miri)))]
+mod tests;

@@ -2,7 +2,7 @@
 
 use super::memcached::{MemcachedStream, Translation};
 use super::tls::{TlsConnection, TlsStream};
-use larder_tls::context::ClientConfig;
+use larder_tls::context::{ClientConfig, ServerConfig};
 use larder_tls::session::TlsSession;
 use socket2::{SockRef, TcpKeepalive};
 use std::io::{self, IoSlice, Read};
@@ -86,8 +86,22 @@ impl Transport {
         stream.set_nodelay(true)?;
         let Some(config) = tls else { return Ok(Transport::Tcp(stream)) };
         let session = TlsSession::connect(config.clone(), to.0).map_err(io::Error::other)?;
+        Transport::with_tls(stream, session).await
+    }
+
+    /// Performs the TLS handshake on a TCP connection from another node.
+    ///
+    /// # Errors
+    ///
+    /// The system's error, or that of the handshake.
+    pub async fn accept_tls(self, config: Arc<ServerConfig>) -> io::Result<Transport> {
+        let Transport::Tcp(stream) = self else { return Err(io::ErrorKind::Unsupported.into()) };
+        Transport::with_tls(stream, TlsSession::accept(config).map_err(io::Error::other)?).await
+    }
+
+    async fn with_tls(stream: TcpStream, session: TlsSession) -> io::Result<Transport> {
         let mut stream = TlsStream::new(stream, TlsConnection::new(session, None));
-        stream.connect().await?;
+        stream.handshake().await?;
         Ok(Transport::Tls(Box::new(stream)))
     }
 
@@ -162,9 +176,20 @@ impl Transport {
         self.socket().local_addr().ok()?.as_socket()
     }
 
-    /// Waits until the socket is readable or broken.
+    /// The bytes of a write that would block, of which the peer may have any part nevertheless. The next write has to
+    /// begin with them.
+    pub fn bytes_in_flight(&self) -> usize {
+        match self {
+            Transport::Tls(stream) => stream.bytes_in_flight(),
+            _ => 0,
+        }
+    }
+
+    /// Waits until there is something to read, or the socket is broken.
     pub async fn readable(&self) -> io::Result<()> {
-        with_socket!(self, socket => socket.readable().await)
+        with_socket!(self, socket => socket.readable().await, stream stream => {
+            std::future::poll_fn(|cx| stream.poll_read_ready(cx)).await
+        })
     }
 
     /// Waits until the socket is writable or broken.

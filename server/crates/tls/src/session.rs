@@ -348,6 +348,8 @@ impl TlsSession {
             break;
         }
         let filled = plaintext.filled;
+        // The loop ends early if the last message of the handshake comes with much plaintext.
+        self.is_established |= filled > 0 || !self.plain.is_empty();
         if start < ciphertext.len() {
             self.pending.extend_from_slice(&ciphertext[start..]);
         } else if self.pending.capacity() > 0 {
@@ -393,6 +395,8 @@ impl TlsSession {
                         Step::Continue => {}
                         Step::Established => break Ok(()),
                         Step::Handshaking => break Err(rustls::Error::HandshakeNotComplete),
+                        // The second report means that this side has closed as well.
+                        Step::Closed if self.is_closed => break Err(rustls::Error::EncryptError),
                         Step::Closed => self.is_closed = true,
                     }
                 }

@@ -126,6 +126,28 @@ fn damaged_handshakes_end_with_an_error() {
 }
 
 #[test]
+fn the_handshake_is_complete_before_the_first_plaintext() {
+    let (mut client, mut server) = pair(&config("first", &[]));
+    let greeting = receive(&mut client, &[], 1).unwrap().1;
+    let mut last = receive(&mut client, &receive(&mut server, &greeting, 1).unwrap().1, 1).unwrap().1;
+    client.encrypt(&[7; 3 * RECORD_BYTES], &mut last).unwrap();
+    assert_eq!(server.receive(&mut last, &mut [0; 100], &mut Vec::new()).unwrap(), 100);
+    assert!(server.is_established());
+}
+
+#[test]
+fn nothing_is_sent_after_both_sides_have_closed() {
+    let (mut client, mut server) = pair(&config("closed", &[]));
+    shake_hands(&mut client, &mut server, 1000);
+    let mut out = Vec::new();
+    client.close(&mut out);
+    receive(&mut server, &out, 1).unwrap();
+    server.encrypt(b"last reply", &mut out).unwrap();
+    server.close(&mut out);
+    assert!(server.encrypt(b"too late", &mut out).is_err());
+}
+
+#[test]
 fn other_protocols_are_recognized() {
     let config = config("other", &[]);
     let (_, mut server) = pair(&config);
