@@ -483,7 +483,8 @@ fn assign_to_worker(
         (ClientProtocol::RedisTls, DetachedTransport::Tcp(stream)) => {
             // Without a configuration, this port would not be open.
             let Some(Ok(session)) = engine.tls.context().server.clone().map(TlsSession::accept) else { return };
-            client.is_in_handshake.store(true, Relaxed);
+            client.tls.is_on.store(true, Relaxed);
+            client.tls.is_in_handshake.store(true, Relaxed);
             let accepted = AcceptedClient { client: client.clone(), plain_port: engine.plain_port() };
             DetachedTransport::Tls(stream, Box::new(TlsConnection::new(session, Some(accepted))))
         }

@@ -327,7 +327,7 @@ pub fn id(number: u8) -> Id {
 pub fn facts(number: u8) -> NodeFacts {
     let host = if number == 4 { "four.example".into() } else { format!("10.0.0.{number}") };
     let address = NodeEndpoint { host, port: 7000 + u16::from(number), bus_port: 17_000 + u16::from(number) };
-    NodeFacts { address, incarnation: 1, is_witness: number == 5, weight: 100, zone: "a".into() }
+    NodeFacts { address, incarnation: 1, is_witness: number == 5, weight: 100, zone: "a".into(), client_ports: None }
 }
 
 fn node(options: StoreOptions, settings: &[(&str, &str)], cluster_id: Option<Id>) -> (Arc<Engine>, Arc<TestClock>) {

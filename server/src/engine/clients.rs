@@ -7,6 +7,7 @@ use super::tracking::TrackingState;
 use crate::engine::clock::Clock;
 use crate::engine::command_info::CommandInfo;
 use crate::engine::endpoint::Endpoint;
+use crate::engine::tls::ClientTls;
 use crate::request::error_reply::ErrorReply;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -78,8 +79,7 @@ pub struct Client {
     leases: Mutex<Vec<LeasedKey>>,
     /// Whether it still has to authenticate.
     pub awaits_login: AtomicBool,
-    /// Whether its TLS handshake is incomplete.
-    pub is_in_handshake: AtomicBool,
+    pub tls: ClientTls,
     unauthenticated_bytes: AtomicU64,
 }
 
@@ -219,7 +219,7 @@ impl Client {
             last_write_offset: AtomicU64::new(0),
             leases: Mutex::default(),
             awaits_login: AtomicBool::new(false),
-            is_in_handshake: AtomicBool::new(false),
+            tls: ClientTls::default(),
             unauthenticated_bytes: AtomicU64::new(0),
             clock,
         }

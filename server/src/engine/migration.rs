@@ -1,6 +1,7 @@
 //! Keys that `MIGRATE` copies to another server. A command cannot wait for a socket, so a thread of the layer above
 //! sends the keys, and the command looks for the result.
 
+use larder_tls::context::ClientConfig;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -13,6 +14,7 @@ const RUNNING_MAX: usize = 64;
 pub struct MigrationJob {
     pub host: String,
     pub port: u16,
+    pub tls: Option<Arc<ClientConfig>>,
     /// The words of `AUTH`, if the other server needs it.
     pub auth: Vec<Vec<u8>>,
     pub db: i64,

@@ -297,7 +297,7 @@ impl Session {
     /// The slot access that a command with these flags needs.
     #[inline]
     pub fn access_needed(&self, flags: Flags, is_channel: bool) -> AccessNeeded {
-        AccessNeeded::new(flags, self.client.reads_replica.load(Relaxed), is_channel)
+        AccessNeeded::new(flags, self.client.reads_replica.load(Relaxed), is_channel, self.client.uses_tls())
     }
 
     /// The durability that the connection's replies wait for.

@@ -1,13 +1,15 @@
 //! The certificates of a running node: how they are renewed, and when they expire.
 
 use crate::engine::Engine;
+use crate::engine::clients::Client;
 use larder_config::Config;
 use larder_tls::certificate::CertificateFacts;
-use larder_tls::context::TlsContext;
+use larder_tls::context::{ClientConfig, TlsContext};
 use larder_tls::error::TlsConfigError;
 use larder_tls::file_stamps::FileStamps;
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -17,6 +19,22 @@ const WARN_EVERY: Duration = Duration::from_secs(24 * 3600);
 
 /// How long a client may take for the handshake.
 const HANDSHAKE_MAX_MS: u64 = 10_000;
+
+/// What the rest of the node knows about the TLS of a connection.
+#[derive(Default)]
+pub struct ClientTls {
+    pub is_on: AtomicBool,
+    /// Whether the handshake is incomplete.
+    pub is_in_handshake: AtomicBool,
+}
+
+impl Client {
+    /// Whether the client has connected to `tls-port`. It is then told that port of other nodes.
+    #[inline]
+    pub fn uses_tls(&self) -> bool {
+        self.tls.is_on.load(Relaxed)
+    }
+}
 
 /// What new connections use, and the files that it comes from.
 #[derive(Default)]
@@ -37,6 +55,11 @@ struct FileWatch {
 impl NodeTls {
     pub fn context(&self) -> Arc<TlsContext> {
         self.context.read().clone()
+    }
+
+    /// For connections to other nodes of the cluster. `None` without `tls-cluster`.
+    pub fn for_cluster(&self) -> Option<Arc<ClientConfig>> {
+        self.context.read().cluster.as_ref().map(|cluster| cluster.client.clone())
     }
 
     /// Reads the files of the settings. New connections use them from now on.
@@ -117,7 +140,7 @@ impl Engine {
     pub fn close_unfinished_handshakes(&self, now_ms: u64) {
         for client in self.clients.all() {
             let age_ms = now_ms.saturating_sub(client.connected_ms);
-            if client.is_in_handshake.load(Relaxed) && age_ms > HANDSHAKE_MAX_MS && client.kill() {
+            if client.tls.is_in_handshake.load(Relaxed) && age_ms > HANDSHAKE_MAX_MS && client.kill() {
                 tracing::warn!(address = %client.address, "closed: the client has not completed the TLS handshake");
             }
         }
@@ -132,7 +155,7 @@ mod tests {
     #[test]
     fn only_unfinished_handshakes_are_closed() {
         let (stuck, ready) = (TestClient::new(), TestClient::new());
-        stuck.session.client.is_in_handshake.store(true, Relaxed);
+        stuck.session.client.tls.is_in_handshake.store(true, Relaxed);
         for test in [&stuck, &ready] {
             let connected_ms = test.session.client.connected_ms;
             test.node.close_unfinished_handshakes(connected_ms + HANDSHAKE_MAX_MS);

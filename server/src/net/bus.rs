@@ -304,14 +304,15 @@ impl Bus {
         let own = PeerIdentity { cluster, node: self.identity.node, number, incarnation: self.facts.incarnation };
         self.next_link += 1;
         let (link, events) = (self.next_link, self.events.clone());
-        LinkSetup { link, direction, own, secret: self.secret.clone(), nonce: random(), events }
+        let tls = self.engine.tls.context().cluster.clone();
+        LinkSetup { link, direction, own, tls, secret: self.secret.clone(), nonce: random(), events }
     }
 
     fn start_incoming_link(&mut self, accepted: Option<(Transport, Endpoint)>) {
         let Some((stream, _)) = accepted else { return };
         if self.handshakes < HANDSHAKES_MAX {
             self.handshakes += 1;
-            tokio::task::spawn_local(link::run(self.link_setup(LinkDirection::Incoming), stream));
+            tokio::task::spawn_local(link::accept(self.link_setup(LinkDirection::Incoming), stream));
         }
     }
 

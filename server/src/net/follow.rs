@@ -192,7 +192,7 @@ async fn run_link(
     engine.replication.set_link(goal.generation, LinkState::Connecting)?;
     let is_in_cluster = engine.cluster.is_on();
     let stream = match is_in_cluster {
-        true => connect_quickly((host, port)).await?,
+        true => connect_quickly((host, port), engine.tls.for_cluster()).await?,
         false => connect((host, port), timeout, tls_to_primary(engine)?.as_ref()).await?,
     };
     let mut link = PrimaryLink { engine, stream, buffer: vec![0; READ_BYTES], timeout, is_in_cluster };
@@ -208,7 +208,9 @@ async fn run_link(
         },
         listening_port: match announced_port {
             // As in Redis: the port at which others replicate from this node.
-            0 if config.tls_replication && config.tls_port > 0 => config.tls_port,
+            0 if (config.tls_replication || is_in_cluster && config.tls_cluster) && config.tls_port > 0 => {
+                config.tls_port
+            }
             0 => engine.port,
             port => port,
         },
@@ -277,13 +279,13 @@ async fn connect(to: (&str, u16), within: Duration, tls: Option<&Arc<ClientConfi
 }
 
 /// Starts another attempt to connect at each interval, and uses the first that finishes.
-async fn connect_quickly((host, port): (&str, u16)) -> Result<Transport, LinkError> {
+async fn connect_quickly((host, port): (&str, u16), tls: Option<Arc<ClientConfig>>) -> Result<Transport, LinkError> {
     let mut attempts = tokio::task::JoinSet::new();
     let begin = Instant::now();
     loop {
         if begin.elapsed() < CONNECT_MAX {
-            let host = host.to_owned();
-            attempts.spawn(async move { connect((&host, port), CONNECT_MAX, None).await });
+            let (host, tls) = (host.to_owned(), tls.clone());
+            attempts.spawn(async move { connect((&host, port), CONNECT_MAX, tls.as_ref()).await });
         }
         tokio::select! {
             Some(ended) = attempts.join_next() => return ended.unwrap_or_else(|error| Err(LinkError::Unreachable(io::Error::other(error)))),

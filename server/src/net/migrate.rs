@@ -1,5 +1,6 @@
 //! Sends the keys of `MIGRATE` to another server.
 
+use super::tls::open_blocking;
 use crate::engine::migration::{MigrationError, MigrationJob, MigrationResult};
 use larder_wire::connection::{Connection, Error, Options};
 use larder_wire::resp::Reply;
@@ -19,7 +20,7 @@ fn send(job: &MigrationJob) -> Result<MigrationResult, MigrationError> {
     let options =
         Options { connect_timeout: timeout, read_timeout: timeout, write_timeout: timeout, ..Options::default() };
     let mut connection =
-        Connection::open_with((job.host.as_str(), job.port), options).map_err(|error| match error {
+        open_blocking((&job.host, job.port), options, job.tls.clone()).map_err(|error| match error {
             // Redis notices this when it sends the first command.
             Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused => MigrationError::Write,
             _ => MigrationError::Connect,

@@ -299,7 +299,7 @@ impl<'a> OutgoingMove<'a> {
         let (own, other) = (view.own_shard(), view.topology.shard(target));
         let (Some(own), Some(other)) = (own, other) else { return Err(MoveError::NoShard) };
         let facts = view.topology.node(other.primary).map(|node| &node.facts).ok_or(MoveError::NoPrimary)?;
-        let mut connection = TargetConnection::open(&facts.address.host, facts.address.port)?;
+        let mut connection = TargetConnection::open(&facts.address.host, facts.address.port, engine.tls.for_cluster())?;
         if let Some(password) = engine.password_for_nodes() {
             connection.send(&[b"AUTH", password.as_bytes()])?;
         }

@@ -3,7 +3,10 @@
 //! Everything behind the socket treats such a connection like any other.
 
 use crate::engine::clients::Client;
+use larder_tls::blocking;
+use larder_tls::context::ClientConfig;
 use larder_tls::session::{TlsError, TlsSession};
+use larder_wire::connection::{self, Connection, Options};
 use socket2::SockRef;
 use std::cell::RefCell;
 use std::net::Shutdown;
@@ -34,6 +37,23 @@ thread_local! {
     static OUTPUT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     /// Replies of several parts, which are encrypted together.
     static GATHERED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Opens a blocking connection to another server, with TLS if there is a configuration for it.
+///
+/// # Errors
+///
+/// That of the socket or of the handshake.
+pub fn open_blocking(
+    to: (&str, u16),
+    options: Options,
+    tls: Option<Arc<ClientConfig>>,
+) -> Result<Connection, connection::Error> {
+    let connection = Connection::open_with(to, options)?;
+    match tls {
+        Some(tls) => connection.with_layer(|socket| blocking::connect(tls, to.0, socket)),
+        None => Ok(connection),
+    }
 }
 
 /// The client of a connection that the node has accepted.
@@ -84,7 +104,7 @@ impl TlsConnection {
     /// Records the end of the handshake.
     fn established(&mut self) {
         if let Some(accepted) = self.accepted.take() {
-            accepted.client.is_in_handshake.store(false, Relaxed);
+            accepted.client.tls.is_in_handshake.store(false, Relaxed);
         }
     }
 

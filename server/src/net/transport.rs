@@ -65,18 +65,7 @@ macro_rules! with_socket {
 }
 
 impl Transport {
-    /// Connects by TCP. Small writes are sent without delay.
-    ///
-    /// # Errors
-    ///
-    /// The system's error.
-    pub async fn connect(to: (&str, u16)) -> io::Result<Transport> {
-        let stream = TcpStream::connect(to).await?;
-        stream.set_nodelay(true)?;
-        Ok(Transport::Tcp(stream))
-    }
-
-    /// Connects by TCP, with TLS if there is a configuration for it.
+    /// Connects by TCP, with TLS if there is a configuration for it. Small writes are sent without delay.
     ///
     /// # Errors
     ///

@@ -8,7 +8,7 @@ use larder_cluster::consensus::MemberId;
 use larder_cluster::consensus::journal::{self, Journal, LockedFolder, RecoveredLog};
 use larder_cluster::id::Id;
 use larder_cluster::identity::{IdentityError, NodeIdentity};
-use larder_cluster::topology::{NodeEndpoint, NodeFacts};
+use larder_cluster::topology::{ClientPorts, NodeEndpoint, NodeFacts};
 use larder_config::Config;
 use larder_config::node_address::{BUS_PORT_OFFSET, NodeAddress};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -127,7 +127,7 @@ impl Membership {
         };
         let recovered_log = identity.membership.map(open).transpose()?;
         let bus_port = match config.bus_port {
-            0 => port.checked_add(BUS_PORT_OFFSET).ok_or(MembershipError::NoBusPort)?,
+            0 => port_for_nodes(config, port).checked_add(BUS_PORT_OFFSET).ok_or(MembershipError::NoBusPort)?,
             bus_port => bus_port,
         };
         let listeners = open_bus_listeners(config, bus_port)?;
@@ -176,10 +176,10 @@ impl Membership {
         let others = founders.iter().enumerate().filter(|(at, _)| Some(*at) != own).map(|(_, peer)| peer.clone());
         let seeds: Vec<NodeAddress> = config.seeds().into_iter().chain(others).collect();
         let host = announced_host(config, announced, seeds.first())?;
-        let value_or = |set: u16, default: u16| if set == 0 { default } else { set };
+        let (announced_port, client_ports) = announced_ports(config, port);
         let address = NodeEndpoint {
             host,
-            port: value_or(config.cluster_announce_port, port),
+            port: announced_port,
             bus_port: value_or(config.cluster_announce_bus_port, self.bus_port),
         };
         let may_load_data = self.may_load_data(config);
@@ -192,6 +192,7 @@ impl Membership {
                 is_witness: config.cluster_witness,
                 weight: config.cluster_weight,
                 zone: config.cluster_zone.clone(),
+                client_ports,
             },
             seeds: seeds.into_iter().map(|peer| (peer.host, peer.bus_port)).collect(),
             founder_position,
@@ -214,8 +215,9 @@ impl Membership {
         if founders.is_empty() {
             return Ok(None);
         }
+        let (port, announced_port) = (port_for_nodes(config, port), announced_ports(config, port).0);
         let is_here = |peer: &NodeAddress| {
-            let is_port = peer.port == port || peer.port == config.cluster_announce_port;
+            let is_port = peer.port == port || peer.port == announced_port;
             is_port && (peer.host == config.cluster_announce_ip || is_local_host(&peer.host))
         };
         let at: Vec<usize> = founders.iter().enumerate().filter(|(_, peer)| is_here(peer)).map(|(at, _)| at).collect();
@@ -225,6 +227,26 @@ impl Membership {
             _ => Err(MembershipError::ListedTwice),
         }
     }
+}
+
+fn value_or(set: u16, default: u16) -> u16 {
+    if set == 0 { default } else { set }
+}
+
+/// The port on which other nodes connect as clients. `port` is the first that the node has opened.
+fn port_for_nodes(config: &Config, port: u16) -> u16 {
+    if config.tls_cluster { config.tls_port } else { port }
+}
+
+/// The port that other nodes are told, and those for clients if the node has TLS.
+fn announced_ports(config: &Config, port: u16) -> (u16, Option<ClientPorts>) {
+    let (plain, tls) = match (config.cluster_announce_port, config.cluster_announce_tls_port) {
+        // As in Redis, a single announced port is that of the protocol between the nodes.
+        (announced, 0) if config.tls_cluster => (port, value_or(announced, config.tls_port)),
+        (plain, tls) => (value_or(plain, port), value_or(tls, config.tls_port)),
+    };
+    let ports = (config.tls_port > 0).then_some(ClientPorts { plain: (config.port > 0).then_some(plain), tls });
+    (if config.tls_cluster { tls } else { plain }, ports)
 }
 
 fn open_folder(path: &Path) -> Result<LockedFolder, MembershipError> {
@@ -278,4 +300,26 @@ fn announced_host(config: &Config, own: Option<String>, seed: Option<&NodeAddres
         Some(socket.local_addr().ok()?.ip().to_string())
     });
     towards.ok_or(MembershipError::UnknownAddress)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn announced_ports_replace_those_of_their_kind() {
+        for (tls_cluster, announced, (for_nodes, plain, tls)) in [
+            (false, (0, 0), (1, 1, 2)),
+            (false, (3, 0), (3, 3, 2)),
+            (false, (3, 4), (3, 3, 4)),
+            (true, (0, 0), (2, 1, 2)),
+            (true, (3, 0), (3, 1, 3)),
+            (true, (3, 4), (4, 3, 4)),
+        ] {
+            let mut config = Config::default();
+            (config.port, config.tls_port, config.tls_cluster) = (1, 2, tls_cluster);
+            (config.cluster_announce_port, config.cluster_announce_tls_port) = announced;
+            assert_eq!(announced_ports(&config, 1), (for_nodes, Some(ClientPorts { plain: Some(plain), tls })));
+        }
+    }
 }

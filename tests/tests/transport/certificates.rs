@@ -1,10 +1,14 @@
 //! Certificates, and the flags of nodes and tools that use them.
 
+use larder::config::{Config, ConnectOptions};
+use larder_client::connection::{Connection, Error, Options};
 use larder_testing::certificates::{Authority, CertificateFiles};
-use larder_tests::free_address;
+use larder_tests::{Client, Node, free_address};
+use larder_tls::{blocking, context};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::time::Duration;
 
 /// The certificates of a test, in a folder that is removed with this.
 pub struct Certificates {
@@ -35,6 +39,25 @@ impl Certificates {
     pub fn url(&self, server: &str, own: &CertificateFiles) -> String {
         let [ca, cert, key] = [&self.authority.certificate, &own.certificate, &own.key].map(|path| text(path));
         format!("rediss://{server}?ca={ca}&cert={cert}&key={key}&timeout=60s&connect-timeout=20s")
+    }
+
+    /// Opens a blocking connection with TLS.
+    pub fn open(&self, port: &str, own: Option<&CertificateFiles>) -> Result<Connection, Error> {
+        let (cert, key) = own.map(|own| (own.certificate.clone(), own.key.clone())).unzip();
+        let files =
+            ConnectOptions { tls: true, cacert: Some(self.authority.certificate.clone()), cert, key, user: None };
+        let tls = context::tool_config(&files, &Config::default()).unwrap();
+        let options = Options { read_timeout: Some(Duration::from_secs(30)), ..Options::default() };
+        Connection::open_with(format!("127.0.0.1:{port}"), options)?
+            .with_layer(|socket| blocking::connect(tls, "localhost", socket))
+    }
+
+    /// A client of a node, on its port with TLS.
+    #[track_caller]
+    pub fn client(&self, node: &Node, port: &str, own: Option<&CertificateFiles>) -> Client {
+        let mut client = node.connect();
+        *client.connection() = self.open(port, own).unwrap_or_else(|error| panic!("{error}\n{}", node.log()));
+        client
     }
 
     /// Runs redis-cli over TLS. `None` if it is not installed.

@@ -207,7 +207,14 @@ mod tests {
 
         fn start(&mut self, node: u8, incarnation: u64) {
             let address = NodeEndpoint { host: "h".into(), port: node.into(), bus_port: 2 };
-            let facts = NodeFacts { address, incarnation, is_witness: false, weight: 1, zone: String::new() };
+            let facts = NodeFacts {
+                address,
+                incarnation,
+                is_witness: false,
+                weight: 1,
+                zone: String::new(),
+                client_ports: None,
+            };
             self.make(TopologyChange::Join { node: id(node), number: None, facts });
         }
 

@@ -164,7 +164,14 @@ mod tests {
         let address = NodeEndpoint { host: "h".into(), port: 1, bus_port: 2 };
         JoinAttempt::new(
             id(1),
-            NodeFacts { address, incarnation: 1, is_witness: false, weight: 100, zone: String::new() },
+            NodeFacts {
+                address,
+                incarnation: 1,
+                is_witness: false,
+                weight: 100,
+                zone: String::new(),
+                client_ports: None,
+            },
             founder_position,
         )
     }

@@ -79,7 +79,14 @@ mod tests {
     fn topology() -> Topology {
         let mut topology = Topology::default();
         let address = NodeEndpoint { host: "h".into(), port: 1, bus_port: 2 };
-        let facts = NodeFacts { address, incarnation: 1, is_witness: false, weight: 1, zone: String::new() };
+        let facts = NodeFacts {
+            address,
+            incarnation: 1,
+            is_witness: false,
+            weight: 1,
+            zone: String::new(),
+            client_ports: None,
+        };
         let changes = [
             TopologyChange::FoundCluster { cluster: ME, first: 0, replicas_wanted: 0 },
             TopologyChange::Join { node: ME, number: None, facts },

@@ -82,7 +82,7 @@ pub struct Topology {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeEndpoint {
     pub host: String,
-    /// The port for clients and replicas.
+    /// The port for clients and replicas. With TLS between the nodes, it is the one with TLS.
     pub port: u16,
     /// The port for the other nodes of the cluster.
     pub bus_port: u16,
@@ -101,6 +101,26 @@ pub struct NodeFacts {
     /// The failure domain, such as an availability zone; may be empty. Replicas are placed in other zones than their
     /// primary if possible.
     pub zone: String,
+    /// `None` for a node without TLS.
+    pub client_ports: Option<ClientPorts>,
+}
+
+/// The ports of a node with TLS. One of them is that of its [`NodeEndpoint`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientPorts {
+    pub plain: Option<u16>,
+    pub tls: u16,
+}
+
+impl NodeFacts {
+    /// The port for a client with or without TLS. If the node has only one, it is that.
+    pub fn client_port(&self, uses_tls: bool) -> u16 {
+        match self.client_ports {
+            Some(ClientPorts { plain: Some(plain), .. }) if !uses_tls => plain,
+            Some(ports) => ports.tls,
+            None => self.address.port,
+        }
+    }
 }
 
 /// A node of the cluster.

@@ -91,12 +91,16 @@ fn unreachable_node(raw: &RawConfig, values: &SettingValues) -> Option<ConfigErr
     Some(ConfigError { hint: None, ..ConfigError::invalid_value(entry, why) })
 }
 
-/// The nodes of a cluster reach each other without TLS.
+/// The error that the nodes of a cluster could not reach each other, or would replicate without TLS unnoticed.
 fn cluster_with_tls(raw: &RawConfig, values: &SettingValues) -> Option<ConfigError> {
     let config = Config::new(values.clone());
     let (name, why) = match config.is_clustered() {
-        true if config.port == 0 => ("port", "the nodes of a cluster need a port without TLS for each other"),
-        true if config.tls_replication => ("tls-replication", "nodes of a cluster do not use TLS among each other yet"),
+        true if config.tls_cluster && config.tls_port == 0 => {
+            ("tls-cluster", "other nodes need a port with TLS; set tls-port")
+        }
+        true if config.tls_cluster => return None,
+        true if config.port == 0 => ("port", "other nodes need this port; open it, or set tls-cluster yes"),
+        true if config.tls_replication => ("tls-replication", "in a cluster, this needs tls-cluster yes"),
         _ => return None,
     };
     let entry = raw.of(known(name)).last()?;
@@ -365,11 +369,8 @@ mod tests {
     #[test]
     fn harmful_to_ignore_values_are_rejected() {
         assert_eq!(
-            errors(&[("tls-cluster", "yes", true), ("cluster-enabled", "no", true)]),
-            [
-                "--tls-cluster: found 'yes': not supported in this version; allowed: only 'no'. The nodes of a cluster do not \
-                 use TLS among each other yet."
-            ]
+            errors(&[("tls-cluster", "yes", true), ("cluster-enabled", "yes", true)]),
+            ["--tls-cluster: found 'yes': other nodes need a port with TLS; set tls-port"]
         );
         for (name, value) in [("port", "0"), ("tls-replication", "yes")] {
             let found = errors(&[("cluster-enabled", "yes", true), ("tls-port", "6380", true), (name, value, true)]);

@@ -3,7 +3,7 @@
 
 use super::choices::{Access, NamedVariants};
 use super::kind::{SettingKind, SettingUnit};
-use super::row::{ChangePolicy, Effect, INT, LONG, MIB, Setting, bytes, choice, line, row, switch, text, timed, whole};
+use super::row::{Effect, INT, LONG, MIB, Setting, bytes, choice, line, row, switch, text, timed, whole};
 
 /// Directives of a `redis.conf` that are not settings. They are errors: ignoring them would leave the node open, or
 /// without a feature that its users rely on.
@@ -111,11 +111,6 @@ const fn ignored(name: &'static str, kind: SettingKind, why: &'static str) -> Se
     Setting { effect: Effect::Ignored, doc: why, ..row("redis", name, kind) }
 }
 
-/// A setting of Redis that must keep its default. `why` explains the reason.
-const fn fixed(name: &'static str, kind: SettingKind, why: &'static str) -> Setting {
-    Setting { effect: Effect::DefaultOnly, change: ChangePolicy::Restart, doc: why, ..row("redis", name, kind) }
-}
-
 const AOF_BASE: &str = "Append-only files start with a snapshot, which is synced in steps.";
 const AOF_SYNC: &str = "A thread of its own syncs the append-only file, so that no client waits for a rewrite.";
 const DISKLESS: &str = "Snapshots for replicas are streamed, not written to disk.";
@@ -127,7 +122,6 @@ const NO_REPLICA_MIGRATION: &str =
     "The cluster moves replicas to shards that lack one by itself, except those that an operator has placed.";
 const BY_SLOT: &str = "Each slot is served if its shard is up, whatever happens to the others.";
 const ANNOUNCED_NAME: &str = "Set cluster-announce-ip to the host name to announce it.";
-const NO_CLUSTER_TLS: &str = "The nodes of a cluster do not use TLS among each other yet.";
 const NO_DH: &str = "Keys are exchanged with elliptic curves alone.";
 const NO_DEFRAG: &str = "The store compacts its own memory.";
 const NO_SYSLOG: &str = "The log goes to the standard output or to logfile.";
@@ -141,8 +135,6 @@ const SYSLOG: &[&str] = &["user", "local0", "local1", "local2", "local3", "local
 
 /// The settings of Redis that have no effect.
 pub(super) const NO_EFFECT: &[Setting] = &[
-    // Settings that must keep their defaults, because ignoring them could do harm.
-    fixed("tls-cluster", switch(false), NO_CLUSTER_TLS),
     // Settings of Redis that are not needed here.
     ignored("hz", whole(10, 0, INT), "Every periodic task has its own timer."),
     ignored("dynamic-hz", switch(true), "Every periodic task has its own timer."),
@@ -185,7 +177,6 @@ pub(super) const NO_EFFECT: &[Setting] = &[
     ignored("cluster-allow-replica-migration", switch(true), NO_REPLICA_MIGRATION),
     ignored("cluster-announce-hostname", text(""), ANNOUNCED_NAME),
     ignored("cluster-announce-human-nodename", text(""), NO_CLUSTER),
-    ignored("cluster-announce-tls-port", whole(0, 0, 65535), NO_CLUSTER),
     ignored("cluster-config-file", text("nodes.conf"), NO_NODES_CONF).restart(),
     ignored("cluster-link-sendbuf-limit", bytes(0, 0), NO_CLUSTER),
     ignored("cluster-migration-barrier", whole(1, 0, INT), NO_REPLICA_MIGRATION),

@@ -123,8 +123,11 @@ settings! {
     /// How long a session can be resumed.
     tls_session_cache_timeout: Duration =
         tls("tls-session-cache-timeout", timed(SettingUnit::Seconds, 300, 0, INT)),
-    /// Use TLS for connections to the primary.
+    /// Use TLS for connections to the primary. In a cluster, `tls-cluster` decides that.
     tls_replication: bool = tls("tls-replication", switch(false)),
+    /// Use TLS for all connections between the nodes of a cluster, and for MIGRATE. Nodes are then known by their
+    /// `tls-port`. All nodes need the same value.
+    tls_cluster: bool = tls("tls-cluster", switch(false)).restart(),
 
     // Access.
     /// Without a password, reject clients from other machines, whatever the bind addresses are.
@@ -400,6 +403,8 @@ settings! {
     cluster_announce_ip: String = cluster("cluster-announce-ip", text("")),
     /// The port that clients use for this node; 0 means the one that it listens on.
     cluster_announce_port: u16 = cluster("cluster-announce-port", whole(0, 0, 65535)),
+    /// The same for clients with TLS. With `tls-cluster` and 0 here, `cluster-announce-port` is the port with TLS.
+    cluster_announce_tls_port: u16 = cluster("cluster-announce-tls-port", whole(0, 0, 65535)),
     /// The port that other nodes use for this node; 0 means the one that it listens on.
     cluster_announce_bus_port: u16 = cluster("cluster-announce-bus-port", whole(0, 0, 65535)),
     /// The relative amount of data on this node: one with 200 holds twice as much as one with 100.

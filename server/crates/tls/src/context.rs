@@ -23,14 +23,24 @@ use std::sync::Arc;
 /// What new connections use. Existing ones keep what they started with.
 #[derive(Clone, Debug, Default)]
 pub struct TlsContext {
-    /// For connections that the node accepts. `None` without `tls-port` and `tls-replication`.
+    /// For connections that the node accepts. `None` if no setting turns TLS on.
     pub server: Option<Arc<ServerConfig>>,
-    /// For connections to other nodes. `None` without `tls-replication`.
+    /// For connections to other nodes. `None` without `tls-replication` and `tls-cluster`.
     pub client: Option<Arc<ClientConfig>>,
+    /// `None` without `tls-cluster`.
+    pub cluster: Option<ClusterTls>,
     pub server_certificate: Option<CertificateFacts>,
     pub client_certificate: Option<CertificateFacts>,
     /// The trusted authority that expires first.
     pub authority: Option<CertificateFacts>,
+}
+
+/// Both ends of connections between the nodes of a cluster.
+#[derive(Clone, Debug)]
+pub struct ClusterTls {
+    /// For the bus port. It needs a certificate of every peer, whatever `tls-auth-clients` says.
+    pub bus: Arc<ServerConfig>,
+    pub client: Arc<ClientConfig>,
 }
 
 /// A certificate with those of its authorities, and its private key.
@@ -89,11 +99,12 @@ impl TlsContext {
     ///
     /// [`TlsConfigError`], which names the setting.
     pub fn load(config: &Config) -> Result<TlsContext, TlsConfigError> {
-        let connects = config.tls_replication;
+        let connects = config.tls_replication || config.tls_cluster;
         if config.tls_port == 0 && !connects {
             return Ok(TlsContext::default());
         }
         let needed_by = match config.tls_port {
+            0 if config.tls_cluster => "tls-cluster",
             0 => "tls-replication",
             _ => "tls-port",
         };
@@ -109,9 +120,15 @@ impl TlsContext {
         if connects {
             let own = Identity::of_client(config)?.unwrap_or_else(|| identity.duplicate());
             context.client_certificate = config.tls_client_cert_file.is_some().then(|| own.facts()).flatten();
-            context.client = Some(client_config(Some(own), &roots, &provider, &versions)?);
+            let client = client_config(Some(own), &roots, &provider, &versions)?;
+            if config.tls_cluster {
+                let bus =
+                    server_config(config, TlsClientAuth::Yes, identity.duplicate(), &roots, &provider, &versions)?;
+                context.cluster = Some(ClusterTls { bus, client: client.clone() });
+            }
+            context.client = Some(client);
         }
-        context.server = Some(server_config(config, identity, &roots, &provider, &versions)?);
+        context.server = Some(server_config(config, config.tls_auth_clients, identity, &roots, &provider, &versions)?);
         Ok(context)
     }
 
@@ -155,6 +172,7 @@ fn read_authorities(config: &Config) -> Result<(Arc<RootCertStore>, Option<Certi
 
 fn setting_that_needs_authorities(config: &Config) -> Option<&'static str> {
     match config.tls_auth_clients {
+        _ if config.tls_cluster => Some("tls-cluster"),
         _ if config.tls_replication => Some("tls-replication"),
         TlsClientAuth::No => None,
         TlsClientAuth::Yes => Some("tls-auth-clients yes, the default,"),
@@ -220,13 +238,14 @@ fn rejected(setting: &'static str) -> impl Fn(Error) -> TlsConfigError {
 
 fn server_config(
     config: &Config,
+    client_auth: TlsClientAuth,
     identity: Identity,
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Result<Arc<ServerConfig>, TlsConfigError> {
     let verifier = || WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
-    let verifier: Arc<dyn ClientCertVerifier> = match config.tls_auth_clients {
+    let verifier: Arc<dyn ClientCertVerifier> = match client_auth {
         TlsClientAuth::No => WebPkiClientVerifier::no_client_auth(),
         TlsClientAuth::Yes => verifier().build().map_err(unusable_authorities)?,
         TlsClientAuth::Optional => verifier().allow_unauthenticated().build().map_err(unusable_authorities)?,

@@ -16,15 +16,17 @@ struct ClusterStatus<'a> {
     node: &'a Engine,
     view: Arc<ClusterView>,
     peers: Arc<PeerStatuses>,
+    /// Whether the client that asks uses TLS.
+    uses_tls: bool,
 }
 
 impl<'a> ClusterStatus<'a> {
     fn new(cx: &Ctx<'a>) -> Result<ClusterStatus<'a>, ErrorReply> {
-        Ok(ClusterStatus::of(cx.engine, view(cx)?))
+        Ok(ClusterStatus { uses_tls: cx.session.client.uses_tls(), ..ClusterStatus::of(cx.engine, view(cx)?) })
     }
 
     fn of(node: &'a Engine, view: Arc<ClusterView>) -> ClusterStatus<'a> {
-        ClusterStatus { node, view, peers: node.cluster.peers() }
+        ClusterStatus { node, view, peers: node.cluster.peers(), uses_tls: false }
     }
 
     fn health(&self, id: Id) -> Health {
@@ -74,11 +76,11 @@ pub fn slots(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
         write_slots(&ClusterStatus::new(cx)?, cx.reply);
         return REPLIED;
     }
-    let node = cx.engine;
-    let written = node.cluster.cached_slots_reply(protocol, || {
+    let (node, uses_tls) = (cx.engine, cx.session.client.uses_tls());
+    let written = node.cluster.cached_slots_reply(protocol, uses_tls, || {
         let mut reply = Reply::default();
         reply.set_protocol(protocol);
-        write_slots(&ClusterStatus { node, view, peers: node.cluster.peers() }, &mut reply);
+        write_slots(&ClusterStatus { node, view, peers: node.cluster.peers(), uses_tls }, &mut reply);
         reply.out
     });
     cx.reply.out.extend_from_slice(&written);
@@ -98,7 +100,7 @@ fn write_slots(status: &ClusterStatus<'_>, reply: &mut Reply) {
             let address = &node.facts.address;
             reply.array(4);
             reply.text(&address.host);
-            reply.int(address.port.into());
+            reply.int(node.facts.client_port(status.uses_tls).into());
             reply.text(&id.to_string());
             if hostname(address).is_some() {
                 reply.map(1);
@@ -147,10 +149,15 @@ fn reply_member(status: &ClusterStatus<'_>, reply: &mut Reply, id: Id, node: &Cl
         reply.text(name);
         reply.text(text);
     };
-    reply.map(7 + usize::from(hostname.is_some()));
+    let (plain, tls) =
+        node.facts.client_ports.map_or((Some(address.port), None), |ports| (ports.plain, Some(ports.tls)));
+    let ports = [("port", plain), ("tls-port", tls)].into_iter().filter_map(|(name, port)| Some((name, port?)));
+    reply.map(6 + ports.clone().count() + usize::from(hostname.is_some()));
     texts(reply, "id", &id.to_string());
-    reply.text("port");
-    reply.int(address.port.into());
+    for (name, port) in ports {
+        reply.text(name);
+        reply.int(port.into());
+    }
     texts(reply, "ip", if hostname.is_some() { UNKNOWN } else { &address.host });
     texts(reply, "endpoint", &address.host);
     if let Some(hostname) = hostname {
@@ -185,7 +192,8 @@ pub fn nodes(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     let nodes = status.view.topology.nodes();
     if !nodes.contains_key(&status.view.me) {
         // It has not joined yet, and knows only itself.
-        let (id, port) = (status.view.me, status.node.port);
+        let (id, port) =
+            (status.view.me, if status.uses_tls { status.node.settings.tls_port() } else { status.node.port });
         let _ = writeln!(text, "{id} :{port}@{} myself,master - 0 0 0 connected", u32::from(port) + 10_000);
     }
     for (id, node) in nodes {
@@ -201,7 +209,8 @@ pub fn nodes(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
 /// Redis omits the address of a node that is known only by name, so clients that read it from this line cannot connect.
 /// Here the name takes its place.
 fn push_node_line(status: &ClusterStatus<'_>, id: Id, node: &ClusterNode, shows_slots: bool, text: &mut String) {
-    let NodeEndpoint { host, port, bus_port } = &node.facts.address;
+    let NodeEndpoint { host, bus_port, .. } = &node.facts.address;
+    let port = node.facts.client_port(status.uses_tls);
     let shard = node.shard.and_then(|shard| status.view.topology.shard(shard));
     let (health, is_me) = (status.health(id), id == status.view.me);
     let _ = write!(text, "{id} {host}:{port}@{bus_port}");

@@ -14,7 +14,7 @@ use crate::engine::row::Secrets;
 use crate::request::key_spec::{BeginSearch, FindKeys, KeySpec};
 use larder_base::number::parse_i64;
 use larder_cluster::id::Id;
-use larder_cluster::topology::NodeEndpoint;
+use larder_cluster::topology::NodeFacts;
 use larder_persist::rdb::RdbVersion;
 use larder_store::{CacheEntry, Key};
 use larder_wire::slot;
@@ -204,6 +204,7 @@ fn send(
     let job = MigrationJob {
         host,
         port,
+        tls: engine.tls.for_cluster(),
         auth: request.auth.clone(),
         db: request.db,
         timeout: request.timeout,
@@ -229,8 +230,11 @@ fn error_reply(error: &MigrationError) -> ErrorReply {
 /// The node of this cluster at the requested address.
 fn member_at(view: &ClusterView, request: &MigrateArgs<'_>) -> Option<Id> {
     let port = parse_i64(request.port)?;
-    let is_there = |address: &NodeEndpoint| i64::from(address.port) == port && address.host.as_bytes() == request.host;
-    view.topology.nodes().iter().find(|(_, node)| is_there(&node.facts.address)).map(|(id, _)| *id)
+    let is_there = |facts: &NodeFacts| {
+        [false, true].iter().any(|tls| i64::from(facts.client_port(*tls)) == port)
+            && facts.address.host.as_bytes() == request.host
+    };
+    view.topology.nodes().iter().find(|(_, node)| is_there(&node.facts)).map(|(id, _)| *id)
 }
 
 /// Moves the slot of the keys to another node of the cluster, if `CLUSTER SETSLOT` permits it.
@@ -247,7 +251,7 @@ fn move_within_cluster(cx: &mut Ctx<'_>, request: &MigrateArgs<'_>, target: Id) 
         }
         if cx.engine.cluster.migration_target(slot) != Some(target) || request.copies {
             let view = cx.engine.cluster.view();
-            let (host, port) = view.primary_of(slot).unwrap_or_default();
+            let (host, port) = view.primary_of(slot, cx.session.client.uses_tls()).unwrap_or_default();
             return Err(ErrorReply::owned(format!(
                 "ERR Target instance replied with error: MOVED {slot} {host}:{port}"
             )));

@@ -83,8 +83,8 @@ fn apply_tls_settings(engine: &Engine, config: &Config, steps: &[SettingChange])
     let mut values = config.values();
     steps.iter().for_each(|step| values.set(step.id, step.value.clone()));
     let changed = Config::new(values);
-    if changed.tls_replication && engine.cluster.is_on() {
-        let why = "nodes of a cluster do not use TLS among each other yet";
+    if changed.tls_replication && !changed.tls_cluster && engine.cluster.is_on() {
+        let why = "in a cluster, this needs tls-cluster yes";
         return Err(SettingRejection { name: first.name, why: why.to_owned() });
     }
     engine.tls.load(&changed).map_err(|error| {

@@ -62,7 +62,7 @@ impl Engine {
         for parked in self.key_watchers.all_blocked() {
             let slots = parked.keys().map(|key| slot::of(key).number());
             let takes_replica = parked.client().reads_replica.load(Relaxed);
-            let needed = AccessNeeded::new(parked.flags(), takes_replica, false);
+            let needed = AccessNeeded::new(parked.flags(), takes_replica, false, parked.client().uses_tls());
             if let Err(error) = access.admit_each(slots, needed) {
                 parked.refuse(self, &error);
             }

@@ -20,7 +20,7 @@ use crate::engine::clients::Client;
 use larder_base::number::push_integer;
 use larder_cluster::id::Id;
 use larder_cluster::slot_ranges::SlotRanges;
-use larder_cluster::topology::NodeEndpoint;
+use larder_cluster::topology::NodeFacts;
 use larder_config::Routing;
 use larder_wire::slot::Slot;
 use parking_lot::Mutex;
@@ -47,6 +47,9 @@ const MOVING_MAX: Duration = Duration::from_secs(2);
 /// How long a planned failover takes at most, in seconds.
 const HAND_OVER_SECONDS: u64 = 2;
 
+/// A value for clients without TLS, and one for those with it.
+type ByTls<T> = [T; 2];
+
 /// What clients have been told, and what is still to be sent.
 #[derive(Debug, Default)]
 pub(super) struct Maintenance(Mutex<MaintenanceState>);
@@ -56,7 +59,7 @@ struct MaintenanceState {
     /// Whether clients know that slots of this shard are migrating.
     is_migrating: bool,
     /// Migrated slots that clients have not been told of, by the old and the new primary's address.
-    moved: BTreeMap<(String, String), BTreeSet<Slot>>,
+    moved: BTreeMap<(ByTls<String>, ByTls<String>), BTreeSet<Slot>>,
     /// The epoch of the last change that moved some of them.
     moved_epoch: u64,
     /// The window of the last change, counted since 1970.
@@ -91,7 +94,10 @@ impl MaintenanceState {
             return;
         }
         (self.window, self.moved_epoch) = (now_ms / WINDOW_MS, view.topology.epoch());
-        let address = |view: &ClusterView, slot| view.primary_of(slot).map(|(host, port)| format!("{host}:{port}"));
+        let address = |view: &ClusterView, slot| {
+            let both = [view.primary_of(slot, false)?, view.primary_of(slot, true)?];
+            Some(both.map(|(host, port)| format!("{host}:{port}")))
+        };
         for (slot, owner) in view.topology.slots().iter() {
             if before.topology.owner(slot) != owner
                 && let (Some(from), Some(to)) = (address(before, slot), address(view, slot))
@@ -137,10 +143,8 @@ impl Engine {
     fn send_maintenance(&self, message: &MaintenanceMessage) {
         for client in self.clients.all().iter().filter(|client| wants_notifications(client)) {
             let is_plain = self.cluster.routing(client.local.port()) == Routing::Forward;
-            self.push_maintenance(
-                client,
-                if is_plain { &message.for_plain_clients } else { &message.for_cluster_clients },
-            );
+            let for_cluster_clients = &message.for_cluster_clients[usize::from(client.uses_tls())];
+            self.push_maintenance(client, if is_plain { &message.for_plain_clients } else { for_cluster_clients });
         }
     }
 
@@ -156,15 +160,16 @@ impl Engine {
         let peers = self.cluster.peers();
         let is_online = |id: &Id| peers.get(id).is_none_or(|peer| peer.health == Health::Online);
         let others = view.topology.nodes().iter().filter(|(id, node)| node.shard.is_some() && **id != view.me);
-        let others: Vec<&NodeEndpoint> =
-            others.filter(|(id, _)| is_online(id)).map(|(_, node)| &node.facts.address).collect();
+        let others: Vec<&NodeFacts> = others.filter(|(id, _)| is_online(id)).map(|(_, node)| &node.facts).collect();
         let clients = self.clients.all();
         let plain: Vec<_> = clients.iter().filter(|client| self.is_asked_to_leave(client)).collect();
         if others.is_empty() {
             return 0;
         }
         for (at, client) in plain.iter().enumerate() {
-            let address = Some(others[at % others.len()]).filter(|_| !client.wants_no_endpoint.load(Relaxed));
+            let other = others[at % others.len()];
+            let address = Some((other.address.host.as_str(), other.client_port(client.uses_tls())))
+                .filter(|_| !client.wants_no_endpoint.load(Relaxed));
             self.push_maintenance(client, &moving(view.topology.epoch(), address));
         }
         plain.len()
@@ -210,7 +215,7 @@ fn wants_notifications(client: &Client) -> bool {
 #[derive(Debug)]
 struct MaintenanceMessage {
     for_plain_clients: Vec<u8>,
-    for_cluster_clients: Vec<u8>,
+    for_cluster_clients: ByTls<Vec<u8>>,
 }
 
 fn message_head(name: &str, words: usize, epoch: u64) -> Vec<u8> {
@@ -234,14 +239,14 @@ fn migrating(epoch: u64, slots: &SlotRanges) -> MaintenanceMessage {
     push_text(&mut for_cluster_clients, &slots_text(slots));
     let mut for_plain_clients = message_head("MIGRATING", 3, epoch);
     push_seconds(&mut for_plain_clients, MIGRATING_SECONDS);
-    MaintenanceMessage { for_plain_clients, for_cluster_clients }
+    MaintenanceMessage { for_plain_clients, for_cluster_clients: [for_cluster_clients.clone(), for_cluster_clients] }
 }
 
-fn moving(epoch: u64, address: Option<&NodeEndpoint>) -> Vec<u8> {
+fn moving(epoch: u64, address: Option<(&str, u16)>) -> Vec<u8> {
     let mut message = message_head("MOVING", 4, epoch);
     push_seconds(&mut message, MOVING_SECONDS);
     match address {
-        Some(address) => push_text(&mut message, &format!("{}:{}", address.host, address.port)),
+        Some((host, port)) => push_text(&mut message, &format!("{host}:{port}")),
         None => message.extend_from_slice(b"_\r\n"),
     }
     message
@@ -251,24 +256,27 @@ fn push_seconds(message: &mut Vec<u8>, seconds: u64) {
     message.extend_from_slice(format!(":{seconds}\r\n").as_bytes());
 }
 
-fn migrated(epoch: u64, moved: &BTreeMap<(String, String), BTreeSet<Slot>>) -> MaintenanceMessage {
-    let mut message = message_head("SMIGRATED", 3, epoch);
-    message.extend_from_slice(format!("*{}\r\n", moved.len()).as_bytes());
-    for ((from, to), slots) in moved {
-        message.extend_from_slice(b"*3\r\n");
-        let slots: SlotRanges = slots.iter().copied().collect();
-        [from, to, &slots_text(&slots)].iter().for_each(|text| push_text(&mut message, text));
-    }
-    MaintenanceMessage { for_plain_clients: message_head("MIGRATED", 2, epoch), for_cluster_clients: message }
+fn migrated(epoch: u64, moved: &BTreeMap<(ByTls<String>, ByTls<String>), BTreeSet<Slot>>) -> MaintenanceMessage {
+    let for_cluster_clients = std::array::from_fn(|kind| {
+        let mut message = message_head("SMIGRATED", 3, epoch);
+        message.extend_from_slice(format!("*{}\r\n", moved.len()).as_bytes());
+        for ((from, to), slots) in moved {
+            message.extend_from_slice(b"*3\r\n");
+            let slots: SlotRanges = slots.iter().copied().collect();
+            [&from[kind], &to[kind], &slots_text(&slots)].iter().for_each(|text| push_text(&mut message, text));
+        }
+        message
+    });
+    MaintenanceMessage { for_plain_clients: message_head("MIGRATED", 2, epoch), for_cluster_clients }
 }
 
 fn failing_over(epoch: u64) -> MaintenanceMessage {
     let mut message = message_head("FAILING_OVER", 3, epoch);
     push_seconds(&mut message, HAND_OVER_SECONDS);
-    MaintenanceMessage { for_plain_clients: message.clone(), for_cluster_clients: message }
+    MaintenanceMessage { for_plain_clients: message.clone(), for_cluster_clients: [message.clone(), message] }
 }
 
 fn failed_over(epoch: u64) -> MaintenanceMessage {
     let message = message_head("FAILED_OVER", 2, epoch);
-    MaintenanceMessage { for_plain_clients: message.clone(), for_cluster_clients: message }
+    MaintenanceMessage { for_plain_clients: message.clone(), for_cluster_clients: [message.clone(), message] }
 }

@@ -39,6 +39,8 @@ impl KeySlots {
 pub struct AccessNeeded {
     /// Whether any member may, including a primary without its lease.
     pub allows_replica: bool,
+    /// Whether a redirection has to name a port with TLS.
+    pub uses_tls: bool,
 }
 
 impl AccessNeeded {
@@ -46,12 +48,12 @@ impl AccessNeeded {
     ///
     /// After `READONLY` any member may serve reads. Any member may also serve subscriptions. Messages are published by
     /// the primary, whose stream brings them to all members. In Redis the cluster bus does that, from any node.
-    pub fn new(flags: Flags, takes_replica: bool, is_of_channels: bool) -> AccessNeeded {
+    pub fn new(flags: Flags, takes_replica: bool, is_of_channels: bool, uses_tls: bool) -> AccessNeeded {
         let allows_replica = match is_of_channels {
             true => !flags.has(Flags::MAY_REPLICATE),
             false => takes_replica && !flags.has(Flags::WRITE),
         };
-        AccessNeeded { allows_replica }
+        AccessNeeded { allows_replica, uses_tls }
     }
 }
 
@@ -107,12 +109,12 @@ impl SlotAccess<'_> {
             (true, _) if needed.allows_replica => Ok(()),
             (true, true) if self.leads => Ok(()),
             (true, true) => Err(ErrorReply::ClusterDown),
-            _ => Err(self.moved(slots.first)),
+            _ => Err(self.moved(slots.first, needed.uses_tls)),
         }
     }
 
-    fn moved(&self, slot: u16) -> ErrorReply {
-        let primary = Slot::new(slot).and_then(|slot| self.view.primary_of(slot));
+    fn moved(&self, slot: u16, uses_tls: bool) -> ErrorReply {
+        let primary = Slot::new(slot).and_then(|slot| self.view.primary_of(slot, uses_tls));
         primary.map_or(ErrorReply::SlotUnserved, |(host, port)| ErrorReply::Moved { slot, host: host.to_owned(), port })
     }
 }
@@ -147,8 +149,8 @@ mod tests {
     use larder_cluster::slot_ranges::SlotRanges;
     use larder_cluster::topology::TopologyChange;
 
-    const READS: AccessNeeded = AccessNeeded { allows_replica: true };
-    const LEADS: AccessNeeded = AccessNeeded { allows_replica: false };
+    const READS: AccessNeeded = AccessNeeded { allows_replica: true, uses_tls: false };
+    const LEADS: AccessNeeded = AccessNeeded { allows_replica: false, uses_tls: false };
 
     fn slots(slots: &[u16]) -> Option<KeySlots> {
         KeySlots::of(slots.iter().copied())
@@ -179,7 +181,7 @@ mod tests {
     #[test]
     fn flags_decide_which_members_may_serve() {
         let any = |flags: Flags, takes_replica, is_of_channels| {
-            AccessNeeded::new(flags, takes_replica, is_of_channels).allows_replica
+            AccessNeeded::new(flags, takes_replica, is_of_channels, false).allows_replica
         };
         let (reads, sends) = (Flags::READONLY.and(Flags::FAST), Flags::PUBSUB.and(Flags::MAY_REPLICATE));
         assert!(any(reads, true, false) && !any(reads, false, false) && !any(Flags::WRITE, true, false));

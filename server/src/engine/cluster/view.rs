@@ -50,8 +50,8 @@ pub struct Cluster {
     peers: RwLock<Arc<PeerStatuses>>,
     /// The leader that reported it; `None` if this node has checked itself.
     peers_reported_by: Mutex<Option<Id>>,
-    /// The cached replies to `CLUSTER SLOTS` for RESP2 and RESP3.
-    cached_slots_reply: [Mutex<Option<Arc<[u8]>>>; 2],
+    /// The cached replies to `CLUSTER SLOTS` for RESP2 and RESP3, without and with TLS.
+    cached_slots_reply: [Mutex<Option<Arc<[u8]>>>; 4],
     pub(super) leaving: DepartureState,
     /// Whether the node has given up its shard and waits for the next epoch.
     is_handing_over: AtomicBool,
@@ -172,9 +172,10 @@ impl ClusterView {
     }
 
     /// The address to which clients are redirected for a slot: that of its primary.
-    pub fn primary_of(&self, slot: Slot) -> Option<(&str, u16)> {
+    pub fn primary_of(&self, slot: Slot, uses_tls: bool) -> Option<(&str, u16)> {
         let shard = self.topology.shard(self.topology.owner(slot)?)?;
-        self.address_of(shard.primary)
+        let facts = &self.topology.node(shard.primary)?.facts;
+        Some((&facts.address.host, facts.client_port(uses_tls)))
     }
 
     /// The primary that serves a slot.
@@ -198,7 +199,7 @@ impl ClusterView {
         common.ok_or(ErrorReply::SlotUnserved)
     }
 
-    /// The host and port of a node for clients.
+    /// The host and port of a node for other nodes.
     pub fn address_of(&self, id: Id) -> Option<(&str, u16)> {
         let address = &self.topology.node(id)?.facts.address;
         Some((&address.host, address.port))
@@ -390,8 +391,8 @@ impl Cluster {
     }
 
     /// The cached reply to `CLUSTER SLOTS` in a protocol version. Calls `write` if there is none.
-    pub fn cached_slots_reply(&self, protocol: u8, write: impl FnOnce() -> Vec<u8>) -> Arc<[u8]> {
-        let mut cached = self.cached_slots_reply[usize::from(protocol == 3)].lock();
+    pub fn cached_slots_reply(&self, protocol: u8, uses_tls: bool, write: impl FnOnce() -> Vec<u8>) -> Arc<[u8]> {
+        let mut cached = self.cached_slots_reply[usize::from(protocol == 3) + 2 * usize::from(uses_tls)].lock();
         cached.get_or_insert_with(|| write().into()).clone()
     }
 

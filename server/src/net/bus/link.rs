@@ -7,6 +7,9 @@ use larder_cluster::bus::{
     VerifiedPeer, decode, encode,
 };
 use larder_cluster::id::Id;
+use larder_tls::context::ClusterTls;
+use larder_tls::session::TlsError;
+use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -73,7 +76,7 @@ pub enum LinkCloseReason {
 /// Why a handshake failed.
 enum HandshakeError {
     /// The connection broke.
-    Closed,
+    Broken(io::Error),
     Rejected(PeerRejection),
 }
 
@@ -82,6 +85,7 @@ pub struct LinkSetup {
     pub link: u64,
     pub direction: LinkDirection,
     pub own: PeerIdentity,
+    pub tls: Option<ClusterTls>,
     pub secret: Vec<u8>,
     /// Random bytes that no other link uses.
     pub nonce: [u8; 32],
@@ -90,7 +94,8 @@ pub struct LinkSetup {
 
 /// Connects to an address, and runs the link.
 pub async fn dial(setup: LinkSetup, host: String, port: u16) {
-    let connecting = tokio::time::timeout(HANDSHAKE_TIMEOUT, Transport::connect((&host, port))).await;
+    let tls = setup.tls.as_ref().map(|tls| &tls.client);
+    let connecting = tokio::time::timeout(HANDSHAKE_TIMEOUT, Transport::connect_with((&host, port), tls)).await;
     match connecting {
         Ok(Ok(stream)) => run(setup, stream).await,
         Ok(Err(error)) => report_closed(setup, LinkCloseReason::Unreachable(reason(&error))).await,
@@ -98,18 +103,45 @@ pub async fn dial(setup: LinkSetup, host: String, port: u16) {
     }
 }
 
+/// Runs the link of a peer that has connected.
+pub async fn accept(setup: LinkSetup, stream: Transport) {
+    let _ = stream.set_nodelay();
+    let Some(tls) = &setup.tls else { return run(setup, stream).await };
+    // Without the port, the texts of repeated attempts are equal, and are logged once.
+    let peer = stream.peer_addr().map_or("a node".to_owned(), |address| address.ip().to_string());
+    let problem = match tokio::time::timeout(HANDSHAKE_TIMEOUT, stream.accept_tls(tls.bus.clone())).await {
+        Ok(Ok(stream)) => return run(setup, stream).await,
+        Ok(Err(error)) => tls_problem(&error),
+        Err(_) => None,
+    };
+    let rejected = |problem| LinkCloseReason::Failed(format!("rejected the connection with {peer}: {problem}"));
+    report_closed(setup, problem.map_or(LinkCloseReason::Closed, rejected)).await;
+}
+
+/// Describes an error of TLS, and what to do. `None` for other errors.
+fn tls_problem(error: &io::Error) -> Option<String> {
+    Some(match error.get_ref()?.downcast_ref()? {
+        TlsError::NotTls => "it does not use TLS: set `tls-cluster` to the same on all nodes".to_owned(),
+        error => {
+            format!("TLS has failed: {error}; all nodes need `tls-cluster` and certificates that the others trust")
+        }
+    })
+}
+
 /// Describes why an address could not be reached, as the end of a sentence.
-fn reason(error: &std::io::Error) -> String {
+fn reason(error: &io::Error) -> String {
     match error.kind() {
-        std::io::ErrorKind::ConnectionRefused => "nothing listens there".to_owned(),
-        std::io::ErrorKind::TimedOut => "does not answer".to_owned(),
-        _ => error.to_string(),
+        io::ErrorKind::ConnectionRefused => "nothing listens there".to_owned(),
+        io::ErrorKind::TimedOut => "does not answer".to_owned(),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
+            "closed the connection".to_owned()
+        }
+        _ => tls_problem(error).unwrap_or_else(|| error.to_string()),
     }
 }
 
 /// Runs a link from the handshake until it closes.
-pub async fn run(setup: LinkSetup, mut stream: Transport) {
-    let _ = stream.set_nodelay();
+async fn run(setup: LinkSetup, mut stream: Transport) {
     let verified = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(&setup, &mut stream)).await {
         Ok(Ok(verified)) => verified,
         Ok(Err(HandshakeError::Rejected(why @ PeerRejection::Itself))) => {
@@ -123,8 +155,8 @@ pub async fn run(setup: LinkSetup, mut stream: Transport) {
             )
             .await;
         }
-        Ok(Err(HandshakeError::Closed)) => {
-            return report_closed(setup, LinkCloseReason::Unreachable("closed the connection".to_owned())).await;
+        Ok(Err(HandshakeError::Broken(error))) => {
+            return report_closed(setup, LinkCloseReason::Unreachable(reason(&error))).await;
         }
         Err(_) => {
             return report_closed(
@@ -163,16 +195,16 @@ async fn handshake(setup: &LinkSetup, stream: &mut Transport) -> Result<Verified
     };
     let mut buffer = [0; 1024];
     loop {
-        stream.write_all(&out).await.map_err(|_| HandshakeError::Closed)?;
+        stream.write_all(&out).await.map_err(HandshakeError::Broken)?;
         out.clear();
-        let read = stream.read(&mut buffer).await.map_err(|_| HandshakeError::Closed)?;
+        let read = stream.read(&mut buffer).await.map_err(HandshakeError::Broken)?;
         if read == 0 {
-            return Err(HandshakeError::Closed);
+            return Err(HandshakeError::Broken(io::ErrorKind::UnexpectedEof.into()));
         }
         match handshake.feed(&buffer[..read], &mut out) {
             Ok(HandshakeProgress::NeedsInput) => {}
             Ok(HandshakeProgress::Done(verified)) => {
-                stream.write_all(&out).await.map_err(|_| HandshakeError::Closed)?;
+                stream.write_all(&out).await.map_err(HandshakeError::Broken)?;
                 return Ok(*verified);
             }
             Err(refusal) => {

@@ -127,7 +127,7 @@ impl RequestPipeline {
         let view = engine.cluster.view();
         let known = view.topology.node(connection.to).ok_or(PeerConnectionError::NotInCluster)?;
         let address = &known.facts.address;
-        let stream = Transport::connect((&address.host, address.port)).await?;
+        let stream = Transport::connect_with((&address.host, address.port), engine.tls.for_cluster().as_ref()).await?;
         let (out, input, pending) = Default::default();
         let (scan, last_reply) = (Scan::new(Limits::DEFAULT), Instant::now());
         let selected_db = Some(0);
@@ -350,7 +350,7 @@ impl RequestPipeline {
 
     /// Reports for each pending request whether it may have run.
     pub fn fail_pending(&mut self) {
-        let sent = self.sent_before + self.sent as u64;
+        let sent = self.sent_before + (self.sent + self.stream.bytes_in_flight()) as u64;
         for pending in self.pending.drain(..) {
             if let Some(answer) = &pending.answer {
                 answer.complete(if pending.from < sent { PeerResult::Unknown } else { PeerResult::NotRun(Vec::new()) });

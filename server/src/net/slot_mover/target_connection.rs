@@ -1,10 +1,13 @@
 //! The connection to the new owner of slots. Commands are pipelined, and their replies are checked later.
 
 use crate::engine::cluster::NOT_IMPORTING;
+use crate::net::tls::open_blocking;
 use larder_cluster::repl::command_encoding::{push_command, push_select};
-use larder_wire::connection::{Connection, Error};
+use larder_tls::context::ClientConfig;
+use larder_wire::connection::{Connection, Error, Options};
 use larder_wire::resp::Reply;
 use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Commands that may be in flight.
@@ -62,9 +65,9 @@ impl TargetConnection {
     /// # Errors
     ///
     /// [`TargetError::Unreachable`].
-    pub fn open(host: &str, port: u16) -> Result<TargetConnection, TargetError> {
+    pub fn open(host: &str, port: u16, tls: Option<Arc<ClientConfig>>) -> Result<TargetConnection, TargetError> {
         let peer = format!("{host}:{port}");
-        match Connection::open((host, port)) {
+        match open_blocking((host, port), Options::default(), tls) {
             Ok(connection) => Ok(TargetConnection { connection, peer, out: Vec::new(), pending: 0, db: 0 }),
             Err(cause) => Err(TargetError::Unreachable { peer, cause }),
         }

@@ -43,6 +43,8 @@ pub struct PeerIdentity {
 pub enum PeerRejection {
     /// The peer does not speak the bus protocol.
     NotLarderBus,
+    /// The peer has begun a TLS handshake.
+    Tls,
     Version {
         found: u8,
     },
@@ -69,6 +71,7 @@ impl fmt::Display for PeerRejection {
                 "it uses version {found} of the bus protocol, and this node version {VERSION}: run the same version \
                  of Larder on both"
             ),
+            PeerRejection::Tls => write!(f, "it uses TLS: set `tls-cluster` to the same on all nodes"),
             PeerRejection::Secret => write!(f, "it has another secret: set `cluster-secret` to the same on all nodes"),
             PeerRejection::Cluster { own, found } => write!(
                 f,
@@ -186,7 +189,8 @@ impl PeerHandshake {
     fn take_greeting(&mut self) -> Result<Option<(PeerIdentity, Vec<u8>)>, PeerRejection> {
         let known = self.input.len().min(MAGIC.len());
         if self.input[..known] != MAGIC[..known] {
-            return Err(PeerRejection::NotLarderBus);
+            const TLS_HANDSHAKE: u8 = 0x16;
+            return Err(if self.input[0] == TLS_HANDSHAKE { PeerRejection::Tls } else { PeerRejection::NotLarderBus });
         }
         match self.input.get(MAGIC.len()) {
             Some(&found) if found != VERSION => return Err(PeerRejection::Version { found }),

@@ -50,7 +50,7 @@ struct World {
 fn facts(node: u8, incarnation: u64) -> NodeFacts {
     let host_number = u16::from(node % 10);
     let address = NodeEndpoint { host: format!("h{host_number}"), port: host_number, bus_port: 1000 + host_number };
-    NodeFacts { address, incarnation, is_witness: false, weight: 100, zone: String::new() }
+    NodeFacts { address, incarnation, is_witness: false, weight: 100, zone: String::new(), client_ports: None }
 }
 
 impl World {

@@ -21,7 +21,7 @@ fn id(number: u8) -> Id {
 fn facts(node: u8, incarnation: u64) -> NodeFacts {
     let port = u16::from(node % 10);
     let address = NodeEndpoint { host: "h".into(), port, bus_port: 100 + port };
-    NodeFacts { address, incarnation, is_witness: false, weight: 100, zone: String::new() }
+    NodeFacts { address, incarnation, is_witness: false, weight: 100, zone: String::new(), client_ports: None }
 }
 
 const SHARD: ShardId = ShardId(1);

@@ -1,8 +1,8 @@
 //! The binary encoding of changes and topologies: the entries and snapshots of the Raft log.
 
 use super::{
-    ClusterNode, FIELDS_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX, NodeEndpoint, NodeFacts, PREFIX_BYTES_MAX, RULES_MAX,
-    Shard, SlotMove, Topology, TopologyChange, USER_NAME_BYTES_MAX, USER_RULES_BYTES_MAX, USERS_MAX,
+    ClientPorts, ClusterNode, FIELDS_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX, NodeEndpoint, NodeFacts, PREFIX_BYTES_MAX,
+    RULES_MAX, Shard, SlotMove, Topology, TopologyChange, USER_NAME_BYTES_MAX, USER_RULES_BYTES_MAX, USERS_MAX,
 };
 use crate::codec::{ByteReader, ByteWriter, DecodeError};
 use crate::id::{Id, ShardId};
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 /// The version of the encoding. A node that does not know it stops, as it could not
 /// follow the topology of the others.
-const VERSION: u8 = 4;
+const VERSION: u8 = 5;
 
 /// The version without manual placement. It is still written where it suffices, so that nodes with an earlier version
 /// can be in the same cluster.
@@ -21,23 +21,35 @@ const VERSION_WITHOUT_MANUAL: u8 = 2;
 /// The version without users. It is written where these are none, for the same reason.
 const VERSION_WITHOUT_USERS: u8 = 3;
 
+/// The version without ports for TLS, likewise.
+const VERSION_WITHOUT_TLS: u8 = 4;
+
 const WRONG_SLOT: DecodeError = DecodeError::Invalid("invalid slot number");
+
+/// The earliest version that has a change.
+fn version_of(change: &TopologyChange) -> u8 {
+    match change {
+        TopologyChange::Join { facts, .. } | TopologyChange::Meet { facts, .. } if facts.client_ports.is_some() => {
+            VERSION
+        }
+        TopologyChange::SetUser { .. } => VERSION_WITHOUT_TLS,
+        change if change.is_manual() => VERSION_WITHOUT_USERS,
+        _ => VERSION_WITHOUT_MANUAL,
+    }
+}
 
 /// Encodes a change.
 pub fn encode_change(change: &TopologyChange) -> Vec<u8> {
     let mut to = ByteWriter::default();
-    to.byte(match change {
-        TopologyChange::SetUser { .. } => VERSION,
-        change if change.is_manual() => VERSION_WITHOUT_USERS,
-        _ => VERSION_WITHOUT_MANUAL,
-    });
+    let version = version_of(change);
+    to.byte(version);
     match change {
         TopologyChange::FoundCluster { cluster, first, replicas_wanted } => {
             to.byte(0).id(cluster).number(*first).byte(*replicas_wanted);
         }
         TopologyChange::Join { node, number, facts } => {
             to.byte(1).id(node).number(number.map_or(0, |number| number));
-            write_facts(&mut to, facts);
+            write_facts(&mut to, facts, version);
         }
         TopologyChange::NewShard { primary, replicas } => {
             to.byte(2).id(primary).list(replicas.iter(), |to, id| {
@@ -84,7 +96,7 @@ pub fn encode_change(change: &TopologyChange) -> Vec<u8> {
             }
         }
         TopologyChange::Meet { node, facts, slots } => {
-            write_facts(to.byte(17).id(node), facts);
+            write_facts(to.byte(17).id(node), facts, version);
             write_ranges(&mut to, slots);
         }
         TopologyChange::PlaceSlots { slots, primary, may_move } => {
@@ -114,12 +126,12 @@ pub fn encode_change(change: &TopologyChange) -> Vec<u8> {
 /// [`DecodeError`]
 pub fn decode_change(bytes: &[u8]) -> Result<TopologyChange, DecodeError> {
     let from = &mut ByteReader::new(bytes);
-    check_version(from)?;
+    let version = check_version(from)?;
     let change = match from.byte()? {
         0 => TopologyChange::FoundCluster { cluster: from.id()?, first: from.number()?, replicas_wanted: from.byte()? },
         1 => {
             let (node, number) = (from.id()?, from.number()?);
-            TopologyChange::Join { node, number: (number > 0).then_some(number), facts: read_facts(from)? }
+            TopologyChange::Join { node, number: (number > 0).then_some(number), facts: read_facts(from, version)? }
         }
         2 => TopologyChange::NewShard { primary: from.id()?, replicas: from.list(NODES_MAX, ByteReader::id)? },
         3 => TopologyChange::EndShard { shard: read_shard(from)? },
@@ -154,7 +166,7 @@ pub fn decode_change(bytes: &[u8]) -> Result<TopologyChange, DecodeError> {
             let fields = is_there.then(|| from.text(FIELDS_BYTES_MAX)).transpose()?;
             TopologyChange::SetRule { prefix, fields }
         }
-        17 => TopologyChange::Meet { node: from.id()?, facts: read_facts(from)?, slots: read_ranges(from)? },
+        17 => TopologyChange::Meet { node: from.id()?, facts: read_facts(from, version)?, slots: read_ranges(from)? },
         18 => {
             let (primary, may_move) = (from.id()?, from.flag()?);
             TopologyChange::PlaceSlots { slots: read_ranges(from)?, primary, may_move }
@@ -177,7 +189,8 @@ impl Topology {
     pub fn encode(&self) -> Vec<u8> {
         let mut to = ByteWriter::default();
         let version = match (self.users.is_empty(), self.has_manual_placement()) {
-            (false, _) => VERSION,
+            _ if self.nodes.values().any(|node| node.facts.client_ports.is_some()) => VERSION,
+            (false, _) => VERSION_WITHOUT_TLS,
             (true, true) => VERSION_WITHOUT_USERS,
             (true, false) => VERSION_WITHOUT_MANUAL,
         };
@@ -191,7 +204,7 @@ impl Topology {
         to.list(self.nodes.iter(), |to, (id, node)| {
             to.id(id).number(node.number).flag(node.is_leaving).number(node.shard.map_or(0, |shard| shard.0.into()));
             to.number(node.data_epoch);
-            write_facts(to, &node.facts);
+            write_facts(to, &node.facts, version);
         });
         to.list(self.shards.iter(), |to, (id, shard)| {
             to.number(id.0.into()).number(shard.epoch).id(&shard.primary);
@@ -220,7 +233,7 @@ impl Topology {
                 to.id(id);
             });
         }
-        if version == VERSION {
+        if version > VERSION_WITHOUT_USERS {
             to.list(self.users.iter(), |to, (name, rules)| {
                 to.text(name).text(rules);
             });
@@ -246,7 +259,7 @@ impl Topology {
             next_shard: from.small()?,
             ..Topology::default()
         };
-        topology.nodes = from.list(NODES_MAX, read_node)?.into_iter().collect();
+        topology.nodes = from.list(NODES_MAX, |from| read_node(from, version))?.into_iter().collect();
         topology.shards = from.list(NODES_MAX, read_shard_with_members)?.into_iter().collect();
         let mut slots = Slot::all();
         while slots.len() > 0 {
@@ -272,7 +285,7 @@ impl Topology {
                 topology.nodes.get_mut(&id).ok_or(DecodeError::Invalid("unknown node"))?.is_manual = true;
             }
         }
-        if version == VERSION {
+        if version > VERSION_WITHOUT_USERS {
             let user =
                 |from: &mut ByteReader<'_>| Ok((from.text(USER_NAME_BYTES_MAX)?, from.text(USER_RULES_BYTES_MAX)?));
             topology.users = from.list(USERS_MAX, user)?.into_iter().collect();
@@ -289,22 +302,29 @@ fn check_version(from: &mut ByteReader<'_>) -> Result<u8, DecodeError> {
     }
 }
 
-fn write_facts(to: &mut ByteWriter, facts: &NodeFacts) {
-    let NodeFacts { address, incarnation, is_witness, weight, zone } = facts;
+fn write_facts(to: &mut ByteWriter, facts: &NodeFacts, version: u8) {
+    let NodeFacts { address, incarnation, is_witness, weight, zone, client_ports } = facts;
     to.text(&address.host).number(address.port.into()).number(address.bus_port.into());
     to.number(*incarnation).flag(*is_witness).number((*weight).into()).text(zone);
+    if version > VERSION_WITHOUT_TLS {
+        let (plain, tls) = client_ports.map_or((0, 0), |ports| (ports.plain.unwrap_or(0), ports.tls));
+        to.number(plain.into()).number(tls.into());
+    }
 }
 
-fn read_facts(from: &mut ByteReader<'_>) -> Result<NodeFacts, DecodeError> {
+fn read_facts(from: &mut ByteReader<'_>, version: u8) -> Result<NodeFacts, DecodeError> {
     let address = NodeEndpoint { host: from.text(NAME_BYTES_MAX)?, port: from.small()?, bus_port: from.small()? };
     let (incarnation, is_witness, weight) = (from.number()?, from.flag()?, from.small()?);
-    Ok(NodeFacts { address, incarnation, is_witness, weight, zone: from.text(NAME_BYTES_MAX)? })
+    let zone = from.text(NAME_BYTES_MAX)?;
+    let (plain, tls) = if version > VERSION_WITHOUT_TLS { (from.small()?, from.small()?) } else { (0, 0) };
+    let client_ports = (tls > 0).then_some(ClientPorts { plain: (plain > 0).then_some(plain), tls });
+    Ok(NodeFacts { address, incarnation, is_witness, weight, zone, client_ports })
 }
 
-fn read_node(from: &mut ByteReader<'_>) -> Result<(Id, ClusterNode), DecodeError> {
+fn read_node(from: &mut ByteReader<'_>, version: u8) -> Result<(Id, ClusterNode), DecodeError> {
     let (id, number, is_leaving, shard) = (from.id()?, from.number()?, from.flag()?, read_owner(from)?);
     let data_epoch = from.number()?;
-    let facts = read_facts(from)?;
+    let facts = read_facts(from, version)?;
     Ok((id, ClusterNode { number, facts, is_leaving, is_manual: false, shard, data_epoch }))
 }
 

@@ -11,7 +11,7 @@ fn id(number: u8) -> Id {
 
 fn facts() -> NodeFacts {
     let address = NodeEndpoint { host: "10.0.0.1".into(), port: 6379, bus_port: 16379 };
-    NodeFacts { address, incarnation: 1, is_witness: false, weight: 100, zone: "a".into() }
+    NodeFacts { address, incarnation: 1, is_witness: false, weight: 100, zone: "a".into(), client_ports: None }
 }
 
 fn join(number: u8) -> TopologyChange {
@@ -506,7 +506,26 @@ proptest! {
 fn a_newer_version_is_reported() {
     let mut bytes = encode_change(&join(1));
     assert_eq!(bytes[0], 2, "nodes of the previous version can read changes that they know");
-    bytes[0] = 5;
+    bytes[0] = 6;
     let error = decode_change(&bytes).unwrap_err().to_string();
-    assert_eq!(error, "it has version 5, but this node only knows versions up to 4: upgrade this node");
+    assert_eq!(error, "it has version 6, but this node only knows versions up to 5: upgrade this node");
+}
+
+#[test]
+fn only_nodes_with_tls_change_the_encoding() {
+    let plain = [&[2, 1][..], &[1; 20], b"\0\x0810.0.0.1\xeb\x31\xfb\x7f\x01\0\x64\x01a"].concat();
+    assert_eq!(encode_change(&join(1)), plain);
+    let mut log = Log::founded();
+    log.make(join(1));
+    assert_eq!(log.0.encode()[0], 2);
+    for (number, plain) in [(2, None), (3, Some(7000))] {
+        let facts = NodeFacts { client_ports: Some(ClientPorts { plain, tls: 6379 }), ..facts() };
+        let meet = TopologyChange::Meet { node: id(number), facts: facts.clone(), slots: ranges(1, 2) };
+        let join = TopologyChange::Join { node: id(number), number: None, facts };
+        for change in [&meet, &join] {
+            assert_eq!(decode_change(&encode_change(change)).as_ref(), Ok(change));
+        }
+        log.make(join);
+        assert_eq!(Topology::decode(&log.0.encode()).as_ref(), Ok(&log.0));
+    }
 }

@@ -182,7 +182,7 @@ impl World {
         let port = self.next_node as u16;
         let address = address.unwrap_or(NodeEndpoint { host: "10.0.0.1".into(), port, bus_port: 10_000 + port });
         let zone = ["a", "b", "c"][self.random.below(3)].to_owned();
-        let facts = NodeFacts { address, incarnation: 1, is_witness, weight: 100, zone };
+        let facts = NodeFacts { address, incarnation: 1, is_witness, weight: 100, zone, client_ports: None };
         let node = Node {
             is_alive: true,
             group: 0,
