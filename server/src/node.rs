@@ -426,7 +426,7 @@ async fn accept(
 
 /// Accepts a connection, or replies with the reason why not.
 fn admit(
-    engine: &Engine,
+    engine: &Arc<Engine>,
     stream: DetachedTransport,
     peer: Endpoint,
     protocol: ClientProtocol,
@@ -461,7 +461,7 @@ fn refusal(engine: &Engine, peer: &Endpoint, descriptor: i32) -> Option<Refusal>
 
 /// Assigns a connection to the worker with the fewest connections.
 fn assign_to_worker(
-    engine: &Engine,
+    engine: &Arc<Engine>,
     stream: DetachedTransport,
     (peer, local): (Endpoint, Endpoint),
     protocol: ClientProtocol,
@@ -485,7 +485,7 @@ fn assign_to_worker(
             let Some(Ok(session)) = engine.tls.context().server.clone().map(TlsSession::accept) else { return };
             client.tls.is_on.store(true, Relaxed);
             client.tls.is_in_handshake.store(true, Relaxed);
-            let accepted = AcceptedClient { client: client.clone(), plain_port: engine.plain_port() };
+            let accepted = AcceptedClient { client: client.clone(), engine: engine.clone() };
             DetachedTransport::Tls(stream, Box::new(TlsConnection::new(session, Some(accepted))))
         }
         (_, stream) => stream,

@@ -458,7 +458,8 @@ pub fn record_failed_login(cx: &Ctx<'_>, user: &[u8]) {
 /// The maximum bytes of a key, a channel or a name in an entry.
 const SHOWN_MAX: usize = 1024;
 
-fn record(engine: &Engine, client: &Client, mut call: DeniedCall) {
+/// Adds an entry to `ACL LOG`.
+pub fn record(engine: &Engine, client: &Client, mut call: DeniedCall) {
     call.object.truncate(SHOWN_MAX);
     call.user.truncate(SHOWN_MAX);
     let len_max = usize::try_from(engine.settings.acllog_max_len()).unwrap_or(usize::MAX);

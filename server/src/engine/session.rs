@@ -235,6 +235,7 @@ impl Session {
     #[cold]
     fn update_user(&mut self, engine: &Engine) {
         self.users_seen = engine.users.generation();
+        self.authenticated |= self.client.tls.has_new_login.swap(false, Relaxed);
         let is_of_node =
             self.is_primary || self.is_peer || self.is_slot_import || self.is_forwarder && !self.is_for_user;
         // The connections of a deleted user have been killed, even if there is a new one of the same name.
@@ -274,7 +275,7 @@ impl Session {
     /// Whether the connection still has to log in.
     #[inline]
     pub fn awaits_login(&self, engine: &Engine) -> bool {
-        !self.authenticated && engine.users.need_login()
+        !self.authenticated && engine.users.need_login() && !self.client.tls.has_new_login.load(Relaxed)
     }
 
     /// Sets whether the connection is logged in.

@@ -26,6 +26,8 @@ pub struct ClientTls {
     pub is_on: AtomicBool,
     /// Whether the handshake is incomplete.
     pub is_in_handshake: AtomicBool,
+    /// Whether the certificate has logged the client in, and its session does not know yet. It looks before the first command.
+    pub has_new_login: AtomicBool,
 }
 
 impl Client {

@@ -69,12 +69,27 @@ const RULE_METRICS: &[RuleMetric] = &[
 
 pub fn write(engine: &Engine, fields: &InfoFields, out: &mut Exposition) {
     node(engine, fields, out);
+    certificates(engine, out);
     rules(engine, out);
     prefixes(engine, out);
     if engine.cluster.is_on() {
         let (view, peers) = (engine.cluster.view(), engine.cluster.peers());
         cluster(engine, &view, &peers, out);
         replica_lags(engine, &view, &peers, out);
+    }
+}
+
+fn certificates(engine: &Engine, out: &mut Exposition) {
+    let context = engine.tls.context();
+    if context.server.is_some() {
+        out.start(
+            "larder_tls_certificate_expiry_timestamp_seconds",
+            Gauge,
+            "When the certificate of a setting expires.",
+        );
+        context
+            .certificates()
+            .for_each(|(setting, facts)| out.sample(&[("setting", setting)], facts.expires.as_secs()));
     }
 }
 

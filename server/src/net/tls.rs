@@ -2,7 +2,11 @@
 //!
 //! Everything behind the socket treats such a connection like any other.
 
+use crate::command::acl;
+use crate::engine::Engine;
+use crate::engine::acl::{DenialContext, DenialReason, DeniedCall};
 use crate::engine::clients::Client;
+use larder_config::choices::TlsUserField;
 use larder_tls::blocking;
 use larder_tls::context::ClientConfig;
 use larder_tls::session::{TlsError, TlsSession};
@@ -59,8 +63,34 @@ pub fn open_blocking(
 /// The client of a connection that the node has accepted.
 pub struct AcceptedClient {
     pub client: Arc<Client>,
-    /// The port for clients without TLS, or 0.
-    pub plain_port: u16,
+    pub engine: Arc<Engine>,
+}
+
+impl AcceptedClient {
+    /// Logs the client in as the first user that its certificate names and that is on. Without one, it stays `default`.
+    fn log_in(&self, session: &TlsSession) {
+        let names = match self.engine.settings.tls_auth_clients_user() {
+            TlsUserField::Off => return,
+            TlsUserField::CommonName => session.peer_certificate().map(|facts| Vec::from_iter(facts.common_name)),
+            TlsUserField::Uri => session.peer_certificate().map(|facts| facts.uris),
+        };
+        let names = names.unwrap_or_default();
+        if let Some(user) =
+            names.iter().filter_map(|name| self.engine.users.get(name.as_bytes())).find(|user| user.is_on)
+        {
+            self.client.change_names(|names| names.user.clone_from(&user.name));
+            self.client.awaits_login.store(false, Relaxed);
+            self.client.tls.has_new_login.store(true, Relaxed);
+        } else if let Some(name) = names.into_iter().next() {
+            let call = DeniedCall {
+                reason: DenialReason::Certificate,
+                context: DenialContext::TopLevel,
+                object: Vec::new(),
+                user: name.into_bytes(),
+            };
+            acl::record(&self.engine, &self.client, call);
+        }
+    }
 }
 
 /// The state of a connection without its socket, so that it can move to another thread.
@@ -104,6 +134,7 @@ impl TlsConnection {
     /// Records the end of the handshake.
     fn established(&mut self) {
         if let Some(accepted) = self.accepted.take() {
+            accepted.log_in(&self.session);
             accepted.client.tls.is_in_handshake.store(false, Relaxed);
         }
     }
@@ -114,13 +145,13 @@ impl TlsConnection {
         if !self.is_of_client {
             return;
         }
-        let Some(AcceptedClient { client, plain_port }) = &self.accepted else {
+        let Some(AcceptedClient { client, engine }) = &self.accepted else {
             return tracing::warn!("closed a connection with TLS: {error}");
         };
         let address = &client.address;
         if matches!(error, TlsError::NotTls) {
             self.out.extend_from_slice(PLAIN_REPLY);
-            match plain_port {
+            match engine.plain_port() {
                 0 => {
                     tracing::warn!(%address, "closed: a client without TLS has connected to tls-port; no port is open to such clients")
                 }

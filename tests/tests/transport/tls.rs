@@ -3,7 +3,7 @@
 use crate::certificates::{Certificates, free_port, text};
 use larder_client::{Client, cmd};
 use larder_testing::certificates::{Authority, CertificateFiles};
-use larder_tests::{Node, poll, runtime, wait_until};
+use larder_tests::{Node, http, poll, runtime, wait_until};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -75,6 +75,59 @@ fn the_client_shows_its_certificate_and_logs_in() {
         let error = Client::connect(&certificates.url(&server, &mixed)).await.unwrap_err().to_string();
         assert!(error.contains("are not a certificate and its key"), "{error}");
     });
+}
+
+#[test]
+fn a_certificate_names_the_user() {
+    let certificates = Certificates::new("named");
+    let [app, unknown, disabled] = ["app", "unknown", "disabled"].map(|name| certificates.authority.issue(name, 2));
+    // Versions before 9.1 lack parts of this.
+    let valkey = |flags: &[(&str, &str)]| {
+        let mut node = Node::valkey(flags)?;
+        node.info("valkey_version")?.starts_with("9.1.").then_some(node)
+    };
+    let servers: [&StartServer; 2] = [&|flags| Some(Node::start_with(flags)), &valkey];
+    for start in servers {
+        let port = free_port();
+        let Some(mut node) = start(&certificates.flags(&port, &[("--tls-auth-clients", "optional")])) else { continue };
+        let client = |node: &Node, own| certificates.client(node, &port, own);
+        node.check_all(&["ACL SETUSER app on ~a* +@all", "ACL SETUSER disabled off +@all"], "OK");
+        client(&node, Some(&app)).check("ACL WHOAMI", "default");
+        node.check("CONFIG SET tls-auth-clients-user cn", "OK");
+        client(&node, Some(&app)).check_matches("GET b", "NOPERM *");
+        node.check("CONFIG SET requirepass pw", "OK");
+        let mut named = client(&node, Some(&app));
+        // Too long for a client that has not logged in.
+        named.check(&format!("SET a {}", "x".repeat(2_000_000)), "OK");
+        named.check("ACL WHOAMI", "app");
+        named.check("RESET", "RESET");
+        named.check_matches("GET a", "NOAUTH *");
+        for own in [None, Some(&disabled), Some(&unknown)] {
+            client(&node, own).check_matches("GET a", "NOAUTH *");
+        }
+        node.check_matches("ACL LOG 1", r#"*"reason", "tls-cert", *"username", "unknown"*"#);
+        assert_eq!(node.info_number("acl_access_denied_tls_cert"), 2);
+        node.check_all(&["ACL SETUSER spiffe://test/app on +@all", "CONFIG SET tls-auth-clients-user URI"], "OK");
+        let mut named = client(&node, Some(&app));
+        named.check("ACL WHOAMI", "spiffe://test/app");
+        node.check("ACL DELUSER spiffe://test/app", "1");
+        named.expect_closed();
+    }
+}
+
+#[test]
+fn metrics_and_the_log_say_when_certificates_expire() {
+    let (certificates, port) = (Certificates::new("expiry"), free_port());
+    certificates.authority.issue("node", 10);
+    let (node, admin) = http::start_with_admin_port(&certificates.flags(&port, &[]));
+    let metrics = http::get(admin, "/metrics").body;
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    for (setting, days) in [("tls-cert-file", 10), ("tls-ca-cert-file", 365)] {
+        let name = format!("larder_tls_certificate_expiry_timestamp_seconds{{setting=\"{setting}\"}} ");
+        let expires: u64 = metrics.lines().find_map(|line| line.strip_prefix(&name)).expect(&name).parse().unwrap();
+        assert_eq!((expires - now).div_ceil(86_400), days);
+    }
+    wait_until("the log warns", || node.log().contains("the certificate of tls-cert-file expires in 9 days"));
 }
 
 #[test]

@@ -107,6 +107,18 @@ named_variants! {
 }
 
 named_variants! {
+    /// Which part of a client's certificate names its user.
+    pub enum TlsUserField {
+        /// The common name of the subject.
+        CommonName = "CN",
+        /// A URI among the subject's alternative names.
+        Uri = "URI",
+        /// None.
+        Off = "off",
+    }
+}
+
+named_variants! {
     /// When the append-only file is synced.
     pub enum AppendSync {
         /// About once a second.

@@ -44,7 +44,6 @@ const OTHER_SERVERS: &[(&str, &[&str])] = &[
             "max-new-connections-per-cycle",
             "max-new-tls-connections-per-cycle",
             "replica-full-sync-buffer-limit",
-            "tls-auth-clients-user",
         ],
     ),
     (

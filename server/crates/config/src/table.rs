@@ -5,7 +5,7 @@
 use super::checked::SettingValues;
 use super::choices::{
     Access, AppendSync, ChannelDefault, Durability, EvictionPolicy, LogFormat, LogLevel, NamedVariants,
-    RdbVersionCheck, Routing, Supervisor, TlsClientAuth,
+    RdbVersionCheck, Routing, Supervisor, TlsClientAuth, TlsUserField,
 };
 use super::kind::{SettingKind, SettingUnit};
 use super::live::LiveSettings;
@@ -107,6 +107,9 @@ settings! {
     tls_ca_cert_dir: Option<PathBuf> = tls("tls-ca-cert-dir", text("")),
     /// Whether clients need a certificate. With `optional`, a certificate is checked if the client has one.
     tls_auth_clients: TlsClientAuth = tls("tls-auth-clients", choice("yes", TlsClientAuth::NAMES)),
+    /// Log clients in as the user that their certificate names, without a password: by its common name, or by a URI among
+    /// its alternative names.
+    tls_auth_clients_user: TlsUserField = tls("tls-auth-clients-user", choice("off", TlsUserField::NAMES)),
     /// The protocol versions to accept: TLSv1.2, TLSv1.3 or both; empty means both. Older ones are insecure, and are not
     /// supported.
     tls_protocols: String = tls("tls-protocols", text("")),

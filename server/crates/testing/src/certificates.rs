@@ -1,6 +1,6 @@
 //! Certificates for tests of TLS, which nobody else trusts.
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType, date_time_ymd};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -35,7 +35,8 @@ impl Authority {
         Authority { issuer: Issuer::new(params, key), folder: folder.to_owned(), certificate }
     }
 
-    /// Issues a certificate for localhost that expires after some days, and writes `NAME.crt` and `NAME.key`.
+    /// Issues a certificate for localhost that expires after some days, and writes `NAME.crt` and `NAME.key`. It also
+    /// has the URI `spiffe://test/NAME`.
     pub fn issue(&self, name: &str, days: u32) -> CertificateFiles {
         let key = KeyPair::generate().expect("the system has randomness");
         let certificate = params(name, days).signed_by(&key, &self.issuer).expect("the parameters are valid");
@@ -52,6 +53,8 @@ fn params(name: &str, days: u32) -> CertificateParams {
     let names = ["localhost".to_owned(), "127.0.0.1".to_owned()];
     let mut params = CertificateParams::new(names).expect("the names are valid");
     params.distinguished_name.push(DnType::CommonName, name);
+    let uri = format!("spiffe://test/{name}").try_into().expect("the name is ASCII");
+    params.subject_alt_names.push(SanType::URI(uri));
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("it is later than 1970");
     params.not_before = date_time_ymd(1970, 1, 1) + (now - DAY);
     params.not_after = date_time_ymd(1970, 1, 1) + (now + DAY * days);

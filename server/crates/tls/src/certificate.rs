@@ -5,6 +5,8 @@ use std::time::Duration;
 use x509_cert::Certificate;
 use x509_cert::der::asn1::{PrintableStringRef, Utf8StringRef};
 use x509_cert::der::{Decode, oid::ObjectIdentifier};
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
 
 /// The attribute for the name of a person or a machine.
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
@@ -18,6 +20,8 @@ pub struct CertificateFacts {
     pub expires: Duration,
     /// The common name of the subject. `None` if there is none.
     pub common_name: Option<String>,
+    /// The URIs among the alternative names of the subject.
+    pub uris: Vec<String>,
 }
 
 impl CertificateFacts {
@@ -30,7 +34,17 @@ impl CertificateFacts {
             let plain = || name.value.decode_as::<PrintableStringRef<'_>>().map(|text| text.as_str().to_owned());
             utf8.or_else(|_| plain()).ok()
         });
+        let other_names = certificate.get::<SubjectAltName>().ok().flatten().into_iter().flat_map(|(_, names)| names.0);
+        let uris = other_names.filter_map(|name| match name {
+            GeneralName::UniformResourceIdentifier(uri) => Some(uri.as_str().to_owned()),
+            _ => None,
+        });
         let serial = certificate.serial_number.as_bytes().iter().map(|byte| format!("{byte:02X}")).collect();
-        Some(CertificateFacts { serial, expires: certificate.validity.not_after.to_unix_duration(), common_name })
+        Some(CertificateFacts {
+            serial,
+            expires: certificate.validity.not_after.to_unix_duration(),
+            common_name,
+            uris: uris.collect(),
+        })
     }
 }

@@ -70,7 +70,8 @@ const REDIS_FIELDS: &[(&str, &str)] = &[
          total_reads_processed total_writes_processed io_threaded_reads_processed io_threaded_writes_processed \
          reply_buffer_shrinks reply_buffer_expands eventloop_cycles eventloop_duration_sum eventloop_duration_cmd_sum \
          instantaneous_eventloop_cycles_per_sec instantaneous_eventloop_duration_usec acl_access_denied_auth \
-         acl_access_denied_cmd acl_access_denied_key acl_access_denied_channel acl_access_denied_db",
+         acl_access_denied_cmd acl_access_denied_key acl_access_denied_channel acl_access_denied_db \
+         acl_access_denied_tls_cert",
     ),
     (
         "Replication",

@@ -16,11 +16,19 @@ pub enum DenialReason {
     Key,
     Channel,
     Database,
+    /// A certificate names no user.
+    Certificate,
 }
 
 impl DenialReason {
-    pub const ALL: [DenialReason; 5] =
-        [DenialReason::Auth, DenialReason::Command, DenialReason::Key, DenialReason::Channel, DenialReason::Database];
+    pub const ALL: [DenialReason; 6] = [
+        DenialReason::Auth,
+        DenialReason::Command,
+        DenialReason::Key,
+        DenialReason::Channel,
+        DenialReason::Database,
+        DenialReason::Certificate,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -29,6 +37,7 @@ impl DenialReason {
             DenialReason::Key => "key",
             DenialReason::Channel => "channel",
             DenialReason::Database => "database",
+            DenialReason::Certificate => "tls-cert",
         }
     }
 
@@ -40,6 +49,7 @@ impl DenialReason {
             DenialReason::Key => "acl_access_denied_key",
             DenialReason::Channel => "acl_access_denied_channel",
             DenialReason::Database => "acl_access_denied_db",
+            DenialReason::Certificate => "acl_access_denied_tls_cert",
         }
     }
 }
