@@ -1,7 +1,8 @@
-//! Clients that connect in other ways than by plain TCP.
+//! Clients that connect in other ways than by plain TCP, and the secrets that they need.
 
 mod certificates;
 mod cluster;
+mod secrets;
 mod tls;
 mod tools;
 #[cfg(unix)]
