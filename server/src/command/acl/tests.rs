@@ -1,5 +1,7 @@
 //! `ACL`, and permissions on each path of a command.
 
+mod paths;
+
 use super::super::testing::TestClient;
 use crate::command::table;
 use crate::engine::command_info::CommandInfo;
@@ -452,6 +454,7 @@ fn calls() -> impl Iterator<Item = (&'static CommandInfo, Vec<String>)> {
 fn check_denied(admin: &mut TestClient, info: &CommandInfo, words: &[String], all: &str, less: &str) {
     let line = words.join(" ");
     let mut client = user(admin, all);
+    admin.check(paths::LOAD_FUNCTION, "$3 any");
     let changes = admin.node.change_count();
     let is_queued =
         !info.row.flags.has(Flags::NO_MULTI.and(Flags::NOT_QUEUED)) && info.row.scope != LockScope::Transaction;
@@ -476,10 +479,11 @@ fn check_denied(admin: &mut TestClient, info: &CommandInfo, words: &[String], al
     client.run("DISCARD");
     client.session.queue = None;
     if !info.row.flags.has(Flags::NOSCRIPT) && info.row.scope != LockScope::Transaction {
-        let script = format!("EVAL 'return redis.pcall(unpack(ARGV))' 0 {line}");
-        let reply = client.run(&script);
-        let is_refused = reply.starts_with("-ERR This Redis command is not allowed from script");
-        assert!(is_refused || reply.starts_with("-ERR ACL failure in script: "), "{script}: {reply}");
+        for script in [format!("EVAL 'return redis.pcall(unpack(ARGV))' 0 {line}"), format!("FCALL run 0 {line}")] {
+            let reply = client.run(&script);
+            let is_refused = reply.starts_with("-ERR This Redis command is not allowed from script");
+            assert!(is_refused || reply.starts_with("-ERR ACL failure in script: "), "{script}: {reply}");
+        }
     }
     assert_eq!(admin.node.change_count(), changes, "{line}");
     admin.check("ACL DELUSER u", ":1");
@@ -498,16 +502,9 @@ fn every_command_needs_its_categories() {
     let mut admin = TestClient::new();
     for (info, words) in calls() {
         let category = info.row.categories()[0];
-        if ["@connection", "@fast", "@slow", "@scripting", "@transaction"].contains(&category) {
-            continue;
-        }
-        check_denied(
-            &mut admin,
-            info,
-            &words,
-            "~* &* +@all",
-            &format!("-{category} +multi +exec +discard +eval +echo"),
-        );
+        let needed = ["multi", "exec", "discard", "eval", "fcall"].into_iter().filter(|name| *name != &*info.name);
+        let needed: String = needed.map(|name| format!(" +{name}")).collect();
+        check_denied(&mut admin, info, &words, "~* &* +@all", &format!("-{category}{needed}"));
     }
 }
 
