@@ -1,6 +1,7 @@
-//! Fuzzes the TLS session of a node: the greeting of a client, cut and changed at any byte, in pieces of any size.
+//! Fuzzes both ends of a handshake of TLS 1.2 or 1.3. One of its flights is cut and changed at any byte, and all arrive in
+//! pieces of any size.
 //!
-//! Nothing may panic, and a client without a valid handshake never gets through.
+//! Nothing may panic. An intact handshake succeeds, and one that lacks a byte from the client never does.
 
 #![no_main]
 
@@ -12,11 +13,16 @@ use libfuzzer_sys::arbitrary::{Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
 use std::sync::LazyLock;
 
-/// How many bytes of the greeting are changed, and how much follows it, at most.
+/// How many bytes of a flight are changed, and how much follows it, at most.
 const CHANGES_MAX: usize = 8;
 const MORE_MAX: usize = 4096;
 
-static CONTEXT: LazyLock<TlsContext> = LazyLock::new(|| {
+/// The flights of a handshake, at most. The client sends the even ones.
+const FLIGHTS: usize = 4;
+
+static CONTEXTS: LazyLock<[TlsContext; 2]> = LazyLock::new(|| ["TLSv1.2", "TLSv1.3"].map(context));
+
+fn context(protocol: &str) -> TlsContext {
     let folder = std::env::temp_dir().join(format!("larder-fuzz-tls-{}", std::process::id()));
     let authority = Authority::new(&folder, "authority");
     let files = authority.issue("node", 30);
@@ -25,6 +31,9 @@ static CONTEXT: LazyLock<TlsContext> = LazyLock::new(|| {
     let run = Run::embedded([
         ("tls-port", "6380"),
         ("tls-replication", "yes"),
+        ("tls-protocols", protocol),
+        // Otherwise a run would depend on earlier ones.
+        ("tls-session-caching", "no"),
         ("tls-cert-file", &certificate),
         ("tls-key-file", &key),
         ("tls-ca-cert-file", &authority),
@@ -33,7 +42,7 @@ static CONTEXT: LazyLock<TlsContext> = LazyLock::new(|| {
     // The context has read them.
     let _ = std::fs::remove_dir_all(folder);
     context
-});
+}
 
 fuzz_target!(|input: &[u8]| {
     // The input may end early, which is no error.
@@ -41,32 +50,55 @@ fuzz_target!(|input: &[u8]| {
 });
 
 fn run(mut input: Unstructured<'_>) -> Result<()> {
-    let mut client = TlsSession::connect(CONTEXT.client.clone().expect("it is on"), "node").expect("it has randomness");
-    let mut greeting = Vec::new();
-    client.receive(&mut [], &mut [], &mut greeting).expect("nothing was received");
-    greeting.truncate(input.int_in_range(0..=greeting.len())?);
+    let context = input.choose(&*CONTEXTS)?;
+    let mut client = TlsSession::connect(context.client.clone().expect("it is on"), "node").expect("it has randomness");
+    let mut server = TlsSession::accept(context.server.clone().expect("it is on")).expect("it has randomness");
+    let (damaged, piece) = (input.int_in_range(0..=FLIGHTS)?, input.int_in_range(1..=2000)?);
+    let mut flight = Vec::new();
+    client.receive(&mut [], &mut [], &mut flight).expect("nothing was received");
+    let mut is_incomplete = false;
+    for number in 0..FLIGHTS {
+        let is_of_client = number % 2 == 0;
+        if number == damaged {
+            let whole = flight.clone();
+            damage(&mut flight, &mut input)?;
+            is_incomplete = is_of_client && flight.len() < whole.len() && whole.starts_with(&flight);
+        }
+        flight = deliver(if is_of_client { &mut server } else { &mut client }, &flight, piece);
+    }
+    assert!(!(is_incomplete && server.is_established()));
+    assert!(damaged < FLIGHTS || client.is_established() && server.is_established());
+    server.close(&mut flight);
+    client.close(&mut flight);
+    Ok(())
+}
+
+fn damage(flight: &mut Vec<u8>, input: &mut Unstructured<'_>) -> Result<()> {
+    flight.truncate(flight.len() - input.int_in_range(0..=flight.len())?);
     for _ in 0..input.int_in_range(0..=CHANGES_MAX)? {
-        if !greeting.is_empty() {
-            let at = input.int_in_range(0..=greeting.len() - 1)?;
-            greeting[at] = input.arbitrary()?;
+        if !flight.is_empty() {
+            let at = input.int_in_range(0..=flight.len() - 1)?;
+            flight[at] = input.arbitrary()?;
         }
     }
     let more = input.int_in_range(0..=MORE_MAX)?.min(input.len());
-    greeting.extend_from_slice(input.bytes(more)?);
-    let mut server = TlsSession::accept(CONTEXT.server.clone().expect("it is on")).expect("it has randomness");
+    flight.extend_from_slice(input.bytes(more)?);
+    Ok(())
+}
+
+/// Passes a flight to a session in pieces. Returns the answer.
+fn deliver(session: &mut TlsSession, flight: &[u8], piece: usize) -> Vec<u8> {
     let (mut room, mut out) = ([0; 64], Vec::new());
-    for piece in greeting.chunks(input.int_in_range(1..=2000).unwrap_or(2000)) {
-        let mut ciphertext = [server.pending(), piece].concat();
-        match server.receive(&mut ciphertext, &mut room, &mut out) {
-            Ok(len) => assert_eq!(len, 0, "there is no plaintext before the handshake ends"),
+    for piece in flight.chunks(piece) {
+        let mut ciphertext = [session.pending(), piece].concat();
+        match session.receive(&mut ciphertext, &mut room, &mut out) {
+            Ok(len) => assert_eq!(len, 0, "nobody has sent plaintext"),
             Err(_) => {
-                let again = server.receive(&mut [], &mut room, &mut out);
+                let again = session.receive(&mut [], &mut room, &mut out);
                 assert!(matches!(again, Err(TlsError::Failed)), "an error is final");
                 break;
             }
         }
-        assert!(!server.is_established());
     }
-    server.close(&mut out);
-    Ok(())
+    out
 }
