@@ -1,18 +1,22 @@
-"""tls.py BIN: real clients use a node with TLS, with and without certificates of their own.
+"""tls.py BIN RUST-CLIENTS: six real clients use a node, its replica and a cluster, none of which has a port without TLS.
 
-redis-py runs here, and `tls.cjs` runs ioredis and node-redis.
+Each client shows `own.crt` of the working directory, and logs in as the user `app`. It writes and reads 20 keys, and is denied
+another one. The modes are `node`, `replica` (only reads), `cluster`, and `anonymous` (a node, without a certificate).
+
+redis-cli and redis-py run here, `tls.cjs` runs ioredis and node-redis, and RUST-CLIENTS runs redis-rs and fred.
 """
 
+import os
 import subprocess
 import sys
 from pathlib import Path
 
 import redis
 from children import Children, wait_for
-from larder_cluster import free_ports
+from larder_cluster import count, free_ports
 
-BIN = str(Path(sys.argv[1]).absolute())
-NODE_SCRIPT = Path(__file__).with_name("tls.cjs")
+BIN, RUST_CLIENTS = (str(Path(path).absolute()) for path in sys.argv[1:])
+NODE_SCRIPT = Path(__file__).absolute().with_name("tls.cjs")
 
 # What `openssl` makes, in order: an authority, and a certificate of it for the node and for clients.
 CERTIFICATES = """
@@ -28,45 +32,102 @@ def make_certificates(folder):
         subprocess.run(["openssl", *step.split()], cwd=folder, check=True, capture_output=True)
 
 
-def client(port, folder, has_certificate):
-    own = {"ssl_certfile": folder / "own.crt", "ssl_keyfile": folder / "own.key"} if has_certificate else {}
-    return redis.Redis(port=port, ssl=True, ssl_ca_certs=str(folder / "ca.crt"), **{name: str(file) for name, file in own.items()})
+def options(port, user="admin", has_certificate=True):
+    own = {"ssl_certfile": "own.crt", "ssl_keyfile": "own.key"} if has_certificate else {}
+    return {"host": "127.0.0.1", "port": port, "username": user, "password": "secret", "ssl": True, "ssl_ca_certs": "ca.crt", **own}
 
 
-def use(server):
-    value = bytes(range(256)) * 4000
-    assert server.set("bytes", value) and server.get("bytes") == value
-    with server.pipeline(transaction=False) as pipeline:
-        for number in range(1000):
-            pipeline.incrby("sum", number)
-        assert pipeline.execute()[-1] == sum(range(1000))
-    server.flushall()
+def entries(library):
+    return {f"app:{library}:{number}": b"x" * (1 + number**4) for number in range(20)}
+
+
+def cli(port, user, *words, lines=b"", has_certificate=True):
+    own = ["--cert", "own.crt", "--key", "own.key"] if has_certificate else []
+    command = ["redis-cli", "-p", str(port), "--tls", "--cacert", "ca.crt", *own, "--user", user, "--pass", "secret", *words]
+    return subprocess.run(command, input=lines, capture_output=True).stdout
+
+
+def use_redis_cli(mode, port):
+    values = entries("redis-cli")
+    writes = [] if mode == "replica" else [f"SET {key} {value.decode()}" for key, value in values.items()]
+    lines = "\n".join([*writes, *(f"GET {key}" for key in values), "GET other\n"]).encode()
+    output = cli(port, "app", "-c", lines=lines, has_certificate=mode != "anonymous")
+    *replies, denied = [line for line in output.splitlines() if line and not line.startswith(b"-> Redirected")]
+    assert replies == [b"OK"] * len(writes) + list(values.values()) and denied.startswith(b"NOPERM"), output[:1000]
+
+
+def use_redis_py(mode, port):
+    client = (redis.RedisCluster if mode == "cluster" else redis.Redis)(**options(port, "app", mode != "anonymous"))
+    for key, value in entries("redis-py").items():
+        assert mode == "replica" or client.set(key, value)
+        assert client.get(key) == value
+    try:
+        client.get("other")
+    except redis.exceptions.NoPermissionError:
+        return
+    raise AssertionError("the user has read a key of another one")
+
+
+def use(mode, port):
+    print(mode, flush=True)
+    use_redis_cli(mode, port)
+    use_redis_py(mode, port)
+    programs = [["node", NODE_SCRIPT, "ioredis"], ["node", NODE_SCRIPT, "node-redis"]]
+    if mode != "anonymous":
+        programs += [[RUST_CLIENTS, "redis-rs"], [RUST_CLIENTS, "fred"]]
+    for program in programs:
+        subprocess.run([*program, mode, str(port)], check=True)
+
+
+def start(children, port, *more):
+    """Starts a node, and returns a client of its administrator."""
+    os.mkdir(str(port))
+    flags = f"""--port 0 --tls-port {port} --bind 127.0.0.1 --dir {port} --save --workers 2
+        --tls-cert-file ../own.crt --tls-key-file ../own.key --tls-ca-cert-file ../ca.crt
+        --user default off --user admin on >secret ~* &* +@all --user app on >secret ~app:* +@all -@admin"""
+    children.start(str(port), BIN, *flags.split(), *more)
+    wait_for("the node answers", lambda: cli(port, "admin", "ACL", "WHOAMI") == b"admin\n")
+    return redis.Redis(**options(port))
+
+
+def node_and_replica(children):
+    port, replica_port = free_ports(2)
+    primary = start(children, port, *"--user replica on >copy +psync +replconf +ping".split())
+    replica = start(children, replica_port, *f"--replicaof 127.0.0.1 {port} --tls-replication yes --masteruser replica --masterauth copy".split())
+    use("node", port)
+    wait_for("the replica has the keys", lambda: replica.info()["master_link_status"] == "up" and replica.dbsize() == 6 * 20)
+    use("replica", replica_port)
+    assert b"PONG" not in cli(port, "app", "PING", has_certificate=False), "a client needs a certificate"
+    assert primary.config_set("tls-auth-clients", "no")
+    use("anonymous", port)
+    for name in replica_port, port:
+        children.kill(str(name))
+
+
+def cluster(children):
+    ports = free_ports(6)
+    places = dict(zip(ports[:3], ports[3:]))
+    founders = ",".join(f"127.0.0.1:{port}@{bus}" for port, bus in places.items())
+    flags = f"--tls-cluster yes --cluster-nodes {founders} --cluster-replicas 0 --routing redirect --bus-port".split()
+    nodes = [start(children, port, *flags, str(bus)) for port, bus in places.items()]
+
+    def is_settled(port):
+        lines = cli(port, "admin", "CLUSTER", "NODES").decode().strip().splitlines()
+        held = sorted(sum(map(count, line.split()[8:])) for line in lines if "@" in line)
+        return held == [5461, 5461, 5462] and b"cluster_state:ok" in cli(port, "admin", "CLUSTER", "INFO")
+
+    wait_for("each node has its slots", lambda: all(map(is_settled, places)), 60)
+    use("cluster", ports[0])
+    sizes = [node.dbsize() for node in nodes]
+    assert all(sizes) and sum(sizes) == 6 * 20, sizes
 
 
 def main():
     with Children() as children:
-        folder = children.folder
-        make_certificates(folder)
-        (port,) = free_ports(1)
-        children.start(
-            "node", BIN, "--port", "0", "--tls-port", str(port), "--bind", "127.0.0.1", "--save", "", "--tls-cert-file",
-            "own.crt", "--tls-key-file", "own.key", "--tls-ca-cert-file", "ca.crt",
-        )
-        own = client(port, folder, has_certificate=True)
-        wait_for("the node answers", lambda: is_reachable(own))
-        use(own)
-        assert not is_reachable(client(port, folder, has_certificate=False)), "a client needs a certificate"
-        subprocess.run(["node", NODE_SCRIPT, str(port), folder, "certificate"], check=True)
-        assert own.config_set("tls-auth-clients", "no")
-        use(client(port, folder, has_certificate=False))
-        subprocess.run(["node", NODE_SCRIPT, str(port), folder], check=True)
-
-
-def is_reachable(server):
-    try:
-        return server.ping()
-    except redis.ConnectionError:
-        return False
+        make_certificates(children.folder)
+        os.chdir(children.folder)
+        node_and_replica(children)
+        cluster(children)
 
 
 main()
