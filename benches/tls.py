@@ -1,0 +1,109 @@
+#!/usr/bin/env python3
+"""Server CPU for a GET over TLS: Larder beside Redis, in alternating rounds.
+
+benches/tls.py target/release/larder target/redis8/bin/redis-server [--seconds 60] [--json]
+
+Each server has one core, one worker thread and the same cipher. The redis-benchmark beside that redis-server reads 64-byte values
+over 50 connections, one at a time or in pipelines of 16. The CPU time of all threads comes from /proc, and includes the 50
+handshakes of a round. The ratio is the median of the rounds' ratios.
+"""
+
+import argparse
+import contextlib
+import json
+import os
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+CONNECTIONS, KEYS, VALUE_BYTES = 50, 10_000, 64
+CIPHER = "TLS_AES_256_GCM_SHA384"
+# Requests in a round, by the depth of the pipeline.
+REQUESTS = {1: 80_000, 16: 800_000}
+CORES = sorted(os.sched_getaffinity(0))
+
+
+def on_core(core):
+    return lambda: os.sched_setaffinity(0, {core})
+
+
+class Server:
+    def __init__(self, stack, command, benchmark):
+        self.folder, self.benchmark = stack.enter_context(tempfile.TemporaryDirectory()), benchmark
+        self.run("openssl", "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout key -out crt")
+        with socket.socket() as probe:
+            probe.bind(("127.0.0.1", 0))
+            self.port = probe.getsockname()[1]
+        flags = f"""--bind 127.0.0.1 --port 0 --tls-port {self.port} --tls-cert-file crt --tls-key-file key --tls-auth-clients no
+            --tls-protocols TLSv1.3 --tls-ciphersuites {CIPHER}"""
+        log = Path(self.folder, "log")
+        with log.open("w") as out:
+            self.process = subprocess.Popen(
+                [*command, *flags.split(), "--save", ""], cwd=self.folder, stdout=out, stderr=out, preexec_fn=on_core(CORES[0])
+            )
+        stack.callback(self.process.wait)
+        stack.callback(self.process.kill)
+        until = time.monotonic() + 20
+        while "Ready to accept connections" not in log.read_text():
+            if self.process.poll() is not None or time.monotonic() > until:
+                sys.exit(f"{command[0]} does not start with TLS:\n{log.read_text()}")
+            time.sleep(0.05)
+        self.cost("set", 16, 16 * KEYS)
+
+    def run(self, program, words):
+        ran = subprocess.run([program, *words.split()], cwd=self.folder, capture_output=True, text=True, timeout=60, preexec_fn=on_core(CORES[-1]))
+        if ran.returncode != 0:
+            sys.exit(f"{program} has failed: {ran.stderr}")
+
+    def cpu_seconds(self):
+        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+    def cost(self, command, depth, requests):
+        """Sends requests, and returns the server's microseconds for each."""
+        before = self.cpu_seconds()
+        load = f"-c {CONNECTIONS} -r {KEYS} -d {VALUE_BYTES} -t {command} -P {depth} -n {requests}"
+        self.run(self.benchmark, f"-h 127.0.0.1 -p {self.port} --tls --cacert crt -q {load}")
+        return (self.cpu_seconds() - before) * 1e6 / requests
+
+
+def compare(larder, redis, depth, seconds):
+    costs, until = {larder: [], redis: []}, time.monotonic() + seconds
+    order = [larder, redis]
+    while not costs[larder] or time.monotonic() < until:
+        if sys.stderr.isatty():
+            print(f"pipeline {depth:>2}, round {len(costs[larder]) + 1:>2}", end="\r", file=sys.stderr)
+        for server in order:
+            costs[server].append(server.cost("get", depth, REQUESTS[depth]))
+        order.reverse()
+    ratios = [ours / theirs for ours, theirs in zip(costs[larder], costs[redis])]
+    figures = {"larder_us": statistics.median(costs[larder]), "redis_us": statistics.median(costs[redis])}
+    figures |= {"ratio": statistics.median(ratios), "ratio_min": min(ratios), "ratio_max": max(ratios)}
+    return {"pipeline": depth, "rounds": len(ratios)} | {name: round(value, 2) for name, value in figures.items()}
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("larder", type=os.path.abspath)
+    parser.add_argument("redis", type=os.path.abspath)
+    parser.add_argument("--seconds", type=float, default=60)
+    parser.add_argument("--json", action="store_true")
+    args = parser.parse_args()
+    benchmark = Path(args.redis).with_name("redis-benchmark")
+    for program in args.larder, args.redis, benchmark:
+        if not os.access(program, os.X_OK):
+            parser.error(f"{program} is not a program")
+    with contextlib.ExitStack() as stack:
+        servers = [Server(stack, command, benchmark) for command in ([args.larder, "--workers", "1"], [args.redis])]
+        rows = [compare(*servers, depth, args.seconds / len(REQUESTS)) for depth in REQUESTS]
+    if args.json:
+        return print(json.dumps(rows))
+    for cells in rows[0].keys(), *(row.values() for row in rows):
+        print("".join(f"{cell:>11}" for cell in cells))
+
+
+main()
