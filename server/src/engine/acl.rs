@@ -117,9 +117,10 @@ pub enum UserError {
 impl UserError {
     /// The rule for error texts. Passwords are hidden.
     fn shown(rule: &[u8]) -> String {
-        match rule {
-            [mark @ (b'>' | b'<'), ..] => format!("{}(redacted)", char::from(*mark)),
-            _ => String::from_utf8_lossy(rule).into_owned(),
+        let is_mark = |at: &usize| matches!(rule[..=*at], [b'>' | b'<'] | [.., b' ' | b'(', b'>' | b'<']);
+        match (0..rule.len()).find(is_mark) {
+            Some(at) => format!("{}(redacted)", String::from_utf8_lossy(&rule[..=at])),
+            None => String::from_utf8_lossy(rule).into_owned(),
         }
     }
 }
@@ -130,7 +131,7 @@ impl fmt::Display for UserError {
             UserError::SpaceInName => f.write_str("Usernames can't contain spaces or null characters"),
             UserError::NameLength => f.write_str("Usernames must have 1 to 512 bytes"),
             UserError::OpenSelector(start) => {
-                write!(f, "Unmatched parenthesis in acl selector starting at '{}'.", String::from_utf8_lossy(start))
+                write!(f, "Unmatched parenthesis in acl selector starting at '{}'.", UserError::shown(start))
             }
             UserError::Rule { rule, error } => write!(f, "'{}': {error}", UserError::shown(rule)),
             UserError::TooLong => f.write_str("The rules of a user can have at most 64 KiB"),

@@ -44,7 +44,12 @@ mod linux {
             [b'-', b'-', flag @ ..] => flag.iter().position(|byte| *byte == b'=' || byte.is_ascii_whitespace()),
             _ => None,
         };
-        let is_secret = |value: &[u8]| secrets.iter().any(|secret| secret.as_bytes() == value);
+        // The password of a user is one of several words, and may be quoted. So its mark decides.
+        let has_password = |value: &[u8], secret: &str| {
+            secret.starts_with(['>', '<', '#']) && value.contains(&secret.as_bytes()[0]) && !value.starts_with(b"--")
+        };
+        let is_secret =
+            |value: &[u8]| secrets.iter().any(|secret| secret.as_bytes() == value || has_password(value, secret));
         if is_secret(argument) {
             argument.fill(b'x');
         } else if let Some(end) = end_of_name {

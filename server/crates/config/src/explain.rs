@@ -73,7 +73,7 @@ impl Setting {
 
     fn value_shown(&self, value: &SettingValue) -> String {
         match value {
-            SettingValue::Text(text) if self.secret && !text.is_empty() => "(hidden)".to_owned(),
+            value if self.secret && !value.text().is_empty() => "(hidden)".to_owned(),
             // A percentage of the machine's memory is not a round number.
             SettingValue::Memory(bytes) if *bytes >= 1 << 20 && !bytes.is_multiple_of(1 << 20) => {
                 format!("{bytes} ({})", memory::rounded(*bytes))

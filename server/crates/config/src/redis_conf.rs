@@ -28,7 +28,9 @@ fn read_at_depth(path: &Path, text: &str, depth: usize, parsed: &mut ParsedSourc
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let key = line.split_ascii_whitespace().next().unwrap_or_default().to_owned();
+        let key = line.split_ascii_whitespace().next().unwrap_or_default();
+        // The value of a mistaken `name=value` may be a secret.
+        let key = key.split_once('=').map_or(key.to_owned(), |(name, _)| format!("{name}=..."));
         let source = SettingSource::File { path: Arc::clone(&path), line: number + 1, key };
         match quoting::split(line) {
             None => parsed.errors.push(ConfigError::new(source, "unbalanced quotes")),

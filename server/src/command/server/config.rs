@@ -63,7 +63,15 @@ pub const CONFIG: Command = Command {
             // A change of the eviction policy rewrites metadata in all records.
             scope: LockScope::Exclusive,
             secrets: Secrets::After(
-                &["requirepass", "masterauth", "primaryauth", "tls-key-file-pass", "tls-client-key-file-pass"],
+                &[
+                    "requirepass",
+                    "masterauth",
+                    "primaryauth",
+                    "tls-key-file-pass",
+                    "tls-client-key-file-pass",
+                    "cluster-secret",
+                    "user",
+                ],
                 1,
             ),
             ..ROW

@@ -238,7 +238,9 @@ impl SyncHandshake {
             SyncHandshakeStep::Peer => (self.step, self.is_sent) = (SyncHandshakeStep::Port, false),
             SyncHandshakeStep::Ping | SyncHandshakeStep::Auth if refused => {
                 let command = if self.step == SyncHandshakeStep::Ping { "PING" } else { "AUTH" };
-                return Err(HandshakeError(format!("answered {command} with \"{}\"", &line[1..])));
+                // A server without the command repeats its arguments, and with them the password.
+                let error = line[1..].split(", with args").next().unwrap_or_default();
+                return Err(HandshakeError(format!("answered {command} with \"{error}\"")));
             }
             // An older primary may reject options that it does not know. That is harmless.
             SyncHandshakeStep::Ping | SyncHandshakeStep::Auth | SyncHandshakeStep::Port | SyncHandshakeStep::Ip => {
