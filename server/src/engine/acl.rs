@@ -9,6 +9,7 @@ mod command_rules;
 mod limits;
 mod patterns;
 mod quota;
+mod remote_waits;
 mod selector;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use limits::UserLimits;
 use parking_lot::{Mutex, RwLock};
 pub use patterns::KeyPermissions;
 pub use quota::{UserQuota, UserUsage};
+pub use remote_waits::RemoteWait;
 pub use selector::Selector;
 use std::collections::BTreeMap;
 use std::fmt;

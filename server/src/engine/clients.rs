@@ -4,6 +4,7 @@ pub mod unauthenticated;
 
 use super::acl::DEFAULT_USER;
 use super::tracking::TrackingState;
+use crate::engine::acl::RemoteWait;
 use crate::engine::clock::Clock;
 use crate::engine::command_info::CommandInfo;
 use crate::engine::endpoint::Endpoint;
@@ -12,6 +13,7 @@ use crate::request::error_reply::ErrorReply;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::Weak;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicPtr, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, fence};
 use std::task::Waker;
@@ -80,6 +82,8 @@ pub struct Client {
     /// Whether it still has to authenticate.
     pub awaits_login: AtomicBool,
     pub tls: ClientTls,
+    /// Its command that is blocked on another node.
+    pub remote_wait: Mutex<Weak<RemoteWait>>,
     unauthenticated_bytes: AtomicU64,
 }
 
@@ -220,6 +224,7 @@ impl Client {
             leases: Mutex::default(),
             awaits_login: AtomicBool::new(false),
             tls: ClientTls::default(),
+            remote_wait: Mutex::default(),
             unauthenticated_bytes: AtomicU64::new(0),
             clock,
         }

@@ -1,6 +1,7 @@
 //! Decides where a client's command runs, and which clients get `MOVED` instead.
 
 use crate::engine::Engine;
+use crate::engine::acl::RemoteWait;
 use crate::engine::cluster::{AccessNeeded, ClusterView, KeySlots, SlotAccess};
 use crate::engine::command_info::CommandInfo;
 use crate::engine::context::Wait;
@@ -479,6 +480,7 @@ impl Call<'_> {
         (forwarded.dedicated, forwarded.is_repeatable, forwarded.cancel_reply) =
             (dedicated, is_repeatable, cancel_reply);
         forwarded.db = session.db;
+        forwarded.remote_wait = cancel_reply.map(|_| RemoteWait::begin(&session.client, info, self.words, session.db));
         let queue = session.queue.as_ref().filter(|_| info.row.scope == LockScope::Transaction);
         forwarded.selected_db = queue.and_then(|queue| transaction::selected_db(queue));
         forwarded.needs_one_epoch = is_cluster_wide;

@@ -155,6 +155,7 @@ impl Engine {
         let user = Arc::new(user);
         self.users.update(|all| all.insert(user.name.clone(), user.clone()));
         self.close_subscribers_without_permission(&user);
+        self.close_remote_waits_without_permission(&user);
     }
 
     /// Deletes users and closes their connections, except for this one. Returns how many there were, and whether this
@@ -188,6 +189,7 @@ impl Engine {
         let deleted = before.into_keys().filter(|name| !all.contains_key(name)).collect();
         self.close_connections_of(&deleted, 0);
         all.values().for_each(|user| self.close_subscribers_without_permission(user));
+        all.values().for_each(|user| self.close_remote_waits_without_permission(user));
     }
 
     /// Applies users that the cluster has changed. An empty text stands for a deleted user.

@@ -5,6 +5,7 @@ use super::first_ready::{FirstReady, NextRequests, encoded_error};
 use super::peer_reply::{
     OutgoingRequest, PeerConnectionOptions, PeerResult, RemoteLease, ReplyHandle, first_key, granted, leased_ms,
 };
+use crate::engine::acl::RemoteWait;
 use crate::engine::clients::Client;
 use crate::engine::cluster::ClusterView;
 use crate::engine::hot_reads::{CopyFetch, ForwardedWrite};
@@ -92,6 +93,8 @@ pub struct ForwardedRequest {
     earlier: Vec<Vec<u8>>,
     /// The reply if a blocking command is cancelled.
     pub cancel_reply: Option<&'static [u8]>,
+    /// For a blocking command, what changes of its user are checked against.
+    pub remote_wait: Option<Arc<RemoteWait>>,
     /// The deadline in `Clock::steady_ms` for sending it again, the time limit from which it follows, and when it was last
     /// sent.
     until_ms: u64,
@@ -140,6 +143,7 @@ impl ForwardedRequest {
             epochs,
             earlier,
             cancel_reply,
+            remote_wait: None,
             until_ms: now_ms + timeout_ms,
             timeout_ms,
             sent_ms: now_ms,

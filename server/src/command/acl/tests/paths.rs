@@ -1,6 +1,7 @@
 //! Every command of the table, on the paths that need more than one connection to one node.
 
 use super::*;
+use larder_cluster::topology::TopologyChange;
 use larder_config::Routing;
 use std::time::Duration;
 
@@ -16,13 +17,37 @@ fn denials(info: &CommandInfo) -> Vec<String> {
     rules
 }
 
+/// Gives the user `u` of a cluster all permissions but some.
+fn set_user(node: &TestClient, less: &str) {
+    node.change(&[TopologyChange::SetUser { name: "u".to_owned(), rules: format!("on nopass ~* &* +@all {less}") }]);
+}
+
+#[test]
+fn a_wait_on_another_node_ends_with_its_permission() {
+    let node = TestClient::in_cluster();
+    node.node.cluster.set_routing(Routing::Forward, 0, Duration::from_secs(5));
+    // Another node has `foo`, and this one has `b`.
+    for line in ["BLPOP foo 0", "BLPOP b foo 0", "XREAD BLOCK 0 STREAMS foo 0"] {
+        for less in ["-@blocking", "resetkeys ~b"] {
+            set_user(&node, "");
+            let (mut client, mut other) = (node.connect(), node.connect());
+            client.check("AUTH u x", "+OK");
+            client.check(line, "");
+            other.check(line, "");
+            set_user(&node, "-get");
+            assert!(!client.session.client.is_killed(), "{line}");
+            set_user(&node, less);
+            assert!(client.session.client.is_killed() && !other.session.client.is_killed(), "{line}, {less}");
+        }
+    }
+}
+
 #[test]
 fn no_denied_command_goes_to_another_node() {
     let node = TestClient::in_cluster();
     node.node.cluster.set_routing(Routing::Forward, 0, Duration::from_secs(5));
     let run = |rules: &str, line: &str| {
-        let rules = format!("on nopass ~* &* +@all {rules}");
-        node.change(&[larder_cluster::topology::TopologyChange::SetUser { name: "u".to_owned(), rules }]);
+        set_user(&node, rules);
         let mut client = node.connect();
         client.check("AUTH u x", "+OK");
         let reply = client.run(line);
@@ -37,7 +62,7 @@ fn no_denied_command_goes_to_another_node() {
             let (reply, is_forwarded) = run(&less, &line);
             assert!(reply.starts_with('-') && reply.contains("NOPERM ") && !is_forwarded, "{line}, {less}: {reply}");
         }
-        forwarded += usize::from(info.has_keys && run("-shutdown", &line).1);
+        forwarded += usize::from(info.has_keys && run("", &line).1);
     }
     assert!(forwarded > 150, "only {forwarded} are forwarded if they are permitted");
 }
