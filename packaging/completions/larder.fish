@@ -1,6 +1,6 @@
 # Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
 function __fish_larder_global_optspecs
-    string join \n v/version bind= port= memcached-port= admin-port= tcp-backlog= tcp-keepalive= timeout= unixsocket= unixsocketperm= tls-port= tls-cert-file= tls-key-file= tls-key-file-pass= tls-client-cert-file= tls-client-key-file= tls-client-key-file-pass= tls-ca-cert-file= tls-ca-cert-dir= tls-auth-clients= tls-protocols= tls-ciphers= tls-ciphersuites= tls-prefer-server-ciphers= tls-session-caching= tls-session-cache-size= tls-session-cache-timeout= tls-replication= protected-mode= requirepass= metrics-without-password= user= aclfile= acl-pubsub-default= acllog-max-len= enable-debug-command= enable-protected-configs= rename-command= daemonize= pidfile= supervised= workers= io-uring= databases= dir= shutdown-timeout= rule= save= dbfilename= load= salvage= rdb-version-check= rdbcompression= rdbchecksum= stop-writes-on-bgsave-error= shutdown-on-sigint= shutdown-on-sigterm= appendonly= appendfsync= appendfilename= appenddirname= auto-aof-rewrite-percentage= auto-aof-rewrite-min-size= aof-load-truncated= warm= serve-while-warming= warm-every= warm-keys= warm-memory= warm-values= warm-age-max= maxclients= client-output-buffer-limit= client-query-buffer-limit= proto-max-bulk-len= maxmemory-clients= maxmemory= maxmemory-policy= evict-by-load-time= maxmemory-samples= lfu-log-factor= lfu-decay-time= tracking-table-max-keys= loglevel= logfile= log-format= slowlog-log-slower-than= busy-reply-threshold= slowlog-max-len= hotkeys-top-k= latency-monitor-threshold= latency-tracking= latency-tracking-info-percentiles= notify-keyspace-events= hash-max-listpack-entries= hash-max-listpack-value= list-max-listpack-size= set-max-intset-entries= set-max-listpack-entries= set-max-listpack-value= zset-max-listpack-entries= zset-max-listpack-value= hll-sparse-max-bytes= stream-node-max-bytes= stream-node-max-entries= replicaof= masterauth= masteruser= replica-read-only= replica-serve-stale-data= replica-priority= replica-announce-ip= replica-announce-port= repl-backlog-size= repl-backlog-ttl= repl-timeout= repl-ping-replica-period= min-replicas-to-write= min-replicas-max-lag= durability= durability-timeout= cluster-enabled= cluster-nodes= join= bus-port= cluster-secret= cluster-replicas= cluster-announce-ip= cluster-announce-port= cluster-announce-bus-port= cluster-weight= cluster-zone= routing= forward-port= forward-timeout= cluster-witness= h/help
+    string join \n v/version bind= port= memcached-port= admin-port= tcp-backlog= tcp-keepalive= timeout= unixsocket= unixsocketperm= tls-port= tls-cert-file= tls-key-file= tls-key-file-pass= tls-client-cert-file= tls-client-key-file= tls-client-key-file-pass= tls-ca-cert-file= tls-ca-cert-dir= tls-auth-clients= tls-auth-clients-user= tls-protocols= tls-ciphers= tls-ciphersuites= tls-prefer-server-ciphers= tls-session-caching= tls-session-cache-size= tls-session-cache-timeout= tls-replication= tls-cluster= protected-mode= requirepass= metrics-without-password= user= aclfile= acl-pubsub-default= acllog-max-len= enable-debug-command= enable-protected-configs= rename-command= daemonize= pidfile= supervised= workers= io-uring= databases= dir= shutdown-timeout= rule= save= dbfilename= load= salvage= rdb-version-check= rdbcompression= rdbchecksum= stop-writes-on-bgsave-error= shutdown-on-sigint= shutdown-on-sigterm= appendonly= appendfsync= appendfilename= appenddirname= auto-aof-rewrite-percentage= auto-aof-rewrite-min-size= aof-load-truncated= warm= serve-while-warming= warm-every= warm-keys= warm-memory= warm-values= warm-age-max= maxclients= client-output-buffer-limit= client-query-buffer-limit= proto-max-bulk-len= maxmemory-clients= maxmemory= maxmemory-policy= evict-by-load-time= maxmemory-samples= lfu-log-factor= lfu-decay-time= tracking-table-max-keys= loglevel= logfile= log-format= slowlog-log-slower-than= busy-reply-threshold= slowlog-max-len= hotkeys-top-k= latency-monitor-threshold= latency-tracking= latency-tracking-info-percentiles= notify-keyspace-events= hash-max-listpack-entries= hash-max-listpack-value= list-max-listpack-size= set-max-intset-entries= set-max-listpack-entries= set-max-listpack-value= zset-max-listpack-entries= zset-max-listpack-value= hll-sparse-max-bytes= stream-node-max-bytes= stream-node-max-entries= replicaof= masterauth= masteruser= replica-read-only= replica-serve-stale-data= replica-priority= replica-announce-ip= replica-announce-port= repl-backlog-size= repl-backlog-ttl= repl-timeout= repl-ping-replica-period= min-replicas-to-write= min-replicas-max-lag= durability= durability-timeout= cluster-enabled= cluster-nodes= join= bus-port= cluster-secret= cluster-replicas= cluster-announce-ip= cluster-announce-port= cluster-announce-tls-port= cluster-announce-bus-port= cluster-weight= cluster-zone= routing= forward-port= forward-timeout= cluster-witness= h/help
 end
 
 function __fish_larder_needs_command
@@ -45,6 +45,9 @@ complete -c larder -n "__fish_larder_needs_command" -l tls-ca-cert-dir -d 'A fol
 complete -c larder -n "__fish_larder_needs_command" -l tls-auth-clients -d 'Whether clients need a certificate' -r -f -a "no\t''
 yes\t''
 optional\t''"
+complete -c larder -n "__fish_larder_needs_command" -l tls-auth-clients-user -d 'Log clients in as the user that their certificate names, without a password: by its common name, or by a URI among its alternative names' -r -f -a "CN\t''
+URI\t''
+off\t''"
 complete -c larder -n "__fish_larder_needs_command" -l tls-protocols -d 'The protocol versions to accept: TLSv1.2, TLSv1.3 or both; empty means both' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l tls-ciphers -d 'The ciphers for TLS 1.2, in the notation of OpenSSL; empty means all that Larder supports' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l tls-ciphersuites -d 'The ciphers for TLS 1.3, separated by colons; empty means all that Larder supports' -r -f
@@ -55,6 +58,8 @@ no\t''"
 complete -c larder -n "__fish_larder_needs_command" -l tls-session-cache-size -d 'The maximum number of sessions to remember; 0 means no limit of its own, which is 1,048,576' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l tls-session-cache-timeout -d 'How long a session can be resumed' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l tls-replication -d 'Use TLS for connections to the primary' -r -f -a "yes\t''
+no\t''"
+complete -c larder -n "__fish_larder_needs_command" -l tls-cluster -d 'Use TLS for all connections between the nodes of a cluster, and for MIGRATE' -r -f -a "yes\t''
 no\t''"
 complete -c larder -n "__fish_larder_needs_command" -l protected-mode -d 'Without a password, reject clients from other machines, whatever the bind addresses are' -r -f -a "yes\t''
 no\t''"
@@ -210,6 +215,7 @@ complete -c larder -n "__fish_larder_needs_command" -l cluster-secret -d 'The sh
 complete -c larder -n "__fish_larder_needs_command" -l cluster-replicas -d 'The number of replicas per shard when the node creates a cluster' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l cluster-announce-ip -d 'The address that clients and other nodes use for this node; empty means the first one of bind, or the one in cluster-nodes' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l cluster-announce-port -d 'The port that clients use for this node; 0 means the one that it listens on' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l cluster-announce-tls-port -d 'The same for clients with TLS' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l cluster-announce-bus-port -d 'The port that other nodes use for this node; 0 means the one that it listens on' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l cluster-weight -d 'The relative amount of data on this node: one with 200 holds twice as much as one with 100' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l cluster-zone -d 'The location of the node, such as a rack or a data centre' -r -f
@@ -262,56 +268,116 @@ complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_se
 complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_seen_subcommand_from status slots add drain remove rebalance failover replicas" -f -a "failover" -d 'Promote a replica without losing a write'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_seen_subcommand_from status slots add drain remove rebalance failover replicas" -f -a "replicas" -d 'Set the number of replicas per shard'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l key -d 'The private key of --cert' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l user -d 'The user to log in as' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l key -d 'The private key of --cert' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l user -d 'The user to log in as' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l key -d 'The private key of --cert' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l user -d 'The user to log in as' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l key -d 'The private key of --cert' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l user -d 'The user to log in as' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l cancel -d 'Cancel the drain'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l key -d 'The private key of --cert' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l user -d 'The user to log in as' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l force -d 'Discard data that no other node has'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l key -d 'The private key of --cert' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l user -d 'The user to log in as' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l key -d 'The private key of --cert' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l user -d 'The user to log in as' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l force -d 'Promote it even if the primary does not respond, and discard writes that the replica lacks'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l key -d 'The private key of --cert' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l user -d 'The user to log in as' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand top" -l at -d 'A node, or the forward-port of one for its whole cluster [default: this machine, setting port]' -r
+complete -c larder -n "__fish_larder_using_subcommand top" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand top" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand top" -l key -d 'The private key of --cert' -r -F
+complete -c larder -n "__fish_larder_using_subcommand top" -l user -d 'The user to log in as' -r
+complete -c larder -n "__fish_larder_using_subcommand top" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand top" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand top" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand top" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
 complete -c larder -n "__fish_larder_using_subcommand top" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand top" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand health" -l at -d 'The node [default: this machine, setting port]' -r
+complete -c larder -n "__fish_larder_using_subcommand health" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand health" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand health" -l key -d 'The private key of --cert' -r -F
+complete -c larder -n "__fish_larder_using_subcommand health" -l user -d 'The user to log in as' -r
+complete -c larder -n "__fish_larder_using_subcommand health" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand health" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand health" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand health" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
 complete -c larder -n "__fish_larder_using_subcommand health" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand up" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand up" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
