@@ -2,9 +2,9 @@
 //! to date.
 
 use super::explain::tables;
-use super::flags;
 use super::kind::SettingKind;
 use super::table::{self, Effect, SETTINGS, Setting};
+use super::{connect_flags, flags};
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, Command, ValueHint};
 use clap_complete::Shell;
@@ -100,6 +100,12 @@ fn man_page() -> String {
     page.control("SH", ["OPTIONS"]);
     put_item(&mut page, [bold("-v"), roman(", "), bold("--version")], "Print the version");
     put_item(&mut page, [bold("-h"), roman(", "), bold("--help")], "Print help. --help also describes the settings");
+    page.control("SS", ["Commands that connect to a node"]);
+    for arg in connect_flags::args() {
+        let value = arg.get_value_names().and_then(|names| names.first()).map_or("", |name| name.as_str());
+        let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+        put_item(&mut page, [bold(format!("--{}", arg.get_id())), roman(" "), italic(value)], &help);
+    }
     page.control("SH", ["SETTINGS"]);
     page.text([roman(
         "Each is a flag, a line of the file, and an environment variable: LARDER_ and its name in upper case, with _ for -.",
@@ -125,7 +131,8 @@ fn put_item<const N: usize>(page: &mut Roff, tag: [Inline; N], text: &str) {
 fn put_command(page: &mut Roff, group: &[&str], command: &Command) {
     let mut tag = vec![bold(group.iter().chain([&command.get_name()]).copied().collect::<Vec<&str>>().join(" "))];
     let mut options = String::new();
-    for arg in command.get_arguments().filter(|arg| table::find(arg.get_id().as_str()).is_none()) {
+    let is_shared = |arg: &Arg| connect_flags::args().iter().any(|shared| shared.get_id() == arg.get_id());
+    for arg in command.get_arguments().filter(|arg| table::find(arg.get_id().as_str()).is_none() && !is_shared(arg)) {
         let value = arg.get_value_names().and_then(|names| names.first()).map_or("", |name| name.as_str());
         tag.push(roman(if arg.is_required_set() { " " } else { " [" }));
         if let Some(flag) = arg.get_long() {
