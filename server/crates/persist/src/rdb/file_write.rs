@@ -179,17 +179,22 @@ fn decode_tags(mut word: &[u8]) -> TagList {
     tags
 }
 
+/// Appends the fields that [`EntryMetadata::note`] reads. The entry must follow.
+pub fn push_entry_metadata(out: &mut Vec<u8>, labels: &KeyLabels, date: Option<WriteTime>, now_ms: u64) {
+    if !labels.tags.is_empty() {
+        push_aux(out, AUX_TAGS, encode_tags(&labels.tags));
+    }
+    if labels.flags != 0 {
+        push_aux(out, AUX_FLAGS, labels.flags.to_string());
+    }
+    if let Some(date) = date {
+        push_aux(out, AUX_WRITTEN, date.unix_ms(now_ms).to_string());
+    }
+}
+
 /// Appends an entry without its value.
 fn push_entry_header(out: &mut Vec<u8>, item: &RecordView<'_>, form: SnapshotFormat) {
-    if !item.labels.tags.is_empty() {
-        push_aux(out, AUX_TAGS, encode_tags(&item.labels.tags));
-    }
-    if item.labels.flags != 0 {
-        push_aux(out, AUX_FLAGS, item.labels.flags.to_string());
-    }
-    if let Some(date) = item.date.filter(|_| form.write_times) {
-        push_aux(out, AUX_WRITTEN, date.unix_ms(form.moment.now_ms).to_string());
-    }
+    push_entry_metadata(out, item.labels, item.date.filter(|_| form.write_times), form.moment.now_ms);
     if let Some(expiry) = item.expiry {
         out.push(OPCODE_EXPIRES_MS);
         push_millis(out, expiry as i64);
