@@ -1,0 +1,48 @@
+//! `larder backup` and `larder restore`: blocking clients that copy all data between running nodes and one RDB file.
+//!
+//! A backup joins the snapshots that the primaries send to any replica. It says nothing about shards, so it fits a
+//! cluster of any size, and a single node can start from it.
+
+mod backup;
+mod error;
+mod format;
+mod location;
+mod nodes;
+mod restore;
+pub mod retention;
+mod s3;
+mod timestamp;
+
+pub use backup::backup;
+pub use error::BackupError;
+pub use location::Location;
+pub use nodes::{Connect, Nodes};
+pub use restore::restore;
+pub use s3::S3Error;
+
+/// What a backup or a restore has copied.
+#[derive(Debug, Default)]
+pub struct Summary {
+    pub keys: u64,
+    /// Libraries of functions.
+    pub libraries: usize,
+    pub rules: usize,
+    pub shards: usize,
+    /// The length of the file.
+    pub bytes: u64,
+    /// Keys that a restore has left out, because their TTL has ended.
+    pub expired: u64,
+    /// How the copy differs from the original, in sentences without a full stop.
+    pub warnings: Vec<String>,
+}
+
+/// How far the work is. `done` is at most `all`.
+#[derive(Clone, Copy, Debug)]
+pub enum Progress {
+    /// In keys.
+    Saving { done: u64, all: u64 },
+    /// In bytes of the file.
+    Checking { done: u64, all: u64 },
+    /// In keys.
+    Restoring { done: u64, all: u64 },
+}

@@ -1,0 +1,225 @@
+//! Sends the items of a file to the nodes that own them, as ordinary commands.
+
+use crate::format::{self, Item, ItemReader};
+use crate::location::Source;
+use crate::nodes::{NodeConnection, RETRY_MAX, RETRY_PAUSE, SlotMap};
+use crate::timestamp::now_ms;
+use crate::{BackupError, Location, Nodes, Progress, Summary};
+use larder_persist::rdb::file::RdbEntry;
+use larder_persist::rdb::file_write::EntryMetadata;
+use larder_wire::connection::Connection;
+use larder_wire::resp::{Reply, encode_request};
+use larder_wire::slot;
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+/// Bytes of requests to collect before they are sent.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// The default limit of nodes for a request. It also limits the memory that a damaged length can take here.
+const ITEM_BYTES_MAX: usize = 1 << 30;
+
+/// The codes of error replies after which a request may succeed later, or on another node.
+const TEMPORARY_ERRORS: [&str; 6] = ["MOVED ", "CLUSTERDOWN ", "TRYAGAIN ", "LOADING ", "BUSY ", "RATELIMIT "];
+
+/// Reads a backup or any other RDB file twice: to check it, and to write its keys, functions and rules to the nodes.
+/// Without `force`, they must have no keys.
+///
+/// # Errors
+///
+/// [`BackupError::Incomplete`] if the nodes may have a part of the data. After all others they are unchanged.
+pub fn restore(
+    nodes: &mut Nodes<'_>,
+    from: Location,
+    force: bool,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<Summary, BackupError> {
+    let map = nodes.slot_map()?;
+    map.check_complete()?;
+    if let (keys @ 1.., false) = (nodes.key_count(&map)?, force) {
+        return Err(BackupError::NotEmpty(keys));
+    }
+    let mut source = from.open()?;
+    let (bytes, mut keys) = (source.size(), 0);
+    let warnings = each_item(&mut *source, &mut |item, offset| {
+        keys += u64::from(matches!(item, Item::Key(..)));
+        progress(Progress::Checking { done: offset.min(bytes), all: bytes });
+        Ok(())
+    })?;
+    let summary = Summary { bytes, warnings, shards: map.primaries.len(), ..Summary::default() };
+    let restore = Restore { nodes, map, batch: Vec::new(), batch_bytes: 0, summary };
+    let restored = restore.run(&mut *source, &mut |done| progress(Progress::Restoring { done, all: keys.max(done) }));
+    restored.map_err(|error| BackupError::Incomplete(error.into()))
+}
+
+/// Visits each item with the offset of its end. Returns how the items differ from the file.
+fn each_item(
+    source: &mut dyn Source,
+    visit: &mut dyn FnMut(Item, u64) -> Result<(), BackupError>,
+) -> Result<Vec<String>, BackupError> {
+    let (mut reader, mut offset) = (ItemReader::new(), 0);
+    while !reader.has_ended() {
+        if reader.file.unread().len() > ITEM_BYTES_MAX {
+            return Err(BackupError::ItemTooLong(reader.file.offset()));
+        }
+        let bytes = source.read_at(offset)?;
+        if bytes.is_empty() {
+            reader.file.end_of_input()?;
+        }
+        offset += bytes.len() as u64;
+        reader.file.feed(&bytes);
+        while let Some(item) = reader.next_item()? {
+            visit(item, reader.file.offset())?;
+        }
+    }
+    Ok(reader.findings.lines())
+}
+
+/// The requests that restore one key. They can be repeated.
+struct KeyRequests {
+    key: Vec<u8>,
+    database: u64,
+    encoded: Vec<u8>,
+    commands: Vec<&'static str>,
+}
+
+impl KeyRequests {
+    fn new(entry: RdbEntry, metadata: &EntryMetadata, now_ms: u64) -> Self {
+        let mut requests = Self { key: entry.key, database: entry.database, encoded: Vec::new(), commands: Vec::new() };
+        let (expiry, payload) = (entry.expiry_ms.unwrap_or(0).to_string(), format::payload(&entry.value));
+        let frequency = entry.frequency.map(|frequency| ("FREQ", frequency.to_string()));
+        let usage = frequency.or_else(|| Some(("IDLETIME", entry.idle_s?.to_string())));
+        let usage = usage.iter().flat_map(|(option, value)| [option.as_bytes(), value.as_bytes()]);
+        requests.add("RESTORE", [expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"].into_iter().chain(usage));
+        if !metadata.labels.tags.is_empty() {
+            requests.add("CACHE.TAG", metadata.labels.tags.iter().map(|tag| &tag[..]));
+        }
+        if metadata.labels.flags != 0 {
+            requests.add("MEMCACHED.FLAGS", [metadata.labels.flags.to_string().as_bytes()]);
+        }
+        if let Some(written) = metadata.date {
+            requests.add("CACHE.WRITTEN", [written.unix_ms(now_ms).to_string().as_bytes()]);
+        }
+        requests
+    }
+
+    fn add<'a>(&mut self, command: &'static str, args: impl IntoIterator<Item = &'a [u8]>) {
+        let mut words: Vec<&[u8]> = args.into_iter().collect::<Vec<&'a [u8]>>();
+        words.splice(..0, [command.as_bytes(), &self.key]);
+        encode_request(&words, &mut self.encoded);
+        self.commands.push(command);
+    }
+
+    /// Reads the replies. Returns whether the requests have to be repeated.
+    fn read_replies(&self, node: &mut NodeConnection, may_retry: bool) -> Result<bool, BackupError> {
+        let mut has_failed = false;
+        for command in &self.commands {
+            let Reply::Error(reply) = node.io(Connection::receive)? else { continue };
+            let is_temporary = may_retry && TEMPORARY_ERRORS.iter().any(|code| reply.starts_with(code.as_bytes()));
+            if !is_temporary && !has_failed {
+                return Err(node.refused(&[command.as_bytes(), &self.key], &reply));
+            }
+            has_failed = true;
+        }
+        Ok(has_failed)
+    }
+}
+
+struct Restore<'a, 'b> {
+    nodes: &'a mut Nodes<'b>,
+    map: SlotMap,
+    batch: Vec<KeyRequests>,
+    batch_bytes: usize,
+    summary: Summary,
+}
+
+impl Restore<'_, '_> {
+    fn run(mut self, source: &mut dyn Source, progress: &mut dyn FnMut(u64)) -> Result<Summary, BackupError> {
+        let first_map = self.nodes.slot_map()?;
+        let evicted_before = self.nodes.evicted_keys(&first_map)?;
+        let mut rules = Vec::new();
+        each_item(source, &mut |item, _| {
+            match item {
+                Item::Key(entry, metadata) => self.add_key(*entry, &metadata)?,
+                Item::Library(code) => self.load_library(&code)?,
+                Item::Rule(words) => rules.push(words),
+            }
+            progress(self.summary.keys + self.summary.expired);
+            Ok(())
+        })?;
+        self.send_batch()?;
+        let evicted = self.nodes.evicted_keys(&first_map)?.saturating_sub(evicted_before);
+        // Rules come last, since their limits would slow the restore down.
+        rules.iter().try_for_each(|rule| self.set_rule(rule))?;
+        if evicted > 0 { Err(BackupError::Evicted(evicted)) } else { Ok(self.summary) }
+    }
+
+    fn add_key(&mut self, entry: RdbEntry, metadata: &EntryMetadata) -> Result<(), BackupError> {
+        let now_ms = now_ms();
+        if entry.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms) {
+            self.summary.expired += 1;
+            return Ok(());
+        }
+        let requests = KeyRequests::new(entry, metadata, now_ms);
+        self.summary.keys += 1;
+        self.batch_bytes += requests.encoded.len();
+        self.batch.push(requests);
+        if self.batch_bytes >= BATCH_BYTES { self.send_batch() } else { Ok(()) }
+    }
+
+    /// Returns when each key of the batch is on its node.
+    fn send_batch(&mut self) -> Result<(), BackupError> {
+        self.batch_bytes = 0;
+        let mut advanced = Instant::now();
+        loop {
+            let mut groups: BTreeMap<(&str, u64), Vec<KeyRequests>> = BTreeMap::new();
+            for key in self.batch.drain(..) {
+                groups.entry((self.map.owner(slot::of(&key.key).index())?, key.database)).or_default().push(key);
+            }
+            for ((address, database), keys) in groups {
+                let node = self.nodes.at(address)?;
+                // Not pipelined: if it fails, the keys would land in another database.
+                node.call(&["SELECT", &database.to_string()])?;
+                let requests = keys.iter().map(|key| &key.encoded[..]).collect::<Vec<_>>().concat();
+                node.io(|connection| connection.send_raw(&requests))?;
+                for key in keys {
+                    match key.read_replies(node, advanced.elapsed() < RETRY_MAX)? {
+                        true => self.batch.push(key),
+                        false => advanced = Instant::now(),
+                    }
+                }
+            }
+            if self.batch.is_empty() {
+                return Ok(());
+            }
+            std::thread::sleep(RETRY_PAUSE);
+            self.map = self.nodes.slot_map()?;
+        }
+    }
+
+    fn load_library(&mut self, code: &[u8]) -> Result<(), BackupError> {
+        for address in &self.nodes.slot_map()?.primaries {
+            self.nodes.at(address)?.call(&[&b"FUNCTION"[..], b"LOAD", b"REPLACE", code])?;
+        }
+        self.summary.libraries += 1;
+        Ok(())
+    }
+
+    /// A rule that the nodes already have for the prefix stays: it may come from their configuration.
+    fn set_rule(&mut self, rule: &[Vec<u8>]) -> Result<(), BackupError> {
+        let Some((prefix, fields)) = rule.split_first() else { return Ok(()) };
+        let node = self.nodes.at(&self.nodes.first.clone())?;
+        let fields: Vec<&[u8]> = fields.iter().map(Vec::as_slice).collect();
+        match node.call(&[&b"CACHE.RULE"[..], b"GET", prefix])?.as_slice() {
+            None => _ = node.call(&[&[&b"CACHE.RULE"[..], b"SET", prefix], &fields[..]].concat())?,
+            Some(found) if format::rule_fields(found) == Some(fields) => {}
+            Some(_) => {
+                let prefix = prefix.escape_ascii();
+                self.summary.warnings.push(format!("the target has another rule for '{prefix}', and keeps it"));
+                return Ok(());
+            }
+        }
+        self.summary.rules += 1;
+        Ok(())
+    }
+}

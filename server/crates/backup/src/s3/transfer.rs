@@ -1,0 +1,113 @@
+//! Uploads and downloads in parts, so that memory is bounded and a failed request repeats only one part.
+
+use super::signature::encode;
+use super::{S3Error, S3Object, S3Request, xml_text};
+use crate::BackupError;
+use crate::location::{Sink, Source};
+use ureq::http::Response;
+
+pub const PART_BYTES: usize = 8 << 20;
+
+/// An upload has at most 10,000 parts. Their size doubles after this many, which allows for 484 GiB.
+const PARTS_PER_SIZE: usize = 2000;
+
+/// A multipart upload. The object appears when it is complete.
+pub struct Upload {
+    object: S3Object,
+    /// The query parameter that identifies it.
+    id_query: String,
+    part: Vec<u8>,
+    etags: Vec<String>,
+    is_complete: bool,
+}
+
+impl Upload {
+    pub fn start(object: S3Object) -> Result<Upload, S3Error> {
+        let response = object.send(&S3Request { method: "POST", query: "uploads=", ..S3Request::default() })?;
+        let id = xml_text(response.body(), "UploadId").ok_or(S3Error::Missing("the UploadId"))?;
+        let id_query = format!("uploadId={}", encode(id));
+        Ok(Upload { object, id_query, part: Vec::with_capacity(PART_BYTES), etags: Vec::new(), is_complete: false })
+    }
+
+    fn send_part(&mut self) -> Result<(), S3Error> {
+        let query = format!("partNumber={}&{}", self.etags.len() + 1, self.id_query);
+        let response = self.object.send(&S3Request { method: "PUT", query: &query, headers: &[], body: &self.part })?;
+        self.etags.push(header(&response, "ETag")?.to_owned());
+        self.part.clear();
+        Ok(())
+    }
+}
+
+impl Sink for Upload {
+    fn write(&mut self, mut bytes: &[u8]) -> Result<(), BackupError> {
+        loop {
+            let room = (PART_BYTES << (self.etags.len() / PARTS_PER_SIZE)) - self.part.len();
+            let (now, later) = bytes.split_at(room.min(bytes.len()));
+            self.part.extend_from_slice(now);
+            if later.is_empty() {
+                return Ok(());
+            }
+            self.send_part()?;
+            bytes = later;
+        }
+    }
+
+    fn commit(&mut self) -> Result<(), BackupError> {
+        self.send_part()?;
+        let part = |(etag, number)| format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
+        let parts: String = self.etags.iter().zip(1..).map(part).collect();
+        let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+        let headers = &[("content-type", "application/xml")];
+        let request = S3Request { method: "POST", query: &self.id_query, headers, body: body.as_bytes() };
+        xml_text(self.object.send(&request)?.body(), "ETag").ok_or(S3Error::Missing("the ETag of the object"))?;
+        self.is_complete = true;
+        Ok(())
+    }
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        if !self.is_complete {
+            // The service would keep the parts. The error that has led here matters more than this one.
+            let _ =
+                self.object.send_once(&S3Request { method: "DELETE", query: &self.id_query, ..S3Request::default() });
+        }
+    }
+}
+
+/// One version of an object.
+pub struct Download {
+    object: S3Object,
+    etag: String,
+    size: u64,
+}
+
+impl Download {
+    pub fn start(object: S3Object) -> Result<Download, S3Error> {
+        // The response to HEAD would not have the reason for an error.
+        let headers = &[("range", "bytes=0-0")];
+        let response = object.send(&S3Request { method: "GET", headers, ..S3Request::default() })?;
+        let size = header(&response, "Content-Range")?.rsplit('/').next().and_then(|size| size.parse().ok());
+        let size = size.ok_or(S3Error::Missing("the size of the object"))?;
+        Ok(Download { object, etag: header(&response, "ETag")?.to_owned(), size })
+    }
+}
+
+impl Source for Download {
+    fn size(&self) -> u64 {
+        self.size
+    }
+
+    fn read_at(&mut self, offset: u64) -> Result<Vec<u8>, BackupError> {
+        if offset >= self.size {
+            return Ok(Vec::new());
+        }
+        let range = format!("bytes={offset}-{}", self.size.min(offset + PART_BYTES as u64) - 1);
+        let headers = &[("range", &range[..]), ("if-match", &self.etag)];
+        Ok(self.object.send(&S3Request { method: "GET", headers, ..S3Request::default() })?.into_body())
+    }
+}
+
+fn header<'a>(response: &'a Response<Vec<u8>>, name: &'static str) -> Result<&'a str, S3Error> {
+    response.headers().get(name).and_then(|value| value.to_str().ok()).ok_or(S3Error::Missing(name))
+}
