@@ -1,6 +1,7 @@
 //! From the command line to a running node: settings, log, banner and signals.
 
 mod arguments;
+mod backup;
 mod cluster;
 mod connect;
 #[cfg(unix)]
@@ -65,6 +66,7 @@ pub fn run(args: impl Iterator<Item = OsString>, env: impl Iterator<Item = (OsSt
         Ok(Invocation::Cluster(job, config)) => cluster::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Top(job, config)) => top::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Health(job, config)) => health::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
+        Ok(Invocation::Backup(job, config)) => backup::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Run(run)) => serve(*run).unwrap_or_else(|error| fail_with_time_limit(error.to_string())),
         Err(errors) => fail(errors),
     }

@@ -4,6 +4,7 @@
 //! arguments (`--save 900 1`, `--bind A B`, `--save ""`), its name may be in upper case, and the first argument may be
 //! a configuration file.
 
+use super::backup_flags::{self, BackupCommand};
 use super::connect_flags::{self, ConnectOptions};
 use super::explain::StyledText;
 use super::kind::SettingKind;
@@ -35,6 +36,8 @@ pub enum CliAction {
     Top(TopCommand),
     /// Check whether a node can serve clients.
     Health(HealthCommand),
+    /// Write or restore a backup.
+    Backup(BackupCommand),
     /// Demonstrate cache rules.
     Demo { json: bool },
     /// Run all nodes of a directory.
@@ -159,6 +162,9 @@ fn first_sentence(text: &str) -> String {
 fn action_of(matches: &ArgMatches) -> CliAction {
     if matches.get_flag("version") {
         return CliAction::Print(StyledText::styled(version()));
+    }
+    if let Some(command) = BackupCommand::of(matches) {
+        return CliAction::Backup(command);
     }
     if let Some(("up", options)) = matches.subcommand() {
         return CliAction::Up(options.get_one("folder").cloned().unwrap_or_default());
@@ -320,10 +326,10 @@ fn values_after(
 }
 
 /// The first words of all commands, except `help`.
-const COMMANDS: &[&str] = &["config", "rdb", "cluster", "top", "health", "up", "demo"];
+const COMMANDS: &[&str] = &["config", "rdb", "cluster", "top", "health", "backup", "restore", "up", "demo"];
 
 /// The commands that have [`connect_flags::args`].
-const CONNECTING_COMMANDS: &[&str] = &["cluster", "top", "health"];
+const CONNECTING_COMMANDS: &[&str] = &["cluster", "top", "health", "backup", "restore"];
 
 /// The error for a first argument that looks like a command, but is neither one nor a file.
 fn unknown_command(args: &[OsString]) -> Option<ConfigError> {
@@ -416,6 +422,7 @@ pub(crate) fn command() -> Command {
         .subcommand(cluster())
         .subcommand(top())
         .subcommand(health())
+        .subcommands(backup_flags::commands())
         .subcommand(up())
         .subcommand(demo())
         .after_long_help(after_help())

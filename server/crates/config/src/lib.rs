@@ -4,6 +4,7 @@
 //! Flags override environment variables, which override the configuration file, which overrides the defaults. Flags,
 //! variables, `--help`, `CONFIG GET` and `docs/configuration.md` are generated from the rows in [`table`].
 
+mod backup_flags;
 pub mod checked;
 pub mod choices;
 mod connect_flags;
@@ -32,6 +33,7 @@ mod toml_file;
 mod typed;
 pub mod value;
 
+pub use backup_flags::{BackupAction, BackupCommand};
 pub use checked::Config;
 pub use choices::{
     Access, AppendSync, ChannelDefault, Durability, EvictionPolicy, LogFormat, LogLevel, NamedVariants,
@@ -70,6 +72,8 @@ pub enum Invocation {
     Top(TopCommand, Box<Config>),
     /// Check whether a node can serve clients. The configuration tells how to connect to it.
     Health(HealthCommand, Box<Config>),
+    /// Write or restore a backup. The configuration tells how to connect to the nodes.
+    Backup(BackupCommand, Box<Config>),
     /// Demonstrate cache rules, with output for people or as JSON.
     Demo { json: bool },
     /// Run all nodes of a directory.
@@ -180,6 +184,9 @@ pub fn read_on_host(
     }
     if let CliAction::Health(command) = command_line.action {
         return Ok(Invocation::Health(command, Box::new(Config::new(values))));
+    }
+    if let CliAction::Backup(command) = command_line.action {
+        return Ok(Invocation::Backup(command, Box::new(Config::new(values))));
     }
     notices.extend(checked::notices(&raw, &values, &machine));
     Ok(Invocation::Run(Box::new(Run { config: Config::new(values), raw, machine, notices })))
@@ -386,8 +393,7 @@ mod tests {
 
     #[test]
     fn unknown_commands_are_reported() {
-        let commands =
-            "the commands are config, rdb, cluster, top, health, up, demo and help; without one, larder runs a node";
+        let commands = "the commands are config, rdb, cluster, top, health, backup, restore, up, demo and help; without one, larder runs a node";
         assert_eq!(refused(&["inspect"]), format!("larder inspect: there is no such command or file; {commands}"));
         assert_eq!(
             refused(&["clsuter", "status"]),
