@@ -190,6 +190,10 @@ settings! {
     save: Vec<SavePoint> = persistence("save", SettingKind::SavePoints),
     /// The file name of the snapshot in `dir`.
     dbfilename: String = persistence("dbfilename", text("dump.rdb")).protected(),
+    /// How often to write a further snapshot, with the time in its name; 0 means never. 3600 is at every full hour.
+    snapshot_every: Option<Duration> = persistence("snapshot-every", timed(SettingUnit::Seconds, 0, 0, INT)),
+    /// How many snapshots of `snapshot-every` to keep. Older ones are deleted.
+    snapshot_keep: u64 = persistence("snapshot-keep", whole(7, 1, 100_000)),
     /// A snapshot of Larder, Redis or Valkey to load instead of the one in `dir`. It is never overwritten.
     load: Option<PathBuf> = persistence("load", text("")).restart(),
     /// If the snapshot is damaged, load the part before the damage. The damaged file is kept under another name.
