@@ -5,6 +5,7 @@
 
 pub mod file;
 pub mod file_locks;
+mod schedule;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ use larder_store::DATABASES;
 use larder_store::hot_keys::HotKey;
 use larder_store::snapshot::Snapshot;
 use parking_lot::Mutex;
+use schedule::SnapshotSchedule;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -53,6 +55,7 @@ pub struct SnapshotSaver {
     pub problems: DiskProblems,
     /// Locks on the files that the node writes.
     pub file_locks: FileLocks,
+    schedule: SnapshotSchedule,
 }
 
 struct SaveState {
@@ -172,6 +175,7 @@ impl SnapshotSaver {
             progress: AtomicU64::new(0),
             problems: DiskProblems::default(),
             file_locks: FileLocks::default(),
+            schedule: SnapshotSchedule::default(),
         }
     }
 
@@ -350,7 +354,7 @@ impl Engine {
     /// Why writing failed.
     pub fn save_last(&self) -> Result<(), SaveError> {
         // A snapshot that is still running may lack the last commands.
-        while self.saves.is_running() || self.store.has_snapshot() {
+        while self.saves.is_running() || self.saves.schedule.is_writing() || self.store.has_snapshot() {
             std::thread::sleep(Duration::from_millis(5));
         }
         let status = self.saves.status(self.change_count());
@@ -361,8 +365,9 @@ impl Engine {
         self.save().unwrap_or(Ok(()))
     }
 
-    /// Starts a snapshot if a save point is due. Called about once a second.
+    /// Starts a snapshot if the schedule or a save point asks for one. Called about once a second.
     pub fn save_if_due(&self, now_ms: u64) {
+        self.save_if_scheduled(now_ms / 1000);
         let points = self.settings.save();
         if points.is_empty() {
             return;
@@ -404,7 +409,8 @@ pub(super) struct StartedSnapshot<'a> {
 /// snapshots match, too.
 pub fn writer_of_temporary(name: &str) -> Option<u32> {
     let rest = name.strip_prefix("temp-")?;
-    ["-hot.rdb", ".primary.rdb", ".rdb", ".lost-writes"].iter().find_map(|end| rest.strip_suffix(end)?.parse().ok())
+    let ends = ["-hot.rdb", schedule::TEMPORARY_END, ".primary.rdb", ".rdb", ".lost-writes"];
+    ends.iter().find_map(|end| rest.strip_suffix(end)?.parse().ok())
 }
 
 fn write_file<'a>(
