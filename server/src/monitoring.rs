@@ -9,10 +9,12 @@ mod history;
 mod info_fields;
 mod larder_metrics;
 mod redis_metrics;
+mod rule_form;
 
 pub use dashboard::{PAGE, SCRIPT, STYLE, details, history_since};
 pub use health::{Problem, health_json, live_problems, ready_problems};
 pub use history::{History, SAMPLE_INTERVAL};
+pub use rule_form::{RuleForm, rule_fields};
 
 use crate::engine::Engine;
 use crate::engine::usage_survey::FinishedSurvey;

@@ -185,8 +185,11 @@ impl Node {
         }
         let (mut threads, connector) = start_threads(&engine, listeners, bus, breakpoint, &stop);
         if !admin_listeners.is_empty() {
-            threads
-                .push(spawn("larder-admin", &engine, move |engine| admin::run(engine, admin_listeners, &admin_stop)));
+            let connector = connector.clone();
+            let connect = Box::new(move || connector.connect());
+            threads.push(spawn("larder-admin", &engine, move |engine| {
+                admin::run(engine, admin_listeners, connect, &admin_stop)
+            }));
         }
         Ok(Node { engine, addresses, stop, connector, threads, loader, awaited })
     }

@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 /// The files of the page. It requests nothing else but the data below.
 pub const PAGE: &str = include_str!("dashboard/index.html");
 pub const STYLE: &str = include_str!("dashboard/dashboard.css");
-pub const SCRIPT: &str = include_str!("dashboard/dashboard.js");
+pub const SCRIPT: &str = concat!(include_str!("dashboard/dashboard.js"), include_str!("dashboard/rule_form.js"));
 
 /// Rows in each table.
 const ROWS_MAX: usize = 15;
@@ -167,7 +167,15 @@ fn rules(engine: &Engine) -> Vec<Value> {
             let reads = reads.sum();
             let counters: Map<String, Value> =
                 counters.into_iter().map(|(name, count)| (name.to_owned(), count.into())).collect();
-            (reads, json!({ "prefix": printable(&rule.prefix), "policy": rule.policy.line(), "counts": counters }))
+            let row = json!({
+                "prefix": printable(&rule.prefix),
+                // The form can only send text.
+                "exact_prefix": str::from_utf8(&rule.prefix).ok(),
+                "policy": rule.policy.line(),
+                "fields": rule.policy.written_fields(),
+                "counts": counters,
+            });
+            (reads, row)
         })
         .collect();
     rules.sort_by_key(|(reads, _)| std::cmp::Reverse(*reads));

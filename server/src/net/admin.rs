@@ -5,6 +5,7 @@
 
 mod access;
 mod open_connections;
+mod rule_changes;
 
 use super::acceptor::{Acceptor, ListeningSocket};
 use super::transport::Transport;
@@ -16,9 +17,10 @@ use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use open_connections::{Activity, OpenConnections};
+use rule_changes::{FormAction, LocalConnect};
 use std::convert::Infallible;
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -53,6 +55,8 @@ enum Resource {
     /// The samples after the one with this number.
     History(u64),
     Details,
+    RuleFields,
+    RuleForm(FormAction),
     Metrics,
     Live,
     Ready,
@@ -69,6 +73,9 @@ impl Resource {
                 Resource::History(after.and_then(|number| number.parse().ok()).unwrap_or(0))
             }
             "/data/details" => Resource::Details,
+            "/data/rule-fields" => Resource::RuleFields,
+            "/data/rule-preview" => Resource::RuleForm(FormAction::Preview),
+            "/data/rule" => Resource::RuleForm(FormAction::Save),
             "/metrics" => Resource::Metrics,
             "/health/live" => Resource::Live,
             "/health/ready" => Resource::Ready,
@@ -84,6 +91,7 @@ impl Resource {
 
 struct AdminServer {
     engine: Arc<Engine>,
+    connect: LocalConnect,
     history: Mutex<History>,
     connections: OpenConnections,
     /// Lets one thread at a time read the store.
@@ -91,7 +99,7 @@ struct AdminServer {
 }
 
 /// Serves requests until the node stops.
-pub fn run(engine: &Arc<Engine>, listeners: Vec<TcpListener>, stop: &Notify) {
+pub fn run(engine: &Arc<Engine>, listeners: Vec<TcpListener>, connect: LocalConnect, stop: &Notify) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .enable_time()
@@ -101,6 +109,7 @@ pub fn run(engine: &Arc<Engine>, listeners: Vec<TcpListener>, stop: &Notify) {
     runtime.block_on(async {
         let server = Arc::new(AdminServer {
             engine: engine.clone(),
+            connect,
             history: Mutex::default(),
             connections: OpenConnections::default(),
             reader: Arc::new(Semaphore::new(1)),
@@ -182,15 +191,16 @@ impl AdminServer {
     async fn respond(self: &Arc<Self>, request: Request<Incoming>, peer: &Endpoint) -> Result<Reply, Infallible> {
         let resource = Resource::find(request.uri().path(), request.uri().query());
         let is_for_programs = resource.is_some_and(Resource::is_for_programs);
+        let methods = if matches!(resource, Some(Resource::RuleForm(_))) { "POST" } else { "GET, HEAD" };
         Ok(match access::check(&self.engine, peer, request.headers(), is_for_programs) {
             Err(refusal) => refusal.reply(),
-            Ok(()) if ![Method::GET, Method::HEAD].contains(request.method()) => {
-                let mut reply = text_reply(StatusCode::METHOD_NOT_ALLOWED, "this port is read-only: use GET\n");
-                reply.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
+            Ok(()) if !methods.split(", ").any(|method| method == request.method()) => {
+                let mut reply = text_reply(StatusCode::METHOD_NOT_ALLOWED, format!("this path takes {methods}\n"));
+                reply.headers_mut().insert(header::ALLOW, HeaderValue::from_static(methods));
                 reply
             }
             Ok(()) => match resource {
-                Some(resource) => self.reply(resource).await,
+                Some(resource) => self.reply(resource, request).await,
                 None => text_reply(
                     StatusCode::NOT_FOUND,
                     "not found; this port has / (the dashboard), /metrics, /health/live and /health/ready\n",
@@ -199,11 +209,13 @@ impl AdminServer {
         })
     }
 
-    async fn reply(self: &Arc<Self>, resource: Resource) -> Reply {
+    async fn reply(self: &Arc<Self>, resource: Resource, request: Request<Incoming>) -> Reply {
         let read = match resource {
             Resource::Page => return reply(StatusCode::OK, "text/html; charset=utf-8", PAGE.into()),
             Resource::Style => return reply(StatusCode::OK, "text/css; charset=utf-8", STYLE.into()),
             Resource::Script => return reply(StatusCode::OK, "text/javascript; charset=utf-8", SCRIPT.into()),
+            Resource::RuleFields => return reply(StatusCode::OK, JSON, monitoring::rule_fields().to_string().into()),
+            Resource::RuleForm(action) => return self.reply_to_form(action, request).await,
             Resource::Live => return health_reply(&monitoring::live_problems(&self.engine)),
             Resource::Ready => return health_reply(&monitoring::ready_problems(&self.engine)),
             Resource::History(after) => {
@@ -214,14 +226,13 @@ impl AdminServer {
                 self.read(|server| (monitoring::CONTENT_TYPE, monitoring::metrics(&server.engine))).await
             }
         };
-        match read {
-            Some((content_type, body)) => reply(StatusCode::OK, content_type, body.into()),
-            None => text_reply(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "the data is locked, probably by a long script; /health/live still responds\n",
-            ),
-        }
+        read.map_or_else(locked_reply, |(content_type, body)| reply(StatusCode::OK, content_type, body.into()))
     }
+}
+
+fn locked_reply() -> Reply {
+    let text = "the data is locked, probably by a long script; /health/live still responds\n";
+    text_reply(StatusCode::SERVICE_UNAVAILABLE, text)
 }
 
 fn reply(status: StatusCode, content_type: &'static str, body: Bytes) -> Reply {
@@ -240,7 +251,7 @@ fn reply(status: StatusCode, content_type: &'static str, body: Bytes) -> Reply {
     reply
 }
 
-fn text_reply(status: StatusCode, text: &'static str) -> Reply {
+fn text_reply(status: StatusCode, text: impl Into<Bytes>) -> Reply {
     reply(status, "text/plain; charset=utf-8", text.into())
 }
 

@@ -1,4 +1,4 @@
-// The dashboard: it reads /data/history every two seconds and /data/details every five, and changes nothing.
+// The dashboard: it reads /data/history every two seconds and /data/details every five.
 // Keys and commands come from clients, so all text is set as text, never as HTML.
 'use strict';
 
@@ -215,7 +215,10 @@ function fillTable(section, columns, rows, empty) {
   const table = element('table', {}, element('thead', {}, element('tr', {}, ...heads)), element('tbody', {}, ...lines));
   const content = rows.length > 0 ? element('div', { class: 'table' }, table) : element('p', { class: 'empty' }, empty);
   const scrolled = box.querySelector('.table')?.scrollLeft ?? 0;
-  box.replaceChildren(box.querySelector('h2'), content);
+  const focused = box.querySelector('.table :focus')?.ariaLabel;
+  box.querySelector('.table, .empty')?.remove();
+  box.append(content);
+  [...content.querySelectorAll('button')].find((button) => button.ariaLabel === focused)?.focus({ preventScroll: true });
   content.scrollLeft = scrolled;
 }
 
@@ -249,7 +252,16 @@ function showKeys({ hot_keys: hot, big_keys: big }) {
   fillTable('#big', [name, kind, size, requests], big, 'There are no big keys.');
 }
 
+function editButton(rule) {
+  if (rule.exact_prefix == null) return null;
+  const button = element('button', { type: 'button', 'aria-label': `Edit the rule for ${rule.prefix || 'all keys'}` }, 'Edit');
+  button.addEventListener('click', () => openRuleForm(rule));
+  return button;
+}
+
 function showRules({ rules }) {
+  // When the form closes, the focus returns to the button that opened it.
+  if ($('#rule-dialog').open) return;
   const counter = (title, name, isWide) => number(title, (row) => count(row.counts[name] ?? 0), isWide);
   fillTable('#rules', [
     { title: 'Prefix', of: (row) => [row.prefix || '(all keys)', element('small', {}, row.policy)], class: 'name' },
@@ -258,8 +270,9 @@ function showRules({ rules }) {
     counter('Absent', 'negative_hits', true),
     counter('Waited', 'waits', true),
     counter('Refused', 'refused', true),
-    counter('Loads', 'loads'),
+    counter('Loads', 'loads', true),
     number('Load time saved', (row) => duration((row.counts.saved_ms ?? 0) / 1000)),
+    number('', editButton),
   ], rules, element('span', {}, 'There are no rules. ', element('code', {}, 'CACHE.RULE SET user: lease on'),
     ' lets one client load a missing key while the others wait.'));
 }
@@ -376,9 +389,9 @@ function clusterBoxes(cluster) {
 let isPaused = false;
 let silentSince = null;
 
-async function request(path) {
-  const reply = await fetch(path, { signal: AbortSignal.timeout(15000) });
-  if (!reply.ok) throw new Error(`${reply.status}: ${await reply.text()}`);
+async function request(path, options = {}) {
+  const reply = await fetch(path, { ...options, signal: AbortSignal.timeout(15000) });
+  if (!reply.ok) throw new Error((await reply.text()) || `status ${reply.status}`);
   return reply.json();
 }
 
