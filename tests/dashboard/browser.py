@@ -1,0 +1,159 @@
+"""browser.py BIN [FOLDER]: adds, changes and deletes a rule on the dashboard, on a desktop and on a phone. See `run`."""
+
+import random
+import shutil
+import sys
+import time
+from pathlib import Path
+
+from children import Children
+from larder_cluster import Cluster, free_ports
+from playwright.sync_api import expect, sync_playwright
+from redis import Redis
+
+BIN = str(Path(sys.argv[1]).resolve())
+FOLDER = Path(sys.argv[2]) if len(sys.argv) > 2 else None
+SCREENS = {
+    "": {"viewport": {"width": 1280, "height": 900}},
+    "-phone": {"viewport": {"width": 390, "height": 1200}, "color_scheme": "dark", "is_mobile": True},
+}
+# The shortest span of the plots, and the time between two counts of all keys.
+SECONDS = 60
+
+errors = []
+
+
+def open_page(browser, port, screen):
+    page = browser.new_page(**SCREENS[screen])
+    page.on("pageerror", lambda error: errors.append(error))
+    page.on("dialog", lambda question: question.accept())
+    page.goto(f"http://127.0.0.1:{port}/")
+    expect(page.locator("#state")).to_have_text("● ready")
+    assert page.locator("html").evaluate("page => page.scrollWidth") <= page.viewport_size["width"], "the page is too wide"
+    return page
+
+
+def edit_rule(page, client, screen):
+    button = lambda name: page.get_by_role("button", name=name, exact=True)
+    form, preview = page.get_by_role("dialog"), page.locator("#rule-preview")
+
+    def save(password):
+        page.get_by_label("Password").fill(password)
+        page.keyboard.press("Enter")
+
+    def check_rule(*fields):
+        expect(form).to_be_hidden()
+        assert (client.execute_command("CACHE.RULE", "GET", "product:") or []) == list(fields)
+
+    button("Add a rule").press("Enter")
+    expect(page.get_by_label("Prefix of the keys")).to_be_focused()
+    page.keyboard.type("<b>")
+    expect(preview).to_contain_text("<b>markup</b>")
+    page.get_by_label("Prefix of the keys").fill("product:")
+    expect(preview).to_contain_text("Matches 500 keys")
+    page.get_by_label("Field to add").select_option("stale-while-revalidate")
+    button("Add field").press("Enter")
+    page.keyboard.type("30")
+    expect(preview.locator(".error")).to_contain_text("stale-while-revalidate")
+    page.keyboard.type("s")
+    expect(preview.locator(".effects")).to_contain_text("30s")
+    page.get_by_label("User").fill("editor")
+    if FOLDER:
+        form.screenshot(path=FOLDER / f"dashboard-rule{screen}.png")
+    save("wrong")
+    expect(page.get_by_role("alert")).to_contain_text("invalid username-password pair")
+    save("hush")
+    check_rule("lease", "on", "stale-while-revalidate", "30s")
+
+    button("Edit the rule for product:").click()
+    expect(page.get_by_label("Password")).to_have_value("")
+    button("Remove stale-while-revalidate").click()
+    save("hush")
+    check_rule("lease", "on")
+    expect(page.locator("#rules small")).to_have_text("lease on")
+    expect(button("Edit the rule for product:")).to_be_focused()
+
+    page.keyboard.press("Enter")
+    page.get_by_label("Password").fill("hush")
+    button("Delete").click()
+    check_rule()
+    page.close()
+
+
+def use_as_cache(clients):
+    """Reads popular keys more often than others, and sets those that are missing."""
+    for client in clients:
+        client.execute_command("CACHE.RULE", "SET", "product:", "lease", "on", "stale-while-revalidate", "30s")
+    end = time.monotonic() + SECONDS + 5
+    while time.monotonic() < end:
+        for client in clients:
+            keys = list({f"{random.choice(['product', 'page', 'user'])}:{int(random.paretovariate(0.35))}" for _ in range(150)})
+            batch = client.pipeline(transaction=False)
+            for key in keys:
+                batch.get(key)
+            for key in [key for key, value in zip(keys, batch.execute()) if value is None]:
+                batch.set(key, "x" * random.randrange(100, 4000), ex=random.randrange(10, 60))
+            batch.execute()
+        time.sleep(0.02)
+
+
+def take_screenshots(browser, client, admin_port):
+    cluster, [cluster_admin_port] = Cluster(BIN, founders=5, spares=1), free_ports(1)
+    try:
+        first = cluster.nodes[0]
+        cluster.start(*cluster.places[5], ["--join", f"127.0.0.1:{first.port}@{first.bus}", "--admin-port", cluster_admin_port])
+        cluster.wait_until("three shards", lambda: cluster.is_whole(3))
+        last = cluster.nodes[-1]
+        is_promoted = lambda: "role:master" in last.ask("INFO") or last.ask("CLUSTER", "FAILOVER") == "+OK"
+        cluster.wait_until("the node with the dashboard is a primary", is_promoted)
+        ports = {"dashboard": admin_port, "dashboard-cluster": cluster_admin_port}
+        pages = {name + screen: open_page(browser, port, screen) for name, port in ports.items() for screen in SCREENS}
+        for page in pages.values():
+            page.get_by_role("combobox", name="Show").select_option(str(SECONDS))
+        use_as_cache([client, Redis("127.0.0.1", last.port)])
+        for page in pages.values():
+            page.locator("#pause").dispatch_event("click")
+        for name, page in pages.items():
+            page.screenshot(path=FOLDER / f"{name}.png")
+            page.close()
+    finally:
+        cluster.end()
+
+
+def measure_cost(browser, client, admin_port):
+    def percent_of_core():
+        used = lambda: sum(client.info("cpu")[field] for field in ("used_cpu_sys", "used_cpu_user"))
+        before = used()
+        time.sleep(SECONDS)
+        return (used() - before) / SECONDS * 100
+
+    client.flushall()
+    client.execute_command("DEBUG", "POPULATE", 1_000_000)
+    closed = percent_of_core()
+    open_page(browser, admin_port, "")
+    print(f"1,000,000 keys: {closed:.2f} % of a core without the page, {percent_of_core():.2f} % with it")
+
+
+def main(children, playwright):
+    expect.set_options(timeout=30_000)
+    port, admin_port = free_ports(2)
+    flags = ("--bind", "127.0.0.1", "--save", "", "--enable-debug-command", "local")
+    children.start("node", BIN, "--port", str(port), "--admin-port", str(admin_port), *flags)
+    children.wait_for_line("node", "Ready to accept connections")
+    client = Redis("127.0.0.1", port, decode_responses=True, protocol=2, socket_timeout=60)
+    client.execute_command("ACL", "SETUSER", "editor", "on", ">hush", "+cache.rule")
+    client.mset({"<b>markup</b>": ""} | {f"product:{number}": "x" for number in range(500)})
+    loopback_only = ["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
+    browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=loopback_only)
+    for screen in SCREENS:
+        edit_rule(open_page(browser, admin_port, screen), client, screen)
+    if FOLDER:
+        client.flushall()
+        take_screenshots(browser, client, admin_port)
+        measure_cost(browser, client, admin_port)
+    assert not errors, errors
+    print("ok")
+
+
+with Children() as children, sync_playwright() as playwright:
+    main(children, playwright)
