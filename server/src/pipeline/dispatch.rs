@@ -391,8 +391,7 @@ impl Call<'_> {
         let start = reply.start_reply();
         let measured = self.engine.hot_keys.is_active().then(|| (Ticks::now(), reply.size()));
         if run.info.is_none() && gate::is_http(self.words) {
-            let address = &session.client.address;
-            tracing::warn!(%address, "closed: it sent an HTTP request, possibly a cross-protocol attack from a web page");
+            gate::log_http(&session.client.address, self.engine.settings.admin_port());
             return Done::Close;
         }
         // As in Redis, refused commands count as well.

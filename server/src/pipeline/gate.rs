@@ -21,6 +21,13 @@ pub fn find(words: RequestWords<'_>) -> Result<&'static CommandInfo, ErrorReply>
     }
 }
 
+/// Logs that a connection is closed because of [`is_http`], and where the request belongs.
+#[cold]
+pub fn log_http(address: &dyn std::fmt::Display, admin_port: u16) {
+    let port = if admin_port == 0 { "off".to_owned() } else { admin_port.to_string() };
+    tracing::warn!(%address, "closed: an HTTP request on the port for Redis clients; HTTP belongs on admin-port, which is {port}");
+}
+
 /// Whether a request is the first line or a header of an HTTP request. A malicious web page could send commands in the
 /// body, so the connection closes before that is read.
 pub fn is_http(words: RequestWords<'_>) -> bool {
