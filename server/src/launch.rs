@@ -281,10 +281,12 @@ impl Banner {
         let text = format!(
             "
   \x1b[1mLarder {version}\x1b[0m {state}
-  memory   {memory}, then {policy}
-  workers  {workers}
+  memory limit     {memory}
+  eviction policy  {policy}
+  workers          {workers}
 
-  Next: redis-cli -p {port} set greeting hello
+  Next: larder demo flood
+        redis-cli -p {port} set greeting hello
         redis-cli -p {port} info
   Stop with Ctrl-C. Settings: larder config explain
 

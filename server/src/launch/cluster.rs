@@ -69,6 +69,12 @@ pub enum AdminError {
     },
     /// Why the node cannot give up its data.
     CannotDrain(String),
+    /// The node cannot be removed, since it is a primary with these slots, or a replica without any.
+    HoldsData {
+        address: String,
+        slots: u64,
+    },
+    SlotsNotServed,
     /// A failover takes too long.
     NotPrimaryYet,
     /// The terminal cannot be used.
@@ -91,6 +97,17 @@ impl fmt::Display for AdminError {
             AdminError::NoNode(name) => write!(f, "the cluster has no node {name}; see larder cluster status"),
             AdminError::SeveralNodes { name, ids } => write!(f, "several nodes match {name}: {}", ids.join(", ")),
             AdminError::CannotDrain(reason) => f.write_str(reason),
+            AdminError::HoldsData { address, slots } => {
+                match slots {
+                    0 => write!(f, "{address} is still a replica")?,
+                    _ => write!(f, "{address} still holds {slots} slots")?,
+                }
+                write!(f, ". Drain it first: larder cluster drain {address} (--cancel stops that). ")?;
+                write!(f, "If the node is lost: larder cluster remove {address} --force")
+            }
+            AdminError::SlotsNotServed => f.write_str(
+                "the cluster does not serve all slots. Start its missing nodes; if one is lost: larder cluster remove NODE --force",
+            ),
             AdminError::Terminal(error) => write!(f, "cannot use the terminal: {error}"),
             AdminError::NotPrimaryYet => f.write_str(
                 "the node is not the primary of its shard yet: see larder cluster status, and the node's log",
@@ -127,8 +144,7 @@ pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
     }
     let mut cluster = AdminConnection::open(&at, &job.connect, config)?;
     match &job.action {
-        ClusterAction::Status if job.json => print(&(cluster.call(&["CLUSTER", "TOPOLOGY"])? + "\n")),
-        ClusterAction::Status => print(&cluster.status()?),
+        ClusterAction::Status => cluster.print_status(job.json)?,
         ClusterAction::Slots => print(&slots(&cluster.nodes()?)),
         ClusterAction::Add => {}
         ClusterAction::Drain { node, cancel: true } => {
@@ -137,7 +153,7 @@ pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
         }
         ClusterAction::Drain { node, .. } => cluster.drain(node)?,
         ClusterAction::Remove { node, force } => {
-            cluster.change("forget", node, if *force { &["force"] } else { &[] })?;
+            cluster.remove(node, *force)?;
             print(
                 "The node is removed from the cluster. Stop it, and empty its data directory before you use it again.\n",
             );
@@ -247,13 +263,29 @@ impl AdminConnection {
         self.call(&words).map(drop)
     }
 
-    fn status(&mut self) -> Result<String, AdminError> {
-        let nodes = self.nodes()?;
+    fn remove(&mut self, name: &str, force: bool) -> Result<(), AdminError> {
+        let node = self.named(name)?;
+        // The leader decides. What this node knows may be out of date, so it only explains a refusal.
+        self.change("forget", &node.id, if force { &["force"] } else { &[] }).map_err(|error| match error {
+            AdminError::Refused(_) if !force && (node.slot_count() > 0 || !node.is_primary) => {
+                AdminError::HoldsData { slots: node.slot_count(), address: node.address }
+            }
+            other => other,
+        })
+    }
+
+    fn print_status(&mut self, json: bool) -> Result<(), AdminError> {
         let info = self.call(&["CLUSTER", "INFO"])?;
+        let is_ok = info.lines().any(|line| line == "cluster_state:ok");
+        print(&if json { self.call(&["CLUSTER", "TOPOLOGY"])? + "\n" } else { self.status(&info, is_ok)? });
+        if is_ok { Ok(()) } else { Err(AdminError::SlotsNotServed) }
+    }
+
+    fn status(&mut self, info: &str, is_ok: bool) -> Result<String, AdminError> {
+        let nodes = self.nodes()?;
         let fact = |name: &str| {
             info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or("?").trim().to_owned()
         };
-        let is_ok = fact("cluster_state") == "ok";
         let moving: usize = nodes.iter().map(|node| node.leaving).sum();
         let details = self.details()?;
         let mut text = table(&nodes, &details, io::stdout().is_terminal());

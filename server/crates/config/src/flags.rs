@@ -132,7 +132,7 @@ pub fn read(args: impl Iterator<Item = OsString>) -> CommandLine {
         return CommandLine { action: CliAction::Run, file: None, settings: parsed };
     }
     help_as_flag(&mut args);
-    let (action, file) = match command().try_get_matches_from(args) {
+    let (action, file) = match command_for(&args).try_get_matches_from(args) {
         Ok(matches) => {
             settings(&matches, &mut parsed);
             (action_of(&matches), matches.get_one("file").cloned())
@@ -146,6 +146,12 @@ pub fn read(args: impl Iterator<Item = OsString>) -> CommandLine {
         }
     };
     CommandLine { action, file, settings: parsed }
+}
+
+/// [`command`], whose help lists the settings only if the command line runs a node. Commands accept them all the same.
+fn command_for(args: &[OsString]) -> Command {
+    let has_command = args.iter().skip(1).any(|arg| COMMANDS.iter().any(|command| arg == command));
+    command().mut_args(|arg| if has_command && arg.is_global_set() { arg.hide(true) } else { arg })
 }
 
 /// Whether clap's message is help rather than an error. Clap also prints help if a subcommand is missing.
@@ -279,7 +285,7 @@ fn join_flag_args(args: impl Iterator<Item = OsString>, parsed: &mut ParsedSourc
                 Ok(value) => out.push(flag_of(id, &value)),
                 Err(error) => parsed.errors.push(error),
             }
-        } else if OTHER_FLAGS.contains(&flag) {
+        } else if OTHER_FLAGS.contains(&name) {
             out.push(arg);
         } else {
             while args.next_if(is_value).is_some() {}
@@ -410,13 +416,17 @@ pub(crate) fn command() -> Command {
     let version = Arg::new("version").short('v').long("version").action(ArgAction::SetTrue).help("Print the version");
     Command::new("larder")
         .bin_name("larder")
-        .about("A distributed in-memory cache server that any Redis client can talk to.")
+        .about(
+            "A distributed in-memory cache server that any Redis client can talk to.\n\
+             Without a command, it runs a node. To see how it protects a database: larder demo flood",
+        )
         .styles(styles())
         .disable_version_flag(true)
         .disable_help_subcommand(true)
         .arg(file)
         .arg(version)
         .args(SETTINGS.iter().map(setting))
+        .subcommand(demo())
         .subcommand(config())
         .subcommand(rdb())
         .subcommand(cluster())
@@ -424,7 +434,6 @@ pub(crate) fn command() -> Command {
         .subcommand(health())
         .subcommands(backup_flags::commands())
         .subcommand(up())
-        .subcommand(demo())
         .after_long_help(after_help())
         .after_help("Every setting is a flag; --help describes them all.")
 }
@@ -532,7 +541,7 @@ fn cluster() -> Command {
         .disable_help_subcommand(true)
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommand(subcommand("status", "Show the nodes: primaries, replicas, and those that do not respond"))
+        .subcommand(subcommand("status", "Show the nodes and their states; exits with 1 if some slots are not served"))
         .subcommand(subcommand("slots", "Show which node has which slots, and which slots are moving"))
         .subcommand(subcommand("add", "Show how to add a node"))
         .subcommand(
