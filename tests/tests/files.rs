@@ -378,3 +378,12 @@ fn debug_reload_keeps_the_data_if_there_is_no_usable_file() {
     node.check_matches("DEBUG RELOAD NOSAVE", "ERR dump.rdb cannot be loaded: * No data was deleted.");
     node.check("GET a", "\"1\"");
 }
+
+#[test]
+fn size_hints_follow_swapped_databases() {
+    let mut node = Node::start();
+    node.check_all(&["SELECT 3", "SET a 1", "SWAPDB 3 5", "SAVE"], "OK");
+    // Database 5 has one key, and none with a TTL.
+    let hint = [0xfe, 5, 0xfb, 1, 0];
+    assert!(fs::read(node.folder().join("dump.rdb")).unwrap().windows(hint.len()).any(|bytes| bytes == hint));
+}

@@ -570,8 +570,8 @@ fn start_snapshot<'a>(
     }
     push_libraries(engine, out);
     let totals = engine.store.totals();
-    for physical in (0..DATABASES).filter(|&physical| totals.keys[physical] > 0) {
-        file_write::push_resize_hint(out, numbers[physical], totals.keys[physical], totals.expiring[physical]);
+    for db in (0..DATABASES).filter(|&db| totals.keys[db] > 0) {
+        file_write::push_resize_hint(out, db as u8, totals.keys[db], totals.expiring[db]);
     }
     Some(StartedSnapshot { snapshot, form, changes: engine.change_count() })
 }
