@@ -57,6 +57,16 @@ impl CacheMeta {
         u64::from(self.0) & COST_MASK == NEGATIVE
     }
 
+    /// Metadata of a negative entry without a value. It has expired from the start, so that no command sees a key, and
+    /// applies during its grace period.
+    pub fn absent(grace_ms: u64) -> CacheMeta {
+        CacheMeta(CacheMeta::new(grace_ms, 0).0 | NEGATIVE as u16)
+    }
+
+    pub fn is_absent(self) -> bool {
+        self.is_negative() && self.grace_ms() > 0
+    }
+
     /// Metadata of a filter that belongs to a guard. People see the guard, not its filters.
     pub fn guard_filter() -> CacheMeta {
         CacheMeta(GUARD as u16)

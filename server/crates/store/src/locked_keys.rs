@@ -221,7 +221,29 @@ impl<'a> LockedKeys<'a> {
 
     /// The entry of an expired key that may still be served stale. Counts neither a hit nor an access.
     pub fn stale_entry(&self, key: Key<'_>) -> Option<CacheEntry<'_>> {
-        self.held.stripe(key.place.stripe()).stale(self.db, key, self.context)
+        self.held.stripe(key.place.stripe()).stale(self.db, key, self.context).filter(|it| !it.cache_meta().is_absent())
+    }
+
+    /// Remembers for `ttl_ms` that a missing key is missing at its origin, too. Commands see no key. Writes, deletions and
+    /// invalidations end that, and it is evicted like other negative entries.
+    pub fn set_absent(&mut self, key: Key<'_>, ttl_ms: u64, tags: &[&[u8]]) {
+        /// It must have expired also for batches that have read the clock a while ago.
+        const EXPIRED_FOR_MS: u64 = 60_000;
+        // A grace period is rounded down by up to a 32nd.
+        let (meta, now_ms) = (CacheMeta::absent(EXPIRED_FOR_MS + ttl_ms + ttl_ms / 16), self.context.now_ms);
+        let expiry = (now_ms + ttl_ms).saturating_sub(meta.grace_ms()).max(1);
+        self.set(key, NewValue::Set(b""), Some(now_ms + ttl_ms));
+        self.tag(key, tags.iter().copied());
+        self.context.now_ms = expiry - 1;
+        self.set_expiry(key, Some(expiry));
+        self.set_cache_meta(key, meta);
+        self.context.now_ms = now_ms;
+    }
+
+    /// Whether [`LockedKeys::set_absent`] applies to a key.
+    pub fn is_absent(&self, key: Key<'_>) -> bool {
+        let entry = self.held.stripe(key.place.stripe()).stale(self.db, key, self.context);
+        entry.is_some_and(|entry| entry.cache_meta().is_absent())
     }
 
     /// Deletes a key. Returns whether it existed.

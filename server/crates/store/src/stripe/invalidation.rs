@@ -264,7 +264,7 @@ impl Stripe {
     ) -> bool {
         let from = self.arena.at(found);
         let until = record::deletable_at(from).unwrap_or(at_ms + keep_ms);
-        if until <= context.now_ms {
+        if until <= context.now_ms || record::cache_meta(from).is_absent() {
             return false;
         }
         // A value that expired before the invalidation keeps its age.
