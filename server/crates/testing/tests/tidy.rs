@@ -24,8 +24,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("launch", &["request", "engine", "command", "node", "progress"]),
 ];
 
-/// Layers that may await. Functions of all others return without waiting.
-const AWAITING: &[&str] = &["net", "node", "launch"];
+/// Layers and crates that may await. Functions of all others return without waiting.
+const AWAITING: &[&str] = &["net", "node", "launch", "origin"];
 
 /// The file that reads the system's clock for the node.
 const CLOCK: &str = "server/src/engine/clock.rs";

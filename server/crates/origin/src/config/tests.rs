@@ -1,0 +1,87 @@
+//! Mistakes in the file of origins, and the keys that a valid file describes.
+
+use super::*;
+
+#[track_caller]
+fn check_error(text: &str, expected: &str) {
+    let error = parse(Path::new("o.toml"), text).err().expect("the file is refused").to_string();
+    assert!(error.contains(expected) && !error.contains("sesame"), "{error}");
+}
+
+fn rule(pattern: &str, origin: &str, more: &str) -> String {
+    format!("[[rule]]\npattern = '{pattern}'\norigin = '{origin}'\n{more}\n")
+}
+
+const URL: &str = "http://localhost/{id}";
+
+#[test]
+fn mistakes_are_named_with_their_line() {
+    for (more, expected) in [
+        ("ttl = 5", "o.toml:4: ttl: '5' has no known unit"),
+        ("tll = '5s'", "o.toml:4: tll: there is no such field here; there are: pattern, origin, connections"),
+        ("query = 'SELECT 1'", "query: there is no such field"),
+        ("connections = 0", "'0' is not an integer from 1 to 1000"),
+        ("timeout = '0s'", "from 1ms to 1h"),
+        ("max-size = '1gb'", "up to 512mb"),
+        ("tags = 'a'", "expected a list"),
+        ("tags = ['{name}']", "there is no part 'name'"),
+        ("tags = ['{id:int}', '{1:uuid}']", "two types"),
+        ("ttl-jitter = '100%'", "below 100%"),
+    ] {
+        check_error(&rule("p:{id}", URL, more), expected);
+    }
+    for (pattern, expected) in [
+        ("p:*", "instead of *"),
+        ("p:{id", "no partner"),
+        ("{id}", "text in front"),
+        ("p:{id}:{id}", "cannot name a part"),
+        ("p:{id:float}", "no type 'float'"),
+    ] {
+        check_error(&rule(pattern, URL, ""), expected);
+    }
+    check_error("[rule]", "[[rule]]");
+    check_error(&rule("p:{id}", "shop", ""), "neither a URL nor");
+    check_error(&rule("p:{id}", "http://localhost:99999/", ""), "URL is not valid");
+    check_error(&(rule("p:{id}", URL, "") + &rule("p:{id}:x", URL, "soft-ttl = '1s'")), "share a cache rule");
+}
+
+#[test]
+fn keys_cannot_choose_the_address() {
+    for url in ["http://{id}/x", "http://localhost{id}", "http://localhost:{id}/"] {
+        check_error(&rule("p:{id}", url, ""), "the address is fixed");
+    }
+    check_error(&rule("p:{id}", "http://localhost", "path = '{id}'"), "a path begins with /");
+}
+
+#[test]
+fn errors_do_not_repeat_credentials() {
+    check_error("[origin.a]\nurl = 'postgres://u:sesame@localhost/d'", "passwords do not belong");
+    check_error("[origin.a]\nurl = 'postgres://localhost/d?password=sesame'", "passwords do not belong");
+    check_error("[origin.a]\nurl = postgres://u:sesame@localhost/d", "o.toml:2: this is not TOML");
+    check_error("[origin.a]\nurl-env = 'sesame'", "is not set");
+    check_error(&rule("p:{id}", URL, "authorization = 'sesame'"), "authorization-env");
+}
+
+#[test]
+#[cfg(not(feature = "sql"))]
+fn sql_needs_its_feature() {
+    check_error("[origin.a]\nurl = 'sqlite:a.db'", "--features sql");
+}
+
+#[test]
+#[cfg(feature = "sql")]
+fn queries_are_checked() {
+    check_error(&rule("p:{id}", "sqlite:a", "query = \"SELECT '{id}'\""), "must not stand in quotes");
+    check_error(&rule("p:{id}", "sqlite:a", "query = 'SELECT 1'\nbulk = 'SELECT {id}'"), "IN ({id})");
+}
+
+#[test]
+#[cfg(feature = "sql")]
+fn different_arguments_have_different_keys() {
+    let text = "[query.q]\norigin = 'sqlite:a'\nargs = ['a', 'b']\nquery = 'SELECT {a}, {b}'";
+    let source = &parse(Path::new("o.toml"), text).unwrap().sources[0];
+    for args in [["a:b", "c"], ["a", "b:c"], ["a%3Ab", "%253A"], ["", "}{"]] {
+        let key = source.key_of(&args.map(str::as_bytes)).unwrap();
+        assert_eq!(source.parts(&key).unwrap()[1..], args);
+    }
+}

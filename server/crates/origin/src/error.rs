@@ -1,0 +1,115 @@
+//! Why a load has failed.
+
+use std::fmt;
+
+/// The kinds of failures. Each has a name, which errors and counters share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailureKind {
+    Unreachable,
+    Tls,
+    Login,
+    Disconnected,
+    Timeout,
+    Unavailable,
+    Status,
+    Redirect,
+    Query,
+    Type,
+    TooLarge,
+    Busy,
+    BreakerOpen,
+}
+
+impl FailureKind {
+    /// All kinds in the order of their declaration, with names and texts.
+    pub(crate) const ROWS: [(FailureKind, &'static str, &'static str); 13] = [
+        (FailureKind::Unreachable, "unreachable", "cannot connect to the origin"),
+        (FailureKind::Tls, "tls", "the TLS handshake failed; check the origin's certificate and ca-file"),
+        (FailureKind::Login, "login", "the origin refused the login"),
+        (FailureKind::Disconnected, "disconnected", "the connection broke before the answer was complete"),
+        (FailureKind::Timeout, "timeout", "the origin did not answer within its timeout"),
+        (FailureKind::Unavailable, "unavailable", "the origin cannot answer at the moment"),
+        (FailureKind::Status, "status", "the origin answered neither 200 nor 404"),
+        (FailureKind::Redirect, "redirect", "redirects are not followed; configure the final address"),
+        (FailureKind::Query, "query", "the database refused the query; the node's log has its message"),
+        (FailureKind::Type, "type", "the result cannot be stored"),
+        (FailureKind::TooLarge, "too_large", "the result is larger than max-size"),
+        (FailureKind::Busy, "busy", "too many loads wait for the origin; see connections, queue and load-rate"),
+        (FailureKind::BreakerOpen, "breaker_open", "the origin is left alone after several failed loads"),
+    ];
+
+    pub fn name(self) -> &'static str {
+        FailureKind::ROWS[self as usize].1
+    }
+
+    /// Whether the same request may succeed a moment later.
+    pub(crate) fn is_transient(self) -> bool {
+        matches!(self, FailureKind::Unreachable | FailureKind::Disconnected | FailureKind::Unavailable)
+    }
+
+    /// Whether loads of other keys probably fail as well.
+    pub(crate) fn is_outage(self) -> bool {
+        self.is_transient() || matches!(self, FailureKind::Tls | FailureKind::Login | FailureKind::Timeout)
+    }
+}
+
+/// A failed load. Its text is for clients, and has neither addresses nor messages of the origin.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoadError {
+    pub kind: FailureKind,
+    /// What clients may know, such as an HTTP status.
+    detail: String,
+    /// The message of a library or the origin, for the log.
+    pub(crate) cause: String,
+}
+
+impl LoadError {
+    pub(crate) fn new(kind: FailureKind, detail: impl fmt::Display) -> LoadError {
+        LoadError { kind, detail: detail.to_string().replace(char::is_control, " "), cause: String::new() }
+    }
+
+    pub(crate) fn caused_by(self, cause: impl fmt::Display) -> LoadError {
+        LoadError { cause: cause.to_string(), ..self }
+    }
+}
+
+impl From<FailureKind> for LoadError {
+    fn from(kind: FailureKind) -> LoadError {
+        LoadError::new(kind, "")
+    }
+}
+
+impl fmt::Display for LoadError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (_, name, text) = FailureKind::ROWS[self.kind as usize];
+        write!(out, "{name}: {text}")?;
+        if self.detail.is_empty() { Ok(()) } else { write!(out, " ({})", self.detail) }
+    }
+}
+
+impl std::error::Error for LoadError {}
+
+/// An error and its causes, including those that `io::Error` wraps.
+pub(crate) fn causes<'a>(
+    error: &'a (dyn std::error::Error + 'static),
+) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
+    std::iter::successors(Some(error), |&error| match error.downcast_ref::<std::io::Error>() {
+        Some(error) => error.get_ref().map(|inner| inner as _),
+        None => error.source(),
+    })
+}
+
+/// Whether TLS is the cause of an error.
+pub(crate) fn is_tls(error: &(dyn std::error::Error + 'static)) -> bool {
+    causes(error).any(|cause| cause.is::<rustls::Error>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_are_in_the_order_of_the_kinds() {
+        assert!(FailureKind::ROWS.iter().enumerate().all(|(at, (kind, ..))| *kind as usize == at));
+    }
+}

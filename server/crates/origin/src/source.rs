@@ -1,0 +1,104 @@
+//! A source: the keys of one pattern, or the results of one named query, and how they are loaded.
+
+use crate::cache_control::{Lifetime, ResponseNotes};
+use crate::origin::Origin;
+use crate::pattern::{KeyPattern, Template};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest key that is loaded, in bytes.
+const KEY_MAX: usize = 2048;
+/// The limits of the store for the tags of a key: their number, and the bytes of each.
+pub(crate) const TAGS_MAX: usize = 64;
+const TAG_LEN_MAX: usize = 512;
+
+/// How rows become a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shape {
+    /// [`Shape::String`] for one column, and [`Shape::Json`] for several.
+    ByColumns,
+    String,
+    Json,
+    Hash,
+    /// A JSON array of all rows.
+    Rows,
+}
+
+/// The keys of one pattern, and how they are loaded.
+#[cfg_attr(not(feature = "sql"), expect(dead_code, reason = "only the SQL drivers read some fields"))]
+pub struct Source {
+    pub origin: Arc<Origin>,
+    /// The number of the database that has the keys.
+    pub db: usize,
+    /// How long a value is kept, unless the origin says.
+    pub ttl: Duration,
+    /// How long it is remembered that the origin lacks a key.
+    pub negative_ttl: Duration,
+    /// The name for `CACHE.QUERY`. Its arguments are the parts of the key, with `%` and `:` escaped.
+    pub(crate) query_name: Option<String>,
+    pub(crate) pattern: KeyPattern,
+    /// The path of a URL, or a query.
+    pub(crate) request: Template,
+    pub(crate) bulk: Option<Template>,
+    pub(crate) warm_query: Option<String>,
+    pub(crate) shape: Shape,
+    pub(crate) tags: Vec<Template>,
+    pub(crate) size_max: usize,
+    pub(crate) notes: ResponseNotes,
+}
+
+impl Source {
+    /// The text with which all keys begin. It is the prefix of their rule.
+    pub fn prefix(&self) -> &str {
+        self.pattern.prefix()
+    }
+
+    /// The whole key and its parts. `None` if the origin cannot have the key.
+    pub(crate) fn parts(&self, key: &[u8]) -> Option<Vec<String>> {
+        let mut parts = vec![key];
+        if key.len() > KEY_MAX || !self.pattern.split(key, |part| parts.push(part)) {
+            return None;
+        }
+        let checked = |(at, part)| {
+            let text = str::from_utf8(part).ok().filter(|text| self.pattern.type_of(at).accepts(text))?;
+            if self.query_name.is_some() && at > 0 {
+                return Some(text.replace("%3A", ":").replace("%25", "%"));
+            }
+            // Some servers decode a path before they resolve its dots, so encoding does not make these harmless.
+            let leaves_path = || text.is_empty() || text.split(['/', '\\']).any(|it| it == "." || it == "..");
+            (!self.origin.is_http() || !leaves_path()).then(|| text.to_owned())
+        };
+        parts.into_iter().enumerate().map(checked).collect()
+    }
+
+    /// The tags of a key. `None` if the origin cannot have the key: a part is not of its type, or too long.
+    pub fn tags_of(&self, key: &[u8]) -> Option<Vec<String>> {
+        let parts = self.parts(key)?;
+        let tags = self.tags.iter().map(|tag| tag.render(|text, part| text.push_str(&parts[part])));
+        let tags: Vec<String> = tags.chain(self.origin.tag()).filter(|tag| !tag.is_empty()).collect();
+        tags.iter().all(|tag| tag.len() <= TAG_LEN_MAX).then_some(tags)
+    }
+
+    /// The number of parts of a key, or of arguments of a named query.
+    pub fn part_count(&self) -> usize {
+        self.pattern.part_count()
+    }
+
+    /// The key with these parts. `None` if their number or a type is wrong.
+    pub fn key_of(&self, parts: &[&[u8]]) -> Option<Vec<u8>> {
+        if parts.len() != self.part_count() || parts.iter().any(|part| part.len() > KEY_MAX) {
+            return None;
+        }
+        let parts: Vec<&str> = parts.iter().map(|part| str::from_utf8(part).ok()).collect::<Option<_>>()?;
+        let key = self.pattern.template.render(|key, part| match self.query_name {
+            Some(_) => key.push_str(&parts[part - 1].replace('%', "%25").replace(':', "%3A")),
+            None => key.push_str(parts[part - 1]),
+        });
+        self.tags_of(key.as_bytes()).map(|_| key.into_bytes())
+    }
+
+    /// What the origin last said about the lifetime of a key, as far as that is remembered.
+    pub fn lifetime_of(&self, key: &[u8]) -> Lifetime {
+        self.notes.get(key).map(|note| note.lifetime).unwrap_or_default()
+    }
+}

@@ -1,0 +1,96 @@
+//! Turns the rows of a query into a string, JSON or a hash.
+
+use crate::error::{FailureKind, LoadError};
+use crate::loader::{Loaded, Value};
+use crate::source::{Shape, Source};
+use base64::Engine;
+use larder_base::json::json_string;
+
+/// The value of a column in a row.
+pub(super) enum Cell {
+    Null,
+    /// A number, a boolean or a document: valid JSON as it is.
+    Json(String),
+    Text(String),
+    Binary(Vec<u8>),
+}
+
+/// Cells with the names of their columns.
+pub(super) type Row<'a> = Vec<(&'a str, Cell)>;
+
+impl Cell {
+    pub(super) fn bytes(&self) -> Option<&[u8]> {
+        match self {
+            Cell::Null => None,
+            Cell::Json(text) | Cell::Text(text) => Some(text.as_bytes()),
+            Cell::Binary(bytes) => Some(bytes),
+        }
+    }
+
+    fn json(&self) -> String {
+        match self {
+            Cell::Null => "null".to_owned(),
+            Cell::Json(text) => text.clone(),
+            Cell::Text(text) => json_string(text),
+            Cell::Binary(bytes) => json_string(&base64::engine::general_purpose::STANDARD.encode(bytes)),
+        }
+    }
+}
+
+/// Collects the rows of one key.
+pub(super) struct ValueBuilder<'a> {
+    source: &'a Source,
+    rows: usize,
+    value: Option<Value>,
+}
+
+impl<'a> ValueBuilder<'a> {
+    pub(super) fn new(source: &'a Source) -> ValueBuilder<'a> {
+        ValueBuilder { source, rows: 0, value: (source.shape == Shape::Rows).then(|| Value::String(b"[]".to_vec())) }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows == 0
+    }
+
+    pub(super) fn add(&mut self, row: &[(&str, Cell)]) -> Result<(), LoadError> {
+        self.check_size(row.iter().filter_map(|(_, cell)| cell.bytes()).map(<[u8]>::len).sum())?;
+        self.rows += 1;
+        let unfit = |why| Err(LoadError::new(FailureKind::Type, why));
+        self.value = match (self.source.shape, row, self.value.take()) {
+            (Shape::Rows, _, Some(Value::String(mut array))) => {
+                array.pop();
+                array.extend(format!("{}{}]", if self.rows > 1 { "," } else { "" }, json_object(row)).bytes());
+                Some(Value::String(array))
+            }
+            _ if self.rows > 1 => return unfit("it has several rows; use LIMIT 1, or as = 'rows'"),
+            (Shape::String | Shape::ByColumns, [(_, cell)], _) => cell.bytes().map(|it| Value::String(it.to_vec())),
+            (Shape::String, ..) => return unfit("as = 'string' needs exactly one column"),
+            (Shape::Hash, ..) => {
+                let fields = row.iter().filter_map(|(name, cell)| Some(((*name).to_owned(), cell.bytes()?.to_vec())));
+                Some(fields.collect::<Vec<_>>()).filter(|fields| !fields.is_empty()).map(Value::Hash)
+            }
+            _ => Some(Value::String(json_object(row).into_bytes())),
+        };
+        if let Some(Value::String(bytes)) = &self.value { self.check_size(bytes.len()) } else { Ok(()) }
+    }
+
+    fn check_size(&self, size: usize) -> Result<(), LoadError> {
+        let size_max = self.source.size_max;
+        if size > size_max {
+            Err(LoadError::new(FailureKind::TooLarge, format_args!("{size_max} bytes")))
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) fn finish(self) -> Loaded {
+        Loaded { value: self.value, ..Loaded::default() }
+    }
+}
+
+fn json_object(row: &[(&str, Cell)]) -> String {
+    let members: Vec<String> =
+        row.iter().map(|(name, cell)| format!("{}:{}", json_string(name), cell.json())).collect();
+    format!("{{{}}}", members.join(","))
+}
