@@ -9,6 +9,7 @@ mod hot_copies;
 mod invalidation;
 mod lease_commands;
 mod read;
+pub mod read_through;
 mod top;
 mod warm;
 mod write;
@@ -38,6 +39,8 @@ pub const COMMANDS: &[Command] = &[
     lease_commands::GET,
     guard::GUARD,
     invalidation::INVALIDATE,
+    read_through::QUERY,
+    read_through::REFRESH,
     RULE,
     invalidation::SET,
     STATS,
@@ -164,6 +167,9 @@ fn change_error(error: &RuleError, old: Option<&RulePolicy>) -> ErrorReply {
 fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let prefix = args.word()?;
     let names = rule_words(args)?;
+    if names.is_empty() && cx.session.cluster_request.is_none() && cx.engine.rules.is_of_origins(prefix) {
+        return Err(ErrorReply::text("ERR the rule is in the file of origins: delete it there, and restart the node"));
+    }
     let mut count = 0;
     // What is left of the rule. Without any field left, the rule itself goes.
     let mut change = |old: Option<&RulePolicy>| {
@@ -247,6 +253,13 @@ fn explain(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let others = cx.engine.rules.all().iter().filter(|other| key.starts_with(&other.prefix)).count() - 1;
     let why = if others == 0 { "the only one" } else { "the longest" };
     let mut explained = rule.policy.explain(guard::exists_for(cx, key, &rule));
+    if let Some(source) = cx.engine.read_through.source_of(cx.session.db, key) {
+        // No client is asked to load such a key, so the sentences about leases do not apply.
+        explained = vec![
+            format!("If it is missing or stale, the node loads it from the origin '{}'.", source.origin.name),
+            format!("The fields of the rule are: {}.", rule.policy.line()),
+        ];
+    }
     explained.extend(hot_copies::explain(cx, key, &rule));
     cx.reply.array(1 + explained.len());
     cx.reply.text(&format!("The rule for '{prefix}' applies: it is {why} whose prefix the key begins with."));
@@ -284,8 +297,9 @@ fn stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     for rule in chosen {
         cx.reply.bulk(&rule.prefix);
         let counts = rule_counters(&rule, &holdings);
-        cx.reply.map(counts.len());
-        for (name, count) in counts {
+        let of_origins = cx.engine.read_through.stats_of_rule(&rule.prefix);
+        cx.reply.map(counts.len() + of_origins.len());
+        for (name, count) in counts.into_iter().chain(of_origins.iter().map(|(name, count)| (&**name, *count))) {
             cx.reply.text(name);
             cx.reply.int(count as i64);
         }

@@ -5,6 +5,7 @@ mod admission;
 mod guard_scan;
 mod hits;
 mod leases;
+mod origin_loads;
 mod saved_rules;
 mod slot_tags;
 
@@ -13,5 +14,6 @@ pub use admission::{ConnectionPermit, admit_connection, admit_rate};
 pub use guard_scan::GuardScan;
 pub use hits::{count_hit, reset_sampling};
 pub use leases::{InvalidationTarget, RecentInvalidations, TOKEN_BEFORE_START, admit_next_load};
+pub use origin_loads::{JoinedLoads, OriginLoad, ReadThrough};
 pub use saved_rules::FILE as RULES_FILE;
 pub use slot_tags::{SLOT_TAGS, TAG_MAX, prepare_slot_tags};

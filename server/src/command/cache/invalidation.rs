@@ -137,7 +137,7 @@ fn check_tags(tags: &[&[u8]]) -> Result<(), ErrorReply> {
 }
 
 /// Adds tags to a key and replicates them. Returns how many were new, or `None` if the key does not exist.
-fn add_tags(cx: &mut Ctx<'_>, key: Key<'_>, tags: &[&[u8]]) -> Option<usize> {
+pub(super) fn add_tags(cx: &mut Ctx<'_>, key: Key<'_>, tags: &[&[u8]]) -> Option<usize> {
     let new = if tags.is_empty() { None } else { cx.store.tag(key, tags.iter().copied()) };
     if new.is_some_and(|new| new > 0) {
         cx.replicate_to_larder(key, &[&[&b"CACHE.TAG"[..], key.bytes], tags].concat());

@@ -136,7 +136,7 @@ fn get(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let rule = cx.engine.rules.find(key.bytes);
     let status = match &rule {
         _ if is_fresh && !matches!(option, LeaseOption::Refresh(_)) => Status::Hit,
-        Some(rule) if !is_fresh && guard::denies(cx, key, rule) => Status::Negative,
+        Some(rule) if !is_fresh && (cx.store.is_absent(key) || guard::denies(cx, key, rule)) => Status::Negative,
         rule => request_status(cx, key, rule.as_ref(), option, is_fresh),
     };
     let is_served = is_fresh || matches!(status, Status::Stale | Status::Lease { has_stale: true, .. });

@@ -1,6 +1,6 @@
 //! Reads under a rule: misses, leases, stale values and early refresh.
 
-use super::{BlockedOn, BlockingWait, Ctx, ErrorReply, Outcome, Reply, freshness, guard};
+use super::{BlockedOn, BlockingWait, Ctx, ErrorReply, Outcome, Reply, freshness, guard, read_through};
 use crate::command::string;
 use crate::engine::cache::{Rules, admit_next_load};
 use crate::engine::context::REPLIED;
@@ -51,6 +51,9 @@ pub fn is_plain_hit(rules: &Rules, entry: CacheEntry<'_>, now: u64) -> bool {
 /// when it expires.
 #[inline(never)]
 fn get_by_rule(cx: &mut Ctx<'_>, key: Key<'_>, early: Option<(u64, u64)>) -> Outcome {
+    if let Some(source) = read_through::source_of(cx, key) {
+        return read_through::get(cx, key, source);
+    }
     let now = cx.now_ms();
     let rule = cx.engine.rules.find(key.bytes);
     if let (None, Some(rule)) = (early, &rule)

@@ -42,7 +42,9 @@ struct RuleSources {
     local: BTreeMap<Box<[u8]>, RulePolicy>,
     /// The cluster's rules. They take precedence over the node's own.
     cluster: BTreeMap<Box<[u8]>, RulePolicy>,
-    /// Both of them merged.
+    /// The rules in the file of origins. All others take precedence.
+    of_origins: BTreeMap<Box<[u8]>, RulePolicy>,
+    /// All of them merged.
     merged: Arc<RuleSet>,
 }
 
@@ -244,7 +246,7 @@ impl Rules {
     ) -> Result<bool, E> {
         self.change(|state| {
             let has_room = state.local.len() < RULES_MAX || state.local.contains_key(prefix);
-            match change(state.local.get(prefix))? {
+            match change(state.local.get(prefix).or(state.of_origins.get(prefix)))? {
                 Some(policy) if has_room => drop(state.local.insert(prefix.into(), policy)),
                 Some(_) => return Ok(false),
                 None => drop(state.local.remove(prefix)),
@@ -266,6 +268,19 @@ impl Rules {
         self.change(|state| state.cluster = rules.iter().filter_map(one).collect());
     }
 
+    /// Sets the rules that come with origins.
+    pub fn set_origin_rules(&self, rules: BTreeMap<Box<[u8]>, RulePolicy>) {
+        self.change(|state| state.of_origins = rules);
+    }
+
+    /// Whether the rule for a prefix is the one in the file of origins.
+    pub fn is_of_origins(&self, prefix: &[u8]) -> bool {
+        let state = self.state.lock();
+        state.of_origins.contains_key(prefix)
+            && !state.local.contains_key(prefix)
+            && !state.cluster.contains_key(prefix)
+    }
+
     fn change<R>(&self, change: impl FnOnce(&mut RuleSources) -> R) -> R {
         let mut state = self.state.lock();
         let result = change(&mut state);
@@ -276,7 +291,7 @@ impl Rules {
             });
             rules.collect::<Vec<_>>()
         };
-        let set = RuleSet::of([of(&state.local), of(&state.cluster)].concat());
+        let set = RuleSet::of([of(&state.of_origins), of(&state.local), of(&state.cluster)].concat());
         let are_guards = set.iter().any(|rule| rule.policy.guard.is_some());
         if are_guards {
             super::prepare_slot_tags();

@@ -9,6 +9,8 @@
 //!
 //! The requests stay in the input until they run.
 
+mod origin_waits;
+
 use super::{Connection, NextAction, Parsed, RequestLimits, WorkerScratch};
 use crate::engine::blocking::{BlockedCommand, BlockedOn};
 use crate::engine::replication::HeldReply;
@@ -27,7 +29,7 @@ pub(super) struct WaitingReads {
     request_len: usize,
     /// The length of all of them.
     len: usize,
-    /// Whether they may no longer wait, and run as soon as possible.
+    /// Whether they may no longer wait, and run as soon as possible. With origins: whether no more may join them.
     is_over: bool,
     /// Whether it was unknown if callers share the connection when the first one began to wait. It then waits only for a
     /// moment.
@@ -71,6 +73,10 @@ impl Connection {
     /// Looks at what has arrived behind a read that waits for a lease. Returns whether that ends the wait.
     #[cold]
     fn ends_lease_wait(&mut self, engine: &Engine, scratch: &mut WorkerScratch, pass: &mut BarrierPass<'_>) -> bool {
+        if self.session.joined_loads.is_some() {
+            self.load_ahead(engine, pass);
+            return false;
+        }
         let blocked = self.session.blocked_command.clone().filter(|blocked| blocked.blocked_on == BlockedOn::Value);
         let Some(blocked) = blocked else { return false };
         let is_sharing_test = self.session.sharing == Sharing::Unknown;
@@ -172,6 +178,9 @@ impl Connection {
         scratch: &mut WorkerScratch,
         pass: &mut BarrierPass<'_>,
     ) -> bool {
+        if self.session.joined_loads.is_some() {
+            return self.run_joined_reads(input, engine, scratch, pass);
+        }
         let Some(mut reads) = self.waiting_reads.take() else { return true };
         // The parser may be in the middle of a request behind them.
         self.parser.begin();

@@ -114,6 +114,12 @@ impl LoadLease {
         }
     }
 
+    /// A lease that the node itself holds while it loads the key from an origin.
+    pub fn of_node(token: u64, now_ms: u64, lease_ms: u64) -> LoadLease {
+        let until_ms = now_ms + lease_ms;
+        LoadLease { holder: 0, token, since_ms: now_ms, until_ms, failed_loads: 0, state: LeaseState::Held }
+    }
+
     /// Decides what a connection gets that asks for the key now.
     pub fn request(&mut self, connection: u64, now_ms: u64, request: &LeaseRequest) -> LeaseDecision {
         if self.state == LeaseState::Held && now_ms >= self.until_ms {
