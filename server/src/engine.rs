@@ -39,7 +39,7 @@ pub mod warm;
 
 use crate::engine::acl::{CommandCatalog, Users};
 use crate::engine::aof::AppendOnlyFile;
-use crate::engine::cache::{RULES_FILE, RecentInvalidations, Rules};
+use crate::engine::cache::{RULES_FILE, ReadThrough, RecentInvalidations, Rules};
 use crate::engine::clients::{Client, Clients};
 use crate::engine::clock::Clock;
 use crate::engine::cluster::Cluster;
@@ -80,9 +80,10 @@ use std::time::{Duration, Instant};
 /// Calls of [`Engine::tick`] in a second.
 pub const TICKS_PER_SECOND: u64 = 20;
 
-/// Threads other than workers that run commands. They follow the primary, read from replicas, move slots, and load and
-/// list hot keys. Each has a gate of the barrier and a block of counters, after those of the workers.
-const EXTRA_THREADS: usize = 4;
+/// Threads other than workers that run commands. They follow the primary, read from replicas, move slots, load and
+/// list hot keys, and load from origins.
+/// Each has a gate of the barrier and a block of counters, after those of the workers.
+const EXTRA_THREADS: usize = 5;
 
 pub struct Engine {
     pub clock: Arc<dyn Clock>,
@@ -135,6 +136,8 @@ pub struct Engine {
     pub latency: LatencyMonitor,
     pub barrier: Barrier,
     pub rules: Rules,
+    /// Origins, and the loads from them.
+    pub read_through: ReadThrough,
     /// Recent invalidations.
     pub recent_invalidations: RecentInvalidations,
     pub pubsub: PubSub,
@@ -230,6 +233,7 @@ impl Engine {
             slowlog: SlowLog::default(),
             latency: LatencyMonitor::default(),
             rules,
+            read_through: ReadThrough::default(),
             recent_invalidations: RecentInvalidations::new(parts.clock.now_ms()),
             barrier: Barrier::new(parts.workers + EXTRA_THREADS),
             pubsub: PubSub::default(),
@@ -487,6 +491,11 @@ impl Engine {
     /// The index of the thread that loads and lists hot keys, after those of the workers.
     pub fn warm_thread_index(&self) -> usize {
         self.workers + 3
+    }
+
+    /// The index of the thread that loads from origins, after those of the workers.
+    pub fn origin_thread_index(&self) -> usize {
+        self.workers + 4
     }
 
     pub fn is_stopping(&self) -> bool {

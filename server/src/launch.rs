@@ -106,7 +106,7 @@ fn inspect_rdb(job: &RdbCommand) -> ExitCode {
 
 fn serve(mut run: Run) -> Result<ExitCode, LaunchError> {
     allocator::set_purge_delay_for(run.config.maxmemory.0);
-    for path in [&mut run.config.load, &mut run.config.pidfile].into_iter().flatten() {
+    for path in [&mut run.config.load, &mut run.config.pidfile, &mut run.config.origins].into_iter().flatten() {
         // The path is relative to the current directory, which changes below.
         *path = std::path::absolute(&path)
             .map_err(FileIoError::new("cannot resolve the path", path))

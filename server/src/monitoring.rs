@@ -8,6 +8,7 @@ mod health;
 mod history;
 mod info_fields;
 mod larder_metrics;
+mod origin_metrics;
 mod redis_metrics;
 mod rule_form;
 

@@ -29,9 +29,11 @@ use crate::net::worker::load_board::LoadBoard;
 use crate::net::worker::{self, ConnectionHandoff, WorkerChannels};
 use crate::net::{admin, bus, feed, follow, migrate, slot_mover};
 use crate::observe::process;
+use crate::pipeline::read_through::run_origins;
 pub use connector::Connector;
 use fault_injection::SlotMoveBreakpoint;
 use larder_config::{Config, LiveSettings, NamedVariants, Run};
+use larder_origin::{OriginFileError, Origins};
 use larder_store::{Eviction, Store};
 use larder_tls::error::TlsConfigError;
 use larder_tls::session::TlsSession;
@@ -63,6 +65,8 @@ pub enum CannotStart {
     Rename(RenameError),
     /// The users of the configuration are not valid.
     Users(UserSetupError),
+    /// The file of origins is not valid.
+    Origins(OriginFileError),
 }
 
 impl fmt::Display for CannotStart {
@@ -73,6 +77,7 @@ impl fmt::Display for CannotStart {
             CannotStart::Cluster(why) => f.write_str(why),
             CannotStart::Tls(error) => error.fmt(f),
             CannotStart::Rename(error) => error.fmt(f),
+            CannotStart::Origins(error) => error.fmt(f),
             CannotStart::Users(error) => error.fmt(f),
         }
     }
@@ -131,6 +136,7 @@ impl Node {
         let Run { mut config, raw, machine, .. } = run;
         let bytes_before = process::anonymous_bytes();
         table::rename(&config.rename_command).map_err(CannotStart::Rename)?;
+        let origins = config.origins.as_deref().map(Origins::read).transpose().map_err(CannotStart::Origins)?;
         let reserve = Reserve::new(config.workers.into(), config.is_clustered()).with_admin_port(config.admin_port > 0);
         config.maxclients = reserve.fit_clients(config.maxclients).map_err(CannotStart::Descriptors)?;
         let tls = NodeTls::default();
@@ -168,6 +174,7 @@ impl Node {
             pause_slot_moves: Box::new(move |step| breakpoint_setter.set(step)),
         }));
         engine.migrations.set_runner(Arc::new(migrate::run));
+        origins.into_iter().for_each(|origins| engine.set_origins(origins));
         configure_engine(&engine, &config, rules_file);
         engine.load_users().map_err(CannotStart::Users)?;
         let may_load = membership.as_ref().is_none_or(|membership| membership.may_load_data(&config));
@@ -294,6 +301,9 @@ fn start_threads(
     }
     if engine.warm.is_on() {
         threads.push(spawn("larder-warm", engine, warm::run));
+    }
+    if engine.read_through.origins().is_some() {
+        threads.push(spawn("larder-origin", engine, run_origins));
     }
     let (workers, senders) = start_workers(engine, &hand_over);
     threads.extend(workers);

@@ -6,6 +6,7 @@ pub mod gate;
 pub mod hot_reads;
 pub mod maintenance;
 pub mod permissions;
+pub mod read_through;
 pub mod route;
 pub mod scripting;
 pub mod transaction;

@@ -12,6 +12,7 @@ const NAMES: &[&str] = &[
     "BITFIELD_RO",
     "BITPOS",
     "CACHE.GET",
+    "CACHE.QUERY",
     "CACHE.TAGS",
     "DBSIZE",
     "DIGEST",

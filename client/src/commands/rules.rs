@@ -59,6 +59,12 @@ commands! {
         /// Creates the rule for a prefix, or changes the given fields of it.
         fn cache_rule_set(prefix: arg, policy: arg) -> () = "CACHE.RULE SET";
 
+        /// Returns the result of a named query from the node's file of origins.
+        fn cache_query<T = Option<String>>(name: key, arguments: arg) -> T = "CACHE.QUERY";
+
+        /// Makes the node load a key from its origin in the background.
+        fn cache_refresh(key: key) -> () = "CACHE.REFRESH";
+
         /// Sets a key with tags.
         fn cache_set(key: key, value: arg) -> () = "CACHE.SET";
 

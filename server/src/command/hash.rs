@@ -4,6 +4,7 @@
 //! Both remove a limited number at a time, so a few may remain. Write handlers therefore call [`remove_expired_field`]
 //! for each field they touch.
 
+use super::cache::read_through::read_hash;
 use super::*;
 use larder_base::number::Digits;
 use larder_store::{Edit, Key};
@@ -162,18 +163,16 @@ const HGET: Command = Command {
     run: hget,
     summary: "Returns the value of a field.",
     args: &[key("key", KeyAccess::Read), text("field")],
-    flags: READS,
+    flags: READS.and(Flags::READS_THROUGH),
     ..HASH
 };
 
 fn hget(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    let now = cx.due_ms();
-    let hash = cx.store.read::<Hash>(args.key()?)?;
-    match hash.and_then(|hash| hash.get(args.word().ok()?, now)) {
-        Some(entry) => cx.reply.element(entry.value),
-        None => cx.reply.null(),
-    }
-    REPLIED
+    let (now, key, field) = (cx.due_ms(), args.key()?, args.word()?);
+    read_hash(cx, key, |reply, hash| match hash.and_then(|hash| hash.get(field, now)) {
+        Some(entry) => reply.element(entry.value),
+        None => reply.null(),
+    })
 }
 
 const HMGET: Command = Command {
@@ -182,21 +181,21 @@ const HMGET: Command = Command {
     summary: "Returns the values of fields.",
     complexity: "O(N) for N fields",
     args: &[key("key", KeyAccess::Read), text("field").many()],
-    flags: READS,
+    flags: READS.and(Flags::READS_THROUGH),
     ..HASH
 };
 
 fn hmget(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let now = cx.due_ms();
-    let hash = cx.store.read::<Hash>(args.key()?)?;
-    cx.reply.array(args.len());
-    for field in args.rest() {
-        match hash.and_then(|hash| hash.get(field, now)) {
-            Some(entry) => cx.reply.element(entry.value),
-            None => cx.reply.null(),
+    read_hash(cx, args.key()?, |reply, hash| {
+        reply.array(args.len());
+        for field in args.rest() {
+            match hash.and_then(|hash| hash.get(field, now)) {
+                Some(entry) => reply.element(entry.value),
+                None => reply.null(),
+            }
         }
-    }
-    REPLIED
+    })
 }
 
 const HEXISTS: Command = Command {
@@ -204,16 +203,14 @@ const HEXISTS: Command = Command {
     run: hexists,
     summary: "Returns whether a field exists in a hash.",
     args: &[key("key", KeyAccess::Read), text("field")],
-    flags: READS,
+    flags: READS.and(Flags::READS_THROUGH),
     spec_flags: KeySpecFlags::Flags(&["RO"]),
     ..HASH
 };
 
 fn hexists(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (now, key, field) = (cx.due_ms(), args.key()?, args.word()?);
-    let is_there = cx.store.read::<Hash>(key)?.is_some_and(|hash| hash.get(field, now).is_some());
-    cx.reply.int(i64::from(is_there));
-    REPLIED
+    read_hash(cx, key, |reply, hash| reply.int(i64::from(hash.is_some_and(|hash| hash.get(field, now).is_some()))))
 }
 
 const HSTRLEN: Command = Command {
@@ -226,9 +223,9 @@ const HSTRLEN: Command = Command {
 
 fn hstrlen(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (now, key, field) = (cx.due_ms(), args.key()?, args.word()?);
-    let entry = cx.store.read::<Hash>(key)?.and_then(|hash| hash.get(field, now));
-    cx.reply.count(entry.map_or(0, |entry| entry.value.len()));
-    REPLIED
+    read_hash(cx, key, |reply, hash| {
+        reply.count(hash.and_then(|hash| hash.get(field, now)).map_or(0, |entry| entry.value.len()));
+    })
 }
 
 const HLEN: Command = Command {
@@ -236,16 +233,14 @@ const HLEN: Command = Command {
     run: hlen,
     summary: "Returns the number of fields in a hash.",
     args: &[key("key", KeyAccess::Read)],
-    flags: READS,
+    flags: READS.and(Flags::READS_THROUGH),
     spec_flags: KeySpecFlags::Flags(&["RO"]),
     ..HASH
 };
 
 fn hlen(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let now = cx.due_ms();
-    let len = cx.store.read::<Hash>(args.key()?)?.map_or(0, |hash| hash.len_at(now));
-    cx.reply.count(len);
-    REPLIED
+    read_hash(cx, args.key()?, |reply, hash| reply.count(hash.map_or(0, |hash| hash.len_at(now))))
 }
 
 const HDEL: Command = Command {

@@ -60,7 +60,7 @@ const GET: Command = Command {
     fast_path: Some(get_fast_path),
     summary: "Returns the value of a key.",
     args: &[key("key", KeyAccess::Read)],
-    flags: Flags::READONLY.and(Flags::FAST).and(Flags::TAKES_LEASE).and(Flags::READS_COPY),
+    flags: Flags::READONLY.and(Flags::FAST).and(Flags::TAKES_LEASE).and(Flags::READS_COPY).and(Flags::READS_THROUGH),
     ..STRING
 };
 

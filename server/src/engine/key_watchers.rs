@@ -437,6 +437,26 @@ impl KeyWatchers {
         (LeaseDecision::Granted, false)
     }
 
+    /// Gives a key a lease in place of any other. The caller holds the stripe and makes it report changes.
+    pub fn replace_lease(&self, stripe: usize, db: usize, key: &[u8], lease: LoadLease) {
+        self.parts[stripe].lock().leases.insert((db, key.into()), lease);
+        self.ended.note(stripe);
+    }
+
+    /// Removes the lease of a key if it has this token.
+    pub fn remove_lease(&self, stripe: usize, db: usize, key: &[u8], token: u64) {
+        if let Entry::Occupied(lease) = self.parts[stripe].lock().leases.entry((db, key.into()))
+            && lease.get().is_held_with(token)
+        {
+            lease.remove();
+        }
+    }
+
+    /// The token of a key's lease, if it is held. The caller holds the stripe.
+    pub fn lease_token(&self, stripe: usize, db: usize, key: &[u8]) -> Option<u64> {
+        self.parts[stripe].lock().leases.get(&(db, key.into()) as &DbKey)?.token()
+    }
+
     /// The time since the lease of a key was granted, if a client holds it. The caller holds the stripe.
     pub fn lease_age_ms(&self, stripe: usize, db: usize, key: &[u8], now_ms: u64) -> Option<u64> {
         self.parts[stripe].lock().leases.get(&(db, key.into()) as &DbKey)?.load_time_ms(now_ms)

@@ -310,6 +310,8 @@ impl Flags {
     pub const IGNORES_PAUSE: Flags = Flags(1 << 42);
     /// Internal: under a rule, the command may get the lease of its key, or wait for it.
     pub const TAKES_LEASE: Flags = Flags(1 << 43);
+    /// Internal: the command loads missing keys from their origin.
+    pub const READS_THROUGH: Flags = Flags(1 << 56);
     /// Internal: the command tells an operator about a key, which is no use of the key.
     pub const INSPECTS_KEY: Flags = Flags(1 << 46);
     /// Internal: the command runs the transaction that another has started.

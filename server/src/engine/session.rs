@@ -7,7 +7,7 @@ use super::row::Flags;
 use super::tracking::TrackingOptions;
 use crate::engine::Engine;
 use crate::engine::acl::{User, UserQuota};
-use crate::engine::cache::{ConnectionPermit, GuardScan};
+use crate::engine::cache::{ConnectionPermit, GuardScan, JoinedLoads};
 use crate::engine::cluster::{AccessNeeded, RequestTicket};
 use crate::engine::forwarding::Forwarding;
 use crate::engine::migration::PendingMigration;
@@ -70,6 +70,8 @@ pub struct Session {
     pub worker: usize,
     /// The blocking command that waits for a key.
     pub blocked_command: Option<Arc<BlockedCommand>>,
+    /// The loads from origins that its requests wait for.
+    pub joined_loads: Option<Box<JoinedLoads>>,
     /// The commands queued since `MULTI`.
     pub queue: Option<Box<TransactionQueue>>,
     pub watched: Vec<WatchedKey>,
@@ -161,6 +163,7 @@ impl Session {
             replies: ReplyMode::On,
             worker,
             blocked_command: None,
+            joined_loads: None,
             queue: None,
             watched: Vec::new(),
             may_await_lease: true,
@@ -307,11 +310,12 @@ impl Session {
         self.durability.unwrap_or_else(|| engine.replication.durability())
     }
 
-    /// Whether the connection's blocking command must go on waiting.
+    /// Whether the connection's blocking command, or its read from an origin, must go on waiting.
     pub fn is_blocked(&self, now_ms: u64) -> bool {
         self.blocked_command
             .as_ref()
             .is_some_and(|blocked| !self.client.is_unblocked() && !blocked.needs_attention(now_ms))
+            || self.joined_loads.as_ref().is_some_and(|joined| joined.is_waiting())
     }
 
     /// Whether the connection watches keys on another node.

@@ -29,7 +29,7 @@ impl MetricType {
 #[derive(Default)]
 pub struct Exposition {
     text: String,
-    name: &'static str,
+    name: String,
     /// The lines that introduce the metric. They are omitted if it has no samples.
     header: Option<String>,
     /// The series of the metric so far, each with its labels.
@@ -38,8 +38,8 @@ pub struct Exposition {
 
 impl Exposition {
     /// Starts a metric. Each may be started once.
-    pub fn start(&mut self, name: &'static str, kind: MetricType, help: impl Display) {
-        self.name = name;
+    pub fn start(&mut self, name: &str, kind: MetricType, help: impl Display) {
+        name.clone_into(&mut self.name);
         self.series.clear();
         self.header = Some(format!("# HELP {name} {help}\n# TYPE {name} {}\n", kind.name()));
     }

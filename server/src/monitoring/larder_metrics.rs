@@ -71,6 +71,7 @@ pub fn write(engine: &Engine, fields: &InfoFields, out: &mut Exposition) {
     node(engine, fields, out);
     certificates(engine, out);
     rules(engine, out);
+    super::origin_metrics::write(engine, out);
     prefixes(engine, out);
     if engine.cluster.is_on() {
         let (view, peers) = (engine.cluster.view(), engine.cluster.peers());

@@ -51,7 +51,7 @@ pub const OUTPUT_PAUSE: usize = 256 * 1024;
 
 /// The maximum number of keys to evict before one command while the node is over its memory limit. Memory is freed in
 /// whole segments, so with a lower maximum a node of a few megabytes would stay over its limit for a while.
-const EVICTIONS_MAX: usize = 1024;
+pub const EVICTIONS_MAX: usize = 1024;
 
 /// The interval at which a command checks again whether its slot or shard has been handed over.
 pub const HANDOVER_RETRY_MS: u64 = 1;
@@ -652,10 +652,11 @@ impl Call<'_> {
             replication::record_command(&mut cx, changes, outcome.is_ok());
         }
         // `CLIENT CACHING` applies to one command or one transaction.
-        let Session { tracking, queue, in_transaction, .. } = &mut *cx.session;
+        let Session { tracking, queue, in_transaction, joined_loads, .. } = &mut *cx.session;
         if let Some(tracking) = tracking
             && queue.is_none()
             && !*in_transaction
+            && joined_loads.as_ref().is_none_or(|joined| joined.awaited.is_none())
             && !info.row.flags.has(Flags::KEEPS_CACHING)
         {
             tracking.caching = None;

@@ -183,6 +183,8 @@ settings! {
     /// Cache rules for key prefixes: PREFIX FIELD VALUE [FIELD VALUE ...], with one rule per line. In TOML, each rule
     /// is a table [[rule]] with prefix = "..." and the fields. See docs/rules.md. CACHE.RULE changes rules at run time.
     rule: Vec<RuleLine> = row("rules", "rule", SettingKind::Rules).restart(),
+    /// A file that names databases and HTTP servers from which the node loads missing keys. See docs/read-through.md.
+    origins: Option<PathBuf> = row("rules", "origins", text("")).restart(),
 
     // Snapshots.
     /// Save a snapshot when this many seconds have passed and this many changes have happened since the last one. There

@@ -30,7 +30,7 @@ pub(super) const HGETALL: Command = Command {
     summary: "Returns all fields and values of a hash.",
     complexity: "O(N) for N fields",
     args: &[key("key", KeyAccess::Read)],
-    flags: Flags::READONLY,
+    flags: Flags::READONLY.and(Flags::READS_THROUGH),
     tips: &["nondeterministic_output_order"],
     ..HASH
 };
@@ -51,16 +51,16 @@ pub(super) const HVALS: Command = Command {
 
 fn reply_all(cx: &mut Ctx<'_>, args: &mut Args<'_>, part: HashReplyPart) -> Outcome {
     let now = cx.due_ms();
-    let hash = cx.store.read::<Hash>(args.key()?)?;
-    let len = hash.map_or(0, |hash| hash.len_at(now));
-    match part {
-        HashReplyPart::Both => cx.reply.map(len),
-        _ => cx.reply.array(len),
-    }
-    for entry in hash.into_iter().flat_map(|hash| hash.iter(now)) {
-        part.reply(cx.reply, &entry);
-    }
-    REPLIED
+    read_hash(cx, args.key()?, |reply, hash| {
+        let len = hash.map_or(0, |hash| hash.len_at(now));
+        match part {
+            HashReplyPart::Both => reply.map(len),
+            _ => reply.array(len),
+        }
+        for entry in hash.into_iter().flat_map(|hash| hash.iter(now)) {
+            part.reply(reply, &entry);
+        }
+    })
 }
 
 pub(super) const HSCAN: Command = Command {

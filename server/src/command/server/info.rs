@@ -84,7 +84,7 @@ const fn extra_section(name: &'static str, write: fn(&InfoSource<'_>, &mut InfoT
     InfoSection { name, is_default: false, write }
 }
 
-const SECTIONS: [InfoSection; 16] = [
+const SECTIONS: [InfoSection; 17] = [
     default_section("server", server),
     default_section("clients", clients),
     default_section("memory", memory),
@@ -99,6 +99,7 @@ const SECTIONS: [InfoSection; 16] = [
     default_section("cluster", cluster),
     default_section("keyspace", keyspace),
     default_section("rules", rules),
+    default_section("origins", origins),
     default_section("tls", tls),
     default_section("warm", warm),
 ];
@@ -168,6 +169,17 @@ fn tls(source: &InfoSource<'_>, fields: &mut InfoText) {
         let left_s = facts.as_ref().map_or(0, |facts| facts.expires.as_secs().saturating_sub(now_s));
         fields.put(&format!("tls_{name}_cert_serial"), serial);
         fields.put(&format!("tls_{name}_cert_expires_in_seconds"), left_s);
+    }
+}
+
+fn origins(source: &InfoSource<'_>, fields: &mut InfoText) {
+    let origins = source.engine.read_through.all_origins();
+    if !origins.is_empty() {
+        fields.section("Origins");
+    }
+    for origin in origins {
+        let stats: Vec<String> = origin.stats().iter().map(|(name, count)| format!("{name}={count}")).collect();
+        fields.put(&format!("larder_origin_{}", origin.name), stats.join(","));
     }
 }
 

@@ -15,32 +15,39 @@ pub const MGET: Command = Command {
     summary: "Returns the values of several keys, with null for missing ones.",
     complexity: "O(N) for N keys",
     args: &[key("key", KeyAccess::Read).many()],
-    flags: Flags::READONLY.and(Flags::FAST),
+    flags: Flags::READONLY.and(Flags::FAST).and(Flags::READS_THROUGH),
     tips: TIPS_READ,
     ..STRING
 };
 
 fn mget(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    if cx.engine.read_through.origins().is_some() {
+        return cache::read_through::get_many(cx, args, reply_one_of_many);
+    }
     cx.reply.array(args.len());
     while !args.is_empty() {
-        let key = args.key()?;
-        match read(&mut cx.store, key) {
-            Ok(Some(entry)) => {
-                let keep = entry.cache_meta();
-                cx.reply.value(entry.value());
-                cache::count_read(cx, key, keep);
-            }
-            // Clients use it to look at keys that they may not load, so it takes no lease.
-            Ok(None) if cx.engine.rules.has_any() => cache::reply_without_lease(cx, key),
-            Ok(None) => {
-                cx.event_miss(key);
-                cx.reply.null();
-            }
-            // Redis also replies null for keys of another type.
-            Err(_) => cx.reply.null(),
-        }
+        reply_one_of_many(cx, args.key()?);
     }
     REPLIED
+}
+
+#[inline(always)]
+fn reply_one_of_many(cx: &mut Ctx<'_>, key: Key<'_>) {
+    match read(&mut cx.store, key) {
+        Ok(Some(entry)) => {
+            let keep = entry.cache_meta();
+            cx.reply.value(entry.value());
+            cache::count_read(cx, key, keep);
+        }
+        // Clients use it to look at keys that they may not load, so it takes no lease.
+        Ok(None) if cx.engine.rules.has_any() => cache::reply_without_lease(cx, key),
+        Ok(None) => {
+            cx.event_miss(key);
+            cx.reply.null();
+        }
+        // Redis also replies null for keys of another type.
+        Err(_) => cx.reply.null(),
+    }
 }
 
 pub const MSET: Command = Command {

@@ -615,6 +615,7 @@ impl ServedConnection {
         let session = &self.connection.session;
         let held_back = !is_woken
             || self.worker.engine.clients.paused().is_some()
+                && session.joined_loads.as_ref().is_none_or(|joined| joined.awaited.is_none())
             || session.is_blocked(now)
             || session.awaits_acks(&self.worker.engine, now)
             || session.awaits_forwarded();
