@@ -16,6 +16,8 @@
 pub mod chain;
 mod client;
 pub mod cluster;
+#[cfg(unix)]
+pub mod database;
 pub mod digest;
 mod fault_proxy;
 pub mod http;
