@@ -252,7 +252,8 @@ fn joined<'a>(cx: &'a Ctx<'_>, key: Key<'_>) -> Option<&'a Arc<OriginLoad>> {
 fn refusal_of_replica(cx: &Ctx<'_>, key: Key<'_>) -> ErrorReply {
     let mut view = CachedView::default();
     let access = view.current(&cx.engine.cluster);
-    let moved = access.and_then(|it| it.admit_each([key.place.slot], AccessNeeded { allows_replica: false }).err());
+    let needed = AccessNeeded { allows_replica: false, uses_tls: cx.session.client.uses_tls() };
+    let moved = access.and_then(|it| it.admit_each([key.place.slot], needed).err());
     moved.unwrap_or(ErrorReply::text("ORIGIN replica: the key is not cached, and only the primary loads it"))
 }
 
