@@ -54,6 +54,20 @@ fn a_negative_entry_is_no_key() {
 }
 
 #[test]
+fn a_former_primary_applies_writes_to_keys_that_had_negative_entries() {
+    let ((web, mut old), mut new) = (WebServer::with_node(&[]), larder_tests::Node::start());
+    new.check(&format!("REPLICAOF 127.0.0.1 {}", old.address().port()), "OK");
+    wait_for_reply(&mut old, "INFO replication", "*state=online*");
+    web.respond(404, &[], "");
+    old.check("MGET p:1 p:2", "[nil, nil]");
+    old.check("FAILOVER", "OK");
+    wait_for_reply(&mut old, "INFO replication", "*master_link_status:up*");
+    new.check_all(&["HSET p:1 f v", "INCR p:2", "INCR done"], "1");
+    wait_for_reply(&mut old, "EXISTS done", "1");
+    old.check("EXISTS p:1 p:2", "2");
+}
+
+#[test]
 fn cache_control_decides_how_long_a_value_is_used() {
     let (web, mut node) = WebServer::with_node(&["retries = 0"]);
     web.respond(200, &["cache-control: max-age=900", "age: 400"], "v");

@@ -256,6 +256,10 @@ impl Engine {
         drop(state);
         self.store.set_replica(target.is_some());
         self.store.report_expiry_and_eviction(notes);
+        if target.is_some() && self.read_through.origins().is_some() {
+            // The new primary does not know them. It would never delete them, and its commands would find empty strings.
+            self.store.each_stripe(|stripe| stripe.remove_absent_entries());
+        }
         if !is_promoted {
             // Only the primary can write these keys now. Commands that wait for other nodes of the cluster are not
             // affected.

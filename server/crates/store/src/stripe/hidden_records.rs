@@ -153,6 +153,19 @@ impl Stripe {
         while self.negatives.bytes > bytes_max && self.evict_negative() {}
     }
 
+    /// Deletes the negative entries without a value (`LockedKeys::set_absent`), and reports nothing.
+    pub fn remove_absent_entries(&mut self) {
+        let mut order = std::mem::take(&mut self.negatives.order);
+        order.retain(|id| match self.negative_of(*id) {
+            Some(found) if record::cache_meta(self.arena.at(found)).is_absent() => {
+                self.remove_ref(found);
+                false
+            }
+            found => found.is_some(),
+        });
+        self.negatives.order = order;
+    }
+
     /// The record of a key, if it is a negative entry.
     fn negative_of(&self, id: KeyId) -> Option<BlockRef> {
         let hash_of = |found: BlockRef| self.hasher.hash(record::key(self.arena.at(found)));
