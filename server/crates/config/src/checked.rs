@@ -120,18 +120,18 @@ fn check_entry(
     let args: &[&str] = if row.kind.takes_many_args() && args == [""] { &[] } else { &args };
     let value =
         row.kind.check(args, before, machine).map_err(|error| ConfigError::invalid_value(entry, &error.to_string()))?;
-    match (row.effect, before, value) {
+    match (before, value) {
         // Lines from one source accumulate, as in a `redis.conf`. An empty one resets the list.
-        (_, SettingValue::SavePoints(earlier), SettingValue::SavePoints(points))
+        (SettingValue::SavePoints(earlier), SettingValue::SavePoints(points))
             if rank == Some(entry.source.precedence()) && !points.is_empty() =>
         {
             Ok(SettingValue::SavePoints([earlier.as_slice(), &points].concat()))
         }
         // These accumulate over all sources, since a flag must not enable what a file has disabled.
-        (_, SettingValue::Renames(earlier), SettingValue::Renames(more)) => {
+        (SettingValue::Renames(earlier), SettingValue::Renames(more)) => {
             Ok(SettingValue::Renames([earlier.as_slice(), &more].concat()))
         }
-        (_, SettingValue::Users(earlier), SettingValue::Users(more))
+        (SettingValue::Users(earlier), SettingValue::Users(more))
             if rank == Some(entry.source.precedence()) && !more.is_empty() =>
         {
             if earlier.iter().any(|user| user.name == more[0].name) {
@@ -142,7 +142,7 @@ fn check_entry(
             users.sort_by(|one, other| one.name.cmp(&other.name));
             Ok(SettingValue::Users(users))
         }
-        (_, SettingValue::Rules(earlier), SettingValue::Rules(more))
+        (SettingValue::Rules(earlier), SettingValue::Rules(more))
             if rank == Some(entry.source.precedence()) && !more.is_empty() =>
         {
             match earlier.iter().find(|rule| rule.prefix == more[0].prefix) {
@@ -157,12 +157,10 @@ fn check_entry(
                 }
             }
         }
-        (_, _, SettingValue::Text(text))
-            if row.name == "replicaof" && !text.is_empty() && primary_of(&text).is_none() =>
-        {
+        (_, SettingValue::Text(text)) if row.name == "replicaof" && !text.is_empty() && primary_of(&text).is_none() => {
             Err(ConfigError::invalid_value(entry, "expected HOST and PORT, such as \"10.0.0.1 6379\""))
         }
-        (_, _, SettingValue::Text(text)) if ["appendfilename", "appenddirname"].contains(&row.name) => {
+        (_, SettingValue::Text(text)) if ["appendfilename", "appenddirname"].contains(&row.name) => {
             match text.as_str() {
                 "" => Err(ConfigError::invalid_value(entry, &format!("{} can't be empty", row.name))),
                 path if path.contains(std::path::is_separator) => {
@@ -171,15 +169,10 @@ fn check_entry(
                 _ => Ok(SettingValue::Text(text)),
             }
         }
-        (_, _, SettingValue::Text(text)) if ["cluster-nodes", "join"].contains(&row.name) => {
-            parse_node_addresses(&text)
-                .map(|_| SettingValue::Text(text))
-                .map_err(|error| ConfigError::invalid_value(entry, &error.to_string()))
-        }
-        (Effect::DefaultOnly, _, value) if value != row.kind.default(machine) => {
-            Err(ConfigError::invalid_value(entry, "not supported in this version"))
-        }
-        (_, _, value) => Ok(value),
+        (_, SettingValue::Text(text)) if ["cluster-nodes", "join"].contains(&row.name) => parse_node_addresses(&text)
+            .map(|_| SettingValue::Text(text))
+            .map_err(|error| ConfigError::invalid_value(entry, &error.to_string())),
+        (_, value) => Ok(value),
     }
 }
 

@@ -107,7 +107,6 @@ fn effect(row: &Setting) -> Option<&'static str> {
     match row.effect {
         Effect::Works => None,
         Effect::Ignored => Some("accepted, without effect"),
-        Effect::DefaultOnly => Some("only the default is accepted"),
     }
 }
 
@@ -157,7 +156,7 @@ fn one(id: SettingId, values: &SettingValues, raw: &RawConfig) -> String {
     line("value", &row.value_shown(values.get(id)));
     line("from", &source(id, raw));
     line("default", &row.default_shown());
-    line("allowed", &row.allowed());
+    line("allowed", &row.kind.allowed());
     line("change by", change(row));
     if let Some(effect) = effect(row) {
         line("effect", effect);
@@ -192,7 +191,7 @@ fn json_object(id: SettingId, values: &SettingValues, raw: &RawConfig) -> String
         ("unit", json_string(unit)),
         ("from", json_string(&source(id, raw))),
         ("default", json_string(&row.kind.default_text())),
-        ("allowed", json_string(&row.allowed())),
+        ("allowed", json_string(&row.kind.allowed())),
         ("live", (row.change == ChangePolicy::Live).to_string()),
         ("works", (row.effect == Effect::Works).to_string()),
         ("table", json_string(row.table)),
@@ -234,8 +233,7 @@ fn page_row(out: &mut String, row: &Setting) {
 
 fn page_idle_row(out: &mut String, row: &Setting) {
     let names: Vec<&str> = row.names().collect();
-    let effect = if row.effect == Effect::DefaultOnly { "other values are refused" } else { "no effect" };
-    put(out, format_args!("| `{}` | {} | {effect} | {} |\n", names.join("`, `"), row.default_shown(), row.doc));
+    put(out, format_args!("| `{}` | {} | {} |\n", names.join("`, `"), row.default_shown(), row.doc));
 }
 
 /// Escapes characters that have a meaning in Markdown.
@@ -285,8 +283,8 @@ const PAGE_REDIS: &str = "\
 These settings exist in Redis, so files, flags and `CONFIG GET` accept them. They have no effect. If one of them differs
 from its default, the node logs that at the start.
 
-| Setting | Default | Effect | Why |
-|---|---|---|---|
+| Setting | Default | Why |
+|---|---|---|
 ";
 
 #[cfg(test)]

@@ -321,7 +321,7 @@ fn values_after(
         let is_text = matches!(kind, SettingKind::Text { .. });
         values.extend(args.next_if(|arg| is_value(arg) || is_text && !is_known_flag(arg)));
     } else if values.len() > 1 {
-        let hint = Some(format!("allowed: {}", id.row().allowed()));
+        let hint = Some(format!("allowed: {}", id.row().kind.allowed()));
         return Err(ConfigError { hint, ..error("wrong number of arguments") });
     }
     if values.is_empty() && matches!(kind, SettingKind::SavePoints) {
@@ -387,7 +387,7 @@ fn value_of(id: SettingId, values: Vec<OsString>) -> Result<OsString, ConfigErro
     let location = format!("--{}", id.row().name);
     match values.as_slice() {
         [] => {
-            let hint = Some(format!("allowed: {}", id.row().allowed()));
+            let hint = Some(format!("allowed: {}", id.row().kind.allowed()));
             Err(ConfigError { hint, ..ConfigError::new(location, "a value is missing") })
         }
         [value] => Ok(value.clone()),

@@ -1,6 +1,6 @@
 //! Settings as the user wrote them, with their sources, before validation.
 
-use super::table::{self, Effect, Setting, SettingId};
+use super::table::{self, Setting, SettingId};
 use super::{quoting, suggest};
 use std::ffi::{OsStr, OsString};
 use std::fmt;
@@ -156,7 +156,7 @@ impl ConfigError {
         ConfigError {
             location: entry.source.to_string(),
             problem: format!("found {found}: {problem}"),
-            hint: Some(format!("allowed: {}", row.allowed())),
+            hint: Some(format!("allowed: {}", row.kind.allowed())),
             about: ErrorSubject::Setting,
         }
     }
@@ -173,16 +173,6 @@ impl fmt::Display for ConfigError {
         match &self.hint {
             Some(hint) => write!(out, "; {hint}"),
             None => Ok(()),
-        }
-    }
-}
-
-impl Setting {
-    /// The accepted values. For a setting that must keep its default, that is the default.
-    pub fn allowed(&self) -> String {
-        match self.effect {
-            Effect::DefaultOnly => format!("only '{}'. {}", self.kind.default_text(), self.doc),
-            _ => self.kind.allowed(),
         }
     }
 }

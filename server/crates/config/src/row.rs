@@ -43,8 +43,6 @@ pub enum Effect {
     Works,
     /// It exists in Redis. It is accepted and reported, but has no effect.
     Ignored,
-    /// It exists in Redis. Only the default is accepted, because ignoring another value could do harm.
-    DefaultOnly,
 }
 
 impl Setting {

@@ -147,7 +147,7 @@ fn take(id: SettingId, value: &DeValue<'_>, source: SettingSource, parsed: &mut 
     match args(id, value) {
         Ok(args) => parsed.entries.push(RawSetting { id, args, source }),
         Err(error) => {
-            let hint = Some(format!("allowed: {}", id.row().allowed()));
+            let hint = Some(format!("allowed: {}", id.row().kind.allowed()));
             parsed.errors.push(ConfigError { hint, ..ConfigError::new(source, error.to_string()) });
         }
     }
