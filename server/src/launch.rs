@@ -364,14 +364,16 @@ fn shut_down(engine: &Engine, signal: &str) -> bool {
     let is_unsaved =
         saves && !engine.loading.is_on() && !is_forced && matches!(engine.save_before_shutdown(), Ok(Err(_)));
     if is_unsaved && !engine.saves.file_locks.is_read_only() {
-        tracing::error!("the data could not be saved, so the node goes on; SHUTDOWN NOSAVE stops it");
+        tracing::error!("the data could not be saved, so the node keeps running; SHUTDOWN NOSAVE stops it");
         return false;
     }
     if is_unsaved {
         tracing::warn!("the data is not saved, because the data directory has been read-only since the start");
     }
     if engine.replication.has_aof_failed() && !is_forced && !words.contains(&"nosave") {
-        tracing::error!("the append-only file lacks the last writes, so the node goes on; SHUTDOWN NOSAVE stops it");
+        tracing::error!(
+            "the append-only file lacks the last writes, so the node keeps running; SHUTDOWN NOSAVE stops it"
+        );
         return false;
     }
     engine.leave_cluster();

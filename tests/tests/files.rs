@@ -162,7 +162,7 @@ fn a_damaged_snapshot_is_reported_and_not_loaded_without_salvage() {
     let mut salvaged = launch.args(&format!("--port {port} --salvage yes")).node();
     let kept = salvaged.int("DBSIZE");
     assert!((1..909).contains(&kept), "{kept}");
-    assert!(salvaged.log().contains(&format!("Kept are the {kept} keys before that")), "{}", salvaged.log());
+    assert!(salvaged.log().contains(&format!("The {kept} keys before that were loaded")), "{}", salvaged.log());
     let names: Vec<_> = fs::read_dir(salvaged.folder()).unwrap().map(|file| file.unwrap().file_name()).collect();
     assert!(names.iter().any(|name| name.to_string_lossy().starts_with("dump.rdb.damaged-")), "{names:?}");
 }
@@ -202,7 +202,7 @@ fn a_node_that_cannot_save_does_not_exit() {
     let beside = node.folder().join(format!("temp-{}.rdb", node.process_id()));
     fs::create_dir(&beside).expect("a folder can be made");
     node.terminate();
-    wait_until("the node logs that it keeps running", || node.log().contains("so the node goes on"));
+    wait_until("the node logs that it keeps running", || node.log().contains("so the node keeps running"));
     node.check("GET a", "one");
     node.check_matches("SET b 1", "MISCONF *");
     node.check_matches("SHUTDOWN", "ERR Errors trying to SHUTDOWN. Check logs.");

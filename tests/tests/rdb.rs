@@ -162,7 +162,7 @@ fn missing_empty_and_foreign_files_get_distinct_errors() {
     };
     has(&refused("rdb check missing.rdb"), &["missing.rdb: there is no such file"]);
     has(&refused("rdb stats empty.rdb"), &["empty.rdb: the file is empty"]);
-    has(&refused("rdb check node.toml"), &["node.toml: this is no RDB file"]);
+    has(&refused("rdb check node.toml"), &["node.toml: this is not an RDB file"]);
     has(&refused("rdb check ."), &[".: this is a folder"]);
     has(&refused("rdb check"), &["<FILE>"]);
     has(&refused("rdb check --jsno empty.rdb"), &["--jsno: there is no such setting"]);

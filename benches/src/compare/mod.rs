@@ -177,7 +177,7 @@ pub fn larder_program(asked: Option<&Path>) -> Result<PathBuf, Error> {
 }
 
 fn built_larder() -> Result<PathBuf, Error> {
-    let own = env::current_exe().map_err(Error::io("cannot tell where this program lies"))?;
+    let own = env::current_exe().map_err(Error::io("cannot find the path of this program"))?;
     // This program is target/release/larder-benches, or target/debug/larder-benches if built without --release.
     let target = own.parent().and_then(Path::parent).unwrap_or(Path::new("target"));
     Ok(target.join("release").join("larder"))

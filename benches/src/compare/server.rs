@@ -53,7 +53,7 @@ impl ServerSpec {
     ///
     /// [`Error::Io`] if the path of this program is unknown.
     pub fn constant(value_length: usize) -> Result<Self, Error> {
-        let program = env::current_exe().map_err(Error::io("cannot tell where this program lies"))?;
+        let program = env::current_exe().map_err(Error::io("cannot find the path of this program"))?;
         let value_length = value_length.to_string();
         let command = [&program.display().to_string(), "constant", "--port", "{port}", "--value-length", &value_length];
         Ok(Self { is_full: false, ..Self::resp("constant", command.iter()) })
@@ -177,7 +177,7 @@ impl ServerProcess {
     ///
     /// [`Error::Io`] if the process has ended.
     pub fn pause(&self, on: bool) -> Result<(), Error> {
-        os::pause(self.pid(), on).map_err(Error::io("cannot stop a server or let it go on"))
+        os::pause(self.pid(), on).map_err(Error::io("cannot pause or resume a server"))
     }
 
     /// The server's working directory.

@@ -643,7 +643,7 @@ impl Bus {
             }
             Err(ControlError::Journal(error)) => {
                 self.warn(format!(
-                    "the log of the cluster cannot be written, and others go on without this node: {error}"
+                    "the log of the cluster cannot be written, and others continue without this node: {error}"
                 ));
                 return Ok(());
             }

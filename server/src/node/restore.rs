@@ -214,7 +214,7 @@ fn load(engine: &Engine, path: &Path, is_own: bool, is_salvaging: bool) -> Resul
         }
         Err(SnapshotLoadError::Unreadable(error)) => Err(RestoreError::Unreadable { path: path.to_owned(), error }),
         Err(damage) if is_salvaging && !is_own => {
-            tracing::warn!("{file} is damaged: {damage}. Kept are the {keys} keys before that");
+            tracing::warn!("{file} is damaged: {damage}. The {keys} keys before that were loaded");
             Ok(())
         }
         Err(damage) if is_salvaging => {
@@ -223,7 +223,7 @@ fn load(engine: &Engine, path: &Path, is_own: bool, is_salvaging: bool) -> Resul
                 .map_err(RestoreError::Rename)?;
             let renamed = renamed.display();
             tracing::warn!(
-                "{file} is damaged: {damage}. Kept are the {keys} keys before that; the file is now {renamed}"
+                "{file} is damaged: {damage}. The {keys} keys before that were loaded; the file is now {renamed}"
             );
             Ok(())
         }

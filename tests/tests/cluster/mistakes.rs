@@ -122,7 +122,7 @@ fn a_damaged_log_is_reported_with_recovery_advice() {
         damaged[at] ^= 1 << random.below(8);
         eprintln!("{}: byte {at} of {}", file.display(), whole.len());
         fs::write(file, damaged).expect("a file can be written");
-        check_refused(&mut cluster, 2, &["Nothing was changed. To go on, restore the folder from a copy"]);
+        check_refused(&mut cluster, 2, &["Nothing was changed. To continue, restore the folder from a copy"]);
         fs::write(file, whole).expect("a file can be written");
     }
     cluster.run(2);
@@ -162,7 +162,7 @@ fn a_list_that_does_not_name_the_node_is_refused() {
 fn a_list_with_a_mistake_is_refused() {
     let _place = side_by_side();
     let mut cluster = Cluster::prepare(1, &[]);
-    for (list, wrong) in [("127.0.0.1:1,7002", "'7002' is no HOST:PORT"), ("h:60000", "'h:60000' is no HOST:PORT")] {
+    for (list, wrong) in [("127.0.0.1:1,7002", "'7002' is not HOST:PORT"), ("h:60000", "'h:60000' is no HOST:PORT")] {
         for name in ["--cluster-nodes", "--join"] {
             cluster.set(0, name, list);
             check_refused(&mut cluster, 0, &[wrong]);

@@ -32,7 +32,7 @@ fn a_survivor_reports_unreachable_nodes_and_their_return() {
         let source = format!("states are what {} can reach itself", cluster.address(2));
         is_away(0) && is_away(1) && line_of(cluster, &status, 2).contains("up") && status.contains(&source)
     });
-    let lost = |cluster: &Cluster, node| format!("the node at {} does not answer any longer", cluster.address(node));
+    let lost = |cluster: &Cluster, node| format!("the node at {} has stopped answering", cluster.address(node));
     cluster.wait_for_log(2, &lost(&cluster, 0));
     cluster.wait_for_log(2, &lost(&cluster, 1));
     cluster.wait_for_log(2, "the cluster has no leader and serves no slots until most of its 3 voters are there");
@@ -74,7 +74,7 @@ fn a_drain_that_cannot_finish_reports_why() {
     let _place = side_by_side();
     let cluster = Cluster::start(1, &[]);
     let output = run_cluster_command(&cluster, 0, &format!("drain {}", cluster.address(0)));
-    assert!(output.contains("still holds data: no other node is there to take what it holds"), "{output}");
+    assert!(output.contains("still holds data: no other node can take it over"), "{output}");
 }
 
 /// An election may outlast the time that a stopping node waits for a leader's reply.

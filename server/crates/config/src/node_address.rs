@@ -19,7 +19,7 @@ pub struct InvalidNodeAddress(String);
 
 impl fmt::Display for InvalidNodeAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "'{}' is no HOST:PORT or HOST:PORT@BUS-PORT; without one, the bus port is the port + 10000", self.0)
+        write!(f, "'{}' is not HOST:PORT or HOST:PORT@BUS-PORT; without one, the bus port is the port + 10000", self.0)
     }
 }
 
@@ -66,7 +66,7 @@ mod tests {
     fn the_invalid_address_is_reported() {
         for invalid in ["7001", ":7001", "h:0", "h:x", "h:60000", "h:1@0", "h:1@x"] {
             let error = parse_node_addresses(&format!("h:1 {invalid}")).expect_err(invalid).to_string();
-            assert!(error.starts_with(&format!("'{invalid}' is no HOST:PORT")), "{error}");
+            assert!(error.starts_with(&format!("'{invalid}' is not HOST:PORT")), "{error}");
         }
         assert_eq!(parse_node_addresses("h:60000@1"), Ok(vec![peer("h", 60000, 1)]));
     }

@@ -108,7 +108,7 @@ pub trait Host {
     fn is_ready(&self) -> bool;
     /// Begins loads for those keys that the node serves and lacks. The caller runs them.
     fn begin_preload(&self, source: &Arc<Source>, keys: &[Vec<u8>]) -> Vec<LoadRequest>;
-    /// Does periodic work. Returns whether the node goes on.
+    /// Does periodic work. Returns whether the node keeps running.
     fn tick(&self) -> bool;
 }
 

@@ -85,7 +85,7 @@ pub fn find_obstacle(nodes: &[NodeStatus], details: &TopologyDetails, node: &Nod
     let temporary = |text: String| DrainObstacle { text, is_permanent: false };
     if others.is_empty() {
         return permanent(format!(
-            "no other node is there to take what it holds. Add one, or cancel with: larder cluster drain {id} --cancel"
+            "no other node can take it over. Add one, or cancel with: larder cluster drain {id} --cancel"
         ));
     }
     if !node.is_up {

@@ -157,7 +157,7 @@ fn log_health_changes(topology: &Topology, before: &PeerStatuses, silent: &BTree
     for (id, node) in topology.nodes() {
         let (host, port) = (&node.facts.address.host, node.facts.address.port);
         match (before.get(id).is_none_or(|status| status.health.is_up()), silent.contains(id)) {
-            (true, true) => tracing::warn!("the node at {host}:{port} does not answer any longer"),
+            (true, true) => tracing::warn!("the node at {host}:{port} has stopped answering"),
             (false, false) => tracing::info!("the node at {host}:{port} answers again"),
             _ => {}
         }

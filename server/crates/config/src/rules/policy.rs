@@ -443,7 +443,7 @@ impl RulePolicy {
                 .as_ref()
                 .map_or("nil".into(), |value| format!("'{}'", String::from_utf8_lossy(value)));
             sentences.push(format!(
-                "If the guard '{guard}' does not know it, a GET is told {answer} at once, and no client loads it. \
+                "If the guard '{guard}' does not know it, a GET returns {answer} at once, and no client loads it. \
                  Keys that are set become known."
             ));
         }

@@ -152,7 +152,7 @@ fn a_truncated_file_is_reported() {
 fn other_files_are_rejected() {
     let checked = |bytes: &[u8], name: &str| output_of(name, bytes, quiet(check, false)).1.expect("it is none");
     has(&checked(b"", "empty"), &["FILE: the file is empty\n"]);
-    has(&checked(b"*2\r\n$6\r\nSELECT", "aof"), &["FILE: this is no RDB file", "append-only"]);
+    has(&checked(b"*2\r\n$6\r\nSELECT", "aof"), &["FILE: this is not an RDB file", "append-only"]);
     has(&checked(b"REDIS0080", "foreign"), &["format version 80 of Redis is unknown"]);
     let folder = check(&std::env::temp_dir(), false, &mut |_, _| ());
     has(&folder.error.expect("it is none"), &["this is a folder", "dump.rdb"]);

@@ -64,7 +64,7 @@ fn unknown_keys_are_answered_at_once() {
     assert!(
         client
             .run("CACHE.RULE EXPLAIN p:1")
-            .contains("If the guard 'known' does not know it, a GET is told nil at once")
+            .contains("If the guard 'known' does not know it, a GET returns nil at once")
     );
 }
 

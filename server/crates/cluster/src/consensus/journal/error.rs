@@ -40,13 +40,13 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::Absent => {
-                write!(f, "there is no journal in the folder, and there was one before. To go on, {WAY_OUT}")
+                write!(f, "there is no journal in the folder, and there was one before. To continue, {WAY_OUT}")
             }
             Error::Start(why) => f.write_str(why),
             Error::Damaged { file, offset, found } => {
                 write!(
                     f,
-                    "the journal is damaged: {file}, byte {offset}: {found}. Nothing was changed. To go on, {WAY_OUT}"
+                    "the journal is damaged: {file}, byte {offset}: {found}. Nothing was changed. To continue, {WAY_OUT}"
                 )
             }
             Error::WrongOwner { file, what, found, own } => write!(

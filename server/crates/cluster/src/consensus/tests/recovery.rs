@@ -218,7 +218,7 @@ fn a_missing_file_is_reported() {
         disk.remove(&name).unwrap();
         let error = Journal::open(disk, IDENTITY).err().unwrap();
         let missing =
-            format!("the journal is damaged: {name}, byte 0: the file is missing. Nothing was changed. To go on, ");
+            format!("the journal is damaged: {name}, byte 0: the file is missing. Nothing was changed. To continue, ");
         assert!(error.to_string().starts_with(&missing), "{error}");
     }
 }

@@ -91,7 +91,7 @@ impl fmt::Display for Problem {
         match self {
             Problem::Empty => f.write_str("the file is empty"),
             Problem::BadMagic => {
-                f.write_str("this is no RDB file: it begins with neither REDIS nor VALKEY and a version")
+                f.write_str("this is not an RDB file: it begins with neither REDIS nor VALKEY and a version")
             }
             Problem::UnknownVersion { version, is_valkey } => {
                 let server = if *is_valkey { "Valkey" } else { "Redis" };

@@ -250,10 +250,10 @@ fn supported_versions_match_those_of_payloads() {
         ("VALKEY011", "format version 11 of Valkey is unknown"),
         ("VALKEY082", "format version 82 of Valkey is unknown"),
         ("VCS\x01\x01\0\x01", "the file is compressed as a whole"),
-        ("REDIS+011", "this is no RDB file"),
-        ("VALKEYxxx", "this is no RDB file"),
-        ("PK\u{3}\u{4}", "this is no RDB file"),
-        ("REDIX", "this is no RDB file"),
+        ("REDIS+011", "this is not an RDB file"),
+        ("VALKEYxxx", "this is not an RDB file"),
+        ("PK\u{3}\u{4}", "this is not an RDB file"),
+        ("REDIX", "this is not an RDB file"),
     ] {
         let message = refused(&seal(start(magic)));
         assert!(message.starts_with(expected), "{magic}: {message}");
