@@ -73,6 +73,8 @@ impl Database {
             return None;
         };
         assert!(setup.status().expect("it can be started").success(), "{}", log_tail(&database.log()));
+        // The setup takes long enough for another program to take the port.
+        database.address = free_address();
         database.run();
         Some(database)
     }
@@ -115,9 +117,14 @@ impl Database {
             let files = format!("--socket=socket --init-file={init} --general-log --general-log-file=queries");
             self.command("mariadbd", &format!("{flags} --bind-address=127.0.0.1 --port={port} {files}"))
         };
-        self.server = Some(command.expect("the server is installed").spawn().expect("it can be started"));
-        let state = || (self.try_execute("SELECT 1").is_ok(), log_tail(&self.log()));
-        wait_long(Duration::from_secs(120), "the database answers", state);
+        let mut command = command.expect("the server is installed");
+        wait_long(Duration::from_secs(120), "the database answers", || {
+            // It exits if an outgoing connection has its port at the moment.
+            if self.server.as_mut().is_none_or(|server| !matches!(server.try_wait(), Ok(None))) {
+                self.server = Some(command.spawn().expect("it can be started"));
+            }
+            (self.try_execute("SELECT 1").is_ok(), log_tail(&self.log()))
+        });
     }
 
     /// Ends the server without a clean shutdown.

@@ -39,8 +39,10 @@ impl WebServer {
     }
 
     pub fn start_with(certificate: Option<&CertificateFiles>) -> WebServer {
-        let (address, shared, tls) = (free_address(), Shared::default(), certificate.map(tls_config));
-        let (listener, state) = (TcpListener::bind(address).unwrap(), shared.clone());
+        // A process that another test has just forked may still hold the socket with which the port was found.
+        let listener = larder_tests::poll(|| TcpListener::bind(free_address()).ok()).expect("a port is free");
+        let (address, shared, tls) = (listener.local_addr().unwrap(), Shared::default(), certificate.map(tls_config));
+        let state = shared.clone();
         thread::spawn(move || {
             for stream in listener.incoming().flatten().take_while(|_| !state.0.lock().unwrap().is_stopped) {
                 let (state, tls) = (state.clone(), tls.clone());
