@@ -16,6 +16,9 @@ _larder() {
             ",$1")
                 cmd="larder"
                 ;;
+            larder,backup)
+                cmd="larder__subcmd__backup"
+                ;;
             larder,cluster)
                 cmd="larder__subcmd__cluster"
                 ;;
@@ -30,6 +33,9 @@ _larder() {
                 ;;
             larder,rdb)
                 cmd="larder__subcmd__rdb"
+                ;;
+            larder,restore)
+                cmd="larder__subcmd__restore"
                 ;;
             larder,top)
                 cmd="larder__subcmd__top"
@@ -80,7 +86,7 @@ _larder() {
 
     case "${cmd}" in
         larder)
-            opts="-v -h --version --bind --port --memcached-port --admin-port --tcp-backlog --tcp-keepalive --timeout --unixsocket --unixsocketperm --tls-port --tls-cert-file --tls-key-file --tls-key-file-pass --tls-client-cert-file --tls-client-key-file --tls-client-key-file-pass --tls-ca-cert-file --tls-ca-cert-dir --tls-auth-clients --tls-auth-clients-user --tls-protocols --tls-ciphers --tls-ciphersuites --tls-prefer-server-ciphers --tls-session-caching --tls-session-cache-size --tls-session-cache-timeout --tls-replication --tls-cluster --protected-mode --requirepass --metrics-without-password --user --aclfile --acl-pubsub-default --acllog-max-len --enable-debug-command --enable-protected-configs --rename-command --daemonize --pidfile --supervised --workers --io-uring --databases --dir --shutdown-timeout --rule --save --dbfilename --load --salvage --rdb-version-check --rdbcompression --rdbchecksum --stop-writes-on-bgsave-error --shutdown-on-sigint --shutdown-on-sigterm --appendonly --appendfsync --appendfilename --appenddirname --auto-aof-rewrite-percentage --auto-aof-rewrite-min-size --aof-load-truncated --warm --serve-while-warming --warm-every --warm-keys --warm-memory --warm-values --warm-age-max --maxclients --client-output-buffer-limit --client-query-buffer-limit --proto-max-bulk-len --maxmemory-clients --maxmemory --maxmemory-policy --evict-by-load-time --maxmemory-samples --lfu-log-factor --lfu-decay-time --tracking-table-max-keys --loglevel --logfile --log-format --slowlog-log-slower-than --busy-reply-threshold --slowlog-max-len --hotkeys-top-k --latency-monitor-threshold --latency-tracking --latency-tracking-info-percentiles --notify-keyspace-events --hash-max-listpack-entries --hash-max-listpack-value --list-max-listpack-size --set-max-intset-entries --set-max-listpack-entries --set-max-listpack-value --zset-max-listpack-entries --zset-max-listpack-value --hll-sparse-max-bytes --stream-node-max-bytes --stream-node-max-entries --replicaof --masterauth --masteruser --replica-read-only --replica-serve-stale-data --replica-priority --replica-announce-ip --replica-announce-port --repl-backlog-size --repl-backlog-ttl --repl-timeout --repl-ping-replica-period --min-replicas-to-write --min-replicas-max-lag --durability --durability-timeout --cluster-enabled --cluster-nodes --join --bus-port --cluster-secret --cluster-replicas --cluster-announce-ip --cluster-announce-port --cluster-announce-tls-port --cluster-announce-bus-port --cluster-weight --cluster-zone --routing --forward-port --forward-timeout --cluster-witness --help config rdb cluster top health up demo"
+            opts="-v -h --version --bind --port --memcached-port --admin-port --tcp-backlog --tcp-keepalive --timeout --unixsocket --unixsocketperm --tls-port --tls-cert-file --tls-key-file --tls-key-file-pass --tls-client-cert-file --tls-client-key-file --tls-client-key-file-pass --tls-ca-cert-file --tls-ca-cert-dir --tls-auth-clients --tls-auth-clients-user --tls-protocols --tls-ciphers --tls-ciphersuites --tls-prefer-server-ciphers --tls-session-caching --tls-session-cache-size --tls-session-cache-timeout --tls-replication --tls-cluster --protected-mode --requirepass --metrics-without-password --user --aclfile --acl-pubsub-default --acllog-max-len --enable-debug-command --enable-protected-configs --rename-command --daemonize --pidfile --supervised --workers --io-uring --databases --dir --shutdown-timeout --rule --origins --save --dbfilename --snapshot-every --snapshot-keep --load --salvage --rdb-version-check --rdbcompression --rdbchecksum --stop-writes-on-bgsave-error --shutdown-on-sigint --shutdown-on-sigterm --appendonly --appendfsync --appendfilename --appenddirname --auto-aof-rewrite-percentage --auto-aof-rewrite-min-size --aof-load-truncated --warm --serve-while-warming --warm-every --warm-keys --warm-memory --warm-values --warm-age-max --maxclients --client-output-buffer-limit --client-query-buffer-limit --proto-max-bulk-len --maxmemory-clients --maxmemory --maxmemory-policy --evict-by-load-time --maxmemory-samples --lfu-log-factor --lfu-decay-time --tracking-table-max-keys --loglevel --logfile --log-format --slowlog-log-slower-than --busy-reply-threshold --slowlog-max-len --hotkeys-top-k --latency-monitor-threshold --latency-tracking --latency-tracking-info-percentiles --notify-keyspace-events --hash-max-listpack-entries --hash-max-listpack-value --list-max-listpack-size --set-max-intset-entries --set-max-listpack-entries --set-max-listpack-value --zset-max-listpack-entries --zset-max-listpack-value --hll-sparse-max-bytes --stream-node-max-bytes --stream-node-max-entries --replicaof --masterauth --masteruser --replica-read-only --replica-serve-stale-data --replica-priority --replica-announce-ip --replica-announce-port --repl-backlog-size --repl-backlog-ttl --repl-timeout --repl-ping-replica-period --min-replicas-to-write --min-replicas-max-lag --durability --durability-timeout --cluster-enabled --cluster-nodes --join --bus-port --cluster-secret --cluster-replicas --cluster-announce-ip --cluster-announce-port --cluster-announce-tls-port --cluster-announce-bus-port --cluster-weight --cluster-zone --routing --forward-port --forward-timeout --cluster-witness --help demo config rdb cluster top health backup restore up"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -388,6 +394,13 @@ _larder() {
                     fi
                     return 0
                     ;;
+                --origins)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
                 --save)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
@@ -396,6 +409,20 @@ _larder() {
                     return 0
                     ;;
                 --dbfilename)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --snapshot-every)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --snapshot-keep)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -960,6 +987,91 @@ _larder() {
                     ;;
                 --cluster-witness)
                     COMPREPLY=($(compgen -W "yes no" -- "${cur}"))
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        larder__subcmd__backup)
+            opts="-h --at --tls --cacert --cert --key --user --pass --json --port --requirepass --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --at)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --cacert)
+                    local oldifs
+                    if [ -n "${IFS+x}" ]; then
+                        oldifs="$IFS"
+                    fi
+                    IFS=$'\n'
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    if [ -n "${oldifs+x}" ]; then
+                        IFS="$oldifs"
+                    fi
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o filenames
+                    fi
+                    return 0
+                    ;;
+                --cert)
+                    local oldifs
+                    if [ -n "${IFS+x}" ]; then
+                        oldifs="$IFS"
+                    fi
+                    IFS=$'\n'
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    if [ -n "${oldifs+x}" ]; then
+                        IFS="$oldifs"
+                    fi
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o filenames
+                    fi
+                    return 0
+                    ;;
+                --key)
+                    local oldifs
+                    if [ -n "${IFS+x}" ]; then
+                        oldifs="$IFS"
+                    fi
+                    IFS=$'\n'
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    if [ -n "${oldifs+x}" ]; then
+                        IFS="$oldifs"
+                    fi
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o filenames
+                    fi
+                    return 0
+                    ;;
+                --user)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --pass)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --port)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --requirepass)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
                     return 0
                     ;;
                 *)
@@ -1937,6 +2049,91 @@ _larder() {
                 return 0
             fi
             case "${prev}" in
+                --port)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --requirepass)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        larder__subcmd__restore)
+            opts="-h --at --tls --cacert --cert --key --user --pass --json --force --port --requirepass --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --at)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --cacert)
+                    local oldifs
+                    if [ -n "${IFS+x}" ]; then
+                        oldifs="$IFS"
+                    fi
+                    IFS=$'\n'
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    if [ -n "${oldifs+x}" ]; then
+                        IFS="$oldifs"
+                    fi
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o filenames
+                    fi
+                    return 0
+                    ;;
+                --cert)
+                    local oldifs
+                    if [ -n "${IFS+x}" ]; then
+                        oldifs="$IFS"
+                    fi
+                    IFS=$'\n'
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    if [ -n "${oldifs+x}" ]; then
+                        IFS="$oldifs"
+                    fi
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o filenames
+                    fi
+                    return 0
+                    ;;
+                --key)
+                    local oldifs
+                    if [ -n "${IFS+x}" ]; then
+                        oldifs="$IFS"
+                    fi
+                    IFS=$'\n'
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    if [ -n "${oldifs+x}" ]; then
+                        IFS="$oldifs"
+                    fi
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o filenames
+                    fi
+                    return 0
+                    ;;
+                --user)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --pass)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --port)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then

@@ -1,6 +1,6 @@
 # Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
 function __fish_larder_global_optspecs
-    string join \n v/version bind= port= memcached-port= admin-port= tcp-backlog= tcp-keepalive= timeout= unixsocket= unixsocketperm= tls-port= tls-cert-file= tls-key-file= tls-key-file-pass= tls-client-cert-file= tls-client-key-file= tls-client-key-file-pass= tls-ca-cert-file= tls-ca-cert-dir= tls-auth-clients= tls-auth-clients-user= tls-protocols= tls-ciphers= tls-ciphersuites= tls-prefer-server-ciphers= tls-session-caching= tls-session-cache-size= tls-session-cache-timeout= tls-replication= tls-cluster= protected-mode= requirepass= metrics-without-password= user= aclfile= acl-pubsub-default= acllog-max-len= enable-debug-command= enable-protected-configs= rename-command= daemonize= pidfile= supervised= workers= io-uring= databases= dir= shutdown-timeout= rule= save= dbfilename= load= salvage= rdb-version-check= rdbcompression= rdbchecksum= stop-writes-on-bgsave-error= shutdown-on-sigint= shutdown-on-sigterm= appendonly= appendfsync= appendfilename= appenddirname= auto-aof-rewrite-percentage= auto-aof-rewrite-min-size= aof-load-truncated= warm= serve-while-warming= warm-every= warm-keys= warm-memory= warm-values= warm-age-max= maxclients= client-output-buffer-limit= client-query-buffer-limit= proto-max-bulk-len= maxmemory-clients= maxmemory= maxmemory-policy= evict-by-load-time= maxmemory-samples= lfu-log-factor= lfu-decay-time= tracking-table-max-keys= loglevel= logfile= log-format= slowlog-log-slower-than= busy-reply-threshold= slowlog-max-len= hotkeys-top-k= latency-monitor-threshold= latency-tracking= latency-tracking-info-percentiles= notify-keyspace-events= hash-max-listpack-entries= hash-max-listpack-value= list-max-listpack-size= set-max-intset-entries= set-max-listpack-entries= set-max-listpack-value= zset-max-listpack-entries= zset-max-listpack-value= hll-sparse-max-bytes= stream-node-max-bytes= stream-node-max-entries= replicaof= masterauth= masteruser= replica-read-only= replica-serve-stale-data= replica-priority= replica-announce-ip= replica-announce-port= repl-backlog-size= repl-backlog-ttl= repl-timeout= repl-ping-replica-period= min-replicas-to-write= min-replicas-max-lag= durability= durability-timeout= cluster-enabled= cluster-nodes= join= bus-port= cluster-secret= cluster-replicas= cluster-announce-ip= cluster-announce-port= cluster-announce-tls-port= cluster-announce-bus-port= cluster-weight= cluster-zone= routing= forward-port= forward-timeout= cluster-witness= h/help
+    string join \n v/version bind= port= memcached-port= admin-port= tcp-backlog= tcp-keepalive= timeout= unixsocket= unixsocketperm= tls-port= tls-cert-file= tls-key-file= tls-key-file-pass= tls-client-cert-file= tls-client-key-file= tls-client-key-file-pass= tls-ca-cert-file= tls-ca-cert-dir= tls-auth-clients= tls-auth-clients-user= tls-protocols= tls-ciphers= tls-ciphersuites= tls-prefer-server-ciphers= tls-session-caching= tls-session-cache-size= tls-session-cache-timeout= tls-replication= tls-cluster= protected-mode= requirepass= metrics-without-password= user= aclfile= acl-pubsub-default= acllog-max-len= enable-debug-command= enable-protected-configs= rename-command= daemonize= pidfile= supervised= workers= io-uring= databases= dir= shutdown-timeout= rule= origins= save= dbfilename= snapshot-every= snapshot-keep= load= salvage= rdb-version-check= rdbcompression= rdbchecksum= stop-writes-on-bgsave-error= shutdown-on-sigint= shutdown-on-sigterm= appendonly= appendfsync= appendfilename= appenddirname= auto-aof-rewrite-percentage= auto-aof-rewrite-min-size= aof-load-truncated= warm= serve-while-warming= warm-every= warm-keys= warm-memory= warm-values= warm-age-max= maxclients= client-output-buffer-limit= client-query-buffer-limit= proto-max-bulk-len= maxmemory-clients= maxmemory= maxmemory-policy= evict-by-load-time= maxmemory-samples= lfu-log-factor= lfu-decay-time= tracking-table-max-keys= loglevel= logfile= log-format= slowlog-log-slower-than= busy-reply-threshold= slowlog-max-len= hotkeys-top-k= latency-monitor-threshold= latency-tracking= latency-tracking-info-percentiles= notify-keyspace-events= hash-max-listpack-entries= hash-max-listpack-value= list-max-listpack-size= set-max-intset-entries= set-max-listpack-entries= set-max-listpack-value= zset-max-listpack-entries= zset-max-listpack-value= hll-sparse-max-bytes= stream-node-max-bytes= stream-node-max-entries= replicaof= masterauth= masteruser= replica-read-only= replica-serve-stale-data= replica-priority= replica-announce-ip= replica-announce-port= repl-backlog-size= repl-backlog-ttl= repl-timeout= repl-ping-replica-period= min-replicas-to-write= min-replicas-max-lag= durability= durability-timeout= cluster-enabled= cluster-nodes= join= bus-port= cluster-secret= cluster-replicas= cluster-announce-ip= cluster-announce-port= cluster-announce-tls-port= cluster-announce-bus-port= cluster-weight= cluster-zone= routing= forward-port= forward-timeout= cluster-witness= h/help
 end
 
 function __fish_larder_needs_command
@@ -92,8 +92,11 @@ complete -c larder -n "__fish_larder_needs_command" -l databases -d 'The number 
 complete -c larder -n "__fish_larder_needs_command" -l dir -d 'The directory for the node\'s files' -r -f -a "(__fish_complete_directories)"
 complete -c larder -n "__fish_larder_needs_command" -l shutdown-timeout -d 'How long a shutdown waits for work in progress' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l rule -d 'Cache rules for key prefixes: PREFIX FIELD VALUE [FIELD VALUE ...], with one rule per line' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l origins -d 'A file that names databases and HTTP servers from which the node loads missing keys' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l save -d 'Save a snapshot when this many seconds have passed and this many changes have happened since the last one' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l dbfilename -d 'The file name of the snapshot in `dir`' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l snapshot-every -d 'How often to write a further snapshot, with the time in its name; 0 means never' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l snapshot-keep -d 'How many snapshots of `snapshot-every` to keep' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l load -d 'A snapshot of Larder, Redis or Valkey to load instead of the one in `dir`' -r -F
 complete -c larder -n "__fish_larder_needs_command" -l salvage -d 'If the snapshot is damaged, load the part before the damage' -r -f -a "yes\t''
 no\t''"
@@ -228,13 +231,23 @@ complete -c larder -n "__fish_larder_needs_command" -l cluster-witness -d 'Hold 
 no\t''"
 complete -c larder -n "__fish_larder_needs_command" -s v -l version -d 'Print the version'
 complete -c larder -n "__fish_larder_needs_command" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c larder -n "__fish_larder_needs_command" -a "demo" -d 'Demonstrate cache rules on a temporary node; takes half a minute'
 complete -c larder -n "__fish_larder_needs_command" -a "config" -d 'Inspect the configuration'
 complete -c larder -n "__fish_larder_needs_command" -a "rdb" -d 'Inspect RDB files'
 complete -c larder -n "__fish_larder_needs_command" -a "cluster" -d 'Inspect or change a cluster through any of its nodes'
 complete -c larder -n "__fish_larder_needs_command" -a "top" -d 'Show which prefixes and keys fill a node or cluster and get its requests'
 complete -c larder -n "__fish_larder_needs_command" -a "health" -d 'Check whether a node has its data and serves clients; exits with 1 if not'
+complete -c larder -n "__fish_larder_needs_command" -a "backup" -d 'Copy all keys, functions and rules of a node or cluster to one file'
+complete -c larder -n "__fish_larder_needs_command" -a "restore" -d 'Load a backup into a running node, or a cluster of any size'
 complete -c larder -n "__fish_larder_needs_command" -a "up" -d 'Run all nodes of a directory as child processes with a common log, and stop them together'
-complete -c larder -n "__fish_larder_needs_command" -a "demo" -d 'Demonstrate cache rules on a temporary node; takes half a minute'
+complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood" -l port -d 'The TCP port to listen on' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood" -f -a "flood" -d '200 clients read one key that expires every second, without a rule and with several'
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from flood" -l port -d 'The TCP port to listen on' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from flood" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from flood" -l json -d 'Print JSON'
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from flood" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand config; and not __fish_seen_subcommand_from explain" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand config; and not __fish_seen_subcommand_from explain" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
 complete -c larder -n "__fish_larder_using_subcommand config; and not __fish_seen_subcommand_from explain" -s h -l help -d 'Print help (see more with \'--help\')'
@@ -259,7 +272,7 @@ complete -c larder -n "__fish_larder_using_subcommand rdb; and __fish_seen_subco
 complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_seen_subcommand_from status slots add drain remove rebalance failover replicas" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_seen_subcommand_from status slots add drain remove rebalance failover replicas" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_seen_subcommand_from status slots add drain remove rebalance failover replicas" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_seen_subcommand_from status slots add drain remove rebalance failover replicas" -f -a "status" -d 'Show the nodes: primaries, replicas, and those that do not respond'
+complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_seen_subcommand_from status slots add drain remove rebalance failover replicas" -f -a "status" -d 'Show the nodes and their states; exits with 1 if some slots are not served'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_seen_subcommand_from status slots add drain remove rebalance failover replicas" -f -a "slots" -d 'Show which node has which slots, and which slots are moving'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_seen_subcommand_from status slots add drain remove rebalance failover replicas" -f -a "add" -d 'Show how to add a node'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_seen_subcommand_from status slots add drain remove rebalance failover replicas" -f -a "drain" -d 'Move all data off a node, and wait until that is done'
@@ -379,14 +392,29 @@ complete -c larder -n "__fish_larder_using_subcommand health" -l port -d 'The TC
 complete -c larder -n "__fish_larder_using_subcommand health" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
 complete -c larder -n "__fish_larder_using_subcommand health" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
 complete -c larder -n "__fish_larder_using_subcommand health" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c larder -n "__fish_larder_using_subcommand backup" -l at -d 'A single node, or any node of a cluster [default: this machine, setting port]' -r
+complete -c larder -n "__fish_larder_using_subcommand backup" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand backup" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand backup" -l key -d 'The private key of --cert' -r -F
+complete -c larder -n "__fish_larder_using_subcommand backup" -l user -d 'The user to log in as' -r
+complete -c larder -n "__fish_larder_using_subcommand backup" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand backup" -l port -d 'The TCP port to listen on' -r -f
+complete -c larder -n "__fish_larder_using_subcommand backup" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand backup" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
+complete -c larder -n "__fish_larder_using_subcommand backup" -l json -d 'Print JSON'
+complete -c larder -n "__fish_larder_using_subcommand backup" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c larder -n "__fish_larder_using_subcommand restore" -l at -d 'A single node, or any node of a cluster [default: this machine, setting port]' -r
+complete -c larder -n "__fish_larder_using_subcommand restore" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand restore" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand restore" -l key -d 'The private key of --cert' -r -F
+complete -c larder -n "__fish_larder_using_subcommand restore" -l user -d 'The user to log in as' -r
+complete -c larder -n "__fish_larder_using_subcommand restore" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand restore" -l port -d 'The TCP port to listen on' -r -f
+complete -c larder -n "__fish_larder_using_subcommand restore" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand restore" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
+complete -c larder -n "__fish_larder_using_subcommand restore" -l json -d 'Print JSON'
+complete -c larder -n "__fish_larder_using_subcommand restore" -l force -d 'Accept nodes that have keys, and replace those that the backup has, too'
+complete -c larder -n "__fish_larder_using_subcommand restore" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand up" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand up" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
 complete -c larder -n "__fish_larder_using_subcommand up" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood" -l port -d 'The TCP port to listen on' -r -f
-complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood" -f -a "flood" -d '200 clients read one key that expires every second, without a rule and with several'
-complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from flood" -l port -d 'The TCP port to listen on' -r -f
-complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from flood" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from flood" -l json -d 'Print JSON'
-complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from flood" -s h -l help -d 'Print help (see more with \'--help\')'

@@ -153,7 +153,7 @@ mod tests {
         let all = [a.clone(), b.clone(), node("c", true, None)];
         let none = why(&all, &details(&["a", "b"]));
         assert!(
-            none.is_permanent && none.text.starts_with("no other node is there"),
+            none.is_permanent && none.text.starts_with("no other node can take"),
             "a witness holds nothing: {none:?}"
         );
         let dead = why(&[node("a", false, None), b.clone()], &details(&["a"]));
