@@ -162,7 +162,7 @@ fn a_list_that_does_not_name_the_node_is_refused() {
 fn a_list_with_a_mistake_is_refused() {
     let _place = side_by_side();
     let mut cluster = Cluster::prepare(1, &[]);
-    for (list, wrong) in [("127.0.0.1:1,7002", "'7002' is not HOST:PORT"), ("h:60000", "'h:60000' is no HOST:PORT")] {
+    for (list, wrong) in [("127.0.0.1:1,7002", "'7002' is not HOST:PORT"), ("h:60000", "'h:60000' is not HOST:PORT")] {
         for name in ["--cluster-nodes", "--join"] {
             cluster.set(0, name, list);
             check_refused(&mut cluster, 0, &[wrong]);
