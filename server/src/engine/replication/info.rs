@@ -89,7 +89,8 @@ pub fn role(cx: &mut Ctx<'_>) {
         cx.reply.int(offset);
         return;
     }
-    let online: Vec<_> = state.replicas.values().filter(|replica| replica.phase == ReplicaPhase::Online).collect();
+    let online: Vec<_> =
+        state.replicas.values().filter(|replica| replica.phase == ReplicaPhase::Online && !replica.is_lost).collect();
     cx.reply.array(3);
     cx.reply.text("master");
     cx.reply.int(state.buffer.end() as i64);
@@ -99,5 +100,21 @@ pub fn role(cx: &mut Ctx<'_>) {
         cx.reply.bulk(replica.info.host.as_bytes());
         cx.reply.bulk_int(replica.info.port.into());
         cx.reply.bulk_int(replica.acked as i64);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::testing::TestClient;
+
+    #[test]
+    fn role_leaves_out_a_replica_whose_connection_is_being_closed() {
+        let (mut primary, _) = TestClient::primary_with_replica(Default::default());
+        primary.node.replication.state.lock().replicas.values_mut().for_each(|it| it.phase = ReplicaPhase::Online);
+        assert!(!primary.run("ROLE").contains("*0"));
+        primary.check("REPLICAOF 127.0.0.1 1", "+OK");
+        primary.check("REPLICAOF NO ONE", "+OK");
+        assert!(primary.run("ROLE").contains("*0"));
     }
 }
