@@ -9,7 +9,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -35,12 +35,15 @@ fn is_connected(node: &mut Node, id: i64) -> bool {
     node.text(&format!("CLIENT LIST ID {id}")) != r#""""#
 }
 
-/// Held by tests that need nearly all descriptors of this process.
-static DESCRIPTORS: Mutex<()> = Mutex::new(());
+/// Lets those tests take turns that measure reply times, keep a core busy, or need nearly all descriptors of this process.
+fn alone() -> MutexGuard<'static, ()> {
+    static ALONE: Mutex<()> = Mutex::new(());
+    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 #[test]
 fn ten_thousand_idle_connections_are_held_at_little_cost() {
-    let _alone = DESCRIPTORS.lock().unwrap_or_else(PoisonError::into_inner);
+    let _alone = alone();
     // Both ends are counted against limits of the same size, in two processes.
     let possible = raise_open_files(10_200).saturating_sub(200).min(10_000) as usize;
     let mut node = Node::start_with(&[("--workers", "2"), ("--maxclients", "10100")]);
@@ -79,7 +82,7 @@ fn idle_cpu_time(node: &Node) -> Option<Duration> {
 
 #[test]
 fn ten_thousand_blocked_connections_cost_nothing_while_idle() {
-    let _alone = DESCRIPTORS.lock().unwrap_or_else(PoisonError::into_inner);
+    let _alone = alone();
     let possible = raise_open_files(10_200).saturating_sub(200).min(10_000) as usize;
     let mut node = Node::start_with(&[("--workers", "2"), ("--maxclients", "10100")]);
     let idle = idle_cpu_time(&node);
@@ -143,6 +146,7 @@ fn fill(node: &mut Node, kind: &str) {
 
 #[test]
 fn a_huge_collection_is_freed_without_a_stall() {
+    let _alone = alone();
     // Limits on the worker's CPU time. Freeing such a collection takes several times as long.
     const WORK_MAX: Duration = Duration::from_millis(20);
     const PING_MAX: Duration = Duration::from_micros(50);
@@ -209,6 +213,7 @@ fn clients_beyond_maxclients_get_an_error_and_the_others_are_served() {
 
 #[test]
 fn a_client_that_never_reads_is_disconnected_and_delays_no_other() {
+    let _alone = alone();
     let mut node = start("1");
     node.check("CONFIG SET client-output-buffer-limit 'normal 2mb 0 0'", "OK");
     node.call_words(&[&b"SET"[..], b"k", &[b'x'; 10_000]]);
@@ -261,6 +266,7 @@ fn a_new_output_limit_applies_to_buffered_replies() {
 
 #[test]
 fn an_endless_request_closes_the_connection() {
+    let _alone = alone();
     let mut node = start("1");
     node.check("CONFIG SET client-query-buffer-limit 2mb", "OK");
     let mut other = node.connect();
@@ -278,6 +284,7 @@ fn an_endless_request_closes_the_connection() {
 
 #[test]
 fn an_endless_transaction_closes_the_connection() {
+    let _alone = alone();
     let mut node = start("1");
     node.check("CONFIG SET client-query-buffer-limit 2mb", "OK");
     let mut endless = node.connect();
@@ -298,6 +305,7 @@ fn an_endless_transaction_closes_the_connection() {
 #[test]
 fn a_huge_pipeline_may_be_written_before_anything_is_read() {
     const GETS: usize = 100_000;
+    let _alone = alone();
     let mut node = start("1");
     let value = "v".repeat(100);
     node.check(&format!("SET k {value}"), "OK");
@@ -316,6 +324,7 @@ fn a_huge_pipeline_may_be_written_before_anything_is_read() {
 
 #[test]
 fn a_batch_of_huge_replies_is_not_made_beyond_the_output_limit() {
+    let _alone = alone();
     let mut node = start("1");
     node.call_words(&[&b"SET"[..], b"k", &vec![b'x'; 8 << 20]]);
     node.check("CONFIG SET client-output-buffer-limit 'normal 16mb 0 0'", "OK");
@@ -362,6 +371,7 @@ fn an_unfinished_bulk_string_is_freed_on_disconnect() {
 
 #[test]
 fn connection_churn_delays_no_other_client() {
+    let _alone = alone();
     let mut node = start("2");
     let address = node.address();
     let mut other = node.connect();
@@ -385,6 +395,7 @@ fn connection_churn_delays_no_other_client() {
 
 #[test]
 fn a_busy_client_can_be_killed_from_another_worker() {
+    let _alone = alone();
     let mut node = start("2");
     let mut victims: Vec<_> = (0..4).map(|_| node.connect()).collect();
     let ids: Vec<_> = victims.iter_mut().map(|client| client.int("CLIENT ID")).collect();
@@ -468,6 +479,7 @@ fn a_monitor_sees_the_commands_of_all_workers() {
 
 #[test]
 fn a_monitor_that_does_not_read_is_disconnected() {
+    let _alone = alone();
     let mut node = start("2");
     node.check("CONFIG SET client-output-buffer-limit 'pubsub 1mb 0 0'", "OK");
     let mut monitor = node.connect();
@@ -490,6 +502,7 @@ fn a_monitor_that_does_not_read_is_disconnected() {
 
 #[test]
 fn whole_databases_change_while_others_write() {
+    let _alone = alone();
     let mut node = start("2");
     let over = AtomicBool::new(false);
     thread::scope(|scope| {
