@@ -2,7 +2,7 @@
 
 mod builder;
 mod clock;
-mod early;
+mod early_refresh;
 mod key;
 mod key_versions;
 mod lease;
@@ -78,11 +78,11 @@ struct CacheInner<V> {
     settings: Settings,
     near: Option<Arc<NearCache<V>>>,
     flights: Arc<SingleFlight<V>>,
-    counts: CacheCounters,
+    counters: CacheCounters,
     /// Cleared when the server reports that it does not know the lease commands.
     has_leases: AtomicBool,
     /// Checks the connections of the near cache. The task ends with the cache.
-    _pulse: Option<Task>,
+    _health_check: Option<Task>,
 }
 
 /// A type that a [`Cache`] can store: it can be sent, read back, and cloned for several callers.
@@ -117,11 +117,11 @@ impl<V: Cacheable> Cache<V> {
         let inner = &self.inner;
         if let Some(found) = key.with_bytes(|key| inner.get_near(key)) {
             if inner.is_due(&found) {
-                inner.refresh(inner.full(&key), Loader::of_one(load));
+                inner.refresh(inner.full_key(&key), Loader::of_one(load));
             }
             return Ok(found.value);
         }
-        let (key, asked_at) = (inner.full(&key), Instant::now());
+        let (key, requested_at) = (inner.full_key(&key), Instant::now());
         if let Ok(Some(found)) = inner.read(&key).await {
             if inner.is_due(&found) {
                 inner.refresh(key, Loader::of_one(load));
@@ -134,7 +134,7 @@ impl<V: Cacheable> Cache<V> {
                 load.take().expect("a caller that leads a load gets its result, so it needs no second round"),
             )
         };
-        inner.load_missing(std::slice::from_ref(&key), asked_at, loader).await.remove(0)
+        inner.load_missing(std::slice::from_ref(&key), requested_at, loader).await.remove(0)
     }
 
     /// Returns the values of many keys, with as few round trips and loader calls as possible.
@@ -167,17 +167,18 @@ impl<V: Cacheable> Cache<V> {
         E: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let inner = &self.inner;
-        let asked_at = Instant::now();
-        let (mut values, mut far) = (HashMap::new(), Vec::new());
+        let requested_at = Instant::now();
+        let (mut values, mut near_misses) = (HashMap::new(), Vec::new());
         for key in keys {
             match key.with_bytes(|key| inner.get_near(key)) {
                 Some(found) => drop(found.value.map(|value| values.insert(key, value))),
-                None => far.push(key),
+                None => near_misses.push(key),
             }
         }
-        let full: Vec<Bytes> = far.iter().map(|key| inner.full(key)).collect();
+        let full_keys: Vec<Bytes> = near_misses.iter().map(|key| inner.full_key(key)).collect();
         let (mut missing, mut names) = (Vec::new(), Vec::new());
-        for ((key, name), found) in far.into_iter().zip(full.iter()).zip(inner.read_many(&full).await) {
+        for ((key, name), found) in near_misses.into_iter().zip(full_keys.iter()).zip(inner.read_many(&full_keys).await)
+        {
             match found {
                 Some(found) => drop(found.value.map(|value| values.insert(key, value))),
                 // The same key may be given twice.
@@ -189,10 +190,10 @@ impl<V: Cacheable> Cache<V> {
             }
         }
         let load = Arc::new(load);
-        let loader = |places: &[usize]| {
-            Loader::of_many(places.iter().map(|place| missing[*place].clone()).collect(), Arc::clone(&load))
+        let loader = |indexes: &[usize]| {
+            Loader::of_many(indexes.iter().map(|index| missing[*index].clone()).collect(), Arc::clone(&load))
         };
-        let outcomes = inner.load_missing(&names, asked_at, loader).await;
+        let outcomes = inner.load_missing(&names, requested_at, loader).await;
         for (key, outcome) in missing.iter().zip(outcomes) {
             outcome?.map(|value| values.insert(key.clone(), value));
         }
@@ -208,7 +209,7 @@ impl<V: Cacheable> Cache<V> {
         if let Some(found) = key.with_bytes(|key| self.inner.get_near(key)) {
             return Ok(found.value);
         }
-        Ok(self.inner.read(&self.inner.full(&key)).await?.and_then(|found| found.value))
+        Ok(self.inner.read(&self.inner.full_key(&key)).await?.and_then(|found| found.value))
     }
 
     /// Stores a value in the cache. A concurrent load of the same key does not overwrite it.
@@ -217,7 +218,7 @@ impl<V: Cacheable> Cache<V> {
     ///
     /// Any [`Error`].
     pub async fn set(&self, key: impl CacheKey, value: impl Into<Loaded<V>>) -> Result<(), Error> {
-        let (key, value) = (self.inner.full(&key), value.into());
+        let (key, value) = (self.inner.full_key(&key), value.into());
         self.inner.put(&key, &value).await
     }
 
@@ -236,7 +237,7 @@ impl<V: Cacheable> Cache<V> {
     /// # }
     /// ```
     pub async fn remove(&self, key: impl CacheKey) -> Result<bool, Error> {
-        let key = self.inner.full(&key);
+        let key = self.inner.full_key(&key);
         let removed = self.inner.update_client().run(cmd("UNLINK").key(&key)).await;
         self.inner.invalidate(&key);
         removed
@@ -286,7 +287,7 @@ impl<V: Cacheable> Cache<V> {
     /// Statistics of the cache in this process.
     pub fn stats(&self) -> CacheStats {
         let (near_entries, near_bytes) = self.inner.near.as_ref().map_or((0, 0), |near| near.size());
-        CacheStats { near_entries, near_bytes, ..self.inner.counts.read() }
+        CacheStats { near_entries, near_bytes, ..self.inner.counters.read() }
     }
 }
 
@@ -296,10 +297,10 @@ impl<V: Cacheable> CacheInner<V> {
         prefix: Box<[u8]>,
         settings: Settings,
         near: Option<Arc<NearCache<V>>>,
-        pulse: Option<Task>,
+        health_check: Option<Task>,
     ) -> Self {
-        let (flights, counts, has_leases) = (Arc::default(), CacheCounters::default(), AtomicBool::new(true));
-        Self { client, prefix, settings, near, flights, counts, has_leases, _pulse: pulse }
+        let (flights, counters, has_leases) = (Arc::default(), CacheCounters::default(), AtomicBool::new(true));
+        Self { client, prefix, settings, near, flights, counters, has_leases, _health_check: health_check }
     }
 
     /// The client for updates. It has the regular timeout, since a failed update has no fallback.
@@ -308,20 +309,20 @@ impl<V: Cacheable> CacheInner<V> {
     }
 
     /// The key with the prefix.
-    fn full(&self, key: &impl CacheKey) -> Bytes {
+    fn full_key(&self, key: &impl CacheKey) -> Bytes {
         key.with_bytes(|key| [&*self.prefix, key].concat().into())
     }
 
     /// Whether to refresh a value that is still fresh.
     fn is_due(&self, found: &CachedValue<V>) -> bool {
-        let cost_us = self.counts.load_us();
-        found.left_ms.is_some_and(|left| early::is_due(left, cost_us, self.settings.early_refresh))
+        let cost_us = self.counters.load_us();
+        found.ttl_ms.is_some_and(|left| early_refresh::is_due(left, cost_us, self.settings.early_refresh))
     }
 
     /// Starts a refresh in the background, unless the key is already being loaded.
     fn refresh(self: &Arc<Self>, key: Bytes, loader: Loader<V>) {
         if let FlightRole::Leader(flight, _) = self.flights.join(&key) {
-            self.counts.refreshes.fetch_add(1, Relaxed);
+            self.counters.refreshes.fetch_add(1, Relaxed);
             self.spawn_load(vec![flight], LoadReason::Refresh, loader);
         }
     }
@@ -331,21 +332,21 @@ impl<V: Cacheable> CacheInner<V> {
     async fn load_missing(
         self: &Arc<Self>,
         keys: &[Bytes],
-        asked_at: Instant,
+        requested_at: Instant,
         mut loader: impl FnMut(&[usize]) -> Loader<V>,
     ) -> Vec<Result<Option<V>, LoadError>> {
         let mut outcomes: Vec<Option<_>> = keys.iter().map(|_| None).collect();
         // A caller may join a load whose key changed after it started. Such callers get no result, and need another
         // round.
         while outcomes.iter().any(Option::is_none) {
-            let (mut flights, mut places, mut waits) = (Vec::new(), Vec::new(), Vec::new());
-            for (place, key) in keys.iter().enumerate().filter(|(place, _)| outcomes[*place].is_none()) {
+            let (mut flights, mut indexes, mut waits) = (Vec::new(), Vec::new(), Vec::new());
+            for (index, key) in keys.iter().enumerate().filter(|(index, _)| outcomes[*index].is_none()) {
                 waits.push((
-                    place,
+                    index,
                     match self.flights.join(key) {
                         FlightRole::Leader(flight, waiter) => {
                             flights.push(flight);
-                            places.push(place);
+                            indexes.push(index);
                             waiter
                         }
                         FlightRole::Follower(waiter) => waiter,
@@ -353,10 +354,10 @@ impl<V: Cacheable> CacheInner<V> {
                 ));
             }
             if !flights.is_empty() {
-                self.spawn_load(flights, LoadReason::Miss, loader(&places));
+                self.spawn_load(flights, LoadReason::Miss, loader(&indexes));
             }
-            for (place, waiter) in waits {
-                outcomes[place] = waiter.outcome(asked_at).await;
+            for (index, waiter) in waits {
+                outcomes[index] = waiter.outcome(requested_at).await;
             }
         }
         outcomes.into_iter().flatten().collect()
@@ -365,7 +366,7 @@ impl<V: Cacheable> CacheInner<V> {
     fn get_near(&self, key: &[u8]) -> Option<CachedValue<V>> {
         let found = self.near.as_ref()?.get(key);
         if found.is_some() {
-            self.counts.near_hits.fetch_add(1, Relaxed);
+            self.counters.near_hits.fetch_add(1, Relaxed);
         }
         found
     }

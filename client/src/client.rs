@@ -3,7 +3,7 @@
 use crate::client_inner::{ClientInner, EncodedRequest};
 use crate::command::{Cmd, cmd};
 use crate::dedicated::Dedicated;
-use crate::error::{Error, Refusal};
+use crate::error::{Error, ErrorReply};
 use crate::from_reply::FromReply;
 use crate::key_events::KeyEvents;
 use crate::keys::Keys;
@@ -68,8 +68,8 @@ impl Client {
     ///
     /// ```no_run
     /// # async fn example(client: larder_client::Client) -> Result<(), larder_client::Error> {
-    /// let quick = client.with_timeout(std::time::Duration::from_millis(50));
-    /// let name: Option<String> = quick.run(larder_client::cmd("GET").key("name")).await?;
+    /// let impatient = client.with_timeout(std::time::Duration::from_millis(50));
+    /// let name: Option<String> = impatient.run(larder_client::cmd("GET").key("name")).await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -214,7 +214,7 @@ pub(crate) fn check_reply(frame: Bytes) -> Result<Bytes, Error> {
         return Ok(frame);
     }
     match decode(frame)? {
-        Reply::Error(text) => Err(Error::Refused(Refusal::new(text))),
+        Reply::Error(text) => Err(Error::Refused(ErrorReply::new(text))),
         other => Err(Error::wrong_reply("an error", &other)),
     }
 }

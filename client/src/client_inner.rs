@@ -5,7 +5,7 @@ use crate::command::{Cmd, cmd};
 use crate::connection_events::ConnectionEventHub;
 use crate::error::Error;
 use crate::io::{self, ConnectionListener, Dialer, RawConnection, Task};
-use crate::node::Node;
+use crate::node::NodeConnections;
 use crate::options::{Address, Options, Reads};
 use crate::pipeline::join_all;
 use crate::reply_verdict::{self, ReplyVerdict};
@@ -19,7 +19,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWrite
 use std::time::{Duration, Instant};
 
 pub(crate) struct ClientInner {
-    map: RwLock<ClusterMap<Arc<Node>>>,
+    map: RwLock<ClusterMap<Arc<NodeConnections>>>,
     pub(crate) dialer: Dialer,
     events: Arc<ConnectionEventHub>,
     /// Selects the next replica in turn.
@@ -63,7 +63,7 @@ impl ClientInner {
         Ok(inner)
     }
 
-    pub(crate) fn map(&self) -> RwLockReadGuard<'_, ClusterMap<Arc<Node>>> {
+    pub(crate) fn map(&self) -> RwLockReadGuard<'_, ClusterMap<Arc<NodeConnections>>> {
         self.map.read().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -74,14 +74,14 @@ impl ClientInner {
     }
 
     /// The node that a command is sent to first.
-    pub(crate) fn node_for(&self, command: &Cmd) -> Arc<Node> {
+    pub(crate) fn node_for(&self, command: &Cmd) -> Arc<NodeConnections> {
         Arc::clone(self.choose(&self.map(), command))
     }
 
     #[inline]
-    fn choose<'a>(&self, map: &'a ClusterMap<Arc<Node>>, command: &Cmd) -> &'a Arc<Node> {
+    fn choose<'a>(&self, map: &'a ClusterMap<Arc<NodeConnections>>, command: &Cmd) -> &'a Arc<NodeConnections> {
         if !map.is_cluster() {
-            return of(map, None);
+            return primary_of(map, None);
         }
         let slot = command.slot();
         let reader = if self.dialer.options.reads != Reads::Primary && command.is_read_only() {
@@ -89,14 +89,18 @@ impl ClientInner {
         } else {
             None
         };
-        reader.unwrap_or_else(|| of(map, slot))
+        reader.unwrap_or_else(|| primary_of(map, slot))
     }
 
     /// The node for a read-only command, if replicas may serve it.
-    fn reader<'a>(&self, map: &'a ClusterMap<Arc<Node>>, slot: Option<Slot>) -> Option<&'a Arc<Node>> {
+    fn reader<'a>(
+        &self,
+        map: &'a ClusterMap<Arc<NodeConnections>>,
+        slot: Option<Slot>,
+    ) -> Option<&'a Arc<NodeConnections>> {
         let replicas = || map.replicas(slot).filter(|node| node.is_up());
         if self.dialer.options.reads == Reads::Nearest {
-            return replicas().chain(map.primary(slot)).min_by_key(|node| node.distance());
+            return replicas().chain(map.primary(slot)).min_by_key(|node| node.round_trip_micros());
         }
         let count = replicas().count().max(1);
         replicas().nth(self.next_replica.fetch_add(1, Relaxed) % count)
@@ -109,37 +113,37 @@ impl ClientInner {
         request: EncodedRequest<'_>,
         mut outcome: Result<Frames, Error>,
     ) -> Result<Frames, Error> {
-        const PAUSE_MIN: Duration = Duration::from_millis(4);
-        const PAUSE_MAX: Duration = Duration::from_millis(250);
+        const BACKOFF_MIN: Duration = Duration::from_millis(4);
+        const BACKOFF_MAX: Duration = Duration::from_millis(250);
         /// The maximum number of redirections without a pause. Nodes that disagree could redirect a request back and
         /// forth.
         const REDIRECTIONS_MAX: u32 = 4;
-        let (mut pause, mut redirections) = (PAUSE_MIN, 0);
+        let (mut backoff, mut redirections) = (BACKOFF_MIN, 0);
         loop {
             let mut verdict = self.classify(&request, &outcome);
             if matches!(verdict, ReplyVerdict::Moved { .. } | ReplyVerdict::Ask { .. }) {
                 redirections += 1;
                 if redirections > REDIRECTIONS_MAX {
-                    verdict = ReplyVerdict::Retry { is_map_doubtful: true };
+                    verdict = ReplyVerdict::Retry { refresh_map: true };
                 }
             }
             let next = match verdict {
                 ReplyVerdict::Deliver => return outcome,
                 ReplyVerdict::Moved { slot, to } => {
-                    self.note_moved(slot, &to);
+                    self.record_moved(slot, &to);
                     self.attempt(&self.node(&to), request).await
                 }
-                ReplyVerdict::Ask { at } => self.ask(&self.node(&at), request).await,
-                ReplyVerdict::Retry { is_map_doubtful } => {
-                    if is_map_doubtful {
+                ReplyVerdict::Ask { at } => self.send_with_asking(&self.node(&at), request).await,
+                ReplyVerdict::Retry { refresh_map } => {
+                    if refresh_map {
                         self.events.refresh_needed.notify_one();
                     }
-                    let until = Instant::now() + io::jittered(pause);
+                    let until = Instant::now() + io::jittered(backoff);
                     if until >= request.deadline {
                         return outcome;
                     }
                     io::sleep_until(until).await;
-                    pause = (pause * 2).min(PAUSE_MAX);
+                    backoff = (backoff * 2).min(BACKOFF_MAX);
                     self.attempt(&self.primary(request.slot), request).await
                 }
             };
@@ -152,7 +156,7 @@ impl ClientInner {
     }
 
     fn classify(&self, request: &EncodedRequest<'_>, outcome: &Result<Frames, Error>) -> ReplyVerdict {
-        let host = || of(&self.map(), request.slot).address().host.clone();
+        let host = || primary_of(&self.map(), request.slot).address().host.clone();
         let classify = |frame: &Bytes| {
             if frame[0] == b'-' { reply_verdict::classify_reply(frame, &host()) } else { ReplyVerdict::Deliver }
         };
@@ -169,12 +173,12 @@ impl ClientInner {
     }
 
     /// Sends a request to a node, once.
-    pub(crate) async fn attempt(&self, node: &Node, request: EncodedRequest<'_>) -> Result<Frames, Error> {
+    pub(crate) async fn attempt(&self, node: &NodeConnections, request: EncodedRequest<'_>) -> Result<Frames, Error> {
         node.queue().call(request.wire, request.replies, request.deadline).await
     }
 
     /// Sends a request with `ASKING` to a node that is still importing the slot.
-    async fn ask(&self, node: &Node, request: EncodedRequest<'_>) -> Result<Frames, Error> {
+    async fn send_with_asking(&self, node: &NodeConnections, request: EncodedRequest<'_>) -> Result<Frames, Error> {
         let wire = [cmd("ASKING").wire(), request.wire].concat();
         let frames = node.queue().call(&wire, request.replies + 1, request.deadline).await?;
         let mut frames = frames.into_vec();
@@ -192,22 +196,22 @@ impl ClientInner {
     }
 
     /// The primary of a slot.
-    pub(crate) fn primary(&self, slot: Option<Slot>) -> Arc<Node> {
-        Arc::clone(of(&self.map(), slot))
+    pub(crate) fn primary(&self, slot: Option<Slot>) -> Arc<NodeConnections> {
+        Arc::clone(primary_of(&self.map(), slot))
     }
 
     /// The node at an address. Adds a new node to the map, so that later requests reuse its connection.
-    pub(crate) fn node(&self, address: &Address) -> Arc<Node> {
+    pub(crate) fn node(&self, address: &Address) -> Arc<NodeConnections> {
         let known = self.map().find(address).map(Arc::clone);
         known.unwrap_or_else(|| Arc::clone(self.map_mut().add(address, |address| self.new_node(address))))
     }
 
-    fn map_mut(&self) -> RwLockWriteGuard<'_, ClusterMap<Arc<Node>>> {
+    fn map_mut(&self) -> RwLockWriteGuard<'_, ClusterMap<Arc<NodeConnections>>> {
         self.map.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn new_node(&self, address: &Address) -> Arc<Node> {
-        Arc::new(Node::new(address.clone(), self.dialer.clone(), listener(&self.events)))
+    fn new_node(&self, address: &Address) -> Arc<NodeConnections> {
+        Arc::new(NodeConnections::new(address.clone(), self.dialer.clone(), listener(&self.events)))
     }
 
     /// Requests a refresh of the cluster map.
@@ -215,12 +219,12 @@ impl ClientInner {
         self.events.refresh_needed.notify_one();
     }
 
-    fn note_moved(&self, slot: Slot, to: &Address) {
-        self.map_mut().note_moved(slot, to, |address| self.new_node(address));
+    fn record_moved(&self, slot: Slot, to: &Address) {
+        self.map_mut().record_moved(slot, to, |address| self.new_node(address));
         self.events.refresh_needed.notify_one();
     }
 
-    fn install(&self, map: ClusterMap<Arc<Node>>) {
+    fn install(&self, map: ClusterMap<Arc<NodeConnections>>) {
         trace::nodes(map.nodes().count());
         let old = std::mem::replace(&mut *self.map_mut(), map);
         // This closes the connections to nodes that have left, after their pending requests finish.
@@ -233,13 +237,13 @@ impl ClientInner {
         if !is_cluster {
             return self.switch_server().await;
         }
-        let mut nodes: Vec<Arc<Node>> = self.map().primaries().map(|(_, node)| Arc::clone(node)).collect();
+        let mut nodes: Vec<Arc<NodeConnections>> = self.map().primaries().map(|(_, node)| Arc::clone(node)).collect();
         nodes.extend(self.map().nodes().map(|(_, node)| Arc::clone(node)));
         // Starts with a different node each time, and tries unreachable nodes last.
         let turn = self.next_replica.fetch_add(1, Relaxed) % nodes.len().max(1);
         nodes.rotate_left(turn);
         nodes.sort_by_key(|node| !node.is_up());
-        for node in nodes.iter().take(NODES_ASKED_MAX) {
+        for node in nodes.iter().take(REFRESH_NODES_MAX) {
             if let Ok(assignments) = fetch_slots(node).await
                 && !assignments.is_empty()
             {
@@ -257,7 +261,7 @@ impl ClientInner {
     async fn switch_server(&self) {
         let (address, is_up) = {
             let map = self.map();
-            let node = of(&map, None);
+            let node = primary_of(&map, None);
             (node.address().clone(), node.is_up())
         };
         if let Some(next) = self.events.take_handover_address().filter(|next| *next != address) {
@@ -275,9 +279,9 @@ impl ClientInner {
 }
 
 /// The number of known nodes to ask for the map before connecting to the configured servers again.
-const NODES_ASKED_MAX: usize = 5;
+const REFRESH_NODES_MAX: usize = 5;
 
-fn of(map: &ClusterMap<Arc<Node>>, slot: Option<Slot>) -> &Arc<Node> {
+fn primary_of(map: &ClusterMap<Arc<NodeConnections>>, slot: Option<Slot>) -> &Arc<NodeConnections> {
     map.primary(slot)
         .expect("the map is never empty: `single` has a node, and a cluster without slots is not installed")
 }
@@ -302,7 +306,10 @@ async fn refresh_on_demand(inner: Weak<ClientInner>, events: Arc<ConnectionEvent
 /// Connects to the first configured server that answers, and discovers its cluster if it belongs to one.
 ///
 /// Uses a replica outside a cluster only if no other server is available.
-async fn connect_any(dialer: &Dialer, events: &Arc<ConnectionEventHub>) -> Result<ClusterMap<Arc<Node>>, Error> {
+async fn connect_any(
+    dialer: &Dialer,
+    events: &Arc<ConnectionEventHub>,
+) -> Result<ClusterMap<Arc<NodeConnections>>, Error> {
     let mut first_error = None;
     let mut replica = None;
     for address in &dialer.options.servers {
@@ -330,8 +337,8 @@ fn single_server(
     events: &Arc<ConnectionEventHub>,
     connection: RawConnection,
     address: &Address,
-) -> ClusterMap<Arc<Node>> {
-    let node = Node::over(connection, address.clone(), dialer.clone(), listener(events));
+) -> ClusterMap<Arc<NodeConnections>> {
+    let node = NodeConnections::with_connection(connection, address.clone(), dialer.clone(), listener(events));
     ClusterMap::single(address.clone(), Arc::new(node))
 }
 
@@ -340,8 +347,9 @@ async fn discover_cluster(
     events: &Arc<ConnectionEventHub>,
     connection: RawConnection,
     address: &Address,
-) -> Result<ClusterMap<Arc<Node>>, Error> {
-    let first = Arc::new(Node::over(connection, address.clone(), dialer.clone(), listener(events)));
+) -> Result<ClusterMap<Arc<NodeConnections>>, Error> {
+    let first =
+        Arc::new(NodeConnections::with_connection(connection, address.clone(), dialer.clone(), listener(events)));
     let assignments = fetch_slots(&first).await?;
     if assignments.is_empty() {
         return Err(Error::Unreachable {
@@ -353,12 +361,12 @@ async fn discover_cluster(
         if other == address {
             Arc::clone(&first)
         } else {
-            Arc::new(Node::new(other.clone(), dialer.clone(), listener(events)))
+            Arc::new(NodeConnections::new(other.clone(), dialer.clone(), listener(events)))
         }
     }))
 }
 
-async fn fetch_slots(node: &Node) -> Result<Vec<SlotAssignment>, Error> {
+async fn fetch_slots(node: &NodeConnections) -> Result<Vec<SlotAssignment>, Error> {
     const TIMEOUT: Duration = Duration::from_secs(1);
     match node.queue().call(cmd("CLUSTER SLOTS").wire(), 1, Instant::now() + TIMEOUT).await? {
         Frames::One(frame) => parse_cluster_slots(decode(frame)?, &node.address().host),

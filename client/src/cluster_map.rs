@@ -49,8 +49,9 @@ impl<N> ClusterMap<N> {
     pub(crate) fn cluster(assignments: &[SlotAssignment], mut node: impl FnMut(&Address) -> N) -> Self {
         let mut map = Self { nodes: Vec::new(), shards: Vec::new(), slots: vec![UNASSIGNED; usize::from(SLOTS)] };
         for assignment in assignments {
-            let places: Vec<usize> = assignment.nodes.iter().map(|address| map.place(address, &mut node)).collect();
-            let Some((&primary, replicas)) = places.split_first() else { continue };
+            let indexes: Vec<usize> =
+                assignment.nodes.iter().map(|address| map.node_index(address, &mut node)).collect();
+            let Some((&primary, replicas)) = indexes.split_first() else { continue };
             let shard = map.shard(ShardNodes { primary, replicas: replicas.to_vec() });
             map.slots[assignment.first.index()..=assignment.last.index()].fill(shard);
         }
@@ -71,10 +72,10 @@ impl<N> ClusterMap<N> {
 
     /// All primaries, each once.
     pub(crate) fn primaries(&self) -> impl Iterator<Item = (&Address, &N)> {
-        let mut places: Vec<usize> = self.shards.iter().map(|shard| shard.primary).collect();
-        places.sort_unstable();
-        places.dedup();
-        places.into_iter().map(|place| (&self.nodes[place].0, &self.nodes[place].1))
+        let mut indexes: Vec<usize> = self.shards.iter().map(|shard| shard.primary).collect();
+        indexes.sort_unstable();
+        indexes.dedup();
+        indexes.into_iter().map(|index| (&self.nodes[index].0, &self.nodes[index].1))
     }
 
     /// The primary of a slot. Without a slot, or for an unassigned one, returns any node, which can redirect the
@@ -82,13 +83,13 @@ impl<N> ClusterMap<N> {
     #[inline]
     pub(crate) fn primary(&self, slot: Option<Slot>) -> Option<&N> {
         let shard = self.shard_of(slot).or(self.shards.first());
-        let place = shard.map_or(0, |shard| shard.primary);
-        self.nodes.get(place).map(|(_, node)| node)
+        let index = shard.map_or(0, |shard| shard.primary);
+        self.nodes.get(index).map(|(_, node)| node)
     }
 
     /// The replicas of a slot's shard.
     pub(crate) fn replicas(&self, slot: Option<Slot>) -> impl Iterator<Item = &N> {
-        self.shard_of(slot).into_iter().flat_map(|shard| &shard.replicas).map(|place| &self.nodes[*place].1)
+        self.shard_of(slot).into_iter().flat_map(|shard| &shard.replicas).map(|index| &self.nodes[*index].1)
     }
 
     fn shard_of(&self, slot: Option<Slot>) -> Option<&ShardNodes> {
@@ -96,24 +97,24 @@ impl<N> ClusterMap<N> {
     }
 
     /// Records the new primary of a slot, until the next refresh of the map.
-    pub(crate) fn note_moved(&mut self, slot: Slot, to: &Address, mut node: impl FnMut(&Address) -> N) {
+    pub(crate) fn record_moved(&mut self, slot: Slot, to: &Address, mut node: impl FnMut(&Address) -> N) {
         if !self.is_cluster() {
             return;
         }
-        let primary = self.place(to, &mut node);
+        let primary = self.node_index(to, &mut node);
         let known = self.shards.iter().position(|shard| shard.primary == primary);
         let shard =
-            known.map_or_else(|| self.shard(ShardNodes { primary, replicas: Vec::new() }), |place| place as u16);
+            known.map_or_else(|| self.shard(ShardNodes { primary, replicas: Vec::new() }), |index| index as u16);
         self.slots[slot.index()] = shard;
     }
 
     /// Adds a node that a redirection named, unless it is known.
     pub(crate) fn add(&mut self, address: &Address, mut node: impl FnMut(&Address) -> N) -> &N {
-        let place = self.place(address, &mut node);
-        &self.nodes[place].1
+        let index = self.node_index(address, &mut node);
+        &self.nodes[index].1
     }
 
-    fn place(&mut self, address: &Address, node: &mut impl FnMut(&Address) -> N) -> usize {
+    fn node_index(&mut self, address: &Address, node: &mut impl FnMut(&Address) -> N) -> usize {
         self.nodes.iter().position(|(known, _)| known == address).unwrap_or_else(|| {
             self.nodes.push((address.clone(), node(address)));
             self.nodes.len() - 1
@@ -121,35 +122,35 @@ impl<N> ClusterMap<N> {
     }
 
     fn shard(&mut self, shard: ShardNodes) -> u16 {
-        let place = self.shards.iter().position(|known| *known == shard).unwrap_or_else(|| {
+        let index = self.shards.iter().position(|known| *known == shard).unwrap_or_else(|| {
             self.shards.push(shard);
             self.shards.len() - 1
         });
         // The number of shards cannot exceed the number of slots, since each shard has at least one.
-        place as u16
+        index as u16
     }
 }
 
-/// Parses the reply of `CLUSTER SLOTS`. `asked` is the host that sent it. It replaces the host of a node that does not
-/// know its own.
-pub(crate) fn parse_cluster_slots(reply: Reply, asked: &str) -> Result<Vec<SlotAssignment>, Error> {
+/// Parses the reply of `CLUSTER SLOTS`. `sender_host`, the host that sent it, stands in for a node that does not know
+/// its own host.
+pub(crate) fn parse_cluster_slots(reply: Reply, sender_host: &str) -> Result<Vec<SlotAssignment>, Error> {
     let rows = Vec::<Vec<Reply>>::from_reply(reply)?;
-    rows.into_iter().map(|row| parse_assignment(row, asked)).collect()
+    rows.into_iter().map(|row| parse_assignment(row, sender_host)).collect()
 }
 
-fn parse_assignment(row: Vec<Reply>, asked: &str) -> Result<SlotAssignment, Error> {
-    let wrong = || Error::WrongReply { expected: "a run of slots and its nodes", found: "something else".to_owned() };
+fn parse_assignment(row: Vec<Reply>, sender_host: &str) -> Result<SlotAssignment, Error> {
+    let invalid = || Error::WrongReply { expected: "a slot range and its nodes", found: "something else".to_owned() };
     let mut row = row.into_iter();
-    let mut slot = || row.next().and_then(|number| Slot::new(u16::from_reply(number).ok()?)).ok_or_else(wrong);
+    let mut slot = || row.next().and_then(|number| Slot::new(u16::from_reply(number).ok()?)).ok_or_else(invalid);
     let (first, last) = (slot()?, slot()?);
     if first > last {
-        return Err(wrong());
+        return Err(invalid());
     }
     let node = |node: Reply| {
         let mut fields = Vec::<Reply>::from_reply(node)?.into_iter();
-        let host = Option::<String>::from_reply(fields.next().ok_or_else(wrong)?)?;
-        let port = u16::from_reply(fields.next().ok_or_else(wrong)?)?;
-        Ok(Address::from_cluster(&host.unwrap_or_default(), port, asked))
+        let host = Option::<String>::from_reply(fields.next().ok_or_else(invalid)?)?;
+        let port = u16::from_reply(fields.next().ok_or_else(invalid)?)?;
+        Ok(Address::from_cluster(&host.unwrap_or_default(), port, sender_host))
     };
     let nodes = row.map(node).collect::<Result<_, Error>>()?;
     Ok(SlotAssignment { first, last, nodes })
@@ -163,7 +164,7 @@ mod tests {
         Address { host: "h".to_owned(), port }
     }
 
-    fn run(first: u16, last: u16, ports: &[u16]) -> SlotAssignment {
+    fn range(first: u16, last: u16, ports: &[u16]) -> SlotAssignment {
         let slot = |number| Slot::new(number).unwrap();
         SlotAssignment {
             first: slot(first),
@@ -173,9 +174,10 @@ mod tests {
     }
 
     fn two_shards() -> ClusterMap<u16> {
-        ClusterMap::cluster(&[run(0, 99, &[1, 2, 3]), run(200, 16383, &[4]), run(100, 199, &[1, 2, 3])], |address| {
-            address.port
-        })
+        ClusterMap::cluster(
+            &[range(0, 99, &[1, 2, 3]), range(200, 16383, &[4]), range(100, 199, &[1, 2, 3])],
+            |address| address.port,
+        )
     }
 
     #[test]
@@ -192,8 +194,8 @@ mod tests {
     #[test]
     fn a_moved_slot_is_found_at_once() {
         let mut map = two_shards();
-        map.note_moved(Slot::new(5).unwrap(), &address(4), |_| panic!("it is known"));
-        map.note_moved(Slot::new(6).unwrap(), &address(9), |address| address.port);
+        map.record_moved(Slot::new(5).unwrap(), &address(4), |_| panic!("it is known"));
+        map.record_moved(Slot::new(6).unwrap(), &address(9), |address| address.port);
         let primary = |slot| map.primary(Slot::new(slot)).copied();
         assert_eq!([4, 5, 6, 7].map(primary), [Some(1), Some(4), Some(9), Some(1)]);
     }
@@ -217,8 +219,8 @@ mod tests {
             (assignments[0].last.number(), nodes),
             (9, vec!["a:1".to_owned(), "asked:2".to_owned(), "asked:3".to_owned()])
         );
-        for wrong in [row(0, 16384, vec![]), row(5, 4, vec![]), Reply::Int(1), row(0, 1, vec![Reply::Int(1)])] {
-            assert!(parse_cluster_slots(Reply::Array(vec![wrong.clone()]), "asked").is_err(), "{wrong:?}");
+        for invalid in [row(0, 16384, vec![]), row(5, 4, vec![]), Reply::Int(1), row(0, 1, vec![Reply::Int(1)])] {
+            assert!(parse_cluster_slots(Reply::Array(vec![invalid.clone()]), "asked").is_err(), "{invalid:?}");
         }
     }
 }

@@ -20,7 +20,7 @@ pub fn cmd(name: &str) -> Cmd {
     const COMMON_BYTES_MAX: usize = 120;
     let mut wire = Vec::with_capacity(COMMON_BYTES_MAX);
     wire.extend_from_slice(b"*0\r\n");
-    let mut command = Cmd { wire, words: 0, key: None, reads: None, fault: None };
+    let mut command = Cmd { wire, words: 0, key: None, reads: None, error: None };
     name.split(' ').for_each(|word| command.push(word.as_bytes()));
     command
 }
@@ -50,7 +50,7 @@ pub struct Cmd {
     /// Set by the caller. Overrides what the name implies.
     reads: Option<bool>,
     /// Why the command cannot be sent.
-    fault: Option<&'static str>,
+    error: Option<&'static str>,
 }
 
 impl Cmd {
@@ -82,7 +82,7 @@ impl Cmd {
     pub fn is_read_only(&self) -> bool {
         self.reads.unwrap_or_else(|| {
             let mut words = self.words();
-            reads::only_reads(words.next().unwrap_or_default(), words.next().unwrap_or_default())
+            reads::is_read_only(words.next().unwrap_or_default(), words.next().unwrap_or_default())
         })
     }
 
@@ -111,7 +111,7 @@ impl Cmd {
     /// Returns an error if the command cannot be encoded.
     #[inline]
     pub(crate) fn check(&self) -> Result<(), Error> {
-        self.fault.map_or(Ok(()), |why| Err(Error::Unsendable(why)))
+        self.error.map_or(Ok(()), |reason| Err(Error::Unsendable(reason)))
     }
 
     /// The number of arguments, including the name.
@@ -125,14 +125,14 @@ impl Cmd {
     }
 
     fn push(&mut self, word: &[u8]) {
-        self.push_head(word.len());
+        self.push_length_prefix(word.len());
         self.wire.extend_from_slice(word);
         self.wire.extend_from_slice(b"\r\n");
         self.count();
     }
 
     /// Writes `$` and a length.
-    fn push_head(&mut self, len: usize) {
+    fn push_length_prefix(&mut self, len: usize) {
         if len < 10 {
             self.wire.extend_from_slice(&[b'$', b'0' + len as u8, b'\r', b'\n']);
         } else {
@@ -193,7 +193,7 @@ impl fmt::Debug for Cmd {
 /// impl ToArgs for Point {
 ///     fn write_args(&self, words: &mut Words<'_>) {
 ///         if self.0.is_nan() || self.1.is_nan() {
-///             return words.refuse("a point is somewhere");
+///             return words.refuse("coordinates must not be NaN");
 ///         }
 ///         words.push(format!("{},{}", self.0, self.1).as_bytes());
 ///     }
@@ -217,8 +217,8 @@ impl Words<'_> {
     }
 
     /// Marks the command as invalid, for values that cannot be encoded. Running it returns [`Error::Unsendable`].
-    pub fn refuse(&mut self, why: &'static str) {
-        self.command.fault = Some(why);
+    pub fn refuse(&mut self, reason: &'static str) {
+        self.command.error = Some(reason);
     }
 
     /// Adds an integer in decimal.
@@ -233,7 +233,7 @@ impl Words<'_> {
     }
 }
 
-/// Of a `u64`.
+/// The maximum number of decimal digits in a `u64`.
 const DIGITS_MAX: usize = 20;
 
 /// Writes a number to the end of `text`, and returns that part.

@@ -19,6 +19,7 @@
 //! connection (see [`Client::dedicated`](crate::Client::dedicated)). [`cmd`](crate::cmd()) creates any command.
 
 mod bitmaps;
+mod blocking;
 mod bloom;
 mod cluster;
 mod connections;
@@ -36,11 +37,11 @@ mod sets;
 mod sorted_sets;
 mod streams;
 mod strings;
-mod waiting;
 
 use crate::command::{Cmd, cmd};
 use crate::to_args::ToArgs;
 pub use bitmaps::BitmapCommands;
+pub use blocking::BlockingCommands;
 pub use bloom::BloomCommands;
 pub use cluster::ClusterCommands;
 pub use connections::ConnectionCommands;
@@ -57,7 +58,10 @@ pub use sets::SetCommands;
 pub use sorted_sets::SortedSetCommands;
 pub use streams::StreamCommands;
 pub use strings::StringCommands;
-pub use waiting::WaitingCommands;
+
+/// Deprecated: use [`BlockingCommands`].
+// rustc ignores `#[deprecated]` on a re-export, and a trait has no other kind of alias.
+pub use blocking::BlockingCommands as WaitingCommands;
 
 /// Generates a trait from rows of: a method, its arguments with their kinds, the type of the reply, and the command.
 /// For a generic reply, the row also has a typical type for the example.
@@ -67,7 +71,7 @@ macro_rules! commands {
     (
         $(#[$about:meta])*
         pub trait $group:ident {
-            $($(#[$doc:meta])* fn $name:ident $(<$value:ident = $usual:ty>)? ($($arg:ident: $kind:ident),*) -> $answer:ty = $command:literal;)*
+            $($(#[$doc:meta])* fn $name:ident $(<$value:ident = $typical:ty>)? ($($arg:ident: $kind:ident),*) -> $reply:ty = $command:literal;)*
         }
     ) => {
         $(#[$about])*
@@ -79,11 +83,11 @@ macro_rules! commands {
                 /// # use larder_client::{commands::*, resp::{Bytes, Reply}};
                 /// # use std::collections::HashMap;
                 /// # async fn example(client: larder_client::Client) -> Result<(), larder_client::Error> {
-                #[doc = concat!("client.", stringify!($name), $("::<", stringify!($usual), ">",)? "(", super::example::all!($($kind $arg),*), ").await?;")]
+                #[doc = concat!("client.", stringify!($name), $("::<", stringify!($typical), ">",)? "(", super::example::all!($($kind $arg),*), ").await?;")]
                 /// # Ok(())
                 /// # }
                 /// ```
-                fn $name $(<$value: $crate::FromReply>)? (&self, $($arg: impl $crate::ToArgs),*) -> super::Request<'_, $answer> {
+                fn $name $(<$value: $crate::FromReply>)? (&self, $($arg: impl $crate::ToArgs),*) -> super::Request<'_, $reply> {
                     super::Request::new(self.as_ref(), $crate::cmd($command)$(.$kind($arg))*)
                 }
             )*

@@ -22,13 +22,14 @@ use std::time::{Duration, Instant};
 /// use larder_client::cmd;
 /// use std::time::Duration;
 ///
-/// let mut own = client.dedicated();
-/// let job: Option<(String, String)> = own.wait(cmd("BLPOP").key("jobs").arg(30), Duration::from_secs(30)).await?;
+/// let mut connection = client.dedicated();
+/// let job: Option<(String, String)> =
+///     connection.wait(cmd("BLPOP").key("jobs").arg(30), Duration::from_secs(30)).await?;
 ///
-/// own.run::<()>(cmd("WATCH").key("stock")).await?;
-/// let left: i64 = own.run(cmd("GET").key("stock")).await?;
+/// connection.run::<()>(cmd("WATCH").key("stock")).await?;
+/// let left: i64 = connection.run(cmd("GET").key("stock")).await?;
 /// // `None`: another client has changed the key.
-/// let sold: Option<(i64,)> = own.transaction().then(cmd("SET").key("stock").arg(left - 1)).run().await?;
+/// let sold: Option<(i64,)> = connection.transaction().then(cmd("SET").key("stock").arg(left - 1)).run().await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -86,12 +87,21 @@ impl Dedicated {
         commands.iter().try_for_each(Cmd::check)?;
         let deadline = Instant::now() + time;
         let is_first = self.connection.is_none();
-        let mut node = self.client.inner.node_for(&commands[0]).address().clone();
+        let node = match commands {
+            [command] => self.client.inner.node_for(command),
+            transaction => self.client.inner.primary(transaction.iter().find_map(Cmd::slot)),
+        };
+        let mut node = node.address().clone();
         loop {
             let frames = self.attempt(&node, commands, deadline).await?;
             // Only a new connection can follow a redirection, since it has no state on the server.
-            match reply_verdict::classify_reply(&frames[0], &node.host) {
-                ReplyVerdict::Moved { to, .. } if is_first && Instant::now() < deadline => {
+            // A transaction in which any command was redirected has not run.
+            let moved_to = frames.iter().find_map(|frame| match reply_verdict::classify_reply(frame, &node.host) {
+                ReplyVerdict::Moved { to, .. } => Some(to),
+                _ => None,
+            });
+            match moved_to {
+                Some(to) if is_first && Instant::now() < deadline => {
                     node = to;
                     self.connection = None;
                 }

@@ -23,7 +23,7 @@ use std::{error, fmt};
 #[non_exhaustive]
 pub enum Error {
     /// The server replied with an error.
-    Refused(Refusal),
+    Refused(ErrorReply),
     /// No reply arrived before the timeout.
     TimedOut {
         /// Whether the server may have executed the request.
@@ -74,7 +74,7 @@ impl Error {
         match self {
             Self::TimedOut { may_have_run } | Self::Closed { may_have_run, .. } => *may_have_run,
             Self::Malformed(_) | Self::TooLarge { .. } | Self::WrongReply { .. } => true,
-            Self::Refused(refusal) => refusal.code() == "NOTDURABLE",
+            Self::Refused(error_reply) => error_reply.code() == "NOTDURABLE",
             Self::Unreachable { .. } | Self::Config(_) | Self::Unsendable(_) => false,
         }
     }
@@ -82,13 +82,16 @@ impl Error {
     /// The code of an error reply, such as `WRONGTYPE`. `None` for all other errors.
     pub fn code(&self) -> Option<&str> {
         match self {
-            Self::Refused(refusal) => Some(refusal.code()),
+            Self::Refused(error_reply) => Some(error_reply.code()),
             _ => None,
         }
     }
 
     pub(crate) fn wrong_length(expected: usize, found: usize) -> Self {
-        Self::WrongReply { expected: "an array of another length", found: format!("one of {found}, not of {expected}") }
+        Self::WrongReply {
+            expected: "an array of a different length",
+            found: format!("{found} elements instead of {expected}"),
+        }
     }
 
     pub(crate) fn wrong_reply(expected: &'static str, found: &Reply) -> Self {
@@ -98,19 +101,20 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ran = |may_have_run: &bool| if *may_have_run { "it may have been executed" } else { "it was not executed" };
+        let outcome =
+            |may_have_run: &bool| if *may_have_run { "it may have been executed" } else { "it was not executed" };
         match self {
-            Self::Refused(refusal) => refusal.fmt(f),
-            Self::TimedOut { may_have_run } => write!(f, "no reply arrived in time; {}", ran(may_have_run)),
+            Self::Refused(error_reply) => error_reply.fmt(f),
+            Self::TimedOut { may_have_run } => write!(f, "no reply arrived in time; {}", outcome(may_have_run)),
             Self::Closed { may_have_run, reason } => {
-                write!(f, "the connection was lost before the reply arrived ({reason}); {}", ran(may_have_run))
+                write!(f, "the connection was lost before the reply arrived ({reason}); {}", outcome(may_have_run))
             }
             Self::Unreachable { address, reason } => write!(f, "cannot connect to {address}: {reason}"),
             Self::Malformed(malformed) => write!(f, "the server's reply is malformed: {malformed}"),
             Self::TooLarge { what, max } => write!(f, "the server's reply has more than {max} {what}"),
             Self::WrongReply { expected, found } => write!(f, "expected {expected}, and the server answered {found}"),
             Self::Config(text) => f.write_str(text),
-            Self::Unsendable(why) => f.write_str(why),
+            Self::Unsendable(reason) => f.write_str(reason),
         }
     }
 }
@@ -118,7 +122,7 @@ impl fmt::Display for Error {
 impl error::Error for Error {
     fn source(&self) -> Option<&(dyn error::Error + 'static)> {
         match self {
-            Self::Refused(refusal) => Some(refusal),
+            Self::Refused(error_reply) => Some(error_reply),
             Self::Malformed(malformed) => Some(malformed),
             _ => None,
         }
@@ -136,9 +140,9 @@ impl From<Malformed> for Error {
 
 /// An error reply of the server: a code, such as `WRONGTYPE`, and a message.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Refusal(Bytes);
+pub struct ErrorReply(Bytes);
 
-impl Refusal {
+impl ErrorReply {
     pub(crate) fn new(text: Bytes) -> Self {
         Self(text)
     }
@@ -155,40 +159,40 @@ impl Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for ErrorReply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&String::from_utf8_lossy(&self.0))
     }
 }
 
-impl fmt::Debug for Refusal {
+impl fmt::Debug for ErrorReply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", String::from_utf8_lossy(&self.0))
     }
 }
 
-impl error::Error for Refusal {}
+impl error::Error for ErrorReply {}
 
 /// Describes a reply for an error message.
 fn describe(reply: &Reply) -> String {
-    const SHOWN_MAX: usize = 40;
-    let shown = |bytes: &[u8]| {
-        let more = if bytes.len() > SHOWN_MAX { "..." } else { "" };
-        format!("\"{}\"{more}", bytes[..bytes.len().min(SHOWN_MAX)].escape_ascii())
+    const QUOTED_BYTES_MAX: usize = 40;
+    let quoted = |bytes: &[u8]| {
+        let more = if bytes.len() > QUOTED_BYTES_MAX { "..." } else { "" };
+        format!("\"{}\"{more}", bytes[..bytes.len().min(QUOTED_BYTES_MAX)].escape_ascii())
     };
     match reply {
-        Reply::Simple(text) => format!("the status {}", shown(text)),
-        Reply::Error(text) => format!("the error {}", shown(text)),
+        Reply::Simple(text) => format!("the status {}", quoted(text)),
+        Reply::Error(text) => format!("the error {}", quoted(text)),
         Reply::Int(number) => format!("the integer {number}"),
-        Reply::Bulk(bytes) => format!("the string {}", shown(bytes)),
+        Reply::Bulk(bytes) => format!("the string {}", quoted(bytes)),
         Reply::Null => "null".to_owned(),
         Reply::Array(items) => format!("an array of {}", items.len()),
         Reply::Map(pairs) => format!("a map of {}", pairs.len()),
         Reply::Set(items) => format!("a set of {}", items.len()),
         Reply::Double(number) => format!("the number {number}"),
-        Reply::Bool(value) => format!("the truth value {value}"),
-        Reply::BigNumber(digits) => format!("the big number {}", shown(digits)),
-        Reply::Verbatim { text, .. } => format!("the text {}", shown(text)),
+        Reply::Bool(value) => format!("the boolean {value}"),
+        Reply::BigNumber(digits) => format!("the big number {}", quoted(digits)),
+        Reply::Verbatim { text, .. } => format!("the text {}", quoted(text)),
         Reply::Push(items) => format!("a push of {}", items.len()),
         Reply::Attributed { reply, .. } => describe(reply),
     }
@@ -201,7 +205,7 @@ mod tests {
     #[test]
     fn an_error_reply_has_a_code() {
         for (text, code) in [("WRONGTYPE Operation", "WRONGTYPE"), ("ERR", "ERR"), ("", "")] {
-            assert_eq!(Refusal::new(text.into()).code(), code);
+            assert_eq!(ErrorReply::new(text.into()).code(), code);
         }
     }
 

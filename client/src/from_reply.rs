@@ -1,6 +1,6 @@
 //! Converting replies: [`FromReply`].
 
-use crate::error::{Error, Refusal};
+use crate::error::{Error, ErrorReply};
 use crate::resp::{Bytes, Reply};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, Hash};
@@ -60,13 +60,13 @@ impl FromReply for Reply {
 
 impl FromReply for () {
     fn from_reply(reply: Reply) -> Result<Self, Error> {
-        plain(reply).map(drop)
+        unwrap_reply(reply).map(drop)
     }
 }
 
 impl FromReply for Bytes {
     fn from_reply(reply: Reply) -> Result<Self, Error> {
-        match plain(reply)? {
+        match unwrap_reply(reply)? {
             Reply::Bulk(bytes) | Reply::Simple(bytes) | Reply::BigNumber(bytes) => Ok(bytes),
             Reply::Verbatim { text, .. } => Ok(text),
             Reply::Int(number) => Ok(number.to_string().into()),
@@ -81,7 +81,7 @@ impl FromReply for String {
         let bytes = Bytes::from_reply(reply)?;
         match str::from_utf8(&bytes) {
             Ok(text) => Ok(text.to_owned()),
-            Err(_) => Err(Error::wrong_reply("a string in UTF-8", &Reply::Bulk(bytes))),
+            Err(_) => Err(Error::wrong_reply("a UTF-8 string", &Reply::Bulk(bytes))),
         }
     }
 }
@@ -112,14 +112,14 @@ integers! {
     i32: "an integer of 32 bits",
     i64: "an integer of 64 bits",
     isize: "an integer",
-    u16: "an integer of 16 bits, not negative",
-    u32: "an integer of 32 bits, not negative",
-    u64: "an integer of 64 bits, not negative",
-    usize: "an integer, not negative",
+    u16: "an unsigned integer of 16 bits",
+    u32: "an unsigned integer of 32 bits",
+    u64: "an unsigned integer of 64 bits",
+    usize: "an unsigned integer",
 }
 
 fn integer<T: TryFrom<i64> + std::str::FromStr>(reply: Reply, expected: &'static str) -> Result<T, Error> {
-    let reply = plain(reply)?;
+    let reply = unwrap_reply(reply)?;
     let number = match &reply {
         Reply::Int(number) => T::try_from(*number).ok(),
         other => other.as_bytes().and_then(|text| str::from_utf8(text).ok()?.parse().ok()),
@@ -129,7 +129,7 @@ fn integer<T: TryFrom<i64> + std::str::FromStr>(reply: Reply, expected: &'static
 
 impl FromReply for f64 {
     fn from_reply(reply: Reply) -> Result<Self, Error> {
-        let reply = plain(reply)?;
+        let reply = unwrap_reply(reply)?;
         let number = match &reply {
             Reply::Double(number) => Some(*number),
             Reply::Int(number) => Some(*number as f64),
@@ -141,19 +141,19 @@ impl FromReply for f64 {
 
 impl FromReply for bool {
     fn from_reply(reply: Reply) -> Result<Self, Error> {
-        match plain(reply)? {
+        match unwrap_reply(reply)? {
             Reply::Bool(value) => Ok(value),
             Reply::Int(number @ (0 | 1)) => Ok(number == 1),
             Reply::Null => Ok(false),
             Reply::Simple(text) if text == "OK" => Ok(true),
-            other => Err(Error::wrong_reply("a truth value, 0, 1, OK or null", &other)),
+            other => Err(Error::wrong_reply("a boolean, 0, 1, OK or null", &other)),
         }
     }
 }
 
 impl<T: FromReply> FromReply for Option<T> {
     fn from_reply(reply: Reply) -> Result<Self, Error> {
-        match plain(reply)? {
+        match unwrap_reply(reply)? {
             Reply::Null => Ok(None),
             other => T::from_reply(other).map(Some),
         }
@@ -177,7 +177,7 @@ impl<T: FromReply, const N: usize> FromReply for [T; N] {
 impl<T: FromReply> FromReply for Result<T, Error> {
     fn from_reply(reply: Reply) -> Result<Self, Error> {
         match reply {
-            Reply::Error(text) => Ok(Err(Error::Refused(Refusal::new(text)))),
+            Reply::Error(text) => Ok(Err(Error::Refused(ErrorReply::new(text)))),
             other => T::from_reply(other).map(Ok),
         }
     }
@@ -251,16 +251,16 @@ tuples! {
 }
 
 /// Strips attributes, and returns an error for an error reply.
-fn plain(reply: Reply) -> Result<Reply, Error> {
+fn unwrap_reply(reply: Reply) -> Result<Reply, Error> {
     match reply {
-        Reply::Error(text) => Err(Error::Refused(Refusal::new(text))),
-        Reply::Attributed { reply, .. } => plain(*reply),
+        Reply::Error(text) => Err(Error::Refused(ErrorReply::new(text))),
+        Reply::Attributed { reply, .. } => unwrap_reply(*reply),
         other => Ok(other),
     }
 }
 
 fn items(expected: &'static str, reply: Reply) -> Result<Vec<Reply>, Error> {
-    match plain(reply)? {
+    match unwrap_reply(reply)? {
         Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => Ok(items),
         other => Err(Error::wrong_reply(expected, &other)),
     }
@@ -268,7 +268,7 @@ fn items(expected: &'static str, reply: Reply) -> Result<Vec<Reply>, Error> {
 
 fn pairs(reply: Reply) -> Result<Vec<(Reply, Reply)>, Error> {
     const EXPECTED: &str = "a map";
-    let items = match plain(reply)? {
+    let items = match unwrap_reply(reply)? {
         Reply::Map(pairs) => return Ok(pairs),
         other => items(EXPECTED, other)?,
     };
@@ -296,31 +296,31 @@ mod tests {
         Reply::Bulk(text.into())
     }
 
-    fn wrong(expected: &'static str, found: &str) -> Error {
+    fn mismatch(expected: &'static str, found: &str) -> Error {
         Error::WrongReply { expected, found: found.to_owned() }
     }
 
     #[test]
-    fn numbers_have_to_fit() {
+    fn numbers_must_fit_their_type() {
         assert_eq!(u16::from_reply(Reply::Int(65535)), Ok(65535));
         assert_eq!(u64::from_reply(bulk("18446744073709551615")), Ok(u64::MAX));
         assert_eq!(f64::from_reply(bulk("1.5")), Ok(1.5));
-        assert_eq!(i8::from_reply(Reply::Int(128)), Err(wrong("an integer of 8 bits", "the integer 128")));
-        assert_eq!(i64::from_reply(bulk("x")), Err(wrong("an integer of 64 bits", "the string \"x\"")));
+        assert_eq!(i8::from_reply(Reply::Int(128)), Err(mismatch("an integer of 8 bits", "the integer 128")));
+        assert_eq!(i64::from_reply(bulk("x")), Err(mismatch("an integer of 64 bits", "the string \"x\"")));
     }
 
     #[test]
     fn null_is_none_and_nothing_else() {
         assert_eq!(Option::<String>::from_reply(Reply::Null), Ok(None));
         assert_eq!(Option::from_reply(bulk("a")), Ok(Some("a".to_owned())));
-        assert_eq!(String::from_reply(Reply::Null), Err(wrong("a string", "null")));
+        assert_eq!(String::from_reply(Reply::Null), Err(mismatch("a string", "null")));
     }
 
     #[test]
     fn strings_are_bytes_and_arrays_are_vectors() {
         assert_eq!(Vec::<u8>::from_reply(bulk("ab")), Ok(b"ab".to_vec()));
         assert_eq!(Vec::<i64>::from_reply(Reply::Array(vec![Reply::Int(1), bulk("2")])), Ok(vec![1, 2]));
-        assert_eq!(Vec::<i64>::from_reply(bulk("12")), Err(wrong("an array", "the string \"12\"")));
+        assert_eq!(Vec::<i64>::from_reply(bulk("12")), Err(mismatch("an array", "the string \"12\"")));
     }
 
     #[test]
@@ -338,13 +338,13 @@ mod tests {
             assert_eq!(Vec::<(String, i64)>::from_reply(reply), Ok(vec![("a".to_owned(), 1), ("b".to_owned(), 2)]));
         }
         let odd = Reply::Array(vec![bulk("a")]);
-        assert_eq!(BTreeMap::<String, i64>::from_reply(odd), Err(wrong("a map", "an array of 1")));
+        assert_eq!(BTreeMap::<String, i64>::from_reply(odd), Err(mismatch("a map", "an array of 1")));
     }
 
     #[test]
     fn nested_errors_are_returned_to_result_types() {
-        let refusal = || Reply::Error("WRONGTYPE x".into());
-        let replies = || Reply::Array(vec![Reply::Int(1), refusal()]);
+        let error_reply = || Reply::Error("WRONGTYPE x".into());
+        let replies = || Reply::Array(vec![Reply::Int(1), error_reply()]);
         assert_eq!(<(i64, i64)>::from_reply(replies()).unwrap_err().code(), Some("WRONGTYPE"));
         let (first, second) = <(i64, Result<i64, Error>)>::from_reply(replies()).unwrap();
         assert_eq!((first, second.unwrap_err().code()), (1, Some("WRONGTYPE")));

@@ -4,7 +4,7 @@
 //! RESP2.
 
 use crate::command::{Cmd, cmd};
-use crate::error::{Error, Refusal};
+use crate::error::{Error, ErrorReply};
 use crate::from_reply::FromReply;
 use crate::options::{Options, Reads};
 use crate::resp::Reply;
@@ -72,16 +72,18 @@ pub(crate) fn check_replies(steps: &[HandshakeCommand], replies: Vec<Reply>) -> 
     for (step, reply) in steps.iter().zip(replies) {
         match (step.kind, reply) {
             (HandshakeCommandKind::Hello, Reply::Error(text)) => {
-                let refusal = Refusal::new(text);
+                let error_reply = ErrorReply::new(text);
                 // These errors would occur in RESP2 as well.
-                let knows_it =
-                    matches!(refusal.code(), "WRONGPASS" | "NOAUTH" | "NOPERM" | "LOADING" | "MASTERDOWN" | "DENIED");
-                return if knows_it { Err(Error::Refused(refusal)) } else { Ok(None) };
+                let supports_hello = matches!(
+                    error_reply.code(),
+                    "WRONGPASS" | "NOAUTH" | "NOPERM" | "LOADING" | "MASTERDOWN" | "DENIED"
+                );
+                return if supports_hello { Err(Error::Refused(error_reply)) } else { Ok(None) };
             }
             (HandshakeCommandKind::Hello, reply) => {
                 server.is_replica = role(reply).is_some_and(|role| role != "master")
             }
-            (HandshakeCommandKind::Required, Reply::Error(text)) => return Err(Error::Refused(Refusal::new(text))),
+            (HandshakeCommandKind::Required, Reply::Error(text)) => return Err(Error::Refused(ErrorReply::new(text))),
             (HandshakeCommandKind::Cluster, reply) => server.is_cluster = !reply.is_error(),
             (HandshakeCommandKind::Optional | HandshakeCommandKind::Required, _) => {}
         }

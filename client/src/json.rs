@@ -31,8 +31,9 @@ impl<T: Serialize> ToArgs for Json<T> {
     fn write_args(&self, words: &mut Words<'_>) {
         match serde_json::to_vec(&self.0) {
             Ok(text) => words.push(&text),
-            Err(_) => words
-                .refuse("the value cannot be represented in JSON: keys of maps have to be strings, numbers or units"),
+            Err(_) => {
+                words.refuse("the value cannot be represented in JSON: map keys must be strings, numbers or units")
+            }
         }
     }
 }

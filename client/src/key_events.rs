@@ -72,7 +72,7 @@ impl KeyEvents {
     ///
     /// # Cancel safety
     ///
-    /// No event or key is lost if the future is dropped.
+    /// No event is lost if the future is dropped.
     pub async fn next(&mut self) -> KeyEvent {
         loop {
             if self.checked_at.is_none_or(|checked_at| checked_at.elapsed() >= CHECK_INTERVAL) {
@@ -82,7 +82,7 @@ impl KeyEvents {
             match io::with_deadline(next_check, self.receiver.recv()).await.flatten() {
                 Some(Event::Gap) => return KeyEvent::Gap,
                 Some(Event::Message { channel, payload, .. }) => {
-                    if let Some(event) = read(&channel, payload) {
+                    if let Some(event) = parse_event(&channel, payload) {
                         return event;
                     }
                 }
@@ -111,7 +111,7 @@ async fn listen(mut subscription: Subscription, sender: mpsc::Sender<Event>) {
 }
 
 /// Parses a channel name of the form `__keyevent@DATABASE__:EVENT`.
-fn read(channel: &[u8], key: Bytes) -> Option<KeyEvent> {
+fn parse_event(channel: &[u8], key: Bytes) -> Option<KeyEvent> {
     let channel = str::from_utf8(channel).ok()?.strip_prefix("__keyevent@")?;
     let (database, event) = channel.split_once("__:")?;
     Some(KeyEvent::Happened { event: event.to_owned(), key, database: database.parse().ok()? })
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn channel_names_contain_database_and_event() {
         let event = KeyEvent::Happened { event: "expired".to_owned(), key: "a".into(), database: 12 };
-        assert_eq!(read(b"__keyevent@12__:expired", "a".into()), Some(event));
-        assert_eq!(read(b"news", "a".into()), None);
+        assert_eq!(parse_event(b"__keyevent@12__:expired", "a".into()), Some(event));
+        assert_eq!(parse_event(b"news", "a".into()), None);
     }
 }

@@ -61,7 +61,7 @@ impl Keys {
     ///
     /// # Cancel safety
     ///
-    /// No event or key is lost if the future is dropped.
+    /// No key is lost if the future is dropped.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         loop {
             if let Some(key) = self.found.next() {
@@ -71,7 +71,7 @@ impl Keys {
                 self.client.inner.map().primaries().map(|(address, _)| address.clone()).collect()
             });
             let Some(node) = nodes.last().cloned() else { return Ok(None) };
-            let (cursor, found) = self.ask(&node).await?;
+            let (cursor, found) = self.scan(&node).await?;
             if cursor == START {
                 self.nodes.as_mut().map(Vec::pop);
             }
@@ -80,15 +80,15 @@ impl Keys {
         }
     }
 
-    async fn ask(&self, node: &Address) -> Result<(String, Vec<Bytes>), Error> {
-        const KEYS_AT_A_TIME: u32 = 500;
+    async fn scan(&self, node: &Address) -> Result<(String, Vec<Bytes>), Error> {
+        const SCAN_COUNT: u32 = 500;
         let options =
             (self.pattern.as_ref().map(|pattern| ("MATCH", pattern)), self.kind.as_ref().map(|kind| ("TYPE", kind)));
-        let scan = cmd("SCAN").arg(&self.cursor).arg(("COUNT", KEYS_AT_A_TIME)).arg(options);
+        let scan = cmd("SCAN").arg(&self.cursor).arg(("COUNT", SCAN_COUNT)).arg(options);
         let request = EncodedRequest::of(&scan, Instant::now() + self.client.timeout);
         match self.client.inner.attempt(&self.client.inner.node(node), request).await? {
             Frames::One(frame) => FromReply::from_reply(decode(check_reply(frame)?)?),
-            Frames::Many(_) => Err(Error::Unsendable("one command has one answer")),
+            Frames::Many(_) => Err(Error::Unsendable("expected one reply to one command")),
         }
     }
 }

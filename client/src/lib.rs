@@ -83,7 +83,7 @@ pub use {
     client::Client,
     command::{Cmd, Words, cmd},
     dedicated::Dedicated,
-    error::{Error, Refusal},
+    error::{Error, ErrorReply},
     from_reply::FromReply,
     key_events::{KeyEvent, KeyEvents},
     keys::Keys,
@@ -96,7 +96,12 @@ pub use {
     transaction::Transaction,
 };
 
+/// The former name of [`ErrorReply`].
+#[cfg(feature = "async")]
+#[deprecated(note = "renamed to `ErrorReply`")]
+pub type Refusal = ErrorReply;
+
 /// Runs the examples in the user documentation.
 #[cfg(all(doctest, feature = "async"))]
 #[doc = include_str!("../../docs/client.md")]
-struct Page;
+struct UserGuide;

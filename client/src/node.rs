@@ -6,31 +6,31 @@ use crate::request_queue::RequestQueue;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-/// With several connections, each thread has its own as far as possible
+/// The connections to one server. If there are several, each thread has its own as far as possible
 /// ([`ThreadConnections`](crate::thread_connections::ThreadConnections)). A connection opens when its thread first
 /// needs it, since many clients never use the replicas.
-pub(crate) struct Node {
+pub(crate) struct NodeConnections {
     address: Address,
     connections: Box<[OnceLock<ManagedConnection>]>,
     dialer: Dialer,
     listener: Arc<dyn ConnectionListener>,
 }
 
-impl Node {
+impl NodeConnections {
     pub(crate) fn new(address: Address, dialer: Dialer, listener: Arc<dyn ConnectionListener>) -> Self {
-        let links = (0..dialer.threads.count()).map(|_| OnceLock::new()).collect();
-        Self { address, connections: links, dialer, listener }
+        let connections = (0..dialer.threads.count()).map(|_| OnceLock::new()).collect();
+        Self { address, connections, dialer, listener }
     }
 
-    /// A server that already has a connection.
-    pub(crate) fn over(
+    /// Starts with an open connection.
+    pub(crate) fn with_connection(
         connection: RawConnection,
         address: Address,
         dialer: Dialer,
         listener: Arc<dyn ConnectionListener>,
     ) -> Self {
         let node = Self::new(address, dialer, listener);
-        node.start(node.own(), Some(connection));
+        node.start(node.thread_slot(), Some(connection));
         node
     }
 
@@ -42,27 +42,27 @@ impl Node {
     /// be slow, or may reject further connections.
     #[inline]
     pub(crate) fn queue(&self) -> &Arc<RequestQueue> {
-        let link = self.connection();
-        if link.is_connected() {
-            return &link.queue;
+        let connection = self.connection();
+        if connection.is_connected() {
+            return &connection.queue;
         }
-        &self.started().find(|link| link.is_connected()).unwrap_or(link).queue
+        &self.started().find(|connection| connection.is_connected()).unwrap_or(connection).queue
     }
 
     /// The request queues of all connections that were opened.
     pub(crate) fn queues(&self) -> impl Iterator<Item = &Arc<RequestQueue>> {
-        self.started().map(|link| &link.queue)
+        self.started().map(|connection| &connection.queue)
     }
 
     /// Whether the last connection attempt succeeded, or none was made.
     pub(crate) fn is_up(&self) -> bool {
-        let mut links = self.started().peekable();
-        links.peek().is_none() || links.any(ManagedConnection::is_up)
+        let mut connections = self.started().peekable();
+        connections.peek().is_none() || connections.any(ManagedConnection::is_up)
     }
 
     /// The round-trip time in microseconds, or the maximum while it is unknown. Calling this opens a connection, which
     /// measures it.
-    pub(crate) fn distance(&self) -> u64 {
+    pub(crate) fn round_trip_micros(&self) -> u64 {
         self.connection();
         self.started().map(ManagedConnection::round_trip).min().unwrap_or(u64::MAX)
     }
@@ -74,12 +74,12 @@ impl Node {
     /// The connection of this thread.
     #[inline]
     fn connection(&self) -> &ManagedConnection {
-        let own = self.own();
-        own.get().unwrap_or_else(|| self.start(own, None))
+        let thread_slot = self.thread_slot();
+        thread_slot.get().unwrap_or_else(|| self.start(thread_slot, None))
     }
 
     #[inline]
-    fn own(&self) -> &OnceLock<ManagedConnection> {
+    fn thread_slot(&self) -> &OnceLock<ManagedConnection> {
         &self.connections[self.dialer.threads.current()]
     }
 
@@ -95,7 +95,7 @@ impl Node {
     }
 }
 
-impl fmt::Debug for Node {
+impl fmt::Debug for NodeConnections {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Node({})", self.address)
     }

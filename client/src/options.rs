@@ -172,7 +172,7 @@ impl Options {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`], which names the mistake and the valid values.
+    /// [`Error::Config`], which describes the problem and lists the valid values.
     pub fn parse(url: &str) -> Result<Self, Error> {
         url::parse(url)
     }
@@ -213,8 +213,8 @@ impl Options {
         self
     }
 
-    /// Uses TLS, and shows a certificate to servers that ask for one. Both files are PEM, and the key is not encrypted.
-    /// They are read once, when the client is created.
+    /// Uses TLS, and presents a client certificate to servers that request one. Both files are PEM, and the key is
+    /// not encrypted. They are read once, when the client is created.
     ///
     /// ```
     /// let options = larder_client::Options::new("cache", 6379).tls(Some("ca.crt")).certificate("app.crt", "app.key");
@@ -337,17 +337,17 @@ pub struct Address {
 }
 
 impl Address {
-    /// Parses `host:port` from a redirection. `asked` is the host that sent it.
-    pub(crate) fn parse(text: &str, asked: &str) -> Option<Self> {
+    /// Parses `host:port` from a redirection. `sender_host` is the host that sent it.
+    pub(crate) fn parse(text: &str, sender_host: &str) -> Option<Self> {
         let (host, port) = text.rsplit_once(':')?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        Some(Self::from_cluster(host, port.parse().ok()?, asked))
+        Some(Self::from_cluster(host, port.parse().ok()?, sender_host))
     }
 
     /// The address of a node as a cluster reports it. A node that does not know its own host reports an empty one or
-    /// `?`, which stands for the host that was `asked`.
-    pub(crate) fn from_cluster(host: &str, port: u16, asked: &str) -> Self {
-        let host = if matches!(host, "" | "?") { asked } else { host };
+    /// `?`, which stands for `sender_host`.
+    pub(crate) fn from_cluster(host: &str, port: u16, sender_host: &str) -> Self {
+        let host = if matches!(host, "" | "?") { sender_host } else { host };
         Self { host: host.to_owned(), port }
     }
 

@@ -5,7 +5,7 @@ use crate::client_inner::EncodedRequest;
 use crate::command::Cmd;
 use crate::error::Error;
 use crate::from_reply::FromReply;
-use crate::node::Node;
+use crate::node::NodeConnections;
 use crate::request_queue::{Call, Frames};
 use crate::resp::{Bytes, Reply, decode};
 use std::pin::Pin;
@@ -36,7 +36,7 @@ pub struct Pipeline {
 
 /// The commands for one node.
 struct NodeBatch {
-    node: Arc<Node>,
+    node: Arc<NodeConnections>,
     wire: Vec<u8>,
     /// Indexes in the list of commands.
     members: Vec<usize>,
@@ -61,7 +61,7 @@ impl Pipeline {
     /// [`Pipeline::run_each`] return each result.
     pub async fn run<T: FromReply>(self) -> Result<T, Error> {
         let replies = self.run_each().await.into_iter().map(|reply| match reply {
-            Err(Error::Refused(refusal)) => Ok(Reply::Error(Bytes::copy_from_slice(refusal.as_bytes()))),
+            Err(Error::Refused(error_reply)) => Ok(Reply::Error(Bytes::copy_from_slice(error_reply.as_bytes()))),
             other => other,
         });
         T::from_reply(Reply::Array(replies.collect::<Result<_, _>>()?))
@@ -74,24 +74,25 @@ impl Pipeline {
     /// use larder_client::cmd;
     ///
     /// let pipeline = client.pipeline().then(cmd("INCR").key("count")).then(cmd("INCR").key("name"));
-    /// for answer in pipeline.run_each().await {
-    ///     println!("{answer:?}");
+    /// for result in pipeline.run_each().await {
+    ///     println!("{result:?}");
     /// }
     /// # Ok(())
     /// # }
     /// ```
     pub async fn run_each(self) -> Vec<Result<Reply, Error>> {
         let deadline = Instant::now() + self.client.timeout;
-        let refused = |command: &Cmd| command.check().err().map(Err);
-        let mut outcomes: Vec<Option<Result<Frames, Error>>> = self.commands.iter().map(refused).collect();
-        let parts = self.batches();
-        let calls = parts.iter().map(|part| part.node.queue().call(&part.wire, part.members.len() as u32, deadline));
-        for (part, outcome) in parts.iter().zip(join_all(calls.collect()).await) {
+        let check_error = |command: &Cmd| command.check().err().map(Err);
+        let mut outcomes: Vec<Option<Result<Frames, Error>>> = self.commands.iter().map(check_error).collect();
+        let batches = self.batches();
+        let calls =
+            batches.iter().map(|batch| batch.node.queue().call(&batch.wire, batch.members.len() as u32, deadline));
+        for (batch, outcome) in batches.iter().zip(join_all(calls.collect()).await) {
             match outcome {
-                Ok(frames) => part.members.iter().zip(frames.into_vec()).for_each(|(member, frame)| {
+                Ok(frames) => batch.members.iter().zip(frames.into_vec()).for_each(|(member, frame)| {
                     outcomes[*member] = Some(Ok(Frames::One(frame)));
                 }),
-                Err(error) => part.members.iter().for_each(|member| outcomes[*member] = Some(Err(error.clone()))),
+                Err(error) => batch.members.iter().for_each(|member| outcomes[*member] = Some(Err(error.clone()))),
             }
         }
         let mut replies = Vec::with_capacity(self.commands.len());
@@ -102,18 +103,18 @@ impl Pipeline {
     }
 
     fn batches(&self) -> Vec<NodeBatch> {
-        let mut parts: Vec<NodeBatch> = Vec::new();
-        for (place, command) in self.commands.iter().enumerate().filter(|(_, command)| command.check().is_ok()) {
+        let mut batches: Vec<NodeBatch> = Vec::new();
+        for (index, command) in self.commands.iter().enumerate().filter(|(_, command)| command.check().is_ok()) {
             let node = self.client.inner.node_for(command);
-            let known = parts.iter().position(|part| Arc::ptr_eq(&part.node, &node));
-            let part = known.unwrap_or_else(|| {
-                parts.push(NodeBatch { node, wire: Vec::new(), members: Vec::new() });
-                parts.len() - 1
+            let known = batches.iter().position(|batch| Arc::ptr_eq(&batch.node, &node));
+            let batch = known.unwrap_or_else(|| {
+                batches.push(NodeBatch { node, wire: Vec::new(), members: Vec::new() });
+                batches.len() - 1
             });
-            parts[part].wire.extend_from_slice(command.wire());
-            parts[part].members.push(place);
+            batches[batch].wire.extend_from_slice(command.wire());
+            batches[batch].members.push(index);
         }
-        parts
+        batches
     }
 
     /// Follows redirections, and retries if that is safe.

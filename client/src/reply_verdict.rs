@@ -16,33 +16,33 @@ pub(crate) enum ReplyVerdict {
     Ask { at: Address },
     /// The request was not executed. Retry it after a pause.
     Retry {
-        /// Whether another node may be responsible by now.
-        is_map_doubtful: bool,
+        /// Whether to refresh the cluster map, because another node may serve the slot by now.
+        refresh_map: bool,
     },
 }
 
-/// Classifies a reply from the host `asked`.
-pub(crate) fn classify_reply(frame: &Bytes, asked: &str) -> ReplyVerdict {
+/// Classifies a reply from `sender_host`.
+pub(crate) fn classify_reply(frame: &Bytes, sender_host: &str) -> ReplyVerdict {
     match frame.strip_prefix(b"-") {
         None => ReplyVerdict::Deliver,
-        Some(text) => classify_refusal(text, asked),
+        Some(text) => classify_error_reply(text, sender_host),
     }
 }
 
-fn classify_refusal(text: &[u8], asked: &str) -> ReplyVerdict {
+fn classify_error_reply(text: &[u8], sender_host: &str) -> ReplyVerdict {
     let mut words = str::from_utf8(text).unwrap_or_default().split_ascii_whitespace();
     match words.next().unwrap_or_default() {
         code @ ("MOVED" | "ASK") => {
             let slot = words.next().and_then(|slot| Slot::new(slot.parse().ok()?));
-            let address = words.next().and_then(|address| Address::parse(address, asked));
+            let address = words.next().and_then(|address| Address::parse(address, sender_host));
             match (slot, address) {
                 (Some(slot), Some(to)) if code == "MOVED" => ReplyVerdict::Moved { slot, to },
                 (Some(_), Some(at)) => ReplyVerdict::Ask { at },
                 _ => ReplyVerdict::Deliver,
             }
         }
-        "TRYAGAIN" | "LOADING" => ReplyVerdict::Retry { is_map_doubtful: false },
-        "CLUSTERDOWN" | "MASTERDOWN" | "READONLY" => ReplyVerdict::Retry { is_map_doubtful: true },
+        "TRYAGAIN" | "LOADING" => ReplyVerdict::Retry { refresh_map: false },
+        "CLUSTERDOWN" | "MASTERDOWN" | "READONLY" => ReplyVerdict::Retry { refresh_map: true },
         _ => ReplyVerdict::Deliver,
     }
 }
@@ -50,11 +50,11 @@ fn classify_refusal(text: &[u8], asked: &str) -> ReplyVerdict {
 /// Classifies an error. `is_repeatable` means that the request is safe to execute twice.
 pub(crate) fn classify_error(error: &Error, is_repeatable: bool) -> ReplyVerdict {
     match error {
-        Error::Unreachable { .. } => ReplyVerdict::Retry { is_map_doubtful: true },
+        Error::Unreachable { .. } => ReplyVerdict::Retry { refresh_map: true },
         Error::Closed { may_have_run, .. } if is_repeatable || !may_have_run => {
-            ReplyVerdict::Retry { is_map_doubtful: true }
+            ReplyVerdict::Retry { refresh_map: true }
         }
-        Error::Refused(refusal) => classify_refusal(refusal.as_bytes(), ""),
+        Error::Refused(error_reply) => classify_error_reply(error_reply.as_bytes(), ""),
         _ => ReplyVerdict::Deliver,
     }
 }
@@ -89,20 +89,20 @@ mod tests {
 
     #[test]
     fn temporary_errors_are_retried() {
-        assert_eq!(classify("-TRYAGAIN Multiple keys\r\n"), ReplyVerdict::Retry { is_map_doubtful: false });
-        assert_eq!(classify("-CLUSTERDOWN Hash slot not served\r\n"), ReplyVerdict::Retry { is_map_doubtful: true });
-        for answer in ["-ERR MOVED 1 a:1\r\n", "-WRONGTYPE x\r\n", "+MOVED 1 a:1\r\n", "$1\r\n-\r\n"] {
-            assert_eq!(classify(answer), ReplyVerdict::Deliver);
+        assert_eq!(classify("-TRYAGAIN Multiple keys\r\n"), ReplyVerdict::Retry { refresh_map: false });
+        assert_eq!(classify("-CLUSTERDOWN Hash slot not served\r\n"), ReplyVerdict::Retry { refresh_map: true });
+        for reply in ["-ERR MOVED 1 a:1\r\n", "-WRONGTYPE x\r\n", "+MOVED 1 a:1\r\n", "$1\r\n-\r\n"] {
+            assert_eq!(classify(reply), ReplyVerdict::Deliver);
         }
     }
 
     #[test]
     fn requests_that_may_have_run_are_retried_only_if_repeatable() {
-        let again = ReplyVerdict::Retry { is_map_doubtful: true };
+        let retry = ReplyVerdict::Retry { refresh_map: true };
         let closed = |may_have_run| Error::Closed { may_have_run, reason: "x".into() };
         assert_eq!(classify_error(&closed(true), false), ReplyVerdict::Deliver);
-        assert_eq!(classify_error(&closed(true), true), again);
-        assert_eq!(classify_error(&closed(false), false), again);
+        assert_eq!(classify_error(&closed(true), true), retry);
+        assert_eq!(classify_error(&closed(false), false), retry);
         assert_eq!(classify_error(&Error::TimedOut { may_have_run: false }, true), ReplyVerdict::Deliver);
     }
 }

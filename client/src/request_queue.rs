@@ -166,13 +166,13 @@ impl RequestQueue {
     /// Returns `false` if a reply has no request. The connection is then unusable.
     pub(crate) fn deliver(&self, frames: &mut Vec<Bytes>, wakers: &mut Vec<Waker>) -> bool {
         let mut state = self.lock();
-        let is_sound = frames.drain(..).all(|frame| state.deliver(frame, wakers));
+        let all_matched = frames.drain(..).all(|frame| state.deliver(frame, wakers));
         if !state.waiting.is_empty() {
             wakers.extend(state.admit(&self.limits));
         }
         drop(state);
         wakers.drain(..).for_each(Waker::wake);
-        is_sound
+        all_matched
     }
 
     /// Fails the requests whose deadlines have passed. Unsent ones are removed.
@@ -215,7 +215,7 @@ impl RequestQueue {
     }
 
     /// Whether the queue is closed and empty.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         let state = self.lock();
         state.is_closing && state.reply_order.is_empty()
     }
@@ -272,11 +272,11 @@ impl QueueState {
         self.unsent.extend_from_slice(wire);
         self.unsent_requests += 1;
         self.reply_order.push_back(number);
-        self.watch(deadline);
+        self.track_deadline(deadline);
         (number, self.driver.take())
     }
 
-    fn watch(&mut self, deadline: Instant) {
+    fn track_deadline(&mut self, deadline: Instant) {
         if self.next_deadline.is_none_or(|next| deadline < next) {
             self.next_deadline = Some(deadline);
         }
@@ -340,7 +340,7 @@ impl QueueState {
             }
             self.reply_order.push_back(number);
             if !is_late {
-                self.watch(deadline);
+                self.track_deadline(deadline);
             } else if matches!(self.calls[number as usize].stage, CallerState::Waiting(_)) {
                 was_sent = true;
                 self.finish(number, Err(Error::TimedOut { may_have_run: true }), wakers);
@@ -356,7 +356,7 @@ impl QueueState {
             if caller.deadline <= now {
                 wakers.push(caller.waker);
             } else {
-                self.watch(caller.deadline);
+                self.track_deadline(caller.deadline);
                 self.waiting.push_back(caller);
             }
         }
@@ -371,7 +371,7 @@ impl QueueState {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
         self.waiting.push_back(WaitingCaller { ticket, deadline, waker: waker.clone() });
-        self.watch(deadline);
+        self.track_deadline(deadline);
         ticket
     }
 

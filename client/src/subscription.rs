@@ -37,10 +37,10 @@ pub struct Subscription {
     /// `None` while disconnected.
     connection: Option<RawConnection>,
     /// Messages that arrived before the subscription was confirmed.
-    early: VecDeque<Event>,
+    buffered: VecDeque<Event>,
     /// When a `PING` was sent to a silent server.
-    asked_at: Option<Instant>,
-    pause: Duration,
+    ping_sent_at: Option<Instant>,
+    backoff: Duration,
 }
 
 /// An event from a [`Subscription`].
@@ -60,9 +60,9 @@ pub enum Event {
 }
 
 /// After this time without a message, the client sends a `PING`.
-const QUIET_MAX: Duration = Duration::from_secs(10);
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 impl Subscription {
     pub(crate) async fn start(client: &Client, request: Cmd) -> Result<Self, Error> {
@@ -73,29 +73,29 @@ impl Subscription {
 
     /// Creates a subscription that connects on first use, and then reports a gap.
     pub(crate) fn new(client: &Client, request: Cmd, node: Option<Address>) -> Self {
-        let (client, early) = (client.clone(), VecDeque::new());
-        Self { client, request, node, connection: None, early, asked_at: None, pause: PAUSE_MIN }
+        let (client, buffered) = (client.clone(), VecDeque::new());
+        Self { client, request, node, connection: None, buffered, ping_sent_at: None, backoff: BACKOFF_MIN }
     }
 
     /// Waits for the next event.
     ///
     /// # Cancel safety
     ///
-    /// No event or key is lost if the future is dropped.
+    /// No event is lost if the future is dropped.
     pub async fn next(&mut self) -> Event {
         loop {
-            if let Some(event) = self.early.pop_front() {
+            if let Some(event) = self.buffered.pop_front() {
                 return event;
             }
             if self.connection.is_none() {
                 match self.connect().await {
                     Ok(()) => {
-                        self.pause = PAUSE_MIN;
+                        self.backoff = BACKOFF_MIN;
                         return Event::Gap;
                     }
                     Err(_) => {
-                        self.pause = (self.pause * 2).min(PAUSE_MAX);
-                        io::sleep_until(Instant::now() + io::jittered(self.pause)).await;
+                        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+                        io::sleep_until(Instant::now() + io::jittered(self.backoff)).await;
                         continue;
                     }
                 }
@@ -109,21 +109,22 @@ impl Subscription {
     /// Waits for a message, or until the server has been silent for too long.
     async fn listen(&mut self) -> Option<Event> {
         let connection = self.connection.as_mut()?;
-        let deadline = self.asked_at.map_or(Instant::now() + QUIET_MAX, |asked_at| asked_at + self.client.timeout);
+        let deadline =
+            self.ping_sent_at.map_or(Instant::now() + PING_INTERVAL, |ping_sent_at| ping_sent_at + self.client.timeout);
         match io::with_deadline(deadline, connection.next()).await {
             Some(Ok(reply)) => {
-                self.asked_at = None;
+                self.ping_sent_at = None;
                 if kind(&reply) == Some(b"sunsubscribe") {
                     // Another node serves the channel's slot now.
                     self.connection = None;
                 }
                 event(&reply)
             }
-            None if self.asked_at.is_none() => {
+            None if self.ping_sent_at.is_none() => {
                 // If this future is dropped here, the connection is dropped too, and is restored later.
                 let mut connection = self.connection.take()?;
                 if connection.send(cmd("PING").wire()).await.is_ok() {
-                    self.asked_at = Some(Instant::now());
+                    self.ping_sent_at = Some(Instant::now());
                     self.connection = Some(connection);
                 }
                 None
@@ -142,24 +143,24 @@ impl Subscription {
         let (mut connection, _) = self.client.inner.dialer.dial(&node).await?;
         let confirmed = async {
             connection.send(self.request.wire()).await?;
-            let mut lacking = self.request.words().count() - 1;
-            while lacking > 0 {
+            let mut remaining = self.request.words().count() - 1;
+            while remaining > 0 {
                 let reply = connection.next().await?;
                 if let Some(event) = event(&reply) {
-                    self.early.push_back(event);
+                    self.buffered.push_back(event);
                 } else if let Reply::Error(text) = reply {
                     // The cluster map may be outdated.
                     self.client.inner.request_refresh();
                     check_reply([b"-", &*text, b"\r\n"].concat().into())?;
                 } else if is_confirmation(&reply) {
-                    lacking -= 1;
+                    remaining -= 1;
                 }
             }
             Ok(())
         };
         let deadline = Instant::now() + self.client.timeout;
         io::with_deadline(deadline, confirmed).await.unwrap_or(Err(Error::TimedOut { may_have_run: true }))?;
-        (self.connection, self.asked_at) = (Some(connection), None);
+        (self.connection, self.ping_sent_at) = (Some(connection), None);
         Ok(())
     }
 }

@@ -35,13 +35,13 @@ impl ThreadConnections {
     pub(crate) fn current(&self) -> usize {
         let assigned = &self.assigned[thread_number() % THREADS];
         match assigned.load(Relaxed) {
-            0 => self.take(assigned),
+            0 => self.assign(assigned),
             connection => usize::from(connection) - 1,
         }
     }
 
     #[cold]
-    fn take(&self, assigned: &AtomicU16) -> usize {
+    fn assign(&self, assigned: &AtomicU16) -> usize {
         let connection = self.threads_seen.fetch_add(1, Relaxed) % self.count;
         assigned.store(connection as u16 + 1, Relaxed);
         connection
@@ -63,9 +63,12 @@ mod tests {
     #[test]
     fn threads_share_connections_when_all_are_assigned() {
         let connections = ThreadConnections::new(3);
-        let ask = || {
+        let on_new_thread = || {
             std::thread::scope(|scope| scope.spawn(|| [connections.current(), connections.current()]).join().unwrap())
         };
-        assert_eq!([ask(), ask(), ask(), ask()], [[0, 0], [1, 1], [2, 2], [0, 0]]);
+        assert_eq!(
+            [on_new_thread(), on_new_thread(), on_new_thread(), on_new_thread()],
+            [[0, 0], [1, 1], [2, 2], [0, 0]]
+        );
     }
 }

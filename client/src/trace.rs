@@ -2,7 +2,7 @@
 //! connections. All have the level `DEBUG` and the target `larder_client`.
 
 #[cfg(feature = "tracing")]
-mod open {
+mod backend {
     use tracing::{Instrument, Level, debug, debug_span, enabled};
 
     const TARGET: &str = "larder_client";
@@ -21,8 +21,8 @@ mod open {
         work.instrument(debug_span!(target: TARGET, "load", keys))
     }
 
-    pub(crate) fn connection(number: u64, what: &str) {
-        debug!(target: TARGET, connection = number, "{what}");
+    pub(crate) fn connection(number: u64, event: &str) {
+        debug!(target: TARGET, connection = number, "{event}");
     }
 
     pub(crate) fn nodes(count: usize) {
@@ -31,7 +31,7 @@ mod open {
 }
 
 #[cfg(not(feature = "tracing"))]
-mod open {
+mod backend {
     #[inline]
     pub(crate) fn is_on() -> bool {
         false
@@ -51,4 +51,4 @@ mod open {
     pub(crate) fn nodes(_: usize) {}
 }
 
-pub(crate) use open::*;
+pub(crate) use backend::*;

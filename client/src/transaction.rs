@@ -72,11 +72,11 @@ impl<'a> Transaction<'a> {
             TransactionTarget::Dedicated(dedicated) => dedicated.exchange(&self.commands, dedicated.timeout()).await?,
         };
         // The error of the rejected command says more than that of EXEC.
-        let (executed, queued) = frames.split_last().ok_or(Error::Unsendable("a transaction has an answer"))?;
+        let (executed, queued) = frames.split_last().ok_or(Error::Unsendable("expected a reply to the transaction"))?;
         if is_error_reply(executed)
-            && let Some(refusal) = queued.iter().find(|frame| is_error_reply(frame))
+            && let Some(error_reply) = queued.iter().find(|frame| is_error_reply(frame))
         {
-            check_reply(refusal.clone())?;
+            check_reply(error_reply.clone())?;
         }
         T::from_reply(decode(check_reply(executed.clone())?)?)
     }
@@ -98,7 +98,7 @@ fn common_slot(commands: &[Cmd], is_cluster: bool) -> Result<Option<Slot>, Error
     let first = slots.next();
     if is_cluster && slots.any(|slot| Some(slot) != first) {
         return Err(Error::Unsendable(
-            "the keys of a transaction have to be in one slot: give them one hash tag, such as {user:7}",
+            "the keys of a transaction must be in one slot: give them the same hash tag, such as {user:7}",
         ));
     }
     Ok(first)
@@ -111,9 +111,9 @@ mod tests {
     #[test]
     fn only_a_cluster_rejects_keys_of_several_slots() {
         let get = |key: &str| cmd("GET").key(key);
-        let apart = [cmd("MULTI"), get("a"), get("b")];
-        assert!(matches!(common_slot(&apart, true), Err(Error::Unsendable(_))));
-        assert!(common_slot(&apart, false).is_ok());
+        let cross_slot = [cmd("MULTI"), get("a"), get("b")];
+        assert!(matches!(common_slot(&cross_slot, true), Err(Error::Unsendable(_))));
+        assert!(common_slot(&cross_slot, false).is_ok());
         assert_eq!(common_slot(&[get("{a}1"), cmd("TIME"), get("{a}2")], true), Ok(get("a").slot()));
     }
 }

@@ -43,7 +43,7 @@ use std::time::Duration;
 /// # }
 /// ```
 #[derive(Debug)]
-#[must_use = "there is no cache until it is built"]
+#[must_use = "a builder does nothing until `build` is called"]
 pub struct CacheBuilder<V> {
     client: Client,
     prefix: Box<[u8]>,
@@ -176,29 +176,32 @@ impl<V: Cacheable> CacheBuilder<V> {
     /// does not support tracking.
     pub async fn build(self) -> Result<Cache<V>, Error> {
         let Settings { ttl, jitter, early_refresh, .. } = &self.settings;
-        let wrong = match () {
-            () if ttl.as_millis() == 0 => "a TTL is at least a millisecond",
-            () if !(0.0..1.0).contains(jitter) => "the jitter of a TTL is a fraction from 0 to below 1",
-            () if !(early_refresh.is_finite() && *early_refresh >= 0.0) => "the weight of early refreshes is 0 or more",
-            () if self.near_age_max.as_millis() < 50 => "the age of near copies can't be bound to less than 50 ms",
+        let problem = match () {
+            () if ttl.as_millis() == 0 => "the TTL must be at least 1 ms",
+            () if !(0.0..1.0).contains(jitter) => "the TTL jitter must be at least 0 and less than 1",
+            () if !(early_refresh.is_finite() && *early_refresh >= 0.0) => {
+                "the early refresh weight must be finite and at least 0"
+            }
+            () if self.near_age_max.as_millis() < 50 => "the maximum age of near-cache entries must be at least 50 ms",
             () => "",
         };
-        if !wrong.is_empty() {
-            return Err(Error::Config(wrong.to_owned()));
+        if !problem.is_empty() {
+            return Err(Error::Config(problem.to_owned()));
         }
-        let (mut client, mut near, mut pulse) = (self.client, None, None);
+        let (mut client, mut near, mut health_check) = (self.client, None, None);
         if self.near_bytes > 0 {
-            let copies = Arc::new(NearCache::new(&self.prefix, self.near_bytes));
+            let near_cache = Arc::new(NearCache::new(&self.prefix, self.near_bytes));
             let options = client.inner.dialer.options.as_ref().clone().reads(Reads::Primary);
             let broadcast = self.near_broadcast.then_some(("BCAST", "PREFIX", &*self.prefix));
             let tracking = cmd("CLIENT TRACKING").arg("ON").arg(broadcast);
-            let options = options.on_connect(tracking).watch(Arc::clone(&copies) as _);
+            let options = options.on_connect(tracking).watch(Arc::clone(&near_cache) as _);
             client = Client::connect_with(options).await?;
-            pulse =
-                Some(Task::start(Arc::clone(&copies).check_connections(Arc::clone(&client.inner), self.near_age_max)));
-            near = Some(copies);
+            health_check = Some(Task::start(
+                Arc::clone(&near_cache).check_connections(Arc::clone(&client.inner), self.near_age_max),
+            ));
+            near = Some(near_cache);
         }
         let client = client.with_timeout(self.server_timeout);
-        Ok(Cache { inner: Arc::new(CacheInner::new(client, self.prefix, self.settings, near, pulse)) })
+        Ok(Cache { inner: Arc::new(CacheInner::new(client, self.prefix, self.settings, near, health_check)) })
     }
 }

@@ -4,7 +4,7 @@
 //! milliseconds.
 
 /// The maximum lag of [`now_ms`], which is the longest timer tick of the system.
-pub(super) const LATE_MS: u64 = 10;
+pub(super) const LAG_MS_MAX: u64 = 10;
 
 /// A monotonic time in milliseconds.
 #[cfg(target_os = "linux")]

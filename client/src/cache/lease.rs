@@ -17,7 +17,7 @@ pub(super) enum LeaseReply<V> {
     /// Return this stale value. Another process is loading the key, or recently failed to.
     Stale(V),
     /// Load the key. There may be a stale value.
-    Load { right: StorePermission, old: Option<V> },
+    Load { permission: StorePermission, stale_value: Option<V> },
     /// Wait, since another process is loading the key.
     Wait,
 }
@@ -41,25 +41,26 @@ impl<V: Cacheable> CacheInner<V> {
         reason: LoadReason,
         time: Duration,
     ) -> Vec<LeaseReply<V>> {
-        let all = |right| keys.iter().map(|_| LeaseReply::Load { right, old: None }).collect();
+        let all = |permission| keys.iter().map(|_| LeaseReply::Load { permission, stale_value: None }).collect();
         if !self.has_leases.load(Relaxed) {
             return all(StorePermission::Always);
         }
         let requests = keys.iter().map(|key| cache_get(key, reason, time));
-        let answers =
+        let results =
             requests.fold(self.client.pipeline(), |pipeline, request| pipeline.then(request)).run_each().await;
-        if answers.iter().any(|answer| matches!(answer, Err(error) if is_unknown_command(error))) {
+        if results.iter().any(|result| matches!(result, Err(error) if is_unknown_command(error))) {
             self.has_leases.store(false, Relaxed);
             return all(StorePermission::Always);
         }
         let mut leases = Vec::with_capacity(keys.len());
-        for (key, answer) in keys.iter().zip(answers) {
-            let lease = match self.parse_lease(answer) {
+        for (key, result) in keys.iter().zip(results) {
+            let lease = match self.parse_lease(result) {
                 Some(lease) => lease,
                 None => {
                     // The cached value cannot be decoded. It has to be replaced, as if it were about to expire.
-                    let answer = self.client.run(cache_get(key, LoadReason::Refresh, time)).await;
-                    self.parse_lease(answer).unwrap_or(LeaseReply::Load { right: StorePermission::Never, old: None })
+                    let result = self.client.run(cache_get(key, LoadReason::Refresh, time)).await;
+                    self.parse_lease(result)
+                        .unwrap_or(LeaseReply::Load { permission: StorePermission::Never, stale_value: None })
                 }
             };
             leases.push(lease);
@@ -68,17 +69,20 @@ impl<V: Cacheable> CacheInner<V> {
     }
 
     /// Evaluates the reply. Returns `None` if the cached value cannot be decoded.
-    fn parse_lease(&self, answer: Result<Reply, Error>) -> Option<LeaseReply<V>> {
-        let nobody = LeaseReply::Load { right: StorePermission::Never, old: None };
-        let Ok(reply) = answer.and_then(CacheGetReply::from_reply) else { return Some(nobody) };
+    fn parse_lease(&self, result: Result<Reply, Error>) -> Option<LeaseReply<V>> {
+        let load_without_lease = LeaseReply::Load { permission: StorePermission::Never, stale_value: None };
+        let Ok(reply) = result.and_then(CacheGetReply::from_reply) else { return Some(load_without_lease) };
         let value = reply.value.map(|bytes| self.decode(bytes));
         Some(match &*reply.status {
             "hit" => LeaseReply::Found(value??),
             "negative" => LeaseReply::Found(None),
-            "stale" => value.flatten().flatten().map_or(nobody, LeaseReply::Stale),
-            "lease" => LeaseReply::Load { right: StorePermission::Lease(reply.token), old: value.flatten().flatten() },
+            "stale" => value.flatten().flatten().map_or(load_without_lease, LeaseReply::Stale),
+            "lease" => LeaseReply::Load {
+                permission: StorePermission::Lease(reply.token),
+                stale_value: value.flatten().flatten(),
+            },
             "wait" => LeaseReply::Wait,
-            _ => nobody,
+            _ => load_without_lease,
         })
     }
 }
@@ -92,7 +96,7 @@ fn cache_get(key: &Bytes, reason: LoadReason, time: Duration) -> Cmd {
 }
 
 pub(super) fn is_unknown_command(error: &Error) -> bool {
-    matches!(error, Error::Refused(refusal) if refusal.as_bytes().starts_with(b"ERR unknown command"))
+    matches!(error, Error::Refused(error_reply) if error_reply.as_bytes().starts_with(b"ERR unknown command"))
 }
 
 struct CacheGetReply {

@@ -56,8 +56,8 @@ impl<V: Cacheable> Loader<V> {
         F: Future<Output = Result<I, E>> + Send + 'static,
         E: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        Self(Box::new(move |places| {
-            let wanted: Vec<K> = places.into_iter().map(|place| keys[place].clone()).collect();
+        Self(Box::new(move |indexes| {
+            let wanted: Vec<K> = indexes.into_iter().map(|index| keys[index].clone()).collect();
             let load = Arc::clone(&load);
             Box::pin(async move {
                 let loaded = load(wanted.clone()).await.map_err(failed)?;
@@ -75,9 +75,9 @@ fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> LoadErr
 
 /// A key that this process loads, with its index in the loader's list.
 struct GrantedLoad<V> {
-    place: usize,
+    index: usize,
     flight: Flight<V>,
-    right: StorePermission,
+    permission: StorePermission,
 }
 
 impl<V: Cacheable> CacheInner<V> {
@@ -89,84 +89,84 @@ impl<V: Cacheable> CacheInner<V> {
 
     async fn run_load(self: Arc<Self>, flights: Vec<Flight<V>>, reason: LoadReason, mut loader: Loader<V>) {
         /// How often to check keys that another process is loading.
-        const PAUSE_MIN: Duration = Duration::from_millis(2);
-        const PAUSE_MAX: Duration = Duration::from_millis(50);
+        const BACKOFF_MIN: Duration = Duration::from_millis(2);
+        const BACKOFF_MAX: Duration = Duration::from_millis(50);
         let deadline = Instant::now() + self.settings.timeout;
-        let (mut waiting, mut pause) = (flights.into_iter().enumerate().collect::<Vec<_>>(), PAUSE_MIN);
+        let (mut waiting, mut backoff) = (flights.into_iter().enumerate().collect::<Vec<_>>(), BACKOFF_MIN);
         loop {
             let keys: Vec<&Bytes> = waiting.iter().map(|(_, flight)| flight.key()).collect();
             let leases = self.request_leases(&keys, reason, deadline.saturating_duration_since(Instant::now())).await;
-            let (mut sent, mut left) = (Vec::new(), Vec::new());
-            for ((place, flight), lease) in waiting.into_iter().zip(leases) {
+            let (mut grants, mut still_waiting) = (Vec::new(), Vec::new());
+            for ((index, flight), lease) in waiting.into_iter().zip(leases) {
                 match lease {
                     LeaseReply::Found(value) => flight.finish(Ok(value)),
                     LeaseReply::Stale(value) => {
-                        self.counts.stale.fetch_add(1, Relaxed);
+                        self.counters.stale.fetch_add(1, Relaxed);
                         flight.finish(Ok(Some(value)));
                     }
-                    LeaseReply::Wait => left.push((place, flight)),
-                    LeaseReply::Load { right, old } => {
-                        if let Some(old) = old {
-                            self.counts.stale.fetch_add(u64::from(reason == LoadReason::Miss), Relaxed);
-                            flight.publish_stale(old);
+                    LeaseReply::Wait => still_waiting.push((index, flight)),
+                    LeaseReply::Load { permission, stale_value } => {
+                        if let Some(stale_value) = stale_value {
+                            self.counters.stale.fetch_add(u64::from(reason == LoadReason::Miss), Relaxed);
+                            flight.publish_stale(stale_value);
                         }
-                        sent.push(GrantedLoad { place, flight, right });
+                        grants.push(GrantedLoad { index, flight, permission });
                     }
                 }
             }
-            if !sent.is_empty() {
-                self.load(sent, &mut loader, deadline).await;
+            if !grants.is_empty() {
+                self.load(grants, &mut loader, deadline).await;
             }
-            let next = Instant::now() + io::jittered(pause);
-            if left.is_empty() || next >= deadline {
-                return left.into_iter().for_each(|(_, flight)| flight.finish(Err(LoadError::TimedOut)));
+            let next = Instant::now() + io::jittered(backoff);
+            if still_waiting.is_empty() || next >= deadline {
+                return still_waiting.into_iter().for_each(|(_, flight)| flight.finish(Err(LoadError::TimedOut)));
             }
             io::sleep_until(next).await;
-            (waiting, pause) = (left, (pause * 3 / 2).min(PAUSE_MAX));
+            (waiting, backoff) = (still_waiting, (backoff * 3 / 2).min(BACKOFF_MAX));
         }
     }
 
-    async fn load(&self, sent: Vec<GrantedLoad<V>>, loader: &mut Loader<V>, deadline: Instant) {
+    async fn load(&self, grants: Vec<GrantedLoad<V>>, loader: &mut Loader<V>, deadline: Instant) {
         let started = Instant::now();
         // A separate task isolates panics of the loader.
-        let loading = trace::load(sent.len(), (loader.0)(sent.iter().map(|sent| sent.place).collect()));
+        let loading = trace::load(grants.len(), (loader.0)(grants.iter().map(|grant| grant.index).collect()));
         let loading = self.client.inner.dialer.spawn(loading);
         let loaded = io::join_with_deadline(deadline, loading).await;
         let loaded = loaded.map_or(Err(LoadError::TimedOut), |done| done.unwrap_or(Err(LoadError::Lost)));
-        self.counts.loads.fetch_add(sent.len() as u64, Relaxed);
-        self.counts.note_load(started.elapsed());
+        self.counters.loads.fetch_add(grants.len() as u64, Relaxed);
+        self.counters.record_load(started.elapsed());
         match loaded {
-            Ok(loaded) => self.store_loaded(sent, loaded, started).await,
-            Err(error) => self.fail(sent, error).await,
+            Ok(loaded) => self.store_loaded(grants, loaded, started).await,
+            Err(error) => self.fail(grants, error).await,
         }
     }
 
     /// Stores loaded values in the cache, and returns them to all waiting callers.
-    async fn store_loaded(&self, sent: Vec<GrantedLoad<V>>, loaded: Vec<Loaded<V>>, started: Instant) {
+    async fn store_loaded(&self, grants: Vec<GrantedLoad<V>>, loaded: Vec<Loaded<V>>, started: Instant) {
         let mut pipeline = self.client.pipeline();
-        let mut kept = Vec::with_capacity(sent.len());
-        for (sent, loaded) in sent.into_iter().zip(loaded) {
-            let token = match sent.right {
+        let mut pending = Vec::with_capacity(grants.len());
+        for (grant, loaded) in grants.into_iter().zip(loaded) {
+            let token = match grant.permission {
                 StorePermission::Lease(token) => Some(token),
                 StorePermission::Always => None,
                 StorePermission::Never => {
-                    sent.flight.finish(Ok(loaded.value));
+                    grant.flight.finish(Ok(loaded.value));
                     continue;
                 }
             };
-            match self.write_command(sent.flight.key(), &loaded, token) {
+            match self.write_command(grant.flight.key(), &loaded, token) {
                 Ok(command) => {
                     pipeline = pipeline.then(command);
-                    kept.push((sent.flight, loaded.value));
+                    pending.push((grant.flight, loaded.value));
                 }
                 // Without this error, it would go unnoticed that nothing is ever cached.
-                Err(error) => sent.flight.finish(Err(failed(error))),
+                Err(error) => grant.flight.finish(Err(failed(error))),
             }
         }
-        for ((flight, value), answer) in kept.into_iter().zip(pipeline.run_each().await) {
+        for ((flight, value), reply) in pending.into_iter().zip(pipeline.run_each().await) {
             self.invalidate(flight.key());
-            if matches!(&answer, Err(Error::Refused(refusal)) if refusal.code() == "NOLEASE") {
-                self.counts.refused.fetch_add(1, Relaxed);
+            if matches!(&reply, Err(Error::Refused(error_reply)) if error_reply.code() == "NOLEASE") {
+                self.counters.refused.fetch_add(1, Relaxed);
                 flight.finish_outdated(Ok(value), started);
             } else {
                 flight.finish(Ok(value));
@@ -176,20 +176,22 @@ impl<V: Cacheable> CacheInner<V> {
 
     /// Releases the leases and reports the error to all waiting callers. If the key's rule permits it, they get the
     /// stale value instead.
-    async fn fail(&self, sent: Vec<GrantedLoad<V>>, error: LoadError) {
-        self.counts.failures.fetch_add(sent.len() as u64, Relaxed);
+    async fn fail(&self, grants: Vec<GrantedLoad<V>>, error: LoadError) {
+        self.counters.failures.fetch_add(grants.len() as u64, Relaxed);
         let mut pipeline = self.client.pipeline();
-        for GrantedLoad { flight, right, .. } in &sent {
-            if let StorePermission::Lease(token) = right {
+        for GrantedLoad { flight, permission, .. } in &grants {
+            if let StorePermission::Lease(token) = permission {
                 pipeline = pipeline.then(cmd("CACHE.FAIL").key(flight.key()).arg((*token, "GET")));
             }
         }
-        let mut answers = pipeline.run_each().await.into_iter();
-        for GrantedLoad { flight, right, .. } in sent {
-            let answer = if matches!(right, StorePermission::Lease(_)) { answers.next() } else { None };
-            let old = answer.and_then(|answer| Option::from_reply(answer.ok()?).ok()?).and_then(|old| self.decode(old));
-            self.counts.stale.fetch_add(u64::from(old.is_some()), Relaxed);
-            flight.finish(old.map_or_else(|| Err(error.clone()), Ok));
+        let mut replies = pipeline.run_each().await.into_iter();
+        for GrantedLoad { flight, permission, .. } in grants {
+            let reply = if matches!(permission, StorePermission::Lease(_)) { replies.next() } else { None };
+            let stale_value = reply
+                .and_then(|reply| Option::from_reply(reply.ok()?).ok()?)
+                .and_then(|stale_value| self.decode(stale_value));
+            self.counters.stale.fetch_add(u64::from(stale_value.is_some()), Relaxed);
+            flight.finish(stale_value.map_or_else(|| Err(error.clone()), Ok));
         }
     }
 
@@ -214,14 +216,14 @@ impl<V: Cacheable> CacheInner<V> {
             None => cmd("SET").key(key),
         };
         let len = command.len();
-        let (command, usual_ttl) = match &loaded.value {
+        let (command, default_ttl) = match &loaded.value {
             Some(value) => (command.arg(value), settings.ttl),
             None => (command.arg(&*settings.absent_value), settings.absent_ttl),
         };
         if command.len() != len + 1 {
-            return Err(Error::Unsendable("a cached value has to be one argument: wrap it in Json"));
+            return Err(Error::Unsendable("a cached value must be a single argument: wrap it in Json"));
         }
-        let ttl = loaded.ttl.unwrap_or(usual_ttl).mul_f64(1.0 - settings.jitter * random_fraction());
+        let ttl = loaded.ttl.unwrap_or(default_ttl).mul_f64(1.0 - settings.jitter * random_fraction());
         let command = command.arg(("PX", ttl.as_millis().max(1) as u64));
         if !is_larder {
             return Ok(command);

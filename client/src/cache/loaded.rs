@@ -74,7 +74,7 @@ impl fmt::Display for LoadError {
         match self {
             Self::Failed(error) => write!(f, "the value could not be loaded: {error}"),
             Self::TimedOut => f.write_str("the value could not be loaded in time"),
-            Self::Lost => f.write_str("the loader has panicked, or its runtime is being shut down"),
+            Self::Lost => f.write_str("the loader panicked, or its runtime is shutting down"),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! change. After a connection is lost, all entries are dropped. A connection that fails silently would keep outdated
 //! entries alive. Therefore entries are valid only if all connections have replied recently, which limits their age.
 
-use super::clock::{LATE_MS, now_ms};
+use super::clock::{LAG_MS_MAX, now_ms};
 use super::key_versions::{KeyVersion, KeyVersions};
 use super::read::CachedValue;
 use crate::client_inner::ClientInner;
@@ -80,7 +80,7 @@ impl<V: Clone + Send + Sync + 'static> NearCache<V> {
             is_synced && entry.version == version && entry.until_ms.is_none_or(|until| now < until)
         };
         let entry = self.find(key, hash, is_valid)?;
-        Some(CachedValue { value: entry.value.clone(), left_ms: entry.until_ms.map(|until| until - now) })
+        Some(CachedValue { value: entry.value.clone(), ttl_ms: entry.until_ms.map(|until| until - now) })
     }
 
     fn find(&self, key: &[u8], hash: u64, is_valid: impl Fn(&NearEntry<V>) -> bool) -> Option<Arc<NearEntry<V>>> {
@@ -134,12 +134,12 @@ impl<V: Clone + Send + Sync + 'static> NearCache<V> {
     /// Checks periodically that all connections still work.
     pub(super) async fn check_connections(self: Arc<Self>, client: Arc<ClientInner>, age_max: Duration) {
         loop {
-            let (asked_at, asked_at_ms) = (Instant::now(), now_ms());
+            let (requested_at, requested_at_ms) = (Instant::now(), now_ms());
             // The reply arrives after all earlier invalidations.
-            if client.ping_all(asked_at + age_max).await {
-                self.valid_until.store(asked_at_ms + age_max.as_millis() as u64 - LATE_MS, Relaxed);
+            if client.ping_all(requested_at + age_max).await {
+                self.valid_until.store(requested_at_ms + age_max.as_millis() as u64 - LAG_MS_MAX, Relaxed);
             }
-            io::sleep_until(asked_at + age_max / 4).await;
+            io::sleep_until(requested_at + age_max / 4).await;
         }
     }
 }

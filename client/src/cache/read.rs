@@ -17,7 +17,7 @@ pub(super) struct CachedValue<V> {
     /// `None` if the key is known to have no value.
     pub(super) value: Option<V>,
     /// The remaining time to live in milliseconds, if the key expires.
-    pub(super) left_ms: Option<u64>,
+    pub(super) ttl_ms: Option<u64>,
 }
 
 impl<V: Cacheable> CacheInner<V> {
@@ -32,7 +32,7 @@ impl<V: Cacheable> CacheInner<V> {
         let first = client.attempt(&client.primary(slot), request).await;
         let frames = Box::pin(client.retry_and_redirect(request, first)).await?.into_vec();
         let mut replies = frames.into_iter().map(|frame| Ok(decode(check_reply(frame)?)?));
-        let mut next = || replies.next().unwrap_or(Err(Error::Unsendable("two commands have two answers")));
+        let mut next = || replies.next().unwrap_or(Err(Error::Unsendable("expected two replies to two commands")));
         self.interpret(key, &context, next()?, next()?)
     }
 
@@ -45,15 +45,15 @@ impl<V: Cacheable> CacheInner<V> {
         }
         let mut replies = pipeline.run_each().await.into_iter();
         let found = keys.iter().zip(contexts).map(|(key, context)| {
-            let (value, left) = (replies.next()?.ok(), replies.next()?.ok());
-            self.interpret(key, &context, value?, left?).ok()?
+            let (value, ttl) = (replies.next()?.ok(), replies.next()?.ok());
+            self.interpret(key, &context, value?, ttl?).ok()?
         });
         found.collect()
     }
 
     fn context(&self, key: &Bytes) -> ReadContext {
         let version = self.near.as_ref().map(|near| near.version(&key[self.prefix.len()..]));
-        ReadContext { asked_at_ms: now_ms(), version }
+        ReadContext { requested_at_ms: now_ms(), version }
     }
 
     fn interpret(
@@ -61,22 +61,22 @@ impl<V: Cacheable> CacheInner<V> {
         key: &Bytes,
         context: &ReadContext,
         value: Reply,
-        left: Reply,
+        ttl: Reply,
     ) -> Result<Option<CachedValue<V>>, Error> {
-        let ([value], left_ms) = (<[Option<Bytes>; 1]>::from_reply(value)?, i64::from_reply(left)?);
+        let ([value], ttl_ms) = (<[Option<Bytes>; 1]>::from_reply(value)?, i64::from_reply(ttl)?);
         // The key may have expired between the two commands.
-        let value = value.filter(|_| left_ms != -2);
+        let value = value.filter(|_| ttl_ms != -2);
         let Some((bytes, value)) = value.and_then(|bytes| Some((bytes.len(), self.decode(bytes)?))) else {
-            self.counts.misses.fetch_add(1, Relaxed);
+            self.counters.misses.fetch_add(1, Relaxed);
             return Ok(None);
         };
-        self.counts.hits.fetch_add(1, Relaxed);
-        let left_ms = u64::try_from(left_ms).ok();
+        self.counters.hits.fetch_add(1, Relaxed);
+        let ttl_ms = u64::try_from(ttl_ms).ok();
         if let (Some(near), Some(version)) = (&self.near, context.version) {
-            let until_ms = left_ms.map(|left| context.asked_at_ms + left);
+            let until_ms = ttl_ms.map(|ttl| context.requested_at_ms + ttl);
             near.insert(&key[self.prefix.len()..], value.clone(), until_ms, version, bytes);
         }
-        Ok(Some(CachedValue { value, left_ms }))
+        Ok(Some(CachedValue { value, ttl_ms }))
     }
 
     /// Decodes a value. Returns `Some(None)` for the marker of an absent value. Returns `None` for an invalid value,
@@ -94,6 +94,6 @@ impl<V: Cacheable> CacheInner<V> {
 /// State from before a request, which is needed to cache its reply.
 struct ReadContext {
     /// In terms of [`now_ms`].
-    asked_at_ms: u64,
+    requested_at_ms: u64,
     version: Option<super::key_versions::KeyVersion>,
 }

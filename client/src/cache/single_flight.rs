@@ -21,7 +21,7 @@ enum FlightProgress<V> {
         outcome: Outcome<V>,
         /// When the load started, if the key changed before it ended. The result is then valid only for callers that
         /// asked before the start.
-        good_before: Option<Instant>,
+        valid_before: Option<Instant>,
     },
 }
 
@@ -35,9 +35,9 @@ pub(super) enum FlightRole<V> {
 /// The load of a key. After it is dropped, the next caller starts another one.
 pub(super) struct Flight<V> {
     key: Bytes,
-    stage: watch::Sender<FlightProgress<V>>,
+    progress: watch::Sender<FlightProgress<V>>,
     flights: Arc<SingleFlight<V>>,
-    has_left: bool,
+    is_unregistered: bool,
 }
 
 /// Waits for the result of a load.
@@ -52,14 +52,14 @@ impl<V> Default for SingleFlight<V> {
 impl<V> SingleFlight<V> {
     pub(super) fn join(self: &Arc<Self>, key: &Bytes) -> FlightRole<V> {
         let mut flights = self.lock();
-        if let Some(stage) = flights.get(key) {
-            return FlightRole::Follower(FlightWaiter(stage.clone()));
+        if let Some(progress) = flights.get(key) {
+            return FlightRole::Follower(FlightWaiter(progress.clone()));
         }
-        let (stage, waiter) = watch::channel(FlightProgress::Loading);
+        let (progress, waiter) = watch::channel(FlightProgress::Loading);
         // The key may be a slice of a large buffer, and would keep all of it alive.
         flights.insert(key.clone(), waiter.clone());
         FlightRole::Leader(
-            Flight { key: key.clone(), stage, flights: Arc::clone(self), has_left: false },
+            Flight { key: key.clone(), progress, flights: Arc::clone(self), is_unregistered: false },
             FlightWaiter(waiter),
         )
     }
@@ -75,25 +75,25 @@ impl<V> Flight<V> {
     }
 
     /// Gives a stale value to all current callers, and to those that join before the load ends.
-    pub(super) fn publish_stale(&self, old: V) {
-        self.stage.send_replace(FlightProgress::Stale(old));
+    pub(super) fn publish_stale(&self, stale_value: V) {
+        self.progress.send_replace(FlightProgress::Stale(stale_value));
     }
 
     pub(super) fn finish(mut self, outcome: Outcome<V>) {
         self.unregister();
-        self.stage.send_replace(FlightProgress::Done { outcome, good_before: None });
+        self.progress.send_replace(FlightProgress::Done { outcome, valid_before: None });
     }
 
     /// Like [`Flight::finish`], for a key that changed after the load had started.
     pub(super) fn finish_outdated(mut self, outcome: Outcome<V>, started: Instant) {
         self.unregister();
-        self.stage.send_replace(FlightProgress::Done { outcome, good_before: Some(started) });
+        self.progress.send_replace(FlightProgress::Done { outcome, valid_before: Some(started) });
     }
 
     /// Lets the next caller start a new load. This has to happen before the result is published: a caller that sees the
     /// result may ask again at once, and must not get the same one.
     fn unregister(&mut self) {
-        if !std::mem::replace(&mut self.has_left, true) {
+        if !std::mem::replace(&mut self.is_unregistered, true) {
             self.flights.lock().remove(&self.key);
         }
     }
@@ -106,15 +106,15 @@ impl<V> Drop for Flight<V> {
 }
 
 impl<V: Clone> FlightWaiter<V> {
-    /// Waits for the result. Returns `None` if the result may be outdated for a caller that asked at `asked_at`, which
+    /// Waits for the result. Returns `None` if the result may be outdated for a caller with this `requested_at`, which
     /// then has to ask again.
-    pub(super) async fn outcome(mut self, asked_at: Instant) -> Option<Outcome<V>> {
-        let Ok(stage) = self.0.wait_for(|stage| !matches!(stage, FlightProgress::Loading)).await else {
+    pub(super) async fn outcome(mut self, requested_at: Instant) -> Option<Outcome<V>> {
+        let Ok(progress) = self.0.wait_for(|progress| !matches!(progress, FlightProgress::Loading)).await else {
             return Some(Err(LoadError::Lost));
         };
-        match &*stage {
+        match &*progress {
             FlightProgress::Stale(value) => Some(Ok(Some(value.clone()))),
-            FlightProgress::Done { good_before: Some(started), .. } if asked_at > *started => None,
+            FlightProgress::Done { valid_before: Some(started), .. } if requested_at > *started => None,
             FlightProgress::Done { outcome, .. } => Some(outcome.clone()),
             FlightProgress::Loading => None,
         }
@@ -154,25 +154,25 @@ mod tests {
     /// Asks again as soon as it is woken.
     struct RetryingCaller {
         flights: Arc<SingleFlight<i32>>,
-        begins: AtomicBool,
+        became_leader: AtomicBool,
     }
 
     impl Wake for RetryingCaller {
         fn wake(self: Arc<Self>) {
-            self.begins.store(matches!(self.flights.join(&"key".into()), FlightRole::Leader(..)), Relaxed);
+            self.became_leader.store(matches!(self.flights.join(&"key".into()), FlightRole::Leader(..)), Relaxed);
         }
     }
 
     #[test]
     fn a_caller_that_saw_the_result_can_start_another_load() {
-        let again = Arc::new(RetryingCaller { flights: Arc::default(), begins: AtomicBool::new(false) });
-        let (flight, waiter) = begin(&again.flights);
+        let caller = Arc::new(RetryingCaller { flights: Arc::default(), became_leader: AtomicBool::new(false) });
+        let (flight, waiter) = begin(&caller.flights);
         let mut outcome = pin!(waiter.outcome(Instant::now()));
-        let waker = Waker::from(Arc::clone(&again));
+        let waker = Waker::from(Arc::clone(&caller));
         assert!(outcome.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         flight.finish(Err(LoadError::TimedOut));
-        assert!(again.begins.load(Relaxed), "it joined the load that had failed");
-        drop(begin(&again.flights));
+        assert!(caller.became_leader.load(Relaxed), "it joined the load that had failed");
+        drop(begin(&caller.flights));
     }
 
     #[test]

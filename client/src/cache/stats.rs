@@ -54,13 +54,14 @@ pub(super) struct CacheCounters {
 }
 
 impl CacheCounters {
-    pub(super) fn note_load(&self, took: Duration) {
+    pub(super) fn record_load(&self, elapsed: Duration) {
         /// The weight of a new load in the average is one divided by this.
-        const MEMORY: u64 = 8;
-        let took = took.as_micros() as u64;
+        const SMOOTHING: u64 = 8;
+        let elapsed = elapsed.as_micros() as u64;
         let mean = self.load_micros.load(Relaxed);
         // Concurrent updates may lose one of two durations.
-        self.load_micros.store(if mean == 0 { took } else { mean - mean / MEMORY + took / MEMORY }, Relaxed);
+        self.load_micros
+            .store(if mean == 0 { elapsed } else { mean - mean / SMOOTHING + elapsed / SMOOTHING }, Relaxed);
     }
 
     /// The average duration of a load in microseconds.

@@ -117,23 +117,23 @@ const PAIRS: &[(&str, &str)] = &[
 ];
 
 /// Whether a command is read-only. `second` is its first argument, which may be a subcommand.
-pub(super) fn only_reads(name: &[u8], second: &[u8]) -> bool {
-    let (mut own, mut other) = ([0; NAME_BYTES_MAX], [0; NAME_BYTES_MAX]);
-    let Some(name) = capitals(name, &mut own) else { return false };
+pub(super) fn is_read_only(name: &[u8], second: &[u8]) -> bool {
+    let (mut name_buffer, mut second_buffer) = ([0; NAME_BYTES_MAX], [0; NAME_BYTES_MAX]);
+    let Some(name) = to_uppercase(name, &mut name_buffer) else { return false };
     if NAMES.binary_search(&name).is_ok() {
         return true;
     }
-    capitals(second, &mut other).is_some_and(|second| PAIRS.binary_search(&(name, second)).is_ok())
+    to_uppercase(second, &mut second_buffer).is_some_and(|second| PAIRS.binary_search(&(name, second)).is_ok())
 }
 
 /// The lists contain no longer names.
 const NAME_BYTES_MAX: usize = 24;
 
-fn capitals<'a>(word: &[u8], space: &'a mut [u8; NAME_BYTES_MAX]) -> Option<&'a str> {
-    let space = space.get_mut(..word.len())?;
-    space.copy_from_slice(word);
-    space.make_ascii_uppercase();
-    str::from_utf8(space).ok()
+fn to_uppercase<'a>(word: &[u8], buffer: &'a mut [u8; NAME_BYTES_MAX]) -> Option<&'a str> {
+    let buffer = buffer.get_mut(..word.len())?;
+    buffer.copy_from_slice(word);
+    buffer.make_ascii_uppercase();
+    str::from_utf8(buffer).ok()
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use super::commands;
 
 commands! {
-    /// Connections of a server. Commands about the own connection affect one that all callers share.
+    /// Connections of a server. Commands that act on the current connection affect all callers that share it.
     pub trait ConnectionCommands {
         /// Closes the connections that match all filters, or the one with an address.
         fn client_kill<T = u64>(filter: arg) -> T = "CLIENT KILL";

@@ -1,4 +1,4 @@
-//! Commands of the group "Places": [`GeoCommands`].
+//! Commands of the group "Geo": [`GeoCommands`].
 
 use super::commands;
 

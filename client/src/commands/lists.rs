@@ -3,7 +3,7 @@
 use super::commands;
 
 commands! {
-    /// Lists. [`WaitingCommands`](super::WaitingCommands) has the blocking variants.
+    /// Lists. [`BlockingCommands`](super::BlockingCommands) has the blocking variants.
     pub trait ListCommands {
         /// Returns the element at an index of a list. Negative indexes count from the tail.
         fn lindex<T = String>(key: key, index: arg) -> Option<T> = "LINDEX";

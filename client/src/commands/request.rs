@@ -26,17 +26,17 @@ pub struct Request<'a, T> {
     command: Cmd,
     /// How long the server may block.
     wait: Option<Duration>,
-    answer: PhantomData<fn() -> T>,
+    reply_type: PhantomData<fn() -> T>,
 }
 
 impl<'a, T> Request<'a, T> {
     pub(super) fn new(client: &'a Client, command: Cmd) -> Self {
-        Self { client, command, wait: None, answer: PhantomData }
+        Self { client, command, wait: None, reply_type: PhantomData }
     }
 
     /// A blocking command. It gets a separate connection, since it would delay other callers.
-    pub(super) fn waiting(client: &'a Client, command: Cmd, wait: Duration) -> Self {
-        Self { client, command, wait: Some(wait), answer: PhantomData }
+    pub(super) fn blocking(client: &'a Client, command: Cmd, wait: Duration) -> Self {
+        Self { client, command, wait: Some(wait), reply_type: PhantomData }
     }
 
     /// Adds an option, or several: `("EX", 60, "NX")`.

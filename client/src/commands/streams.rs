@@ -3,8 +3,8 @@
 use super::commands;
 
 commands! {
-    /// Streams: append-only entries that consumer groups can share. [`WaitingCommands`](super::WaitingCommands) has the
-    /// blocking variants.
+    /// Streams: append-only entries that consumer groups can share. [`BlockingCommands`](super::BlockingCommands) has
+    /// the blocking variants.
     pub trait StreamCommands {
         /// Acknowledges entries, which removes them from the pending entries of a group.
         fn xack(key: key, group: arg, ids: arg) -> u64 = "XACK";

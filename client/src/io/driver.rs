@@ -1,7 +1,7 @@
 //! Moves the bytes of a connection: one task that writes pending requests, reads replies, and sleeps.
 
 use super::deadline_timer::DeadlineTimer;
-use super::raw_connection::{BY_SERVER, RawConnection, lost};
+use super::raw_connection::{CLOSED_BY_SERVER, RawConnection, lost};
 use crate::error::Error;
 use crate::request_queue::{DriverWork, RequestQueue};
 use crate::resp::{Bytes, Reply, decode};
@@ -27,7 +27,7 @@ pub(super) async fn drive(
         push,
         silence_max,
         timer: DeadlineTimer::new(),
-        heard_at: Instant::now(),
+        last_read_at: Instant::now(),
         out: Vec::new(),
         written: 0,
         must_flush: false,
@@ -43,7 +43,7 @@ struct Driver<'a> {
     push: &'a mut (dyn FnMut(Vec<Reply>) + Send),
     silence_max: Duration,
     timer: DeadlineTimer,
-    heard_at: Instant,
+    last_read_at: Instant,
     /// The requests being written, and how many bytes of them are written.
     out: Vec<u8>,
     written: usize,
@@ -57,8 +57,8 @@ impl Driver<'_> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         if self.timer.has_elapsed() {
             let now = Instant::now();
-            if self.queue.expire(now) && now - self.heard_at >= self.silence_max {
-                return Poll::Ready(Err(lost("the server has fallen silent")));
+            if self.queue.expire(now) && now - self.last_read_at >= self.silence_max {
+                return Poll::Ready(Err(lost("the server stopped responding")));
             }
         }
         loop {
@@ -80,14 +80,14 @@ impl Driver<'_> {
 
     /// Reads once, and delivers the replies.
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        self.connection.make_room();
+        self.connection.reserve_read_space();
         let read = pin!(self.connection.socket.read_buf(&mut self.connection.buffer)).poll(cx);
         match ready!(read) {
-            Ok(0) => return Poll::Ready(Err(lost(BY_SERVER))),
+            Ok(0) => return Poll::Ready(Err(lost(CLOSED_BY_SERVER))),
             Ok(_) => {}
             Err(error) => return Poll::Ready(Err(lost(&error.to_string()))),
         }
-        self.heard_at = Instant::now();
+        self.last_read_at = Instant::now();
         let split = self.split();
         // Replies before the invalid bytes are valid.
         if !self.queue.deliver(&mut self.frames, &mut self.wakers) {
@@ -110,23 +110,23 @@ impl Driver<'_> {
     /// Writes the remaining bytes of the current requests.
     fn write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         /// A larger buffer is freed after use.
-        const KEPT_BYTES_MAX: usize = 1024 * 1024;
-        let broken = |error: io::Error| lost(&error.to_string());
+        const RETAINED_BYTES_MAX: usize = 1024 * 1024;
+        let write_error = |error: io::Error| lost(&error.to_string());
         let mut socket = Pin::new(&mut self.connection.socket);
         while self.written < self.out.len() {
-            let written = ready!(socket.as_mut().poll_write(cx, &self.out[self.written..])).map_err(broken)?;
+            let written = ready!(socket.as_mut().poll_write(cx, &self.out[self.written..])).map_err(write_error)?;
             if written == 0 {
-                return Poll::Ready(Err(lost("it accepts no more data")));
+                return Poll::Ready(Err(lost("the socket accepts no more data")));
             }
             self.written += written;
             self.must_flush = true;
         }
         if self.must_flush {
-            ready!(socket.poll_flush(cx)).map_err(broken)?;
+            ready!(socket.poll_flush(cx)).map_err(write_error)?;
             self.must_flush = false;
             self.written = 0;
             self.out.clear();
-            if self.out.capacity() > KEPT_BYTES_MAX {
+            if self.out.capacity() > RETAINED_BYTES_MAX {
                 self.out = Vec::new();
             }
         }

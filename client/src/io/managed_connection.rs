@@ -99,10 +99,10 @@ struct ConnectionTask {
 impl ConnectionTask {
     /// Connects, serves requests, and reconnects. The pause between failed attempts grows.
     async fn run(self, mut connection: Option<RawConnection>) {
-        const PAUSE_MIN: Duration = Duration::from_millis(10);
-        const PAUSE_MAX: Duration = Duration::from_secs(1);
-        let mut pause = Duration::ZERO;
-        while !self.queue.is_over() {
+        const BACKOFF_MIN: Duration = Duration::from_millis(10);
+        const BACKOFF_MAX: Duration = Duration::from_secs(1);
+        let mut backoff = Duration::ZERO;
+        while !self.queue.is_finished() {
             let connected = match connection.take() {
                 Some(connection) => Ok(connection),
                 None => with_request_timeouts(&self.queue, self.dialer.dial(&self.address))
@@ -119,10 +119,10 @@ impl ConnectionTask {
                 }
             }
             // A server that accepts connections and closes them at once is treated like an unreachable one.
-            let is_steady = self.is_up() && since.elapsed() > PAUSE_MAX;
-            pause = if is_steady { Duration::ZERO } else { (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX) };
-            if !pause.is_zero() && !self.queue.is_over() {
-                with_request_timeouts(&self.queue, super::sleep_until(Instant::now() + super::jittered(pause))).await;
+            let was_stable = self.is_up() && since.elapsed() > BACKOFF_MAX;
+            backoff = if was_stable { Duration::ZERO } else { (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX) };
+            if !backoff.is_zero() && !self.queue.is_finished() {
+                with_request_timeouts(&self.queue, super::sleep_until(Instant::now() + super::jittered(backoff))).await;
             }
         }
     }
@@ -155,6 +155,6 @@ impl Drop for ConnectionTask {
     /// The task has ended, possibly because its runtime shut down. Pending requests fail.
     fn drop(&mut self) {
         self.queue.close();
-        self.queue.fail_all(|may_have_run| Error::Closed { may_have_run, reason: "its runtime has ended".into() });
+        self.queue.fail_all(|may_have_run| Error::Closed { may_have_run, reason: "its runtime shut down".into() });
     }
 }

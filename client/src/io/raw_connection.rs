@@ -59,7 +59,7 @@ impl Dialer {
         let deadline = Instant::now() + self.options.connect_timeout;
         super::with_deadline(deadline, dialing)
             .await
-            .unwrap_or_else(|| Err(unreachable("it did not answer in time".to_owned())))
+            .unwrap_or_else(|| Err(unreachable("the connection attempt timed out".to_owned())))
     }
 
     async fn socket(&self, address: &Address) -> io::Result<Socket> {
@@ -158,9 +158,9 @@ impl RawConnection {
             if let Some(frame) = self.split()? {
                 return Ok(frame);
             }
-            self.make_room();
+            self.reserve_read_space();
             match self.socket.read_buf(&mut self.buffer).await {
-                Ok(0) => return Err(lost(BY_SERVER)),
+                Ok(0) => return Err(lost(CLOSED_BY_SERVER)),
                 Ok(_) => {}
                 Err(error) => return Err(lost(&error.to_string())),
             }
@@ -177,7 +177,7 @@ impl RawConnection {
     }
 
     /// Reserves space for the next read. The space grows with the buffered data, so that a long reply takes few reads.
-    pub(super) fn make_room(&mut self) {
+    pub(super) fn reserve_read_space(&mut self) {
         const BYTES_MIN: usize = 16 * 1024;
         const BYTES_MAX: usize = 1024 * 1024;
         if self.buffer.capacity() - self.buffer.len() < BYTES_MIN / 4 {
@@ -186,7 +186,7 @@ impl RawConnection {
     }
 }
 
-pub(super) const BY_SERVER: &str = "the server closed it";
+pub(super) const CLOSED_BY_SERVER: &str = "the server closed it";
 
 pub(super) fn lost(reason: &str) -> Error {
     Error::Closed { may_have_run: true, reason: reason.into() }

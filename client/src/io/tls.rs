@@ -19,7 +19,7 @@ impl Tls {
     /// Trusts the certificates in the file `ca`, or those that the system trusts.
     pub(super) fn new(options: &Options) -> Result<Self, Error> {
         let ca = options.ca.as_deref();
-        let wrong = |what: String| Error::Config(what);
+        let config_error = |message: String| Error::Config(message);
         let mut roots = RootCertStore::empty();
         if let Some(file) = ca {
             roots.add_parsable_certificates(read_certificates(file)?);
@@ -27,22 +27,25 @@ impl Tls {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
         if roots.is_empty() {
-            let place = ca.unwrap_or("the system's store");
-            return Err(wrong(format!("{place} holds no certificate to trust; name a file with the option `ca`")));
+            let source = ca.unwrap_or("the system's store");
+            return Err(config_error(format!(
+                "{source} contains no usable CA certificate; specify a file with the `ca` option"
+            )));
         }
         #[expect(deprecated, reason = "the default provider of rustls needs more than a C compiler to build")]
         let provider = ring::default_provider();
         let builder = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
-            .map_err(|error| wrong(error.to_string()))?
+            .map_err(|error| config_error(error.to_string()))?
             .with_root_certificates(roots);
         let config = match (&options.cert, &options.key) {
             (Some(cert), Some(key)) => {
-                let private = PrivateKeyDer::from_pem_file(key)
-                    .map_err(|error| wrong(format!("no unencrypted private key can be read from {key}: {error}")))?;
-                builder
-                    .with_client_auth_cert(read_certificates(cert)?, private)
-                    .map_err(|error| wrong(format!("{cert} and {key} are not a certificate and its key: {error}")))?
+                let private = PrivateKeyDer::from_pem_file(key).map_err(|error| {
+                    config_error(format!("cannot read an unencrypted private key from {key}: {error}"))
+                })?;
+                builder.with_client_auth_cert(read_certificates(cert)?, private).map_err(|error| {
+                    config_error(format!("{cert} and {key} are not a certificate and its key: {error}"))
+                })?
             }
             _ => builder.with_no_client_auth(),
         };
@@ -57,5 +60,5 @@ impl Tls {
 
 fn read_certificates(file: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     let certificates = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
-    certificates.map_err(|error| Error::Config(format!("the certificates in {file} can't be read: {error}")))
+    certificates.map_err(|error| Error::Config(format!("cannot read the certificates in {file}: {error}")))
 }

@@ -56,7 +56,7 @@ const URL_OPTIONS: &[UrlOption] = &[
     UrlOption {
         name: "connections",
         allowed: "a number from 1 to 1024",
-        set: |options, text| Some(options.connections(whole(text, 1024)?)),
+        set: |options, text| Some(options.connections(number_up_to(text, 1024)?)),
     },
     UrlOption {
         name: "reads",
@@ -65,13 +65,13 @@ const URL_OPTIONS: &[UrlOption] = &[
     },
     UrlOption {
         name: "name",
-        allowed: "a name without blanks",
+        allowed: "a name without spaces",
         set: |options, text| text.bytes().all(|byte| byte.is_ascii_graphic()).then(|| options.name(text)),
     },
     UrlOption {
         name: "in-flight",
         allowed: "a number from 1 to 1000000",
-        set: |options, text| Some(options.in_flight(whole(text, 1_000_000)?)),
+        set: |options, text| Some(options.in_flight(number_up_to(text, 1_000_000)?)),
     },
     UrlOption {
         name: "ca",
@@ -97,9 +97,9 @@ const TIME: &str = "a time such as 500ms or 5s";
 const NUMBER: &str = "a number such as 0";
 
 pub(super) fn parse(url: &str) -> Result<Options, Error> {
-    let shape = "larder://[[USER]:PASSWORD@]HOST[:PORT][,HOST[:PORT]][/DATABASE][?OPTION=VALUE]";
+    let syntax = "larder://[[USER]:PASSWORD@]HOST[:PORT][,HOST[:PORT]][/DATABASE][?OPTION=VALUE]";
     let Some((scheme, rest)) = url.split_once("://") else {
-        return Err(Error::Config(format!("the URL has no scheme; it has to look like {shape}")));
+        return Err(Error::Config(format!("the URL has no scheme; expected {syntax}")));
     };
     let Some((_, transport)) = SCHEMES.iter().find(|(known, _)| *known == scheme) else {
         return Err(unknown("scheme", scheme, SCHEMES.iter().map(|(known, _)| *known)));
@@ -109,7 +109,7 @@ pub(super) fn parse(url: &str) -> Result<Options, Error> {
     }
     if *transport == Transport::Unix && !cfg!(unix) {
         return Err(Error::Config(format!(
-            "{scheme}:// needs a system with Unix sockets; name a HOST and its PORT with larder://"
+            "{scheme}:// needs a system with Unix sockets; use larder://HOST:PORT instead"
         )));
     }
     let (rest, settings) = rest.split_once('?').unwrap_or((rest, ""));
@@ -135,10 +135,10 @@ pub(super) fn parse(url: &str) -> Result<Options, Error> {
     }
     let options = settings.split('&').filter(|setting| !setting.is_empty()).try_fold(options, apply)?;
     if options.user.is_some() && options.password.is_none() {
-        return Err(Error::Config("there is a user and no password; write USER:PASSWORD@ or :PASSWORD@".to_owned()));
+        return Err(Error::Config("the URL has a user but no password; write USER:PASSWORD@ or :PASSWORD@".to_owned()));
     }
     if options.cert.is_some() != options.key.is_some() {
-        return Err(Error::Config("cert and key belong together; write cert=FILE&key=FILE".to_owned()));
+        return Err(Error::Config("cert and key must be given together; write cert=FILE&key=FILE".to_owned()));
     }
     Ok(options)
 }
@@ -180,20 +180,20 @@ fn set_password(options: Options, text: &str) -> Option<Options> {
 }
 
 fn address(text: &str) -> Result<Address, Error> {
-    let wrong = |what: &str| {
-        Error::Config(format!("the server '{text}' has {what}; write HOST or HOST:PORT, and [::1]:6379 for IPv6"))
+    let invalid = |problem: &str| {
+        Error::Config(format!("the server '{text}' has {problem}; write HOST or HOST:PORT, and [::1]:6379 for IPv6"))
     };
     let (host, port) = match text.strip_prefix('[') {
-        Some(inner) => inner.split_once(']').ok_or_else(|| wrong("no closing bracket"))?,
+        Some(inner) => inner.split_once(']').ok_or_else(|| invalid("no closing bracket"))?,
         None => text.find(':').map_or((text, ""), |at| text.split_at(at)),
     };
     if host.is_empty() {
-        return Err(wrong("no host"));
+        return Err(invalid("no host"));
     }
     let port = match port.strip_prefix(':') {
-        Some(port) => port.parse().ok().filter(|port| *port > 0).ok_or_else(|| wrong("no port from 1 to 65535"))?,
+        Some(port) => port.parse().ok().filter(|port| *port > 0).ok_or_else(|| invalid("no port from 1 to 65535"))?,
         None if port.is_empty() => PORT,
-        None => return Err(wrong("something behind its bracket")),
+        None => return Err(invalid("unexpected text after its closing bracket")),
     };
     Ok(Address { host: host.to_owned(), port })
 }
@@ -205,7 +205,7 @@ fn apply(options: Options, text: &str) -> Result<Options, Error> {
     };
     let value = decoded(value)?;
     (setting.set)(options, &value)
-        .ok_or_else(|| Error::Config(format!("{name} can't be '{value}'; it has to be {}", setting.allowed)))
+        .ok_or_else(|| Error::Config(format!("{name} can't be '{value}'; expected {}", setting.allowed)))
 }
 
 fn duration(text: &str) -> Option<Duration> {
@@ -217,7 +217,7 @@ fn duration(text: &str) -> Option<Duration> {
     Some(Duration::from_millis(millis.into()))
 }
 
-fn whole(text: &str, max: usize) -> Option<usize> {
+fn number_up_to(text: &str, max: usize) -> Option<usize> {
     text.parse().ok().filter(|number| (1..=max).contains(number))
 }
 
@@ -250,7 +250,7 @@ fn decoded(text: &str) -> Result<String, Error> {
                 let mut digit = || (rest.next()? as char).to_digit(16);
                 let code = digit().and_then(|high| Some(high * 16 + digit()?));
                 let code = code.ok_or_else(|| {
-                    invalid("a % has to be followed by two hexadecimal digits; write %25 for the sign itself")
+                    invalid("a % must be followed by two hexadecimal digits; write %25 for a literal %")
                 })?;
                 code as u8
             }
@@ -261,21 +261,22 @@ fn decoded(text: &str) -> Result<String, Error> {
 }
 
 /// An error that lists the valid names, and suggests the most similar one.
-fn unknown(what: &str, name: &str, known: impl Iterator<Item = &'static str>) -> Error {
+fn unknown(kind: &str, name: &str, known: impl Iterator<Item = &'static str>) -> Error {
     let known: Vec<&str> = known.collect();
-    let nearest = known.iter().map(|known| (distance(name, known), known)).min();
-    let guess = nearest.filter(|(distance, _)| *distance <= 2).map(|(_, known)| format!("; did you mean '{known}'?"));
-    let guess = guess.unwrap_or_else(|| ".".to_owned());
-    Error::Config(format!("there is no {what} '{name}'{guess} There are: {}", known.join(", ")))
+    let nearest = known.iter().map(|known| (edit_distance(name, known), known)).min();
+    let suggestion =
+        nearest.filter(|(distance, _)| *distance <= 2).map(|(_, known)| format!("; did you mean '{known}'?"));
+    let suggestion = suggestion.unwrap_or_else(|| ".".to_owned());
+    Error::Config(format!("unknown {kind} '{name}'{suggestion} Valid {kind}s: {}", known.join(", ")))
 }
 
 /// The edit distance: how many letters to change, insert or delete to turn `a` into `b`.
-fn distance(a: &str, b: &str) -> usize {
+fn edit_distance(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (at, letter) in a.bytes().enumerate() {
+    for (at, byte) in a.bytes().enumerate() {
         let mut diagonal = std::mem::replace(&mut row[0], at + 1);
         for (column, other) in b.bytes().enumerate() {
-            let changed = diagonal + usize::from(letter != other);
+            let changed = diagonal + usize::from(byte != other);
             diagonal = row[column + 1];
             row[column + 1] = changed.min(diagonal + 1).min(row[column] + 1);
         }
@@ -333,25 +334,25 @@ mod tests {
     #[test]
     fn errors_list_the_valid_values() {
         for (url, expected) in [
-            ("localhost:6379", "the URL has no scheme; it has to look like larder://"),
-            ("lardr://a", "there is no scheme 'lardr'; did you mean 'larder'? There are: larder, redis, "),
-            ("http://a", "there is no scheme 'http'. There are: larder, redis, "),
+            ("localhost:6379", "the URL has no scheme; expected larder://"),
+            ("lardr://a", "unknown scheme 'lardr'; did you mean 'larder'? Valid schemes: larder, redis, "),
+            ("http://a", "unknown scheme 'http'. Valid schemes: larder, redis, "),
             ("larder://", "the server '' has no host"),
             ("larder://a:b", "the server 'a:b' has no port from 1 to 65535"),
             ("larder://[::1", "the server '[::1' has no closing bracket"),
-            ("larder://me@a", "there is a user and no password; write USER:PASSWORD@"),
-            ("larder://a?user=me", "there is a user and no password"),
-            ("larder://a?protocol=4", "protocol can't be '4'; it has to be resp2 or resp3"),
+            ("larder://me@a", "the URL has a user but no password; write USER:PASSWORD@"),
+            ("larder://a?user=me", "the URL has a user but no password"),
+            ("larder://a?protocol=4", "protocol can't be '4'; expected resp2 or resp3"),
             ("unix://run/redis.sock", "'run/redis.sock' is not a socket path; write unix:///PATH"),
             ("unix:///", "'/' is not a socket path"),
             ("larder://a/x", "the database 'x' is not a number"),
-            ("larder://a?time-out=1s", "there is no option 'time-out'; did you mean 'timeout'?"),
-            ("larder://a?timeout=5", "timeout can't be '5'; it has to be a time such as 500ms or 5s"),
-            ("larder://a?connections=0", "connections can't be '0'; it has to be a number from 1 to 1024"),
-            ("larder://a?ca=x", "ca can't be 'x'; it has to be a file of certificates, with larders://"),
-            ("larder://a?cert=x&key=y", "cert can't be 'x'; it has to be the file of a certificate, with larders://"),
-            ("larders://a?cert=x", "cert and key belong together"),
-            ("larder://a?name=%zz", "a % has to be followed by two hexadecimal digits"),
+            ("larder://a?time-out=1s", "unknown option 'time-out'; did you mean 'timeout'?"),
+            ("larder://a?timeout=5", "timeout can't be '5'; expected a time such as 500ms or 5s"),
+            ("larder://a?connections=0", "connections can't be '0'; expected a number from 1 to 1024"),
+            ("larder://a?ca=x", "ca can't be 'x'; expected a file of certificates, with larders://"),
+            ("larder://a?cert=x&key=y", "cert can't be 'x'; expected the file of a certificate, with larders://"),
+            ("larders://a?cert=x", "cert and key must be given together"),
+            ("larder://a?name=%zz", "a % must be followed by two hexadecimal digits"),
         ] {
             let error = parse(url).expect_err(url).to_string();
             assert!(error.starts_with(expected), "{url}: {error}");

@@ -10,30 +10,30 @@ pub(crate) struct Splitter {
     scan: Scan,
     limits: Limits,
     /// Whether the scan has already seen a part of the current reply.
-    is_inside: bool,
+    is_mid_frame: bool,
 }
 
 impl Splitter {
     pub(crate) fn new(limits: Limits) -> Self {
-        Self { scan: Scan::new(limits), limits, is_inside: false }
+        Self { scan: Scan::new(limits), limits, is_mid_frame: false }
     }
 
     /// The length of the reply at the start of `bytes`, or `None` if it is incomplete. Until it is complete, later
     /// calls must pass the same bytes and more.
     pub(crate) fn next(&mut self, bytes: &[u8]) -> Result<Option<usize>, Malformed> {
-        if !self.is_inside
-            && let Some(len) = glance(bytes, &self.limits)
+        if !self.is_mid_frame
+            && let Some(len) = simple_frame_len(bytes, &self.limits)
         {
             return Ok(Some(len));
         }
         let len = self.scan.advance(bytes)?;
-        self.is_inside = len.is_none();
+        self.is_mid_frame = len.is_none();
         Ok(len)
     }
 }
 
 /// The length of a complete string, status, integer or null. Returns `None` for everything else.
-fn glance(bytes: &[u8], limits: &Limits) -> Option<usize> {
+fn simple_frame_len(bytes: &[u8], limits: &Limits) -> Option<usize> {
     /// The maximum length of a line here. The scan handles longer ones.
     const LINE_BYTES_MAX: usize = 24;
     let kind = *bytes.first()?;
@@ -123,7 +123,7 @@ mod tests {
         let mut splitter = Splitter::new(Limits::DEFAULT);
         let (mut start, mut ends) = (0, Vec::new());
         for &end in cuts.iter().chain([&stream.len()]) {
-            while let Some(len) = splitter.next(&stream[start..end.max(start)]).expect("sound") {
+            while let Some(len) = splitter.next(&stream[start..end.max(start)]).expect("the stream is valid") {
                 start += len;
                 ends.push(start);
             }
@@ -146,7 +146,7 @@ mod tests {
         #[test]
         fn the_fast_path_agrees_with_the_scan(bytes in "[$+:_*-]{1,2}[0-9]{0,3}(\r\n)?[a-z\r\n]{0,12}(\r\n)?") {
             let scanned = Scan::new(Limits::DEFAULT).advance(bytes.as_bytes());
-            if let Some(len) = glance(bytes.as_bytes(), &Limits::DEFAULT) {
+            if let Some(len) = simple_frame_len(bytes.as_bytes(), &Limits::DEFAULT) {
                 prop_assert_eq!(scanned, Ok(Some(len)));
             }
         }

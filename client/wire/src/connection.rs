@@ -27,8 +27,8 @@ use std::{error, fmt};
 /// use larder_wire::connection::{Connection, Options};
 ///
 /// # fn main() -> Result<(), larder_wire::connection::Error> {
-/// let patient = Options { read_timeout: None, ..Options::default() };
-/// let mut server = Connection::open_with("localhost:6379", patient)?;
+/// let no_timeout = Options { read_timeout: None, ..Options::default() };
+/// let mut server = Connection::open_with("localhost:6379", no_timeout)?;
 /// let next = server.call(&["BLPOP", "queue", "0"])?;
 /// # Ok(())
 /// # }
@@ -67,9 +67,9 @@ impl Default for Options {
 /// use larder_wire::connection::{Connection, Error};
 ///
 /// match Connection::open("localhost:6379") {
-///     Ok(_) => println!("a server is there"),
-///     Err(Error::TimedOut) => println!("it takes too long"),
-///     Err(error) => println!("it can't be reached: {error}"),
+///     Ok(_) => println!("connected"),
+///     Err(Error::TimedOut) => println!("timed out"),
+///     Err(error) => println!("cannot connect: {error}"),
 /// }
 /// ```
 #[derive(Debug)]
@@ -142,7 +142,7 @@ impl From<Malformed> for Error {
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
-    /// What reads and writes in place of the socket.
+    /// A stream such as TLS that wraps the socket.
     layer: Option<AssertUnwindSafe<Box<dyn Stream>>>,
     decoder: Decoder,
     request: Vec<u8>,
@@ -173,14 +173,14 @@ impl Connection {
         let mut last = io::Error::new(ErrorKind::InvalidInput, "the name has no address");
         for address in address.to_socket_addrs()? {
             match connect(address, options.connect_timeout) {
-                Ok(stream) => return Self::over(stream, options),
+                Ok(stream) => return Self::from_stream(stream, options),
                 Err(error) => last = error,
             }
         }
         Err(last.into())
     }
 
-    fn over(stream: TcpStream, options: Options) -> Result<Self, Error> {
+    fn from_stream(stream: TcpStream, options: Options) -> Result<Self, Error> {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(options.read_timeout)?;
         stream.set_write_timeout(options.write_timeout)?;
@@ -217,7 +217,7 @@ impl Connection {
     /// Any [`Error`]. An error reply of the server is returned as a reply.
     pub fn call(&mut self, words: &[impl AsRef<[u8]>]) -> Result<Reply, Error> {
         self.send(words)?;
-        self.receive_answer()
+        self.receive_reply()
     }
 
     /// Sends many requests at once, and waits for all replies. They have the order of the requests.
@@ -231,7 +231,7 @@ impl Connection {
             encode_request(words.as_ref(), &mut self.request);
         }
         self.send_request()?;
-        requests.iter().map(|_| self.receive_answer()).collect()
+        requests.iter().map(|_| self.receive_reply()).collect()
     }
 
     /// Sends a request without waiting for its reply.
@@ -295,15 +295,15 @@ impl Connection {
     ///
     /// Any [`Error`] except [`Error::Malformed`] and [`Error::Closed`].
     pub fn receive_raw(&mut self, len: usize) -> Result<Vec<u8>, Error> {
-        let mut seen = self.decoder.take_raw(len).to_vec();
-        while seen.len() < len {
+        let mut received = self.decoder.take_raw(len).to_vec();
+        while received.len() < len {
             match self.read_some() {
-                Ok(()) => seen.extend_from_slice(&self.decoder.take_raw(len - seen.len())),
+                Ok(()) => received.extend_from_slice(&self.decoder.take_raw(len - received.len())),
                 Err(Error::Closed) => break,
                 Err(error) => return Err(error),
             }
         }
-        Ok(seen)
+        Ok(received)
     }
 
     /// Takes the push messages that arrived during `call` and `pipeline`, oldest first.
@@ -390,7 +390,7 @@ impl Connection {
         sent
     }
 
-    fn receive_answer(&mut self) -> Result<Reply, Error> {
+    fn receive_reply(&mut self) -> Result<Reply, Error> {
         loop {
             match self.receive()? {
                 Reply::Push(_) if self.pushes.len() == self.pushes_max => return Err(Error::TooManyPushes),
@@ -436,9 +436,9 @@ mod tests {
         let thread = thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             stream.set_nodelay(true).unwrap();
-            let mut seen = vec![0; expected.len()];
-            stream.read_exact(&mut seen).unwrap();
-            assert_eq!(seen, expected);
+            let mut received = vec![0; expected.len()];
+            stream.read_exact(&mut received).unwrap();
+            assert_eq!(received, expected);
             for piece in pieces {
                 stream.write_all(piece).unwrap();
             }

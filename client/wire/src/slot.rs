@@ -242,7 +242,7 @@ mod tests {
     }
 
     /// The hash tag rule in the words of the specification.
-    fn hashed_part_by_the_book(key: &[u8]) -> &[u8] {
+    fn hashed_part_by_the_spec(key: &[u8]) -> &[u8] {
         let Some(open) = key.iter().position(|&byte| byte == b'{') else {
             return key;
         };
@@ -260,7 +260,7 @@ mod tests {
 
         #[test]
         fn tags_agree_with_the_definition(key in "[a{}z|\u{7f}]{0,40}") {
-            prop_assert_eq!(hashed_part(key.as_bytes()), hashed_part_by_the_book(key.as_bytes()));
+            prop_assert_eq!(hashed_part(key.as_bytes()), hashed_part_by_the_spec(key.as_bytes()));
         }
     }
 }

@@ -92,17 +92,17 @@ impl Decoder {
 /// Decodes a reply that [`Scan`] has found complete and within its limits. A string, which is the most common reply,
 /// reuses the frame's buffer.
 pub fn decode(mut frame: Bytes) -> Result<Reply, Malformed> {
-    let mut walk = Frame { bytes: &frame, at: 0 };
+    let mut cursor = Frame { bytes: &frame, at: 0 };
     if frame.first() == Some(&b'$')
-        && let Some(len) = walk.count()?
+        && let Some(len) = cursor.count()?
     {
-        let start = walk.at;
+        let start = cursor.at;
         frame.truncate(start + len as usize);
         frame.advance(start);
         return Ok(Reply::Bulk(frame));
     }
-    walk.at = 0;
-    walk.reply()
+    cursor.at = 0;
+    cursor.reply()
 }
 
 /// A cursor in a frame that the scan has found complete and within its limits.
@@ -177,10 +177,10 @@ impl Frame<'_> {
         }
         let bytes = &self.bytes[self.at..];
         let (reply, len) = if matches!(kind, b'+' | b'-' | b':' | b'$') {
-            let (frame, len) = whole(decode_resp2(bytes))?;
+            let (frame, len) = complete(decode_resp2(bytes))?;
             (self.reply_of_resp2(frame)?, len)
         } else {
-            let (frame, len) = whole(decode_resp3(bytes))?;
+            let (frame, len) = complete(decode_resp3(bytes))?;
             (self.reply_of_resp3(frame)?, len)
         };
         self.at += len;
@@ -223,7 +223,7 @@ impl Frame<'_> {
 }
 
 /// Unwraps the result of `redis-protocol` for a value that is known to be complete.
-fn whole<T>(decoded: Result<Option<(T, usize)>, RedisProtocolError>) -> Result<(T, usize), Malformed> {
+fn complete<T>(decoded: Result<Option<(T, usize)>, RedisProtocolError>) -> Result<(T, usize), Malformed> {
     match decoded {
         Ok(Some(found)) => Ok(found),
         Ok(None) => Err(Malformed::Value("it ends too early".to_owned())),
@@ -260,7 +260,7 @@ pub fn decode_request(bytes: &[u8], limits: Limits) -> Result<Option<(Vec<Bytes>
         return Ok(None);
     };
     let frame = Bytes::copy_from_slice(&bytes[..len]);
-    let words = match whole(decode_resp2(&frame))?.0 {
+    let words = match complete(decode_resp2(&frame))?.0 {
         Resp2::Array(elements) => elements.into_iter().map(|element| word(&frame, element)).collect(),
         Resp2::Null => Ok(Vec::new()),
         _ => Err(Malformed::Request),
@@ -356,8 +356,8 @@ mod tests {
 
     #[test]
     fn deep_nesting_is_rejected_and_does_not_overflow_the_stack() {
-        for head in ["*1\r\n", "%1\r\n", "|1\r\n", "~1\r\n"] {
-            let refused = decode(head.repeat(100_000).as_bytes());
+        for header in ["*1\r\n", "%1\r\n", "|1\r\n", "~1\r\n"] {
+            let refused = decode(header.repeat(100_000).as_bytes());
             assert_eq!(refused, Err(Malformed::TooLarge { what: "levels of nesting", max: 32 }));
         }
     }
@@ -414,8 +414,8 @@ mod tests {
 
     /// An independent encoder that writes what the decoder should read.
     fn write(reply: &Reply, out: &mut Vec<u8>) {
-        let text = |out: &mut Vec<u8>, head: &str, bytes: &[u8], end: &str| {
-            out.extend_from_slice(head.as_bytes());
+        let text = |out: &mut Vec<u8>, header: &str, bytes: &[u8], end: &str| {
+            out.extend_from_slice(header.as_bytes());
             out.extend_from_slice(bytes);
             out.extend_from_slice(end.as_bytes());
         };

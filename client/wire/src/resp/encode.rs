@@ -10,17 +10,17 @@
 /// assert_eq!(request, b"*2\r\n$3\r\nGET\r\n$4\r\nname\r\n");
 /// ```
 pub fn encode_request(words: &[impl AsRef<[u8]>], out: &mut Vec<u8>) {
-    head(b'*', words.len(), out);
+    header(b'*', words.len(), out);
     for word in words {
         let word = word.as_ref();
-        head(b'$', word.len(), out);
+        header(b'$', word.len(), out);
         out.extend_from_slice(word);
         out.extend_from_slice(b"\r\n");
     }
 }
 
 /// Writes a type byte, a decimal number and a line end.
-fn head(kind: u8, mut number: usize, out: &mut Vec<u8>) {
+fn header(kind: u8, mut number: usize, out: &mut Vec<u8>) {
     const DIGITS_MAX: usize = 20;
     let mut line = [0; 1 + DIGITS_MAX + 2];
     let end = line.len();
@@ -54,7 +54,7 @@ mod tests {
     fn lengths_of_any_size_are_encoded() {
         for number in [0, 9, 10, 1_000_000, usize::MAX] {
             let mut line = Vec::new();
-            head(b'$', number, &mut line);
+            header(b'$', number, &mut line);
             assert_eq!(line, format!("${number}\r\n").as_bytes());
         }
     }

@@ -38,7 +38,7 @@ pub enum Reply {
     Bool(bool),
     /// RESP3: an integer beyond 64 bits, in decimal.
     BigNumber(Bytes),
-    /// RESP3: a text for people.
+    /// RESP3: human-readable text.
     Verbatim {
         /// The format of the text.
         format: TextFormat,

@@ -52,8 +52,8 @@ const _: () = assert!(Limits::DEFAULT.bulk_bytes_max < Limits::DEFAULT.frame_byt
 /// ```
 /// use larder_wire::resp::{Limits, Malformed, Scan};
 ///
-/// let answer = Scan::new(Limits::DEFAULT).advance(b"HTTP/1.1 400 Bad Request\r\n");
-/// assert_eq!(answer, Err(Malformed::Type(b'H')));
+/// let result = Scan::new(Limits::DEFAULT).advance(b"HTTP/1.1 400 Bad Request\r\n");
+/// assert_eq!(result, Err(Malformed::Type(b'H')));
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Malformed {
@@ -83,10 +83,10 @@ impl fmt::Display for Malformed {
         match self {
             Self::Type(byte) => write!(f, "no RESP type starts with '{}'", byte.escape_ascii()),
             Self::Length(text) => write!(f, "'{text}' is not a length"),
-            Self::LineEnd => f.write_str("a line is not ended by CR LF"),
+            Self::LineEnd => f.write_str("a line does not end with CR LF"),
             Self::BulkEnd => f.write_str("a string is not followed by CR LF"),
             Self::Value(reason) => write!(f, "a value cannot be read: {reason}"),
-            Self::Request => f.write_str("a request has to be an array of strings"),
+            Self::Request => f.write_str("a request must be an array of strings"),
             Self::TooLarge { what, max } => write!(f, "more than {max} {what}"),
         }
     }
@@ -136,7 +136,7 @@ impl Scan {
             if !self.element(bytes)? {
                 return self.check_frame(bytes.len()).map(|()| None);
             }
-            self.close_filled();
+            self.close_complete();
         }
         let len = self.at;
         self.check_frame(len)?;
@@ -216,8 +216,8 @@ impl Scan {
     fn pass(&mut self, next: usize) {
         self.at = next;
         self.searched = 0;
-        if let Some(lacking) = self.open.last_mut() {
-            *lacking -= 1;
+        if let Some(remaining) = self.open.last_mut() {
+            *remaining -= 1;
         }
     }
 
@@ -237,7 +237,7 @@ impl Scan {
     }
 
     /// Closes all aggregates that are complete.
-    fn close_filled(&mut self) {
+    fn close_complete(&mut self) {
         while self.open.last() == Some(&0) {
             self.open.pop();
         }
@@ -288,8 +288,8 @@ pub(super) fn length(text: &[u8]) -> Result<Option<u64>, Malformed> {
 }
 
 fn not_a_length(text: &[u8]) -> Malformed {
-    const SHOWN_MAX: usize = 32;
-    Malformed::Length(text[..text.len().min(SHOWN_MAX)].escape_ascii().to_string())
+    const QUOTED_BYTES_MAX: usize = 32;
+    Malformed::Length(text[..text.len().min(QUOTED_BYTES_MAX)].escape_ascii().to_string())
 }
 
 #[cfg(test)]

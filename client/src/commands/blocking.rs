@@ -1,4 +1,4 @@
-//! Blocking commands: [`WaitingCommands`].
+//! Blocking commands: [`BlockingCommands`].
 
 use super::Request;
 use crate::client::Client;
@@ -20,16 +20,16 @@ type Scored<T> = Vec<(T, f64)>;
 ///
 /// ```no_run
 /// # async fn example(client: larder_client::Client) -> Result<(), larder_client::Error> {
-/// use larder_client::commands::WaitingCommands;
+/// use larder_client::commands::BlockingCommands;
 /// use std::time::Duration;
 ///
-/// if let Some((queue, job)) = client.blpop::<String>(["urgent", "usual"], Duration::from_secs(30)).await? {
+/// if let Some((queue, job)) = client.blpop::<String>(["urgent", "normal"], Duration::from_secs(30)).await? {
 ///     println!("{job}, from {queue}");
 /// }
 /// # Ok(())
 /// # }
 /// ```
-pub trait WaitingCommands: AsRef<Client> {
+pub trait BlockingCommands: AsRef<Client> {
     /// Pops the first element of the first list that is not empty. Returns its key and the element.
     fn blpop<T: FromReply>(&self, keys: impl ToArgs, wait: Duration) -> Request<'_, Option<(String, T)>> {
         request(self, cmd("BLPOP").key(keys).arg(seconds(wait)), wait)
@@ -115,10 +115,10 @@ pub trait WaitingCommands: AsRef<Client> {
     }
 }
 
-impl<C: AsRef<Client>> WaitingCommands for C {}
+impl<C: AsRef<Client>> BlockingCommands for C {}
 
 fn request<C: AsRef<Client> + ?Sized, T>(client: &C, command: Cmd, wait: Duration) -> Request<'_, T> {
-    Request::waiting(client.as_ref(), command, wait)
+    Request::blocking(client.as_ref(), command, wait)
 }
 
 /// For servers, 0 means to block forever, which would hide a broken connection.

@@ -2,17 +2,17 @@
 
 use crate::io::random_fraction;
 
-/// Whether the caller should refresh a value that expires in `left_ms` and takes `cost_us` to load.
+/// Whether the caller should refresh a value that expires in `ttl_ms` and takes `cost_us` to load.
 ///
 /// The probability grows as the expiry approaches, and with the cost of a load. So one of many callers refreshes in
 /// time, without coordination. See Vattani, Chierichetti and Lowenstein, "Optimal Probabilistic Cache Stampede
 /// Prevention", 2015. `weight` is their beta: 1 by default, greater for earlier refreshes, 0 for none.
 #[inline]
-pub(super) fn is_due(left_ms: u64, cost_us: u64, weight: f64) -> bool {
+pub(super) fn is_due(ttl_ms: u64, cost_us: u64, weight: f64) -> bool {
     /// The negative logarithm of the smallest random number. Beyond this distance no refresh is possible.
-    const FARTHEST: f64 = 23.0;
-    let (left, reach) = (left_ms as f64, cost_us as f64 * 1e-3 * weight);
-    left < reach * FARTHEST && left < reach * -random_fraction().ln()
+    const NEG_LN_MAX: f64 = 23.0;
+    let (left, reach) = (ttl_ms as f64, cost_us as f64 * 1e-3 * weight);
+    left < reach * NEG_LN_MAX && left < reach * -random_fraction().ln()
 }
 
 #[cfg(test)]
