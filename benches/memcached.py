@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Server CPU for a get and a set of memcached clients: Larder beside memcached, in alternating rounds.
+"""Server CPU time per memcached get and set: Larder compared with memcached, in alternating rounds.
 
 benches/memcached.py target/release/larder [memcached] [--rounds 11]
 
@@ -55,7 +55,7 @@ class Server:
                 return connection
             except ConnectionRefusedError:
                 time.sleep(0.05)
-        raise SystemExit(f"{self.name} does not start")
+        raise SystemExit(f"{self.name} did not start")
 
     def cpu(self):
         with open(f"/proc/{self.process.pid}/stat") as stat:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Read-through beside the same job in the application: requests a second, latency, and queries that reach the database.
+"""Read-through compared with cache-aside in the application: requests per second, latency, and queries that reach the database.
 
 benches/read_through.py target/release/larder [--seconds 10] [--json]
 
@@ -59,10 +59,10 @@ async def measure(port, folder, options, reads_through):
             local.database = sqlite3.connect(folder / "shop.db")
         return b'{"sold":%d,"cents":%d}' % local.database.execute(QUERY.format(id="?"), (id,)).fetchone()
 
-    async def caller(connection, chance):
+    async def caller(connection, rng):
         nonlocal queries
         while (sent := time.perf_counter()) < start + options.seconds:
-            id = int(PRODUCTS ** chance.random()) - 1
+            id = int(PRODUCTS ** rng.random()) - 1
             value = await call(connection, b"GET", b"product:%d" % id)
             if value is None and not reads_through:
                 queries += 1
@@ -120,7 +120,7 @@ def main():
             results[name] = run(command, folder, options)
     if options.json:
         return print(json.dumps(results))
-    print("| | Requests a second | p99 | Queries |\n|---|---:|---:|---:|")
+    print("| | Requests per second | p99 | Queries |\n|---|---:|---:|---:|")
     for name, result in results.items():
         print(f"| {name} | {result['requests_per_second']} | {result['p99_ms']} ms | {result['queries']} |")
 

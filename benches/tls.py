@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Server CPU for a GET over TLS: Larder beside Redis, in alternating rounds.
+"""Server CPU time per GET over TLS: Larder compared with Redis, in alternating rounds.
 
 benches/tls.py target/release/larder target/redis8/bin/redis-server [--seconds 60] [--json]
 
-Each server has one core, one worker thread and the same cipher. The redis-benchmark beside that redis-server reads 64-byte values
+Each server has one core, one worker thread and the same cipher. The redis-benchmark next to that redis-server reads 64-byte values
 over 50 connections, one at a time or in pipelines of 16. The CPU time of all threads comes from /proc, and includes the 50
 handshakes of a round. The ratio is the median of the rounds' ratios.
 """
@@ -50,14 +50,14 @@ class Server:
         until = time.monotonic() + 20
         while "Ready to accept connections" not in log.read_text():
             if self.process.poll() is not None or time.monotonic() > until:
-                sys.exit(f"{command[0]} does not start with TLS:\n{log.read_text()}")
+                sys.exit(f"{command[0]} did not start with TLS:\n{log.read_text()}")
             time.sleep(0.05)
         self.cost("set", 16, 16 * KEYS)
 
     def run(self, program, words):
         ran = subprocess.run([program, *words.split()], cwd=self.folder, capture_output=True, text=True, timeout=60, preexec_fn=on_core(CORES[-1]))
         if ran.returncode != 0:
-            sys.exit(f"{program} has failed: {ran.stderr}")
+            sys.exit(f"{program} failed: {ran.stderr}")
 
     def cpu_seconds(self):
         fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
@@ -96,7 +96,7 @@ def main():
     benchmark = Path(args.redis).with_name("redis-benchmark")
     for program in args.larder, args.redis, benchmark:
         if not os.access(program, os.X_OK):
-            parser.error(f"{program} is not a program")
+            parser.error(f"{program} is not executable")
     with contextlib.ExitStack() as stack:
         servers = [Server(stack, command, benchmark) for command in ([args.larder, "--workers", "1"], [args.redis])]
         rows = [compare(*servers, depth, args.seconds / len(REQUESTS)) for depth in REQUESTS]

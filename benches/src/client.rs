@@ -8,8 +8,8 @@ mod libraries;
 mod near_cache;
 
 use crate::compare::{self, ServerProcess};
-use crate::error::Error;
-use crate::histogram::Histogram;
+use crate::error::BenchError;
+use crate::histogram::LatencyHistogram;
 use crate::progress::Progress;
 use crate::table::{self, figure, grouped, median, ratio};
 use crate::{os, proc};
@@ -45,9 +45,9 @@ struct CallerRound {
 }
 
 /// Runs the rounds and prints a table.
-pub fn run(options: &ClientArgs) -> Result<(), Error> {
+pub fn run(options: &ClientArgs) -> Result<(), BenchError> {
     if let Some(core) = options.client_core {
-        os::pin_thread(core).map_err(Error::io(format!("cannot run on core {core}")))?;
+        os::pin_thread(core).map_err(BenchError::io(format!("cannot run on core {core}")))?;
     }
     let servers = std::slice::from_ref(&options.server);
     let specs = compare::larder_and_redis(servers, options.larder.as_deref(), options.threads)?;
@@ -57,98 +57,103 @@ pub fn run(options: &ClientArgs) -> Result<(), Error> {
         1 => runtime::Builder::new_current_thread().enable_all().build(),
         threads => runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build(),
     };
-    let runtime = runtime.map_err(Error::io("cannot start a runtime"))?;
+    let runtime = runtime.map_err(BenchError::io("cannot start a runtime"))?;
     let mut libraries = runtime.block_on(ClientLibrary::connect_all(server.address()))?;
     if options.threads > 1 {
-        libraries.push(runtime.block_on(ClientLibrary::connect_by_thread(server.address(), options.threads))?);
+        libraries.push(runtime.block_on(ClientLibrary::connect_per_thread(server.address(), options.threads))?);
     }
     let libraries: Vec<Arc<ClientLibrary>> = libraries.into_iter().map(Arc::new).collect();
 
     let mut rows = Vec::new();
     let mut progress = Progress::new();
     for &callers in &options.callers {
-        let mut seen: Vec<Vec<CallerRound>> = libraries.iter().map(|_| Vec::new()).collect();
+        let mut results: Vec<Vec<CallerRound>> = libraries.iter().map(|_| Vec::new()).collect();
         for round in 0..options.rounds {
-            progress.say(&format!("{callers} callers, round {} of {}", round + 1, options.rounds));
+            progress.set(&format!("{callers} callers, round {} of {}", round + 1, options.rounds));
             for turn in 0..libraries.len() {
-                let place = (round + turn) % libraries.len();
+                let index = (round + turn) % libraries.len();
                 // The short first run absorbs work that the previous client has left.
-                runtime.block_on(measure(&libraries[place], server.pid(), callers, options.time / 10))?;
-                seen[place].push(runtime.block_on(measure(&libraries[place], server.pid(), callers, options.time))?);
+                runtime.block_on(measure(&libraries[index], server.pid(), callers, options.time / 10))?;
+                results[index].push(runtime.block_on(measure(
+                    &libraries[index],
+                    server.pid(),
+                    callers,
+                    options.time,
+                ))?);
             }
         }
-        rows.extend(libraries.iter().zip(&seen).map(|(library, rounds)| row(callers, library, rounds, &seen[0])));
+        rows.extend(libraries.iter().zip(&results).map(|(library, rounds)| row(callers, library, rounds, &results[0])));
     }
-    progress.say("the near cache");
+    progress.set("the near cache");
     let near = runtime.block_on(near_cache::hit_nanos(server.address(), options.rounds))?;
     drop(progress);
-    let head = ["client", "callers", "ops/s", "CPU us/op", "server's", "p99 us", "ours/its ops", "ours/its CPU"];
-    print!("{}", table::render(&head, &rows));
-    println!("\nA value of which there is a near copy is found in {near:.0} ns.");
+    let header = ["client", "callers", "ops/s", "CPU us/op", "server us/op", "p99 us", "ops ratio", "CPU ratio"];
+    print!("{}", table::render(&header, &rows));
+    println!("\nA near cache hit takes {near:.0} ns.");
     Ok(())
 }
 
 /// The medians for one client, and the medians of its ratios within each round.
 fn row(callers: usize, library: &ClientLibrary, rounds: &[CallerRound], ours: &[CallerRound]) -> Vec<String> {
-    let middle = |value: fn(&CallerRound) -> f64| median(rounds.iter().map(value).collect());
-    let against = |value: fn(&CallerRound) -> f64| {
-        median(ours.iter().zip(rounds).map(|(ours, its)| value(ours) / value(its)).collect())
+    let median_of = |value: fn(&CallerRound) -> f64| median(rounds.iter().map(value).collect());
+    let ratio_of = |value: fn(&CallerRound) -> f64| {
+        median(ours.iter().zip(rounds).map(|(ours, theirs)| value(ours) / value(theirs)).collect())
     };
     vec![
         library.name().to_owned(),
         callers.to_string(),
-        middle(|round| round.per_second).map_or_else(|| "-".to_owned(), grouped),
-        figure(middle(|round| round.cpu)),
-        figure(middle(|round| round.server_cpu)),
-        figure(middle(|round| round.p99)),
-        ratio(against(|round| round.per_second)),
-        ratio(against(|round| round.cpu)),
+        median_of(|round| round.per_second).map_or_else(|| "-".to_owned(), grouped),
+        figure(median_of(|round| round.cpu)),
+        figure(median_of(|round| round.server_cpu)),
+        figure(median_of(|round| round.p99)),
+        ratio(ratio_of(|round| round.per_second)),
+        ratio(ratio_of(|round| round.cpu)),
     ]
 }
 
-/// Runs this many callers for this time.
+/// Runs `callers` concurrent callers for `time`.
 async fn measure(
     library: &Arc<ClientLibrary>,
     server: u32,
     callers: usize,
     time: Duration,
-) -> Result<CallerRound, Error> {
-    let cpu_time = |pid| proc::cpu_time(pid).map_err(Error::io("cannot tell the CPU time of a process"));
+) -> Result<CallerRound, BenchError> {
+    let cpu_time = |pid| proc::cpu_time(pid).map_err(BenchError::io("cannot read the CPU time of a process"));
     let own = std::process::id();
     let (start, cpu_start, server_start) = (Instant::now(), cpu_time(own)?, cpu_time(server)?);
     let tasks: Vec<_> =
         (0..callers).map(|number| tokio::spawn(call(Arc::clone(library), number, start + time))).collect();
-    let mut latencies = Histogram::new();
+    let mut latencies = LatencyHistogram::new();
     for task in tasks {
-        for nanos in task.await.map_err(|error| Error::Server(error.to_string()))?? {
+        for nanos in task.await.map_err(|error| BenchError::Server(error.to_string()))?? {
             latencies.record(nanos, 1);
         }
     }
     let (elapsed, cpu, server_cpu) = (start.elapsed(), cpu_time(own)? - cpu_start, cpu_time(server)? - server_start);
-    let answers = latencies.len() as f64;
+    let replies = latencies.len() as f64;
     Ok(CallerRound {
-        per_second: answers / elapsed.as_secs_f64(),
-        cpu: cpu.as_secs_f64() * 1e6 / answers,
-        server_cpu: server_cpu.as_secs_f64() * 1e6 / answers,
+        per_second: replies / elapsed.as_secs_f64(),
+        cpu: cpu.as_secs_f64() * 1e6 / replies,
+        server_cpu: server_cpu.as_secs_f64() * 1e6 / replies,
         p99: latencies.quantile(0.99) as f64 / 1e3,
     })
 }
 
 /// Sends requests until the time is over. Returns the latencies in nanoseconds.
-async fn call(library: Arc<ClientLibrary>, number: usize, until: Instant) -> Result<Vec<u64>, Error> {
+async fn call(library: Arc<ClientLibrary>, number: usize, until: Instant) -> Result<Vec<u64>, BenchError> {
     let (key, value) = (format!("caller:{number}"), "v".repeat(100));
     library.set(&key, &value).await?;
     let mut latencies = Vec::new();
-    let mut asked_at = Instant::now();
-    while asked_at < until {
+    let mut sent_at = Instant::now();
+    while sent_at < until {
         if latencies.len() % 10 == 0 {
             library.set(&key, &value).await?;
         } else if library.get(&key).await? != value.len() {
-            return Err(Error::Server(format!("{} got another value than was set", library.name())));
+            return Err(BenchError::Server(format!("{} read a different value than it wrote", library.name())));
         }
         let now = Instant::now();
-        latencies.push((now - asked_at).as_nanos() as u64);
-        asked_at = now;
+        latencies.push((now - sent_at).as_nanos() as u64);
+        sent_at = now;
     }
     Ok(latencies)
 }

@@ -3,7 +3,7 @@
 //! It reads, counts requests and writes, on the same runtime as Larder. Its cost is that of the kernel and the
 //! runtime, which is the minimum for any server that uses them.
 
-use crate::error::Error;
+use crate::error::BenchError;
 use std::io;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
@@ -23,10 +23,10 @@ pub struct ConstantArgs {
 ///
 /// # Errors
 ///
-/// [`Error::Io`] if it cannot listen.
-pub fn run(options: &ConstantArgs) -> Result<(), Error> {
-    let runtime = runtime::Builder::new_current_thread().enable_io().build().map_err(Error::io("cannot start"))?;
-    runtime.block_on(serve(options)).map_err(Error::io(format!("cannot serve on port {}", options.port)))
+/// [`BenchError::Io`] if it cannot listen.
+pub fn run(options: &ConstantArgs) -> Result<(), BenchError> {
+    let runtime = runtime::Builder::new_current_thread().enable_io().build().map_err(BenchError::io("cannot start"))?;
+    runtime.block_on(serve(options)).map_err(BenchError::io(format!("cannot serve on port {}", options.port)))
 }
 
 async fn serve(options: &ConstantArgs) -> io::Result<()> {
@@ -38,19 +38,19 @@ async fn serve(options: &ConstantArgs) -> io::Result<()> {
         loop {
             let (stream, _) = listener.accept().await?;
             let value = value.clone();
-            tasks.spawn_local(async move { answer_all(stream, &value).await });
+            tasks.spawn_local(async move { serve_connection(stream, &value).await });
         }
     };
     tasks.run_until(accept).await
 }
 
 /// Initial buffer size. It grows for longer requests.
-const ROOM: usize = 64 << 10;
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// Answers requests until the client disconnects or sends an invalid one.
-async fn answer_all(mut stream: TcpStream, value: &[u8]) -> io::Result<()> {
+async fn serve_connection(mut stream: TcpStream, value: &[u8]) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let (mut requests, mut filled, mut replies) = (vec![0; ROOM], 0, Vec::new());
+    let (mut requests, mut filled, mut replies) = (vec![0; BUFFER_BYTES], 0, Vec::new());
     loop {
         if filled == requests.len() {
             requests.resize(2 * filled, 0);
@@ -60,13 +60,13 @@ async fn answer_all(mut stream: TcpStream, value: &[u8]) -> io::Result<()> {
             more => filled += more,
         }
         let mut rest = &requests[..filled];
-        while let Some((command, behind)) = split_request(rest)? {
+        while let Some((command, after)) = split_request(rest)? {
             replies.extend_from_slice(match command {
                 b"GET" => value,
                 b"PING" => b"+PONG\r\n",
                 _ => b"+OK\r\n",
             });
-            rest = behind;
+            rest = after;
         }
         let left = rest.len();
         requests.copy_within(filled - left..filled, 0);
@@ -82,11 +82,11 @@ fn split_request(bytes: &[u8]) -> io::Result<Option<(&[u8], &[u8])>> {
     let mut name: &[u8] = b"";
     for index in 0..words {
         let Some((len, word)) = number(b'$', rest)? else { return Ok(None) };
-        let Some(behind) = word.get(len + 2..) else { return Ok(None) };
+        let Some(after) = word.get(len + 2..) else { return Ok(None) };
         if index == 0 {
             name = &word[..len];
         }
-        rest = behind;
+        rest = after;
     }
     Ok(Some((name, rest)))
 }
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_told_apart_wherever_they_are_cut() {
+    fn requests_are_parsed_wherever_the_input_is_split() {
         let two = b"*2\r\n$3\r\nGET\r\n$4\r\nk\r\n1\r\n*1\r\n$4\r\nPING\r\n";
         let (name, rest) = split_request(two).unwrap().unwrap();
         assert_eq!((name, rest.len()), (&b"GET"[..], 14));

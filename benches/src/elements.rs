@@ -4,14 +4,14 @@
 //! and all overhead. All collections have the same type and size. They grow in parallel, one element at a time,
 //! as in practice.
 
-use crate::ask::used_memory;
 use crate::compare::{ServerProcess, ServerSpec, larder_program};
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::generator::{LoadPace, LoadPlan};
 use crate::json::Json;
 use crate::keys::KeyDistribution;
 use crate::progress::Progress;
-use crate::workload::{Operation, Score, Workload};
+use crate::query::used_memory;
+use crate::workload::{Operation, Score, WorkloadSpec};
 use crate::{fill, table};
 use std::path::PathBuf;
 
@@ -24,7 +24,7 @@ pub struct ElementsArgs {
     pub elements: u64,
     /// Filters for the names of types. Empty for all types.
     pub types: Vec<String>,
-    pub form: OutputFormat,
+    pub format: OutputFormat,
 }
 
 /// The output format.
@@ -66,20 +66,20 @@ struct ElementCosts {
 }
 
 /// Runs all measurements, and prints the results.
-pub fn run(options: &ElementsArgs) -> Result<(), Error> {
+pub fn run(options: &ElementsArgs) -> Result<(), BenchError> {
     let larder = ServerSpec::larder("larder", &larder_program(options.larder.as_deref())?, 1);
     let redis = ServerSpec::redis();
     let mut progress = Progress::new();
     let mut rows = Vec::new();
     for (name, operation) in chosen(&options.types)? {
         for size in SIZES.map(|size| size.min(options.elements)) {
-            progress.say(&format!("{name}, {size} elements"));
+            progress.set(&format!("{name}, {size} elements"));
             let cost = |spec| cost(spec, operation, size, options.elements / size);
             rows.push(ElementCosts { name, size, larder: cost(&larder)?, redis: cost(&redis)? });
         }
     }
     drop(progress);
-    match options.form {
+    match options.format {
         OutputFormat::Text => print!("{}", to_text(&rows)),
         OutputFormat::Markdown => print!("{}", to_markdown(&rows)),
         OutputFormat::Json => println!("{}", Json::List(rows.iter().map(ElementCosts::to_json).collect())),
@@ -87,25 +87,28 @@ pub fn run(options: &ElementsArgs) -> Result<(), Error> {
     Ok(())
 }
 
-fn chosen(filters: &[String]) -> Result<Vec<(&'static str, Operation)>, Error> {
+fn chosen(filters: &[String]) -> Result<Vec<(&'static str, Operation)>, BenchError> {
     let fits = |name: &str| filters.is_empty() || filters.iter().any(|filter| name.contains(filter.as_str()));
     let chosen: Vec<_> = TYPES.into_iter().filter(|(name, _)| fits(name)).collect();
     match chosen.is_empty() {
-        true => Err(Error::Usage(format!("there are the types {}", TYPES.map(|(name, _)| name).join("; ")))),
+        true => Err(BenchError::Usage(format!(
+            "no type matches; available types: {}",
+            TYPES.map(|(name, _)| name).join("; ")
+        ))),
         false => Ok(chosen),
     }
 }
 
 /// Fills a new server with this many collections, and measures its memory.
-fn cost(spec: &ServerSpec, operation: Operation, size: u64, collections: u64) -> Result<Cost, Error> {
+fn cost(spec: &ServerSpec, operation: Operation, size: u64, collections: u64) -> Result<Cost, BenchError> {
     let server = ServerProcess::start(spec, None)?;
-    let used = || used_memory(server.address()).map_err(Error::io("cannot ask for used_memory"));
-    let workload = Workload {
+    let used = || used_memory(server.address()).map_err(BenchError::io("cannot read used_memory"));
+    let workload = WorkloadSpec {
         key_count: collections,
         members: size,
         value_length: VALUE_LENGTH,
-        choice: KeyDistribution::InTurn,
-        ..Workload::standard(operation)
+        distribution: KeyDistribution::Sequential,
+        ..WorkloadSpec::standard(operation)
     };
     let plan = LoadPlan {
         address: server.address(),
@@ -198,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_choose_types_by_parts_of_their_names() {
+    fn filters_match_substrings_of_type_names() {
         assert_eq!(chosen(&["sorted".to_owned()]).unwrap().len(), 2);
         assert_eq!(chosen(&[]).unwrap().len(), TYPES.len());
         assert!(chosen(&["tree".to_owned()]).is_err());

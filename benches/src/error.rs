@@ -5,17 +5,17 @@ use std::{fmt, io};
 
 /// Why a subcommand failed.
 #[derive(Debug)]
-pub enum Error {
+pub enum BenchError {
     /// An error of the operating system.
-    Io { doing: String, source: io::Error },
+    Io { context: String, source: io::Error },
     /// The server closed a connection. `hint` is the first error reply, if there was one.
     Closed { hint: Option<String> },
     /// The server violated its protocol.
-    Garbled(MalformedReply),
+    Protocol(MalformedReply),
     /// The server sent more replies than it got requests.
     TooManyReplies,
-    /// No reply arrived within [`crate::generator::SILENCE_MAX`].
-    Silent,
+    /// No reply arrived within [`crate::generator::REPLY_TIMEOUT`].
+    TimedOut,
     /// Ctrl-C.
     Interrupted,
     /// Invalid or contradictory arguments.
@@ -24,29 +24,29 @@ pub enum Error {
     Server(String),
 }
 
-impl Error {
+impl BenchError {
     /// Adds a description of the failed operation to an I/O error.
-    pub fn io(doing: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
-        let doing = doing.into();
-        move |source| Self::Io { doing, source }
+    pub fn io(context: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
+        let context = context.into();
+        move |source| Self::Io { context, source }
     }
 }
 
-impl fmt::Display for Error {
+impl fmt::Display for BenchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Io { doing, source } => write!(f, "{doing}: {source}"),
+            Self::Io { context, source } => write!(f, "{context}: {source}"),
             Self::Closed { hint: None } => write!(f, "the server closed a connection"),
             Self::Closed { hint: Some(text) } => {
                 write!(f, "the server closed a connection; its first error reply was: {text}")
             }
-            Self::Garbled(what) => write!(f, "{what}; is --protocol the one the server speaks?"),
+            Self::Protocol(reply) => write!(f, "{reply}; is --protocol the one the server speaks?"),
             Self::TooManyReplies => write!(f, "the server sent more replies than there were requests"),
-            Self::Silent => {
+            Self::TimedOut => {
                 write!(
                     f,
                     "the server sent nothing for {} s although replies were due",
-                    crate::generator::SILENCE_MAX.as_secs()
+                    crate::generator::REPLY_TIMEOUT.as_secs()
                 )
             }
             Self::Interrupted => write!(f, "interrupted"),
@@ -55,10 +55,10 @@ impl fmt::Display for Error {
     }
 }
 
-impl std::error::Error for Error {}
+impl std::error::Error for BenchError {}
 
-impl From<MalformedReply> for Error {
-    fn from(what: MalformedReply) -> Self {
-        Self::Garbled(what)
+impl From<MalformedReply> for BenchError {
+    fn from(reply: MalformedReply) -> Self {
+        Self::Protocol(reply)
     }
 }

@@ -7,20 +7,20 @@
 const BUCKETS_PER_DOUBLING: u64 = 1 << SUB_BITS;
 const SUB_BITS: u32 = 7;
 
-/// Values from 2^40 ns (18 minutes) share the last bucket. [`Histogram::max`] is still exact.
+/// Values from 2^40 ns (18 minutes) share the last bucket. [`LatencyHistogram::max`] is still exact.
 const VALUE_BITS_MAX: u32 = 40;
 const BUCKETS: usize = ((VALUE_BITS_MAX - SUB_BITS + 1) as usize) << SUB_BITS;
 
 /// Counts of values in nanoseconds.
 #[derive(Clone, Debug)]
-pub struct Histogram {
+pub struct LatencyHistogram {
     counts: Box<[u64]>,
     total: u64,
     sum: u128,
     max: u64,
 }
 
-impl Histogram {
+impl LatencyHistogram {
     /// An empty histogram of 34 KiB.
     pub fn new() -> Self {
         Self { counts: vec![0; BUCKETS].into_boxed_slice(), total: 0, sum: 0, max: 0 }
@@ -77,7 +77,7 @@ impl Histogram {
     }
 }
 
-impl Default for Histogram {
+impl Default for LatencyHistogram {
     fn default() -> Self {
         Self::new()
     }
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_bucket_holds_its_own_highest_value_and_the_next_value_opens_the_next() {
+    fn buckets_are_contiguous() {
         for index in 0..BUCKETS - 1 {
             assert_eq!(index_of(highest_in(index)), index);
             assert_eq!(index_of(highest_in(index) + 1), index + 1);
@@ -118,18 +118,21 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_known_to_within_one_percent() {
+    fn the_relative_error_is_at_most_one_percent() {
         let mut value = 1u64;
         while value < 1 << VALUE_BITS_MAX {
-            let told = highest_in(index_of(value));
-            assert!(told >= value && (told - value) as f64 <= value as f64 / 100.0, "{value} was told as {told}");
+            let reported = highest_in(index_of(value));
+            assert!(
+                reported >= value && (reported - value) as f64 <= value as f64 / 100.0,
+                "{value} was reported as {reported}"
+            );
             value += value / 7 + 1;
         }
     }
 
     #[test]
-    fn quantiles_of_an_even_spread_are_where_they_should_be() {
-        let mut histogram = Histogram::new();
+    fn quantiles_of_a_uniform_distribution_are_accurate() {
+        let mut histogram = LatencyHistogram::new();
         for micros in 1..=1000u64 {
             histogram.record(micros * 1000, 1);
         }
@@ -143,7 +146,8 @@ mod tests {
 
     #[test]
     fn merging_is_the_same_as_recording_in_one() {
-        let (mut left, mut right, mut both) = (Histogram::new(), Histogram::new(), Histogram::new());
+        let (mut left, mut right, mut both) =
+            (LatencyHistogram::new(), LatencyHistogram::new(), LatencyHistogram::new());
         for value in 0..5000u64 {
             let side = if value % 3 == 0 { &mut left } else { &mut right };
             side.record(value * value, value);
@@ -159,15 +163,15 @@ mod tests {
 
     #[test]
     fn values_beyond_the_last_bucket_keep_an_exact_maximum() {
-        let mut histogram = Histogram::new();
+        let mut histogram = LatencyHistogram::new();
         histogram.record(u64::MAX, 1);
         assert_eq!(histogram.max(), u64::MAX);
         assert!(histogram.quantile(1.0) >= (1 << VALUE_BITS_MAX) - 1);
     }
 
     #[test]
-    fn an_empty_histogram_answers_zero() {
-        assert_eq!(Histogram::new().quantile(0.99), 0);
-        assert_eq!(Histogram::new().mean(), 0.0);
+    fn an_empty_histogram_returns_zero() {
+        assert_eq!(LatencyHistogram::new().quantile(0.99), 0);
+        assert_eq!(LatencyHistogram::new().mean(), 0.0);
     }
 }

@@ -67,9 +67,9 @@ fn write_items<T>(
 
 fn write_text(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     f.write_str("\"")?;
-    for letter in text.chars() {
-        match letter {
-            '"' | '\\' => write!(f, "\\{letter}")?,
+    for character in text.chars() {
+        match character {
+            '"' | '\\' => write!(f, "\\{character}")?,
             control if u32::from(control) < 0x20 => write!(f, "\\u{:04x}", u32::from(control))?,
             other => write!(f, "{other}")?,
         }

@@ -1,6 +1,6 @@
 //! Selects the key of each request: uniformly, by a Zipf distribution, or sequentially.
 
-use crate::random::Random;
+use crate::random::SplitMix64;
 
 /// The distribution of requests over the key space.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -13,7 +13,7 @@ pub enum KeyDistribution {
         theta: f64,
     },
     /// All keys in order, repeatedly.
-    InTurn,
+    Sequential,
 }
 
 /// An endless sequence of key numbers.
@@ -23,9 +23,9 @@ pub struct Keys {
 }
 
 enum KeySource {
-    Uniform(Random),
-    Drawn { sample: Vec<u32>, at: usize },
-    InTurn { next: u64 },
+    Uniform(SplitMix64),
+    Sampled { sample: Vec<u32>, at: usize },
+    Sequential { next: u64 },
 }
 
 /// Zipf keys are generated in advance. Each needs two logarithms, which would slow down the load generator.
@@ -38,12 +38,12 @@ pub const ZIPF_KEYS_MAX: u64 = 1 << 32;
 impl Keys {
     /// Creates numbers below `count`, which must be at least 1, and at most [`ZIPF_KEYS_MAX`] for Zipf. The
     /// same `seed` gives the same sequence.
-    pub fn new(count: u64, choice: KeyDistribution, seed: u64) -> Self {
-        let mut random = Random::new(seed);
-        let source = match choice {
+    pub fn new(count: u64, distribution: KeyDistribution, seed: u64) -> Self {
+        let mut random = SplitMix64::new(seed);
+        let source = match distribution {
             KeyDistribution::Uniform => KeySource::Uniform(random),
-            KeyDistribution::Zipf { theta } => KeySource::Drawn { sample: draw(count, theta, &mut random), at: 0 },
-            KeyDistribution::InTurn => KeySource::InTurn { next: 0 },
+            KeyDistribution::Zipf { theta } => KeySource::Sampled { sample: draw(count, theta, &mut random), at: 0 },
+            KeyDistribution::Sequential => KeySource::Sequential { next: 0 },
         };
         Self { count, source }
     }
@@ -52,12 +52,12 @@ impl Keys {
     pub fn next(&mut self) -> u64 {
         match &mut self.source {
             KeySource::Uniform(random) => random.below(self.count),
-            KeySource::Drawn { sample, at } => {
+            KeySource::Sampled { sample, at } => {
                 let key = sample[*at];
                 *at = (*at + 1) % SAMPLE;
                 u64::from(key)
             }
-            KeySource::InTurn { next } => {
+            KeySource::Sequential { next } => {
                 let key = *next;
                 *next = if key + 1 == self.count { 0 } else { key + 1 };
                 key
@@ -66,7 +66,7 @@ impl Keys {
     }
 }
 
-fn draw(count: u64, theta: f64, random: &mut Random) -> Vec<u32> {
+fn draw(count: u64, theta: f64, random: &mut SplitMix64) -> Vec<u32> {
     let zipf = Zipf::new(count, theta);
     (0..SAMPLE).map(|_| (zipf.rank(random) - 1) as u32).collect()
 }
@@ -96,7 +96,7 @@ impl Zipf {
     }
 
     /// A rank from 1 to the count.
-    fn rank(&self, random: &mut Random) -> u64 {
+    fn rank(&self, random: &mut SplitMix64) -> u64 {
         loop {
             let area = self.area_of_all + random.unit() * (self.area_of_first - self.area_of_all);
             let x = self.area_inverse(area);
@@ -141,7 +141,7 @@ mod tests {
 
     fn frequencies(count: u64, theta: f64, draws: u32) -> Vec<f64> {
         let zipf = Zipf::new(count, theta);
-        let mut random = Random::new(42);
+        let mut random = SplitMix64::new(42);
         let mut seen = vec![0.0; count as usize];
         for _ in 0..draws {
             seen[zipf.rank(&mut random) as usize - 1] += 1.0 / f64::from(draws);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn zipf_ranks_are_as_frequent_as_the_law_says() {
+    fn zipf_frequencies_match_the_distribution() {
         for theta in [0.5, 0.99, 1.0, 1.3] {
             let seen = frequencies(1000, theta, 1_000_000);
             let whole: f64 = (1..=1000).map(|rank| f64::from(rank).powf(-theta)).sum();
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn zipf_over_one_key_always_names_it() {
+    fn zipf_over_one_key_always_returns_it() {
         let mut keys = Keys::new(1, KeyDistribution::Zipf { theta: 0.99 }, 3);
         assert!((0..100).all(|_| keys.next() == 0));
     }
@@ -179,8 +179,8 @@ mod tests {
     }
 
     #[test]
-    fn keys_in_turn_visit_each_once_and_start_again() {
-        let mut keys = Keys::new(3, KeyDistribution::InTurn, 0);
+    fn sequential_keys_wrap_around() {
+        let mut keys = Keys::new(3, KeyDistribution::Sequential, 0);
         assert_eq!((0..7).map(|_| keys.next()).collect::<Vec<_>>(), [0, 1, 2, 0, 1, 2, 0]);
     }
 

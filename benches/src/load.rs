@@ -1,6 +1,6 @@
 //! The subcommand `load`: generates load on a running server, and reports the results.
 
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::generator::{LoadGenerator, LoadPace, LoadPlan, LoadResult, RunLimit};
 use crate::json::Json;
 use crate::progress::Progress;
@@ -11,7 +11,7 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub struct LoadArgs {
     pub plan: LoadPlan,
-    pub bound: RunLimit,
+    pub limit: RunLimit,
     /// How long to run the load before the measurement.
     pub warmup: Duration,
     /// The server's process id, to measure its CPU time.
@@ -20,14 +20,14 @@ pub struct LoadArgs {
 }
 
 /// Runs the load and prints the result.
-pub fn run(options: &LoadArgs) -> Result<(), Error> {
+pub fn run(options: &LoadArgs) -> Result<(), BenchError> {
     let mut generator = LoadGenerator::connect(&options.plan)?;
     let mut progress = Progress::new();
     if !options.warmup.is_zero() {
-        progress.say("warming up");
+        progress.set("warming up");
         generator.run(RunLimit::Time(options.warmup), None)?;
     }
-    let measured = measure(&mut generator, options.bound, options.pid, Some(&mut progress))?;
+    let measured = measure(&mut generator, options.limit, options.pid, Some(&mut progress))?;
     drop(progress);
     let text = if options.json { measured.to_json().to_string() + "\n" } else { measured.to_text(&options.plan) };
     print!("{text}");
@@ -36,7 +36,7 @@ pub fn run(options: &LoadArgs) -> Result<(), Error> {
 
 /// The result of a run, with the server's CPU time.
 #[derive(Clone, Debug)]
-pub struct Measured {
+pub struct Measurement {
     pub outcome: LoadResult,
     pub server_cpu: Option<Duration>,
 }
@@ -44,35 +44,37 @@ pub struct Measured {
 /// Runs the load once. Reads the server's CPU time before the first request and after the last reply.
 pub fn measure(
     generator: &mut LoadGenerator,
-    bound: RunLimit,
+    limit: RunLimit,
     pid: Option<u32>,
     progress: Option<&mut Progress>,
-) -> Result<Measured, Error> {
+) -> Result<Measurement, BenchError> {
     let cpu = || match pid {
         Some(pid) => {
-            proc::cpu_time(pid).map(Some).map_err(Error::io(format!("cannot read the CPU time of process {pid}")))
+            proc::cpu_time(pid).map(Some).map_err(BenchError::io(format!("cannot read the CPU time of process {pid}")))
         }
         None => Ok(None),
     };
     let before = cpu()?;
-    let outcome = match progress.filter(|progress| progress.is_shown()) {
-        Some(progress) => generator.run(bound, Some(&mut |replies| progress.say(&said(bound, replies)))),
-        None => generator.run(bound, None),
+    let outcome = match progress.filter(|progress| progress.is_visible()) {
+        Some(progress) => generator.run(limit, Some(&mut |replies| progress.set(&progress_text(limit, replies)))),
+        None => generator.run(limit, None),
     }?;
     let server_cpu = cpu()?.zip(before).map(|(after, before)| after.saturating_sub(before));
-    Ok(Measured { outcome, server_cpu })
+    Ok(Measurement { outcome, server_cpu })
 }
 
-fn said(bound: RunLimit, replies: u64) -> String {
-    match bound {
+fn progress_text(limit: RunLimit, replies: u64) -> String {
+    match limit {
         RunLimit::Requests(all) => {
             format!("{} of {} requests", table::grouped(replies as f64), table::grouped(all as f64))
         }
-        RunLimit::Time(time) => format!("{} requests, {} s in all", table::grouped(replies as f64), time.as_secs_f64()),
+        RunLimit::Time(time) => {
+            format!("{} requests, {} s in total", table::grouped(replies as f64), time.as_secs_f64())
+        }
     }
 }
 
-impl Measured {
+impl Measurement {
     /// The server's CPU time per reply in microseconds.
     pub fn server_cpu_micros(&self) -> Option<f64> {
         self.server_cpu.map(|cpu| self.per_reply(cpu))

@@ -2,7 +2,6 @@
 //! `elements`, `expire`, `replication`, `snapshot`, `cluster`, `warm`, `client` and `constant`. See
 //! `README.md`.
 
-mod ask;
 mod client;
 mod cluster;
 mod compare;
@@ -21,6 +20,7 @@ mod memory;
 mod os;
 mod proc;
 mod progress;
+mod query;
 mod random;
 mod replication;
 mod reply;
@@ -30,7 +30,7 @@ mod table;
 mod warm;
 mod workload;
 
-use error::Error;
+use error::BenchError;
 use flags::Subcommand;
 use std::process::ExitCode;
 
@@ -41,24 +41,24 @@ fn main() -> ExitCode {
             eprintln!("larder-benches: {error}");
             // The exit codes that shells use for a program ended by Ctrl-C, and for invalid usage.
             ExitCode::from(match error {
-                Error::Interrupted => 130,
-                Error::Usage(_) => 2,
+                BenchError::Interrupted => 130,
+                BenchError::Usage(_) => 2,
                 _ => 1,
             })
         }
     }
 }
 
-fn run() -> Result<(), Error> {
-    let verb = flags::read()?;
+fn run() -> Result<(), BenchError> {
+    let subcommand = flags::read()?;
     if cfg!(debug_assertions) {
         eprintln!(
-            "larder-benches: this is a debug build, whose figures say nothing; use `cargo run -p larder-benches --release`"
+            "larder-benches: this is a debug build, so its results are meaningless; use `cargo run -p larder-benches --release`"
         );
     }
-    os::raise_open_files().map_err(Error::io("cannot raise the limit of open files"))?;
-    os::catch_interrupts().map_err(Error::io("cannot watch for Ctrl-C"))?;
-    match verb {
+    os::raise_open_files().map_err(BenchError::io("cannot raise the limit of open files"))?;
+    os::catch_interrupts().map_err(BenchError::io("cannot install the Ctrl-C handler"))?;
+    match subcommand {
         Subcommand::Load(options) => load::run(&options),
         Subcommand::Fill(options) => fill::run(&options),
         Subcommand::Compare(options) => compare::run(&options),

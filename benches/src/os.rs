@@ -106,7 +106,7 @@ pub fn pin_thread(core: usize) -> io::Result<()> {
 
 /// Prepares a child process. It gets SIGKILL when the thread that starts it ends. It has its own process group,
 /// so that Ctrl-C does not reach it directly. If `cores` is set, it runs only on those.
-pub fn tie_child(command: &mut Command, cores: Option<&[usize]>) -> io::Result<()> {
+pub fn bind_child_to_parent(command: &mut Command, cores: Option<&[usize]>) -> io::Result<()> {
     let mask = cores.map(cores_mask).transpose()?;
     command.process_group(0);
     let prepare = move || {
@@ -190,15 +190,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_core_that_cannot_exist_is_refused() {
+    fn an_out_of_range_core_is_rejected() {
         assert_eq!(pin_thread(1 << 20).unwrap_err().kind(), io::ErrorKind::InvalidInput);
     }
 
     #[test]
-    fn a_tied_child_runs_on_the_cores_it_was_given() {
+    fn a_child_runs_on_the_given_cores() {
         let mut command = Command::new("sh");
         command.args(["-c", "grep Cpus_allowed_list /proc/self/status"]);
-        tie_child(&mut command, Some(&[0])).unwrap();
+        bind_child_to_parent(&mut command, Some(&[0])).unwrap();
         let output = command.output().unwrap();
         assert_eq!(String::from_utf8(output.stdout).unwrap().split_whitespace().last(), Some("0"));
     }

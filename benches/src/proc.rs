@@ -43,7 +43,7 @@ fn on_cpu(schedstat: &str) -> io::Result<u64> {
 /// A number from a line of numbers.
 fn field(line: &str, index: usize) -> io::Result<u64> {
     let number = line.split_whitespace().nth(index).and_then(|word| word.parse().ok());
-    number.ok_or_else(|| invalid(format!("{line:?} has no number in place {index}")))
+    number.ok_or_else(|| invalid(format!("{line:?} has no number in field {index}")))
 }
 
 /// How long the threads of a process waited for a core.
@@ -75,12 +75,12 @@ pub fn waits(pid: u32) -> io::Result<CoreWaits> {
 fn preempted(status: &str) -> io::Result<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix("nonvoluntary_ctxt_switches:"));
     let count = line.and_then(|rest| rest.trim().parse().ok());
-    count.ok_or_else(|| invalid("a status has no line `nonvoluntary_ctxt_switches: N`".to_owned()))
+    count.ok_or_else(|| invalid("the status file has no line `nonvoluntary_ctxt_switches: N`".to_owned()))
 }
 
 /// The CPU time that the hypervisor took from a core (steal time), with a resolution of 10 ms. Zero without a
 /// hypervisor.
-pub fn stolen_time(core: usize) -> io::Result<Duration> {
+pub fn steal_time(core: usize) -> io::Result<Duration> {
     let text = fs::read_to_string("/proc/stat")?;
     let name = format!("cpu{core} ");
     let line = text.lines().find_map(|line| line.strip_prefix(&name));
@@ -115,7 +115,7 @@ impl CoreWaitReader {
 }
 
 /// The resident memory of a process from statm. This is fast, but may be off by some pages.
-pub fn about_resident_bytes(pid: u32) -> io::Result<u64> {
+pub fn approximate_resident_bytes(pid: u32) -> io::Result<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/statm"))?;
     field(&text, 1).map(|pages| pages * os::page_bytes())
 }
@@ -129,7 +129,7 @@ pub fn resident_bytes(pid: u32) -> io::Result<u64> {
     if let Ok(text) = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")) {
         return rollup_bytes(&text);
     }
-    about_resident_bytes(pid)
+    approximate_resident_bytes(pid)
 }
 
 /// The running child processes of a process.
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_are_read_of_all_threads() {
+    fn waits_cover_all_threads() {
         assert_eq!(preempted("Name:\tx\nvoluntary_ctxt_switches:\t3\nnonvoluntary_ctxt_switches:\t17\n").unwrap(), 17);
         assert!(preempted("Name:\tx\n").is_err());
         let pid = std::process::id();
@@ -202,11 +202,11 @@ mod tests {
             CoreWaitReader::new(pid).unwrap().for_core().unwrap()
                 <= waits(pid).unwrap().for_core + Duration::from_secs(1)
         );
-        assert!(about_resident_bytes(pid).unwrap() > 0);
+        assert!(approximate_resident_bytes(pid).unwrap() > 0);
     }
 
     #[test]
-    fn a_process_that_is_gone_is_an_error() {
+    fn a_missing_process_is_an_error() {
         assert!(cpu_time(u32::MAX).is_err());
         assert!(resident_bytes(u32::MAX).is_err());
     }

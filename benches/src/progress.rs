@@ -4,22 +4,22 @@ use std::io::{IsTerminal, Write};
 
 /// A line that is rewritten in place, and removed on drop. Does nothing if standard error is not a terminal.
 pub struct Progress {
-    shown: bool,
+    visible: bool,
 }
 
 impl Progress {
     pub fn new() -> Self {
-        Self { shown: std::io::stderr().is_terminal() }
+        Self { visible: std::io::stderr().is_terminal() }
     }
 
     /// Whether the line is visible. If not, callers can skip preparing its text.
-    pub fn is_shown(&self) -> bool {
-        self.shown
+    pub fn is_visible(&self) -> bool {
+        self.visible
     }
 
     /// Replaces the line.
-    pub fn say(&mut self, text: &str) {
-        if self.shown {
+    pub fn set(&mut self, text: &str) {
+        if self.visible {
             let mut stderr = std::io::stderr();
             // The line is not essential, so errors are ignored.
             let _ = write!(stderr, "\r\x1b[K{text}").and_then(|()| stderr.flush());
@@ -29,6 +29,6 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        self.say("");
+        self.set("");
     }
 }

@@ -2,9 +2,9 @@
 
 /// SplitMix64 (Steele, Lea, Flood 2014). It needs one addition and two multiplications, and passes BigCrush.
 #[derive(Clone, Debug)]
-pub struct Random(u64);
+pub struct SplitMix64(u64);
 
-impl Random {
+impl SplitMix64 {
     /// Creates the sequence for a seed.
     pub fn new(seed: u64) -> Self {
         Self(seed)
@@ -35,8 +35,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn below_reaches_every_number_about_equally_often_and_no_other() {
-        let mut random = Random::new(7);
+    fn below_is_uniform_within_its_bound() {
+        let mut random = SplitMix64::new(7);
         let mut seen = [0u32; 10];
         for _ in 0..100_000 {
             seen[random.below(10) as usize] += 1;
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn unit_stays_below_one() {
-        let mut random = Random::new(1);
+        let mut random = SplitMix64::new(1);
         assert!((0..100_000).map(|_| random.unit()).all(|value| (0.0..1.0).contains(&value)));
     }
 }

@@ -1,9 +1,9 @@
 //! Encodes requests. Each command has a template that is copied and patched, so no request allocates memory.
 
 use crate::keys::Keys;
-use crate::random::Random;
+use crate::random::SplitMix64;
 use crate::reply::Protocol;
-use crate::workload::{MEMBER_LENGTH, Operation, Score, Workload};
+use crate::workload::{MEMBER_LENGTH, Operation, Score, WorkloadSpec};
 
 /// An endless sequence of requests for one workload.
 pub struct Requests {
@@ -12,7 +12,7 @@ pub struct Requests {
     other: Option<(Template, u64)>,
     keys: Keys,
     key_count: u64,
-    random: Random,
+    random: SplitMix64,
     values: Vec<u8>,
     value_length: usize,
 }
@@ -41,15 +41,15 @@ struct Collection {
 const SCORES: u64 = 1_000_000_000;
 
 /// Values are parts of a random text, at this many different offsets.
-const VALUE_PLACES: usize = 1 << 16;
+const VALUE_OFFSETS: usize = 1 << 16;
 
 impl Requests {
-    /// Creates the requests for a workload that has passed [`Workload::check`]. The same `seed` gives the same
+    /// Creates the requests for a workload that has passed [`WorkloadSpec::check`]. The same `seed` gives the same
     /// requests.
-    pub fn new(workload: &Workload, seed: u64) -> Self {
-        let mut random = Random::new(seed);
-        let keys = Keys::new(workload.draws(), workload.choice, random.bits());
-        let values = printable(VALUE_PLACES + workload.value_length, &mut random);
+    pub fn new(workload: &WorkloadSpec, seed: u64) -> Self {
+        let mut random = SplitMix64::new(seed);
+        let keys = Keys::new(workload.draws(), workload.distribution, random.bits());
+        let values = printable(VALUE_OFFSETS + workload.value_length, &mut random);
         let (main, other) = match workload.operation {
             Operation::Mix { set_share } => {
                 let threshold = (set_share * u64::MAX as f64) as u64;
@@ -83,14 +83,14 @@ impl Requests {
             write_digits(&mut request[..end], self.random.below(SCORES));
         }
         for &at in &template.value_starts {
-            let from = self.random.below(VALUE_PLACES as u64) as usize;
+            let from = self.random.below(VALUE_OFFSETS as u64) as usize;
             request[at..at + self.value_length].copy_from_slice(&self.values[from..from + self.value_length]);
         }
     }
 }
 
 /// Random letters and digits. They are readable, and servers do not store them as integers.
-fn printable(length: usize, random: &mut Random) -> Vec<u8> {
+fn printable(length: usize, random: &mut SplitMix64) -> Vec<u8> {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     (0..length).map(|_| ALPHABET[random.below(64) as usize]).collect()
 }
@@ -105,7 +105,7 @@ fn write_digits(key: &mut [u8], mut number: u64) {
     }
 }
 
-fn template(workload: &Workload, operation: Operation) -> Template {
+fn template(workload: &WorkloadSpec, operation: Operation) -> Template {
     let mut template = Template::default();
     match workload.protocol {
         Protocol::Resp => resp(&mut template, workload, operation),
@@ -114,7 +114,7 @@ fn template(workload: &Workload, operation: Operation) -> Template {
     template
 }
 
-fn resp(template: &mut Template, workload: &Workload, operation: Operation) {
+fn resp(template: &mut Template, workload: &WorkloadSpec, operation: Operation) {
     let ttl = workload.ttl.map(|seconds| seconds.to_string());
     match operation {
         Operation::Get => template.head(2, "GET").bulk_key(workload),
@@ -151,7 +151,7 @@ fn resp(template: &mut Template, workload: &Workload, operation: Operation) {
     };
 }
 
-fn memcache(template: &mut Template, workload: &Workload, operation: Operation) {
+fn memcache(template: &mut Template, workload: &WorkloadSpec, operation: Operation) {
     match operation {
         Operation::Get => template.text("get ").key(workload),
         Operation::Incr => template.text("incr ").key(workload).text(" 1"),
@@ -178,24 +178,24 @@ impl Template {
         self.text(&format!("${}\r\n{text}\r\n", text.len()))
     }
 
-    fn key(&mut self, workload: &Workload) -> &mut Self {
+    fn key(&mut self, workload: &WorkloadSpec) -> &mut Self {
         self.bytes.push(workload.prefix);
         self.bytes.resize(self.bytes.len() + workload.key_length - 1, b'0');
         self.key_ends.push(self.bytes.len());
         self
     }
 
-    fn value(&mut self, workload: &Workload) -> &mut Self {
+    fn value(&mut self, workload: &WorkloadSpec) -> &mut Self {
         self.value_starts.push(self.bytes.len());
         self.bytes.resize(self.bytes.len() + workload.value_length, b'x');
         self
     }
 
-    fn bulk_key(&mut self, workload: &Workload) -> &mut Self {
+    fn bulk_key(&mut self, workload: &WorkloadSpec) -> &mut Self {
         self.text(&format!("${}\r\n", workload.key_length)).key(workload).text("\r\n")
     }
 
-    fn bulk_collection(&mut self, workload: &Workload) -> &mut Self {
+    fn bulk_collection(&mut self, workload: &WorkloadSpec) -> &mut Self {
         self.bulk_key(workload);
         // A collection's key and member come from the same random number, so it is not in the list of other
         // keys.
@@ -224,7 +224,7 @@ impl Template {
         self.bulk("0").bulk(&(elements - 1).to_string())
     }
 
-    fn bulk_value(&mut self, workload: &Workload) -> &mut Self {
+    fn bulk_value(&mut self, workload: &WorkloadSpec) -> &mut Self {
         self.text(&format!("${}\r\n", workload.value_length)).value(workload).text("\r\n")
     }
 }
@@ -234,10 +234,10 @@ mod tests {
     use super::*;
     use crate::keys::KeyDistribution;
 
-    fn first(operation: Operation, change: impl FnOnce(&mut Workload)) -> String {
+    fn first(operation: Operation, change: impl FnOnce(&mut WorkloadSpec)) -> String {
         let mut workload =
-            Workload { key_length: 5, value_length: 3, key_count: 1000, ..Workload::standard(operation) };
-        workload.choice = KeyDistribution::InTurn;
+            WorkloadSpec { key_length: 5, value_length: 3, key_count: 1000, ..WorkloadSpec::standard(operation) };
+        workload.distribution = KeyDistribution::Sequential;
         change(&mut workload);
         let mut requests = Requests::new(&workload, 1);
         let mut out = Vec::new();
@@ -248,9 +248,9 @@ mod tests {
         }
         let mut text = String::from_utf8(out).unwrap();
         // Random values are replaced by VVV.
-        let places: Vec<usize> =
+        let offsets: Vec<usize> =
             template(&workload, operation).value_starts.into_iter().filter(|_| workload.value_length == 3).collect();
-        for at in places {
+        for at in offsets {
             text.replace_range(at..at + 3, "VVV");
         }
         text
@@ -273,8 +273,8 @@ mod tests {
     }
 
     #[test]
-    fn a_collection_and_its_member_are_one_draw() {
-        let collections = |workload: &mut Workload| workload.key_count = 4;
+    fn one_random_number_selects_collection_and_member() {
+        let collections = |workload: &mut WorkloadSpec| workload.key_count = 4;
         assert_eq!(first(Operation::Sadd, collections), "*3\r\n$4\r\nSADD\r\n$5\r\ns0003\r\n$10\r\nm000000002\r\n");
         assert_eq!(
             first(Operation::Hset, collections),
@@ -300,7 +300,7 @@ mod tests {
 
     #[test]
     fn memcached_requests_are_well_formed() {
-        let memcache = |workload: &mut Workload| workload.protocol = Protocol::Memcache;
+        let memcache = |workload: &mut WorkloadSpec| workload.protocol = Protocol::Memcache;
         assert_eq!(first(Operation::Get, memcache), "get k0011\r\n");
         assert_eq!(first(Operation::Incr, memcache), "incr c0011 1\r\n");
         assert_eq!(first(Operation::Set, memcache), "set k0011 0 0 3\r\nVVV\r\n");
@@ -308,8 +308,8 @@ mod tests {
     }
 
     #[test]
-    fn a_mix_sends_both_commands_in_the_share_asked_for() {
-        let mut requests = Requests::new(&Workload::standard(Operation::Mix { set_share: 0.1 }), 9);
+    fn a_mix_has_the_requested_share_of_sets() {
+        let mut requests = Requests::new(&WorkloadSpec::standard(Operation::Mix { set_share: 0.1 }), 9);
         let mut out = Vec::new();
         let mut sets = 0;
         for _ in 0..20_000 {
@@ -321,9 +321,9 @@ mod tests {
     }
 
     #[test]
-    fn the_extremes_of_a_mix_hold() {
+    fn shares_of_zero_and_one_send_only_one_command() {
         for (set_share, start) in [(0.0, "*2"), (1.0, "*3")] {
-            let mut requests = Requests::new(&Workload::standard(Operation::Mix { set_share }), 9);
+            let mut requests = Requests::new(&WorkloadSpec::standard(Operation::Mix { set_share }), 9);
             for _ in 0..1000 {
                 let mut out = Vec::new();
                 requests.append(&mut out);

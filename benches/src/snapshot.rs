@@ -4,15 +4,15 @@
 //! same time while the server saves repeatedly. For Redis, the memory includes the pages that its child process
 //! has copied.
 
-use crate::ask::ask;
 use crate::compare::{ServerProcess, ServerSpec, larder_program};
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::generator::{LoadGenerator, LoadPace, LoadPlan, LoadResult, RunLimit};
-use crate::histogram::Histogram;
+use crate::histogram::LatencyHistogram;
 use crate::json::Json;
-use crate::memory::Memory;
+use crate::memory::MemoryBaseline;
 use crate::progress::Progress;
-use crate::workload::{Operation, Workload};
+use crate::query::query;
+use crate::workload::{Operation, WorkloadSpec};
 use crate::{fill, table};
 use std::fs;
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ pub struct SnapshotArgs {
     /// Larder's binary. `None` for the release binary of this workspace.
     pub larder: Option<PathBuf>,
     pub rounds: usize,
-    pub base: Workload,
+    pub base: WorkloadSpec,
     /// Requests per second.
     pub rate: f64,
     pub set_share: f64,
@@ -37,9 +37,9 @@ pub struct SnapshotArgs {
 
 /// The results of one server over all rounds.
 #[derive(Default)]
-struct SnapshotFigures {
-    quiet: Histogram,
-    saving: Histogram,
+struct SnapshotResults {
+    quiet: LatencyHistogram,
+    saving: LatencyHistogram,
     /// The duration of each snapshot.
     seconds: Vec<f64>,
     load_seconds: Vec<f64>,
@@ -51,44 +51,44 @@ struct SnapshotFigures {
 
 const CONNECTIONS: usize = 50;
 
-/// The load runs for this time between two checks whether the snapshot is finished.
-const PIECE: Duration = Duration::from_millis(200);
+/// How long the load runs between checks of whether the snapshot is finished.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs the rounds and prints the report.
-pub fn run(options: &SnapshotArgs) -> Result<(), Error> {
+pub fn run(options: &SnapshotArgs) -> Result<(), BenchError> {
     let program = larder_program(options.larder.as_deref())?;
     let specs = [ServerSpec::larder("larder", &program, 1), ServerSpec::redis()];
     if let Some(absent) = specs.iter().find(|spec| !spec.is_installed()) {
-        return Err(Error::Usage(format!("{} is not on the PATH", absent.command[0])));
+        return Err(BenchError::Usage(format!("{} is not on the PATH", absent.command[0])));
     }
-    let mut shown = [SnapshotFigures::default(), SnapshotFigures::default()];
+    let mut results = [SnapshotResults::default(), SnapshotResults::default()];
     let mut progress = Progress::new();
     for number in 1..=options.rounds {
-        for (spec, shown) in specs.iter().zip(&mut shown) {
-            progress.say(&format!("round {number} of {}: {}", options.rounds, spec.name));
-            round(options, spec, shown)?;
+        for (spec, results) in specs.iter().zip(&mut results) {
+            progress.set(&format!("round {number} of {}: {}", options.rounds, spec.name));
+            round(options, spec, results)?;
         }
     }
     drop(progress);
-    let servers = specs.iter().zip(&shown);
+    let servers = specs.iter().zip(&results);
     match options.json {
         true => {
-            println!("{}", Json::List(servers.map(|(spec, shown)| shown.to_json(&spec.name)).collect()))
+            println!("{}", Json::List(servers.map(|(spec, results)| results.to_json(&spec.name)).collect()))
         }
         false => {
-            let rows: Vec<_> = servers.map(|(spec, shown)| shown.row(&spec.name)).collect();
-            println!("{}", head(options) + &table::render(&HEADER, &rows));
+            let rows: Vec<_> = servers.map(|(spec, results)| results.row(&spec.name)).collect();
+            println!("{}", title(options) + &table::render(&HEADER, &rows));
         }
     }
     Ok(())
 }
 
-fn round(options: &SnapshotArgs, spec: &ServerSpec, shown: &mut SnapshotFigures) -> Result<(), Error> {
+fn round(options: &SnapshotArgs, spec: &ServerSpec, results: &mut SnapshotResults) -> Result<(), BenchError> {
     let cores = options.server_core.as_ref().map(std::slice::from_ref);
     let server = ServerProcess::start(spec, cores)?;
     let plan = |operation, pace, connections, depth| LoadPlan {
         address: server.address(),
-        workload: Workload { operation, ..options.base.clone() },
+        workload: WorkloadSpec { operation, ..options.base.clone() },
         connections,
         depth,
         pace,
@@ -100,13 +100,13 @@ fn round(options: &SnapshotArgs, spec: &ServerSpec, shown: &mut SnapshotFigures)
     let mix = Operation::Mix { set_share: options.set_share };
     let mut generator = LoadGenerator::connect(&plan(mix, LoadPace::Open { rate: options.rate }, CONNECTIONS, 1))?;
     generator.run(RunLimit::Time(Duration::from_secs(1)), None)?;
-    shown.quiet.merge(&generator.run(RunLimit::Time(options.time), None)?.latencies);
-    let memory = Memory::new(server.pid()).map_err(Error::io("cannot read a server's memory"))?;
-    let ((), extra) = memory.watch(|| saving(options, &server, &mut generator, shown))?;
-    shown.extra_bytes = shown.extra_bytes.max(extra);
-    shown.resident_bytes = memory.before();
+    results.quiet.merge(&generator.run(RunLimit::Time(options.time), None)?.latencies);
+    let memory = MemoryBaseline::new(server.pid()).map_err(BenchError::io("cannot read a server's memory"))?;
+    let ((), extra) = memory.watch(|| saving(options, &server, &mut generator, results))?;
+    results.extra_bytes = results.extra_bytes.max(extra);
+    results.resident_bytes = memory.before();
     drop(generator);
-    load(options, spec, &server, shown)
+    load(options, spec, &server, results)
 }
 
 /// Saves repeatedly under load until the time is over.
@@ -114,26 +114,26 @@ fn saving(
     options: &SnapshotArgs,
     server: &ServerProcess,
     generator: &mut LoadGenerator,
-    shown: &mut SnapshotFigures,
-) -> Result<(), Error> {
-    let broken = || Error::io("cannot ask the server");
-    let began = Instant::now();
-    while began.elapsed() < options.time {
+    results: &mut SnapshotResults,
+) -> Result<(), BenchError> {
+    let query_error = || BenchError::io("cannot query the server");
+    let started_at = Instant::now();
+    while started_at.elapsed() < options.time {
         let started = Instant::now();
-        ask(server.address(), "BGSAVE").map_err(broken())?;
+        query(server.address(), "BGSAVE").map_err(query_error())?;
         loop {
-            let LoadResult { latencies, .. } = generator.run(RunLimit::Time(PIECE), None)?;
-            let info = ask(server.address(), "INFO persistence").map_err(broken())?;
+            let LoadResult { latencies, .. } = generator.run(RunLimit::Time(POLL_INTERVAL), None)?;
+            let info = query(server.address(), "INFO persistence").map_err(query_error())?;
             if info.contains("rdb_bgsave_in_progress:0") {
                 if !info.contains("rdb_last_bgsave_status:ok") {
-                    return Err(Error::Server(format!("a snapshot failed{}", server.output_tail())));
+                    return Err(BenchError::Server(format!("a snapshot failed{}", server.output_tail())));
                 }
                 break;
             }
             // The snapshot may have ended during this part, so it does not count.
-            shown.saving.merge(&latencies);
+            results.saving.merge(&latencies);
         }
-        shown.seconds.push(started.elapsed().as_secs_f64());
+        results.seconds.push(started.elapsed().as_secs_f64());
     }
     Ok(())
 }
@@ -143,27 +143,27 @@ fn load(
     options: &SnapshotArgs,
     spec: &ServerSpec,
     server: &ServerProcess,
-    shown: &mut SnapshotFigures,
-) -> Result<(), Error> {
+    results: &mut SnapshotResults,
+) -> Result<(), BenchError> {
     let file = server.folder().join("dump.rdb");
-    shown.file_bytes = fs::metadata(&file).map_err(Error::io("cannot look at the snapshot"))?.len();
-    let mut again = spec.clone();
-    again.command.extend(["--dir".to_owned(), server.folder().display().to_string()]);
+    results.file_bytes = fs::metadata(&file).map_err(BenchError::io("cannot read the size of the snapshot"))?.len();
+    let mut reload_spec = spec.clone();
+    reload_spec.command.extend(["--dir".to_owned(), server.folder().display().to_string()]);
     server.pause(true)?;
     let started = Instant::now();
-    let loaded = ServerProcess::start(&again, options.server_core.as_ref().map(std::slice::from_ref))?;
-    shown.load_seconds.push(started.elapsed().as_secs_f64());
-    let keys = ask(loaded.address(), "DBSIZE").map_err(Error::io("cannot ask the server"))?;
+    let loaded = ServerProcess::start(&reload_spec, options.server_core.as_ref().map(std::slice::from_ref))?;
+    results.load_seconds.push(started.elapsed().as_secs_f64());
+    let keys = query(loaded.address(), "DBSIZE").map_err(BenchError::io("cannot query the server"))?;
     match keys.parse() == Ok(options.base.key_count) {
         true => Ok(()),
-        false => Err(Error::Server(format!("{} has loaded {keys} keys", spec.name))),
+        false => Err(BenchError::Server(format!("{} has loaded {keys} keys", spec.name))),
     }
 }
 
-fn head(options: &SnapshotArgs) -> String {
-    let Workload { key_count, value_length, .. } = options.base;
+fn title(options: &SnapshotArgs) -> String {
+    let WorkloadSpec { key_count, value_length, .. } = options.base;
     format!(
-        "{} keys with values of {value_length} bytes; {} requests a second, {} % of them SET. {} rounds.\n\n",
+        "{} keys with values of {value_length} bytes; {} requests per second, {} % of them SET. {} rounds.\n\n",
         table::grouped(key_count as f64),
         table::grouped(options.rate),
         options.set_share * 100.0,
@@ -185,9 +185,10 @@ const HEADER: [&str; 11] = [
     "load s",
 ];
 
-impl SnapshotFigures {
+impl SnapshotResults {
     fn row(&self, name: &str) -> Vec<String> {
-        let micros = |latencies: &Histogram, quantile| table::figure(Some(latencies.quantile(quantile) as f64 / 1e3));
+        let micros =
+            |latencies: &LatencyHistogram, quantile| table::figure(Some(latencies.quantile(quantile) as f64 / 1e3));
         let extra = self.extra_bytes as f64 / self.resident_bytes.max(1) as f64;
         let mut row = vec![name.to_owned()];
         for latencies in [&self.quiet, &self.saving] {
@@ -203,7 +204,7 @@ impl SnapshotFigures {
     }
 
     fn to_json(&self, name: &str) -> Json {
-        let latencies = |latencies: &Histogram| {
+        let latencies = |latencies: &LatencyHistogram| {
             let micros = |quantile| Json::Number(latencies.quantile(quantile) as f64 / 1e3);
             Json::Object(vec![("p50_us", micros(0.5)), ("p99_us", micros(0.99)), ("p999_us", micros(0.999))])
         };

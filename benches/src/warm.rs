@@ -4,12 +4,12 @@
 //! A client uses the node as a cache, with a GET and, after a miss, a SET. The keys come from a trace or a Zipf
 //! distribution, in an open loop. The node is then restarted, and the requests continue.
 
-use crate::ask::ask;
 use crate::compare::{ServerProcess, ServerSpec, larder_program};
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::json::Json;
 use crate::keys::{KeyDistribution, Keys};
 use crate::progress::Progress;
+use crate::query::query;
 use crate::{os, table};
 use larder_client::connection::{self, Connection};
 use larder_client::resp::Reply;
@@ -48,14 +48,14 @@ pub struct WarmArgs {
 const BATCH: Duration = Duration::from_millis(5);
 
 /// How long a node may take to stop.
-const STOP_MAX: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The results of one node.
-struct RestartFigures {
+struct RestartResults {
     name: &'static str,
-    before: Hits,
-    first: Hits,
-    after: Hits,
+    before: HitCounts,
+    first: HitCounts,
+    after: HitCounts,
     /// The time from the start of the process to its first reply.
     ready: Duration,
     /// From `INFO warm` after the restart: the number of preloaded keys, and the duration in milliseconds.
@@ -64,46 +64,51 @@ struct RestartFigures {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Hits {
+struct HitCounts {
     hits: u64,
     requests: u64,
 }
 
-impl Hits {
+impl HitCounts {
     fn ratio(self) -> f64 {
         self.hits as f64 / self.requests.max(1) as f64
     }
 
-    fn add(&mut self, other: Hits) {
+    fn add(&mut self, other: HitCounts) {
         self.hits += other.hits;
         self.requests += other.requests;
     }
 }
 
 /// Measures both variants, and prints the report.
-pub fn run(options: &WarmArgs) -> Result<(), Error> {
+pub fn run(options: &WarmArgs) -> Result<(), BenchError> {
     let program = larder_program(options.larder.as_deref())?;
     let mut progress = Progress::new();
-    let mut shown = Vec::new();
-    for (name, warms) in [("warm", true), ("cold", false)] {
-        progress.say(name);
-        shown.push(restart(options, &program, name, warms)?);
+    let mut results = Vec::new();
+    for (name, preload) in [("warm", true), ("cold", false)] {
+        progress.set(name);
+        results.push(restart(options, &program, name, preload)?);
     }
     drop(progress);
     match options.json {
-        true => println!("{}", Json::List(shown.iter().map(RestartFigures::to_json).collect())),
+        true => println!("{}", Json::List(results.iter().map(RestartResults::to_json).collect())),
         false => {
-            let rows: Vec<_> = shown.iter().map(RestartFigures::row).collect();
-            println!("{}", head(options) + &table::render(&HEADER, &rows));
+            let rows: Vec<_> = results.iter().map(RestartResults::row).collect();
+            println!("{}", title(options) + &table::render(&HEADER, &rows));
         }
     }
     Ok(())
 }
 
-fn restart(options: &WarmArgs, program: &Path, name: &'static str, warms: bool) -> Result<RestartFigures, Error> {
+fn restart(
+    options: &WarmArgs,
+    program: &Path,
+    name: &'static str,
+    preload: bool,
+) -> Result<RestartResults, BenchError> {
     let cores = options.server_core.as_ref().map(std::slice::from_ref);
     let mut spec = ServerSpec::larder(name, program, 1);
-    spec.command.extend(["--warm".to_owned(), if warms { "yes" } else { "no" }.to_owned()]);
+    spec.command.extend(["--warm".to_owned(), if preload { "yes" } else { "no" }.to_owned()]);
     spec.command.extend(options.flags.iter().cloned());
     let server = ServerProcess::start(&spec, cores)?;
     let mut requests = TraceRequests::open(options)?;
@@ -112,13 +117,13 @@ fn restart(options: &WarmArgs, program: &Path, name: &'static str, warms: bool) 
     let before = sum(&requests.send(&mut client, options.rate, options.window)?);
     stop(&server)?;
     spec.command.extend(["--dir".to_owned(), server.folder().display().to_string()]);
-    let began = Instant::now();
-    let again = ServerProcess::start(&spec, cores)?;
-    let ready = began.elapsed();
-    let mut client = open(&again)?;
+    let started_at = Instant::now();
+    let restarted = ServerProcess::start(&spec, cores)?;
+    let ready = started_at.elapsed();
+    let mut client = open(&restarted)?;
     let seconds = requests.send(&mut client, options.rate, options.window)?;
-    let loaded = warms.then(|| loaded(&again)).transpose()?;
-    Ok(RestartFigures {
+    let loaded = preload.then(|| loaded(&restarted)).transpose()?;
+    Ok(RestartResults {
         name,
         before,
         first: seconds.first().copied().unwrap_or_default(),
@@ -128,30 +133,30 @@ fn restart(options: &WarmArgs, program: &Path, name: &'static str, warms: bool) 
     })
 }
 
-fn open(server: &ServerProcess) -> Result<Connection, Error> {
-    Connection::open(server.address()).map_err(broken)
+fn open(server: &ServerProcess) -> Result<Connection, BenchError> {
+    Connection::open(server.address()).map_err(query_error)
 }
 
-fn broken(error: connection::Error) -> Error {
-    Error::Server(format!("the node cannot be asked: {error}"))
+fn query_error(error: connection::Error) -> BenchError {
+    BenchError::Server(format!("cannot query the node: {error}"))
 }
 
 /// Stops the node and waits for its end. The node then writes the list of its hottest keys.
-fn stop(server: &ServerProcess) -> Result<(), Error> {
+fn stop(server: &ServerProcess) -> Result<(), BenchError> {
     // The node closes the connection instead of replying.
-    let _ = ask(server.address(), "SHUTDOWN NOSAVE");
-    let began = Instant::now();
+    let _ = query(server.address(), "SHUTDOWN NOSAVE");
+    let started_at = Instant::now();
     while server.is_alive() {
-        if began.elapsed() > STOP_MAX {
-            return Err(Error::Server(format!("the node does not stop{}", server.output_tail())));
+        if started_at.elapsed() > STOP_TIMEOUT {
+            return Err(BenchError::Server(format!("the node did not stop{}", server.output_tail())));
         }
         thread::sleep(Duration::from_millis(10));
     }
     Ok(())
 }
 
-fn loaded(server: &ServerProcess) -> Result<(u64, u64), Error> {
-    let info = ask(server.address(), "INFO warm").map_err(Error::io("cannot ask the server"))?;
+fn loaded(server: &ServerProcess) -> Result<(u64, u64), BenchError> {
+    let info = query(server.address(), "INFO warm").map_err(BenchError::io("cannot query the server"))?;
     let field = |name: &str| {
         let line = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         line.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
@@ -159,22 +164,22 @@ fn loaded(server: &ServerProcess) -> Result<(u64, u64), Error> {
     Ok((field("larder_warm_preload_loaded"), field("larder_warm_preload_ms")))
 }
 
-fn sum(seconds: &[Hits]) -> Hits {
-    let mut all = Hits::default();
+fn sum(seconds: &[HitCounts]) -> HitCounts {
+    let mut all = HitCounts::default();
     seconds.iter().for_each(|hits| all.add(*hits));
     all
 }
 
 /// The source of requests.
 enum TraceRequests {
-    Trace { lines: BufReader<Box<dyn std::io::Read>>, _unpacked: Option<Unpacking>, length: usize },
+    Trace { lines: BufReader<Box<dyn std::io::Read>>, _decompressor: Option<Decompressor>, length: usize },
     Zipf { keys: Keys, length: usize },
 }
 
 /// A process that decompresses a trace. Dropping this ends it.
-struct Unpacking(Child);
+struct Decompressor(Child);
 
-impl Drop for Unpacking {
+impl Drop for Decompressor {
     fn drop(&mut self) {
         // These fail only if the process has ended.
         let _ = self.0.kill();
@@ -183,33 +188,37 @@ impl Drop for Unpacking {
 }
 
 impl TraceRequests {
-    fn open(options: &WarmArgs) -> Result<TraceRequests, Error> {
+    fn open(options: &WarmArgs) -> Result<TraceRequests, BenchError> {
         let length = options.value_length;
         let Some(path) = &options.trace else {
-            let choice = KeyDistribution::Zipf { theta: options.theta };
-            return Ok(TraceRequests::Zipf { keys: Keys::new(options.key_count, choice, 1), length });
+            let distribution = KeyDistribution::Zipf { theta: options.theta };
+            return Ok(TraceRequests::Zipf { keys: Keys::new(options.key_count, distribution, 1), length });
         };
-        let cannot = || Error::io(format!("cannot read the trace {}", path.display()));
+        let read_error = || BenchError::io(format!("cannot read the trace {}", path.display()));
         if path.extension().is_none_or(|extension| extension != "gz") {
-            let file: Box<dyn std::io::Read> = Box::new(File::open(path).map_err(cannot())?);
-            return Ok(TraceRequests::Trace { lines: BufReader::new(file), _unpacked: None, length });
+            let file: Box<dyn std::io::Read> = Box::new(File::open(path).map_err(read_error())?);
+            return Ok(TraceRequests::Trace { lines: BufReader::new(file), _decompressor: None, length });
         }
-        File::open(path).map_err(cannot())?;
+        File::open(path).map_err(read_error())?;
         let mut gzip = Command::new("gzip");
         let child = gzip.arg("-dc").arg(path).stdout(Stdio::piped()).spawn();
-        let mut child = child.map_err(Error::io("cannot run gzip"))?;
-        let unpacked: Box<dyn std::io::Read> = Box::new(child.stdout.take().expect("it is piped"));
-        Ok(TraceRequests::Trace { lines: BufReader::new(unpacked), _unpacked: Some(Unpacking(child)), length })
+        let mut child = child.map_err(BenchError::io("cannot run gzip"))?;
+        let decompressed: Box<dyn std::io::Read> = Box::new(child.stdout.take().expect("it is piped"));
+        Ok(TraceRequests::Trace {
+            lines: BufReader::new(decompressed),
+            _decompressor: Some(Decompressor(child)),
+            length,
+        })
     }
 
     /// The next key, and the size of its value.
-    fn next(&mut self) -> Result<(Vec<u8>, usize), Error> {
+    fn next(&mut self) -> Result<(Vec<u8>, usize), BenchError> {
         match self {
             TraceRequests::Zipf { keys, length } => Ok((format!("k{}", keys.next()).into_bytes(), *length)),
             TraceRequests::Trace { lines, length, .. } => loop {
                 let mut line = String::new();
-                if lines.read_line(&mut line).map_err(Error::io("cannot read the trace"))? == 0 {
-                    return Err(Error::Usage(
+                if lines.read_line(&mut line).map_err(BenchError::io("cannot read the trace"))? == 0 {
+                    return Err(BenchError::Usage(
                         "the trace ends before the time is over; lower --rate or --fill".to_owned(),
                     ));
                 }
@@ -222,17 +231,17 @@ impl TraceRequests {
     }
 
     /// Sends requests at a fixed rate. Returns the hits in each second.
-    fn send(&mut self, client: &mut Connection, rate: f64, time: Duration) -> Result<Vec<Hits>, Error> {
-        let began = Instant::now();
-        let mut seconds: Vec<Hits> = Vec::new();
+    fn send(&mut self, client: &mut Connection, rate: f64, time: Duration) -> Result<Vec<HitCounts>, BenchError> {
+        let started_at = Instant::now();
+        let mut seconds: Vec<HitCounts> = Vec::new();
         let mut sent = 0u64;
-        while began.elapsed() < time {
+        while started_at.elapsed() < time {
             if os::interrupted() {
-                return Err(Error::Interrupted);
+                return Err(BenchError::Interrupted);
             }
-            let due = (began.elapsed().as_secs_f64() * rate) as u64;
-            let second = began.elapsed().as_secs() as usize;
-            seconds.resize(seconds.len().max(second + 1), Hits::default());
+            let due = (started_at.elapsed().as_secs_f64() * rate) as u64;
+            let second = started_at.elapsed().as_secs() as usize;
+            seconds.resize(seconds.len().max(second + 1), HitCounts::default());
             let batch = due.saturating_sub(sent).min((rate * BATCH.as_secs_f64() * 2.0).ceil() as u64);
             if batch > 0 {
                 seconds[second].add(self.batch(client, batch)?);
@@ -245,27 +254,27 @@ impl TraceRequests {
         Ok(seconds)
     }
 
-    fn batch(&mut self, client: &mut Connection, count: u64) -> Result<Hits, Error> {
+    fn batch(&mut self, client: &mut Connection, count: u64) -> Result<HitCounts, BenchError> {
         let wanted = (0..count).map(|_| self.next()).collect::<Result<Vec<_>, _>>()?;
         let gets: Vec<[&[u8]; 2]> = wanted.iter().map(|(key, _)| [&b"GET"[..], &key[..]]).collect();
-        let replies = client.pipeline(&gets).map_err(broken)?;
+        let replies = client.pipeline(&gets).map_err(query_error)?;
         let is_hit = |reply: &Reply| reply.as_bytes().is_some();
         let hits = replies.iter().filter(|reply| is_hit(reply)).count() as u64;
         let missing = wanted.iter().zip(&replies).filter(|(_, reply)| !is_hit(reply));
         let values: Vec<(&[u8], Vec<u8>)> = missing.map(|((key, bytes), _)| (&key[..], vec![b'v'; *bytes])).collect();
         let sets: Vec<[&[u8]; 3]> = values.iter().map(|(key, value)| [&b"SET"[..], key, value]).collect();
-        client.pipeline(&sets).map_err(broken)?;
-        Ok(Hits { hits, requests: count })
+        client.pipeline(&sets).map_err(query_error)?;
+        Ok(HitCounts { hits, requests: count })
     }
 }
 
-fn head(options: &WarmArgs) -> String {
+fn title(options: &WarmArgs) -> String {
     let load = match &options.trace {
         Some(trace) => trace.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned()),
-        None => format!("{} keys by Zipf's law ({})", table::grouped(options.key_count as f64), options.theta),
+        None => format!("{} keys, Zipf distribution ({})", table::grouped(options.key_count as f64), options.theta),
     };
     format!(
-        "{load}; {} requests a second, {} s of them before the {} s that are counted. Flags: {}\n\n",
+        "{load}; {} requests per second, {} s of warmup, {} s measured. Flags: {}\n\n",
         table::grouped(options.rate),
         options.fill.as_secs(),
         options.window.as_secs(),
@@ -276,7 +285,7 @@ fn head(options: &WarmArgs) -> String {
 const HEADER: [&str; 8] =
     ["node", "hit ratio before", "first second", "after", "after/before", "ready ms", "keys loaded", "in ms"];
 
-impl RestartFigures {
+impl RestartResults {
     fn share(&self) -> f64 {
         self.after.ratio() / self.before.ratio().max(f64::MIN_POSITIVE)
     }

@@ -1,6 +1,6 @@
 //! The workload of a benchmark: operation, keys and values.
 
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::keys::{KeyDistribution, ZIPF_KEYS_MAX};
 use crate::reply::Protocol;
 
@@ -62,11 +62,11 @@ pub enum Score {
 impl Operation {
     /// Whether the keys are collections. Each request then selects a key and a member together.
     pub fn is_on_collection(self) -> bool {
-        !matches!(self.filling(), Self::Set | Self::Incr)
+        !matches!(self.fill_operation(), Self::Set | Self::Incr)
     }
 
     /// The operation that stores the required data, once for each key or member.
-    pub fn filling(self) -> Self {
+    pub fn fill_operation(self) -> Self {
         match self {
             Self::Incr => Self::Incr,
             Self::Lpush | Self::Lrange { .. } => Self::Lpush,
@@ -80,7 +80,7 @@ impl Operation {
 
     /// The first byte of the keys. It depends on the type, because commands on a key of another type fail.
     fn prefix(self) -> u8 {
-        match self.filling() {
+        match self.fill_operation() {
             Self::Incr => b'c',
             Self::Lpush => b'l',
             Self::Sadd => b's',
@@ -94,7 +94,7 @@ impl Operation {
 
 /// Everything that determines the requests, except the seed.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Workload {
+pub struct WorkloadSpec {
     pub protocol: Protocol,
     pub operation: Operation,
     /// The first byte of each key. The rest is the number of the key with leading zeros.
@@ -105,7 +105,7 @@ pub struct Workload {
     pub key_count: u64,
     /// The number of different members per collection, at least 1. Other operations ignore it.
     pub members: u64,
-    pub choice: KeyDistribution,
+    pub distribution: KeyDistribution,
     pub value_length: usize,
     /// The TTL of each SET in seconds.
     pub ttl: Option<u32>,
@@ -123,7 +123,7 @@ const LENGTH_MAX: usize = 512 << 20;
 /// The maximum number of keys per command. Redis accepts 1,048,576 arguments, and MSET needs two per key.
 const KEYS_PER_COMMAND_MAX: usize = 500_000;
 
-impl Workload {
+impl WorkloadSpec {
     /// A million keys of 16 bytes with 64-byte values, selected uniformly, over RESP.
     pub fn standard(operation: Operation) -> Self {
         Self {
@@ -133,7 +133,7 @@ impl Workload {
             key_length: 16,
             key_count: 1_000_000,
             members: 100,
-            choice: KeyDistribution::Uniform,
+            distribution: KeyDistribution::Uniform,
             value_length: 64,
             ttl: None,
         }
@@ -159,37 +159,37 @@ impl Workload {
     ///
     /// # Errors
     ///
-    /// [`Error::Usage`] with the invalid value and the permitted ones.
-    pub fn check(&self) -> Result<(), Error> {
+    /// [`BenchError::Usage`] with the invalid value and the permitted ones.
+    pub fn check(&self) -> Result<(), BenchError> {
         self.check_keys()?;
         self.check_operation()
     }
 
-    fn check_keys(&self) -> Result<(), Error> {
+    fn check_keys(&self) -> Result<(), BenchError> {
         if self.key_count == 0 {
-            return refuse("the key space (--keys) is empty; give at least 1".into());
+            return usage_error("the key space (--keys) is empty; it must be at least 1".into());
         }
         let needed = 1 + (self.key_count - 1).max(1).ilog10() as usize + 1;
         if self.key_length < needed {
             let Self { key_length, key_count, .. } = self;
-            return refuse(format!(
+            return usage_error(format!(
                 "{key_count} different keys need {needed} bytes each (one letter and the number); --key-length is {key_length}"
             ));
         }
         if self.protocol == Protocol::Memcache && self.key_length > MEMCACHE_KEY_MAX {
-            return refuse(format!(
-                "memcached takes keys of at most {MEMCACHE_KEY_MAX} bytes; --key-length is {}",
+            return usage_error(format!(
+                "memcached accepts keys of at most {MEMCACHE_KEY_MAX} bytes; --key-length is {}",
                 self.key_length
             ));
         }
         if self.key_length > LENGTH_MAX || self.value_length > LENGTH_MAX {
-            return refuse(format!("--key-length and --value-length can be at most {LENGTH_MAX}"));
+            return usage_error(format!("--key-length and --value-length can be at most {LENGTH_MAX}"));
         }
-        match self.choice {
+        match self.distribution {
             KeyDistribution::Zipf { theta } if !theta.is_finite() || theta <= 0.0 => {
-                refuse(format!("--zipf is {theta}; it has to be above 0, 0.99 is usual"))
+                usage_error(format!("--zipf is {theta}; it must be above 0, and 0.99 is typical"))
             }
-            KeyDistribution::Zipf { .. } if self.draws() > ZIPF_KEYS_MAX => refuse(format!(
+            KeyDistribution::Zipf { .. } if self.draws() > ZIPF_KEYS_MAX => usage_error(format!(
                 "Zipf keys are drawn from at most {ZIPF_KEYS_MAX} keys or members; there are {}",
                 self.draws()
             )),
@@ -197,19 +197,19 @@ impl Workload {
         }
     }
 
-    fn check_operation(&self) -> Result<(), Error> {
+    fn check_operation(&self) -> Result<(), BenchError> {
         match self.operation {
             Operation::Mset { .. } if self.protocol == Protocol::Memcache => {
-                refuse("memcached has no command that sets many keys; use set with --pipeline".into())
+                usage_error("memcached has no command that sets many keys; use set with --pipeline".into())
             }
             Operation::Exec { .. } if self.protocol == Protocol::Memcache => {
-                refuse("memcached has no transactions".into())
+                usage_error("memcached has no transactions".into())
             }
             operation if self.protocol == Protocol::Memcache && operation.is_on_collection() => {
-                refuse("memcached knows no lists, sets, hashes, sorted sets or streams".into())
+                usage_error("memcached has no lists, sets, hashes, sorted sets or streams".into())
             }
             operation if operation.is_on_collection() && !(1..=MEMBERS_MAX).contains(&self.members) => {
-                refuse(format!("--members is {}; allowed are 1 to {MEMBERS_MAX}", self.members))
+                usage_error(format!("--members is {}; the valid range is 1 to {MEMBERS_MAX}", self.members))
             }
             Operation::Mset { keys: count }
             | Operation::Mget { keys: count }
@@ -218,18 +218,18 @@ impl Workload {
             | Operation::Exec { commands: count }
                 if !(1..=KEYS_PER_COMMAND_MAX).contains(&count) =>
             {
-                refuse(format!("--per-command is {count}; allowed are 1 to {KEYS_PER_COMMAND_MAX}"))
+                usage_error(format!("--per-command is {count}; the valid range is 1 to {KEYS_PER_COMMAND_MAX}"))
             }
             Operation::Mix { set_share } if !(0.0..=1.0).contains(&set_share) => {
-                refuse(format!("--set-share is {set_share}; allowed are 0 to 1"))
+                usage_error(format!("--set-share is {set_share}; the valid range is 0 to 1"))
             }
             _ => Ok(()),
         }
     }
 }
 
-fn refuse(text: String) -> Result<(), Error> {
-    Err(Error::Usage(text))
+fn usage_error(text: String) -> Result<(), BenchError> {
+    Err(BenchError::Usage(text))
 }
 
 #[cfg(test)]
@@ -237,8 +237,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_too_short_for_their_numbers_are_refused() {
-        let mut workload = Workload::standard(Operation::Get);
+    fn keys_too_short_for_their_numbers_are_rejected() {
+        let mut workload = WorkloadSpec::standard(Operation::Get);
         for (count, length, fits) in
             [(1, 2, true), (10, 2, true), (11, 2, false), (1_000_000, 7, true), (1_000_001, 7, false)]
         {
@@ -248,19 +248,21 @@ mod tests {
     }
 
     #[test]
-    fn what_the_protocol_lacks_is_refused() {
-        let mset = Workload { protocol: Protocol::Memcache, ..Workload::standard(Operation::Mset { keys: 10 }) };
+    fn workloads_that_memcached_does_not_support_are_rejected() {
+        let mset =
+            WorkloadSpec { protocol: Protocol::Memcache, ..WorkloadSpec::standard(Operation::Mset { keys: 10 }) };
         assert!(mset.check().is_err());
-        let long = Workload { protocol: Protocol::Memcache, key_length: 251, ..Workload::standard(Operation::Get) };
+        let long =
+            WorkloadSpec { protocol: Protocol::Memcache, key_length: 251, ..WorkloadSpec::standard(Operation::Get) };
         assert!(long.check().is_err());
     }
 
     #[test]
-    fn figures_out_of_range_are_refused() {
+    fn out_of_range_parameters_are_rejected() {
         for operation in [Operation::Mget { keys: 0 }, Operation::Mix { set_share: 1.5 }] {
-            assert!(Workload::standard(operation).check().is_err());
+            assert!(WorkloadSpec::standard(operation).check().is_err());
         }
-        let choice = KeyDistribution::Zipf { theta: 0.0 };
-        assert!(Workload { choice, ..Workload::standard(Operation::Get) }.check().is_err());
+        let distribution = KeyDistribution::Zipf { theta: 0.0 };
+        assert!(WorkloadSpec { distribution, ..WorkloadSpec::standard(Operation::Get) }.check().is_err());
     }
 }

@@ -1,6 +1,6 @@
-//! The client libraries under test, with their default settings. Those of others need the feature `other-clients`.
+//! The client libraries under test, with their default settings. Third-party clients need the feature `other-clients`.
 
-use crate::error::Error;
+use crate::error::BenchError;
 #[cfg(feature = "other-clients")]
 use fred::interfaces::{ClientLike, KeysInterface};
 use larder_client::{Client, Options, cmd};
@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 pub enum ClientLibrary {
     Larder(Client),
     /// Larder's client, with a connection for each thread.
-    ByThread(Client),
+    LarderPerThread(Client),
     #[cfg(feature = "other-clients")]
     Redis(redis::aio::MultiplexedConnection),
     #[cfg(feature = "other-clients")]
@@ -18,7 +18,7 @@ pub enum ClientLibrary {
 
 impl ClientLibrary {
     /// Connects all clients. Larder's is the first.
-    pub async fn connect_all(server: SocketAddr) -> Result<Vec<Self>, Error> {
+    pub async fn connect_all(server: SocketAddr) -> Result<Vec<Self>, BenchError> {
         let larder =
             Client::connect_with(Options::new(server.ip().to_string(), server.port())).await.map_err(failed)?;
         let mut all = vec![Self::Larder(larder)];
@@ -27,13 +27,13 @@ impl ClientLibrary {
     }
 
     #[cfg(not(feature = "other-clients"))]
-    async fn connect_others(_: SocketAddr, _: &mut Vec<Self>) -> Result<(), Error> {
-        eprintln!("without redis-rs and fred, which need `--features other-clients`");
+    async fn connect_others(_: SocketAddr, _: &mut Vec<Self>) -> Result<(), BenchError> {
+        eprintln!("skipping redis-rs and fred, which need `--features other-clients`");
         Ok(())
     }
 
     #[cfg(feature = "other-clients")]
-    async fn connect_others(server: SocketAddr, all: &mut Vec<Self>) -> Result<(), Error> {
+    async fn connect_others(server: SocketAddr, all: &mut Vec<Self>) -> Result<(), BenchError> {
         use fred::types::config::{Config, ServerConfig};
         let redis = redis::Client::open(format!("redis://{server}")).map_err(failed)?;
         let redis = redis.get_multiplexed_async_connection().await.map_err(failed)?;
@@ -45,15 +45,15 @@ impl ClientLibrary {
         Ok(())
     }
 
-    pub async fn connect_by_thread(server: SocketAddr, threads: usize) -> Result<Self, Error> {
+    pub async fn connect_per_thread(server: SocketAddr, threads: usize) -> Result<Self, BenchError> {
         let options = Options::new(server.ip().to_string(), server.port()).connections(threads);
-        Client::connect_with(options).await.map(Self::ByThread).map_err(failed)
+        Client::connect_with(options).await.map(Self::LarderPerThread).map_err(failed)
     }
 
     pub fn name(&self) -> &'static str {
         match self {
             Self::Larder(_) => "larder-client",
-            Self::ByThread(_) => "the same, one a thread",
+            Self::LarderPerThread(_) => "larder-client (connection per thread)",
             #[cfg(feature = "other-clients")]
             Self::Redis(_) => "redis",
             #[cfg(feature = "other-clients")]
@@ -61,9 +61,9 @@ impl ClientLibrary {
         }
     }
 
-    pub async fn set(&self, key: &str, value: &str) -> Result<(), Error> {
+    pub async fn set(&self, key: &str, value: &str) -> Result<(), BenchError> {
         match self {
-            Self::Larder(client) | Self::ByThread(client) => {
+            Self::Larder(client) | Self::LarderPerThread(client) => {
                 client.run(cmd("SET").key(key).arg(value)).await.map_err(failed)
             }
             #[cfg(feature = "other-clients")]
@@ -76,9 +76,11 @@ impl ClientLibrary {
     }
 
     /// Returns the length of the value.
-    pub async fn get(&self, key: &str) -> Result<usize, Error> {
+    pub async fn get(&self, key: &str) -> Result<usize, BenchError> {
         let value: String = match self {
-            Self::Larder(client) | Self::ByThread(client) => client.run(cmd("GET").key(key)).await.map_err(failed)?,
+            Self::Larder(client) | Self::LarderPerThread(client) => {
+                client.run(cmd("GET").key(key)).await.map_err(failed)?
+            }
             #[cfg(feature = "other-clients")]
             Self::Redis(connection) => {
                 redis::cmd("GET").arg(key).query_async(&mut connection.clone()).await.map_err(failed)?
@@ -90,6 +92,6 @@ impl ClientLibrary {
     }
 }
 
-fn failed(error: impl std::fmt::Display) -> Error {
-    Error::Server(error.to_string())
+fn failed(error: impl std::fmt::Display) -> BenchError {
+    BenchError::Server(error.to_string())
 }

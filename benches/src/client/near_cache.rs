@@ -1,6 +1,6 @@
 //! Measures hits in the client's near cache.
 
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::table::median;
 use larder_client::{Cache, Client, Options};
 use std::hint::black_box;
@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 const KEYS: usize = 1000;
 
 /// Reads per round.
-const QUESTIONS: usize = 200_000;
+const READS: usize = 200_000;
 
 /// The median time of a hit in nanoseconds.
-pub async fn hit_nanos(server: SocketAddr, rounds: usize) -> Result<f64, Error> {
-    let failed = |error: larder_client::Error| Error::Server(error.to_string());
+pub async fn hit_nanos(server: SocketAddr, rounds: usize) -> Result<f64, BenchError> {
+    let failed = |error: larder_client::Error| BenchError::Server(error.to_string());
     let options = Options::new(server.ip().to_string(), server.port());
     let client = Client::connect_with(options).await.map_err(failed)?;
     let ttl = Duration::from_secs(3600);
@@ -25,15 +25,15 @@ pub async fn hit_nanos(server: SocketAddr, rounds: usize) -> Result<f64, Error> 
     let mut nanos = Vec::new();
     while nanos.len() < rounds {
         let (start, hits) = (Instant::now(), cache.stats().near_hits);
-        for key in keys.iter().cycle().take(QUESTIONS) {
+        for key in keys.iter().cycle().take(READS) {
             let load = || async { Ok::<_, std::io::Error>(Arc::new("v".repeat(100))) };
-            let value = cache.get_or_load(key, load).await.map_err(|error| Error::Server(error.to_string()))?;
+            let value = cache.get_or_load(key, load).await.map_err(|error| BenchError::Server(error.to_string()))?;
             black_box(value);
         }
         let elapsed = start.elapsed();
         // The first reads get the keys from the loader and the server, so they do not count.
-        if cache.stats().near_hits - hits == QUESTIONS as u64 {
-            nanos.push(elapsed.as_nanos() as f64 / QUESTIONS as f64);
+        if cache.stats().near_hits - hits == READS as u64 {
+            nanos.push(elapsed.as_nanos() as f64 / READS as f64);
         } else {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -8,13 +8,13 @@
 //! and include redirects.
 
 use super::ClusterArgs;
-use super::nodes::{SlotMap, key};
-use crate::error::Error;
-use crate::generator::{self, SILENCE_MAX};
-use crate::histogram::Histogram;
+use super::nodes::{SlotOwners, key};
+use crate::error::BenchError;
+use crate::generator::{self, REPLY_TIMEOUT};
+use crate::histogram::LatencyHistogram;
 use crate::os::{self, Epoll};
-use crate::random::Random;
-use crate::workload::Workload;
+use crate::random::SplitMix64;
+use crate::workload::WorkloadSpec;
 use larder_client::resp::{Decoder, Reply, encode_request};
 use larder_client::slot;
 use std::collections::VecDeque;
@@ -32,7 +32,7 @@ const CONNECTIONS: usize = 16;
 const REDIRECTIONS_MAX: u8 = 16;
 
 /// Minimum time between two reloads of the slot map.
-const REFRESH_EVERY: Duration = Duration::from_millis(100);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum time of a wait. Unlike the other open loop, this one also sleeps for short waits, because the nodes
 /// need all cores. Sleeping too long adds the same error to all latencies, before and during the move.
@@ -45,15 +45,15 @@ const BUFFER_BYTES: usize = 64 << 10;
 pub struct LoadControl {
     /// The current [`super::MovePeriod`]. Requests that are due now belong to it.
     pub period: AtomicUsize,
-    pub is_over: AtomicBool,
+    pub is_done: AtomicBool,
     /// Whether the load has failed.
-    pub is_broken: AtomicBool,
+    pub has_failed: AtomicBool,
 }
 
 /// The results of all requests that were due in one period.
 #[derive(Clone, Debug, Default)]
 pub struct PeriodStats {
-    pub latencies: Histogram,
+    pub latencies: LatencyHistogram,
     pub hits: u64,
     pub misses: u64,
     pub writes: u64,
@@ -118,27 +118,27 @@ struct PooledConnection {
     node: usize,
     socket: TcpStream,
     out: Vec<u8>,
-    taken: usize,
+    written: usize,
     decoder: Decoder,
-    under_way: Option<ScheduledRequest>,
+    current: Option<ScheduledRequest>,
 }
 
 pub struct CacheClient {
-    base: Workload,
+    base: WorkloadSpec,
     /// Nanoseconds between two requests.
     interval: f64,
     set_share: f64,
-    random: Random,
+    random: SplitMix64,
     value: Vec<u8>,
     epoll: Epoll,
     nodes: Vec<NodePool>,
-    links: Vec<PooledConnection>,
+    connections: Vec<PooledConnection>,
     /// The index of the node that serves each slot.
     owners: Vec<usize>,
-    loads: [PeriodStats; 4],
-    owed: usize,
-    refreshes: bool,
-    refreshed: u64,
+    periods: [PeriodStats; 4],
+    in_flight: usize,
+    is_refreshing: bool,
+    refreshed_at: u64,
     started: Instant,
     now: u64,
 }
@@ -149,50 +149,50 @@ impl CacheClient {
     /// # Errors
     ///
     /// If a connection fails.
-    pub fn connect(options: &ClusterArgs, nodes: &[SocketAddr], slots: &SlotMap) -> Result<Self, Error> {
+    pub fn connect(options: &ClusterArgs, nodes: &[SocketAddr], slots: &SlotOwners) -> Result<Self, BenchError> {
         let mut client = Self {
             base: options.base.clone(),
             interval: 1e9 / options.rate,
             set_share: options.set_share,
-            random: Random::new(1),
+            random: SplitMix64::new(1),
             value: vec![b'w'; options.base.value_length],
-            epoll: Epoll::new().map_err(Error::io("cannot create an epoll"))?,
+            epoll: Epoll::new().map_err(BenchError::io("cannot create an epoll instance"))?,
             nodes: Vec::new(),
-            links: Vec::new(),
-            owners: vec![0; SlotMap::LEN],
-            loads: Default::default(),
-            owed: 0,
-            refreshes: false,
-            refreshed: 0,
+            connections: Vec::new(),
+            owners: vec![0; SlotOwners::LEN],
+            periods: Default::default(),
+            in_flight: 0,
+            is_refreshing: false,
+            refreshed_at: 0,
             started: Instant::now(),
             now: 0,
         };
         for address in nodes {
             client.node(*address)?;
         }
-        for slot in 0..SlotMap::LEN {
+        for slot in 0..SlotOwners::LEN {
             let owner = nodes.iter().position(|address| address.port() == slots.owner(slot));
-            client.owners[slot] = owner.ok_or_else(|| Error::Server(format!("nobody has slot {slot}")))?;
+            client.owners[slot] = owner.ok_or_else(|| BenchError::Server(format!("slot {slot} is unassigned")))?;
         }
         Ok(client)
     }
 
     /// The index of a node. Connects to it if it is new.
-    fn node(&mut self, address: SocketAddr) -> Result<usize, Error> {
+    fn node(&mut self, address: SocketAddr) -> Result<usize, BenchError> {
         if let Some(known) = self.nodes.iter().position(|node| node.address == address) {
             return Ok(known);
         }
         let node = self.nodes.len();
         let mut idle = Vec::new();
         for _ in 0..CONNECTIONS {
-            let refused = || Error::io(format!("cannot connect to {address}"));
-            let socket = TcpStream::connect(address).map_err(refused())?;
-            socket.set_nodelay(true).map_err(refused())?;
-            socket.set_nonblocking(true).map_err(refused())?;
-            let token = self.links.len();
-            self.epoll.add(socket.as_raw_fd(), token).map_err(Error::io("cannot watch a socket"))?;
+            let connect_error = || BenchError::io(format!("cannot connect to {address}"));
+            let socket = TcpStream::connect(address).map_err(connect_error())?;
+            socket.set_nodelay(true).map_err(connect_error())?;
+            socket.set_nonblocking(true).map_err(connect_error())?;
+            let token = self.connections.len();
+            self.epoll.add(socket.as_raw_fd(), token).map_err(BenchError::io("cannot register a socket with epoll"))?;
             let (out, decoder) = (Vec::new(), Decoder::default());
-            self.links.push(PooledConnection { node, socket, out, taken: 0, decoder, under_way: None });
+            self.connections.push(PooledConnection { node, socket, out, written: 0, decoder, current: None });
             idle.push(token);
         }
         self.nodes.push(NodePool { address, idle, waiting: VecDeque::new() });
@@ -204,74 +204,74 @@ impl CacheClient {
     ///
     /// # Errors
     ///
-    /// Why a connection failed. The shared state then has `is_broken` set.
-    pub fn run(mut self, signals: &LoadControl) -> Result<[PeriodStats; 4], Error> {
-        let ended = self.go_on(signals);
-        signals.is_broken.store(ended.is_err(), Relaxed);
-        ended.map(|()| self.loads)
+    /// Why a connection failed. The shared state then has `has_failed` set.
+    pub fn run(mut self, control: &LoadControl) -> Result<[PeriodStats; 4], BenchError> {
+        let result = self.run_loop(control);
+        control.has_failed.store(result.is_err(), Relaxed);
+        result.map(|()| self.periods)
     }
 
-    fn go_on(&mut self, signals: &LoadControl) -> Result<(), Error> {
+    fn run_loop(&mut self, control: &LoadControl) -> Result<(), BenchError> {
         let mut buffer = vec![0; BUFFER_BYTES];
         self.started = Instant::now();
-        let (mut count, mut heard_at) = (0u64, 0);
+        let (mut count, mut last_reply_at) = (0u64, 0);
         let due = |count: u64, interval: f64| (count as f64 * interval) as u64;
         loop {
-            self.look();
-            let is_over = signals.is_over.load(Relaxed);
-            if is_over && self.owed == 0 {
+            self.update_clock();
+            let is_done = control.is_done.load(Relaxed);
+            if is_done && self.in_flight == 0 {
                 return Ok(());
             }
-            while !is_over && due(count, self.interval) <= self.now {
-                let request = self.draw(due(count, self.interval), signals.period.load(Relaxed));
+            while !is_done && due(count, self.interval) <= self.now {
+                let request = self.random_request(due(count, self.interval), control.period.load(Relaxed));
                 self.send(request)?;
                 count += 1;
-                self.look();
+                self.update_clock();
             }
             if os::interrupted() {
-                return Err(Error::Interrupted);
+                return Err(BenchError::Interrupted);
             }
             let until_due = Duration::from_nanos(due(count, self.interval).saturating_sub(self.now));
-            let wait = if is_over { WAIT_MAX } else { until_due.min(WAIT_MAX) };
-            for index in 0..self.epoll.wait_for(wait).map_err(Error::io("cannot wait for replies"))? {
+            let wait = if is_done { WAIT_MAX } else { until_due.min(WAIT_MAX) };
+            for index in 0..self.epoll.wait_for(wait).map_err(BenchError::io("cannot wait for replies"))? {
                 let ready = self.epoll.ready(index);
                 if ready.writable {
-                    self.links[ready.token].flush()?;
+                    self.connections[ready.token].flush()?;
                 }
                 if ready.readable {
                     self.receive(ready.token, &mut buffer)?;
-                    heard_at = self.now;
+                    last_reply_at = self.now;
                 }
             }
-            if self.owed == 0 {
-                heard_at = self.now;
+            if self.in_flight == 0 {
+                last_reply_at = self.now;
             }
-            if self.now.saturating_sub(heard_at) > SILENCE_MAX.as_nanos() as u64 {
-                return Err(Error::Silent);
+            if self.now.saturating_sub(last_reply_at) > REPLY_TIMEOUT.as_nanos() as u64 {
+                return Err(BenchError::TimedOut);
             }
         }
     }
 
-    fn look(&mut self) -> u64 {
+    fn update_clock(&mut self) -> u64 {
         self.now = self.started.elapsed().as_nanos() as u64;
         self.now
     }
 
-    fn draw(&mut self, due: u64, period: usize) -> ScheduledRequest {
+    fn random_request(&mut self, due: u64, period: usize) -> ScheduledRequest {
         let kind = if self.random.unit() < self.set_share { RequestKind::Write } else { RequestKind::Read };
         ScheduledRequest { kind, key: self.random.below(self.base.key_count), due, period, redirections: 0 }
     }
 
     /// Sends a request to the node that serves its slot. The request waits if all connections are busy.
-    fn send(&mut self, request: ScheduledRequest) -> Result<(), Error> {
+    fn send(&mut self, request: ScheduledRequest) -> Result<(), BenchError> {
         let node = self.owners[slot::of(&key(&self.base, request.key)).index()];
         self.send_to(node, request)
     }
 
-    fn send_to(&mut self, node: usize, request: ScheduledRequest) -> Result<(), Error> {
-        self.owed += 1;
+    fn send_to(&mut self, node: usize, request: ScheduledRequest) -> Result<(), BenchError> {
+        self.in_flight += 1;
         match self.nodes[node].idle.pop() {
-            Some(token) => self.put(token, request),
+            Some(token) => self.write_request(token, request),
             None => {
                 self.nodes[node].waiting.push_back(request);
                 Ok(())
@@ -279,54 +279,54 @@ impl CacheClient {
         }
     }
 
-    fn put(&mut self, token: usize, request: ScheduledRequest) -> Result<(), Error> {
+    fn write_request(&mut self, token: usize, request: ScheduledRequest) -> Result<(), BenchError> {
         let key = key(&self.base, request.key);
         let words: &[&[u8]] = match request.kind {
             RequestKind::Read => &[b"GET", &key],
             RequestKind::Write | RequestKind::Store => &[b"SET", &key, &self.value],
             RequestKind::Slots => &[b"CLUSTER", b"SLOTS"],
         };
-        let link = &mut self.links[token];
-        encode_request(words, &mut link.out);
-        link.under_way = Some(request);
-        link.flush()
+        let connection = &mut self.connections[token];
+        encode_request(words, &mut connection.out);
+        connection.current = Some(request);
+        connection.flush()
     }
 
-    fn receive(&mut self, token: usize, buffer: &mut [u8]) -> Result<(), Error> {
+    fn receive(&mut self, token: usize, buffer: &mut [u8]) -> Result<(), BenchError> {
         loop {
-            match self.links[token].socket.read(buffer) {
-                Ok(0) => return Err(Error::Closed { hint: None }),
-                Ok(count) => self.links[token].decoder.extend(&buffer[..count]),
+            match self.connections[token].socket.read(buffer) {
+                Ok(0) => return Err(BenchError::Closed { hint: None }),
+                Ok(count) => self.connections[token].decoder.extend(&buffer[..count]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(Error::io("cannot read replies")(error)),
+                Err(error) => return Err(BenchError::io("cannot read replies")(error)),
             }
         }
-        let nonsense = |error| Error::Server(format!("a node answers what makes no sense: {error}"));
-        while let Some(reply) = self.links[token].decoder.next().map_err(nonsense)? {
-            let request = self.links[token].under_way.take().ok_or(Error::TooManyReplies)?;
-            self.owed -= 1;
-            let node = self.links[token].node;
+        let malformed = |error| BenchError::Server(format!("a node sent a malformed reply: {error}"));
+        while let Some(reply) = self.connections[token].decoder.next().map_err(malformed)? {
+            let request = self.connections[token].current.take().ok_or(BenchError::TooManyReplies)?;
+            self.in_flight -= 1;
+            let node = self.connections[token].node;
             match self.nodes[node].waiting.pop_front() {
-                Some(next) => self.put(token, next)?,
+                Some(next) => self.write_request(token, next)?,
                 None => self.nodes[node].idle.push(token),
             }
-            self.look();
-            self.hear(node, request, &reply)?;
+            self.update_clock();
+            self.handle_reply(node, request, &reply)?;
         }
         Ok(())
     }
 
     /// Handles a reply.
-    fn hear(&mut self, from: usize, request: ScheduledRequest, reply: &Reply) -> Result<(), Error> {
+    fn handle_reply(&mut self, from: usize, request: ScheduledRequest, reply: &Reply) -> Result<(), BenchError> {
         if request.kind == RequestKind::Slots {
-            self.refreshes = false;
-            return self.learn(reply);
+            self.is_refreshing = false;
+            return self.update_slots(reply);
         }
         if let Reply::Error(text) = reply {
-            return self.hear_refusal(from, request, &String::from_utf8_lossy(text));
+            return self.handle_error_reply(from, request, &String::from_utf8_lossy(text));
         }
-        let load = &mut self.loads[request.period];
+        let load = &mut self.periods[request.period];
         load.latencies.record(self.now.saturating_sub(request.due), 1);
         match (request.kind, reply) {
             (RequestKind::Read, Reply::Bulk(_)) => load.hits += 1,
@@ -341,13 +341,13 @@ impl CacheClient {
             }
             (RequestKind::Write, Reply::Simple(_)) => load.writes += 1,
             (RequestKind::Store, Reply::Simple(_)) => {}
-            (kind, reply) => load.fail(format!("{kind:?} is answered with {reply:?}")),
+            (kind, reply) => load.fail(format!("unexpected reply to {kind:?}: {reply:?}")),
         }
         Ok(())
     }
 
-    fn hear_refusal(&mut self, from: usize, request: ScheduledRequest, text: &str) -> Result<(), Error> {
-        let load = &mut self.loads[request.period];
+    fn handle_error_reply(&mut self, from: usize, request: ScheduledRequest, text: &str) -> Result<(), BenchError> {
+        let load = &mut self.periods[request.period];
         let Some(to) = moved_to(text, self.nodes[from].address).filter(|_| request.redirections < REDIRECTIONS_MAX)
         else {
             load.fail(text.to_owned());
@@ -357,15 +357,15 @@ impl CacheClient {
         let to = self.node(to)?;
         self.owners[slot::of(&key(&self.base, request.key)).index()] = to;
         self.send_to(to, ScheduledRequest { redirections: request.redirections + 1, ..request })?;
-        if !self.refreshes && self.now.saturating_sub(self.refreshed) >= REFRESH_EVERY.as_nanos() as u64 {
-            (self.refreshes, self.refreshed) = (true, self.now);
+        if !self.is_refreshing && self.now.saturating_sub(self.refreshed_at) >= REFRESH_INTERVAL.as_nanos() as u64 {
+            (self.is_refreshing, self.refreshed_at) = (true, self.now);
             self.send_to(to, ScheduledRequest { kind: RequestKind::Slots, ..request })?;
         }
         Ok(())
     }
 
     /// Updates the slot map from a reply to `CLUSTER SLOTS`.
-    fn learn(&mut self, reply: &Reply) -> Result<(), Error> {
+    fn update_slots(&mut self, reply: &Reply) -> Result<(), BenchError> {
         for range in reply.as_slice().unwrap_or_default() {
             let Some([first, last, primary, ..]) = range.as_slice() else { continue };
             let (Some(first), Some(last), Some(address)) = (first.as_int(), last.as_int(), address_of(primary)) else {
@@ -381,8 +381,8 @@ impl CacheClient {
 }
 
 impl PooledConnection {
-    fn flush(&mut self) -> Result<(), Error> {
-        generator::send(&mut self.socket, &mut self.out, &mut self.taken)
+    fn flush(&mut self) -> Result<(), BenchError> {
+        generator::send(&mut self.socket, &mut self.out, &mut self.written)
     }
 }
 
@@ -408,7 +408,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_redirection_names_a_node_or_the_host_that_says_so() {
+    fn moved_with_an_empty_host_refers_to_the_sender() {
         let from: SocketAddr = "127.0.0.1:1".parse().unwrap();
         assert_eq!(moved_to("MOVED 7 127.0.0.2:7002", from), "127.0.0.2:7002".parse().ok());
         assert_eq!(moved_to("MOVED 7 :7002", from), "127.0.0.1:7002".parse().ok());
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn loads_add_up() {
+    fn period_stats_are_merged() {
         let mut load = PeriodStats { hits: 3, misses: 1, ..PeriodStats::default() };
         assert_eq!(load.hit_ratio(), 0.75);
         load.fail("first".to_owned());

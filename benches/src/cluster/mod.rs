@@ -10,13 +10,13 @@ mod nodes;
 mod report;
 
 use crate::compare::larder_program;
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::os;
 use crate::progress::Progress;
-use crate::workload::Workload;
+use crate::workload::WorkloadSpec;
 use load::{CacheClient, LoadControl, PeriodStats};
-use nodes::{Nodes, SlotMap};
-use report::Report;
+use nodes::{Nodes, SlotOwners};
+use report::ClusterReport;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -29,7 +29,7 @@ pub struct ClusterArgs {
     pub larder: Option<PathBuf>,
     pub rounds: usize,
     /// The number and length of keys, and the length of values.
-    pub base: Workload,
+    pub base: WorkloadSpec,
     /// Requests per second.
     pub rate: f64,
     pub set_share: f64,
@@ -47,10 +47,10 @@ const SHARDS: usize = 3;
 const WARMUP: Duration = Duration::from_secs(1);
 
 /// How long the moves may take.
-const MOVE_MAX: Duration = Duration::from_secs(300);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How often to check whether slots are still moving.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The periods of a round. Index 0 is the warmup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub enum MovePeriod {
 /// The results of one round.
 pub struct MoveRound {
     /// For the warmup, and for each [`MovePeriod`].
-    pub loads: [PeriodStats; 4],
+    pub periods: [PeriodStats; 4],
     /// The time from the start of the fourth node until all moves ended.
     pub seconds: f64,
     pub keys: u64,
@@ -80,16 +80,17 @@ pub struct MoveRound {
 ///
 /// If a node does not start, or the moves do not end. Also after the report, if a request failed or a key was
 /// lost.
-pub fn run(options: &ClusterArgs) -> Result<(), Error> {
+pub fn run(options: &ClusterArgs) -> Result<(), BenchError> {
     let mut progress = Progress::new();
     let rounds = (1..=options.rounds)
         .map(|number| {
-            let mut say = |what: &str| progress.say(&format!("round {number} of {}: {what}", options.rounds));
-            round(options, &mut say)
+            let mut report_progress =
+                |step: &str| progress.set(&format!("round {number} of {}: {step}", options.rounds));
+            round(options, &mut report_progress)
         })
         .collect::<Result<Vec<_>, _>>()?;
     drop(progress);
-    let report = Report { options, rounds: &rounds };
+    let report = ClusterReport { options, rounds: &rounds };
     match options.json {
         true => println!("{}", report.to_json()),
         false => print!("{}", report.to_text()),
@@ -97,82 +98,82 @@ pub fn run(options: &ClusterArgs) -> Result<(), Error> {
     report.check()
 }
 
-fn round(options: &ClusterArgs, say: &mut dyn FnMut(&str)) -> Result<MoveRound, Error> {
+fn round(options: &ClusterArgs, report_progress: &mut dyn FnMut(&str)) -> Result<MoveRound, BenchError> {
     let program = larder_program(options.larder.as_deref())?;
-    say("the cluster begins");
+    report_progress("starting the cluster");
     let mut nodes = Nodes::new(program, &options.server_cores);
     for _ in 0..SHARDS {
         nodes.add()?;
     }
-    nodes.wait_until_even(MOVE_MAX)?;
-    say("fill");
+    nodes.wait_until_balanced(MOVE_TIMEOUT)?;
+    report_progress("fill");
     nodes.fill(&options.base)?;
     let before = nodes.slots()?;
-    let signals = LoadControl::default();
+    let control = LoadControl::default();
     let client = CacheClient::connect(options, &nodes.addresses(), &before)?;
-    let (loads, seconds) = thread::scope(|scope| {
-        let (signals, cores) = (&signals, &options.client_cores);
+    let (periods, seconds) = thread::scope(|scope| {
+        let (control, cores) = (&control, &options.client_cores);
         let load = scope.spawn(move || {
             if let Some(core) = cores.first() {
-                os::pin_thread(*core).map_err(Error::io(format!("cannot run on core {core}")))?;
+                os::pin_thread(*core).map_err(BenchError::io(format!("cannot run on core {core}")))?;
             }
-            client.run(signals)
+            client.run(control)
         });
-        let seconds = lead(options, &mut nodes, signals, say);
-        signals.is_over.store(true, Relaxed);
-        let loads = load.join().expect("the load does not panic");
-        Ok::<_, Error>((loads?, seconds?))
+        let seconds = run_periods(options, &mut nodes, control, report_progress);
+        control.is_done.store(true, Relaxed);
+        let periods = load.join().expect("the load does not panic");
+        Ok::<_, BenchError>((periods?, seconds?))
     })?;
     let after = nodes.slots()?;
     let has_moved = |slot: &usize| before.owner(*slot) != after.owner(*slot);
     let counts = nodes::keys_by_slot(&options.base);
     Ok(MoveRound {
-        loads,
+        periods,
         seconds,
         keys: options.base.key_count,
-        keys_moved: (0..SlotMap::LEN).filter(has_moved).map(|slot| counts[slot]).sum(),
-        slots_moved: (0..SlotMap::LEN).filter(has_moved).count(),
+        keys_moved: (0..SlotOwners::LEN).filter(has_moved).map(|slot| counts[slot]).sum(),
+        slots_moved: (0..SlotOwners::LEN).filter(has_moved).count(),
         keys_left: nodes.keys()?,
     })
 }
 
 /// Controls the periods of the load. Returns how many seconds the move took.
-fn lead(
+fn run_periods(
     options: &ClusterArgs,
     nodes: &mut Nodes,
-    signals: &LoadControl,
-    say: &mut dyn FnMut(&str),
-) -> Result<f64, Error> {
-    let mut period = |period: MovePeriod, what: &str| {
-        signals.period.store(period as usize, Relaxed);
-        say(what);
+    control: &LoadControl,
+    report_progress: &mut dyn FnMut(&str),
+) -> Result<f64, BenchError> {
+    let mut period = |period: MovePeriod, step: &str| {
+        control.period.store(period as usize, Relaxed);
+        report_progress(step);
     };
     let sleep = |time: Duration| {
         let until = Instant::now() + time;
-        while Instant::now() < until && !signals.is_broken.load(Relaxed) {
-            thread::sleep(LOOK.min(time));
+        while Instant::now() < until && !control.has_failed.load(Relaxed) {
+            thread::sleep(POLL_INTERVAL.min(time));
         }
     };
     sleep(WARMUP);
     period(MovePeriod::Before, "before");
     sleep(options.time);
     period(MovePeriod::Moving, "a shard joins");
-    let began = Instant::now();
+    let started_at = Instant::now();
     nodes.add()?;
     loop {
-        if signals.is_broken.load(Relaxed) || nodes.is_even()? {
+        if control.has_failed.load(Relaxed) || nodes.is_balanced()? {
             break;
         }
-        if began.elapsed() > MOVE_MAX {
-            return Err(Error::Server(format!(
-                "slots still move after {} s{}",
-                MOVE_MAX.as_secs(),
+        if started_at.elapsed() > MOVE_TIMEOUT {
+            return Err(BenchError::Server(format!(
+                "slots are still moving after {} s{}",
+                MOVE_TIMEOUT.as_secs(),
                 nodes.output_tail()
             )));
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
-    let seconds = began.elapsed().as_secs_f64();
+    let seconds = started_at.elapsed().as_secs_f64();
     period(MovePeriod::After, "after");
     sleep(options.time);
     Ok(seconds)

@@ -1,10 +1,10 @@
 //! The nodes of a local cluster. Each is a process with its own folder, and all end together with this process.
 
-use crate::ask::ask;
 use crate::compare::{ServerProcess, ServerSpec, free_port};
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::os;
-use crate::workload::Workload;
+use crate::query::query;
+use crate::workload::WorkloadSpec;
 use larder_client::connection::Connection;
 use larder_client::slot::{self, SLOTS};
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Keys per pipeline when filling the cluster.
-const FILL_AT_ONCE: u64 = 1000;
+const FILL_BATCH_KEYS: u64 = 1000;
 
 pub struct Nodes {
     program: PathBuf,
@@ -26,9 +26,9 @@ pub struct Nodes {
 
 /// The owner of each slot, as a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SlotMap(Vec<u16>);
+pub struct SlotOwners(Vec<u16>);
 
-impl SlotMap {
+impl SlotOwners {
     pub const LEN: usize = SLOTS as usize;
 
     /// The port of the slot's owner.
@@ -37,18 +37,18 @@ impl SlotMap {
     }
 
     /// Parses `CLUSTER NODES`. Also returns whether slots are moving.
-    fn parse(text: &str) -> Option<(SlotMap, bool)> {
-        let mut map = SlotMap(vec![0; Self::LEN]);
+    fn parse(text: &str) -> Option<(SlotOwners, bool)> {
+        let mut map = SlotOwners(vec![0; Self::LEN]);
         let mut moves = false;
         for line in text.lines() {
             let words: Vec<&str> = line.split(' ').collect();
             let port = words.get(1)?.split('@').next()?.rsplit_once(':')?.1.parse().ok()?;
-            for run in words.get(8..).unwrap_or_default() {
-                if run.starts_with('[') {
+            for range in words.get(8..).unwrap_or_default() {
+                if range.starts_with('[') {
                     moves = true;
                     continue;
                 }
-                let (first, last) = run.split_once('-').unwrap_or((run, run));
+                let (first, last) = range.split_once('-').unwrap_or((range, range));
                 map.0.get_mut(first.parse().ok()?..=last.parse().ok()?)?.fill(port);
             }
         }
@@ -56,11 +56,13 @@ impl SlotMap {
     }
 
     /// Whether this many nodes share all slots evenly, to within one slot.
-    fn is_even(&self, nodes: usize) -> bool {
-        let mut held: BTreeMap<u16, usize> = BTreeMap::new();
-        self.0.iter().for_each(|port| *held.entry(*port).or_default() += 1);
-        let (least, most) = (held.values().min(), held.values().max());
-        held.len() == nodes && !held.contains_key(&0) && least.zip(most).is_some_and(|(least, most)| most - least <= 1)
+    fn is_balanced(&self, nodes: usize) -> bool {
+        let mut slot_counts: BTreeMap<u16, usize> = BTreeMap::new();
+        self.0.iter().for_each(|port| *slot_counts.entry(*port).or_default() += 1);
+        let (least, most) = (slot_counts.values().min(), slot_counts.values().max());
+        slot_counts.len() == nodes
+            && !slot_counts.contains_key(&0)
+            && least.zip(most).is_some_and(|(least, most)| most - least <= 1)
     }
 }
 
@@ -75,8 +77,8 @@ impl Nodes {
     /// # Errors
     ///
     /// See [`ServerProcess::start`].
-    pub fn add(&mut self) -> Result<(), Error> {
-        let bus = free_port().map_err(Error::io("cannot find a free port"))?.to_string();
+    pub fn add(&mut self) -> Result<(), BenchError> {
+        let bus = free_port().map_err(BenchError::io("cannot find a free port"))?.to_string();
         let mut spec = ServerSpec::larder(&format!("node {}", self.running.len() + 1), &self.program, 1);
         let mut words = vec!["--dir", "{dir}", "--cluster-replicas", "0", "--bus-port", &bus];
         match self.running.is_empty() {
@@ -101,14 +103,14 @@ impl Nodes {
     ///
     /// # Errors
     ///
-    /// [`Error::Server`] if a node has exited.
-    pub fn is_even(&self) -> Result<bool, Error> {
+    /// [`BenchError::Server`] if a node has exited.
+    pub fn is_balanced(&self) -> Result<bool, BenchError> {
         for node in &self.running {
             if !node.is_alive() {
-                return Err(Error::Server(format!("a node has ended{}", node.output_tail())));
+                return Err(BenchError::Server(format!("a node has exited{}", node.output_tail())));
             }
-            let seen = ask(node.address(), "CLUSTER NODES").ok().and_then(|text| SlotMap::parse(&text));
-            if !seen.is_some_and(|(map, moves)| !moves && map.is_even(self.running.len())) {
+            let seen = query(node.address(), "CLUSTER NODES").ok().and_then(|text| SlotOwners::parse(&text));
+            if !seen.is_some_and(|(map, moves)| !moves && map.is_balanced(self.running.len())) {
                 return Ok(false);
             }
         }
@@ -117,19 +119,19 @@ impl Nodes {
 
     /// # Errors
     ///
-    /// [`Error::Server`] if it takes longer than `limit`, or a node has exited.
-    pub fn wait_until_even(&self, limit: Duration) -> Result<(), Error> {
+    /// [`BenchError::Server`] if it takes longer than `limit`, or a node has exited.
+    pub fn wait_until_balanced(&self, limit: Duration) -> Result<(), BenchError> {
         let until = Instant::now() + limit;
-        while !self.is_even()? {
+        while !self.is_balanced()? {
             if Instant::now() > until {
                 let seconds = limit.as_secs();
-                return Err(Error::Server(format!(
-                    "the nodes do not share the slots after {seconds} s{}",
+                return Err(BenchError::Server(format!(
+                    "the slots are not balanced after {seconds} s{}",
                     self.output_tail()
                 )));
             }
             if os::interrupted() {
-                return Err(Error::Interrupted);
+                return Err(BenchError::Interrupted);
             }
             thread::sleep(Duration::from_millis(50));
         }
@@ -141,10 +143,10 @@ impl Nodes {
     /// # Errors
     ///
     /// If the first node does not answer.
-    pub fn slots(&self) -> Result<SlotMap, Error> {
-        let text = ask(self.running[0].address(), "CLUSTER NODES").map_err(Error::io("cannot ask a node"))?;
-        let parsed = SlotMap::parse(&text).map(|(map, _)| map);
-        parsed.ok_or_else(|| Error::Server(format!("CLUSTER NODES makes no sense: {text}")))
+    pub fn slots(&self) -> Result<SlotOwners, BenchError> {
+        let text = query(self.running[0].address(), "CLUSTER NODES").map_err(BenchError::io("cannot query a node"))?;
+        let parsed = SlotOwners::parse(&text).map(|(map, _)| map);
+        parsed.ok_or_else(|| BenchError::Server(format!("cannot parse CLUSTER NODES: {text}")))
     }
 
     /// The number of keys on all nodes, after moved keys were deleted at their old owner.
@@ -152,12 +154,12 @@ impl Nodes {
     /// # Errors
     ///
     /// If a node does not answer.
-    pub fn keys(&self) -> Result<u64, Error> {
+    pub fn keys(&self) -> Result<u64, BenchError> {
         let count = |node: &ServerProcess| {
             // With the setting `routing forward`, `DBSIZE` counts the keys of all nodes.
-            let text = ask(node.address(), "INFO keyspace").map_err(Error::io("cannot ask a node"))?;
+            let text = query(node.address(), "INFO keyspace").map_err(BenchError::io("cannot query a node"))?;
             let keys = text.split_once("db0:keys=").map_or("0", |(_, rest)| rest.split(',').next().unwrap_or(rest));
-            keys.parse::<u64>().map_err(|_| Error::Server(format!("INFO keyspace is {text}")))
+            keys.parse::<u64>().map_err(|_| BenchError::Server(format!("cannot parse INFO keyspace: {text}")))
         };
         self.running.iter().map(count).sum()
     }
@@ -167,22 +169,22 @@ impl Nodes {
     /// # Errors
     ///
     /// If a node rejects a key.
-    pub fn fill(&self, base: &Workload) -> Result<(), Error> {
+    pub fn fill(&self, base: &WorkloadSpec) -> Result<(), BenchError> {
         let map = self.slots()?;
         let value = vec![b'v'; base.value_length];
         for node in &self.running {
-            let refused = |error| Error::Server(format!("a node does not take the keys: {error}"));
-            let mut connection = Connection::open(node.address()).map_err(refused)?;
+            let fill_error = |error| BenchError::Server(format!("cannot store keys on a node: {error}"));
+            let mut connection = Connection::open(node.address()).map_err(fill_error)?;
             let mut batch: Vec<[Vec<u8>; 3]> = Vec::new();
             for number in 0..base.key_count {
                 let key = key(base, number);
                 if map.owner(slot::of(&key).index()) == node.address().port() {
                     batch.push([b"SET".to_vec(), key, value.clone()]);
                 }
-                if batch.len() as u64 == FILL_AT_ONCE || number + 1 == base.key_count {
-                    let replies = connection.pipeline(&batch).map_err(refused)?;
+                if batch.len() as u64 == FILL_BATCH_KEYS || number + 1 == base.key_count {
+                    let replies = connection.pipeline(&batch).map_err(fill_error)?;
                     if let Some(reply) = replies.iter().find(|reply| reply.is_error()) {
-                        return Err(Error::Server(format!("a node refuses a key: {reply:?}")));
+                        return Err(BenchError::Server(format!("a node rejected a key: {reply:?}")));
                     }
                     batch.clear();
                 }
@@ -197,13 +199,13 @@ impl Nodes {
 }
 
 /// The key with this number: a letter, and the number with leading zeros.
-pub fn key(base: &Workload, number: u64) -> Vec<u8> {
+pub fn key(base: &WorkloadSpec, number: u64) -> Vec<u8> {
     format!("k{number:0width$}", width = base.key_length - 1).into_bytes()
 }
 
 /// The number of keys in each slot.
-pub fn keys_by_slot(base: &Workload) -> Vec<u64> {
-    let mut counts = vec![0; SlotMap::LEN];
+pub fn keys_by_slot(base: &WorkloadSpec) -> Vec<u64> {
+    let mut counts = vec![0; SlotOwners::LEN];
     (0..base.key_count).for_each(|number| counts[slot::of(&key(base, number)).index()] += 1);
     counts
 }
@@ -214,29 +216,29 @@ mod tests {
 
     #[test]
     fn slots_are_read_and_counted() {
-        let told = "a 127.0.0.1:7001@17001 myself,master - 0 0 1 connected 0-8190 8192 [8191->-b]\n\
+        let text = "a 127.0.0.1:7001@17001 myself,master - 0 0 1 connected 0-8190 8192 [8191->-b]\n\
                     b 127.0.0.1:7002@17002 master - 0 0 2 connected 8191 8193-16383\n\
                     c 127.0.0.1:7003@17003 slave a 0 0 1 connected\n";
-        let (map, moves) = SlotMap::parse(told).unwrap();
+        let (map, moves) = SlotOwners::parse(text).unwrap();
         assert!(moves);
         assert_eq!([0, 8191, 8192, 16383].map(|slot| map.owner(slot)), [7001, 7002, 7001, 7002]);
-        assert!(map.is_even(2));
-        assert!(!map.is_even(3));
+        assert!(map.is_balanced(2));
+        assert!(!map.is_balanced(3));
     }
 
     #[test]
-    fn a_map_with_a_gap_is_not_even() {
+    fn a_map_with_a_gap_is_not_balanced() {
         let (map, moves) =
-            SlotMap::parse("a h:1@2 master - 0 0 1 connected 0-8191\nb h:2@3 master - 0 0 1 connected 8192-16382")
+            SlotOwners::parse("a h:1@2 master - 0 0 1 connected 0-8191\nb h:2@3 master - 0 0 1 connected 8192-16382")
                 .unwrap();
-        assert!(!moves && !map.is_even(2) && !map.is_even(3));
-        assert!(SlotMap::parse("nonsense").is_none());
-        assert!(SlotMap::parse("a h:1@2 master - 0 0 1 connected 9-99999").is_none());
+        assert!(!moves && !map.is_balanced(2) && !map.is_balanced(3));
+        assert!(SlotOwners::parse("nonsense").is_none());
+        assert!(SlotOwners::parse("a h:1@2 master - 0 0 1 connected 9-99999").is_none());
     }
 
     #[test]
     fn every_key_is_counted_in_its_slot() {
-        let base = Workload { key_count: 5000, ..Workload::standard(crate::workload::Operation::Get) };
+        let base = WorkloadSpec { key_count: 5000, ..WorkloadSpec::standard(crate::workload::Operation::Get) };
         let counts = keys_by_slot(&base);
         assert_eq!(counts.iter().sum::<u64>(), 5000);
         assert!(counts[slot::of(&key(&base, 7)).index()] > 0);

@@ -2,12 +2,12 @@
 
 use super::load::PeriodStats;
 use super::{ClusterArgs, MovePeriod, MoveRound};
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::json::Json;
 use crate::table;
-use crate::workload::Workload;
+use crate::workload::WorkloadSpec;
 
-pub struct Report<'a> {
+pub struct ClusterReport<'a> {
     pub options: &'a ClusterArgs,
     pub rounds: &'a [MoveRound],
 }
@@ -31,12 +31,12 @@ const HEADER: [&str; 11] = [
     "errors",
 ];
 
-impl Report<'_> {
+impl ClusterReport<'_> {
     /// A table of the periods, and a line about the move of each round.
     pub fn to_text(&self) -> String {
-        let Workload { key_count, value_length, .. } = self.options.base;
+        let WorkloadSpec { key_count, value_length, .. } = self.options.base;
         let mut text = format!(
-            "{} keys with values of {value_length} bytes on three shards; {} requests a second, {} % of them SET. {} rounds.\n\n",
+            "{} keys with values of {value_length} bytes on three shards; {} requests per second, {} % of them SET. {} rounds.\n\n",
             table::grouped(key_count as f64),
             table::grouped(self.options.rate),
             self.options.set_share * 100.0,
@@ -65,14 +65,14 @@ impl Report<'_> {
     /// The combined results of all rounds for one period.
     fn load(&self, period: MovePeriod) -> PeriodStats {
         let mut all = PeriodStats::default();
-        self.rounds.iter().for_each(|round| all.merge(&round.loads[period as usize]));
+        self.rounds.iter().for_each(|round| all.merge(&round.periods[period as usize]));
         all
     }
 
     /// The median over the rounds of the ratio between this period's latency and the one before the move.
     fn ratio(&self, period: MovePeriod, quantile: f64) -> Option<f64> {
         let latency =
-            |round: &MoveRound, period: MovePeriod| round.loads[period as usize].latencies.quantile(quantile) as f64;
+            |round: &MoveRound, period: MovePeriod| round.periods[period as usize].latencies.quantile(quantile) as f64;
         table::median(
             self.rounds.iter().map(|round| latency(round, period) / latency(round, MovePeriod::Before)).collect(),
         )
@@ -102,20 +102,20 @@ impl Report<'_> {
 
     /// # Errors
     ///
-    /// [`Error::Server`] if a request failed, a read missed, or a key is missing or duplicated.
-    pub fn check(&self) -> Result<(), Error> {
-        let loads = self.rounds.iter().flat_map(|round| &round.loads);
+    /// [`BenchError::Server`] if a request failed, a read missed, or a key is missing or duplicated.
+    pub fn check(&self) -> Result<(), BenchError> {
+        let periods = self.rounds.iter().flat_map(|round| &round.periods);
         let mut all = PeriodStats::default();
-        loads.for_each(|load| all.merge(load));
+        periods.for_each(|load| all.merge(load));
         if let Some(text) = all.first_error {
-            return Err(Error::Server(format!("{} requests failed, the first with: {text}", all.errors)));
+            return Err(BenchError::Server(format!("{} requests failed, the first with: {text}", all.errors)));
         }
         if all.misses > 0 {
-            return Err(Error::Server(format!("{} reads missed, though every key had been stored", all.misses)));
+            return Err(BenchError::Server(format!("{} reads missed, though every key had been stored", all.misses)));
         }
         match self.rounds.iter().find(|round| round.keys_left != round.keys) {
             Some(round) => {
-                Err(Error::Server(format!("of {} keys there are {} in the end", round.keys, round.keys_left)))
+                Err(BenchError::Server(format!("expected {} keys at the end, found {}", round.keys, round.keys_left)))
             }
             None => Ok(()),
         }
@@ -132,7 +132,7 @@ impl MoveRound {
         let MoveRound { seconds, keys_moved, slots_moved, keys, keys_left, .. } = self;
         let share = *keys_moved as f64 / self.ideal();
         format!(
-            "{} keys moved, {share:.3} of the ideal {}; {slots_moved} slots in {seconds:.1} s; {} of {} keys are there\n",
+            "{} keys moved, {share:.3} of the ideal {}; {slots_moved} slots in {seconds:.1} s; {} of {} keys remain\n",
             table::grouped(*keys_moved as f64),
             table::grouped(self.ideal()),
             table::grouped(*keys_left as f64),
@@ -159,7 +159,7 @@ mod tests {
     use std::time::Duration;
 
     fn options() -> ClusterArgs {
-        let base = Workload { key_count: 1000, ..Workload::standard(Operation::Get) };
+        let base = WorkloadSpec { key_count: 1000, ..WorkloadSpec::standard(Operation::Get) };
         let (rate, set_share, time) = (100.0, 0.1, Duration::from_secs(1));
         let (server_cores, client_cores) = (Vec::new(), Vec::new());
         ClusterArgs { larder: None, rounds: 1, base, rate, set_share, time, server_cores, client_cores, json: false }
@@ -167,18 +167,18 @@ mod tests {
 
     /// A round with these latencies, in thousands of nanoseconds.
     fn round(before: u64, moving: u64) -> MoveRound {
-        let mut loads: [PeriodStats; 4] = Default::default();
-        loads.iter_mut().for_each(|load| load.hits = 10);
-        loads[MovePeriod::Before as usize].latencies.record(before * 1000, 1);
-        loads[MovePeriod::Moving as usize].latencies.record(moving * 1000, 1);
-        MoveRound { loads, seconds: 1.0, keys: 1000, keys_moved: 260, slots_moved: 4096, keys_left: 1000 }
+        let mut periods: [PeriodStats; 4] = Default::default();
+        periods.iter_mut().for_each(|load| load.hits = 10);
+        periods[MovePeriod::Before as usize].latencies.record(before * 1000, 1);
+        periods[MovePeriod::Moving as usize].latencies.record(moving * 1000, 1);
+        MoveRound { periods, seconds: 1.0, keys: 1000, keys_moved: 260, slots_moved: 4096, keys_left: 1000 }
     }
 
     #[test]
     fn ratios_are_medians_of_the_rounds() {
         let options = options();
         let rounds = [round(100, 200), round(100, 900), round(200, 600)];
-        let report = Report { options: &options, rounds: &rounds };
+        let report = ClusterReport { options: &options, rounds: &rounds };
         let ratio = report.ratio(MovePeriod::Moving, 0.99).unwrap();
         assert!((ratio - 3.0).abs() < 0.05, "{ratio}");
         assert!(
@@ -190,18 +190,18 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_key_a_miss_and_an_error_are_told() {
+    fn lost_keys_misses_and_errors_fail_the_check() {
         let options = options();
-        let told = |change: fn(&mut MoveRound)| {
+        let error_after = |change: fn(&mut MoveRound)| {
             let mut rounds = [round(1, 1), round(1, 1)];
             change(&mut rounds[1]);
-            Report { options: &options, rounds: &rounds }.check().unwrap_err().to_string()
+            ClusterReport { options: &options, rounds: &rounds }.check().unwrap_err().to_string()
         };
-        assert!(told(|round| round.keys_left = 999).contains("999 in the end"));
-        assert!(told(|round| round.loads[2].misses = 1).contains("1 reads missed"));
-        let failed = told(|round| {
-            round.loads[2].errors = 2;
-            round.loads[2].first_error = Some("CLUSTERDOWN".to_owned());
+        assert!(error_after(|round| round.keys_left = 999).contains("found 999"));
+        assert!(error_after(|round| round.periods[2].misses = 1).contains("1 reads missed"));
+        let failed = error_after(|round| {
+            round.periods[2].errors = 2;
+            round.periods[2].first_error = Some("CLUSTERDOWN".to_owned());
         });
         assert!(failed.contains("2 requests failed, the first with: CLUSTERDOWN"), "{failed}");
     }

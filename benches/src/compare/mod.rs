@@ -8,13 +8,13 @@ mod report;
 mod scenario;
 pub mod server;
 
-use crate::ask::ask;
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::generator::{LoadGenerator, LoadPace, LoadPlan, RunLimit};
 use crate::progress::Progress;
-use crate::workload::Workload;
+use crate::query::query;
+use crate::workload::WorkloadSpec;
 use crate::{fill, load, os};
-use report::{Cell, Report};
+use report::{CompareReport, ScenarioResult};
 use scenario::Scenario;
 pub use server::{ServerProcess, ServerSpec, free_port};
 use std::env;
@@ -42,7 +42,7 @@ pub struct CompareArgs {
     pub client_cores: Vec<usize>,
     pub client_threads: usize,
     /// Defines the keys and values. The scenarios define the rest.
-    pub base: Workload,
+    pub base: WorkloadSpec,
     /// The rate of the scenarios at equal load. `None` for half of what the slowest server can handle.
     pub rate: Option<f64>,
     pub seed: u64,
@@ -56,22 +56,22 @@ pub const BUILT_IN: [&str; 4] = ["larder", "redis", "memcached", "constant"];
 pub const LARDER_AND_REDIS: [&str; 2] = ["larder", "redis"];
 
 /// Runs the comparison and prints the report.
-pub fn run(options: &CompareArgs) -> Result<(), Error> {
+pub fn run(options: &CompareArgs) -> Result<(), BenchError> {
     let scenarios = chosen_scenarios(options)?;
     let (specs, notes) = specs(options)?;
     let reference = if options.two_workers { ONE_WORKER } else { "redis" };
-    let mut report = Report::new(&specs, &scenarios, reference, notes);
+    let mut report = CompareReport::new(&specs, &scenarios, reference, notes);
     let mut progress = Progress::new();
     report.rate = equal_rate(options, &specs, &scenarios, &mut progress)?;
     for round in 1..=options.rounds {
-        let mut say = |who: &ServerSpec, what: &str| {
-            progress.say(&format!("round {round} of {}: {} {what}", options.rounds, who.name));
+        let mut report_progress = |spec: &ServerSpec, step: &str| {
+            progress.set(&format!("round {round} of {}: {} {step}", options.rounds, spec.name));
         };
         // All servers of a round run at the same time, but all except one are stopped. So each scenario runs on
         // all servers within seconds, and a change in the machine's speed affects them equally.
         let mut server_rounds = Vec::new();
         for (index, spec) in specs.iter().enumerate() {
-            say(spec, "fill");
+            report_progress(spec, "fill");
             let mut server_round = ServerRound::start(options, spec)?;
             report.add_memory(index, server_round.fill()?);
             server_round.server.pause(true)?;
@@ -79,7 +79,7 @@ pub fn run(options: &CompareArgs) -> Result<(), Error> {
         }
         for (row, scenario) in scenarios.iter().enumerate() {
             for (index, server_round) in server_rounds.iter_mut().enumerate() {
-                say(server_round.spec, scenario.name);
+                report_progress(server_round.spec, scenario.name);
                 server_round.server.pause(false)?;
                 report.add(row, index, server_round.measure(scenario, report.rate)?);
                 server_round.server.pause(true)?;
@@ -96,7 +96,7 @@ pub fn run(options: &CompareArgs) -> Result<(), Error> {
 
 /// With `two_workers`, the servers share both cores with the generator. Only maximum throughput is meaningful
 /// then, so the scenarios at equal load are removed.
-fn chosen_scenarios(options: &CompareArgs) -> Result<Vec<Scenario>, Error> {
+fn chosen_scenarios(options: &CompareArgs) -> Result<Vec<Scenario>, BenchError> {
     let mut scenarios = scenario::choose(&options.scenarios)?;
     if options.two_workers {
         scenarios.retain(|scenario| !scenario.equal_load);
@@ -108,7 +108,7 @@ const ONE_WORKER: &str = "larder-1";
 const TWO_WORKERS: &str = "larder-2";
 
 /// The servers to compare, and notes on missing ones.
-fn specs(options: &CompareArgs) -> Result<(Vec<ServerSpec>, Vec<String>), Error> {
+fn specs(options: &CompareArgs) -> Result<(Vec<ServerSpec>, Vec<String>), BenchError> {
     if options.two_workers {
         let program = larder_program(options.larder.as_deref())?;
         let both = [(ONE_WORKER, 1), (TWO_WORKERS, 2)];
@@ -124,18 +124,21 @@ fn specs(options: &CompareArgs) -> Result<(Vec<ServerSpec>, Vec<String>), Error>
         };
         match spec.is_installed() {
             true => present.push(spec),
-            false => notes.push(format!("{name} is left out: {} is not on the PATH.", spec.command[0])),
+            false => notes.push(format!("{name} is skipped: {} is not on the PATH.", spec.command[0])),
         }
     }
     for spec in &options.extra {
         if !spec.is_installed() {
             let ServerSpec { name, command, .. } = spec;
-            return Err(Error::Usage(format!("the server {name} cannot be run: there is no program {:?}", command[0])));
+            return Err(BenchError::Usage(format!(
+                "the server {name} cannot be run: program {:?} not found",
+                command[0]
+            )));
         }
         present.push(spec.clone());
     }
     match present.is_empty() {
-        true => Err(Error::Usage(format!("there is no server to measure. {}", notes.join(" ")))),
+        true => Err(BenchError::Usage(format!("there is no server to measure. {}", notes.join(" ")))),
         false => Ok((present, notes)),
     }
 }
@@ -144,40 +147,44 @@ fn specs(options: &CompareArgs) -> Result<(Vec<ServerSpec>, Vec<String>), Error>
 ///
 /// # Errors
 ///
-/// [`Error::Usage`] with the name of a missing program.
-pub fn larder_and_redis(names: &[String], larder: Option<&Path>, workers: usize) -> Result<Vec<ServerSpec>, Error> {
+/// [`BenchError::Usage`] with the name of a missing program.
+pub fn larder_and_redis(
+    names: &[String],
+    larder: Option<&Path>,
+    workers: usize,
+) -> Result<Vec<ServerSpec>, BenchError> {
     let find = |name: &String| match name.as_str() {
         "larder" => Ok(ServerSpec::larder(name, &larder_program(larder)?, workers)),
         _ => Ok(ServerSpec::redis()),
     };
-    let all: Vec<ServerSpec> = names.iter().map(find).collect::<Result<_, Error>>()?;
+    let all: Vec<ServerSpec> = names.iter().map(find).collect::<Result<_, BenchError>>()?;
     match all.iter().find(|spec| !spec.is_installed()) {
         Some(absent) => {
-            Err(Error::Usage(format!("{} is not on the PATH; leave it out with --servers", absent.command[0])))
+            Err(BenchError::Usage(format!("{} is not on the PATH; exclude it with --servers", absent.command[0])))
         }
         None => Ok(all),
     }
 }
 
 /// The configured binary, or the release binary next to this program.
-pub fn larder_program(asked: Option<&Path>) -> Result<PathBuf, Error> {
-    let program = match asked {
+pub fn larder_program(configured: Option<&Path>) -> Result<PathBuf, BenchError> {
+    let program = match configured {
         // The server runs in another folder, so the path must be absolute.
-        Some(path) => std::path::absolute(path).map_err(Error::io("cannot tell the current folder"))?,
+        Some(path) => std::path::absolute(path).map_err(BenchError::io("cannot determine the current directory"))?,
         None => built_larder()?,
     };
     match program.is_file() {
         true => Ok(program),
-        false => Err(Error::Usage(format!(
-            "there is no Larder at {}; build it with `cargo build --release`, name it with --larder PATH, or leave it out with \
+        false => Err(BenchError::Usage(format!(
+            "no Larder binary at {}; build it with `cargo build --release`, pass --larder PATH, or exclude it with \
              --servers redis,memcached",
             program.display()
         ))),
     }
 }
 
-fn built_larder() -> Result<PathBuf, Error> {
-    let own = env::current_exe().map_err(Error::io("cannot find the path of this program"))?;
+fn built_larder() -> Result<PathBuf, BenchError> {
+    let own = env::current_exe().map_err(BenchError::io("cannot find the path of this program"))?;
     // This program is target/release/larder-benches, or target/debug/larder-benches if built without --release.
     let target = own.parent().and_then(Path::parent).unwrap_or(Path::new("target"));
     Ok(target.join("release").join("larder"))
@@ -189,13 +196,13 @@ fn equal_rate(
     specs: &[ServerSpec],
     scenarios: &[Scenario],
     progress: &mut Progress,
-) -> Result<Option<f64>, Error> {
+) -> Result<Option<f64>, BenchError> {
     if options.rate.is_some() || !scenarios.iter().any(|scenario| scenario.equal_load) {
         return Ok(options.rate);
     }
     let mut slowest = f64::INFINITY;
     for spec in specs {
-        progress.say(&format!("calibration: {}", spec.name));
+        progress.set(&format!("calibration: {}", spec.name));
         let mut server_round = ServerRound::start(options, spec)?;
         server_round.fill()?;
         let cell = server_round.measure(&scenario::CALIBRATION, None)?;
@@ -217,42 +224,42 @@ struct ServerRound<'a> {
 const FILL: (usize, usize) = (8, 100);
 
 impl<'a> ServerRound<'a> {
-    fn start(options: &'a CompareArgs, spec: &'a ServerSpec) -> Result<Self, Error> {
+    fn start(options: &'a CompareArgs, spec: &'a ServerSpec) -> Result<Self, BenchError> {
         let core = options.server_core.filter(|_| !options.two_workers);
         let server = ServerProcess::start(spec, core.as_ref().map(std::slice::from_ref))?;
         Ok(Self { options, spec, server })
     }
 
     /// Fills the key space. Returns the resident memory per key.
-    fn fill(&mut self) -> Result<Option<f64>, Error> {
+    fn fill(&mut self) -> Result<Option<f64>, BenchError> {
         self.store_all(&Scenario { name: "fill", ..scenario::CALIBRATION })
     }
 
     /// Stores the data that a scenario needs.
-    fn store_all(&mut self, scenario: &Scenario) -> Result<Option<f64>, Error> {
+    fn store_all(&mut self, scenario: &Scenario) -> Result<Option<f64>, BenchError> {
         let depth = scenario.value_length.map_or(FILL.1, |_| 1);
         let mut plan = LoadPlan { connections: FILL.0, depth, ..self.plan(scenario, LoadPace::Closed) };
-        plan.workload.operation = scenario.operation.filling();
+        plan.workload.operation = scenario.operation.fill_operation();
         plan.workload.members = scenario.filled;
         let filled =
-            fill::fill(&plan, Some(self.server.pid()), None).map_err(|error| self.explain(scenario.name, error))?;
+            fill::fill(&plan, Some(self.server.pid()), None).map_err(|error| self.add_context(scenario.name, error))?;
         Ok(filled.bytes_per_key())
     }
 
     /// Restores the initial data for scenarios on collections and long values, which other scenarios may have
     /// changed.
-    fn renew(&mut self, scenario: &Scenario) -> Result<(), Error> {
-        ask(self.server.address(), "FLUSHALL").map_err(Error::io(format!("cannot empty {}", self.spec.name)))?;
+    fn reset_data(&mut self, scenario: &Scenario) -> Result<(), BenchError> {
+        query(self.server.address(), "FLUSHALL").map_err(BenchError::io(format!("cannot flush {}", self.spec.name)))?;
         self.store_all(scenario).map(drop)
     }
 
     /// Runs a scenario. `None` if the server lacks the command.
-    fn measure(&mut self, scenario: &Scenario, rate: Option<f64>) -> Result<Option<Cell>, Error> {
-        if !scenario.is_plain() && !self.spec.is_full {
+    fn measure(&mut self, scenario: &Scenario, rate: Option<f64>) -> Result<Option<ScenarioResult>, BenchError> {
+        if !scenario.is_plain() && !self.spec.supports_all_commands {
             return Ok(None);
         }
         if scenario.has_own_keys() {
-            self.renew(scenario)?;
+            self.reset_data(scenario)?;
         } else if scenario.needs_counters() {
             self.store_all(scenario)?;
         }
@@ -267,8 +274,8 @@ impl<'a> ServerRound<'a> {
             load::measure(&mut generator, RunLimit::Time(self.options.time), Some(self.server.pid()), None)
         };
         run()
-            .map(|measured| Some(Cell::of(&measured, self.options.client_threads)))
-            .map_err(|error| self.explain(scenario.name, error))
+            .map(|measured| Some(ScenarioResult::of(&measured, self.options.client_threads)))
+            .map_err(|error| self.add_context(scenario.name, error))
     }
 
     fn plan(&self, scenario: &Scenario, pace: LoadPace) -> LoadPlan {
@@ -286,11 +293,11 @@ impl<'a> ServerRound<'a> {
     }
 
     /// Adds the server's name and its last output to an error.
-    fn explain(&self, what: &str, error: Error) -> Error {
+    fn add_context(&self, step: &str, error: BenchError) -> BenchError {
         match error {
-            Error::Usage(_) | Error::Interrupted => error,
-            _ if os::interrupted() => Error::Interrupted,
-            other => Error::Server(format!("{}, {what}: {other}{}", self.spec.name, self.server.output_tail())),
+            BenchError::Usage(_) | BenchError::Interrupted => error,
+            _ if os::interrupted() => BenchError::Interrupted,
+            other => BenchError::Server(format!("{}, {step}: {other}{}", self.spec.name, self.server.output_tail())),
         }
     }
 }

@@ -3,12 +3,12 @@
 use super::scenario::Scenario;
 use super::server::ServerSpec;
 use crate::json::Json;
-use crate::load::Measured;
+use crate::load::Measurement;
 use crate::table;
 
 /// The results of one server in one scenario and round.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Cell {
+pub struct ScenarioResult {
     /// Replies per second.
     pub ops: f64,
     /// The server's CPU time per reply in microseconds.
@@ -27,9 +27,9 @@ pub struct Cell {
     pub unsent: u64,
 }
 
-impl Cell {
+impl ScenarioResult {
     /// Computes the results of a run with this number of generator threads.
-    pub fn of(measured: &Measured, threads: usize) -> Self {
+    pub fn of(measured: &Measurement, threads: usize) -> Self {
         let outcome = &measured.outcome;
         let reads = outcome.tally.hits + outcome.tally.misses;
         Self {
@@ -49,10 +49,10 @@ impl Cell {
 }
 
 /// A function that selects a value from a cell.
-type Figure = fn(&Cell) -> f64;
+type Metric = fn(&ScenarioResult) -> f64;
 
 /// The columns of the tables, and the fields of the JSON, in order.
-const FIGURES: [(&str, &str, Figure); 7] = [
+const METRICS: [(&str, &str, Metric); 7] = [
     ("ops/s", "ops_per_second", |cell| cell.ops),
     ("CPU us/op", "server_cpu_us_per_op", |cell| cell.cpu),
     ("p50 us", "p50_us", |cell| cell.p50),
@@ -63,14 +63,14 @@ const FIGURES: [(&str, &str, Figure); 7] = [
 ];
 
 /// The columns with ratios to the reference.
-const RATIOS: [(&str, &str, Figure); 3] = [
+const RATIOS: [(&str, &str, Metric); 3] = [
     ("ops/s", "ops_ratio", |cell| cell.ops),
     ("CPU", "cpu_ratio", |cell| cell.cpu),
     ("p99", "p99_ratio", |cell| cell.p99),
 ];
 
 /// All results of a comparison.
-pub struct Report {
+pub struct CompareReport {
     specs: Vec<ServerSpec>,
     scenarios: Vec<Scenario>,
     /// The server that ratios refer to.
@@ -81,10 +81,10 @@ pub struct Report {
     /// The resident bytes per key: `[server][round]`.
     memory: Vec<Vec<Option<f64>>>,
     /// `[scenario][server][round]`. `None` if the server lacks the command.
-    cells: Vec<Vec<Vec<Option<Cell>>>>,
+    cells: Vec<Vec<Vec<Option<ScenarioResult>>>>,
 }
 
-impl Report {
+impl CompareReport {
     pub fn new(specs: &[ServerSpec], scenarios: &[Scenario], reference: &'static str, notes: Vec<String>) -> Self {
         Self {
             specs: specs.to_vec(),
@@ -103,7 +103,7 @@ impl Report {
     }
 
     /// Adds a result. Rounds must be added in order.
-    pub fn add(&mut self, scenario: usize, server: usize, cell: Option<Cell>) {
+    pub fn add(&mut self, scenario: usize, server: usize, cell: Option<ScenarioResult>) {
         self.cells[scenario][server].push(cell);
     }
 
@@ -112,7 +112,7 @@ impl Report {
     }
 
     /// The median of a value over the rounds.
-    fn median(&self, scenario: usize, server: usize, figure: Figure) -> Option<f64> {
+    fn median(&self, scenario: usize, server: usize, figure: Metric) -> Option<f64> {
         table::median(self.cells[scenario][server].iter().flatten().map(figure).collect())
     }
 
@@ -123,7 +123,7 @@ impl Report {
     }
 
     /// The median over the rounds of the ratio to the reference in the same round.
-    fn ratio(&self, scenario: usize, server: usize, figure: Figure) -> Option<f64> {
+    fn ratio(&self, scenario: usize, server: usize, figure: Metric) -> Option<f64> {
         let row = &self.cells[scenario];
         let pairs = row[server].iter().zip(&row[self.reference_index()?]);
         table::median(pairs.filter_map(|(own, other)| Some(figure(own.as_ref()?) / figure(other.as_ref()?))).collect())
@@ -167,14 +167,14 @@ impl Report {
         let ratios = RATIOS.map(|(name, ..)| format!("{name}/{}", self.reference));
         let megabytes = self.scenarios[scenario].megabytes();
         let mut header = vec!["server"];
-        header.extend(FIGURES.map(|(name, ..)| name));
+        header.extend(METRICS.map(|(name, ..)| name));
         header.extend(megabytes.map(|_| "CPU ms/MB"));
         header.extend(ratios.iter().map(String::as_str));
         let rows: Vec<Vec<String>> = (0..self.specs.len())
             .map(|server| {
                 let mut row = vec![self.specs[server].name.clone()];
-                for (name, _, figure) in FIGURES {
-                    row.push(shown(name, self.median(scenario, server, figure)));
+                for (name, _, figure) in METRICS {
+                    row.push(format_metric(name, self.median(scenario, server, figure)));
                 }
                 row.extend(megabytes.map(|_| table::figure(self.cpu_per_megabyte(scenario, server))));
                 row.extend(RATIOS.map(|(.., figure)| table::ratio(self.ratio(scenario, server, figure))));
@@ -245,13 +245,13 @@ impl Report {
 
     fn cell_json(&self, scenario: usize, server: usize) -> Json {
         let mut members = vec![("name", Json::text(&self.specs[server].name))];
-        members.extend(FIGURES.map(|(_, key, figure)| (key, Json::optional(self.median(scenario, server, figure)))));
+        members.extend(METRICS.map(|(_, key, figure)| (key, Json::optional(self.median(scenario, server, figure)))));
         members.extend(RATIOS.map(|(_, key, figure)| (key, Json::optional(self.ratio(scenario, server, figure)))));
         if self.scenarios[scenario].value_length.is_some() {
             members.push(("server_cpu_ms_per_mb", Json::optional(self.cpu_per_megabyte(scenario, server))));
         }
-        let round = |cell: &Option<Cell>| match cell {
-            Some(cell) => Json::Object(FIGURES.map(|(_, key, figure)| (key, Json::Number(figure(cell)))).into()),
+        let round = |cell: &Option<ScenarioResult>| match cell {
+            Some(cell) => Json::Object(METRICS.map(|(_, key, figure)| (key, Json::Number(figure(cell)))).into()),
             None => Json::Null,
         };
         members.push(("rounds", Json::List(self.cells[scenario][server].iter().map(round).collect())));
@@ -259,7 +259,7 @@ impl Report {
     }
 }
 
-fn shown(name: &str, figure: Option<f64>) -> String {
+fn format_metric(name: &str, figure: Option<f64>) -> String {
     match (name, figure) {
         ("ops/s", Some(number)) => table::grouped(number),
         ("gen busy", Some(number)) => format!("{:.0}%", number * 100.0),
@@ -272,8 +272,8 @@ mod tests {
     use super::*;
     use crate::compare::scenario;
 
-    fn cell(ops: f64, cpu: f64) -> Option<Cell> {
-        Some(Cell {
+    fn cell(ops: f64, cpu: f64) -> Option<ScenarioResult> {
+        Some(ScenarioResult {
             ops,
             cpu,
             p50: 1.0,
@@ -288,9 +288,9 @@ mod tests {
         })
     }
 
-    fn report() -> Report {
+    fn report() -> CompareReport {
         let servers = ["redis=a {port}", "other=b {port}"].map(|text| ServerSpec::parse(text).unwrap());
-        Report::new(&servers, &scenario::ALL[..1], "redis", Vec::new())
+        CompareReport::new(&servers, &scenario::ALL[..1], "redis", Vec::new())
     }
 
     #[test]
@@ -321,16 +321,16 @@ mod tests {
     }
 
     #[test]
-    fn doubtful_figures_are_pointed_out() {
+    fn unreliable_results_get_warnings() {
         let mut report = report();
-        let doubtful = Cell {
+        let unreliable = ScenarioResult {
             missed: 0.25,
             errors: 3,
             first_error: Some("ERR no".to_owned()),
             unsent: 7,
             ..cell(1.0, 1.0).unwrap()
         };
-        report.add(0, 0, Some(doubtful));
+        report.add(0, 0, Some(unreliable));
         let warnings = report.warnings().join("\n");
         for part in ["25.0 %", "3 error replies; the first: ERR no", "7 requests"] {
             assert!(warnings.contains(part), "{warnings}");

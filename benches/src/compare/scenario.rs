@@ -1,9 +1,9 @@
 //! The scenarios of the comparison: operations, pipeline depths and numbers of connections.
 
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::keys::KeyDistribution;
 use crate::reply::Protocol;
-use crate::workload::{Operation, Score, Workload};
+use crate::workload::{Operation, Score, WorkloadSpec};
 
 /// One workload of the comparison.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -12,7 +12,7 @@ pub struct Scenario {
     pub operation: Operation,
     pub connections: usize,
     pub depth: usize,
-    pub choice: KeyDistribution,
+    pub distribution: KeyDistribution,
     /// For operations on collections: their number, the initial members of each, and the number of different
     /// members.
     pub collections: u64,
@@ -33,7 +33,7 @@ pub const ALL: [Scenario; 40] = [
     uniform("get-p1", Operation::Get, 50, 1),
     uniform("get-p16", Operation::Get, 50, 16),
     uniform("get-p100", Operation::Get, 8, 100),
-    Scenario { choice: ZIPF, ..uniform("get-zipf-p16", Operation::Get, 50, 16) },
+    Scenario { distribution: ZIPF, ..uniform("get-zipf-p16", Operation::Get, 50, 16) },
     uniform("mget100-p1", Operation::Mget { keys: 100 }, 50, 1),
     Scenario { equal_load: true, ..uniform("get-equal-load", Operation::Get, 50, 1) },
     uniform("set-p1", Operation::Set, 50, 1),
@@ -84,9 +84,20 @@ const LONG_VALUES_BYTES: usize = 64 << 20;
 pub const CALIBRATION: Scenario = ALL[0];
 
 const fn uniform(name: &'static str, operation: Operation, connections: usize, depth: usize) -> Scenario {
-    let (choice, equal_load) = (KeyDistribution::Uniform, false);
+    let (distribution, equal_load) = (KeyDistribution::Uniform, false);
     let (collections, filled, members, value_length) = (0, 0, 0, None);
-    Scenario { name, operation, connections, depth, choice, collections, filled, members, value_length, equal_load }
+    Scenario {
+        name,
+        operation,
+        connections,
+        depth,
+        distribution,
+        collections,
+        filled,
+        members,
+        value_length,
+        equal_load,
+    }
 }
 
 /// For pages, images and feeds: few connections, with one request at a time on each.
@@ -131,29 +142,29 @@ impl Scenario {
     }
 
     /// The workload, with the keys and values of `base`.
-    pub fn workload(&self, base: &Workload, protocol: Protocol) -> Workload {
-        let Self { operation, choice, members, .. } = *self;
-        let prefix = Workload::standard(operation).prefix;
-        let workload = Workload { protocol, operation, prefix, choice, members, ..base.clone() };
+    pub fn workload(&self, base: &WorkloadSpec, protocol: Protocol) -> WorkloadSpec {
+        let Self { operation, distribution, members, .. } = *self;
+        let prefix = WorkloadSpec::standard(operation).prefix;
+        let workload = WorkloadSpec { protocol, operation, prefix, distribution, members, ..base.clone() };
         if let Some(value_length) = self.value_length {
-            return Workload { key_count: (LONG_VALUES_BYTES / value_length) as u64, value_length, ..workload };
+            return WorkloadSpec { key_count: (LONG_VALUES_BYTES / value_length) as u64, value_length, ..workload };
         }
         if !operation.is_on_collection() {
             return workload;
         }
         let key_count = self.collections.min(base.key_count);
-        Workload { key_count, value_length: ELEMENT_LENGTH, ..workload }
+        WorkloadSpec { key_count, value_length: ELEMENT_LENGTH, ..workload }
     }
 
-    fn on_collections(&self, what: &str) -> String {
+    fn on_collections(&self, command: &str) -> String {
         let Self { collections, filled, members, .. } = self;
         let space = if filled == members { String::new() } else { format!(" (out of {members})") };
-        format!("{what}, {collections} keys of {filled} members{space}")
+        format!("{command}, {collections} keys of {filled} members{space}")
     }
 
     /// A title for the report.
     pub fn title(&self, rate: Option<f64>) -> String {
-        let what = match self.operation {
+        let command = match self.operation {
             Operation::Get => "GET".to_owned(),
             Operation::Set => "SET".to_owned(),
             Operation::Incr => "INCR".to_owned(),
@@ -167,9 +178,9 @@ impl Scenario {
             Operation::Zadd { .. } => self.on_collections("ZADD"),
             Operation::Zrange { elements } => self.on_collections(&format!("ZRANGE of {elements} members")),
             Operation::Xadd { .. } => self.on_collections("XADD MAXLEN ~ 100"),
-            Operation::Exec { commands } => format!("MULTI, {commands} SET and GET in turn, EXEC"),
+            Operation::Exec { commands } => format!("MULTI, {commands} alternating SET and GET, EXEC"),
         };
-        let keys = if let KeyDistribution::Zipf { theta } = self.choice {
+        let keys = if let KeyDistribution::Zipf { theta } = self.distribution {
             format!(", Zipf keys ({theta})")
         } else {
             String::new()
@@ -179,7 +190,10 @@ impl Scenario {
             None => String::new(),
         };
         let values = self.value_length.map_or(String::new(), |bytes| format!(" of {} KB", bytes / 1000));
-        format!("{}: {what}{values}{keys}, {} connections, pipeline {}{rate}", self.name, self.connections, self.depth)
+        format!(
+            "{}: {command}{values}{keys}, {} connections, pipeline {}{rate}",
+            self.name, self.connections, self.depth
+        )
     }
 }
 
@@ -187,18 +201,22 @@ impl Scenario {
 ///
 /// # Errors
 ///
-/// [`Error::Usage`] with the available names, if a filter matches none.
-pub fn choose(filters: &[String]) -> Result<Vec<Scenario>, Error> {
-    if let Some(wrong) = filters.iter().find(|filter| !ALL.iter().any(|scenario| scenario.name.contains(*filter))) {
+/// [`BenchError::Usage`] with the available names, if a filter matches none.
+pub fn choose(filters: &[String]) -> Result<Vec<Scenario>, BenchError> {
+    if let Some(unmatched) = filters.iter().find(|filter| !ALL.iter().any(|scenario| scenario.name.contains(*filter))) {
         let names = ALL.map(|scenario| scenario.name).join(", ");
-        return Err(Error::Usage(format!("no scenario has {wrong:?} in its name; there are {names}")));
+        return Err(BenchError::Usage(format!(
+            "no scenario has {unmatched:?} in its name; available scenarios: {names}"
+        )));
     }
-    let is_meant = |scenario: &Scenario, filter: &String| match ALL.iter().any(|scenario| scenario.name == filter) {
+    let matches_filter = |scenario: &Scenario, filter: &String| match ALL.iter().any(|scenario| scenario.name == filter)
+    {
         true => scenario.name == filter,
         false => scenario.name.contains(filter),
     };
-    let fits = |scenario: &&Scenario| filters.is_empty() || filters.iter().any(|filter| is_meant(scenario, filter));
-    Ok(ALL.iter().filter(fits).copied().collect())
+    let is_selected =
+        |scenario: &&Scenario| filters.is_empty() || filters.iter().any(|filter| matches_filter(scenario, filter));
+    Ok(ALL.iter().filter(is_selected).copied().collect())
 }
 
 #[cfg(test)]
@@ -206,20 +224,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_choose_by_parts_of_names() {
+    fn filters_match_substrings_of_names() {
         let names = |filters: &[&str]| {
             let filters: Vec<String> = filters.iter().map(|&filter| filter.to_owned()).collect();
             choose(&filters).map(|chosen| chosen.iter().map(|scenario| scenario.name).collect::<Vec<_>>())
         };
         assert_eq!(names(&["mset", "incr"]).unwrap(), ["mset10-p16", "incr-p16"]);
-        assert_eq!(names(&["get-p1"]).unwrap(), ["get-p1"], "a whole name means itself alone");
+        assert_eq!(names(&["get-p1"]).unwrap(), ["get-p1"], "an exact name matches only that scenario");
         assert_eq!(names(&[]).unwrap().len(), ALL.len());
         assert!(names(&["zap"]).is_err());
     }
 
     #[test]
-    fn every_scenario_makes_sense_for_the_protocols_it_runs_with() {
-        let base = Workload::standard(Operation::Get);
+    fn every_scenario_is_valid_for_its_protocols() {
+        let base = WorkloadSpec::standard(Operation::Get);
         for scenario in ALL {
             scenario.workload(&base, Protocol::Resp).check().unwrap();
             if scenario.is_plain() {

@@ -1,6 +1,6 @@
 //! Starts the servers under test, each on a free port in its own folder, and makes sure that they are stopped.
 
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::os;
 use crate::reply::Protocol;
 use std::fs::{self, File};
@@ -18,7 +18,7 @@ pub struct ServerSpec {
     pub name: String,
     pub protocol: Protocol,
     /// Whether it supports more than GET and SET.
-    pub is_full: bool,
+    pub supports_all_commands: bool,
     /// The program and its arguments. `{port}` and `{dir}` are placeholders.
     pub command: Vec<String>,
 }
@@ -29,13 +29,13 @@ impl ServerSpec {
         let program = program.display().to_string();
         let workers = workers.to_string();
         let head = [program.as_str(), "--port", "{port}", "--bind", "127.0.0.1", "--workers", &workers];
-        Self::resp(name, head.iter().chain(&PERSIST_NOTHING))
+        Self::resp(name, head.iter().chain(&NO_PERSISTENCE))
     }
 
     /// The Redis on the PATH.
     pub fn redis() -> Self {
         let head = ["redis-server", "--port", "{port}", "--bind", "127.0.0.1"];
-        Self::resp("redis", head.iter().chain(&PERSIST_NOTHING))
+        Self::resp("redis", head.iter().chain(&NO_PERSISTENCE))
     }
 
     /// The memcached on the PATH, with one thread and without UDP.
@@ -44,49 +44,49 @@ impl ServerSpec {
         // As root, memcached requires the name of a user to switch to.
         let user = ["-u", "root"].map(str::to_owned);
         let command = words.split(' ').map(str::to_owned).chain(user).collect();
-        Self { name: "memcached".to_owned(), protocol: Protocol::Memcache, is_full: false, command }
+        Self { name: "memcached".to_owned(), protocol: Protocol::Memcache, supports_all_commands: false, command }
     }
 
     /// The `constant` server of this program, which shows the minimum cost for any server.
     ///
     /// # Errors
     ///
-    /// [`Error::Io`] if the path of this program is unknown.
-    pub fn constant(value_length: usize) -> Result<Self, Error> {
-        let program = env::current_exe().map_err(Error::io("cannot find the path of this program"))?;
+    /// [`BenchError::Io`] if the path of this program is unknown.
+    pub fn constant(value_length: usize) -> Result<Self, BenchError> {
+        let program = env::current_exe().map_err(BenchError::io("cannot find the path of this program"))?;
         let value_length = value_length.to_string();
         let command = [&program.display().to_string(), "constant", "--port", "{port}", "--value-length", &value_length];
-        Ok(Self { is_full: false, ..Self::resp("constant", command.iter()) })
+        Ok(Self { supports_all_commands: false, ..Self::resp("constant", command.iter()) })
     }
 
     fn resp<'a>(name: &str, command: impl Iterator<Item = &'a &'a str>) -> Self {
         let command = command.map(|word| (*word).to_owned()).collect();
-        Self { name: name.to_owned(), protocol: Protocol::Resp, is_full: true, command }
+        Self { name: name.to_owned(), protocol: Protocol::Resp, supports_all_commands: true, command }
     }
 
     /// Parses `[memcache:]name=command line`. Words may be quoted with ' or ".
     ///
     /// # Errors
     ///
-    /// [`Error::Usage`], which says what is missing.
-    pub fn parse(text: &str) -> Result<Self, Error> {
+    /// [`BenchError::Usage`], which says what is missing.
+    pub fn parse(text: &str) -> Result<Self, BenchError> {
         let (head, line) = text
             .split_once('=')
-            .ok_or_else(|| Error::Usage(format!("{text:?} has no `=`; write NAME=COMMAND LINE")))?;
+            .ok_or_else(|| BenchError::Usage(format!("{text:?} has no `=`; write NAME=COMMAND LINE")))?;
         let (protocol, name) = match head.strip_prefix("memcache:") {
             Some(name) => (Protocol::Memcache, name),
             None => (Protocol::Resp, head),
         };
         let command = words(line)?;
         if name.is_empty() || command.is_empty() {
-            return Err(Error::Usage(format!("{text:?} lacks a name or a command; write NAME=COMMAND LINE")));
+            return Err(BenchError::Usage(format!("{text:?} lacks a name or a command; write NAME=COMMAND LINE")));
         }
         if !command.iter().any(|word| word.contains("{port}")) {
-            return Err(Error::Usage(format!(
-                "the command line of {name} does not say {{port}}, so it cannot be told where to listen"
+            return Err(BenchError::Usage(format!(
+                "the command line of {name} has no {{port}} placeholder for the port to listen on"
             )));
         }
-        Ok(Self { name: name.to_owned(), protocol, is_full: protocol == Protocol::Resp, command })
+        Ok(Self { name: name.to_owned(), protocol, supports_all_commands: protocol == Protocol::Resp, command })
     }
 
     /// Whether the program exists, as a path or on the PATH.
@@ -107,24 +107,24 @@ impl ServerSpec {
 }
 
 /// The servers must not spend time on files, and need no login.
-const PERSIST_NOTHING: [&str; 6] = ["--save", "", "--appendonly", "no", "--protected-mode", "no"];
+const NO_PERSISTENCE: [&str; 6] = ["--save", "", "--appendonly", "no", "--protected-mode", "no"];
 
 /// Splits a command line at spaces. Quotes preserve spaces, and an empty pair of quotes is an empty word.
-fn words(line: &str) -> Result<Vec<String>, Error> {
+fn words(line: &str) -> Result<Vec<String>, BenchError> {
     let (mut words, mut word, mut quote): (Vec<String>, Option<String>, Option<char>) = (Vec::new(), None, None);
-    for letter in line.chars() {
+    for character in line.chars() {
         match quote {
-            Some(open) if open == letter => quote = None,
-            None if letter == '"' || letter == '\'' => {
-                quote = Some(letter);
+            Some(open) if open == character => quote = None,
+            None if character == '"' || character == '\'' => {
+                quote = Some(character);
                 word.get_or_insert_default();
             }
-            None if letter == ' ' => words.extend(word.take()),
-            _ => word.get_or_insert_default().push(letter),
+            None if character == ' ' => words.extend(word.take()),
+            _ => word.get_or_insert_default().push(character),
         }
     }
     match quote {
-        Some(open) => Err(Error::Usage(format!("the quote {open} is not closed in {line:?}"))),
+        Some(open) => Err(BenchError::Usage(format!("the quote {open} is not closed in {line:?}"))),
         None => Ok(words.into_iter().chain(word).collect()),
     }
 }
@@ -135,21 +135,21 @@ pub struct ServerProcess {
     address: SocketAddr,
     log: PathBuf,
     /// Fields are dropped after `drop` has run, so the process has ended before the folder is removed.
-    folder: Folder,
+    folder: ServerDir,
 }
 
 /// How long a server may take to answer for the first time.
-const START_MAX: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl ServerProcess {
     /// Starts a server, and waits until it answers. If `cores` is set, it runs only on those.
     ///
     /// # Errors
     ///
-    /// [`Error::Server`] with its last output if it exits or does not answer. [`Error::Io`] if it cannot be
+    /// [`BenchError::Server`] with its last output if it exits or does not answer. [`BenchError::Io`] if it cannot be
     /// run.
-    pub fn start(spec: &ServerSpec, cores: Option<&[usize]>) -> Result<Self, Error> {
-        Self::start_within(START_MAX, spec, cores)
+    pub fn start(spec: &ServerSpec, cores: Option<&[usize]>) -> Result<Self, BenchError> {
+        Self::start_within(START_TIMEOUT, spec, cores)
     }
 
     /// Like [`ServerProcess::start`], for a server that loads much data first.
@@ -157,14 +157,14 @@ impl ServerProcess {
     /// # Errors
     ///
     /// See [`ServerProcess::start`].
-    pub fn start_within(limit: Duration, spec: &ServerSpec, cores: Option<&[usize]>) -> Result<Self, Error> {
+    pub fn start_within(limit: Duration, spec: &ServerSpec, cores: Option<&[usize]>) -> Result<Self, BenchError> {
         let name = &spec.name;
-        let folder = Folder::new().map_err(Error::io("cannot create a temporary folder"))?;
+        let folder = ServerDir::new().map_err(BenchError::io("cannot create a temporary directory"))?;
         let log = folder.0.join("output.log");
-        let port = free_port().map_err(Error::io("cannot find a free port"))?;
-        let place = cores.map_or(String::new(), |cores| format!(" on core {cores:?}"));
+        let port = free_port().map_err(BenchError::io("cannot find a free port"))?;
+        let affinity = cores.map_or(String::new(), |cores| format!(" on core {cores:?}"));
         let child = spawn(spec, cores, port, &folder.0, &log)
-            .map_err(Error::io(format!("cannot start {name} ({}){place}", spec.command[0])))?;
+            .map_err(BenchError::io(format!("cannot start {name} ({}){affinity}", spec.command[0])))?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let mut running = Self { child, address, log, folder };
         running.wait_until_ready(limit, spec)?;
@@ -175,9 +175,9 @@ impl ServerProcess {
     ///
     /// # Errors
     ///
-    /// [`Error::Io`] if the process has ended.
-    pub fn pause(&self, on: bool) -> Result<(), Error> {
-        os::pause(self.pid(), on).map_err(Error::io("cannot pause or resume a server"))
+    /// [`BenchError::Io`] if the process has ended.
+    pub fn pause(&self, on: bool) -> Result<(), BenchError> {
+        os::pause(self.pid(), on).map_err(BenchError::io("cannot pause or resume a server"))
     }
 
     /// The server's working directory.
@@ -193,27 +193,31 @@ impl ServerProcess {
         self.address
     }
 
-    fn wait_until_ready(&mut self, limit: Duration, spec: &ServerSpec) -> Result<(), Error> {
+    fn wait_until_ready(&mut self, limit: Duration, spec: &ServerSpec) -> Result<(), BenchError> {
         let started = Instant::now();
         loop {
-            let answers = ping(self.address, spec.protocol);
-            let ended = self.child.try_wait().map_err(Error::io("cannot ask for the state of a server"))?;
-            if let Some(status) = ended {
-                return Err(Error::Server(format!(
-                    "{} ended at its start ({status}){}",
+            let responds = ping(self.address, spec.protocol);
+            let exit_status =
+                self.child.try_wait().map_err(BenchError::io("cannot check whether a server is running"))?;
+            if let Some(status) = exit_status {
+                return Err(BenchError::Server(format!(
+                    "{} exited during startup ({status}){}",
                     spec.name,
                     self.output_tail()
                 )));
             }
-            if answers {
+            if responds {
                 return Ok(());
             }
             if started.elapsed() > limit {
                 let (name, seconds) = (&spec.name, limit.as_secs());
-                return Err(Error::Server(format!("{name} does not answer after {seconds} s{}", self.output_tail())));
+                return Err(BenchError::Server(format!(
+                    "{name} did not respond within {seconds} s{}",
+                    self.output_tail()
+                )));
             }
             if os::interrupted() {
-                return Err(Error::Interrupted);
+                return Err(BenchError::Interrupted);
             }
             thread::sleep(Duration::from_millis(20));
         }
@@ -230,7 +234,7 @@ impl ServerProcess {
         let lines: Vec<&str> = text.lines().collect();
         match lines.len() {
             0 => String::new(),
-            count => format!("; its last words:\n{}", lines[count.saturating_sub(15)..].join("\n")),
+            count => format!("; its last output:\n{}", lines[count.saturating_sub(15)..].join("\n")),
         }
     }
 }
@@ -250,7 +254,7 @@ fn spawn(spec: &ServerSpec, cores: Option<&[usize]>, port: u16, folder: &Path, l
     let mut command = Command::new(fill_in(&spec.command[0]));
     command.args(spec.command[1..].iter().map(fill_in)).current_dir(folder);
     command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-    os::tie_child(&mut command, cores)?;
+    os::bind_child_to_parent(&mut command, cores)?;
     command.spawn()
 }
 
@@ -260,25 +264,25 @@ pub fn free_port() -> std::io::Result<u16> {
 }
 
 fn ping(address: SocketAddr, protocol: Protocol) -> bool {
-    let (question, answer): (&[u8], &[u8]) = match protocol {
+    let (request, expected): (&[u8], &[u8]) = match protocol {
         Protocol::Resp => (b"*1\r\n$4\r\nPING\r\n", b"+PONG"),
         Protocol::Memcache => (b"version\r\n", b"VERSI"),
     };
-    let ask = || {
+    let probe = || {
         let mut socket = TcpStream::connect(address)?;
         socket.set_read_timeout(Some(Duration::from_secs(1)))?;
-        socket.write_all(question)?;
+        socket.write_all(request)?;
         let mut start = [0; 5];
         socket.read_exact(&mut start)?;
         std::io::Result::Ok(start)
     };
-    ask().is_ok_and(|start| start == answer)
+    probe().is_ok_and(|start| start == expected)
 }
 
-/// A temporary folder that is removed on drop.
-struct Folder(PathBuf);
+/// A temporary directory that is removed on drop.
+struct ServerDir(PathBuf);
 
-impl Folder {
+impl ServerDir {
     fn new() -> std::io::Result<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -288,7 +292,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for ServerDir {
     fn drop(&mut self) {
         // The system will clean up anything that remains.
         let _ = fs::remove_dir_all(&self.0);
@@ -313,22 +317,22 @@ mod tests {
         assert_eq!(valkey.command, ["valkey-server", "--port", "{port}", "--save", ""]);
         let other = ServerSpec::parse("memcache:mc=memcached -p {port}").unwrap();
         assert_eq!((other.name.as_str(), other.protocol), ("mc", Protocol::Memcache));
-        for wrong in ["valkey", "=a {port}", "a=", "a=server --port 1"] {
-            assert!(ServerSpec::parse(wrong).is_err(), "{wrong}");
+        for invalid in ["valkey", "=a {port}", "a=", "a=server --port 1"] {
+            assert!(ServerSpec::parse(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn a_program_that_ends_at_once_is_reported_with_its_output() {
+    fn an_early_exit_is_reported_with_the_output() {
         let spec = ServerSpec::parse("broken=sh -c 'echo no such option {port}; exit 3'").unwrap();
         let error = ServerProcess::start(&spec, None).err().unwrap().to_string();
-        assert!(error.contains("broken ended at its start") && error.contains("no such option"), "{error}");
+        assert!(error.contains("broken exited during startup") && error.contains("no such option"), "{error}");
     }
 
     #[test]
-    fn a_dropped_server_is_gone_with_its_folder() {
+    fn drop_kills_the_server_and_removes_its_directory() {
         let spec = ServerSpec::parse("sleeper=sh -c 'exec sleep 60 {port}'").unwrap();
-        let folder = Folder::new().unwrap();
+        let folder = ServerDir::new().unwrap();
         let (path, log) = (folder.0.clone(), folder.0.join("output.log"));
         let mut command = Command::new("sleep");
         command.arg("60");

@@ -1,7 +1,7 @@
 //! Stores the keys that will expire, in batches over one connection.
 
 use super::ExpireArgs;
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::os;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -16,10 +16,10 @@ const REPLY: &[u8] = b"+OK\r\n";
 ///
 /// # Errors
 ///
-/// [`Error::Server`] if a key is rejected. [`Error::Io`] if the connection breaks.
-pub fn store(address: SocketAddr, options: &ExpireArgs, first_ms: u64) -> Result<(), Error> {
-    let broken = || Error::io("cannot store keys");
-    let mut socket = TcpStream::connect(address).map_err(broken())?;
+/// [`BenchError::Server`] if a key is rejected. [`BenchError::Io`] if the connection breaks.
+pub fn store(address: SocketAddr, options: &ExpireArgs, first_ms: u64) -> Result<(), BenchError> {
+    let io_error = || BenchError::io("cannot store keys");
+    let mut socket = TcpStream::connect(address).map_err(io_error())?;
     let value = "v".repeat(options.value_length);
     let spread_ms = (options.spread.as_millis() as u64).max(1);
     // A hash tag puts all keys into one slot.
@@ -37,14 +37,14 @@ pub fn store(address: SocketAddr, options: &ExpireArgs, first_ms: u64) -> Result
             );
             requests.extend_from_slice(request.as_bytes());
         }
-        socket.write_all(&requests).map_err(broken())?;
+        socket.write_all(&requests).map_err(io_error())?;
         replies.resize(REPLY.len() * (numbers.end - numbers.start) as usize, 0);
-        socket.read_exact(&mut replies).map_err(broken())?;
+        socket.read_exact(&mut replies).map_err(io_error())?;
         if replies.chunks(REPLY.len()).any(|reply| reply != REPLY) {
-            return Err(Error::Server(format!("a key was refused: {}", String::from_utf8_lossy(&replies[..60]))));
+            return Err(BenchError::Server(format!("a key was rejected: {}", String::from_utf8_lossy(&replies[..60]))));
         }
         if os::interrupted() {
-            return Err(Error::Interrupted);
+            return Err(BenchError::Interrupted);
         }
     }
     Ok(())

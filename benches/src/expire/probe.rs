@@ -1,9 +1,9 @@
 //! A client that repeats a request, and finds out why replies are late.
 
 use crate::compare::server::ServerProcess;
-use crate::error::Error;
-use crate::generator::SILENCE_MAX;
-use crate::histogram::Histogram;
+use crate::error::BenchError;
+use crate::generator::REPLY_TIMEOUT;
+use crate::histogram::LatencyHistogram;
 use crate::{os, proc};
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 pub const LATE: Duration = Duration::from_millis(1);
 
 /// How often to read the server's memory and waiting times, between two requests.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The client reads in a busy loop. A longer gap between two reads means that it lost its core.
 const GAP_MIN: Duration = Duration::from_micros(100);
@@ -30,7 +30,7 @@ pub struct Probe {
 /// The results of one period.
 #[derive(Default)]
 pub struct ProbePeriod {
-    pub latencies: Histogram,
+    pub latencies: LatencyHistogram,
     pub late: Vec<LateReply>,
     /// The length of the period.
     pub length: Duration,
@@ -54,7 +54,7 @@ pub struct LateReply {
 
 /// Why a reply was late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum DelayCause {
     /// The client lost its core. Without that, the reply would not have been late.
     Client,
     /// The server waited for a core. Without that, the reply would not have been late.
@@ -64,12 +64,12 @@ pub enum Cause {
 }
 
 impl LateReply {
-    pub fn cause(&self) -> Cause {
+    pub fn cause(&self) -> DelayCause {
         let own = self.latency.saturating_sub(self.client_off);
         match () {
-            () if own < LATE => Cause::Client,
-            () if own.saturating_sub(self.server_off) < LATE => Cause::Core,
-            () => Cause::Server,
+            () if own < LATE => DelayCause::Client,
+            () if own.saturating_sub(self.server_off) < LATE => DelayCause::Core,
+            () => DelayCause::Server,
         }
     }
 }
@@ -81,59 +81,64 @@ impl Probe {
     ///
     /// # Errors
     ///
-    /// [`Error::Io`] if the server is unreachable.
-    pub fn connect(server: &ServerProcess, value_length: usize, core: Option<usize>) -> Result<Self, Error> {
-        let broken = || Error::io("cannot ask the server");
-        let mut socket = TcpStream::connect(server.address()).map_err(broken())?;
-        socket.set_nodelay(true).map_err(broken())?;
+    /// [`BenchError::Io`] if the server is unreachable.
+    pub fn connect(server: &ServerProcess, value_length: usize, core: Option<usize>) -> Result<Self, BenchError> {
+        let io_error = || BenchError::io("cannot query the server");
+        let mut socket = TcpStream::connect(server.address()).map_err(io_error())?;
+        socket.set_nodelay(true).map_err(io_error())?;
         let value = "v".repeat(value_length);
         let set = format!("*3\r\n$3\r\nSET\r\n${}\r\n{KEY}\r\n${value_length}\r\n{value}\r\n", KEY.len());
-        socket.write_all(set.as_bytes()).map_err(broken())?;
-        socket.read_exact(&mut [0; "+OK\r\n".len()]).map_err(broken())?;
-        socket.set_nonblocking(true).map_err(broken())?;
+        socket.write_all(set.as_bytes()).map_err(io_error())?;
+        socket.read_exact(&mut [0; "+OK\r\n".len()]).map_err(io_error())?;
+        socket.set_nonblocking(true).map_err(io_error())?;
         let reply_len = format!("${value_length}\r\n{value}\r\n").len();
         Ok(Self { socket, pid: server.pid(), core, reply_len })
     }
 
-    /// Repeats the request until `is_over` returns true. That function gets the current time and the server's
+    /// Repeats the request until `is_done` returns true. That function gets the current time and the server's
     /// resident memory.
     ///
     /// # Errors
     ///
-    /// [`Error::Silent`] if the server does not answer. [`Error::Io`] if it has exited.
-    pub fn watch(&mut self, mut is_over: impl FnMut(Instant, u64) -> bool) -> Result<ProbePeriod, Error> {
-        let broken = || Error::io("cannot look at the server's process");
+    /// [`BenchError::TimedOut`] if the server does not answer. [`BenchError::Io`] if it has exited.
+    pub fn watch(&mut self, mut is_done: impl FnMut(Instant, u64) -> bool) -> Result<ProbePeriod, BenchError> {
+        let io_error = || BenchError::io("cannot read the server's process statistics");
         let request = format!("*2\r\n$3\r\nGET\r\n${}\r\n{KEY}\r\n", KEY.len());
-        let threads = proc::CoreWaitReader::new(self.pid).map_err(broken())?;
-        let waits = proc::waits(self.pid).map_err(broken())?;
+        let threads = proc::CoreWaitReader::new(self.pid).map_err(io_error())?;
+        let waits = proc::waits(self.pid).map_err(io_error())?;
         let stolen = self.stolen()?;
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut period = ProbePeriod::default();
-        let (mut looked, mut waited) = (began, threads.for_core().map_err(broken())?);
+        let (mut sampled_at, mut waited) = (started_at, threads.for_core().map_err(io_error())?);
         loop {
-            let asked = Instant::now();
-            let client_off = self.ask(request.as_bytes(), asked)?;
+            let sent_at = Instant::now();
+            let client_off = self.round_trip(request.as_bytes(), sent_at)?;
             let now = Instant::now();
-            let latency = now - asked;
+            let latency = now - sent_at;
             period.latencies.record(latency.as_nanos() as u64, 1);
-            if latency < LATE && now - looked < LOOK_EVERY {
+            if latency < LATE && now - sampled_at < SAMPLE_INTERVAL {
                 continue;
             }
-            let waiting = threads.for_core().map_err(broken())?;
+            let waiting = threads.for_core().map_err(io_error())?;
             if latency >= LATE {
-                period.late.push(LateReply { at: asked - began, latency, client_off, server_off: waiting - waited });
+                period.late.push(LateReply {
+                    at: sent_at - started_at,
+                    latency,
+                    client_off,
+                    server_off: waiting - waited,
+                });
             }
-            let resident = proc::about_resident_bytes(self.pid).map_err(broken())?;
+            let resident = proc::approximate_resident_bytes(self.pid).map_err(io_error())?;
             if os::interrupted() {
-                return Err(Error::Interrupted);
+                return Err(BenchError::Interrupted);
             }
-            if is_over(now, resident) {
+            if is_done(now, resident) {
                 break;
             }
-            (looked, waited) = (Instant::now(), waiting);
+            (sampled_at, waited) = (Instant::now(), waiting);
         }
-        period.length = began.elapsed();
-        let now = proc::waits(self.pid).map_err(broken())?;
+        period.length = started_at.elapsed();
+        let now = proc::waits(self.pid).map_err(io_error())?;
         period.waits.for_core = now.for_core.saturating_sub(waits.for_core);
         period.waits.preempted = now.preempted.saturating_sub(waits.preempted);
         period.stolen = self.stolen()?.saturating_sub(stolen);
@@ -141,31 +146,31 @@ impl Probe {
     }
 
     /// Sends one request, and reads the reply. Returns how long the client was off its core meanwhile.
-    fn ask(&mut self, request: &[u8], asked: Instant) -> Result<Duration, Error> {
-        self.socket.write_all(request).map_err(Error::io("cannot send a request"))?;
+    fn round_trip(&mut self, request: &[u8], sent_at: Instant) -> Result<Duration, BenchError> {
+        self.socket.write_all(request).map_err(BenchError::io("cannot send a request"))?;
         let mut reply = [0; 4096];
-        let (mut read, mut off, mut last) = (0, Duration::ZERO, asked);
+        let (mut read, mut off, mut last) = (0, Duration::ZERO, sent_at);
         while read < self.reply_len {
             match self.socket.read(&mut reply) {
-                Ok(0) => return Err(Error::Closed { hint: None }),
+                Ok(0) => return Err(BenchError::Closed { hint: None }),
                 Ok(count) => read += count,
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
-                Err(error) => return Err(Error::io("cannot read a reply")(error)),
+                Err(error) => return Err(BenchError::io("cannot read a reply")(error)),
             }
             let now = Instant::now();
             if now - last >= GAP_MIN {
                 off += now - last;
             }
-            if now - asked > SILENCE_MAX {
-                return Err(Error::Silent);
+            if now - sent_at > REPLY_TIMEOUT {
+                return Err(BenchError::TimedOut);
             }
             last = now;
         }
         Ok(off)
     }
 
-    fn stolen(&self) -> Result<Duration, Error> {
-        let of = |core| proc::stolen_time(core).map_err(Error::io("cannot read /proc/stat"));
+    fn stolen(&self) -> Result<Duration, BenchError> {
+        let of = |core| proc::steal_time(core).map_err(BenchError::io("cannot read /proc/stat"));
         self.core.map_or(Ok(Duration::ZERO), of)
     }
 }
@@ -182,7 +187,7 @@ impl ProbePeriod {
     }
 
     /// The number of late replies with this cause.
-    pub fn late_by(&self, cause: Cause) -> usize {
+    pub fn late_count(&self, cause: DelayCause) -> usize {
         self.late.iter().filter(|late| late.cause() == cause).count()
     }
 }
@@ -192,15 +197,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_answer_is_put_down_to_who_lacked_a_core() {
+    fn a_late_reply_is_attributed_to_the_side_that_lost_its_core() {
         let late = |latency, client_off, server_off| {
             let [latency, client_off, server_off] = [latency, client_off, server_off].map(Duration::from_micros);
             LateReply { at: Duration::ZERO, latency, client_off, server_off }.cause()
         };
-        assert_eq!(late(4_000, 3_500, 0), Cause::Client);
-        assert_eq!(late(4_000, 0, 3_500), Cause::Core);
-        assert_eq!(late(4_000, 1_000, 2_500), Cause::Core);
-        assert_eq!(late(4_000, 1_000, 1_000), Cause::Server);
-        assert_eq!(late(1_000, 0, 0), Cause::Server);
+        assert_eq!(late(4_000, 3_500, 0), DelayCause::Client);
+        assert_eq!(late(4_000, 0, 3_500), DelayCause::Core);
+        assert_eq!(late(4_000, 1_000, 2_500), DelayCause::Core);
+        assert_eq!(late(4_000, 1_000, 1_000), DelayCause::Server);
+        assert_eq!(late(1_000, 0, 0), DelayCause::Server);
     }
 }

@@ -1,44 +1,44 @@
 //! Formats the results as tables or JSON.
 
-use super::probe::{Cause, ProbePeriod};
-use super::{ExpireArgs, ExpiryRound, GONE_MAX};
+use super::probe::{DelayCause, ProbePeriod};
+use super::{ExpireArgs, ExpiryRound, FREE_TIMEOUT};
 use crate::compare::ServerSpec;
 use crate::json::Json;
 use crate::table;
 use std::time::Duration;
 
 /// The combined results of all rounds.
-pub struct Report {
+pub struct ExpiryReport {
     head: String,
-    servers: Vec<Server>,
+    servers: Vec<ServerResults>,
 }
 
-struct Server {
+struct ServerResults {
     name: String,
     control: ProbePeriod,
     expiry: ProbePeriod,
     /// One value per round.
-    gone_after: Vec<Option<Duration>>,
+    freed_after: Vec<Option<Duration>>,
     resident: Vec<(u64, u64)>,
 }
 
 /// Maximum number of late replies that are listed.
 const LISTED_MAX: usize = 12;
 
-impl Report {
+impl ExpiryReport {
     pub fn new(options: &ExpireArgs, specs: &[ServerSpec]) -> Self {
         let head = format!(
-            "{} keys with values of {} bytes expire within {} ms; one client sends GET after GET. {} rounds.\n\n",
+            "{} keys with values of {} bytes expire within {} ms; one client sends GETs back to back. {} rounds.\n\n",
             table::grouped(options.keys as f64),
             options.value_length,
             options.spread.as_millis(),
             options.rounds
         );
-        let server = |spec: &ServerSpec| Server {
+        let server = |spec: &ServerSpec| ServerResults {
             name: spec.name.clone(),
             control: ProbePeriod::default(),
             expiry: ProbePeriod::default(),
-            gone_after: Vec::new(),
+            freed_after: Vec::new(),
             resident: Vec::new(),
         };
         Self { head, servers: specs.iter().map(server).collect() }
@@ -48,19 +48,19 @@ impl Report {
         let server = &mut self.servers[index];
         server.control.merge(round.control);
         server.expiry.merge(round.expiry);
-        server.gone_after.push(round.gone_after);
+        server.freed_after.push(round.freed_after);
         server.resident.push((round.resident_before, round.resident_after));
     }
 
     pub fn to_text(&self) -> String {
-        let rows: Vec<Vec<String>> = self.servers.iter().flat_map(Server::rows).collect();
+        let rows: Vec<Vec<String>> = self.servers.iter().flat_map(ServerResults::rows).collect();
         let mut text = self.head.clone() + &table::render(&HEADER, &rows) + "\n";
-        self.servers.iter().for_each(|server| server.tell(&mut text));
+        self.servers.iter().for_each(|server| server.append_details(&mut text));
         text
     }
 
     pub fn to_json(&self) -> Json {
-        Json::List(self.servers.iter().map(Server::to_json).collect())
+        Json::List(self.servers.iter().map(ServerResults::to_json).collect())
     }
 }
 
@@ -68,7 +68,7 @@ const HEADER: [&str; 14] = [
     "server",
     "period",
     "s",
-    "answers",
+    "replies",
     "p50 us",
     "p99 us",
     "p99.9 us",
@@ -81,7 +81,7 @@ const HEADER: [&str; 14] = [
     "stolen ms",
 ];
 
-impl Server {
+impl ServerResults {
     fn periods(&self) -> [(&'static str, &ProbePeriod); 2] {
         [("nothing expires", &self.control), ("expiry", &self.expiry)]
     }
@@ -98,7 +98,10 @@ impl Server {
             row.extend([0.5, 0.99, 0.999].map(micros));
             row.push(table::figure(Some(period.latencies.max() as f64 / 1e3)));
             row.push(period.late.len().to_string());
-            row.extend([Cause::Client, Cause::Core, Cause::Server].map(|cause| period.late_by(cause).to_string()));
+            row.extend(
+                [DelayCause::Client, DelayCause::Core, DelayCause::Server]
+                    .map(|cause| period.late_count(cause).to_string()),
+            );
             row.push(period.waits.preempted.to_string());
             row.push(period.stolen.as_millis().to_string());
             row
@@ -106,13 +109,13 @@ impl Server {
         self.periods().map(row).into()
     }
 
-    /// Adds when the memory was freed, and a list of the latest replies.
-    fn tell(&self, text: &mut String) {
+    /// Adds when the memory was freed, and a list of the slowest replies.
+    fn append_details(&self, text: &mut String) {
         let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-        for (gone_after, &(before, after)) in self.gone_after.iter().zip(&self.resident) {
-            let when = match gone_after {
-                Some(time) => format!("memory was back {} ms after the last key's time", time.as_millis()),
-                None => format!("memory was not back {} s after the last key's time", GONE_MAX.as_secs()),
+        for (freed_after, &(before, after)) in self.freed_after.iter().zip(&self.resident) {
+            let when = match freed_after {
+                Some(time) => format!("memory was freed {} ms after the last expiry", time.as_millis()),
+                None => format!("memory was not freed within {} s of the last expiry", FREE_TIMEOUT.as_secs()),
             };
             text.push_str(&format!("{}: {when}: {:.0} MiB, then {:.0}\n", self.name, mib(before), mib(after)));
         }
@@ -135,7 +138,7 @@ impl Server {
     fn to_json(&self) -> Json {
         let period = |period: &ProbePeriod| {
             let micros = |quantile| Json::Number(period.latencies.quantile(quantile) as f64 / 1e3);
-            let late = |cause| Json::Number(period.late_by(cause) as f64);
+            let late = |cause| Json::Number(period.late_count(cause) as f64);
             Json::Object(vec![
                 ("seconds", Json::Number(period.length.as_secs_f64())),
                 ("answers", Json::Number(period.latencies.len() as f64)),
@@ -144,20 +147,20 @@ impl Server {
                 ("p999_us", micros(0.999)),
                 ("max_us", Json::Number(period.latencies.max() as f64 / 1e3)),
                 ("late", Json::Number(period.late.len() as f64)),
-                ("late_client_off", late(Cause::Client)),
-                ("late_server_off", late(Cause::Core)),
-                ("late_server", late(Cause::Server)),
+                ("late_client_off", late(DelayCause::Client)),
+                ("late_server_off", late(DelayCause::Core)),
+                ("late_server", late(DelayCause::Server)),
                 ("server_preempted", Json::Number(period.waits.preempted as f64)),
                 ("server_wait_ms", Json::Number(period.waits.for_core.as_secs_f64() * 1e3)),
                 ("stolen_ms", Json::Number(period.stolen.as_millis() as f64)),
             ])
         };
-        let gone = |time: &Option<Duration>| Json::optional(time.map(|time| time.as_millis() as f64));
+        let freed = |time: &Option<Duration>| Json::optional(time.map(|time| time.as_millis() as f64));
         Json::Object(vec![
             ("server", Json::text(&self.name)),
             ("control", period(&self.control)),
             ("expiry", period(&self.expiry)),
-            ("memory_back_ms", Json::List(self.gone_after.iter().map(gone).collect())),
+            ("memory_back_ms", Json::List(self.freed_after.iter().map(freed).collect())),
         ])
     }
 }

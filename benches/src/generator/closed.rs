@@ -5,28 +5,28 @@
 //! load.
 
 use super::{GeneratorThread, LoadResult, RunLimit, RunStats};
-use crate::error::Error;
+use crate::error::BenchError;
 use std::sync::atomic::AtomicU64;
 
 /// Maximum wait for events. It limits the delay in noticing Ctrl-C and a silent server.
 const WAIT_MILLIS: i32 = 100;
 
 /// Runs the share of one thread.
-pub fn run(worker: &mut GeneratorThread, bound: RunLimit, replies: &AtomicU64) -> Result<LoadResult, Error> {
-    let mut watch = RunStats::start();
-    let mut supply = Supply::new(bound);
-    let mut owing = 0usize;
+pub fn run(worker: &mut GeneratorThread, limit: RunLimit, replies: &AtomicU64) -> Result<LoadResult, BenchError> {
+    let mut stats = RunStats::start();
+    let mut budget = RequestBudget::new(limit);
+    let mut busy_connections = 0usize;
     // The time at which each connection's batch was sent.
     let mut sent_at = vec![0; worker.connections.len()];
     for (connection, sent_at) in worker.connections.iter_mut().zip(&mut sent_at) {
-        let count = supply.take(worker.depth, watch.now);
-        *sent_at = watch.look();
-        owing += usize::from(count > 0);
+        let count = budget.take(worker.depth, stats.now);
+        *sent_at = stats.update_clock();
+        busy_connections += usize::from(count > 0);
         connection.send(&mut worker.requests, count)?;
     }
-    while owing > 0 {
-        let mut arrived_in_turn = 0;
-        for index in 0..worker.epoll.wait(WAIT_MILLIS).map_err(Error::io("cannot wait for replies"))? {
+    while busy_connections > 0 {
+        let mut batch_replies = 0;
+        for index in 0..worker.epoll.wait(WAIT_MILLIS).map_err(BenchError::io("cannot wait for replies"))? {
             let ready = worker.epoll.ready(index);
             let connection = &mut worker.connections[ready.token];
             if ready.writable {
@@ -35,31 +35,31 @@ pub fn run(worker: &mut GeneratorThread, bound: RunLimit, replies: &AtomicU64) -
             if !ready.readable {
                 continue;
             }
-            let arrived = connection.receive(ready.ended, &mut worker.buffer, &mut watch.tally)?;
-            let now = watch.look();
-            watch.latencies.record(now - sent_at[ready.token], arrived as u64);
-            arrived_in_turn += arrived as u64;
-            if arrived > 0 && connection.owed() == 0 {
-                let count = supply.take(worker.depth, now);
-                owing -= usize::from(count == 0);
+            let arrived = connection.receive(ready.ended, &mut worker.buffer, &mut stats.tally)?;
+            let now = stats.update_clock();
+            stats.latencies.record(now - sent_at[ready.token], arrived as u64);
+            batch_replies += arrived as u64;
+            if arrived > 0 && connection.in_flight() == 0 {
+                let count = budget.take(worker.depth, now);
+                busy_connections -= usize::from(count == 0);
                 sent_at[ready.token] = now;
                 connection.send(&mut worker.requests, count)?;
             }
         }
-        watch.turn(true, replies, arrived_in_turn)?;
+        stats.end_iteration(true, replies, batch_replies)?;
     }
-    Ok(watch.outcome(0))
+    Ok(stats.outcome(0))
 }
 
 /// The requests that may still be sent.
-enum Supply {
+enum RequestBudget {
     Requests { left: u64 },
     Until { nanos: u64 },
 }
 
-impl Supply {
-    fn new(bound: RunLimit) -> Self {
-        match bound {
+impl RequestBudget {
+    fn new(limit: RunLimit) -> Self {
+        match limit {
             RunLimit::Requests(left) => Self::Requests { left },
             RunLimit::Time(time) => Self::Until { nanos: time.as_nanos() as u64 },
         }
@@ -84,14 +84,14 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn the_last_batch_is_cut_to_what_is_left() {
-        let mut supply = Supply::new(RunLimit::Requests(25));
-        assert_eq!([0; 4].map(|now| supply.take(10, now)), [10, 10, 5, 0]);
+    fn the_last_batch_is_limited_to_the_remaining_requests() {
+        let mut budget = RequestBudget::new(RunLimit::Requests(25));
+        assert_eq!([0; 4].map(|now| budget.take(10, now)), [10, 10, 5, 0]);
     }
 
     #[test]
-    fn no_batch_starts_after_the_time() {
-        let mut supply = Supply::new(RunLimit::Time(Duration::from_nanos(100)));
-        assert_eq!([99, 100].map(|now| supply.take(10, now)), [10, 0]);
+    fn no_batch_starts_after_the_deadline() {
+        let mut budget = RequestBudget::new(RunLimit::Time(Duration::from_nanos(100)));
+        assert_eq!([99, 100].map(|now| budget.take(10, now)), [10, 0]);
     }
 }

@@ -8,15 +8,15 @@ mod closed;
 mod connection;
 mod open;
 
-use crate::error::Error;
-use crate::histogram::Histogram;
+use crate::error::BenchError;
+use crate::histogram::LatencyHistogram;
 use crate::os::{self, Epoll};
 use crate::proc;
-use crate::random::Random;
+use crate::random::SplitMix64;
 use crate::reply::ReplyTally;
 use crate::request::Requests;
-use crate::workload::Workload;
-use connection::Connection;
+use crate::workload::WorkloadSpec;
+use connection::LoadConnection;
 pub use connection::send;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,13 +24,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// How long the generator waits for outstanding replies before it gives up.
-pub const SILENCE_MAX: Duration = Duration::from_secs(10);
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parameters of a load.
 #[derive(Clone, Debug)]
 pub struct LoadPlan {
     pub address: SocketAddr,
-    pub workload: Workload,
+    pub workload: WorkloadSpec,
     /// The number of connections, spread over the threads.
     pub connections: usize,
     /// Maximum number of requests in flight per connection.
@@ -63,7 +63,7 @@ pub enum RunLimit {
 pub struct LoadResult {
     pub tally: ReplyTally,
     /// Measured from when the batch was sent (closed loop), or from when the request was due (open loop).
-    pub latencies: Histogram,
+    pub latencies: LatencyHistogram,
     /// From the first request to the last reply.
     pub elapsed: Duration,
     /// CPU time of the generator's threads.
@@ -98,7 +98,7 @@ pub struct LoadGenerator {
 struct GeneratorThread {
     core: Option<usize>,
     epoll: Epoll,
-    connections: Vec<Connection>,
+    connections: Vec<LoadConnection>,
     requests: Requests,
     depth: usize,
     buffer: Box<[u8]>,
@@ -112,33 +112,37 @@ impl LoadGenerator {
     ///
     /// # Errors
     ///
-    /// [`Error::Usage`] for an invalid plan. [`Error::Io`] if a connection is refused.
-    pub fn connect(plan: &LoadPlan) -> Result<Self, Error> {
+    /// [`BenchError::Usage`] for an invalid plan. [`BenchError::Io`] if a connection is refused.
+    pub fn connect(plan: &LoadPlan) -> Result<Self, BenchError> {
         check(plan)?;
         let workers = (0..plan.threads).map(|index| GeneratorThread::connect(plan, index)).collect::<Result<_, _>>()?;
         Ok(Self { workers, pace: plan.pace, replies: AtomicU64::new(0) })
     }
 
-    /// Sends requests until the limit is reached, waits for their replies, and returns the results. `watch` is
+    /// Sends requests until the limit is reached, waits for their replies, and returns the results. `on_progress` is
     /// called about five times per second with the number of replies.
     ///
     /// # Errors
     ///
     /// Why a connection failed. The generator cannot be used afterwards.
-    pub fn run(&mut self, bound: RunLimit, mut watch: Option<&mut dyn FnMut(u64)>) -> Result<LoadResult, Error> {
+    pub fn run(
+        &mut self,
+        limit: RunLimit,
+        mut on_progress: Option<&mut dyn FnMut(u64)>,
+    ) -> Result<LoadResult, BenchError> {
         let (pace, threads) = (self.pace, self.workers.len());
         self.replies.store(0, Ordering::Relaxed);
         let replies = &self.replies;
         thread::scope(|scope| {
             let parts = self.workers.iter_mut().enumerate().map(|(index, worker)| {
-                let part = ThreadShare::of(bound, pace, index, threads);
+                let part = ThreadShare::of(limit, pace, index, threads);
                 scope.spawn(move || worker.run(&part, replies))
             });
             let parts: Vec<_> = parts.collect();
-            if let Some(watch) = &mut watch {
+            if let Some(on_progress) = &mut on_progress {
                 while parts.iter().any(|part| !part.is_finished()) {
                     thread::park_timeout(Duration::from_millis(200));
-                    watch(replies.load(Ordering::Relaxed));
+                    on_progress(replies.load(Ordering::Relaxed));
                 }
             }
             let outcomes = parts.into_iter().map(|part| part.join().expect("a generator thread does not panic"));
@@ -147,27 +151,30 @@ impl LoadGenerator {
     }
 }
 
-fn merge_results(left: Result<LoadResult, Error>, right: Result<LoadResult, Error>) -> Result<LoadResult, Error> {
-    let mut whole = left?;
-    whole.merge(right?);
-    Ok(whole)
+fn merge_results(
+    left: Result<LoadResult, BenchError>,
+    right: Result<LoadResult, BenchError>,
+) -> Result<LoadResult, BenchError> {
+    let mut total = left?;
+    total.merge(right?);
+    Ok(total)
 }
 
-fn check(plan: &LoadPlan) -> Result<(), Error> {
+fn check(plan: &LoadPlan) -> Result<(), BenchError> {
     plan.workload.check()?;
-    let refuse = |text: String| Err(Error::Usage(text));
+    let usage_error = |text: String| Err(BenchError::Usage(text));
     if plan.depth == 0 {
-        return refuse("--pipeline is 0; give at least 1".into());
+        return usage_error("--pipeline is 0; it must be at least 1".into());
     }
     if plan.threads == 0 || plan.connections < plan.threads {
         let LoadPlan { threads, connections, .. } = plan;
-        return refuse(format!(
+        return usage_error(format!(
             "{threads} threads cannot share {connections} connections; each thread needs one or more"
         ));
     }
     match plan.pace {
         LoadPace::Open { rate } if !rate.is_finite() || rate <= 0.0 => {
-            refuse(format!("--rate is {rate}; it has to be above 0 requests a second"))
+            usage_error(format!("--rate is {rate}; it must be above 0 requests per second"))
         }
         _ => Ok(()),
     }
@@ -176,16 +183,16 @@ fn check(plan: &LoadPlan) -> Result<(), Error> {
 /// A thread's share of a run.
 struct ThreadShare {
     pace: LoadPace,
-    bound: RunLimit,
+    limit: RunLimit,
     /// The threads of an open loop take turns. This thread's first request is due after this fraction of its
     /// interval.
     phase: f64,
 }
 
 impl ThreadShare {
-    fn of(bound: RunLimit, pace: LoadPace, index: usize, threads: usize) -> Self {
+    fn of(limit: RunLimit, pace: LoadPace, index: usize, threads: usize) -> Self {
         let (index, threads) = (index as u64, threads as u64);
-        let bound = match bound {
+        let limit = match limit {
             RunLimit::Requests(all) => RunLimit::Requests(all / threads + u64::from(index < all % threads)),
             time => time,
         };
@@ -193,22 +200,22 @@ impl ThreadShare {
             LoadPace::Open { rate } => LoadPace::Open { rate: rate / threads as f64 },
             LoadPace::Closed => LoadPace::Closed,
         };
-        Self { pace, bound, phase: index as f64 / threads as f64 }
+        Self { pace, limit, phase: index as f64 / threads as f64 }
     }
 }
 
 impl GeneratorThread {
-    fn connect(plan: &LoadPlan, index: usize) -> Result<Self, Error> {
-        let epoll = Epoll::new().map_err(Error::io("cannot create an epoll"))?;
+    fn connect(plan: &LoadPlan, index: usize) -> Result<Self, BenchError> {
+        let epoll = Epoll::new().map_err(BenchError::io("cannot create an epoll instance"))?;
         let share = plan.connections / plan.threads + usize::from(index < plan.connections % plan.threads);
         let mut connections = Vec::with_capacity(share);
         for token in 0..share {
-            let connection = Connection::open(plan.address, &plan.workload)?;
-            epoll.add(connection.descriptor(), token).map_err(Error::io("cannot watch a socket"))?;
+            let connection = LoadConnection::open(plan.address, &plan.workload)?;
+            epoll.add(connection.descriptor(), token).map_err(BenchError::io("cannot register a socket with epoll"))?;
             connections.push(connection);
         }
         // Each thread selects other keys.
-        let mut seeds = Random::new(plan.seed.wrapping_add(index as u64));
+        let mut seeds = SplitMix64::new(plan.seed.wrapping_add(index as u64));
         Ok(Self {
             core: (!plan.cores.is_empty()).then(|| plan.cores[index % plan.cores.len()]),
             epoll,
@@ -219,15 +226,15 @@ impl GeneratorThread {
         })
     }
 
-    fn run(&mut self, part: &ThreadShare, replies: &AtomicU64) -> Result<LoadResult, Error> {
+    fn run(&mut self, part: &ThreadShare, replies: &AtomicU64) -> Result<LoadResult, BenchError> {
         if let Some(core) = self.core {
-            os::pin_thread(core).map_err(Error::io(format!("cannot run on core {core}")))?;
+            os::pin_thread(core).map_err(BenchError::io(format!("cannot run on core {core}")))?;
         }
-        let cpu = || proc::own_cpu_time().map_err(Error::io("cannot read this thread's CPU time"));
+        let cpu = || proc::own_cpu_time().map_err(BenchError::io("cannot read this thread's CPU time"));
         let cpu_before = cpu()?;
         let mut outcome = match part.pace {
-            LoadPace::Closed => closed::run(self, part.bound, replies)?,
-            LoadPace::Open { rate } => open::run(self, part.bound, open::Schedule::new(rate, part.phase), replies)?,
+            LoadPace::Closed => closed::run(self, part.limit, replies)?,
+            LoadPace::Open { rate } => open::run(self, part.limit, open::Schedule::new(rate, part.phase), replies)?,
         };
         outcome.generator_cpu = cpu()?.saturating_sub(cpu_before);
         Ok(outcome)
@@ -239,32 +246,38 @@ struct RunStats {
     started: Instant,
     /// Nanoseconds since `started`. Updated at each iteration and each read.
     now: u64,
-    heard_at: u64,
+    last_reply_at: u64,
     tally: ReplyTally,
-    latencies: Histogram,
+    latencies: LatencyHistogram,
 }
 
 impl RunStats {
     fn start() -> Self {
-        Self { started: Instant::now(), now: 0, heard_at: 0, tally: ReplyTally::default(), latencies: Histogram::new() }
+        Self {
+            started: Instant::now(),
+            now: 0,
+            last_reply_at: 0,
+            tally: ReplyTally::default(),
+            latencies: LatencyHistogram::new(),
+        }
     }
 
-    fn look(&mut self) -> u64 {
+    fn update_clock(&mut self) -> u64 {
         self.now = self.started.elapsed().as_nanos() as u64;
         self.now
     }
 
-    fn turn(&mut self, owed: bool, replies: &AtomicU64, arrived: u64) -> Result<(), Error> {
-        self.look();
+    fn end_iteration(&mut self, expects_replies: bool, replies: &AtomicU64, arrived: u64) -> Result<(), BenchError> {
+        self.update_clock();
         if arrived > 0 {
-            self.heard_at = self.now;
+            self.last_reply_at = self.now;
             replies.fetch_add(arrived, Ordering::Relaxed);
         }
         if os::interrupted() {
-            return Err(Error::Interrupted);
+            return Err(BenchError::Interrupted);
         }
-        if owed && self.now - self.heard_at > SILENCE_MAX.as_nanos() as u64 {
-            return Err(Error::Silent);
+        if expects_replies && self.now - self.last_reply_at > REPLY_TIMEOUT.as_nanos() as u64 {
+            return Err(BenchError::TimedOut);
         }
         Ok(())
     }

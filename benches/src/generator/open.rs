@@ -6,7 +6,7 @@
 //! include that delay.
 
 use super::{GeneratorThread, LoadResult, RunLimit, RunStats};
-use crate::error::Error;
+use crate::error::BenchError;
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -28,16 +28,16 @@ impl Schedule {
     }
 
     /// The number of requests in a run.
-    fn count(&self, bound: RunLimit) -> u64 {
-        match bound {
+    fn count(&self, limit: RunLimit) -> u64 {
+        match limit {
             RunLimit::Requests(count) => count,
             RunLimit::Time(time) => (time.as_nanos() as f64 / self.interval - self.phase).ceil().max(0.0) as u64,
         }
     }
 
     /// The time after which nothing is sent. A server that does not keep up would otherwise never finish.
-    fn end(&self, bound: RunLimit) -> u64 {
-        match bound {
+    fn end(&self, limit: RunLimit) -> u64 {
+        match limit {
             RunLimit::Requests(_) => u64::MAX,
             RunLimit::Time(time) => (time + GRACE).as_nanos() as u64,
         }
@@ -55,31 +55,31 @@ const SLEEP_MILLIS_MAX: u64 = 100;
 /// Runs the share of one thread.
 pub fn run(
     worker: &mut GeneratorThread,
-    bound: RunLimit,
+    limit: RunLimit,
     schedule: Schedule,
     replies: &AtomicU64,
-) -> Result<LoadResult, Error> {
-    let (count, end) = (schedule.count(bound), schedule.end(bound));
-    let mut watch = RunStats::start();
-    let mut lanes = Lanes::new(worker.connections.len(), worker.depth);
+) -> Result<LoadResult, BenchError> {
+    let (count, end) = (schedule.count(limit), schedule.end(limit));
+    let mut stats = RunStats::start();
+    let mut picker = ConnectionPicker::new(worker.connections.len(), worker.depth);
     let mut next = 0;
     loop {
-        while next < count && watch.now < end && schedule.due(next) <= watch.now {
-            let Some(token) = lanes.take(schedule.due(next)) else {
+        while next < count && stats.now < end && schedule.due(next) <= stats.now {
+            let Some(token) = picker.take(schedule.due(next)) else {
                 break;
             };
             worker.connections[token].send(&mut worker.requests, 1)?;
             next += 1;
-            watch.look();
+            stats.update_clock();
         }
-        let sending = next < count && watch.now < end;
-        if !sending && lanes.owed == 0 {
+        let sending = next < count && stats.now < end;
+        if !sending && picker.in_flight == 0 {
             break;
         }
         let wait =
-            if sending && lanes.any_free() { millis_until(schedule.due(next), watch.now) } else { SLEEP_MILLIS_MAX };
-        let mut arrived_in_turn = 0;
-        for index in 0..worker.epoll.wait(wait as i32).map_err(Error::io("cannot wait for replies"))? {
+            if sending && picker.any_free() { millis_until(schedule.due(next), stats.now) } else { SLEEP_MILLIS_MAX };
+        let mut batch_replies = 0;
+        for index in 0..worker.epoll.wait(wait as i32).map_err(BenchError::io("cannot wait for replies"))? {
             let ready = worker.epoll.ready(index);
             let connection = &mut worker.connections[ready.token];
             if ready.writable {
@@ -88,20 +88,20 @@ pub fn run(
             if !ready.readable {
                 continue;
             }
-            let arrived = connection.receive(ready.ended, &mut worker.buffer, &mut watch.tally)?;
-            let now = watch.look();
+            let arrived = connection.receive(ready.ended, &mut worker.buffer, &mut stats.tally)?;
+            let now = stats.update_clock();
             for _ in 0..arrived {
-                watch.latencies.record(now.saturating_sub(lanes.answered(ready.token)), 1);
+                stats.latencies.record(now.saturating_sub(picker.complete(ready.token)), 1);
             }
-            arrived_in_turn += arrived as u64;
+            batch_replies += arrived as u64;
         }
         // A long pause between requests does not mean that the server is silent.
-        if lanes.owed == 0 {
-            watch.heard_at = watch.now;
+        if picker.in_flight == 0 {
+            stats.last_reply_at = stats.now;
         }
-        watch.turn(lanes.owed > 0, replies, arrived_in_turn)?;
+        stats.end_iteration(picker.in_flight > 0, replies, batch_replies)?;
     }
-    Ok(watch.outcome(count - next))
+    Ok(stats.outcome(count - next))
 }
 
 fn millis_until(due: u64, now: u64) -> u64 {
@@ -109,18 +109,18 @@ fn millis_until(due: u64, now: u64) -> u64 {
 }
 
 /// Selects a connection for each request, and keeps the due times of the requests in flight.
-struct Lanes {
+struct ConnectionPicker {
     due: Vec<VecDeque<u64>>,
     /// Connections below their full depth. The first one has waited longest.
     free: VecDeque<usize>,
     depth: usize,
-    owed: usize,
+    in_flight: usize,
 }
 
-impl Lanes {
+impl ConnectionPicker {
     fn new(connections: usize, depth: usize) -> Self {
         let due = (0..connections).map(|_| VecDeque::new()).collect();
-        Self { due, free: (0..connections).collect(), depth, owed: 0 }
+        Self { due, free: (0..connections).collect(), depth, in_flight: 0 }
     }
 
     fn any_free(&self) -> bool {
@@ -131,7 +131,7 @@ impl Lanes {
     fn take(&mut self, due: u64) -> Option<usize> {
         let token = self.free.pop_front()?;
         self.due[token].push_back(due);
-        self.owed += 1;
+        self.in_flight += 1;
         if self.due[token].len() < self.depth {
             self.free.push_back(token);
         }
@@ -139,9 +139,9 @@ impl Lanes {
     }
 
     /// Handles a reply. Returns when its request was due. Replies arrive in the order of the requests.
-    fn answered(&mut self, token: usize) -> u64 {
-        let due = self.due[token].pop_front().expect("`Connection::receive` refuses replies that are not owed");
-        self.owed -= 1;
+    fn complete(&mut self, token: usize) -> u64 {
+        let due = self.due[token].pop_front().expect("`Connection::receive` rejects replies without a request");
+        self.in_flight -= 1;
         if self.due[token].len() + 1 == self.depth {
             self.free.push_back(token);
         }
@@ -165,23 +165,23 @@ mod tests {
 
     #[test]
     fn connections_take_turns_until_all_are_full() {
-        let mut lanes = Lanes::new(2, 2);
-        assert_eq!([0, 1, 2, 3, 4].map(|due| lanes.take(due)), [Some(0), Some(1), Some(0), Some(1), None]);
-        assert_eq!(lanes.answered(1), 1);
-        assert_eq!(lanes.take(5), Some(1));
-        assert_eq!([lanes.answered(1), lanes.answered(1), lanes.answered(0)], [3, 5, 0]);
-        assert_eq!(lanes.owed, 1);
+        let mut picker = ConnectionPicker::new(2, 2);
+        assert_eq!([0, 1, 2, 3, 4].map(|due| picker.take(due)), [Some(0), Some(1), Some(0), Some(1), None]);
+        assert_eq!(picker.complete(1), 1);
+        assert_eq!(picker.take(5), Some(1));
+        assert_eq!([picker.complete(1), picker.complete(1), picker.complete(0)], [3, 5, 0]);
+        assert_eq!(picker.in_flight, 1);
     }
 
     #[test]
     fn each_connection_is_free_at_most_once() {
         for depth in [1, 2, 3] {
-            let mut lanes = Lanes::new(1, depth);
-            while lanes.take(0).is_some() {}
+            let mut picker = ConnectionPicker::new(1, depth);
+            while picker.take(0).is_some() {}
             for _ in 0..depth {
-                lanes.answered(0);
+                picker.complete(0);
             }
-            assert_eq!(lanes.free, [0], "depth {depth}");
+            assert_eq!(picker.free, [0], "depth {depth}");
         }
     }
 }

@@ -37,7 +37,7 @@ fn serve_one(mut socket: TcpStream, answer: impl Fn(u64, &mut TcpStream) -> bool
 fn plan(address: SocketAddr) -> LoadPlan {
     LoadPlan {
         address,
-        workload: Workload::standard(Operation::Get),
+        workload: WorkloadSpec::standard(Operation::Get),
         connections: 4,
         depth: 3,
         pace: LoadPace::Closed,
@@ -91,7 +91,7 @@ fn an_open_loop_counts_the_wait_of_requests_that_could_not_be_sent() {
 }
 
 #[test]
-fn an_open_loop_that_is_too_fast_ends_on_time_and_says_what_it_left() {
+fn an_overloaded_open_loop_ends_on_time_and_counts_unsent_requests() {
     let address = serve(|_, socket| {
         thread::sleep(Duration::from_millis(10));
         hit(socket)
@@ -105,31 +105,31 @@ fn an_open_loop_that_is_too_fast_ends_on_time_and_says_what_it_left() {
 }
 
 #[test]
-fn a_server_that_hangs_up_is_an_error_with_what_it_said() {
+fn a_closed_connection_is_an_error() {
     let address = serve(|_, socket| {
         socket.write_all(b"-ERR max number of clients reached\r\n").ok();
         false
     });
     let error = LoadGenerator::connect(&plan(address)).unwrap().run(RunLimit::Requests(100), None).unwrap_err();
     // The system may report a reset instead, because some requests were not read.
-    assert!(matches!(error, Error::Closed { .. } | Error::Io { .. }), "{error}");
+    assert!(matches!(error, BenchError::Closed { .. } | BenchError::Io { .. }), "{error}");
 }
 
 #[test]
 fn more_replies_than_requests_are_an_error() {
     let address = serve(|_, socket| socket.write_all(b"+OK\r\n+OK\r\n").is_ok());
     let error = LoadGenerator::connect(&plan(address)).unwrap().run(RunLimit::Requests(100), None).unwrap_err();
-    assert!(matches!(error, Error::TooManyReplies), "{error}");
+    assert!(matches!(error, BenchError::TooManyReplies), "{error}");
 }
 
 #[test]
-fn plans_that_make_no_sense_are_refused() {
+fn invalid_plans_are_rejected() {
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
-    for wrong in [
+    for invalid in [
         LoadPlan { depth: 0, ..plan(address) },
         LoadPlan { threads: 5, ..plan(address) },
         LoadPlan { pace: LoadPace::Open { rate: 0.0 }, ..plan(address) },
     ] {
-        assert!(matches!(LoadGenerator::connect(&wrong), Err(Error::Usage(_))));
+        assert!(matches!(LoadGenerator::connect(&invalid), Err(BenchError::Usage(_))));
     }
 }

@@ -10,16 +10,16 @@
 mod report;
 mod state;
 
-use crate::ask::ask;
 use crate::compare::{self, ServerProcess, ServerSpec};
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::generator::{LoadGenerator, LoadPace, LoadPlan, RunLimit};
-use crate::memory::Memory;
+use crate::memory::MemoryBaseline;
 use crate::progress::Progress;
-use crate::workload::{Operation, Workload};
+use crate::query::query;
+use crate::workload::{Operation, WorkloadSpec};
 use crate::{fill, os, proc};
-use report::{Report, Resync, Writes};
-use state::{Primary, Replica};
+use report::{ReplicationReport, ResyncResult, WriteCosts};
+use state::{PrimaryStatus, ReplicaStatus};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -33,7 +33,7 @@ pub struct ReplicationArgs {
     pub servers: Vec<String>,
     pub workers: usize,
     pub rounds: usize,
-    pub base: Workload,
+    pub base: WorkloadSpec,
     /// The length of each measurement of writes, and of the load before it.
     pub time: Duration,
     pub warmup: Duration,
@@ -52,39 +52,39 @@ const DEPTHS: [usize; 2] = [1, 16];
 const CONNECTIONS: usize = 50;
 
 /// How often to check the state of a replica.
-const ASK_EVERY: Duration = Duration::from_millis(10);
+const STATUS_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long a replica may take.
-const SYNC_MAX: Duration = Duration::from_secs(600);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The load runs for this time between two checks whether the resync is finished.
-const PIECE: Duration = Duration::from_millis(100);
+/// How long the load runs between checks of whether the resync is finished.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// By default, Redis waits five seconds for more replicas before it starts a resync.
-const REDIS_AT_ONCE: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
+const REDIS_NO_SYNC_DELAY: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
 
 /// Runs the rounds and prints the report.
-pub fn run(options: &ReplicationArgs) -> Result<(), Error> {
+pub fn run(options: &ReplicationArgs) -> Result<(), BenchError> {
     let mut specs = compare::larder_and_redis(&options.servers, options.larder.as_deref(), options.workers)?;
     for spec in specs.iter_mut().filter(|spec| is_redis(spec)) {
-        spec.command.extend(REDIS_AT_ONCE.map(str::to_owned));
+        spec.command.extend(REDIS_NO_SYNC_DELAY.map(str::to_owned));
     }
-    let mut report = Report::new(options, &specs, &DEPTHS);
+    let mut report = ReplicationReport::new(options, &specs, &DEPTHS);
     let mut progress = Progress::new();
     for number in 1..=options.rounds {
-        let mut say = |who: &ServerSpec, what: &str| {
-            progress.say(&format!("round {number} of {}: {} {what}", options.rounds, who.name));
+        let mut report_progress = |spec: &ServerSpec, step: &str| {
+            progress.set(&format!("round {number} of {}: {} {step}", options.rounds, spec.name));
         };
         let mut server_rounds = Vec::new();
         for (index, spec) in specs.iter().enumerate() {
-            say(spec, "fill and resync");
+            report_progress(spec, "fill and resync");
             let (server_round, resync) = ReplicationRound::start(options, spec)?;
             report.add_resync(index, resync);
             server_rounds.push(server_round);
         }
         for (row, depth) in DEPTHS.into_iter().enumerate() {
             for (index, server_round) in server_rounds.iter().enumerate() {
-                say(server_round.spec, &format!("SET, {depth} deep"));
+                report_progress(server_round.spec, &format!("SET, pipeline depth {depth}"));
                 report.add_writes(row, index, server_round.writes(depth)?);
             }
         }
@@ -118,51 +118,52 @@ struct ReplicationRound<'a> {
     options: &'a ReplicationArgs,
     spec: &'a ServerSpec,
     /// The primary without a replica.
-    alone: ServerProcess,
-    followed: ServerProcess,
+    standalone: ServerProcess,
+    with_replica: ServerProcess,
     replica: ServerProcess,
 }
 
 impl<'a> ReplicationRound<'a> {
     /// Starts all three servers, and measures the resync.
-    fn start(options: &'a ReplicationArgs, spec: &'a ServerSpec) -> Result<(Self, Resync), Error> {
+    fn start(options: &'a ReplicationArgs, spec: &'a ServerSpec) -> Result<(Self, ResyncResult), BenchError> {
         let start = || {
             let server = ServerProcess::start(spec, options.server_core.as_ref().map(std::slice::from_ref))?;
             let plan = LoadPlan { connections: 8, depth: 100, ..plan(options, &server) };
-            fill::fill(&plan, Some(server.pid()), None).map_err(|error| explain(spec, &[&server], error))?;
-            Ok::<_, Error>(server)
+            fill::fill(&plan, Some(server.pid()), None).map_err(|error| add_context(spec, &[&server], error))?;
+            Ok::<_, BenchError>(server)
         };
-        let alone = start()?;
-        alone.pause(true)?;
-        let followed = start()?;
-        let (replica, resync) = resync(options, spec, &followed).map_err(|error| explain(spec, &[&followed], error))?;
-        let server_round = Self { options, spec, alone, followed, replica };
-        server_round.pause_followed(true)?;
+        let standalone = start()?;
+        standalone.pause(true)?;
+        let with_replica = start()?;
+        let (replica, resync) =
+            resync(options, spec, &with_replica).map_err(|error| add_context(spec, &[&with_replica], error))?;
+        let server_round = Self { options, spec, standalone, with_replica, replica };
+        server_round.pause_pair(true)?;
         Ok((server_round, resync))
     }
 
-    fn pause_followed(&self, on: bool) -> Result<(), Error> {
-        self.followed.pause(on)?;
+    fn pause_pair(&self, on: bool) -> Result<(), BenchError> {
+        self.with_replica.pause(on)?;
         self.replica.pause(on)
     }
 
     /// Measures SETs on both primaries.
-    fn writes(&self, depth: usize) -> Result<Writes, Error> {
-        let explain = |error| explain(self.spec, &[&self.alone, &self.followed, &self.replica], error);
-        self.alone.pause(false)?;
-        let alone = self.measure(&self.alone, depth, || Ok(())).map_err(explain)?;
-        self.alone.pause(true)?;
-        self.pause_followed(false)?;
+    fn writes(&self, depth: usize) -> Result<WriteCosts, BenchError> {
+        let add_context = |error| add_context(self.spec, &[&self.standalone, &self.with_replica, &self.replica], error);
+        self.standalone.pause(false)?;
+        let standalone = self.measure(&self.standalone, depth, || Ok(())).map_err(add_context)?;
+        self.standalone.pause(true)?;
+        self.pause_pair(false)?;
         // The replica may have lost its connection while both were stopped.
-        wait_until_online(&self.followed, &self.replica).map_err(explain)?;
-        let mut behind = Duration::ZERO;
-        let followed = self.measure(&self.followed, depth, || {
-            behind = wait_until_caught_up(&self.followed, &self.replica)?;
+        wait_until_online(&self.with_replica, &self.replica).map_err(add_context)?;
+        let mut lag = Duration::ZERO;
+        let with_replica = self.measure(&self.with_replica, depth, || {
+            lag = wait_until_caught_up(&self.with_replica, &self.replica)?;
             Ok(())
         });
-        let followed = followed.map_err(explain)?;
-        self.pause_followed(true)?;
-        Ok(Writes { alone, followed, behind })
+        let with_replica = with_replica.map_err(add_context)?;
+        self.pause_pair(true)?;
+        Ok(WriteCosts { standalone, with_replica, lag })
     }
 
     /// The primary's CPU microseconds per SET. This includes its remaining work until `settle` returns.
@@ -170,9 +171,9 @@ impl<'a> ReplicationRound<'a> {
         &self,
         server: &ServerProcess,
         depth: usize,
-        settle: impl FnOnce() -> Result<(), Error>,
-    ) -> Result<f64, Error> {
-        let cpu = || proc::cpu_time(server.pid()).map_err(Error::io("cannot read a server's CPU time"));
+        settle: impl FnOnce() -> Result<(), BenchError>,
+    ) -> Result<f64, BenchError> {
+        let cpu = || proc::cpu_time(server.pid()).map_err(BenchError::io("cannot read a server's CPU time"));
         let mut generator = LoadGenerator::connect(&LoadPlan { depth, ..plan(self.options, server) })?;
         generator.run(RunLimit::Time(self.options.warmup), None)?;
         let before = cpu()?;
@@ -180,7 +181,7 @@ impl<'a> ReplicationRound<'a> {
         settle()?;
         let spent = cpu()?.saturating_sub(before);
         match &outcome.tally.first_error {
-            Some(text) => Err(Error::Server(format!("a SET was refused: {text}"))),
+            Some(text) => Err(BenchError::Server(format!("a SET failed: {text}"))),
             None => Ok(spent.as_secs_f64() * 1e6 / outcome.tally.replies.max(1) as f64),
         }
     }
@@ -205,28 +206,28 @@ fn resync(
     options: &ReplicationArgs,
     spec: &ServerSpec,
     primary: &ServerProcess,
-) -> Result<(ServerProcess, Resync), Error> {
+) -> Result<(ServerProcess, ResyncResult), BenchError> {
     let mut load = plan(options, primary);
     load.workload.operation = Operation::Mix { set_share: options.set_share };
     load.pace = LoadPace::Open { rate: options.rate };
     let mut generator = LoadGenerator::connect(&load)?;
     generator.run(RunLimit::Time(Duration::from_secs(1)), None)?;
-    let memory = Memory::new(primary.pid()).map_err(Error::io("cannot read a server's memory"))?;
-    let is_over = AtomicBool::new(false);
+    let memory = MemoryBaseline::new(primary.pid()).map_err(BenchError::io("cannot read a server's memory"))?;
+    let is_done = AtomicBool::new(false);
     let ((replica, seconds), extra_bytes) = memory.watch(|| {
         thread::scope(|scope| {
             let loading = scope.spawn(|| {
-                while !is_over.load(Ordering::Relaxed) {
-                    generator.run(RunLimit::Time(PIECE), None)?;
+                while !is_done.load(Ordering::Relaxed) {
+                    generator.run(RunLimit::Time(POLL_INTERVAL), None)?;
                 }
                 Ok(())
             });
             let synced = start_replica(options, spec, primary);
-            is_over.store(true, Ordering::Relaxed);
+            is_done.store(true, Ordering::Relaxed);
             loading.join().expect("the load does not panic").and(synced)
         })
     })?;
-    let resync = Resync { seconds, extra_bytes, resident_bytes: memory.before() };
+    let resync = ResyncResult { seconds, extra_bytes, resident_bytes: memory.before() };
     Ok((replica, resync))
 }
 
@@ -235,66 +236,71 @@ fn start_replica(
     options: &ReplicationArgs,
     spec: &ServerSpec,
     primary: &ServerProcess,
-) -> Result<(ServerProcess, f64), Error> {
+) -> Result<(ServerProcess, f64), BenchError> {
     let started = Instant::now();
     let cores = (!options.client_cores.is_empty()).then_some(&options.client_cores[..]);
-    let replica = ServerProcess::start_within(SYNC_MAX, &replica_of(spec, primary.address().port()), cores)?;
+    let replica = ServerProcess::start_within(SYNC_TIMEOUT, &replica_of(spec, primary.address().port()), cores)?;
     let synced = wait(&replica, "it is not in sync", || {
-        Ok(Replica::of(&replica)?.is_up && dbsize(&replica)? == options.base.key_count)
+        Ok(ReplicaStatus::of(&replica)?.is_up && dbsize(&replica)? == options.base.key_count)
     });
-    synced.map_err(|error| explain(spec, &[&replica], error))?;
+    synced.map_err(|error| add_context(spec, &[&replica], error))?;
     Ok((replica, started.elapsed().as_secs_f64()))
 }
 
 fn dbsize(server: &ServerProcess) -> std::io::Result<u64> {
-    Ok(ask(server.address(), "DBSIZE")?.parse().unwrap_or_default())
+    Ok(query(server.address(), "DBSIZE")?.parse().unwrap_or_default())
 }
 
 /// Waits until both servers report a working link, and the replica has all earlier writes.
-fn wait_until_online(primary: &ServerProcess, replica: &ServerProcess) -> Result<(), Error> {
+fn wait_until_online(primary: &ServerProcess, replica: &ServerProcess) -> Result<(), BenchError> {
     wait(primary, "its replica is not online", || {
-        Ok(Primary::of(primary)?.is_replica_online && Replica::of(replica)?.is_up)
+        Ok(PrimaryStatus::of(primary)?.is_replica_online && ReplicaStatus::of(replica)?.is_up)
     })?;
     wait_until_caught_up(primary, replica).map(drop)
 }
 
 /// Waits until the replica has all current writes of the primary. Returns how long that took.
-fn wait_until_caught_up(primary: &ServerProcess, replica: &ServerProcess) -> Result<Duration, Error> {
+fn wait_until_caught_up(primary: &ServerProcess, replica: &ServerProcess) -> Result<Duration, BenchError> {
     let started = Instant::now();
-    let offset = Primary::of(primary).map_err(Error::io("cannot ask a primary"))?.offset;
-    wait(replica, "it does not catch up", || Ok(Replica::of(replica)?.offset >= offset))?;
+    let offset = PrimaryStatus::of(primary).map_err(BenchError::io("cannot query a primary"))?.offset;
+    wait(replica, "it has not caught up", || Ok(ReplicaStatus::of(replica)?.offset >= offset))?;
     Ok(started.elapsed())
 }
 
 /// Waits for a condition. Errors while the server is still loading count as not fulfilled.
-fn wait(server: &ServerProcess, otherwise: &str, is_so: impl Fn() -> std::io::Result<bool>) -> Result<(), Error> {
+fn wait(
+    server: &ServerProcess,
+    failure: &str,
+    condition: impl Fn() -> std::io::Result<bool>,
+) -> Result<(), BenchError> {
     let started = Instant::now();
     loop {
-        let answer = is_so();
-        if matches!(answer, Ok(true)) {
+        let result = condition();
+        if matches!(result, Ok(true)) {
             return Ok(());
         }
         if os::interrupted() {
-            return Err(Error::Interrupted);
+            return Err(BenchError::Interrupted);
         }
-        let has_ended = !server.is_alive();
-        if has_ended || started.elapsed() > SYNC_MAX {
-            let why = answer.err().map_or(String::new(), |error| format!(" ({error})"));
-            let after = if has_ended { "and has ended".to_owned() } else { format!("after {} s", SYNC_MAX.as_secs()) };
-            return Err(Error::Server(format!("{otherwise} {after}{why}")));
+        let has_exited = !server.is_alive();
+        if has_exited || started.elapsed() > SYNC_TIMEOUT {
+            let cause = result.err().map_or(String::new(), |error| format!(" ({error})"));
+            let after =
+                if has_exited { "and has exited".to_owned() } else { format!("after {} s", SYNC_TIMEOUT.as_secs()) };
+            return Err(BenchError::Server(format!("{failure} {after}{cause}")));
         }
-        thread::sleep(ASK_EVERY);
+        thread::sleep(STATUS_INTERVAL);
     }
 }
 
 /// Adds the server's name and the last output to an error.
-fn explain(spec: &ServerSpec, servers: &[&ServerProcess], error: Error) -> Error {
+fn add_context(spec: &ServerSpec, servers: &[&ServerProcess], error: BenchError) -> BenchError {
     match error {
-        Error::Usage(_) | Error::Interrupted => error,
-        _ if os::interrupted() => Error::Interrupted,
+        BenchError::Usage(_) | BenchError::Interrupted => error,
+        _ if os::interrupted() => BenchError::Interrupted,
         other => {
-            let words: String = servers.iter().map(|server| server.output_tail()).collect();
-            Error::Server(format!("{}: {other}{words}", spec.name))
+            let output: String = servers.iter().map(|server| server.output_tail()).collect();
+            BenchError::Server(format!("{}: {other}{output}", spec.name))
         }
     }
 }
@@ -305,7 +311,7 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn a_replica_is_told_of_its_primary_as_its_kind_reads_it() {
+    fn replicaof_uses_the_syntax_of_each_server() {
         let end = |spec: &ServerSpec| {
             let replica = replica_of(spec, 7000).command;
             replica[spec.command.len()..].to_vec()

@@ -5,52 +5,52 @@ use super::ReplicationArgs;
 use crate::compare::ServerSpec;
 use crate::json::Json;
 use crate::table::{self, median};
-use crate::workload::Workload;
+use crate::workload::WorkloadSpec;
 use std::time::Duration;
 
 /// The primary's CPU microseconds per SET, for one server type in a round.
 #[derive(Clone, Copy, Debug)]
-pub struct Writes {
-    pub alone: f64,
-    pub followed: f64,
+pub struct WriteCosts {
+    pub standalone: f64,
+    pub with_replica: f64,
     /// The time from the last SET until the replica had all of them.
-    pub behind: Duration,
+    pub lag: Duration,
 }
 
 /// The results of a full resync.
 #[derive(Clone, Copy, Debug)]
-pub struct Resync {
+pub struct ResyncResult {
     pub seconds: f64,
     /// The maximum memory growth of the primary, and its memory before.
     pub extra_bytes: u64,
     pub resident_bytes: u64,
 }
 
-impl Resync {
+impl ResyncResult {
     fn extra_share(&self) -> f64 {
         self.extra_bytes as f64 / self.resident_bytes.max(1) as f64
     }
 }
 
 /// The results of all rounds.
-pub struct Report {
+pub struct ReplicationReport {
     head: String,
     names: Vec<String>,
     depths: Vec<usize>,
     /// `[depth][server][round]`.
-    writes: Vec<Vec<Vec<Writes>>>,
+    writes: Vec<Vec<Vec<WriteCosts>>>,
     /// `[server][round]`.
-    resyncs: Vec<Vec<Resync>>,
+    resyncs: Vec<Vec<ResyncResult>>,
 }
 
 /// The server that ratios refer to.
 const REFERENCE: &str = "redis";
 
-impl Report {
+impl ReplicationReport {
     pub fn new(options: &ReplicationArgs, specs: &[ServerSpec], depths: &[usize]) -> Self {
-        let Workload { key_count, value_length, .. } = options.base;
+        let WorkloadSpec { key_count, value_length, .. } = options.base;
         let head = format!(
-            "{} keys with values of {value_length} bytes; during the resync {} requests a second, {} % of them SET. {} rounds.\n",
+            "{} keys with values of {value_length} bytes; during the resync {} requests per second, {} % of them SET. {} rounds.\n",
             table::grouped(key_count as f64),
             table::grouped(options.rate),
             options.set_share * 100.0,
@@ -65,11 +65,11 @@ impl Report {
         }
     }
 
-    pub fn add_writes(&mut self, depth: usize, server: usize, writes: Writes) {
+    pub fn add_writes(&mut self, depth: usize, server: usize, writes: WriteCosts) {
         self.writes[depth][server].push(writes);
     }
 
-    pub fn add_resync(&mut self, server: usize, resync: Resync) {
+    pub fn add_resync(&mut self, server: usize, resync: ResyncResult) {
         self.resyncs[server].push(resync);
     }
 
@@ -78,7 +78,7 @@ impl Report {
         for (row, depth) in self.depths.iter().enumerate() {
             let rows: Vec<_> = (0..self.names.len()).map(|server| self.writes_row(row, server)).collect();
             text.push_str(&format!(
-                "\nCPU us of the primary for a SET, {} connections, {depth} deep\n{}",
+                "\nprimary's CPU us per SET, {} connections, pipeline depth {depth}\n{}",
                 super::CONNECTIONS,
                 table::render(&WRITES_HEADER, &rows)
             ));
@@ -91,17 +91,17 @@ impl Report {
         let shown = |figure| table::figure(self.write(row, server, figure));
         vec![
             self.names[server].clone(),
-            shown(alone),
-            shown(followed),
+            shown(standalone),
+            shown(with_replica),
             table::ratio(self.write(row, server, cost)),
-            table::ratio(self.writes_ratio(row, server, alone)),
-            table::ratio(self.writes_ratio(row, server, followed)),
-            shown(behind_ms),
+            table::ratio(self.writes_ratio(row, server, standalone)),
+            table::ratio(self.writes_ratio(row, server, with_replica)),
+            shown(lag_ms),
         ]
     }
 
     fn resync_row(&self, server: usize) -> Vec<String> {
-        let extra = self.resync(server, Resync::extra_share).map(|share| format!("{:.1} %", share * 100.0));
+        let extra = self.resync(server, ResyncResult::extra_share).map(|share| format!("{:.1} %", share * 100.0));
         vec![
             self.names[server].clone(),
             table::figure(self.resync(server, |resync| resync.seconds)),
@@ -122,35 +122,35 @@ impl Report {
             let ratio = |figure| Json::optional(self.writes_ratio(row, server, figure));
             Json::Object(vec![
                 ("depth", Json::Number(*depth as f64)),
-                ("cpu_us_alone", figure(alone)),
-                ("cpu_us_followed", figure(followed)),
+                ("cpu_us_alone", figure(standalone)),
+                ("cpu_us_followed", figure(with_replica)),
                 ("followed_to_alone", figure(cost)),
-                ("alone_to_redis", ratio(alone)),
-                ("followed_to_redis", ratio(followed)),
-                ("behind_ms", figure(behind_ms)),
+                ("alone_to_redis", ratio(standalone)),
+                ("followed_to_redis", ratio(with_replica)),
+                ("behind_ms", figure(lag_ms)),
             ])
         };
-        let resync = |figure: fn(&Resync) -> f64| Json::optional(self.resync(server, figure));
+        let resync = |figure: fn(&ResyncResult) -> f64| Json::optional(self.resync(server, figure));
         Json::Object(vec![
             ("server", Json::text(&self.names[server])),
             ("writes", Json::List(self.depths.iter().enumerate().map(writes).collect())),
             ("resync_seconds", resync(|resync| resync.seconds)),
             ("resync_seconds_to_redis", Json::optional(self.resync_ratio(server))),
-            ("extra_share", resync(Resync::extra_share)),
+            ("extra_share", resync(ResyncResult::extra_share)),
             ("extra_bytes", resync(|resync| resync.extra_bytes as f64)),
             ("resident_bytes", resync(|resync| resync.resident_bytes as f64)),
         ])
     }
 
-    fn write(&self, row: usize, server: usize, figure: fn(&Writes) -> f64) -> Option<f64> {
+    fn write(&self, row: usize, server: usize, figure: fn(&WriteCosts) -> f64) -> Option<f64> {
         median(self.writes[row][server].iter().map(figure).collect())
     }
 
-    fn writes_ratio(&self, row: usize, server: usize, figure: fn(&Writes) -> f64) -> Option<f64> {
+    fn writes_ratio(&self, row: usize, server: usize, figure: fn(&WriteCosts) -> f64) -> Option<f64> {
         self.ratio(&self.writes[row], server, figure)
     }
 
-    fn resync(&self, server: usize, figure: fn(&Resync) -> f64) -> Option<f64> {
+    fn resync(&self, server: usize, figure: fn(&ResyncResult) -> f64) -> Option<f64> {
         median(self.resyncs[server].iter().map(figure).collect())
     }
 
@@ -166,20 +166,20 @@ impl Report {
     }
 }
 
-fn alone(writes: &Writes) -> f64 {
-    writes.alone
+fn standalone(writes: &WriteCosts) -> f64 {
+    writes.standalone
 }
 
-fn followed(writes: &Writes) -> f64 {
-    writes.followed
+fn with_replica(writes: &WriteCosts) -> f64 {
+    writes.with_replica
 }
 
-fn cost(writes: &Writes) -> f64 {
-    writes.followed / writes.alone
+fn cost(writes: &WriteCosts) -> f64 {
+    writes.with_replica / writes.standalone
 }
 
-fn behind_ms(writes: &Writes) -> f64 {
-    writes.behind.as_secs_f64() * 1e3
+fn lag_ms(writes: &WriteCosts) -> f64 {
+    writes.lag.as_secs_f64() * 1e3
 }
 
 const WRITES_HEADER: [&str; 7] =
@@ -191,8 +191,8 @@ const RESYNC_HEADER: [&str; 6] = ["server", "s", "s/redis", "extra memory", "ext
 mod tests {
     use super::*;
 
-    fn report(names: &[&str], rounds: &[&[(f64, f64)]]) -> Report {
-        let mut report = Report {
+    fn report(names: &[&str], rounds: &[&[(f64, f64)]]) -> ReplicationReport {
+        let mut report = ReplicationReport {
             head: String::new(),
             names: names.iter().map(|name| (*name).to_owned()).collect(),
             depths: vec![1],
@@ -200,9 +200,9 @@ mod tests {
             resyncs: vec![Vec::new(); names.len()],
         };
         for round in rounds {
-            for (server, &(alone, followed)) in round.iter().enumerate() {
-                report.add_writes(0, server, Writes { alone, followed, behind: Duration::from_millis(2) });
-                let resync = Resync { seconds: alone, extra_bytes: 50, resident_bytes: 1000 };
+            for (server, &(standalone, with_replica)) in round.iter().enumerate() {
+                report.add_writes(0, server, WriteCosts { standalone, with_replica, lag: Duration::from_millis(2) });
+                let resync = ResyncResult { seconds: standalone, extra_bytes: 50, resident_bytes: 1000 };
                 report.add_resync(server, resync);
             }
         }
@@ -217,10 +217,10 @@ mod tests {
             &[&[(1.0, 1.5), (4.0, 6.0)], &[(2.0, 4.0), (8.0, 8.0)], &[(1.0, 1.1), (2.0, 4.4)]],
         );
         assert_eq!(report.write(0, 0, cost), Some(1.5));
-        assert_eq!(report.writes_ratio(0, 0, alone), Some(0.25));
-        assert_eq!(report.writes_ratio(0, 0, followed), Some(0.25));
+        assert_eq!(report.writes_ratio(0, 0, standalone), Some(0.25));
+        assert_eq!(report.writes_ratio(0, 0, with_replica), Some(0.25));
         assert_eq!(report.resync_ratio(0), Some(0.25));
-        assert_eq!(report.writes_ratio(0, 1, alone), Some(1.0));
+        assert_eq!(report.writes_ratio(0, 1, standalone), Some(1.0));
     }
 
     #[test]

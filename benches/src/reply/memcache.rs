@@ -45,11 +45,11 @@ impl MemcacheScanner {
             return Ok(bytes.len());
         };
         if self.partial.is_empty() {
-            self.whole_line(&bytes[..end], tally)?;
+            self.complete_line(&bytes[..end], tally)?;
         } else {
             self.keep(&bytes[..end])?;
             let line = std::mem::take(&mut self.partial);
-            self.whole_line(&line, tally)?;
+            self.complete_line(&line, tally)?;
         }
         Ok(end + 1)
     }
@@ -59,7 +59,7 @@ impl MemcacheScanner {
         if self.partial.len() > LINE_MAX { Err(unknown(&self.partial)) } else { Ok(()) }
     }
 
-    fn whole_line(&mut self, line: &[u8], tally: &mut ReplyTally) -> Result<(), MalformedReply> {
+    fn complete_line(&mut self, line: &[u8], tally: &mut ReplyTally) -> Result<(), MalformedReply> {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         if line.starts_with(b"VALUE ") {
             self.body = value_length(line)? + 2;
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn values_may_hold_what_looks_like_an_end() {
+    fn values_may_contain_the_end_marker() {
         check(1, b"VALUE k1 0 8\r\na\r\nEND\r\n\r\nEND\r\nSTORED\r\n", 2, 1, 0, &[]);
     }
 
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn other_lines_are_refused() {
+    fn unknown_lines_are_rejected() {
         let feed = |bytes: &[u8]| MemcacheScanner::new(1).feed(bytes, &mut ReplyTally::default());
         assert_eq!(feed(b"+OK\r\n"), Err(MalformedReply::Line("+OK".to_owned())));
         assert_eq!(feed(b"VALUE k 0 x\r\n"), Err(MalformedReply::Length));

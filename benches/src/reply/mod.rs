@@ -69,7 +69,7 @@ impl fmt::Display for MalformedReply {
         match self {
             Self::Kind(byte) => write!(f, "a reply starts with {:?}, which is none of + - : $ *", char::from(*byte)),
             Self::Length => write!(f, "a reply has a length that is not a number of at most 2^40"),
-            Self::Line(text) => write!(f, "the line {text:?} is no reply of memcached's text protocol"),
+            Self::Line(text) => write!(f, "the line {text:?} is not a reply in memcached's text protocol"),
         }
     }
 }
@@ -117,7 +117,7 @@ mod tests {
             let mut scanner = Scanner::new(protocol, keys_per_read, 1);
             let mut tally = ReplyTally::default();
             for piece in &pieces {
-                scanner.feed(piece, &mut tally).expect("the bytes keep the protocol");
+                scanner.feed(piece, &mut tally).expect("the bytes are valid");
             }
             assert_eq!(&tally, expected, "split as {:?}", pieces.iter().map(|p| p.len()).collect::<Vec<_>>());
         }
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_error_text_is_kept_and_cut() {
+    fn the_first_error_text_is_kept_and_truncated() {
         let mut tally = ReplyTally::default();
         tally.error(&[b'x'; 1000]);
         tally.error(b"second");

@@ -8,7 +8,7 @@ pub struct RespScanner {
     replies_per_request: u64,
     state: State,
     /// Missing elements of the current reply. An array adds its elements, so no stack is needed.
-    owed: u64,
+    remaining: u64,
     error: Vec<u8>,
 }
 
@@ -29,7 +29,7 @@ enum State {
 impl RespScanner {
     /// Creates a scanner that counts this many replies as one.
     pub fn new(replies_per_request: u64) -> Self {
-        Self { replies_per_request, state: State::Kind, owed: 0, error: Vec::new() }
+        Self { replies_per_request, state: State::Kind, remaining: 0, error: Vec::new() }
     }
 
     /// See [`super::Scanner::feed`].
@@ -48,8 +48,8 @@ impl RespScanner {
     }
 
     fn kind(&mut self, byte: u8) -> Result<usize, MalformedReply> {
-        if self.owed == 0 {
-            self.owed = self.replies_per_request;
+        if self.remaining == 0 {
+            self.remaining = self.replies_per_request;
         }
         self.state = match byte {
             b'$' | b'*' => State::Length { array: byte == b'*', negative: false, value: 0 },
@@ -88,7 +88,7 @@ impl RespScanner {
                 self.element_done(tally);
             }
             (true, false) => {
-                self.owed = self.owed.saturating_add(value);
+                self.remaining = self.remaining.saturating_add(value);
                 self.element_done(tally);
             }
             (false, false) => {
@@ -131,8 +131,8 @@ impl RespScanner {
 
     fn element_done(&mut self, tally: &mut ReplyTally) {
         self.state = State::Kind;
-        self.owed -= 1;
-        if self.owed == 0 {
+        self.remaining -= 1;
+        if self.remaining == 0 {
             tally.replies += 1;
         }
     }
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_may_hold_what_looks_like_replies() {
+    fn bulk_strings_may_contain_reply_syntax() {
         check(b"$14\r\n+OK\r\n$-1\r\n*1\r\n\r\n+OK\r\n", 2, 1, 0, &[]);
     }
 
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_kinds_and_wild_lengths_are_refused() {
+    fn unknown_types_and_invalid_lengths_are_rejected() {
         let feed = |bytes: &[u8]| RespScanner::new(1).feed(bytes, &mut ReplyTally::default());
         assert_eq!(feed(b"VALUE"), Err(MalformedReply::Kind(b'V')));
         assert_eq!(feed(b"$12x\r\n"), Err(MalformedReply::Length));

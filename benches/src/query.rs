@@ -5,16 +5,16 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// Longer than the slowest FLUSHALL takes.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends an inline command, and returns the reply: a line of text, or the body of a bulk string.
 ///
 /// # Errors
 ///
 /// The socket's error. An error reply is an [`ErrorKind::Other`].
-pub fn ask(address: SocketAddr, command: &str) -> Result<String> {
+pub fn query(address: SocketAddr, command: &str) -> Result<String> {
     let mut socket = TcpStream::connect(address)?;
-    socket.set_read_timeout(Some(ANSWER_MAX))?;
+    socket.set_read_timeout(Some(REPLY_TIMEOUT))?;
     socket.write_all(format!("{command}\r\n").as_bytes())?;
     let mut reader = BufReader::new(socket);
     let mut line = String::new();
@@ -28,7 +28,7 @@ pub fn ask(address: SocketAddr, command: &str) -> Result<String> {
             String::from_utf8(body).map_err(|_| ErrorKind::InvalidData.into())
         }
         Some(("+" | ":", text)) => Ok(text.to_owned()),
-        _ => Err(Error::other(format!("{command} was answered with {line:?}"))),
+        _ => Err(Error::other(format!("unexpected reply to {command}: {line:?}"))),
     }
 }
 
@@ -36,9 +36,9 @@ pub fn ask(address: SocketAddr, command: &str) -> Result<String> {
 ///
 /// # Errors
 ///
-/// See [`ask`]. [`ErrorKind::InvalidData`] if the field is missing.
+/// See [`query`]. [`ErrorKind::InvalidData`] if the field is missing.
 pub fn used_memory(address: SocketAddr) -> Result<u64> {
-    let info = ask(address, "INFO memory")?;
+    let info = query(address, "INFO memory")?;
     let used = info.lines().find_map(|line| line.strip_prefix("used_memory:")?.trim().parse().ok());
-    used.ok_or_else(|| Error::new(ErrorKind::InvalidData, "INFO memory has no line used_memory"))
+    used.ok_or_else(|| Error::new(ErrorKind::InvalidData, "INFO memory has no used_memory field"))
 }
