@@ -4,13 +4,9 @@ mod common;
 
 use common::{VALUE, key, numbers};
 use criterion::Throughput;
-use larder::command::{Reply, Session};
-use larder::engine::acl::User;
-use larder::engine::clients::Client;
-use larder::engine::clock::SystemClock;
-use larder::engine::{Engine, EngineParts};
-use larder::pipeline::dispatch::{Batch, BatchEnd};
-use larder::request::words::{RequestWords, Span};
+use larder::internals::{
+    Batch, BatchEnd, Client, Engine, EngineParts, Reply, RequestWords, Session, Span, SystemClock, User,
+};
 use larder_config::checked::SettingValues;
 use larder_config::{Config, HostResources, LiveSettings, RawConfig};
 use larder_store::{NewValue, Store, StoreOptions};
@@ -64,7 +60,7 @@ fn permissions(criterion: &mut criterion::Criterion, node: &Engine) {
     user.apply_all(&rules, &node.users.commands, false).expect("the rules are valid");
     let mut group = criterion.benchmark_group("permissions");
     for name in ["GET", "SET"] {
-        let info = larder::command::table::find(name.as_bytes()).expect("the command exists");
+        let info = larder::internals::table::find(name.as_bytes()).expect("the command exists");
         let key = key(7);
         let pipeline = Pipeline::new(std::iter::once(vec![name.as_bytes().to_vec(), key.to_vec(), VALUE.to_vec()]));
         let words = RequestWords { buffer: &pipeline.buffer, spans: &pipeline.requests[0].0 };
@@ -88,7 +84,7 @@ fn rules(criterion: &mut criterion::Criterion, node: &Engine) {
     all.insert("key:none:".to_owned(), policy.to_owned());
     node.rules.set_cluster_rules(&all);
     let mut group = criterion.benchmark_group("rule of a key");
-    group.bench_function("(the loop alone)", |bencher| {
+    group.bench_function("(empty loop)", |bencher| {
         bencher.iter(|| black_box(black_box("key").as_bytes()).first() == Some(&0))
     });
     for name in ["app17:user13:1234567", "app17:users", "key:0000000000", "other:1"] {
@@ -101,7 +97,7 @@ fn rules(criterion: &mut criterion::Criterion, node: &Engine) {
 
 /// Alternates between runs with and without rules, because results drift by more than the cost of the rules.
 fn cost_of_rules(node: &Engine, rules: &BTreeMap<String, String>, name: &str, request: impl Fn(u64) -> Vec<Vec<u8>>) {
-    const TURNS: usize = 101;
+    const PAIRS: usize = 101;
     if std::env::args().any(|arg| arg == "--test" || arg == "--list") {
         return;
     }
@@ -114,20 +110,20 @@ fn cost_of_rules(node: &Engine, rules: &BTreeMap<String, String>, name: &str, re
         (0..BATCHES).for_each(|_| runner.run());
         start.elapsed().as_secs_f64()
     };
-    let mut ratios: Vec<f64> = (0..TURNS)
-        .map(|turn| {
+    let mut ratios: Vec<f64> = (0..PAIRS)
+        .map(|pair| {
             // The order alternates.
-            let (one, other) = if turn % 2 == 0 { (&BTreeMap::new(), rules) } else { (rules, &BTreeMap::new()) };
+            let (one, other) = if pair % 2 == 0 { (&BTreeMap::new(), rules) } else { (rules, &BTreeMap::new()) };
             let (one, other) = (time(one), time(other));
-            if turn % 2 == 0 { other / one } else { one / other }
+            if pair % 2 == 0 { other / one } else { one / other }
         })
         .collect();
-    runner.leave();
+    runner.disconnect();
     node.rules.set_cluster_rules(&BTreeMap::new());
     ratios.sort_by(f64::total_cmp);
-    let [low, median, high] = [TURNS / 4, TURNS / 2, TURNS * 3 / 4].map(|at| ratios[at]);
+    let [low, median, high] = [PAIRS / 4, PAIRS / 2, PAIRS * 3 / 4].map(|at| ratios[at]);
     println!(
-        "{name} with {} rules takes {median:.3} times as long as without (half of {TURNS} pairs: {low:.3} to {high:.3})",
+        "{name} with {} rules takes {median:.3} times as long as without (interquartile range of {PAIRS} pairs: {low:.3} to {high:.3})",
         rules.len()
     );
 }
@@ -140,7 +136,7 @@ fn node() -> Engine {
     let node = Engine::new(EngineParts {
         tls: Default::default(),
         clock: Arc::new(SystemClock::default()),
-        commands: larder::command::table::CATALOG,
+        commands: larder::internals::table::CATALOG,
         store,
         live,
         port: 6379,
@@ -150,7 +146,7 @@ fn node() -> Engine {
         room: Box::new(|clients| clients),
         pause_slot_moves: Box::new(|_| Ok(())),
     });
-    node.settings_changed();
+    larder::internals::settings::apply(&node);
     for number in 0..KEYS {
         let bytes = key(number);
         let key = node.store.key(&bytes);
@@ -201,7 +197,7 @@ fn bench(
 ) {
     let mut runner = Runner::new(node, request);
     group.bench_function(format!("16 times {name}"), |bench| bench.iter(|| runner.run()));
-    runner.leave();
+    runner.disconnect();
 }
 
 /// A connection that runs one pipeline after another.
@@ -216,8 +212,8 @@ struct Runner<'a> {
 
 impl<'a> Runner<'a> {
     fn new(node: &'a Engine, request: impl Fn(u64) -> Vec<Vec<u8>>) -> Runner<'a> {
-        let mut drawn = numbers(KEYS);
-        let pipelines = (0..BATCHES).map(|_| Pipeline::new(drawn.by_ref().take(DEPTH).map(&request))).collect();
+        let mut key_numbers = numbers(KEYS);
+        let pipelines = (0..BATCHES).map(|_| Pipeline::new(key_numbers.by_ref().take(DEPTH).map(&request))).collect();
         Runner { node, pipelines, next: 0, session: session(node), batch: Batch::default(), reply: Reply::default() }
     }
 
@@ -234,7 +230,7 @@ impl<'a> Runner<'a> {
         self.reply.out.clear();
     }
 
-    fn leave(self) {
-        self.node.disconnect(self.session);
+    fn disconnect(self) {
+        larder::internals::maintenance::disconnect(self.node, self.session);
     }
 }

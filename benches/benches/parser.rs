@@ -4,7 +4,7 @@ mod common;
 
 use common::{VALUE, key, numbers};
 use criterion::{Criterion, Throughput};
-use larder::net::parser::{Parsed, Parser, RequestLimits};
+use larder::internals::{Parsed, Parser, RequestLimits};
 use larder_client::resp::encode_request;
 use std::hint::black_box;
 

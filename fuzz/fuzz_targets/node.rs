@@ -1,9 +1,6 @@
 //! Creates a new node for each input, so that the input alone reproduces a crash.
 
-use larder::command::Session;
-use larder::engine::clients::Client;
-use larder::engine::clock::SystemClock;
-use larder::engine::{Engine, EngineParts};
+use larder::internals::{Client, Engine, EngineParts, Session, SystemClock};
 use larder_config::checked::SettingValues;
 use larder_config::{Config, HostResources, LiveSettings, RawConfig, table};
 use larder_store::hash::KeyHasher;
@@ -28,7 +25,7 @@ pub fn start() -> Engine {
     let node = Engine::new(EngineParts {
         tls: Default::default(),
         clock: Arc::new(SystemClock::default()),
-        commands: larder::command::table::CATALOG,
+        commands: larder::internals::table::CATALOG,
         store,
         live,
         port: 6379,
@@ -38,7 +35,7 @@ pub fn start() -> Engine {
         room: Box::new(|clients| clients),
         pause_slot_moves: Box::new(|_| Ok(())),
     });
-    node.settings_changed();
+    larder::internals::settings::apply(&node);
     node
 }
 

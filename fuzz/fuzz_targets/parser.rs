@@ -3,7 +3,7 @@
 
 #![no_main]
 
-use larder::net::parser::{Parsed, Parser, RequestLimits};
+use larder::internals::{Parsed, Parser, RequestLimits};
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
 
@@ -67,7 +67,7 @@ fn feed(bytes: &[u8], cuts: &[usize], limits: RequestLimits) -> Vec<Item> {
         loop {
             let end = match parser.parse(buffer, start, limits) {
                 Ok(Parsed::Request { end }) => {
-                    let word = |span: &larder::request::words::Span| {
+                    let word = |span: &larder::internals::Span| {
                         buffer[start + span.start as usize..][..span.len as usize].to_vec()
                     };
                     seen.push(Item::Words(parser.words().iter().map(word).collect()));
@@ -79,7 +79,7 @@ fn feed(bytes: &[u8], cuts: &[usize], limits: RequestLimits) -> Vec<Item> {
                 }
                 Ok(Parsed::Empty { end }) => end,
                 Ok(Parsed::Incomplete { missing }) => {
-                    assert!(missing > 0, "the parser waits for nothing");
+                    assert!(missing > 0, "an incomplete request must be missing bytes");
                     break;
                 }
                 Err(malformed) => {
@@ -87,7 +87,7 @@ fn feed(bytes: &[u8], cuts: &[usize], limits: RequestLimits) -> Vec<Item> {
                     return seen;
                 }
             };
-            assert!(end > start && end <= buffer.len(), "a request takes some of the bytes that are there");
+            assert!(end > start && end <= buffer.len(), "a request consumes bytes within the buffer");
             start = end;
             parser.begin();
         }

@@ -6,14 +6,12 @@
 
 #![no_main]
 
-#[expect(dead_code, reason = "sessions of clients need more of it")]
+#[expect(dead_code, reason = "only the session target uses all of it")]
 mod node;
-#[expect(dead_code, reason = "sessions of clients need more of it")]
+#[expect(dead_code, reason = "only the session target uses all of it")]
 mod words;
 
-use larder::engine::Engine;
-use larder::engine::replication::SnapshotReceiver;
-use larder::net::follow::StreamApplier;
+use larder::internals::{Engine, SnapshotReceiver, StreamApplier, key_changes, roles};
 use larder_cluster::repl::handshake::{HandshakeAction, HandshakeOptions, SyncHandshake};
 use larder_persist::rdb::push_string;
 use larder_wire::resp::encode_request;
@@ -29,15 +27,15 @@ const REQUESTS_MAX: usize = 32;
 
 fuzz_target!(|input: &[u8]| {
     let node = Arc::new(node::start());
-    node.attach_store_listener();
-    // The input may end early, which is no error.
+    key_changes::listen(&node);
+    // The input may end early, which is not an error.
     let _ = run(&node, Unstructured::new(input));
-    assert_eq!(node.store.totals().used_bytes as u64, node.store.used_bytes(), "what the node was told it holds");
-    assert!(!node.loading.is_on(), "clients wait for nothing");
+    assert_eq!(node.store.totals().used_bytes as u64, node.store.used_bytes(), "the memory count matches the stripes");
+    assert!(!node.loading.is_on(), "clients are not left blocked by loading");
 });
 
 fn run(node: &Arc<Engine>, mut input: Unstructured<'_>) -> Result<()> {
-    node.barrier.run_exclusive(|| node.set_upstream(Some(("primary".to_owned(), 1))));
+    node.barrier.run_exclusive(|| roles::set_upstream(node, Some(("primary".to_owned(), 1))));
     let generation = node.replication.goal().generation;
     let bytes = primary_output(&mut input)?;
     let piece = 1 + usize::from(input.arbitrary::<u16>()?);
@@ -53,8 +51,8 @@ fn run(node: &Arc<Engine>, mut input: Unstructured<'_>) -> Result<()> {
             },
             Ok(HandshakeAction::Continue { .. }) => break handshake.take_rest(),
             Ok(HandshakeAction::FullResync { id, offset, ancestry, snapshot }) => {
-                let begun = SnapshotReceiver::start(node, generation, (id, offset, ancestry), snapshot);
-                let mut receiver = begun.expect("an empty node needs no file");
+                let started = SnapshotReceiver::start(node, generation, (id, offset, ancestry), snapshot);
+                let mut receiver = started.expect("an empty node needs no file");
                 let mut next = Some(handshake.take_rest());
                 loop {
                     let Some(bytes) = next else {
@@ -70,7 +68,7 @@ fn run(node: &Arc<Engine>, mut input: Unstructured<'_>) -> Result<()> {
                         }
                     }
                 }
-                break receiver.finish(node, &mut || ()).expect("nothing else has changed whom the node follows");
+                break receiver.finish(node, &mut || ()).expect("the node's primary has not changed");
             }
             Err(_) => return Ok(()),
         }
@@ -81,7 +79,7 @@ fn run(node: &Arc<Engine>, mut input: Unstructured<'_>) -> Result<()> {
     for piece in std::iter::once(&rest[..]).chain(pieces) {
         match applier.apply(piece) {
             Ok(next) => {
-                assert!(next >= offset, "offsets do not go back");
+                assert!(next >= offset, "offsets never decrease");
                 offset = next;
             }
             Err(_) => break,
@@ -93,12 +91,12 @@ fn run(node: &Arc<Engine>, mut input: Unstructured<'_>) -> Result<()> {
 /// Everything that the primary sends.
 fn primary_output(input: &mut Unstructured<'_>) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    for answer in ["+PONG", "+OK", "+OK", "+OK"] {
-        push_line(&mut bytes, answer.as_bytes(), input)?;
+    for reply in ["+PONG", "+OK", "+OK", "+OK"] {
+        push_line(&mut bytes, reply.as_bytes(), input)?;
     }
     if input.ratio(1, 2)? {
-        let kin = if input.ratio(1, 2)? { format!(" {ID}:5") } else { String::new() };
-        push_line(&mut bytes, format!("+FULLRESYNC {ID} 17{kin}").as_bytes(), input)?;
+        let ancestry = if input.ratio(1, 2)? { format!(" {ID}:5") } else { String::new() };
+        push_line(&mut bytes, format!("+FULLRESYNC {ID} 17{ancestry}").as_bytes(), input)?;
         let snapshot = snapshot(input)?;
         if input.ratio(1, 2)? {
             push_line(&mut bytes, format!("$EOF:{ID}").as_bytes(), input)?;

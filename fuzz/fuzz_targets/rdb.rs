@@ -6,7 +6,7 @@
 #![no_main]
 
 use larder_base::crc64::crc64;
-use larder_persist::rdb::file::{Checksum, FileReader, RdbEntry, RdbEvent};
+use larder_persist::rdb::file::{Checksum, FileError, FileReader, RdbEntry, RdbEvent};
 use larder_persist::rdb::{RdbLimits, RdbValue, RdbVersion, dump_object, dump_string, push_length, push_string};
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
@@ -29,7 +29,7 @@ const MAGICS: [&[u8]; 9] = [
 ];
 
 fuzz_target!(|input: &[u8]| {
-    // The input may end early, which is no error.
+    // The input may end early, which is not an error.
     let _ = run(Unstructured::new(input));
 });
 
@@ -83,7 +83,7 @@ fn push_item(file: &mut Vec<u8>, input: &mut Unstructured<'_>) -> Result<()> {
 }
 
 /// Reads a file in pieces of these sizes, repeated as needed. Returns a description of all items.
-fn read(file: &[u8], pieces: &[usize]) -> (Vec<String>, std::result::Result<Checksum, String>) {
+fn read(file: &[u8], pieces: &[usize]) -> (Vec<String>, std::result::Result<Checksum, FileError>) {
     let mut reader = FileReader::new(RdbLimits { reads_newer: true, ..RdbLimits::default() });
     let (mut seen, mut rest) = (Vec::new(), file);
     for &piece in pieces.iter().cycle() {
@@ -96,19 +96,19 @@ fn read(file: &[u8], pieces: &[usize]) -> (Vec<String>, std::result::Result<Chec
                 Ok(RdbEvent::NeedMore) => break,
                 Ok(RdbEvent::End(checksum)) => return (seen, Ok(checksum)),
                 Ok(event) => seen.push(describe(event)),
-                Err(error) => return (seen, Err(error.to_string())),
+                Err(error) => return (seen, Err(error)),
             }
         }
         if rest.is_empty() {
             break;
         }
     }
-    (seen, reader.end_of_input().map_err(|error| error.to_string()))
+    (seen, reader.end_of_input())
 }
 
 fn describe(event: RdbEvent) -> String {
     match event {
-        RdbEvent::NeedMore | RdbEvent::End(_) => unreachable!("they are told apart before"),
+        RdbEvent::NeedMore | RdbEvent::End(_) => unreachable!("the caller handles these"),
         RdbEvent::Aux { name, value } => format!("aux {name:?} {value:?}"),
         RdbEvent::Database(number) => format!("database {number}"),
         RdbEvent::Resize { keys, expiring } => format!("resize {keys} {expiring}"),

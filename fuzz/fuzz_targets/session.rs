@@ -9,8 +9,7 @@
 mod node;
 mod words;
 
-use larder::engine::Engine;
-use larder::net::connection::{Connection, NextAction, WorkerScratch};
+use larder::internals::{Connection, Engine, NextAction, WorkerScratch, maintenance};
 use larder_wire::resp::{Decoder, Reply, encode_request};
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
@@ -22,16 +21,16 @@ fuzz_target!(|input: &[u8]| {
     let node = node::start();
     let mut peers = [Peer::new(&node), Peer::new(&node)];
     let mut scratch = WorkerScratch::default();
-    // The input may end early, which is no error.
+    // The input may end early, which is not an error.
     let _ = run(&mut Unstructured::new(input), &node, &mut peers, &mut scratch);
     peers.iter_mut().for_each(Peer::check_count);
     for stripe in 0..256 {
         node.store.expire(stripe, node.store.context(node.clock.now_ms()), 1000);
     }
-    assert_eq!(node.store.totals().used_bytes as u64, node.store.used_bytes(), "what the node was told it holds");
+    assert_eq!(node.store.totals().used_bytes as u64, node.store.used_bytes(), "the memory count matches the stripes");
     node.store.flush_all();
     assert_eq!(node.store.used_bytes(), 0, "an empty store takes no memory");
-    peers.into_iter().for_each(|peer| node.disconnect(peer.connection.session));
+    peers.into_iter().for_each(|peer| maintenance::disconnect(&node, peer.connection.session));
     assert_eq!(node.clients.len(), 0);
 });
 
@@ -42,9 +41,9 @@ fn run(input: &mut Unstructured<'_>, node: &Engine, peers: &mut [Peer; 2], scrat
         }
         let peer = &mut peers[usize::from(input.ratio(1, 4)?)];
         match words::request(input)? {
-            Request::Words(words) => peer.ask(&words),
-            Request::Line(line) => peer.type_line(&line),
-            Request::Raw(bytes) => peer.send_invalid(&bytes),
+            Request::Words(words) => peer.queue_request(&words),
+            Request::Line(line) => peer.queue_inline(&line),
+            Request::Raw(bytes) => peer.queue_raw(&bytes),
         }
         if input.ratio(1, 2)? {
             let piece = 1 + usize::from(input.arbitrary::<u8>()?);
@@ -63,12 +62,12 @@ struct Peer {
     connection: Connection,
     decoder: Decoder,
     /// Bytes that have not been sent.
-    waiting: Vec<u8>,
-    asked: usize,
-    answered: usize,
+    unsent: Vec<u8>,
+    requests: usize,
+    replies: usize,
     /// Whether each request gets exactly one reply. This is not so after replies were turned off, or after
     /// invalid bytes.
-    counts: bool,
+    expects_one_reply_each: bool,
     /// Whether the connection was closed, or waits for a time.
     ended: bool,
 }
@@ -78,86 +77,86 @@ impl Peer {
         Peer {
             connection: Connection::new(node::session(node)),
             decoder: Decoder::default(),
-            waiting: Vec::new(),
-            asked: 0,
-            answered: 0,
-            counts: true,
+            unsent: Vec::new(),
+            requests: 0,
+            replies: 0,
+            expects_one_reply_each: true,
             ended: false,
         }
     }
 
-    fn ask(&mut self, words: &[Vec<u8>]) {
-        self.counts &= !words::changes_count(words);
-        self.asked += 1;
-        encode_request(words, &mut self.waiting);
+    fn queue_request(&mut self, words: &[Vec<u8>]) {
+        self.expects_one_reply_each &= !words::changes_reply_count(words);
+        self.requests += 1;
+        encode_request(words, &mut self.unsent);
     }
 
-    fn type_line(&mut self, line: &[u8]) {
-        self.counts = false;
-        self.waiting.extend_from_slice(line);
-        self.waiting.extend_from_slice(b"\r\n");
+    fn queue_inline(&mut self, line: &[u8]) {
+        self.expects_one_reply_each = false;
+        self.unsent.extend_from_slice(line);
+        self.unsent.extend_from_slice(b"\r\n");
     }
 
-    fn send_invalid(&mut self, bytes: &[u8]) {
-        self.counts = false;
-        self.waiting.extend_from_slice(bytes);
+    fn queue_raw(&mut self, bytes: &[u8]) {
+        self.expects_one_reply_each = false;
+        self.unsent.extend_from_slice(bytes);
     }
 
-    /// Sends the pending bytes in pieces, and reads at most `taken_max` bytes of output at a time.
-    fn send(&mut self, piece: usize, taken_max: usize, node: &Engine, scratch: &mut WorkerScratch) {
-        let waiting = std::mem::take(&mut self.waiting);
-        for bytes in waiting.chunks(piece) {
-            if self.is_over() {
+    /// Sends the pending bytes in pieces, and reads at most `read_max` bytes of output at a time.
+    fn send(&mut self, piece: usize, read_max: usize, node: &Engine, scratch: &mut WorkerScratch) {
+        let unsent = std::mem::take(&mut self.unsent);
+        for bytes in unsent.chunks(piece) {
+            if self.has_ended() {
                 return;
             }
             let mut pass = node.barrier.enter(0);
             self.connection.receive(bytes, node, scratch, &mut pass);
             drop(pass);
-            self.take(taken_max, scratch);
+            self.read_output(read_max, scratch);
             while self.connection.next_action() == NextAction::Run {
                 let mut pass = node.barrier.enter(0);
                 self.connection.run(node, scratch, &mut pass);
                 drop(pass);
-                self.take(taken_max, scratch);
+                self.read_output(read_max, scratch);
             }
             self.connection.publish(node.clock.now_ms());
         }
     }
 
-    fn is_over(&mut self) -> bool {
+    fn has_ended(&mut self) -> bool {
         self.ended |= self.connection.next_action() != NextAction::Read || self.connection.session.client.is_killed();
         self.ended
     }
 
-    /// Reads the connection's output, at most `taken_max` bytes at a time.
-    fn take(&mut self, taken_max: usize, scratch: &mut WorkerScratch) {
+    /// Reads the connection's output, at most `read_max` bytes at a time.
+    fn read_output(&mut self, read_max: usize, scratch: &mut WorkerScratch) {
         while !self.connection.output().is_empty() {
             let output = self.connection.output();
-            let taken = output.len().min(taken_max);
-            self.decoder.extend(&output[..taken]);
-            self.connection.sent(taken, scratch);
+            let len = output.len().min(read_max);
+            self.decoder.extend(&output[..len]);
+            self.connection.sent(len, scratch);
         }
         while let Some(reply) = self.decoder.next().expect("replies are RESP") {
             check(&reply);
-            self.answered += usize::from(!matches!(reply, Reply::Push(_)));
+            self.replies += usize::from(!matches!(reply, Reply::Push(_)));
         }
-        assert_eq!(self.decoder.buffered(), 0, "a reply is written whole");
+        assert_eq!(self.decoder.buffered(), 0, "replies are never partial");
     }
 
     /// Reads messages that other connections have sent to this one.
     fn take_inbox(&mut self, scratch: &mut WorkerScratch) {
         if let Some(pushed) = self.connection.session.client.take_inbox() {
-            self.counts = false;
+            self.expects_one_reply_each = false;
             self.connection.push(pushed);
-            self.take(usize::MAX, scratch);
+            self.read_output(usize::MAX, scratch);
         }
     }
 
     fn check_count(&mut self) {
-        if self.counts && self.is_over() {
-            assert!(self.answered <= self.asked, "{} replies to {} requests", self.answered, self.asked);
-        } else if self.counts {
-            assert_eq!(self.answered, self.asked, "replies to requests");
+        if self.expects_one_reply_each && self.has_ended() {
+            assert!(self.replies <= self.requests, "{} replies to {} requests", self.replies, self.requests);
+        } else if self.expects_one_reply_each {
+            assert_eq!(self.replies, self.requests, "replies to requests");
         }
     }
 }

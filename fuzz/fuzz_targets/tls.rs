@@ -13,11 +13,11 @@ use libfuzzer_sys::arbitrary::{Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
 use std::sync::LazyLock;
 
-/// How many bytes of a flight are changed, and how much follows it, at most.
+/// The maximum number of bytes that are changed in a flight, and that are appended to it.
 const CHANGES_MAX: usize = 8;
-const MORE_MAX: usize = 4096;
+const EXTRA_BYTES_MAX: usize = 4096;
 
-/// The flights of a handshake, at most. The client sends the even ones.
+/// The maximum number of flights in a handshake. The client sends the even ones.
 const FLIGHTS: usize = 4;
 
 static CONTEXTS: LazyLock<[TlsContext; 2]> = LazyLock::new(|| ["TLSv1.2", "TLSv1.3"].map(context));
@@ -38,33 +38,36 @@ fn context(protocol: &str) -> TlsContext {
         ("tls-key-file", &key),
         ("tls-ca-cert-file", &authority),
     ]);
-    let context = TlsContext::load(&run.expect("the settings are valid").config).expect("the files fit together");
+    let context =
+        TlsContext::load(&run.expect("the settings are valid").config).expect("the certificate and the key match");
     // The context has read them.
     let _ = std::fs::remove_dir_all(folder);
     context
 }
 
 fuzz_target!(|input: &[u8]| {
-    // The input may end early, which is no error.
+    // The input may end early, which is not an error.
     let _ = run(Unstructured::new(input));
 });
 
 fn run(mut input: Unstructured<'_>) -> Result<()> {
     let context = input.choose(&*CONTEXTS)?;
-    let mut client = TlsSession::connect(context.client.clone().expect("it is on"), "node").expect("it has randomness");
-    let mut server = TlsSession::accept(context.server.clone().expect("it is on")).expect("it has randomness");
+    let mut client = TlsSession::connect(context.client.clone().expect("TLS is enabled"), "node")
+        .expect("a random source is available");
+    let mut server =
+        TlsSession::accept(context.server.clone().expect("TLS is enabled")).expect("a random source is available");
     let (damaged, piece) = (input.int_in_range(0..=FLIGHTS)?, input.int_in_range(1..=2000)?);
     let mut flight = Vec::new();
     client.receive(&mut [], &mut [], &mut flight).expect("nothing was received");
     let mut is_incomplete = false;
     for number in 0..FLIGHTS {
-        let is_of_client = number % 2 == 0;
+        let is_from_client = number % 2 == 0;
         if number == damaged {
             let whole = flight.clone();
             damage(&mut flight, &mut input)?;
-            is_incomplete = is_of_client && flight.len() < whole.len() && whole.starts_with(&flight);
+            is_incomplete = is_from_client && flight.len() < whole.len() && whole.starts_with(&flight);
         }
-        flight = deliver(if is_of_client { &mut server } else { &mut client }, &flight, piece);
+        flight = deliver(if is_from_client { &mut server } else { &mut client }, &flight, piece);
     }
     assert!(!(is_incomplete && server.is_established()));
     assert!(damaged < FLIGHTS || client.is_established() && server.is_established());
@@ -81,20 +84,20 @@ fn damage(flight: &mut Vec<u8>, input: &mut Unstructured<'_>) -> Result<()> {
             flight[at] = input.arbitrary()?;
         }
     }
-    let more = input.int_in_range(0..=MORE_MAX)?.min(input.len());
-    flight.extend_from_slice(input.bytes(more)?);
+    let extra = input.int_in_range(0..=EXTRA_BYTES_MAX)?.min(input.len());
+    flight.extend_from_slice(input.bytes(extra)?);
     Ok(())
 }
 
-/// Passes a flight to a session in pieces. Returns the answer.
+/// Passes a flight to a session in pieces. Returns its response.
 fn deliver(session: &mut TlsSession, flight: &[u8], piece: usize) -> Vec<u8> {
-    let (mut room, mut out) = ([0; 64], Vec::new());
+    let (mut plaintext, mut out) = ([0; 64], Vec::new());
     for piece in flight.chunks(piece) {
         let mut ciphertext = [session.pending(), piece].concat();
-        match session.receive(&mut ciphertext, &mut room, &mut out) {
-            Ok(len) => assert_eq!(len, 0, "nobody has sent plaintext"),
+        match session.receive(&mut ciphertext, &mut plaintext, &mut out) {
+            Ok(len) => assert_eq!(len, 0, "no plaintext was sent"),
             Err(_) => {
-                let again = session.receive(&mut [], &mut room, &mut out);
+                let again = session.receive(&mut [], &mut plaintext, &mut out);
                 assert!(matches!(again, Err(TlsError::Failed)), "an error is final");
                 break;
             }

@@ -1,8 +1,7 @@
 //! Generates requests from a fuzzer's input. Most follow the command table, some of those are slightly
 //! malformed, and a few are arbitrary bytes.
 
-use larder::command::table;
-use larder::engine::row::{Arg, ArgType};
+use larder::internals::{Arg, ArgType, table};
 use larder_base::crc64::crc64;
 use larder_persist::rdb;
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
@@ -258,17 +257,17 @@ fn bytes(input: &mut Unstructured<'_>, len_max: usize) -> Result<Vec<u8>> {
 
 /// Whether a command is excluded, because it takes long, ends the process or removes limits.
 fn is_excluded(words: &[Vec<u8>]) -> bool {
-    const LONG: &[&str] = &["SLEEP", "POPULATE", "STRINGMATCH-LEN", "PROTO-MAX-BULK-LEN"];
+    const EXCLUDED: &[&str] = &["SLEEP", "POPULATE", "STRINGMATCH-LEN", "PROTO-MAX-BULK-LEN"];
     let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
-    words.iter().any(|word| is(word, "SHUTDOWN") || LONG.iter().any(|name| is(word, name)))
+    words.iter().any(|word| is(word, "SHUTDOWN") || EXCLUDED.iter().any(|name| is(word, name)))
 }
 
 /// Whether later requests may get no reply or several, for example after SUBSCRIBE.
-pub fn changes_count(words: &[Vec<u8>]) -> bool {
-    let counts_otherwise = |word: &Vec<u8>| {
+pub fn changes_reply_count(words: &[Vec<u8>]) -> bool {
+    let affects_replies = |word: &Vec<u8>| {
         let word = word.to_ascii_uppercase();
         [&b"REPLY"[..], b"MONITOR", b"REPLCONF", b"DURABILITY"].contains(&word.as_slice())
             || word.ends_with(b"SUBSCRIBE")
     };
-    words.iter().any(counts_otherwise)
+    words.iter().any(affects_replies)
 }

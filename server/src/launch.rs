@@ -14,12 +14,14 @@ mod parent_death;
 mod pid_file;
 mod service_manager;
 mod signals;
+mod telemetry;
 mod top;
 mod up;
 
 use crate::engine::Engine;
 use crate::engine::cache::RULES_FILE;
 use crate::node::Node;
+use crate::operations::{departure, saving};
 use crate::progress::ProgressBar;
 #[cfg(unix)]
 use daemon::Detached;
@@ -27,27 +29,27 @@ use error::LaunchError;
 use larder_base::allocator;
 use larder_base::files::FileIoError;
 use larder_base::number::Digits;
-use larder_config::{Config, Invocation, LogFormat, LogLevel, NamedVariants, RdbAction, RdbCommand, Run};
+use larder_config::{Config, Invocation, NamedVariants, RdbAction, RdbCommand, Run};
 use larder_persist::inspect;
 use log::LogWriter;
 use pid_file::PidFile;
 use service_manager::{LOADING_INTERVAL, ServiceManager};
 use signals::Signals;
-use std::backtrace::{Backtrace, BacktraceStatus};
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
-use tracing::Level;
 
 /// The log message when a node has loaded its data and serves clients. Scripts and test containers wait for Redis's sentence, and others for
 /// `ready`.
 const READY: &str = "ready: Ready to accept connections";
+
+const JOIN_CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// How long a failed node waits for its error text to be written.
 const ERROR_WRITE_MAX: Duration = Duration::from_secs(1);
@@ -132,8 +134,9 @@ fn serve(mut run: Run) -> Result<ExitCode, LaunchError> {
             .map_err(FileIoError::new("cannot create the data directory", &run.config.dir))
             .map_err(LaunchError::File)?;
     }
-    let log = start_log(&run.config)?;
+    let (log, span_exporter) = telemetry::start(&run.config)?;
     let served = serve_logged(run, &log, release_caller);
+    drop(span_exporter);
     log.flush_last_lines();
     served
 }
@@ -179,6 +182,9 @@ fn serve_logged(
         service_manager.notify_ready();
     }
     release_caller.into_iter().for_each(|release| release());
+    if node.awaited().is_some() {
+        log_when_joined(node.shared());
+    }
     let ended = node.wait();
     drop(pid_file);
     if let (Err(error), true) = (&ended, is_daemon) {
@@ -190,54 +196,14 @@ fn serve_logged(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Starts the log, in the configured file or on standard output.
-fn start_log(config: &Config) -> Result<LogWriter, LaunchError> {
-    let level = match config.loglevel {
-        LogLevel::Debug => Level::TRACE,
-        LogLevel::Verbose => Level::DEBUG,
-        LogLevel::Notice => Level::INFO,
-        LogLevel::Warning => Level::WARN,
-    };
-    let writer = match &config.logfile.as_deref().map(|path| log_path(config, path)) {
-        Some(path) => LogWriter::to_file(path)
-            .map_err(FileIoError::new("cannot write the log file", path))
-            .map_err(LaunchError::LogFile)?,
-        None => LogWriter::to_stdout().map_err(LaunchError::system("cannot write to standard output"))?,
-    };
-    let is_colored = config.logfile.is_none() && io::stdout().is_terminal();
-    let lines = writer.clone();
-    let log = tracing_subscriber::fmt().with_max_level(level).with_target(false).with_writer(move || lines.clone());
-    match config.log_format {
-        LogFormat::Text | LogFormat::Legacy | LogFormat::Logfmt => log.with_ansi(is_colored).try_init(),
-        LogFormat::Json => log.json().flatten_event(true).try_init(),
+/// Logs [`READY`] once a new node is in a cluster that has placed its slots. Returns earlier if the node stops.
+fn log_when_joined(engine: &Engine) {
+    while !engine.is_stopping() {
+        if !engine.cluster.view().slot_ranges().is_empty() {
+            return tracing::info!("{READY}");
+        }
+        std::thread::sleep(JOIN_CHECK_EVERY);
     }
-    .map_err(LaunchError::Log)?;
-    log_panics(writer.clone());
-    Ok(writer)
-}
-
-/// The path of the log. As in Redis, a relative one is relative to the data directory. But if there is a log in the current
-/// directory, the node continues it.
-fn log_path(config: &Config, path: &Path) -> PathBuf {
-    // Without a data directory, the error about that comes first.
-    if path.exists() || !config.dir.is_dir() { path.to_owned() } else { config.dir.join(path) }
-}
-
-/// Sends panic messages to the log. A panicking thread would otherwise block if nobody reads standard error.
-fn log_panics(log: LogWriter) {
-    std::panic::set_hook(Box::new(move |panic| {
-        let thread = std::thread::current();
-        let name = thread.name().unwrap_or("unnamed");
-        let backtrace = Backtrace::capture();
-        match backtrace.status() {
-            BacktraceStatus::Captured => tracing::error!("thread '{name}' {panic}\n{backtrace}"),
-            _ => tracing::error!("thread '{name}' {panic}\nset RUST_BACKTRACE=1 for a backtrace"),
-        }
-        if name == "main" {
-            // The process ends with the main thread.
-            log.flush_last_lines();
-        }
-    }));
 }
 
 /// The message to a person when a node starts.
@@ -266,7 +232,7 @@ impl Banner {
             None => tracing::info!(version, %addresses, memory, policy = self.policy, workers, "{READY}"),
             Some(others) => tracing::info!(
                 version, %addresses, memory, policy = self.policy, workers,
-                "listening, but serves no keys before it is in a cluster: waiting for {others}"
+                "listening, but not serving keys until this node has joined its cluster: waiting for {others}"
             ),
         }
         if !io::stdout().is_terminal() {
@@ -359,10 +325,10 @@ fn shut_down(engine: &Engine, signal: &str) -> bool {
     tracing::info!("{signal} received: finishing the requests in progress, then stopping");
     let config = engine.settings.config();
     let words = if signal == "SIGTERM" { config.shutdown_on_sigterm } else { config.shutdown_on_sigint };
-    let saves = engine.saves_on(&words);
+    let saves = saving::saves_on(engine, &words);
     let is_forced = words.contains(&"force");
     let is_unsaved =
-        saves && !engine.loading.is_on() && !is_forced && matches!(engine.save_before_shutdown(), Ok(Err(_)));
+        saves && !engine.loading.is_on() && !is_forced && matches!(saving::save_before_shutdown(engine), Ok(Err(_)));
     if is_unsaved && !engine.saves.file_locks.is_read_only() {
         tracing::error!("the data could not be saved, so the node keeps running; SHUTDOWN NOSAVE stops it");
         return false;
@@ -376,7 +342,7 @@ fn shut_down(engine: &Engine, signal: &str) -> bool {
         );
         return false;
     }
-    engine.leave_cluster();
+    departure::leave_cluster(engine);
     engine.stop_with_save(saves && !is_unsaved);
     true
 }

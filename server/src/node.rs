@@ -1,54 +1,44 @@
 //! Puts a node together: the store, the threads, and the listening sockets.
 
+mod accept;
+mod admission;
 mod connector;
 mod fault_injection;
 mod listeners;
 mod membership;
 mod restore;
+mod threads;
 
 use crate::command::table::{self, RenameError};
-use crate::engine::acl::UserSetupError;
 use crate::engine::aof::AofError;
-use crate::engine::clients::Client;
 use crate::engine::clock::SystemClock;
-use crate::engine::endpoint::Endpoint;
 use crate::engine::saving::SaveError;
-use crate::engine::session::Session;
 use crate::engine::tls::NodeTls;
-use crate::engine::warm::preload;
 use crate::engine::{Engine, EngineParts, warm};
-use crate::net::acceptor::Acceptor;
-use crate::net::bus::BusOptions;
-use crate::net::connection::Connection;
-use crate::net::descriptors::{self, Reserve, TooFewDescriptors};
-use crate::net::listen::{ClientProtocol, Refusal};
-use crate::net::memcached::Translation;
-use crate::net::tls::{AcceptedClient, TlsConnection};
-use crate::net::transport::DetachedTransport;
-use crate::net::worker::load_board::LoadBoard;
-use crate::net::worker::{self, ConnectionHandoff, WorkerChannels};
-use crate::net::{admin, bus, feed, follow, migrate, slot_mover};
+use crate::net::bus::BusError;
+use crate::net::descriptors::{Reserve, TooFewDescriptors};
+use crate::net::migrate;
 use crate::observe::process;
-use crate::pipeline::read_through::run_origins;
+use crate::operations::users::{self, UserSetupError};
+use crate::operations::{self, aof, key_changes, roles, rules, saving, settings};
+use crate::pipeline::preload;
 pub use connector::Connector;
 use fault_injection::SlotMoveBreakpoint;
 use larder_config::{Config, LiveSettings, NamedVariants, Run};
 use larder_origin::{OriginFileError, Origins};
 use larder_store::{Eviction, Store};
 use larder_tls::error::TlsConfigError;
-use larder_tls::session::TlsSession;
-use listeners::{ClientListener, ClientListeners, OpenListenersError};
+use listeners::{ClientListeners, OpenListenersError};
 use membership::{Membership, MembershipError};
 use restore::RestoreError;
-use std::fmt;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
-use std::time::Duration;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::sync::{Notify, watch};
+use std::{fmt, io};
+use threads::{ThreadInputs, ThreadPlan, ThreadResult};
+use tokio::sync::Notify;
 
 /// Why a node cannot start. The text says what to do.
 #[derive(Debug)]
@@ -67,6 +57,8 @@ pub enum CannotStart {
     Users(UserSetupError),
     /// The file of origins is not valid.
     Origins(OriginFileError),
+    /// The system has no resources for the runtime of a thread.
+    Runtime(io::Error),
 }
 
 impl fmt::Display for CannotStart {
@@ -79,6 +71,11 @@ impl fmt::Display for CannotStart {
             CannotStart::Rename(error) => error.fmt(f),
             CannotStart::Origins(error) => error.fmt(f),
             CannotStart::Users(error) => error.fmt(f),
+            CannotStart::Runtime(error) => write!(
+                f,
+                "cannot create the event loops of the node: {error}. Raise the limit of open files (ulimit -n, or \
+                 LimitNOFILE of the service), or start fewer workers with --workers"
+            ),
         }
     }
 }
@@ -89,13 +86,14 @@ fn cannot_join(error: MembershipError) -> CannotStart {
     CannotStart::Cluster(error.to_string())
 }
 
-/// Why a node has stopped without its data being complete, in memory or on disk.
+/// Why a node has stopped by itself, or without its data being complete, in memory or on disk.
 #[derive(Debug)]
 enum StopError {
     Restore(RestoreError),
     RestorePanicked,
     Save(SaveError),
     Aof(AofError),
+    Bus(BusError),
 }
 
 impl fmt::Display for StopError {
@@ -105,6 +103,7 @@ impl fmt::Display for StopError {
             StopError::RestorePanicked => f.write_str("loading panicked; please report this with the lines above"),
             StopError::Save(error) => error.fmt(f),
             StopError::Aof(error) => write!(f, "the last writes are not in the append-only file: {error}"),
+            StopError::Bus(error) => write!(f, "the node stopped because it cannot take part in its cluster: {error}"),
         }
     }
 }
@@ -115,7 +114,7 @@ pub struct Node {
     addresses: Vec<SocketAddr>,
     stop: Arc<Notify>,
     connector: Connector,
-    threads: Vec<JoinHandle<()>>,
+    threads: Vec<JoinHandle<ThreadResult>>,
     loader: Option<JoinHandle<Result<(), RestoreError>>>,
     /// The peers that the node was waiting for when it started, if it is not in a cluster yet.
     awaited: Option<String>,
@@ -174,9 +173,9 @@ impl Node {
             pause_slot_moves: Box::new(move |step| breakpoint_setter.set(step)),
         }));
         engine.migrations.set_runner(Arc::new(migrate::run));
-        origins.into_iter().for_each(|origins| engine.set_origins(origins));
+        origins.into_iter().for_each(|origins| rules::set_origins(&engine, origins));
         configure_engine(&engine, &config, rules_file);
-        engine.load_users().map_err(CannotStart::Users)?;
+        users::load(&engine).map_err(CannotStart::Users)?;
         let may_load = membership.as_ref().is_none_or(|membership| membership.may_load_data(&config));
         let awaited = membership.as_ref().and_then(|membership| membership.awaited(&config));
         let incarnation = engine.cluster.incarnation();
@@ -186,18 +185,13 @@ impl Node {
         // A program that embeds the node may have used memory before.
         let startup_bytes = process::anonymous_bytes().saturating_sub(bytes_before + engine.store.used_bytes());
         engine.startup_bytes.store(startup_bytes, Relaxed);
+        let inputs = ThreadInputs { listeners, admin_listeners, bus, breakpoint, stop: stop.clone(), admin_stop };
+        let (plan, connector) = ThreadPlan::new(&engine, inputs).map_err(CannotStart::Runtime)?;
         let loader = restore::start(&engine, &config, may_load);
         if !engine.loading.is_on() {
             engine.loading.end_startup();
         }
-        let (mut threads, connector) = start_threads(&engine, listeners, bus, breakpoint, &stop);
-        if !admin_listeners.is_empty() {
-            let connector = connector.clone();
-            let connect = Box::new(move || connector.connect());
-            threads.push(spawn("larder-admin", &engine, move |engine| {
-                admin::run(engine, admin_listeners, connect, &admin_stop)
-            }));
-        }
+        let threads = plan.start(&engine);
         Ok(Node { engine, addresses, stop, connector, threads, loader, awaited })
     }
 
@@ -211,6 +205,25 @@ impl Node {
         self.awaited.as_deref()
     }
 
+    /// Returns a connector for clients in the same process, such as those of the `larder-client` crate:
+    ///
+    /// ```
+    /// use larder::{Node, Run};
+    /// use std::io::{BufRead, BufReader, Write};
+    ///
+    /// let node = Node::start(Run::embedded([("maxmemory", "64mb")])?)?;
+    /// // With the client: Options::new("embedded", 0).through(move |_| connector.connect())
+    /// let mut stream = BufReader::new(node.connector().connect()?);
+    /// stream.get_mut().write_all(b"PING\r\n")?;
+    /// let mut answer = String::new();
+    /// stream.read_line(&mut answer)?;
+    /// assert_eq!(answer, "+PONG\r\n");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn connector(&self) -> Connector {
+        self.connector.clone()
+    }
+
     pub fn shared(&self) -> &Arc<Engine> {
         &self.engine
     }
@@ -222,36 +235,37 @@ impl Node {
     }
 
     /// Waits until the node has stopped and has saved its data, if so configured. [`Node::stop`], `SHUTDOWN`
-    /// and a failed worker stop it.
+    /// and a failure of the cluster bus stop it.
     ///
     /// # Errors
     ///
-    /// Why the initial snapshot could not be loaded, or the final one could not be saved.
+    /// Why the initial snapshot could not be loaded, the final one could not be saved, or the cluster bus failed.
     pub fn wait(mut self) -> Result<(), String> {
         self.join().map_err(|error| error.to_string())
     }
 
     fn join(&mut self) -> Result<(), StopError> {
+        let mut bus_result = Ok(());
         for thread in self.threads.drain(..) {
             // The panic hook has already logged a panic.
-            let _ = thread.join();
+            bus_result = bus_result.and(thread.join().unwrap_or(Ok(())));
         }
         let ended = match self.loader.take().map(JoinHandle::join) {
             None | Some(Ok(Ok(()))) => {
-                let logged = self.engine.end_aof();
-                let saved = self.engine.save_last();
-                self.engine.write_last_list();
+                let logged = aof::end(&self.engine);
+                let saved = saving::save_last(&self.engine);
+                operations::warm::write_last_list(&self.engine);
                 logged.map_err(StopError::Aof).and(saved.map_err(StopError::Save))
             }
             Some(Ok(Err(error))) => {
                 // What has been loaded is on disk already.
-                let _ = self.engine.end_aof();
+                let _ = aof::end(&self.engine);
                 Err(StopError::Restore(error))
             }
             Some(Err(_)) => Err(StopError::RestorePanicked),
         };
         self.engine.saves.file_locks.release();
-        ended
+        ended.and(bus_result.map_err(StopError::Bus))
     }
 }
 
@@ -277,246 +291,11 @@ fn store_options(config: &Config) -> larder_store::StoreOptions {
 
 /// Applies the configuration to a new engine.
 fn configure_engine(engine: &Arc<Engine>, config: &Config, rules_file: Option<&Path>) {
-    engine.attach_store_listener();
+    key_changes::listen(engine);
     // The rules of a cluster are in its log.
-    rules_file.filter(|_| !config.is_clustered()).into_iter().for_each(|path| engine.restore_rules(path));
-    engine.settings_changed();
+    rules_file.filter(|_| !config.is_clustered()).into_iter().for_each(|path| rules::restore(engine, path));
+    settings::apply(engine);
     if let Some(primary) = config.primary() {
-        engine.barrier.run_exclusive(|| engine.set_upstream(Some(primary)));
-    }
-}
-
-/// Starts all threads except the one that loads the snapshot.
-fn start_threads(
-    engine: &Arc<Engine>,
-    listeners: Vec<ClientListener>,
-    bus: Option<BusOptions>,
-    breakpoint: Arc<SlotMoveBreakpoint>,
-    stop: &Arc<Notify>,
-) -> (Vec<JoinHandle<()>>, Connector) {
-    let (hand_over, handoffs) = unbounded_channel();
-    let mut threads = start_replication(engine, handoffs);
-    if let Some(options) = bus {
-        threads.extend(start_cluster(engine, options, breakpoint));
-    }
-    if engine.warm.is_on() {
-        threads.push(spawn("larder-warm", engine, warm::run));
-    }
-    if engine.read_through.origins().is_some() {
-        threads.push(spawn("larder-origin", engine, run_origins));
-    }
-    let (workers, senders) = start_workers(engine, &hand_over);
-    threads.extend(workers);
-    let (connector, stopped) = (Connector::new(engine, &senders), stop.clone());
-    threads.push(spawn("larder-accept", engine, move |engine| accept_all(engine, listeners, senders, &stopped)));
-    (threads, connector)
-}
-
-/// Starts the threads that follow the primary and serve replicas, whose connections arrive as `handoffs`.
-fn start_replication(engine: &Arc<Engine>, handoffs: UnboundedReceiver<ConnectionHandoff>) -> Vec<JoinHandle<()>> {
-    let (feed, follow) = (watch::channel(0u64), watch::channel(0u64));
-    let wake_hook = |sender: watch::Sender<u64>| Box::new(move || sender.send_modify(|count| *count += 1));
-    engine.replication.set_wake_hooks(wake_hook(feed.0), wake_hook(follow.0));
-    vec![
-        spawn("larder-follow", engine, move |engine| follow::run(engine, follow.1)),
-        spawn("larder-feed", engine, move |engine| feed::run(engine.clone(), handoffs, &feed.1)),
-    ]
-}
-
-/// Starts the threads that run the control plane and move slots.
-fn start_cluster(
-    engine: &Arc<Engine>,
-    options: BusOptions,
-    breakpoint: Arc<SlotMoveBreakpoint>,
-) -> [JoinHandle<()>; 2] {
-    engine.cluster.set_secret(&options.secret);
-    [
-        spawn("larder-bus", engine, move |engine| bus::run(engine, options)),
-        spawn("larder-move", engine, move |engine| {
-            slot_mover::run(engine, &|step, target| breakpoint.pass(engine, step, target));
-        }),
-    ]
-}
-
-/// Starts the workers. Returns their threads, and the channels that pass connections to them.
-fn start_workers(
-    engine: &Arc<Engine>,
-    feed: &UnboundedSender<ConnectionHandoff>,
-) -> (Vec<JoinHandle<()>>, Vec<UnboundedSender<ConnectionHandoff>>) {
-    let (senders, receivers): (Vec<_>, Vec<_>) = (0..engine.workers).map(|_| unbounded_channel()).unzip();
-    let board = Arc::new(LoadBoard::new(engine.workers));
-    let all: Arc<[_]> = senders.iter().map(UnboundedSender::downgrade).collect();
-    let start = |(number, receiver)| {
-        let channels = WorkerChannels { board: board.clone(), workers: all.clone(), feed: feed.clone() };
-        spawn(&format!("larder-{number}"), engine, move |engine| {
-            if let Err(error) = worker::run(number, engine.clone(), receiver, channels) {
-                tracing::error!(%error, "a worker could not start");
-                engine.stop();
-            }
-        })
-    };
-    (receivers.into_iter().enumerate().map(start).collect(), senders)
-}
-
-fn spawn(name: &str, engine: &Arc<Engine>, run: impl FnOnce(&Arc<Engine>) + Send + 'static) -> JoinHandle<()> {
-    let engine = engine.clone();
-    std::thread::Builder::new()
-        .name(name.into())
-        .spawn(move || run(&engine))
-        .expect("a thread can be started when the node starts")
-}
-
-/// Accepts connections on all sockets until the node stops, then waits until the connections have ended.
-fn accept_all(
-    engine: &Arc<Engine>,
-    listeners: Vec<ClientListener>,
-    workers: Vec<UnboundedSender<ConnectionHandoff>>,
-    stop: &Notify,
-) {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_io()
-        .enable_time()
-        .build()
-        .expect("a runtime can be built when the node starts");
-    runtime.block_on(async {
-        let accepting = async {
-            let mut tasks = tokio::task::JoinSet::new();
-            for listener in listeners {
-                let (engine, workers) = (engine.clone(), workers.clone());
-                tasks.spawn(accept(engine, listener, workers));
-            }
-            tasks.spawn(maintain_certificates(engine.clone()));
-            while tasks.join_next().await.is_some() {}
-            // The node keeps running without any listening socket.
-            std::future::pending::<()>().await;
-        };
-        tokio::select! {
-            () = accepting => {}
-            () = stop.notified() => {}
-        }
-        drop(workers);
-        engine.clients.all().iter().for_each(|client| client.wake());
-        let deadline = tokio::time::Instant::now() + engine.settings.shutdown_timeout();
-        while !engine.clients.is_empty() && tokio::time::Instant::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        for client in engine.clients.all() {
-            client.kill();
-        }
-    });
-}
-
-/// Renews certificates. This thread may wait for the disk, as the system queues new connections meanwhile.
-async fn maintain_certificates(engine: Arc<Engine>) {
-    let mut ticks = tokio::time::interval(Duration::from_secs(1));
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        engine.maintain_certificates();
-    }
-}
-
-async fn accept(
-    engine: Arc<Engine>,
-    ClientListener { socket, protocol }: ClientListener,
-    workers: Vec<UnboundedSender<ConnectionHandoff>>,
-) {
-    let mut acceptor = match Acceptor::new(socket, Some(Refusal::TooManyClients.text(protocol))) {
-        Ok(acceptor) => acceptor,
-        Err(error) => return tracing::error!(%error, "cannot accept connections on a socket"),
-    };
-    loop {
-        match acceptor.accept().await {
-            Some((stream, peer)) => {
-                if let Ok(stream) = stream.detach() {
-                    admit(&engine, stream, peer, protocol, &workers);
-                }
-            }
-            None => _ = engine.stats.connections_rejected.fetch_add(1, Relaxed),
-        }
-    }
-}
-
-/// Accepts a connection, or replies with the reason why not.
-fn admit(
-    engine: &Arc<Engine>,
-    stream: DetachedTransport,
-    peer: Endpoint,
-    protocol: ClientProtocol,
-    workers: &[UnboundedSender<ConnectionHandoff>],
-) {
-    let local = match &peer {
-        Endpoint::Tcp(_) => stream.local_addr().map(Endpoint::Tcp),
-        // Clients have no path of their own.
-        Endpoint::Unix(_) => Some(peer.clone()),
-    };
-    let Some(local) = local else { return };
-    if let Some(refusal) = refusal(engine, &peer, stream.descriptor()) {
-        // The socket's buffer is empty, so this does not block. If the peer is gone, the text does not matter.
-        let _ = stream.write_now(refusal.text(protocol));
-    } else if stream.configure(engine.admission().keepalive_s).is_ok() {
-        assign_to_worker(engine, stream, (peer, local), protocol, workers);
-    }
-}
-
-/// Why a peer may not connect. `None` if it may.
-fn refusal(engine: &Engine, peer: &Endpoint, descriptor: i32) -> Option<Refusal> {
-    let rules = engine.admission();
-    // At the limit, a client that has not logged in for some time is disconnected in favor of a new one.
-    let frees_place = || rules.needs_login && engine.clients.disconnect_unauthenticated(engine.clock.now_ms());
-    let is_full = engine.clients.len() >= rules.clients_max && !frees_place();
-    if is_full || descriptors::is_among_last(descriptor) {
-        engine.stats.connections_rejected.fetch_add(1, Relaxed);
-        return Some(Refusal::TooManyClients);
-    }
-    (rules.is_protected && !peer.is_local()).then_some(Refusal::Protected)
-}
-
-/// Assigns a connection to the worker with the fewest connections.
-fn assign_to_worker(
-    engine: &Arc<Engine>,
-    stream: DetachedTransport,
-    (peer, local): (Endpoint, Endpoint),
-    protocol: ClientProtocol,
-    workers: &[UnboundedSender<ConnectionHandoff>],
-) {
-    engine.stats.connections.fetch_add(1, Relaxed);
-    let number = engine.clients.least_loaded_worker(workers.len());
-    let client = Arc::new(Client::new(
-        engine.clients.next_id(),
-        peer.clone(),
-        local,
-        stream.descriptor(),
-        number,
-        engine.clock.clone(),
-    ));
-    let authenticated = !engine.users.need_login();
-    client.awaits_login.store(!authenticated, Relaxed);
-    let stream = match (protocol, stream) {
-        (ClientProtocol::RedisTls, DetachedTransport::Tcp(stream)) => {
-            // Without a configuration, this port would not be open.
-            let Some(Ok(session)) = engine.tls.context().server.clone().map(TlsSession::accept) else { return };
-            client.tls.is_on.store(true, Relaxed);
-            client.tls.is_in_handshake.store(true, Relaxed);
-            let accepted = AcceptedClient { client: client.clone(), engine: engine.clone() };
-            DetachedTransport::Tls(stream, Box::new(TlsConnection::new(session, Some(accepted))))
-        }
-        (_, stream) => stream,
-    };
-    engine.clients.add(client.clone());
-    let id = client.id;
-    let mut session = Session::new(client, authenticated);
-    let stream = match (protocol, stream) {
-        (ClientProtocol::Memcached, DetachedTransport::Tcp(stream)) => {
-            session.is_memcached = true;
-            session.client.change_names(|names| names.library = b"memcached".to_vec());
-            let translation = Translation::new(peer, !authenticated, engine.tuning.bulk_len_max());
-            DetachedTransport::Memcached(stream, Box::new(translation))
-        }
-        (_, stream) => stream,
-    };
-    let connection = Connection::new(session);
-    if workers[number].send(ConnectionHandoff { stream, connection }).is_err() {
-        engine.clients.remove(id);
+        engine.barrier.run_exclusive(|| roles::set_upstream(engine, Some(primary)));
     }
 }

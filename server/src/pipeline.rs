@@ -3,10 +3,9 @@
 pub mod blocking;
 pub mod dispatch;
 pub mod gate;
-pub mod hot_reads;
 pub mod maintenance;
 pub mod permissions;
+pub mod preload;
 pub mod read_through;
-pub mod route;
 pub mod scripting;
 pub mod transaction;

@@ -1,4 +1,4 @@
-"""assistants_job.py PORT: what a service for chat assistants does with redis-py and the password REDISCLI_AUTH.
+"""assistants_job.py PORT: the workload of a chat assistant service, with redis-py and the password in REDISCLI_AUTH.
 
 Answers are cached, one process at a time does the work for a document, a limit counts the requests of the last minute, and a message stops a
 running answer.

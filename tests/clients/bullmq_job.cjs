@@ -1,7 +1,7 @@
 // bullmq_job PORT: BullMQ with a producer, workers and a listener to events, each with connections of its own.
 //
-// Results, progress, failures and retries, delayed jobs, priorities, flows of dependent jobs, repeated jobs, and what a queue
-// says about itself. BullMQ does nearly everything in scripts, which compute the names of some keys.
+// Results, progress, failures and retries, delayed jobs, priorities, flows of dependent jobs, repeated jobs, and queue statistics. BullMQ
+// does nearly everything in scripts, which compute the names of some keys.
 //
 // Keys have the prefix `JOB_PREFIX` from the environment, if there is one.
 //
@@ -14,7 +14,7 @@ const { FlowProducer, Queue, QueueEvents, Worker } = require("bullmq");
 const port = Number(process.argv[2]);
 const prefix = process.env.JOB_PREFIX || "bull";
 const options = { connection: { host: "127.0.0.1", port, maxRetriesPerRequest: null }, prefix };
-// What is to be closed at the end, in reverse order.
+// Resources to close at the end, in reverse order.
 const open = [];
 
 function keep(one) {
@@ -25,7 +25,7 @@ function keep(one) {
 
 async function main() {
   const queue = keep(new Queue("sums", options));
-  // Each job that is waited for listens to it.
+  // Every wait for a job adds a listener to it.
   queue.setMaxListeners(100);
   const events = keep(new QueueEvents("sums", options));
   await events.waitUntilReady();

@@ -1,4 +1,4 @@
-"""caches.py BIN CLIENT...: checks that a client's own cache spares the server requests, and never stays behind the data.
+"""caches.py BIN CLIENT...: checks that a client's own cache saves server requests, and never stays stale.
 
 The client is started as `CLIENT... node PORT` or `CLIENT... cluster PORT`. It reads keys from its standard input, a line each, GETs
 them through its cache, and prints the value, `nil`, or `error` with a text. Meanwhile this script changes the keys in every way: on
@@ -18,7 +18,7 @@ PATIENCE = 20
 
 
 class Server:
-    """A node on its own."""
+    """A standalone node."""
 
     def __init__(self, *more):
         self.port, self.folder = free_ports(1)[0], tempfile.mkdtemp(prefix="larder-caches-")
@@ -57,7 +57,7 @@ class Reader:
 def wait_until(what, holds):
     until = time.monotonic() + PATIENCE
     while not holds():
-        assert time.monotonic() < until, f"never came to pass: {what}"
+        assert time.monotonic() < until, f"timed out waiting for: {what}"
         time.sleep(0.01)
 
 
@@ -76,14 +76,14 @@ def gets(servers):
 
 
 def expect_cached(reader, servers, key, value):
-    """Waits until the client reads this value, and checks that it then asks no server."""
+    """Waits until the client reads this value, and checks that it then sends no request."""
     expect(reader, key, value, "a write")
     before = gets(servers)
     assert [reader.get(key) for _ in range(5)] == [value] * 5
     assert gets(servers) == before, f"the servers were asked for {key} again"
 
 
-# How others change `k`, which is `old`, and what it is then.
+# Commands that change `k` from `old`, each with the resulting value.
 CHANGES = [
     ("SET", [["SET", "k", "new"]], "new"),
     ("APPEND", [["APPEND", "k", "er"]], "older"),
@@ -150,7 +150,7 @@ def check_cluster():
     forward_port = free_ports(1)[0]
     cluster = Cluster(BIN, founders=4, spares=2, forward_ports=[forward_port, 0, 0, 0])
     try:
-        cluster.wait_until("two shards", lambda: cluster.is_whole(2))
+        cluster.wait_until("two shards", lambda: cluster.is_healthy(2))
         reader = Reader("cluster", cluster.nodes[0].port)
         keys = [f"key:{number}" for number in range(40)]
 
@@ -179,9 +179,9 @@ def check_cluster():
 
         check("first", "a write")
         check("forwarded", "a forwarded write")
-        for port, bus in cluster.places[4:]:
+        for port, bus in cluster.port_pairs[4:]:
             cluster.join(port, bus)
-        cluster.wait_until("a third shard", lambda: cluster.is_whole(3))
+        cluster.wait_until("a third shard", lambda: cluster.is_healthy(3))
         check("moved", "a move of slots")
         first = cluster.nodes[0]
         replica = next(node for _, node in cluster.with_role("slave") if node is not first)

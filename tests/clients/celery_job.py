@@ -3,7 +3,7 @@
 Tasks, groups and chains with results, errors, retries, priorities, queues of their own, remote control, and a task that a
 worker hands back when it is stopped.
 
-Celery can do without scripts in what is done here, if three things are seen to:
+This job needs no Lua scripts, given three conditions:
 * `control_queue_expires` and `event_queue_expires` are off; with them, a script renews the bindings of those queues.
 * The lock under which one worker looks for tasks of workers that died is held by this job; releasing it takes a script.
 * There are no chords, whose parts are counted by scripts.
@@ -12,7 +12,7 @@ With `JOB_PREFIX` in the environment, the server is a node of a cluster: all is 
 
 Commands sent: BRPOP, CLIENT SETINFO, DEL, EXEC, GET, HDEL, HELLO, HGET, HLEN, HSET, LLEN, LPUSH, LRANGE, MGET, MULTI, PING,
 PSUBSCRIBE, PUBLISH, PUNSUBSCRIBE, RPUSH, SADD, SELECT, SET, SETEX, SMEMBERS, SREM, SUBSCRIBE, TTL, UNSUBSCRIBE, WATCH, ZADD,
-ZCARD, ZREM. Like all clients made with redis-py it also says CLIENT MAINT_NOTIFICATIONS, which Redis 7.2 refuses.
+ZCARD, ZREM. Like all clients made with redis-py it also sends CLIENT MAINT_NOTIFICATIONS, which Redis 7.2 refuses.
 """
 
 import os
@@ -127,7 +127,7 @@ def workflows():
 
 
 def remote_control(broker):
-    """Orders go to the workers through pub/sub, and answers come back through a list."""
+    """Control commands reach the workers through pub/sub, and replies return through a list."""
     names = {"first@job", "second@job"}
     wait_for("both workers answer", lambda: {name for reply in app.control.ping(timeout=1) for name in reply} == names)
     assert app.control.inspect(["first@job"]).stats()["first@job"]["total"]["celery_job.add"] >= 100
@@ -135,7 +135,7 @@ def remote_control(broker):
     app.control.cancel_consumer("reports", destination=["second@job"], reply=True)
     whereabouts.delay()
     whereabouts.delay()
-    wait_for("nobody takes the tasks", lambda: broker.llen(f"{PREFIX}reports") == 2)
+    wait_for("the tasks stay queued", lambda: broker.llen(f"{PREFIX}reports") == 2)
     with app.connection_for_write() as connection:
         assert connection.default_channel.queue_purge("reports") == 2
     app.control.add_consumer("reports", destination=["second@job"], reply=True)
@@ -151,7 +151,7 @@ def remote_control(broker):
 
 
 def handed_back(children, broker):
-    """What a worker has taken and not begun goes back to its queue when the worker stops, and another takes it."""
+    """A stopping worker requeues the tasks that it has prefetched but not started, and another worker runs them."""
     later = add.apply_async([20, 22], countdown=3600)
     wait_for("the worker has the task", lambda: broker.hlen(f"{PREFIX}unacked") == 1 and broker.zcard(f"{PREFIX}unacked_index") == 1)
     children.stop("first")

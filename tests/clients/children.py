@@ -12,7 +12,7 @@ import tempfile
 import time
 from pathlib import Path
 
-# Seconds that a child has between being asked to end and being killed.
+# Seconds between SIGTERM and SIGKILL.
 GRACE = 10
 
 
@@ -60,7 +60,7 @@ class Children:
         assert self._running[name].poll() is None, f"{name} left with {self._running[name].returncode}"
 
     def wait_for_end(self, name, seconds=30):
-        """Waits until a child that was asked to end has done so, and asserts that it was content."""
+        """Waits until a terminated child has exited, and asserts that it exited cleanly."""
         child = self._running.pop(name)
         try:
             status = child.wait(seconds)
@@ -79,7 +79,7 @@ class Children:
         child.wait()
 
     def stop(self, name, seconds=30):
-        """Asks a child to end and waits until it has."""
+        """Terminates a child and waits for its exit."""
         self._running[name].terminate()
         self.wait_for_end(name, seconds)
 
@@ -94,7 +94,7 @@ def _end(child):
 
 
 def wait_for(what, condition, seconds=30):
-    """Asks until the condition holds, and returns its value."""
+    """Polls until the condition holds, and returns its value."""
     deadline = time.monotonic() + seconds
     while True:
         value = condition()

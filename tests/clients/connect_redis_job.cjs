@@ -1,7 +1,7 @@
 // connect_redis_job PORT: an Express site on two servers whose sessions are kept by connect-redis, and its visitors.
 //
-// Logging in, visits that prolong the session, logging out, sessions that end by themselves, a cookie that was made up, and what
-// an operator asks the store: how many sessions, which, and to drop them all.
+// Logging in, visits that prolong the session, logging out, sessions that expire, a forged cookie, and administration of the store:
+// counting, listing and clearing sessions.
 //
 // None of it needs scripts.
 //
@@ -44,7 +44,7 @@ function site(store) {
   const cookie = { maxAge: LIFE_SECONDS * 1000 };
   app.use(session({ store, cookie, secret: "for this job only", resave: false, saveUninitialized: false, name: "visit" }));
   app.post("/login/:name", (request, response, next) =>
-    // A new session id at login, so that one that was known before is worth nothing.
+    // A new session id at login, to prevent session fixation.
     request.session.regenerate((error) => {
       if (error) return next(error);
       request.session.name = request.params.name;
@@ -118,7 +118,7 @@ async function lifetimes(here, there) {
   await visitor.ask("POST", `${here.url}/login/ann`);
   const key = visitor.key();
   assertBetween(LIFE_SECONDS - 20, await here.client.ttl(key), LIFE_SECONDS);
-  // A visit that changes nothing does not write the session, but prolongs it.
+  // A visit that changes nothing does not write the session, but extends its TTL.
   await here.client.expire(key, 100);
   assert.equal((await visitor.ask("GET", `${there.url}/quiet`)).status, 200);
   assertBetween(LIFE_SECONDS - 20, await here.client.ttl(key), LIFE_SECONDS);

@@ -1,7 +1,7 @@
 """django_job PORT: a Django site on two servers, with django-redis for its cache and its sessions.
 
 The cache's calls with django-redis, also compressed and with JSON; the counters with Django's own backend for Redis, since those
-of django-redis need scripts; locks that end by time, since ending them by hand needs scripts; and visitors of the site, whose
+of django-redis need scripts; locks that expire, since releasing them needs scripts; and visitors of the site, whose
 sessions and cached pages both servers share.
 
 Commands sent: CLIENT SETINFO, DBSIZE, DEL, EXEC, EXISTS, EXPIRE, EXPIREAT, FLUSHDB, GET, HDEL, HELLO, HEXISTS, HLEN, HSET, INCRBY,
@@ -151,7 +151,7 @@ def collections(cache):
 
 
 def locks(cache):
-    """Of many who want a lock one has it; the others get it when its time is over."""
+    """Only one of many contenders gets a lock. The others can get it after it expires."""
     held = cache.lock("lock", timeout=0.5)
     assert held.acquire(blocking=False) and held.locked() and held.owned()
     assert not cache.lock("lock", timeout=10).acquire(blocking=False)
@@ -262,7 +262,7 @@ def sessions(cache, first, second):
 
 
 def pages(cache, first, second):
-    """A page that either server has made is served by both, until it is thrown away."""
+    """A page that either server has made is served by both, until it is invalidated."""
     made = Visitor().ask(f"{first}/now")[1]
     assert Visitor().ask(f"{second}/now")[1] == made
     assert cache.delete_pattern("views.decorators.cache*") >= 2

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the programs of examples/rust and looks at what they say: examples.sh PORT FOLDER-OF-PROGRAMS
+# Runs the programs of examples/rust and checks their output: examples.sh PORT FOLDER-OF-PROGRAMS
 set -euo pipefail
 export LARDER_URL=larder://127.0.0.1:$1
 programs=$2
@@ -10,14 +10,14 @@ expect() {
     echo "ok: $what"
 }
 
-said=$("$programs/cached_query")
-expect 'queries: 1' "$said"
-expect 'after a change: Some(Json(Product { name: "honey", cents: 549 })); queries: 2' "$said"
-[[ $(grep -c 'no such product: None; queries: 3' <<<"$said") == 2 ]] || { echo "$said" >&2; exit 1; }
+output=$("$programs/cached_query")
+expect 'queries: 1' "$output"
+expect 'after a change: Some(Json(Product { name: "honey", cents: 549 })); queries: 2' "$output"
+[[ $(grep -c 'no such product: None; queries: 3' <<<"$output") == 2 ]] || { echo "$output" >&2; exit 1; }
 
-said=$("$programs/rate_limit")
-expect 'request 5: allowed' "$said"
-expect 'request 8: too many' "$said"
+output=$("$programs/rate_limit")
+expect 'request 5: allowed' "$output"
+expect 'request 8: too many' "$output"
 
 echo 'Is there any honey left?' | "$programs/chat" kitchen ada >/dev/null
 expect 'ada: Is there any honey left?' "$("$programs/chat" kitchen bob </dev/null)"
@@ -31,7 +31,7 @@ python3 - "$(sed 's/listening on //' "$log")" <<'END'
 import http.cookiejar, sys, urllib.request
 visitor = urllib.request.build_opener(urllib.request.HTTPCookieProcessor(http.cookiejar.CookieJar()))
 for visit in (1, 2, 3):
-    said = visitor.open(sys.argv[1]).read().decode()
-    assert said == f"This is visit number {visit}.\n", said
+    output = visitor.open(sys.argv[1]).read().decode()
+    assert output == f"This is visit number {visit}.\n", output
 print("ok: sessions")
 END

@@ -3,7 +3,7 @@
 Each of them does what every cache-aside library does, and knows nothing of rules: GET, and if there is nothing, query and SET. First
 without a rule, then with one. DATABASE is `sqlite` or `postgresql`; a PostgreSQL of its own is started, and stopped in the end.
 
-Prints queries and the longest GET of both, and leaves with 1 if the rule does not bring the queries down to one for each lifetime.
+Prints queries and the longest GET of both, and exits with 1 if the rule does not bring the queries down to one for each lifetime.
 """
 
 import glob
@@ -91,7 +91,7 @@ class Postgresql:
 
 
 class Flood:
-    """What all clients see."""
+    """Statistics over all clients."""
 
     def __init__(self, port, database):
         self.port, self.database = port, database
@@ -147,8 +147,8 @@ def main():
                     node.execute_command("CACHE.RULE", "SET", "hot:", *rule)
                 flood = seen[bool(rule)] = Flood(port, database)
                 flood.run()
-                told = " ".join(rule) if rule else "no rule"
-                print(f"{kind}, {told}: {flood.queries} queries in {LIFETIMES} lifetimes, {flood.gets} GETs, longest {flood.longest * 1000:.0f} ms")
+                label = " ".join(rule) if rule else "no rule"
+                print(f"{kind}, {label}: {flood.queries} queries in {LIFETIMES} lifetimes, {flood.gets} GETs, longest {flood.longest * 1000:.0f} ms")
         finally:
             node.execute_command("CACHE.RULE", "DEL", "hot:")
             database.stop()

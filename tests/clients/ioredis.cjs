@@ -1,4 +1,4 @@
-// ioredis PORT: commands, automatic and explicit pipelines, iteration, errors, and a connection that comes back.
+// ioredis PORT: commands, automatic and explicit pipelines, iteration, errors, and reconnecting.
 const assert = require("node:assert");
 const Redis = require("ioredis");
 

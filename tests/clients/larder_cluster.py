@@ -10,7 +10,7 @@ import tempfile
 import time
 
 SECRET = "of the ride"
-# A cluster has so many seconds for whatever it is waited for.
+# The time limit for any condition, in seconds.
 PATIENCE = 60
 
 
@@ -57,11 +57,11 @@ class Node:
         except OSError:
             return ""
 
-    def seen(self):
-        """What the node says of all: id, port, role, whether it is up, its slots, those on their way in brackets, and its primary."""
+    def cluster_nodes(self):
+        """The node's view of each node: id, port, role, whether it is up, its slots (migrating ones in brackets), and its primary."""
         nodes = []
         text = self.ask("CLUSTER", "NODES")
-        # A replica that is just being given everything says so, as in Redis.
+        # During a full resync, a replica replies LOADING, as in Redis.
         if text.startswith("-LOADING"):
             return []
         for line in text.splitlines():
@@ -74,17 +74,17 @@ class Node:
 
 
 class Cluster:
-    """So many founders, and places for as many spares, which `join` starts."""
+    """Starts `founders` nodes, and reserves ports for `spares` more, which `join` starts."""
 
     def __init__(self, binary, founders=6, spares=2, replicas=1, forward_ports=None):
         self.binary, self.replicas = os.path.abspath(binary), str(replicas)
         self.folder = tempfile.mkdtemp(prefix="larder-cluster-")
         ports = free_ports(2 * (founders + spares))
-        self.places = list(zip(ports[::2], ports[1::2]))
-        names = " ".join(f"127.0.0.1:{port}@{bus}" for port, bus in self.places[:founders])
+        self.port_pairs = list(zip(ports[::2], ports[1::2]))
+        names = " ".join(f"127.0.0.1:{port}@{bus}" for port, bus in self.port_pairs[:founders])
         forward_ports = forward_ports or [0] * founders
         self.nodes = []
-        for (port, bus), forward_port in zip(self.places, forward_ports):
+        for (port, bus), forward_port in zip(self.port_pairs, forward_ports):
             self.start(port, bus, ["--cluster-nodes", names], forward_port)
 
     def start(self, port, bus, more, forward_port=0):
@@ -105,28 +105,28 @@ class Cluster:
         while not holds():
             if time.monotonic() > until:
                 for node in self.nodes:
-                    seen = [(*one[1:4], sum(map(count, one[4])), one[5]) for one in node.seen()]
+                    seen = [(*one[1:4], sum(map(count, one[4])), one[5]) for one in node.cluster_nodes()]
                     print(f"--- {node.port}:", *seen, sep="\n")
                     print(open(node.log, errors="replace").read()[-1000:])
-                sys.exit(f"never came to pass: {what}")
+                sys.exit(f"timed out waiting for: {what}")
             time.sleep(0.05)
 
-    def is_whole(self, shards, replicas=1):
-        """Whether all nodes that run agree upon so many shards with slots and replicas, and nothing moves."""
-        views = [node.seen() for node in self.nodes if node.process.poll() is None]
+    def is_healthy(self, shards, replicas=1):
+        """Whether all running nodes report this many shards with slots and replicas, and no slot is migrating."""
+        views = [node.cluster_nodes() for node in self.nodes if node.process.poll() is None]
         if not views or any(not view for view in views):
             return False
         serving = [sorted((node[1], node[4]) for node in view if node[2] == "master" and node[4]) for view in views]
         following = [sum(node[2] == "slave" and node[3] for node in view) for view in views]
         moving = any("[" in slot for view in views for node in view for slot in node[4])
-        alike = all(one == serving[0] for one in serving)
+        agree = all(one == serving[0] for one in serving)
         held = [sum(count(slot) for slot in slots) for _, slots in serving[0]]
         is_even = held and max(held) - min(held) <= 1 and sum(held) == 16384
-        return alike and is_even and len(held) == shards and not moving and min(following) >= shards * replicas
+        return agree and is_even and len(held) == shards and not moving and min(following) >= shards * replicas
 
     def with_role(self, role):
-        """The nodes of a role that have a part, with their ids."""
-        seen = self.nodes[0].seen()
+        """The live replicas, or the live primaries that own slots, with their ids."""
+        seen = self.nodes[0].cluster_nodes()
         busy = [(node[0], node[1]) for node in seen if node[2] == role and node[3] and (node[4] or role == "slave")]
         return [(id, node) for id, port in busy for node in self.nodes if node.port == port]
 

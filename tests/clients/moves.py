@@ -106,7 +106,7 @@ class Server:
         self.client().function_load(LIBRARY)
 
     def data(self):
-        """What the server has. `DEBUG DIGEST` would not do, since its checksum of a score depends on the server's version."""
+        """The server's data. `DEBUG DIGEST` would not do, since its checksum of a score depends on the server's version."""
         data = {"functions": self.client().function_list(withcode=True)}
         for database in range(16):
             client = self.client(database)
@@ -133,14 +133,14 @@ class Server:
             self.client(database).execute_command("HPERSIST", "hash", "FIELDS", 1, "field")
 
     def follows(self, primary):
-        """Whether the server has all that its primary has sent."""
+        """Whether the server has caught up with its primary."""
         mine, theirs = self.client().info("replication"), primary.client().info("replication")
         is_up = mine["role"] == "slave" and mine["master_link_status"] == "up" and theirs["role"] == "master"
         return is_up and mine["slave_repl_offset"] == theirs["master_repl_offset"]
 
 
 class Move:
-    """The servers of one way of moving, in folders that they may share."""
+    """The servers of one migration method, in folders that they may share."""
 
     def __init__(self, children):
         self.children, self.started = children, 0
@@ -228,7 +228,7 @@ def between_clusters(move):
     other.mset_nonatomic(texts)
     nodes = Cluster(LARDER, founders=3, spares=0, replicas=0)
     try:
-        nodes.wait_until("all shards", lambda: nodes.is_whole(3, replicas=0))
+        nodes.wait_until("all shards", lambda: nodes.is_healthy(3, replicas=0))
         urls = [f"redis://127.0.0.1:{port}" for port in (ports[0], nodes.nodes[0].port)]
         larder = redis.RedisCluster.from_url(urls[1])
         run(sys.executable, COPY_KEYS, *urls)

@@ -1,9 +1,9 @@
-// node_cluster.cjs LIBRARY PORT: ioredis's Cluster or node-redis's createCluster, as ride.py leads it.
+// node_cluster.cjs LIBRARY PORT: ioredis's Cluster or node-redis's createCluster, driven by ride.py.
 const readline = require("node:readline");
 
 const [library, port] = process.argv.slice(2);
-// `tolerations` counts how often errors began to be excusable.
-const told = { strict: true, tolerations: 0, goesOn: true };
+// `faultWindows` counts the fault windows, in which errors are tolerated.
+const control = { strict: true, faultWindows: 0, running: true };
 
 async function connect() {
   if (library === "ioredis") {
@@ -14,7 +14,7 @@ async function connect() {
     return { set: (k, v) => client.set(k, v), get: (k) => client.get(k), incr: (k) => client.incr(k), end: () => client.disconnect() };
   }
   const { createCluster } = require("redis");
-  // When a primary is gone it looks for another after five seconds, unless told otherwise; commands time out after as many.
+  // When a primary is gone it looks for another after five seconds by default. Commands have the same timeout.
   const client = createCluster({ rootNodes: [{ url: `redis://127.0.0.1:${port}` }], topologyRefreshOnReconnectionAttemptStrategy: 500 });
   client.on("error", () => {});
   client.on("node-error", () => {});
@@ -32,27 +32,27 @@ async function main() {
   let [operations, excused, round] = [0, 0, 0];
   readline.createInterface({ input: process.stdin }).on("line", (line) => {
     if (line === "tolerate") {
-      told.strict = false;
-      told.tolerations += 1;
+      control.strict = false;
+      control.faultWindows += 1;
     }
-    if (line === "strict") told.strict = true;
-    if (line === "stop") told.goesOn = false;
+    if (line === "strict") control.strict = true;
+    if (line === "stop") control.running = false;
   });
   console.log("ready");
   // Several at a time, each with keys of its own.
   const ride = async (lane) => {
-    while (told.goesOn) {
+    while (control.running) {
       round += 1;
       const value = String(round);
       const [name, counter] = [`key:${lane}:${round % 500}`, `counter:${lane}:${round % 100}`];
-      const { strict, tolerations } = told;
-      // Whether no error has been excusable since this round began.
-      const isStrict = () => strict && told.strict && told.tolerations === tolerations;
+      const { strict, faultWindows } = control;
+      // Whether this round overlaps no fault window.
+      const isStrict = () => strict && control.strict && control.faultWindows === faultWindows;
       try {
         await client.set(name, value);
         written.set(name, value);
         const found = await client.get(name);
-        // What a killed primary had not sent on is lost.
+        // A killed primary loses the writes that it has not replicated.
         if (found !== value && isStrict()) wrong.push(`${name} is not what was just written`);
         const count = await client.incr(counter);
         const before = counters.get(counter);
@@ -60,16 +60,16 @@ async function main() {
         counters.set(counter, count);
         operations += 3;
       } catch (error) {
-        // It may have been done or not.
+        // The write may or may not have been applied.
         written.delete(name);
         counters.delete(counter);
-        // node-redis gives up what is on its way to a node that has no slots any longer, before that can say where they went.
+        // node-redis fails in-flight commands to a node that has lost all its slots, before the node can redirect them.
         const isGivenUp = error.constructor.name === "DisconnectsClientError";
         if (isStrict() && !isGivenUp) errors.push(`${error.name} ${error.errors ? error.errors.map(String).join("; ") : error.message}`);
         else excused += 1;
       }
       if (!isStrict()) {
-        // What a killed primary had not sent on is lost.
+        // A killed primary loses the writes that it has not replicated.
         written.clear();
         counters.clear();
       }

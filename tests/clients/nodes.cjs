@@ -4,7 +4,7 @@ const assert = require("node:assert");
 const [library, port, forwardPort] = [process.argv[2], ...process.argv.slice(3).map(Number)];
 const names = Array.from({ length: 300 }, (_, number) => `key:${number}`);
 
-// What both libraries are asked for: a client of the cluster, one for each of its primaries, and a plain one.
+// The clients that both libraries provide: a cluster client, one for each of its primaries, and a plain one.
 async function connect() {
   if (library === "ioredis") {
     const { Cluster, Redis } = require("ioredis");

@@ -3,7 +3,7 @@
 On three shards, through a `forward-port`, the keys need a prefix with a hash tag. Without one (PREFIX is empty) this part is left
 out. On one shard with two replicas, through the `port` of a replica, nothing is needed.
 
-The job is started with the port and, in the environment, `JOB_PREFIX`. Both run at the same time, as jobs mostly wait. Leaves with 0
+The job is started with the port and, in the environment, `JOB_PREFIX`. Both run at the same time, as jobs mostly wait. Exits with 0
 if both work.
 """
 
@@ -20,7 +20,7 @@ binary, prefix, *job = sys.argv[1:]
 def run(shards, replicas, choose_port, prefix):
     cluster = Cluster(binary, founders=3, spares=0, replicas=replicas, forward_ports=free_ports(3))
     try:
-        cluster.wait_until("all shards", lambda: cluster.is_whole(shards, replicas=replicas))
+        cluster.wait_until("all shards", lambda: cluster.is_healthy(shards, replicas=replicas))
         port = choose_port(cluster)
         done = subprocess.run([*job, str(port)], env=os.environ | {"JOB_PREFIX": prefix})
     finally:

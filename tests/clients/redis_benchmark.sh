@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# redis-benchmark PORT DEPTH: every test runs to its end and nothing is answered with an error, at which it leaves.
+# redis-benchmark PORT DEPTH: every test runs to its end and nothing is answered with an error, which would abort the run.
 set -euo pipefail
 port=$1
 depth=$2

@@ -1,4 +1,4 @@
-"""redis-py as ride.py leads it: `cluster` (RedisCluster) or `plain` (Redis, which knows of no cluster), and PORT of one node."""
+"""redis-py driven by ride.py: `cluster` (RedisCluster) or `plain` (Redis, which knows of no cluster), and PORT of one node."""
 
 import sys
 import threading
@@ -6,23 +6,23 @@ import threading
 from redis import Redis
 from redis.cluster import ClusterNode, RedisCluster
 
-# `tolerations` counts how often errors began to be excusable.
-told = {"strict": True, "tolerations": 0, "goes_on": True}
+# `fault_windows` counts the fault windows, in which errors are tolerated.
+control = {"strict": True, "fault_windows": 0, "running": True}
 
 
 def listen():
     for line in sys.stdin:
         word = line.strip()
-        told["strict"] = {"tolerate": False, "strict": True}.get(word, told["strict"])
-        told["tolerations"] += word == "tolerate"
+        control["strict"] = {"tolerate": False, "strict": True}.get(word, control["strict"])
+        control["fault_windows"] += word == "tolerate"
         if word == "stop":
             break
-    told["goes_on"] = False
+    control["running"] = False
 
 
 def is_strict(since):
-    """Whether no error has been excusable since the round that began with this."""
-    return since["strict"] and told["strict"] and since["tolerations"] == told["tolerations"]
+    """Whether no fault window has been open since the state `since`."""
+    return since["strict"] and control["strict"] and since["fault_windows"] == control["fault_windows"]
 
 
 kind, port = sys.argv[1], int(sys.argv[2])
@@ -36,14 +36,14 @@ written, counters = {}, {}
 round = 0
 client.set("first", "1")
 print("ready", flush=True)
-while told["goes_on"]:
+while control["running"]:
     round += 1
     name, counter = f"key:{round % 2000}", f"counter:{round % 300}"
-    since = dict(told)
+    since = dict(control)
     try:
         client.set(name, str(round))
         written[name] = str(round)
-        # What a killed primary had not sent on is lost.
+        # A killed primary loses the writes that it has not replicated.
         if client.get(name) != str(round) and is_strict(since):
             wrong.append(f"{name} is not what was just written")
         count = client.incr(counter)
@@ -52,14 +52,14 @@ while told["goes_on"]:
         counters[counter] = count
         operations += 3
     except Exception as error:
-        # It may have been done or not.
+        # The write may or may not have been applied.
         written.pop(name, None)
         counters.pop(counter, None)
         if is_strict(since):
             errors.append(repr(error))
         excused += 1
     if not is_strict(since):
-        # What a killed primary had not sent on is lost.
+        # A killed primary loses the writes that it has not replicated.
         written.clear()
         counters.clear()
 for name, value in written.items():

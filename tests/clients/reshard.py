@@ -1,7 +1,7 @@
 """reshard.py BIN CLIENT...: lets a client of a cluster read and write while `redis-cli --cluster` moves slots, one by one.
 
 Starts four nodes of BIN that know no others, and makes a cluster of them as an operator of Redis does. The client is started and stopped
-as by ride.py. No error is excusable.
+as by ride.py. No error is tolerated.
 """
 
 import subprocess
@@ -25,7 +25,7 @@ def manage(*words):
 
 def slots_of(node):
     """The slots of a node, as all nodes see it."""
-    seen = [sum(map(count, slots)) for one in cluster.nodes for _, port, _, _, slots, _ in one.seen() if port == node.port]
+    seen = [sum(map(count, slots)) for one in cluster.nodes for _, port, _, _, slots, _ in one.cluster_nodes() if port == node.port]
     return seen[0] if len(seen) == len(cluster.nodes) and len(set(seen)) == 1 else None
 
 

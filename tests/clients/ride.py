@@ -1,9 +1,9 @@
 """ride.py BIN CLIENT...: lets a client of a cluster read and write while nodes join, leave, hand over and are killed.
 
 Starts six nodes of BIN on free ports: three shards with a replica each. In the end the killed node comes back, and `redis-cli
---cluster check` has to find nothing wrong. The client is started with the port of one of them, and
-told on its standard input, a line each: `tolerate` when an error is excusable, since a primary was killed just now, `strict` when
-none is any longer, and `stop`. It leaves with 0 if it has seen no other error and all it has written is there.
+--cluster check` has to find nothing wrong. The client gets the port of one node, and one command per line on
+its standard input: `tolerate` opens a fault window after a primary was killed, `strict` closes it, and `stop` ends the run.
+It exits with 0 if it has seen no other error and all it has written is there.
 """
 
 import subprocess
@@ -27,9 +27,9 @@ def ride(cluster, client):
     if client.stdout.readline().strip() != "ready":
         return
     step("two nodes join")
-    for port, bus in cluster.places[6:]:
+    for port, bus in cluster.port_pairs[6:]:
         cluster.join(port, bus)
-    cluster.wait_until("a fourth shard", lambda: cluster.is_whole(4))
+    cluster.wait_until("a fourth shard", lambda: cluster.is_healthy(4))
     step("a replica takes over")
     old = [node.port for _, node in cluster.with_role("master")]
     _, replica = next((id, node) for id, node in cluster.with_role("slave") if node is not cluster.nodes[0])
@@ -39,12 +39,12 @@ def ride(cluster, client):
     assert replica.port not in old
     step("a shard is drained")
     leaving = next(id for id, node in cluster.with_role("master") if node is not cluster.nodes[0])
-    both = [node[0] for node in cluster.nodes[0].seen() if leaving in (node[0], node[5])]
+    both = [node[0] for node in cluster.nodes[0].cluster_nodes() if leaving in (node[0], node[5])]
     for id in both:
         answer = cluster.nodes[0].ask("CLUSTER", "CHANGE", "leave", id)
         assert answer.startswith(":"), answer
-    cluster.wait_until("three shards again", lambda: cluster.is_whole(3))
-    assert len(both) == 2 and not [node for node in cluster.nodes[0].seen() if node[0] in both and node[4]]
+    cluster.wait_until("three shards again", lambda: cluster.is_healthy(3))
+    assert len(both) == 2 and not [node for node in cluster.nodes[0].cluster_nodes() if node[0] in both and node[4]]
     step("a primary is killed")
     say("tolerate")
     _, killed = next((id, node) for id, node in cluster.with_role("master") if node is not cluster.nodes[0])
@@ -53,12 +53,12 @@ def ride(cluster, client):
     at = time.monotonic()
     cluster.wait_until("another leads", lambda: len([n for _, n in cluster.with_role("master") if n is not killed]) == before)
     step(f"another leads after {time.monotonic() - at:.1f} s")
-    # What the client has asked meanwhile may take its own time-outs to fail.
+    # Requests in flight may only fail after the client's own timeouts.
     time.sleep(3)
     say("strict")
     step("it comes back")
     killed.run()
-    cluster.wait_until("three shards once more", lambda: cluster.is_whole(3))
+    cluster.wait_until("three shards once more", lambda: cluster.is_healthy(3))
     time.sleep(1)
     check(cluster)
     step("the end")
@@ -66,7 +66,7 @@ def ride(cluster, client):
 
 
 def check(cluster):
-    """Has redis-cli look at the cluster."""
+    """Checks the cluster with redis-cli."""
     checked = subprocess.run(["redis-cli", "--cluster", "check", f"127.0.0.1:{cluster.nodes[0].port}"], capture_output=True, text=True)
     is_satisfied = checked.returncode == 0 and "All 16384 slots covered" in checked.stdout and "[ERR]" not in checked.stdout
     if not is_satisfied or "[WARNING]" in checked.stdout:
@@ -78,7 +78,7 @@ began = time.monotonic()
 cluster = Cluster(BIN)
 client = None
 try:
-    cluster.wait_until("three shards", lambda: cluster.is_whole(3))
+    cluster.wait_until("three shards", lambda: cluster.is_healthy(3))
     # Some clients refuse to connect before that.
     says_ok = lambda node: "cluster_state:ok" in node.ask("CLUSTER", "INFO")
     cluster.wait_until("all nodes say that the cluster is ok", lambda: all(map(says_ok, cluster.nodes)))

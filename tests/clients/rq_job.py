@@ -1,7 +1,7 @@
 """rq_job PORT: rq with two workers, one of them for one queue (BLMOVE) and the other for two (BLPOP).
 
 Results with their history, progress, dependencies, groups, callbacks, retries, failed, canceled, stopped and scheduled
-jobs, and orders to the workers.
+jobs, and commands to the workers.
 
 Scripts are needed, and so left out, for: moving scheduled jobs to their queues (`--with-scheduler`), `unique=True`, and
 `Queue.empty` with `Queue.delete`.
@@ -63,11 +63,11 @@ def sum_of_dependencies():
 
 
 def on_success(job, connection, result):
-    connection.set(f"told:{job.id}", result)
+    connection.set(f"notified:{job.id}", result)
 
 
 def on_failure(job, connection, kind, value, traceback):
-    connection.set(f"told:{job.id}", str(value))
+    connection.set(f"notified:{job.id}", str(value))
 
 
 def main(port):
@@ -113,9 +113,9 @@ def results(high, low):
     many = [queue.enqueue(add, number, number) for number in range(10) for queue in (high, low)]
     assert sum(finished(job) for job in many) == 2 * sum(2 * number for number in range(10))
 
-    told = high.enqueue(add, 1, 2, on_success=Callback(on_success))
-    finished(told)
-    assert high.connection.get(f"told:{told.id}") == b"3"
+    notified = high.enqueue(add, 1, 2, on_success=Callback(on_success))
+    finished(notified)
+    assert high.connection.get(f"notified:{notified.id}") == b"3"
 
 
 def dependencies(high, low):
@@ -140,7 +140,7 @@ def failures(port, connection, high):
     registry = FailedJobRegistry(queue=high)
     wait_for("the job has failed", lambda: job.get_status() == JobStatus.FAILED and job in registry)
     assert "RuntimeError: attempt 1" in job.latest_result().exc_string
-    assert connection.get(f"told:{job.id}") == b"attempt 1"
+    assert connection.get(f"notified:{job.id}") == b"attempt 1"
     registry.requeue(job)
     assert finished(job) == 2 and job not in registry
 
@@ -175,7 +175,7 @@ def scheduled(connection, low):
 
 
 def orders(children, connection):
-    """One worker is told by an order, the other by a signal; both clear away what they wrote about themselves."""
+    """One worker gets a shutdown command, the other a signal. Both remove their registrations."""
     assert sum(worker.successful_job_count for worker in Worker.all(connection)) >= 30
     send_shutdown_command(connection, "both")
     children.wait_for_end("both")

@@ -14,7 +14,7 @@ from children import Children, wait_for
 from larder_cluster import free_ports
 from redis.sentinel import Sentinel
 
-# The name of the program, which is a link, says what it does.
+# The program is a link, and its name selects its mode.
 BIN, REDIS_SERVER = (str(Path(argument).absolute()) for argument in sys.argv[1:])
 NODES, SENTINELS, QUORUM = 3, 3, 2
 PASSWORD = "secret"
@@ -51,7 +51,7 @@ def role_of(port):
         return None
 
 
-def is_whole():
+def is_healthy():
     """Whether all Sentinels agree on one primary, with all nodes as its replicas."""
     primaries = {sentinel.sentinel_get_master_addr_by_name("cache") for sentinel in sentinels.sentinels}
     if len(primaries) != 1:
@@ -77,7 +77,7 @@ def count_until(condition):
 
 
 def fail_over(name, stop, resume):
-    old = wait_for(f"the group is whole before {name}", is_whole, 60)
+    old = wait_for(f"the group is healthy before {name}", is_healthy, 60)
     count_until(lambda: int(client.get("count") or 0) > 50)
     began = time.monotonic()
     stop(ports.index(old))
@@ -86,7 +86,7 @@ def fail_over(name, stop, resume):
     print(f"{name}: writes go on after {time.monotonic() - began:.1f} s")
     assert int(client.get("count")) >= last, "acknowledged writes are lost"
     resume(ports.index(old))
-    new = wait_for("the old primary is a replica", is_whole, 60)
+    new = wait_for("the old primary is a replica", is_healthy, 60)
     assert new != old
     count = client.incr("count")
     wait_for("it has the data", lambda: int(connect(old).get("count") or 0) == count)

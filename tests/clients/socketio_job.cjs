@@ -17,7 +17,7 @@ const { Server } = require("socket.io");
 const connect = require("socket.io-client");
 const Redis = require("ioredis");
 
-// What is to be ended, in reverse order.
+// Resources to close at the end, in reverse order.
 const open = [];
 
 async function main(port) {
@@ -68,11 +68,11 @@ async function broadcasts(here, there, ann, bob) {
   there.io.emit("blob", bytes);
   assert.ok(bytes.equals((await blob)[0]));
 
-  // Who sends to all others hears nothing of it: the second message is the first that ann gets.
+  // The sender of a broadcast does not receive it: the second message is the first that ann gets.
   const first = once(ann, "chat");
-  const heard = once(bob, "chat");
+  const received = once(bob, "chat");
   ann.emit("say", "hello");
-  assert.deepEqual(await heard, ["hello"]);
+  assert.deepEqual(await received, ["hello"]);
   bob.emit("say", "hello, ann");
   assert.deepEqual(await first, ["hello, ann"]);
 }
@@ -81,7 +81,7 @@ async function rooms(here, there, ann, bob) {
   await bob.emitWithAck("join", "kitchen");
   await until("the room is known", async () => (await here.io.in("kitchen").fetchSockets()).length === 1);
   const inKitchen = once(bob, "dinner");
-  ann.on("dinner", () => fail(new Error("who is not in the room heard it")));
+  ann.on("dinner", () => fail(new Error("a client outside the room received the event")));
   here.io.to("kitchen").emit("dinner", "at eight");
   assert.deepEqual(await inKitchen, ["at eight"]);
   ann.off("dinner");
@@ -109,7 +109,7 @@ async function answers(here, there, ann, bob) {
   assert.deepEqual(await here.io.serverSideEmitWithAck("load?", 2), [42]);
 }
 
-// A client that comes and goes at one server is seen by the other, which can send it away.
+// Each server sees the clients of the other, and can disconnect them.
 async function strangers(here, there, bob) {
   const carol = await visit(there);
   await until("carol is seen", async () => (await here.io.fetchSockets()).length === 3);

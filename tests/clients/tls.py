@@ -18,7 +18,7 @@ from larder_cluster import count, free_ports
 BIN, RUST_CLIENTS = (str(Path(path).absolute()) for path in sys.argv[1:])
 NODE_SCRIPT = Path(__file__).absolute().with_name("tls.cjs")
 
-# What `openssl` makes, in order: an authority, and a certificate of it for the node and for clients.
+# The `openssl` calls, in order: they create a CA, and a certificate for the node and for clients.
 CERTIFICATES = """
 req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=authority -keyout ca.key -out ca.crt
 req -newkey rsa:2048 -nodes -subj /CN=localhost -keyout own.key -out own.csr
@@ -106,17 +106,17 @@ def node_and_replica(children):
 
 def cluster(children):
     ports = free_ports(6)
-    places = dict(zip(ports[:3], ports[3:]))
-    founders = ",".join(f"127.0.0.1:{port}@{bus}" for port, bus in places.items())
+    bus_ports = dict(zip(ports[:3], ports[3:]))
+    founders = ",".join(f"127.0.0.1:{port}@{bus}" for port, bus in bus_ports.items())
     flags = f"--tls-cluster yes --cluster-nodes {founders} --cluster-replicas 0 --routing redirect --bus-port".split()
-    nodes = [start(children, port, *flags, str(bus)) for port, bus in places.items()]
+    nodes = [start(children, port, *flags, str(bus)) for port, bus in bus_ports.items()]
 
     def is_settled(port):
         lines = cli(port, "admin", "CLUSTER", "NODES").decode().strip().splitlines()
         held = sorted(sum(map(count, line.split()[8:])) for line in lines if "@" in line)
         return held == [5461, 5461, 5462] and b"cluster_state:ok" in cli(port, "admin", "CLUSTER", "INFO")
 
-    wait_for("each node has its slots", lambda: all(map(is_settled, places)), 60)
+    wait_for("each node has its slots", lambda: all(map(is_settled, bus_ports)), 60)
     use("cluster", ports[0])
     sizes = [node.dbsize() for node in nodes]
     assert all(sizes) and sum(sizes) == 6 * 20, sizes

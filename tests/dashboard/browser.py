@@ -101,8 +101,8 @@ def take_screenshots(browser, client, admin_port):
     cluster, [cluster_admin_port] = Cluster(BIN, founders=5, spares=1), free_ports(1)
     try:
         first = cluster.nodes[0]
-        cluster.start(*cluster.places[5], ["--join", f"127.0.0.1:{first.port}@{first.bus}", "--admin-port", cluster_admin_port])
-        cluster.wait_until("three shards", lambda: cluster.is_whole(3))
+        cluster.start(*cluster.port_pairs[5], ["--join", f"127.0.0.1:{first.port}@{first.bus}", "--admin-port", cluster_admin_port])
+        cluster.wait_until("three shards", lambda: cluster.is_healthy(3))
         last = cluster.nodes[-1]
         is_promoted = lambda: "role:master" in last.ask("INFO") or last.ask("CLUSTER", "FAILOVER") == "+OK"
         cluster.wait_until("the node with the dashboard is a primary", is_promoted)

@@ -6,6 +6,7 @@ no snapshots, so all data has to travel between the two versions.
   replicas-first    the order of docs/upgrading.md (default)
   primaries-first   old replicas take over first, and new nodes follow them
   rollback          three new nodes become primaries, and then get the old binary back
+  grow              a shard of two new nodes joins while the primaries are old, and takes slots from them
 """
 
 import json
@@ -90,7 +91,7 @@ def is_settled(cluster):
     # These commands cost an unoptimized node much time.
     time.sleep(0.25)
     views = [topology(node) for node in cluster.nodes]
-    if not all(views) or len({view["epoch"] for view in views}) > 1 or not cluster.is_whole(3):
+    if not all(views) or len({view["epoch"] for view in views}) > 1 or not cluster.is_healthy(len(cluster.nodes) // 2):
         return False
     states = [node.ask("INFO", "replication") for node in cluster.nodes]
     return (
@@ -115,6 +116,13 @@ def restart(cluster, node, binary):
     cluster.wait_until(f"node {node.port} is up again", lambda: is_settled(cluster))
 
 
+def add_shard(cluster, binary):
+    cluster.binary = binary
+    for port, bus in cluster.port_pairs[len(cluster.nodes) :]:
+        cluster.join(port, bus)
+    cluster.wait_until("the new shard has its slots", lambda: is_settled(cluster))
+
+
 def check_forwarding(cluster):
     """Each node serves all keys to a client without cluster support, whichever version has them."""
     for node in cluster.nodes:
@@ -125,7 +133,7 @@ def check_forwarding(cluster):
 
 
 def differences(node, expected, slot_of):
-    """What differs in the node's own copy of its shard."""
+    """The mismatches in the node's own copy of its shard."""
     view = topology(node)
     shard = next(shard for shard in view["shards"] if view["me"] in [shard["primary"], *shard["replicas"]])
     slots = {slot for first, last in shard["slots"] for slot in range(first, last + 1)}
@@ -164,8 +172,12 @@ def upgrade(cluster, writers, order, old, new):
         "replicas-first": [(replicas, new), (primaries, new)],
         "primaries-first": [(primaries, new), (replicas, new)],
         "rollback": [(replicas, new), (primaries, old), (replicas, old)],
+        "grow": [(replicas, new), (primaries, new)],
     }
     for nodes, binary in stages[order]:
+        if order == "grow" and nodes is primaries:
+            print(f"{order}: adding a shard with {Path(new).name}", flush=True)
+            add_shard(cluster, new)
         for node in nodes:
             wait_for_load(cluster, writers)
             print(f"{order}: restarting node {node.port} with {Path(binary).name}", flush=True)
@@ -185,7 +197,7 @@ def upgrade(cluster, writers, order, old, new):
 def main(old, new, *orders):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended from outside"))
     for order in orders or ["replicas-first"]:
-        cluster, writers = Cluster(old, founders=6, spares=0), []
+        cluster, writers = Cluster(old, founders=6, spares=2), []
         try:
             upgrade(cluster, writers, order, old, new)
         except Exception:

@@ -13,10 +13,10 @@
 //! A test with fewer servers runs once for each different sequence of neighbors. By default, one run therefore
 //! covers Larder replicating from Redis, Larder from Larder, and Redis from Larder.
 
-use crate::digest::check_alike;
+use crate::concurrency::{TestLoad, TestPermit};
+use crate::digest::check_same_data;
 use crate::fault_proxy::FaultProxy;
 use crate::node::Node;
-use crate::places::{Place, Work};
 use crate::process::is_other_server;
 use crate::wait::{wait_long, wait_until};
 use std::env;
@@ -27,7 +27,7 @@ use std::time::Duration;
 const CHAIN: &str = "redis,larder,larder,redis";
 
 /// How long servers may take to have the same data.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The program at a position of the chain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,14 +46,14 @@ impl ServerKind {
     /// Starts a server that saves nothing, and that starts a full resync without waiting for more replicas.
     /// Returns `None`, and prints a note, if the program is not installed.
     pub fn start(self, flags: &[(&str, &str)]) -> Option<Node> {
-        let hurried: Vec<_> = [("--repl-diskless-sync-delay", "0")].iter().chain(flags).copied().collect();
+        let all_flags: Vec<_> = [("--repl-diskless-sync-delay", "0")].iter().chain(flags).copied().collect();
         match self {
             // Larder never waits.
             Self::Larder if !is_other_server() => Some(Node::start_with(flags)),
-            Self::Larder => Some(Node::start_with(&hurried)),
-            Self::Redis => Node::reference(&hurried),
-            Self::Redis8 => Node::redis_8(&hurried),
-            Self::Valkey => Node::valkey(&hurried),
+            Self::Larder => Some(Node::start_with(&all_flags)),
+            Self::Redis => Node::reference(&all_flags),
+            Self::Redis8 => Node::redis_8(&all_flags),
+            Self::Valkey => Node::valkey(&all_flags),
         }
     }
 }
@@ -86,7 +86,7 @@ pub fn for_pairs(test: impl FnMut([ServerKind; 2])) {
 
 /// Runs a test with `N` servers, for each different sequence of neighbors in the chain.
 pub fn for_neighbours<const N: usize>(mut test: impl FnMut([ServerKind; N])) {
-    let _place = Place::take(Work::Waiting);
+    let _permit = TestPermit::acquire(TestLoad::Waiting);
     let chain = makes();
     let mut rows: Vec<[ServerKind; N]> = Vec::new();
     for row in chain.windows(N) {
@@ -135,9 +135,9 @@ impl ReplicationPair {
     /// Like [`ReplicationPair::settle`], and checks that both servers have the same data. Returns the number of
     /// keys.
     #[track_caller]
-    pub fn settle_alike(&mut self) -> usize {
+    pub fn settle_and_compare(&mut self) -> usize {
         self.settle();
-        check_alike(&[&self.primary, &self.replica])
+        check_same_data(&[&self.primary, &self.replica])
     }
 }
 
@@ -156,20 +156,20 @@ pub fn following(primary: SocketAddr) -> String {
 /// Nothing may write meanwhile.
 #[track_caller]
 pub fn settle(nodes: &mut [&mut Node]) {
-    settle_within(PATIENCE, nodes);
+    settle_within(WAIT_MAX, nodes);
 }
 
 /// Like [`settle`], with another time limit.
 #[track_caller]
-pub fn settle_within(patience: Duration, nodes: &mut [&mut Node]) {
-    wait_long(patience, "all replicas have what the primary has", || {
+pub fn settle_within(time_limit: Duration, nodes: &mut [&mut Node]) {
+    wait_long(time_limit, "all replicas have what the primary has", || {
         let (primary, replicas) = nodes.split_first_mut().expect("there is a primary");
         let before = ReplicationStatus::of(primary);
-        let standings: Vec<_> = replicas.iter_mut().map(|replica| ReplicationStatus::of(replica)).collect();
+        let statuses: Vec<_> = replicas.iter_mut().map(|replica| ReplicationStatus::of(replica)).collect();
         // The primary's pings also advance the offset.
         let is_steady = ReplicationStatus::of(primary) == before;
-        let is_met = standings.iter().all(|one| one.is_up && one.id == before.id && one.offset == before.offset);
-        (is_met && is_steady, format!("the primary is at {before:?}, its replicas at {standings:?}"))
+        let has_caught_up = statuses.iter().all(|one| one.is_up && one.id == before.id && one.offset == before.offset);
+        (has_caught_up && is_steady, format!("the primary is at {before:?}, its replicas at {statuses:?}"))
     });
 }
 

@@ -16,12 +16,12 @@ use std::time::Duration;
 /// All methods panic on failure. The message has the command, the expected and the actual reply, and the end of
 /// the server's log.
 #[derive(Debug)]
-pub struct Client {
+pub struct TestClient {
     connection: Connection,
     log_file: PathBuf,
 }
 
-impl Client {
+impl TestClient {
     pub(crate) fn open(address: SocketAddr, log_file: PathBuf) -> Self {
         let options = Options {
             read_timeout: Some(Duration::from_secs(20)),
@@ -44,7 +44,7 @@ impl Client {
         }
     }
 
-    /// Like [`Client::check`], for replies that vary. See [`crate::matches`] for the patterns.
+    /// Like [`TestClient::check`], for replies that vary. See [`crate::matches`] for the patterns.
     #[track_caller]
     pub fn check_matches(&mut self, command: &str, pattern: &str) {
         let seen = self.text(command);

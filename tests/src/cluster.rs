@@ -8,10 +8,10 @@
 //! let primary = cluster.primary_of("greeting");
 //! cluster.client(primary).check("SET greeting hello", "OK");
 //! cluster.kill(primary);
-//! cluster.wait_until("another leads", |cluster| cluster.primary_of("greeting") != primary);
+//! cluster.wait_until("another node is the primary", |cluster| cluster.primary_of("greeting") != primary);
 //! ```
 //!
-//! Nodes are identified by their index. Conditions are polled for up to [`PATIENCE`].
+//! Nodes are identified by their index. Conditions are polled for up to [`WAIT_MAX`].
 
 mod clock;
 mod cluster_client;
@@ -22,17 +22,17 @@ mod node_process;
 mod read_checks;
 mod status;
 
-use crate::client::Client;
+use crate::client::TestClient;
 use crate::launch::ProgramOutput;
 use crate::process::{self, free_address, new_folder};
 use crate::wait::wait_long;
-use clock::Clock;
+use clock::SimulatedClock;
 pub use cluster_client::{AttemptResult, ClusterClient};
 pub use history::{WriteHistory, check_histories, check_losses};
 use larder_client::slot;
 pub use network::{Network, Route, on_a_network};
 use node_process::{JoinMethod, NodeProcess};
-pub use read_checks::{AckLevel, CheckTotals, ListReads, check_readings, read};
+pub use read_checks::{AckLevel, CheckTotals, ListReads, check_reads_and_writes, read};
 pub use status::{ClusterStatus, NodeLine};
 use std::collections::BTreeSet;
 use std::fs;
@@ -41,7 +41,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Time limit for any condition. It is generous, so that a busy machine causes no failures.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The nodes of a cluster. Dropping it kills them and removes their folders. If the test has failed, it first
 /// prints the ends of their logs.
@@ -70,7 +70,7 @@ impl Cluster {
     pub fn start(nodes: usize, flags: &[(&str, &str)]) -> Self {
         let mut cluster = Self::prepare(nodes, flags);
         cluster.run_all();
-        cluster.wait_until_whole();
+        cluster.wait_until_healthy();
         // On a busy machine, nodes that join late get their slots from the others.
         cluster.wait_until("the shards share all slots", |cluster| {
             let seen = cluster.status();
@@ -123,7 +123,7 @@ impl Cluster {
             let address = network.address(number);
             let mut member = NodeProcess::at(address, address.port() + 10_000, &folder, number, JoinMethod::Founder);
             member.network = Some(network.namespace(number));
-            member.clock = Some(Clock::new(&library, &member.folder).expect("a file can be written"));
+            member.clock = Some(SimulatedClock::new(&library, &member.folder).expect("a file can be written"));
             member
         };
         let members = (0..network.nodes()).map(member).collect();
@@ -134,7 +134,7 @@ impl Cluster {
     pub fn give_clocks(&mut self) {
         let library = clock::build(&self.folder).expect("a clock can be built");
         for member in &mut self.members {
-            member.clock = Some(Clock::new(&library, &member.folder).expect("a file can be written"));
+            member.clock = Some(SimulatedClock::new(&library, &member.folder).expect("a file can be written"));
         }
     }
 
@@ -183,14 +183,14 @@ impl Cluster {
     }
 
     /// Gives a stopped node new ports. Other nodes get them in their flags at their next start.
-    pub fn move_elsewhere(&mut self, node: usize) {
+    pub fn assign_new_ports(&mut self, node: usize) {
         let member = &mut self.members[node];
         assert!(!member.is_running(), "a node can't be moved while it runs");
         (member.address, member.bus_port) = (free_address(), free_address().port());
     }
 
     /// Makes a node use `--join` instead of the list of founders from now on.
-    pub fn let_join(&mut self, node: usize) {
+    pub fn use_join(&mut self, node: usize) {
         self.members[node].join_method = JoinMethod::Join;
     }
 
@@ -286,23 +286,23 @@ impl Cluster {
 
     /// Connects to a node.
     #[track_caller]
-    pub fn client(&self, node: usize) -> Client {
-        Client::open(self.address(node), self.members[node].log_file())
+    pub fn client(&self, node: usize) -> TestClient {
+        TestClient::open(self.address(node), self.members[node].log_file())
     }
 
     /// Connects to another address of a node.
     #[track_caller]
-    pub fn client_at(&self, node: usize, address: SocketAddr) -> Client {
-        Client::open(address, self.members[node].log_file())
+    pub fn client_at(&self, node: usize, address: SocketAddr) -> TestClient {
+        TestClient::open(address, self.members[node].log_file())
     }
 
     /// A client that knows all nodes and finds the right one for each key.
-    pub fn guide(&self) -> ClusterClient {
-        self.guide_to_first(self.members.len())
+    pub fn cluster_client(&self) -> ClusterClient {
+        self.cluster_client_of_first(self.members.len())
     }
 
     /// The same for the first nodes. Others may be clusters of their own.
-    pub fn guide_to_first(&self, nodes: usize) -> ClusterClient {
+    pub fn cluster_client_of_first(&self, nodes: usize) -> ClusterClient {
         ClusterClient::new(self.members[..nodes].iter().map(|member| member.address).collect())
     }
 
@@ -326,7 +326,7 @@ impl Cluster {
     }
 
     /// Whether a node has exited without being stopped.
-    pub fn has_left(&mut self, node: usize) -> bool {
+    pub fn has_exited(&mut self, node: usize) -> bool {
         self.members[node].has_exited()
     }
 
@@ -349,7 +349,7 @@ impl Cluster {
     #[track_caller]
     pub fn status(&self) -> ClusterStatus {
         let mut seen = None;
-        self.wait_until("a node tells of its cluster", |cluster| {
+        self.wait_until("a node reports its cluster status", |cluster| {
             seen = cluster.running_nodes().into_iter().find_map(|node| cluster.status_of(node));
             seen.is_some()
         });
@@ -375,7 +375,7 @@ impl Cluster {
     pub fn primary_of(&self, key: &str) -> usize {
         let slot = slot::of(key.as_bytes()).number();
         let mut primary = None;
-        self.wait_until("somebody serves the key", |cluster| {
+        self.wait_until("a node serves the key", |cluster| {
             let line = cluster.status().nodes.into_iter().find(|line| line.has_slot(slot));
             primary = line.map(|line| line.port);
             primary.is_some()
@@ -395,13 +395,13 @@ impl Cluster {
     /// Waits until a condition holds.
     #[track_caller]
     pub fn wait_until(&self, what: &str, mut condition: impl FnMut(&Self) -> bool) {
-        wait_long(PATIENCE, what, || (condition(self), "it does not".to_owned()));
+        wait_long(WAIT_MAX, what, || (condition(self), "it does not".to_owned()));
     }
 
     /// Waits until a node's log contains a text.
     #[track_caller]
     pub fn wait_for_log(&self, node: usize, text: &str) {
-        wait_long(PATIENCE, &format!("node {node} logs {text:?}"), || {
+        wait_long(WAIT_MAX, &format!("node {node} logs {text:?}"), || {
             let log = self.log(node);
             (log.contains(text), log)
         });
@@ -410,8 +410,8 @@ impl Cluster {
     /// Waits until the cluster is complete. All running nodes must agree that running nodes serve all slots.
     /// Each node must have a role: a primary with slots, a replica in sync, or a witness.
     #[track_caller]
-    pub fn wait_until_whole(&self) {
-        wait_long(PATIENCE, "the cluster is whole", || match self.missing_condition() {
+    pub fn wait_until_healthy(&self) {
+        wait_long(WAIT_MAX, "the cluster is whole", || match self.missing_condition() {
             None => (true, String::new()),
             Some(missing_condition) => (false, missing_condition),
         });
@@ -419,9 +419,9 @@ impl Cluster {
 
     /// Returns why the cluster is not complete.
     fn missing_condition(&self) -> Option<String> {
-        let awake = self.running_nodes();
+        let running = self.running_nodes();
         let mut first: Option<ClusterStatus> = None;
-        for node in &awake {
+        for node in &running {
             let Some(seen) = self.status_of(*node) else { return Some(format!("node {node} does not answer")) };
             if !seen.is_ok {
                 return Some(format!("node {node} says that the cluster is down: {seen:?}"));
@@ -436,17 +436,17 @@ impl Cluster {
             match &first {
                 None => first = Some(seen),
                 Some(first) if first.roles() != seen.roles() => {
-                    return Some(format!("node {node} does not agree with node {}: {seen:?}", awake[0]));
+                    return Some(format!("node {node} does not agree with node {}: {seen:?}", running[0]));
                 }
                 Some(_) => {}
             }
         }
         let seen = first?;
-        let is_awake = |line: &NodeLine| awake.iter().any(|node| self.address(*node).port() == line.port);
+        let is_awake = |line: &NodeLine| running.iter().any(|node| self.address(*node).port() == line.port);
         if let Some(gone) = seen.nodes.iter().find(|line| !line.slots.is_empty() && !is_awake(line)) {
             return Some(format!("{gone:?} does not run and has slots"));
         }
-        for node in awake {
+        for node in running {
             let member = &self.members[node];
             let Some(line) = seen.at(member.address.port()) else { return Some(format!("node {node} is not known")) };
             if member.last_incarnation.as_ref() == Some(&line.incarnation) {

@@ -17,18 +17,18 @@ pub const PASSWORD: &str = "open-sesame";
 const NOBODY: u32 = 65534;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Product {
+pub enum DatabaseKind {
     Sqlite,
     Postgres,
     MariaDb,
 }
 
 /// A temporary folder. Dropping it removes it.
-pub struct Folder(pub PathBuf);
+pub struct TempFolder(pub PathBuf);
 
-impl Folder {
-    pub fn create() -> Folder {
-        Folder(new_folder())
+impl TempFolder {
+    pub fn create() -> TempFolder {
+        TempFolder(new_folder())
     }
 
     /// Writes a file, and returns its path.
@@ -38,7 +38,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempFolder {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
@@ -46,24 +46,24 @@ impl Drop for Folder {
 
 /// An empty database. Dropping it kills its server.
 pub struct Database {
-    pub product: Product,
+    pub product: DatabaseKind,
     pub address: SocketAddr,
     /// It has the file `password`.
-    pub folder: Folder,
+    pub folder: TempFolder,
     server: Option<Child>,
 }
 
 impl Database {
     /// Returns `None`, and prints a note, if the product is not installed. `LARDER_TEST_DATABASES=1` makes that a failure.
-    pub fn start(product: Product) -> Option<Database> {
-        let mut database = Database { product, address: free_address(), folder: Folder::create(), server: None };
+    pub fn start(product: DatabaseKind) -> Option<Database> {
+        let mut database = Database { product, address: free_address(), folder: TempFolder::create(), server: None };
         database.folder.write("password", PASSWORD);
         let setup = match product {
-            Product::Sqlite => return Some(database),
-            Product::Postgres => {
+            DatabaseKind::Sqlite => return Some(database),
+            DatabaseKind::Postgres => {
                 database.command("initdb", "-D data -U shop -A md5 --pwfile password -E UTF8 --no-locale -N")
             }
-            Product::MariaDb => {
+            DatabaseKind::MariaDb => {
                 database.command("mariadb-install-db", &format!("{} --force --skip-test-db", database.mariadb_flags()))
             }
         };
@@ -107,7 +107,7 @@ impl Database {
     /// Starts the server, and waits until it answers.
     pub fn run(&mut self) {
         let port = self.address.port();
-        let command = if self.product == Product::Postgres {
+        let command = if self.product == DatabaseKind::Postgres {
             let flags = "-c unix_socket_directories= -c log_statement=all -c dynamic_shared_memory_type=mmap";
             self.command("postgres", &format!("-D data -F -h 127.0.0.1 -p {port} {flags}"))
         } else {
@@ -131,7 +131,7 @@ impl Database {
     pub fn kill(&mut self) {
         if let Some(mut server) = self.server.take() {
             // After SIGKILL, the other processes of PostgreSQL would go on for a while.
-            signal(server.id(), if self.product == Product::Postgres { "QUIT" } else { "KILL" });
+            signal(server.id(), if self.product == DatabaseKind::Postgres { "QUIT" } else { "KILL" });
             let _ = server.wait();
         }
     }
@@ -139,9 +139,9 @@ impl Database {
     /// The URL, without the password.
     pub fn url(&self) -> String {
         match self.product {
-            Product::Sqlite => format!("sqlite:{}/shop.db", self.folder.0.display()),
-            Product::Postgres => format!("postgres://shop@{}/postgres", self.address),
-            Product::MariaDb => format!("mysql://shop@{}/shop", self.address),
+            DatabaseKind::Sqlite => format!("sqlite:{}/shop.db", self.folder.0.display()),
+            DatabaseKind::Postgres => format!("postgres://shop@{}/postgres", self.address),
+            DatabaseKind::MariaDb => format!("mysql://shop@{}/shop", self.address),
         }
     }
 
@@ -155,9 +155,11 @@ impl Database {
         let (url, sql) = (self.url().replace("shop@", &format!("shop:{PASSWORD}@")), AssertSqlSafe(statements));
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             match self.product {
-                Product::Sqlite => SqliteConnection::connect(&(url + "?mode=rwc")).await?.execute(sql).await.map(drop),
-                Product::Postgres => PgConnection::connect(&url).await?.execute(sql).await.map(drop),
-                Product::MariaDb => MySqlConnection::connect(&url).await?.execute(sql).await.map(drop),
+                DatabaseKind::Sqlite => {
+                    SqliteConnection::connect(&(url + "?mode=rwc")).await?.execute(sql).await.map(drop)
+                }
+                DatabaseKind::Postgres => PgConnection::connect(&url).await?.execute(sql).await.map(drop),
+                DatabaseKind::MariaDb => MySqlConnection::connect(&url).await?.execute(sql).await.map(drop),
             }
         })
     }
@@ -165,9 +167,9 @@ impl Database {
     /// How many prepared statements the server has run, by its own log. SQLite has none.
     pub fn queries(&self) -> Option<usize> {
         let (file, mark) = match self.product {
-            Product::Sqlite => return None,
-            Product::Postgres => (self.log(), "LOG:  execute "),
-            Product::MariaDb => (self.folder.0.join("data/queries"), " Execute\t"),
+            DatabaseKind::Sqlite => return None,
+            DatabaseKind::Postgres => (self.log(), "LOG:  execute "),
+            DatabaseKind::MariaDb => (self.folder.0.join("data/queries"), " Execute\t"),
         };
         Some(String::from_utf8_lossy(&fs::read(file).expect("the server has a log")).matches(mark).count())
     }

@@ -9,7 +9,7 @@
 //! * the number of entries that a group has read, which a primary before Redis 7.2.5 does not send to its
 //!   replicas
 
-use crate::client::Client;
+use crate::client::TestClient;
 use crate::node::Node;
 use crate::render::render;
 use larder_client::resp::Reply;
@@ -42,7 +42,7 @@ pub struct Digest {
 impl Digest {
     /// Reads all data of a server. It must not change meanwhile, neither by writes nor by expiry.
     #[track_caller]
-    pub fn of(client: &mut Client) -> Self {
+    pub fn of(client: &mut TestClient) -> Self {
         let mut keys = HashMap::new();
         for database in 0..DATABASES {
             client.check(&format!("SELECT {database}"), "OK");
@@ -89,7 +89,7 @@ impl Digest {
 ///
 /// With the first differing keys, and their values on both servers.
 #[track_caller]
-pub fn check_alike(nodes: &[&Node]) -> usize {
+pub fn check_same_data(nodes: &[&Node]) -> usize {
     let mut clients: Vec<_> = nodes.iter().map(|node| node.connect()).collect();
     let digests: Vec<_> = thread::scope(|scope| {
         let readers: Vec<_> = clients.iter_mut().map(|client| scope.spawn(|| Digest::of(client))).collect();
@@ -106,12 +106,12 @@ pub fn check_alike(nodes: &[&Node]) -> usize {
 
 /// Describes the differences between two servers, if there are any.
 #[track_caller]
-pub fn difference(one: &mut Client, other: &mut Client) -> Option<String> {
+pub fn difference(one: &mut TestClient, other: &mut TestClient) -> Option<String> {
     let digests = [Digest::of(one), Digest::of(other)];
     describe_difference([one, other], [&digests[0], &digests[1]])
 }
 
-fn describe_difference(clients: [&mut Client; 2], digests: [&Digest; 2]) -> Option<String> {
+fn describe_difference(clients: [&mut TestClient; 2], digests: [&Digest; 2]) -> Option<String> {
     let differing = digests[0].differing(digests[1]);
     if differing.is_empty() {
         return None;
@@ -127,7 +127,7 @@ fn describe_difference(clients: [&mut Client; 2], digests: [&Digest; 2]) -> Opti
     Some(text)
 }
 
-fn content_of(client: &mut Client, database: u8, key: &[u8]) -> String {
+fn content_of(client: &mut TestClient, database: u8, key: &[u8]) -> String {
     client.check(&format!("SELECT {database}"), "OK");
     let content = contents(client, &[key.to_vec()]).pop().flatten().unwrap_or_else(|| "(nothing)".to_owned());
     client.check("SELECT 0", "OK");
@@ -146,7 +146,7 @@ fn hash(content: &impl Hash) -> u64 {
 
 /// Passes all keys of the current database to `look`, in batches.
 #[track_caller]
-fn scan(client: &mut Client, mut look: impl FnMut(&mut Client, &[Vec<u8>])) {
+fn scan(client: &mut TestClient, mut look: impl FnMut(&mut TestClient, &[Vec<u8>])) {
     let mut cursor = b"0".to_vec();
     loop {
         let count = KEYS_PER_PIPELINE.to_string();
@@ -163,7 +163,7 @@ fn scan(client: &mut Client, mut look: impl FnMut(&mut Client, &[Vec<u8>])) {
 
 /// The value of each key in the current database, as text. `None` for missing keys.
 #[track_caller]
-fn contents(client: &mut Client, keys: &[Vec<u8>]) -> Vec<Option<String>> {
+fn contents(client: &mut TestClient, keys: &[Vec<u8>]) -> Vec<Option<String>> {
     let requests = keys.iter().flat_map(|key| [vec![&b"TYPE"[..], key], vec![b"PEXPIRETIME", key]]);
     let facts = pipeline(client, &requests.collect::<Vec<_>>());
     let kinds: Vec<_> = facts.chunks(2).map(|pair| render(&pair[0])).collect();
@@ -178,7 +178,7 @@ fn contents(client: &mut Client, keys: &[Vec<u8>]) -> Vec<Option<String>> {
 }
 
 #[track_caller]
-fn pipeline(client: &mut Client, requests: &[Vec<&[u8]>]) -> Vec<Reply> {
+fn pipeline(client: &mut TestClient, requests: &[Vec<&[u8]>]) -> Vec<Reply> {
     client.connection().pipeline(requests).unwrap_or_else(|error| panic!("a digest cannot be read: {error}"))
 }
 
@@ -214,7 +214,7 @@ fn text(kind: &str, values: &[Reply]) -> String {
 
 /// Groups of elements whose order does not matter.
 fn sorted(reply: &Reply, width: usize) -> String {
-    let elements = reply.as_slice().unwrap_or_else(|| panic!("{} is no array", render(reply)));
+    let elements = reply.as_slice().unwrap_or_else(|| panic!("{} is not an array", render(reply)));
     let mut groups: Vec<_> = elements.chunks(width).map(|group| render(&Reply::Array(group.to_vec()))).collect();
     groups.sort();
     groups.join(" ")
@@ -281,5 +281,5 @@ fn without(entry: &Reply, index: usize) -> String {
 }
 
 fn bytes(reply: &Reply) -> Vec<u8> {
-    reply.as_bytes().unwrap_or_else(|| panic!("{} is no string", render(reply))).to_vec()
+    reply.as_bytes().unwrap_or_else(|| panic!("{} is not a string", render(reply))).to_vec()
 }

@@ -76,7 +76,7 @@ impl FaultProxy {
     }
 
     /// Forwards new connections to another server, as after a DNS change.
-    pub fn lead_to(&self, target: SocketAddr) {
+    pub fn set_target(&self, target: SocketAddr) {
         self.shared.state().target = target;
     }
 
@@ -114,7 +114,7 @@ impl FaultProxy {
     }
 
     /// Removes all faults.
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         self.shared.change(|state| {
             state.refuses = false;
             state.stalls = false;

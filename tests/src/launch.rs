@@ -28,7 +28,7 @@ pub struct ProgramOutput {
 }
 
 impl Launch {
-    #[expect(clippy::new_without_default, reason = "it makes a folder, which nobody expects of a default")]
+    #[expect(clippy::new_without_default, reason = "it creates a directory, which `Default` should not do")]
     pub fn new() -> Self {
         let mut command = Command::new(own_binary());
         remove_own_settings(&mut command);
@@ -41,7 +41,7 @@ impl Launch {
     }
 
     pub fn folder(&self) -> &Path {
-        self.folder.as_deref().expect("the folder is given away with the launch")
+        self.folder.as_deref().expect("the folder is only taken when the launch is consumed")
     }
 
     /// Writes a file into the program's working directory.
@@ -76,6 +76,13 @@ impl Launch {
         self
     }
 
+    /// Passes open descriptors with these numbers to the program.
+    #[cfg(unix)]
+    pub fn leaked_descriptors(mut self, numbers: std::ops::Range<i32>) -> Self {
+        crate::process::leak_descriptors(&mut self.command, numbers);
+        self
+    }
+
     /// Kills the program if it makes a system call that hardened systemd services may not make.
     #[cfg(target_os = "linux")]
     pub fn as_hardened_service(mut self) -> Self {
@@ -92,10 +99,10 @@ impl Launch {
             Some(output) => Process::run_into(output, command, folder, self.address),
             None => Process::run(command, folder, self.address),
         };
-        if let Err(failure) = process.wait_for_answer() {
+        if let Err(failure) = process.wait_until_ready() {
             panic!("the server did not start: {failure}\n{}", process.log_tail());
         }
-        Node::over(process)
+        Node::from_process(process)
     }
 
     /// Starts a node, and returns as soon as it accepts connections on the free port. It may not answer
@@ -105,8 +112,8 @@ impl Launch {
         let folder = self.folder.take().expect("a launch is used once");
         let command = std::mem::replace(&mut self.command, Command::new(""));
         let process = Process::run(command, folder, self.address);
-        wait_until("connections are taken", || TcpStream::connect(self.address).is_ok());
-        Node::over(process)
+        wait_until("connections are accepted", || TcpStream::connect(self.address).is_ok());
+        Node::from_process(process)
     }
 
     /// Runs the program until it exits, within the time limit of [`poll`].

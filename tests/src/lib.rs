@@ -16,18 +16,20 @@
 pub mod chain;
 mod client;
 pub mod cluster;
-#[cfg(unix)]
+pub mod concurrency;
+#[cfg(all(unix, feature = "full"))]
 pub mod database;
 pub mod digest;
 mod fault_proxy;
 pub mod http;
+#[cfg(feature = "full")]
+pub mod https;
 mod launch;
 pub mod load;
 pub mod memcached;
 mod namespace;
 mod node;
 mod pattern;
-pub mod places;
 mod process;
 pub mod random;
 mod render;
@@ -41,7 +43,7 @@ mod wait;
 mod words;
 pub mod writes;
 
-pub use client::Client;
+pub use client::TestClient;
 pub use fault_proxy::FaultProxy;
 pub use launch::{Launch, ProgramOutput};
 pub use node::Node;

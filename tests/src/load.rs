@@ -1,6 +1,6 @@
 //! Generates load, and measures how long other clients wait and what resources the node uses.
 
-use crate::client::Client;
+use crate::client::TestClient;
 use larder_client::resp::encode_request;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,7 +22,7 @@ pub struct ReplyTimes {
 
 /// Sends one PING after another until `over` is set. Returns the reply times.
 #[track_caller]
-pub fn ping_until(client: &mut Client, over: &AtomicBool) -> ReplyTimes {
+pub fn ping_until(client: &mut TestClient, over: &AtomicBool) -> ReplyTimes {
     let mut waits = ReplyTimes::default();
     while !over.load(Relaxed) {
         let start = Instant::now();
@@ -36,7 +36,7 @@ pub fn ping_until(client: &mut Client, over: &AtomicBool) -> ReplyTimes {
 /// Runs `load` while another client sends one PING after another. Returns the result of `load`, and the reply
 /// times.
 #[track_caller]
-pub fn beside_pings<T>(pings: &mut Client, load: impl FnOnce() -> T + Send) -> (T, ReplyTimes)
+pub fn while_pinging<T>(pings: &mut TestClient, load: impl FnOnce() -> T + Send) -> (T, ReplyTimes)
 where
     T: Send,
 {

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::process::Command;
 use std::{io, thread};
 
-/// What a thread and its children may have for themselves.
+/// The kinds of namespaces that a thread and its children can unshare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NamespaceKind {
     Network,

@@ -1,6 +1,6 @@
 //! A server process for one test, with a first connection to it.
 
-use crate::client::Client;
+use crate::client::TestClient;
 use crate::process::{self, Process, is_other_server, redis_8, reference, signal, valkey};
 use crate::wait::wait_until;
 use std::net::SocketAddr;
@@ -10,11 +10,11 @@ use std::process::ExitStatus;
 
 /// A server for one test, on a free port and in an empty folder. Dropping it kills the server.
 ///
-/// It also acts as a [`Client`], using its first connection. A node belongs to the thread that started it, and
+/// It also acts as a [`TestClient`], using its first connection. A node belongs to the thread that started it, and
 /// does not outlive it.
 #[derive(Debug)]
 pub struct Node {
-    client: Client,
+    client: TestClient,
     process: Process,
 }
 
@@ -26,7 +26,7 @@ impl Node {
 
     /// Starts a server with more flags, or with other values for the usual ones: `&[("--requirepass", "secret")]`.
     pub fn start_with(flags: &[(&str, &str)]) -> Self {
-        Self::over(Process::start(flags))
+        Self::from_process(Process::start(flags))
     }
 
     /// Starts a server with this number of workers, so that connections run on different threads. Other servers
@@ -37,8 +37,8 @@ impl Node {
     }
 
     /// Wraps a process that already answers.
-    pub(crate) fn over(process: Process) -> Self {
-        let client = Client::open(process.address(), process.log_file());
+    pub(crate) fn from_process(process: Process) -> Self {
+        let client = TestClient::open(process.address(), process.log_file());
         Self { client, process }
     }
 
@@ -49,7 +49,7 @@ impl Node {
             eprintln!("skipped: redis-server is not installed; run `apt-get install redis-server`");
             return None;
         };
-        Some(Self::over(Process::start_program(&program, flags)))
+        Some(Self::from_process(Process::start_program(&program, flags)))
     }
 
     /// Starts a `valkey-server`. Returns `None`, and prints a note, if there is none.
@@ -58,7 +58,7 @@ impl Node {
             eprintln!("skipped: there is no valkey-server on the PATH, and LARDER_TEST_VALKEY is not set");
             return None;
         };
-        Some(Self::over(Process::start_program(&program, flags)))
+        Some(Self::from_process(Process::start_program(&program, flags)))
     }
 
     /// Starts a `redis-server` of version 8. Returns `None`, and prints a note, if there is none.
@@ -67,7 +67,7 @@ impl Node {
             eprintln!("skipped: LARDER_TEST_REDIS8 does not name a redis-server of version 8");
             return None;
         };
-        Some(Self::over(Process::start_program(&program, flags)))
+        Some(Self::from_process(Process::start_program(&program, flags)))
     }
 
     /// Starts a server. Returns `None`, so that the test is skipped, if it is compatible only with a Redis
@@ -106,17 +106,17 @@ impl Node {
     }
 
     /// Opens another connection.
-    pub fn connect(&self) -> Client {
+    pub fn connect(&self) -> TestClient {
         self.connect_to(self.address())
     }
 
     /// Opens another connection, to another address of the server.
-    pub fn connect_to(&self, address: SocketAddr) -> Client {
-        Client::open(address, self.process.log_file())
+    pub fn connect_to(&self, address: SocketAddr) -> TestClient {
+        TestClient::open(address, self.process.log_file())
     }
 
     /// Opens another connection with RESP3.
-    pub fn resp3(&self) -> Client {
+    pub fn resp3(&self) -> TestClient {
         let mut client = self.connect();
         client.check_matches("HELLO 3", "{*\"proto\": 3, *}");
         client
@@ -171,7 +171,7 @@ impl Node {
     #[track_caller]
     pub fn wait_for_exit(&mut self) -> ExitStatus {
         let mut status = None;
-        wait_until("the server has left", || {
+        wait_until("the server has exited", || {
             status = self.process.exit_status();
             status.is_some()
         });
@@ -185,15 +185,15 @@ impl Node {
 }
 
 impl Deref for Node {
-    type Target = Client;
+    type Target = TestClient;
 
-    fn deref(&self) -> &Client {
+    fn deref(&self) -> &TestClient {
         &self.client
     }
 }
 
 impl DerefMut for Node {
-    fn deref_mut(&mut self) -> &mut Client {
+    fn deref_mut(&mut self) -> &mut TestClient {
         &mut self.client
     }
 }

@@ -5,6 +5,7 @@ use larder_client::connection::{Connection, Error};
 use larder_client::resp::Reply;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::fmt;
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -31,6 +32,22 @@ const OWN_SERVER: &str = "CARGO_BIN_EXE_larder-under-test";
 /// Attempts to start a server. Another process may take the free port first.
 const ATTEMPTS: usize = 5;
 
+/// Why a server did not become ready.
+#[derive(Debug)]
+pub(crate) enum StartError {
+    Exited(ExitStatus),
+    NoReply(SocketAddr),
+}
+
+impl fmt::Display for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exited(status) => write!(f, "it exited with {status}"),
+            Self::NoReply(address) => write!(f, "it does not reply on {address}"),
+        }
+    }
+}
+
 /// A running server. Dropping it kills the server and removes its folder.
 #[derive(Debug)]
 pub(crate) struct Process {
@@ -51,7 +68,7 @@ impl Process {
         let mut failures = String::new();
         for _ in 0..ATTEMPTS {
             let mut process = Self::spawn(program, flags);
-            match process.wait_for_answer() {
+            match process.wait_until_ready() {
                 Ok(()) => return process,
                 Err(failure) => failures = format!("{failure}\n{}", process.log_tail()),
             }
@@ -87,12 +104,12 @@ impl Process {
         Self { child, folder, address }
     }
 
-    pub(crate) fn wait_for_answer(&mut self) -> Result<(), String> {
+    pub(crate) fn wait_until_ready(&mut self) -> Result<(), StartError> {
         let answer = poll(|| match self.exit_status() {
-            Some(status) => Some(Err(format!("it left with {status}"))),
+            Some(status) => Some(Err(StartError::Exited(status))),
             None => answers(self.address).then_some(Ok(())),
         });
-        answer.unwrap_or_else(|| Err(format!("it does not answer on {}", self.address)))
+        answer.unwrap_or(Err(StartError::NoReply(self.address)))
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
@@ -182,7 +199,7 @@ fn is_stopped(process_id: u32) -> bool {
 #[cfg(target_os = "linux")]
 pub(crate) fn use_up_descriptors(process_id: u32) -> u64 {
     let is_open = |number: &u64| Path::new(&format!("/proc/{process_id}/fd/{number}")).is_symlink();
-    let lowest_free = (0..).find(|number| !is_open(number)).expect("numbers do not end");
+    let lowest_free = (0..).find(|number| !is_open(number)).expect("the range is infinite");
     change_open_files(process_id, lowest_free)
 }
 
@@ -215,6 +232,19 @@ pub(crate) fn limit_open_files(command: &mut Command, limit: u64) {
     };
     // SAFETY: the closure only makes the call above and, if it fails, reads `errno`.
     unsafe { command.pre_exec(set) };
+}
+
+/// Starts a program with descriptors that are already in use, as if its parent had leaked them.
+#[cfg(unix)]
+pub(crate) fn leak_descriptors(command: &mut Command, numbers: std::ops::Range<i32>) {
+    use std::os::unix::process::CommandExt;
+    let leak = move || {
+        // SAFETY: the call takes no pointer and no lock. What it replaces would be closed by exec.
+        let has_failed = numbers.clone().any(|number| unsafe { libc::dup2(libc::STDIN_FILENO, number) } < 0);
+        if has_failed { Err(io::Error::last_os_error()) } else { Ok(()) }
+    };
+    // SAFETY: the closure only makes the calls above and, if one fails, reads `errno`.
+    unsafe { command.pre_exec(leak) };
 }
 
 /// The program under test.

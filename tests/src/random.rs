@@ -13,7 +13,7 @@ impl Random {
     }
 
     /// A random number of 64 bits.
-    #[expect(clippy::should_implement_trait, reason = "a number never ends the row, so it is no iterator")]
+    #[expect(clippy::should_implement_trait, reason = "the sequence is infinite, so there is no `Option`")]
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
@@ -53,6 +53,6 @@ pub fn setting(name: &str) -> Option<u64> {
 pub fn seed() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64);
     let seed = setting("LARDER_TEST_SEED").unwrap_or(now % 1_000_000_007);
-    eprintln!("to have this run again: LARDER_TEST_SEED={seed}");
+    eprintln!("to repeat this run: LARDER_TEST_SEED={seed}");
     seed
 }

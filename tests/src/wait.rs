@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// The default time limit. It is generous, so that a busy machine causes no failures.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The shortest and the longest pause between two checks.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
@@ -17,8 +17,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// If it does not hold within ten seconds.
 #[track_caller]
 pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let met = poll(|| condition().then_some(()));
-    assert!(met.is_some(), "waited {PATIENCE:?} until {what}, but it did not happen");
+    let outcome = poll(|| condition().then_some(()));
+    assert!(outcome.is_some(), "waited {WAIT_MAX:?} until {what}, but it did not happen");
 }
 
 /// Waits with a longer time limit, for conditions that involve much data. `state` returns whether the condition
@@ -28,30 +28,30 @@ pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
 ///
 /// If the condition does not hold in time.
 #[track_caller]
-pub fn wait_long(patience: Duration, what: &str, mut state: impl FnMut() -> (bool, String)) {
+pub fn wait_long(time_limit: Duration, what: &str, mut state: impl FnMut() -> (bool, String)) {
     let mut last = String::new();
-    let met = poll_for(patience, || {
-        let (is_met, last_text) = state();
+    let outcome = poll_for(time_limit, || {
+        let (has_caught_up, last_text) = state();
         last = last_text;
-        is_met.then_some(())
+        has_caught_up.then_some(())
     });
-    assert!(met.is_some(), "waited {patience:?} until {what}, but it did not happen: {last}");
+    assert!(outcome.is_some(), "waited {time_limit:?} until {what}, but it did not happen: {last}");
 }
 
 /// Calls `look` until it returns a value. `None` if there is none within ten seconds.
 pub fn poll<T>(look: impl FnMut() -> Option<T>) -> Option<T> {
-    poll_for(PATIENCE, look)
+    poll_for(WAIT_MAX, look)
 }
 
-fn poll_for<T>(patience: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+fn poll_for<T>(time_limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let begin = Instant::now();
     loop {
         let answer = look();
         let waited = begin.elapsed();
-        if answer.is_some() || waited >= patience {
+        if answer.is_some() || waited >= time_limit {
             return answer;
         }
-        // Long waits take a twentieth longer than needed, and leave the processor to what they wait for.
+        // Back off: a long wait overshoots by at most 5 %, and leaves the CPU to the servers.
         thread::sleep((waited / 20).clamp(PAUSE_MIN, PAUSE_MAX));
     }
 }

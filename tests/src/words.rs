@@ -9,7 +9,7 @@
 ///
 /// # Panics
 ///
-/// If a quote is not closed, or is followed by something other than a blank. That is a mistake in the test.
+/// If a quote is not closed, or is followed by something other than a blank. That is a bug in the test.
 pub fn split(line: &str) -> Vec<Vec<u8>> {
     let mut rest = line.as_bytes().trim_ascii_start();
     let mut words = Vec::new();

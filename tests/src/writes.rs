@@ -6,7 +6,7 @@
 mod command_generator;
 mod command_templates;
 
-use crate::client::Client;
+use crate::client::TestClient;
 use crate::load::SetOnDrop;
 use crate::node::Node;
 use crate::render::render;
@@ -92,7 +92,7 @@ impl WriteLoad {
 
     /// Writes while `work` runs. The load ends soon after `work`, or earlier if all commands have run.
     #[track_caller]
-    pub fn beside<T>(&self, node: &Node, work: impl FnOnce() -> T) -> (T, WriteTally) {
+    pub fn run_during<T>(&self, node: &Node, work: impl FnOnce() -> T) -> (T, WriteTally) {
         let over = AtomicBool::new(false);
         self.write(node, &over, || {
             let _end = SetOnDrop(&over);
@@ -124,7 +124,7 @@ impl WriteLoad {
             let end = SetOnDrop(&writers_over);
             let done = work();
             let mut tally = WriteTally { commands: 0, refused: 0, is_broken: false };
-            writers.into_iter().for_each(|writer| tally.add(writer.join().expect("a writer ends well")));
+            writers.into_iter().for_each(|writer| tally.add(writer.join().expect("a writer does not panic")));
             drop(end);
             waiters.into_iter().for_each(|waiter| tally.add(waiter.join().expect("a blocking client does not fail")));
             (done, tally)
@@ -171,7 +171,7 @@ struct WriterContext<'a> {
 }
 
 impl WriterContext<'_> {
-    fn write(self, client: &mut Client, generator: &mut CommandGenerator) -> WriteTally {
+    fn write(self, client: &mut TestClient, generator: &mut CommandGenerator) -> WriteTally {
         let mut tally = WriteTally { commands: 0, refused: 0, is_broken: false };
         while !self.over.load(Relaxed) && !tally.is_broken {
             let depth = 1 + generator.random.below(DEPTH_MAX);
@@ -185,7 +185,7 @@ impl WriterContext<'_> {
         tally
     }
 
-    fn wait(self, client: &mut Client, generator: &mut CommandGenerator) -> WriteTally {
+    fn wait(self, client: &mut TestClient, generator: &mut CommandGenerator) -> WriteTally {
         let mut tally = WriteTally { commands: 0, refused: 0, is_broken: false };
         while !self.writers_over.load(Relaxed) && !tally.is_broken {
             let line = command_templates::WAITING[generator.random.below(command_templates::WAITING.len())];
@@ -212,8 +212,9 @@ fn as_reply(words: &CommandWords) -> Reply {
 
 /// Sends commands that must succeed.
 #[track_caller]
-fn send(client: &mut Client, requests: &[CommandWords]) {
-    let replies = client.connection().pipeline(requests).unwrap_or_else(|error| panic!("keys cannot be made: {error}"));
+fn send(client: &mut TestClient, requests: &[CommandWords]) {
+    let replies =
+        client.connection().pipeline(requests).unwrap_or_else(|error| panic!("keys cannot be created: {error}"));
     for (words, reply) in requests.iter().zip(&replies) {
         assert!(!reply.is_error(), "{} is answered by {}", render(&as_reply(words)), render(reply));
     }
@@ -221,7 +222,7 @@ fn send(client: &mut Client, requests: &[CommandWords]) {
 
 /// Payloads for RESTORE, from this server's DUMP.
 #[track_caller]
-fn payloads(client: &mut Client) -> Vec<Vec<u8>> {
+fn payloads(client: &mut TestClient) -> Vec<Vec<u8>> {
     const MADE: [&str; 5] =
         ["SET dumped text", "RPUSH dumped a 1 b", "SADD dumped 1 2 3", "HSET dumped a 1 b 2", "ZADD dumped 1 a 2.5 b"];
     let dump = |line: &&str| {

@@ -1,6 +1,6 @@
 //! Blocking commands across several workers: which writes wake a client, in which order, and how a wait ends.
 
-use larder_tests::{Client, Node, wait_until};
+use larder_tests::{Node, TestClient, wait_until};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -14,7 +14,7 @@ fn start() -> Node {
 
 /// Opens a connection, sends a command, and returns once it blocks.
 #[track_caller]
-fn waiter(node: &mut Node, command: &str) -> Client {
+fn waiter(node: &mut Node, command: &str) -> TestClient {
     let mut client = node.connect();
     wait_with(node, &mut client, command);
     client
@@ -22,7 +22,7 @@ fn waiter(node: &mut Node, command: &str) -> Client {
 
 /// Sends a command and returns once it blocks.
 #[track_caller]
-fn wait_with(node: &mut Node, client: &mut Client, command: &str) {
+fn wait_with(node: &mut Node, client: &mut TestClient, command: &str) {
     let waiting = node.info_number("blocked_clients");
     client.send(command);
     wait_for_waiters(node, waiting + 1);
@@ -278,10 +278,10 @@ fn a_moved_element_wakes_clients_blocked_on_the_destination() {
     node.check("DBSIZE", "0");
     // Rotating one list also serves the clients queued behind.
     let mut rounds: Vec<_> = (0..3).map(|_| waiter(&mut node, "BLMOVE r r LEFT RIGHT 0")).collect();
-    let mut taker = waiter(&mut node, "BLPOP r 0");
+    let mut consumer = waiter(&mut node, "BLPOP r 0");
     node.check("RPUSH r x", "1");
     rounds.iter_mut().for_each(|client| client.expect("x"));
-    taker.expect(r#"["r", "x"]"#);
+    consumer.expect(r#"["r", "x"]"#);
     node.check("DBSIZE", "0");
 }
 
@@ -438,7 +438,7 @@ fn a_killed_or_unblocked_client_does_not_stall_the_queue() {
 #[test]
 fn a_disconnected_client_pops_nothing() {
     let mut node = start();
-    let leave = |node: &mut Node, client: Client| {
+    let leave = |node: &mut Node, client: TestClient| {
         drop(client);
         wait_for_waiters(node, 0);
     };
@@ -491,7 +491,7 @@ fn expiry_of_a_stream_unblocks_group_readers_on_an_idle_node() {
     node.check("XGROUP CREATE x g $ MKSTREAM", "OK");
     node.check("PEXPIRE x 100", "1");
     let mut client = node.connect();
-    // Nothing else is asked of the node until the reply has come.
+    // The node gets no other request until the reply arrives.
     client.check(
         "XREADGROUP GROUP g c BLOCK 0 STREAMS x >",
         "NOGROUP No such key 'x' or consumer group 'g' in XREADGROUP with GROUP option",
@@ -552,7 +552,7 @@ fn shutdown_does_not_wait_for_blocked_clients() {
     let mut node = start();
     let mut clients: Vec<_> = (0..8).map(|_| waiter(&mut node, "BLPOP q 0")).collect();
     node.send("SHUTDOWN NOSAVE");
-    clients.iter_mut().for_each(Client::expect_closed);
+    clients.iter_mut().for_each(TestClient::expect_closed);
     assert!(node.wait_for_exit().success());
 }
 

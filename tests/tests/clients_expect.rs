@@ -4,14 +4,14 @@
 //! a reply they rely on cannot change unnoticed. Some commands need Redis 7.2.
 
 use larder_client::resp::Reply;
-use larder_tests::{Client, Node, render};
+use larder_tests::{Node, TestClient, render};
 
 /// The reply of a standalone node to cluster commands.
 const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
 
-/// Sends all commands at once, as clients do with what opens a connection, and expects a reply to each.
+/// Sends all commands at once, as clients do with their handshake, and expects a reply to each.
 #[track_caller]
-fn open(client: &mut Client, exchange: &[(&str, &str)]) {
+fn open(client: &mut TestClient, exchange: &[(&str, &str)]) {
     exchange.iter().for_each(|(command, _)| client.send(command));
     exchange.iter().for_each(|(_, pattern)| client.expect_matches(pattern));
 }
@@ -175,7 +175,7 @@ fn stackexchange_redis_connects() {
     );
 }
 
-/// The fields that clients and monitors take out of INFO, each at the beginning of a line.
+/// The fields that clients and monitoring tools parse from INFO, each at the beginning of a line.
 #[test]
 fn info_has_what_clients_read() {
     let mut node = Node::start();
@@ -219,7 +219,7 @@ fn info_has_what_clients_read() {
 }
 
 #[test]
-fn info_modules_is_no_error() {
+fn info_modules_is_accepted() {
     let mut node = Node::start();
     node.check_matches("INFO modules", "*");
     assert!(!matches!(node.call("INFO modules"), Reply::Error(_)));

@@ -2,7 +2,7 @@
 
 use larder_client::resp::Reply;
 use larder_tests::texts::{NO_PASSWORD_YET, NO_SUCH_DATABASE, NOT_AN_INTEGER, SYNTAX, arity, no_subcommand};
-use larder_tests::{Client, Node, wait_until};
+use larder_tests::{Node, TestClient, wait_until};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -255,7 +255,7 @@ fn client_info_describes_this_connection() {
 }
 
 /// The lines of CLIENT LIST, one per client.
-fn list(client: &mut Client, options: &str) -> Vec<String> {
+fn list(client: &mut TestClient, options: &str) -> Vec<String> {
     let reply = client.call(&format!("CLIENT LIST {options}"));
     let text = String::from_utf8_lossy(reply.as_bytes().expect("CLIENT LIST returns a string")).into_owned();
     assert!(text.is_empty() || text.ends_with('\n'), "every client has a whole line");
@@ -291,7 +291,7 @@ fn client_list_shows_all_clients() {
 }
 
 /// A connection that the server has noticed.
-fn connect(node: &Node) -> Client {
+fn connect(node: &Node) -> TestClient {
     let mut client = node.connect();
     client.check("PING", "PONG");
     client
@@ -320,7 +320,7 @@ fn client_kill_closes_connections() {
     let mut others = [connect(&node), connect(&node)];
     let laddr = node.address();
     node.check(&format!("CLIENT KILL LADDR {laddr}"), "2");
-    others.iter_mut().for_each(Client::expect_closed);
+    others.iter_mut().for_each(TestClient::expect_closed);
     node.check("PING", "PONG");
 }
 
@@ -413,8 +413,9 @@ fn clients_that_a_pause_delays_count_as_blocked() {
 #[test]
 fn nothing_expires_during_a_pause() {
     let Some(mut node) = Node::since("7.2") else { return };
-    node.check("SET k v PX 100", "OK");
-    node.check("CLIENT PAUSE 100000 WRITE", "OK");
+    node.check("MULTI", "OK");
+    node.check_all(&["SET k v PX 100", "CLIENT PAUSE 100000 WRITE"], "QUEUED");
+    node.check("EXEC", "[OK, OK]");
     wait_until("the key has expired", || node.text("GET k") == "nil");
     let expired = node.info_number("expired_keys");
     node.check_all(&["EXISTS k"; 3], "0");
@@ -601,7 +602,7 @@ fn replies_come_in_the_order_of_the_requests() {
 fn busy_connections_leave_a_worker_that_is_full() {
     let Some(_) = Node::larder() else { return };
     let mut node = Node::with_workers(2);
-    let thread = |client: &mut Client| {
+    let thread = |client: &mut TestClient| {
         let info = client.text("CLIENT INFO");
         info.trim_end_matches("\\n")
             .split(' ')
@@ -610,14 +611,14 @@ fn busy_connections_leave_a_worker_that_is_full() {
             .to_owned()
     };
     node.check("SETRANGE long 500000 x", "500001");
-    let mut clients: Vec<Client> = (0..12).map(|_| node.connect()).collect();
+    let mut clients: Vec<TestClient> = (0..12).map(|_| node.connect()).collect();
     // Connections are spread evenly. Keep only those of the first worker, and make them busy.
     clients.retain_mut(|client| thread(client) == "0");
     assert!(clients.len() >= 3, "{} of 12 are on the first worker", clients.len());
     let deadline = Instant::now() + Duration::from_secs(30);
     let stop = AtomicBool::new(false);
     let moved = std::thread::scope(|scope| {
-        let work = |(number, mut client): (usize, Client)| {
+        let work = |(number, mut client): (usize, TestClient)| {
             let stop = &stop;
             scope.spawn(move || {
                 for count in 1i64.. {

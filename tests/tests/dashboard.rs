@@ -1,9 +1,9 @@
 //! The requests of the dashboard's form for rules. `tests/dashboard/run` tries the page itself in a browser.
 
 use larder_tests::cluster::Cluster;
+use larder_tests::concurrency::{TestLoad, TestPermit};
 use larder_tests::free_address;
 use larder_tests::http::{HttpReply, get, request, start_with_admin_port};
-use larder_tests::places::{Place, Work};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
@@ -106,11 +106,11 @@ fn the_preview_counts_the_keys_that_the_rule_would_get() {
 
 #[test]
 fn a_change_reaches_all_nodes_of_a_cluster() {
-    let _place = Place::take(Work::Waiting);
+    let _permit = TestPermit::acquire(TestLoad::Waiting);
     let (mut cluster, address) = (Cluster::prepare(3, &[("--cluster-replicas", "0")]), free_address());
     cluster.set(2, "--admin-port", &address.port().to_string());
     cluster.run_all();
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     cluster.client(2).check("ACL SETUSER editor on >hush +cache.rule", "OK");
     cluster.wait_until("the node has the user", |_| cluster.client(2).text("ACL USERS").contains("editor"));
     // The last change is two commands. The second needs the result of the first, also on a node that is not the leader.

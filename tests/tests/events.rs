@@ -1,10 +1,10 @@
 //! Keyspace notifications: which are published, on which channels, and in which order.
 
 use larder_client::resp::Reply;
-use larder_tests::{Client, Node, render};
+use larder_tests::{Node, TestClient, render};
 
 /// A node that publishes all events, and a subscriber to its keyevent channels.
-fn start() -> (Node, Client) {
+fn start() -> (Node, TestClient) {
     let mut node = Node::start();
     node.check("CONFIG SET notify-keyspace-events EAnm", "OK");
     let watcher = watch(&node, "__keyevent@*");
@@ -12,7 +12,7 @@ fn start() -> (Node, Client) {
 }
 
 /// Subscribes to a pattern and to `end`, which marks the end of a command's events.
-fn watch(node: &Node, pattern: &str) -> Client {
+fn watch(node: &Node, pattern: &str) -> TestClient {
     let mut watcher = node.connect();
     watcher.send(&format!("PSUBSCRIBE {pattern} end"));
     watcher.expect_matches("*");
@@ -22,7 +22,7 @@ fn watch(node: &Node, pattern: &str) -> Client {
 
 /// Runs a command and expects these events of it, such as `new=k set=k`; in other databases than 0 `5:set=k`.
 #[track_caller]
-fn check(node: &mut Client, watcher: &mut Client, command: &str, expected: &str) {
+fn check(node: &mut TestClient, watcher: &mut TestClient, command: &str, expected: &str) {
     node.call(command);
     node.call("PUBLISH end end");
     let mut seen = Vec::new();
@@ -34,10 +34,10 @@ fn check(node: &mut Client, watcher: &mut Client, command: &str, expected: &str)
 
 /// The next event; `None` at the end of a command.
 #[track_caller]
-fn next(watcher: &mut Client) -> Option<String> {
-    let message = watcher.connection().receive().expect("a message comes");
+fn next(watcher: &mut TestClient) -> Option<String> {
+    let message = watcher.connection().receive().expect("a message arrives");
     let words = message.as_slice().expect("a message is an array");
-    let [_, pattern, channel, key] = words else { panic!("no message of a pattern: {}", render(&message)) };
+    let [_, pattern, channel, key] = words else { panic!("not a pmessage: {}", render(&message)) };
     if *pattern == Reply::Bulk(b"end".as_slice().into()) {
         return None;
     }
@@ -222,7 +222,7 @@ fn rename_copy_move_and_delete_publish_events() {
 #[test]
 fn restore_publishes_events() {
     let (mut node, mut watcher) = start();
-    // What DUMP gives for `v`.
+    // The DUMP payload of `v`.
     let payload = r#""\x00\x01v\n\x00\x91\x08\xce\xb2\x198\x8a\xce""#;
     for (command, events) in [
         (format!("RESTORE r 0 {payload}"), "new=r restore=r"),
@@ -247,7 +247,7 @@ fn the_setting_chooses_classes_and_channels() {
         }
         let mut seen = Vec::new();
         loop {
-            let message = watcher.connection().receive().expect("a message comes");
+            let message = watcher.connection().receive().expect("a message arrives");
             let words: Vec<String> = message.as_slice().expect("an array").iter().map(render).collect();
             if words[1] == "end" {
                 return seen.join(" ");
@@ -317,8 +317,9 @@ fn events_keep_each_writers_order_across_workers() {
     }
     let mut next_of = [0; WRITERS];
     for _ in 0..WRITERS * WRITES {
-        let event = next(&mut watcher).expect("an event comes");
-        let (writer, number) = event.strip_prefix("set=").and_then(|key| key.split_once(':')).expect("a key of ours");
+        let event = next(&mut watcher).expect("an event arrives");
+        let (writer, number) =
+            event.strip_prefix("set=").and_then(|key| key.split_once(':')).expect("a key that the test wrote");
         let next: &mut usize = &mut next_of[writer.parse::<usize>().expect("a number")];
         assert_eq!(number, next.to_string());
         *next += 1;

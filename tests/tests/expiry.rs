@@ -1,12 +1,12 @@
 //! Expiry is complete and prompt, and does not stall clients.
 
 use larder_client::resp::Reply;
-use larder_tests::load::{beside_pings, requests};
-use larder_tests::{Client, Node, wait_until};
+use larder_tests::load::{requests, while_pinging};
+use larder_tests::{Node, TestClient, wait_until};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// How long a PING may take beside a load; see `robust.rs`.
+/// How long a PING may take under load; see `robust.rs`.
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// Requests that are sent before their replies are read.
@@ -18,7 +18,7 @@ fn now_ms() -> u64 {
 
 /// Sends `count` requests, some at a time, and expects `OK` to each.
 #[track_caller]
-fn send_all(client: &mut Client, count: usize, mut words: impl FnMut(usize) -> Vec<String>) {
+fn send_all(client: &mut TestClient, count: usize, mut words: impl FnMut(usize) -> Vec<String>) {
     for from in (0..count).step_by(DEPTH) {
         let some = DEPTH.min(count - from);
         client.send_raw(requests(some, |number| words(from + number)));
@@ -47,7 +47,7 @@ fn mass_expiry_is_prompt_and_does_not_stall_clients() {
     let most = node.info_number("used_memory");
     thread::sleep(Duration::from_millis(due - now_ms()));
     let mut pings = node.connect();
-    let (gone, waits) = beside_pings(&mut pings, || {
+    let (gone, waits) = while_pinging(&mut pings, || {
         wait_until("they are all gone", || node.int("DBSIZE") == 1);
         now_ms() - due
     });
@@ -58,7 +58,7 @@ fn mass_expiry_is_prompt_and_does_not_stall_clients() {
     assert!(gone <= 3000, "they were gone after {gone} ms");
     assert!(waits.longest <= WAIT_MAX, "a PING took {:?}", waits.longest);
     let held = |node: &mut Node| node.info_number("used_memory") - before;
-    wait_until("their memory is given back", || held(&mut node) < (most - before) / 10);
+    wait_until("their memory is released", || held(&mut node) < (most - before) / 10);
     assert_eq!(node.info_number("expired_keys"), KEYS as i64);
     node.check("GET stays", "v");
 }
@@ -77,11 +77,11 @@ fn times_to_live_are_exact_to_the_millisecond() {
             let answered = now_ms();
             match seen.as_str() {
                 "v" => {
-                    assert!(asked <= due, "it was there {} ms after its time", asked - due);
+                    assert!(asked <= due, "it still existed {} ms after its expiry", asked - due);
                     early += 1;
                 }
                 _ => {
-                    assert!(answered >= due, "it was gone {} ms before its time", due - answered);
+                    assert!(answered >= due, "it was gone {} ms before its expiry", due - answered);
                     break;
                 }
             }
@@ -147,7 +147,7 @@ fn a_race_between_persist_and_expiry_has_one_winner() {
     for number in 0..100 {
         let due = now_ms() + 3;
         node.check(&format!("SET k {number} PXAT {due}"), "OK");
-        // The answer says which of the two came first, and what is there afterwards agrees with it.
+        // The reply tells which of the two came first, and the key's state must agree with it.
         let persisted = loop {
             if now_ms() + 1 >= due {
                 break other.int("PERSIST k") == 1;
@@ -186,9 +186,9 @@ fn few_expired_keys_stay_in_memory() {
         let alive = STEADY + rounds.iter().filter(|due| **due >= asked).count() * PER_ROUND;
         worst = worst.max(held.saturating_sub(alive));
     }
-    eprintln!("at most {worst} keys were held after their time, beside {STEADY}");
-    // Two rounds are less than what a tick of a busy machine may be late.
-    assert!(worst <= STEADY / 50 + 4 * PER_ROUND, "{worst} keys were held after their time");
+    eprintln!("at most {worst} expired keys stayed in memory, in addition to {STEADY}");
+    // On a busy machine, a tick may be late by more than two rounds.
+    assert!(worst <= STEADY / 50 + 4 * PER_ROUND, "{worst} expired keys stayed in memory");
     wait_until("all are gone", || node.int("DBSIZE") as usize == STEADY);
 }
 
@@ -216,8 +216,9 @@ fn a_time_to_live_can_be_changed_again_and_again() {
     let text = String::from_utf8_lossy(reply.as_bytes().unwrap_or_default()).into_owned();
     assert!(text.contains("keys=500,expires=500"), "{text}");
     // The old TTL must not delete the key.
-    node.check("SET k v PX 30", "OK");
-    node.check("PEXPIRE k 100000", "1");
+    node.check("MULTI", "OK");
+    node.check_all(&["SET k v PX 30", "PEXPIRE k 100000"], "QUEUED");
+    node.check("EXEC", "[OK, 1]");
     let start = Instant::now();
     wait_until("the old TTL has passed", || start.elapsed() > Duration::from_millis(200));
     assert_eq!(node.call("GET k"), Reply::Bulk("v".into()));

@@ -2,7 +2,7 @@
 
 use larder_client::resp::Reply;
 use larder_tests::small_disk::{SmallDisk, with_small_disks};
-use larder_tests::{Client, Launch, Node, render, wait_until};
+use larder_tests::{Launch, Node, TestClient, render, wait_until};
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpStream;
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 /// What each key holds: its type, its content, and when it expires.
 type Content = BTreeMap<String, String>;
 
-fn content(client: &mut Client) -> Content {
+fn content(client: &mut TestClient) -> Content {
     let mut all = Content::new();
     for key in strings(client.call("KEYS *")) {
         let kind = client.text(&format!("TYPE {key}"));
@@ -29,7 +29,7 @@ fn content(client: &mut Client) -> Content {
     all
 }
 
-fn stream(client: &mut Client, key: &str) -> String {
+fn stream(client: &mut TestClient, key: &str) -> String {
     let entries = render(&client.call(&format!("XRANGE {key} - +")));
     let pending = render(&client.call(&format!("XPENDING {key} group - + 1000")));
     // Idle times depend on when they are read.
@@ -38,12 +38,12 @@ fn stream(client: &mut Client, key: &str) -> String {
 }
 
 fn strings(reply: Reply) -> Vec<String> {
-    let Reply::Array(items) = reply else { panic!("{reply:?} is no array") };
+    let Reply::Array(items) = reply else { panic!("{reply:?} is not an array") };
     items
         .into_iter()
         .map(|item| match item {
             Reply::Bulk(text) => String::from_utf8(text.to_vec()).expect("these tests use text"),
-            other => panic!("{other:?} is no string"),
+            other => panic!("{other:?} is not a string"),
         })
         .collect()
 }
@@ -184,7 +184,7 @@ fn bgsave_runs_while_clients_write() {
     }
     assert_eq!(node.info("rdb_last_bgsave_status").as_deref(), Some("ok"));
     let mut other = Node::start_with(&at(node.folder()));
-    // Between the answer and the beginning of the snapshot some commands may have been run.
+    // Some commands may run between the reply and the start of the snapshot.
     let (seen, late) = (content(&mut other), ["text:", "small:"]);
     let is_late = |key: &str| late.iter().any(|start| key.starts_with(start));
     assert_eq!(seen.keys().collect::<Vec<_>>(), expected.keys().collect::<Vec<_>>());
@@ -198,15 +198,15 @@ fn a_node_that_cannot_save_does_not_exit() {
     let Some(mut node) = Node::larder() else { return };
     node.check("CONFIG SET save '3600 1'", "OK");
     node.check("SET a one", "OK");
-    // A folder stands where the new file would be written.
-    let beside = node.folder().join(format!("temp-{}.rdb", node.process_id()));
-    fs::create_dir(&beside).expect("a folder can be made");
+    // A directory occupies the path of the new file.
+    let temp_file = node.folder().join(format!("temp-{}.rdb", node.process_id()));
+    fs::create_dir(&temp_file).expect("a folder can be made");
     node.terminate();
     wait_until("the node logs that it keeps running", || node.log().contains("so the node keeps running"));
     node.check("GET a", "one");
     node.check_matches("SET b 1", "MISCONF *");
     node.check_matches("SHUTDOWN", "ERR Errors trying to SHUTDOWN. Check logs.");
-    fs::remove_dir(&beside).expect("it is empty");
+    fs::remove_dir(&temp_file).expect("it is empty");
     node.terminate();
     assert!(node.wait_for_exit().success(), "{}", node.log());
     let mut again = Node::start_with(&at(node.folder()));

@@ -2,7 +2,7 @@
 
 use larder_client::resp::Reply;
 use larder_tests::chain::{follow, settle};
-use larder_tests::{Client, Node, render, wait_until};
+use larder_tests::{Node, TestClient, render, wait_until};
 use std::fs;
 use std::process::Command;
 
@@ -63,18 +63,18 @@ redis.register_function('give_back', function(keys)
 end)";
 
 /// Loads a library and returns the reply.
-fn load(client: &mut Client, code: &str) -> String {
+fn load(client: &mut TestClient, code: &str) -> String {
     render(&client.call_words(&["FUNCTION", "LOAD", "REPLACE", code]))
 }
 
 /// Loads a library named `lib` whose only function, `f`, has this body.
-fn define(client: &mut Client, body: &str) {
+fn define(client: &mut TestClient, body: &str) {
     let code = format!("#!lua name=lib\nredis.register_function('f', function(keys, args) {body} end)");
     assert_eq!(load(client, &code), "lib");
 }
 
 /// The names of the libraries, in order.
-fn libraries(client: &mut Client) -> Vec<String> {
+fn libraries(client: &mut TestClient) -> Vec<String> {
     let reply = client.call("FUNCTION LIST");
     let libraries = reply.as_slice().expect("FUNCTION LIST returns an array").iter();
     let mut names: Vec<String> =

@@ -1,4 +1,4 @@
-//! Commands that concern keys of any type: existence, names, times to live, iteration, inner details, dumps.
+//! Commands that concern keys of any type: existence, renaming, TTLs, iteration, OBJECT, DUMP and RESTORE.
 
 use larder_client::resp::Reply;
 use larder_tests::texts::{NO_SUCH_DATABASE, NO_SUCH_KEY, NOT_AN_INTEGER, SYNTAX, arity, bad_expire, no_subcommand};
@@ -565,7 +565,7 @@ fn client_no_touch_accepts_on_and_off() {
     node.check("CLIENT NO-TOUCH maybe", SYNTAX);
 }
 
-/// The bytes that DUMP answers.
+/// The DUMP payload of a key.
 fn dump(node: &mut Node, key: &str) -> Vec<u8> {
     match node.call(&format!("DUMP {key}")) {
         Reply::Bulk(bytes) => bytes.to_vec(),

@@ -1,8 +1,8 @@
-//! What people type out of habit, and what the program answers.
+//! How the program responds to arguments and commands that users know from other servers.
 
 use larder_tests::cluster::Cluster;
+use larder_tests::concurrency::{TestLoad, TestPermit};
 use larder_tests::http::start_with_admin_port;
-use larder_tests::places::{Place, Work};
 use larder_tests::{Launch, Node, wait_until};
 
 /// Runs the program. Checks its exit status and a part of its output, and returns all of it.
@@ -57,7 +57,7 @@ fn the_log_says_where_other_protocols_belong() {
 
 #[test]
 fn cluster_commands_fail_with_advice() {
-    let _place = Place::take(Work::Waiting);
+    let _permit = TestPermit::acquire(TestLoad::Waiting);
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
     let (at, other) = (format!("--at={}", cluster.address(0)), cluster.address(2));
     let status = |flags: &str| Launch::new().args(&format!("cluster status {at} {flags}")).run();

@@ -31,7 +31,7 @@ fn a_request_beyond_the_query_buffer_closes_the_connection() {
     let mut client = node.connect();
     let mut request = Vec::new();
     encode_request(&[&b"SET"[..], b"k", &vec![b'x'; 4 << 20]], &mut request);
-    // The server may close before it has taken everything.
+    // The server may close before it has read everything.
     let _ = client.connection().send_raw(&request);
     wait_until("the connection is closed", || client.is_closed());
     node.check("EXISTS k", "0");
@@ -241,7 +241,7 @@ fn connections_are_refused_when_file_descriptors_run_out() {
     node.allow_open_files(allowed);
     let is_served =
         || node.connect().connection().call(&["PING"]).is_ok_and(|reply| reply == Reply::Simple("PONG".into()));
-    wait_until("connections are taken again", is_served);
+    wait_until("connections are accepted again", is_served);
 }
 
 #[cfg(target_os = "linux")]
@@ -253,15 +253,15 @@ fn a_cluster_waits_for_descriptors_without_taking_processor_time() {
     let allowed = node.use_up_descriptors();
     let (before, began) = (ticks_of(&node, "larder-bus"), Instant::now());
     // A descriptor that the server had open for a moment may be left for one of them.
-    let connect = |_| TcpStream::connect(format!("127.0.0.1:{bus_port}")).expect("the system accepts in advance");
+    let connect = |_| TcpStream::connect(format!("127.0.0.1:{bus_port}")).expect("the listen backlog has room");
     let mut peers: Vec<_> = (0..5).map(connect).collect();
     std::thread::sleep(Duration::from_millis(500));
     let (spent, passed) = (ticks_of(&node, "larder-bus") - before, began.elapsed());
     assert!(Duration::from_millis(spent * 10) < passed / 10, "{spent} hundredths of a second in {passed:?}");
     node.allow_open_files(allowed);
-    // Once accepted, the silent peer soon times out.
+    // Once accepted, the idle peer soon times out.
     let last = peers.last_mut().expect("there are five");
-    last.set_read_timeout(Some(Duration::from_secs(30))).expect("a time is possible");
+    last.set_read_timeout(Some(Duration::from_secs(30))).expect("the timeout can be set");
     let ended = last.read(&mut [0; 64]);
     assert!(!matches!(&ended, Err(error) if error.kind() == ErrorKind::WouldBlock), "{ended:?}");
 }
@@ -280,9 +280,9 @@ fn an_unauthenticated_client_that_never_reads_is_disconnected() {
     let mut node = guarded_node();
     // The limit applies even if normal clients have none.
     node.check("CONFIG SET client-output-buffer-limit 'normal 0 0 0'", "OK");
-    let mut stranger = node.connect();
+    let mut unauthenticated = node.connect();
     // Its replies are far more than the system's buffers take. The server may close before it has read everything.
-    let _ = stranger.connection().send_raw("PING\r\n".repeat(1_000_000).as_bytes());
+    let _ = unauthenticated.connection().send_raw("PING\r\n".repeat(1_000_000).as_bytes());
     wait_until("the client is disconnected", || node.info_number("connected_clients") == 1);
     assert_eq!(node.info_number("larder_clients_cut_for_output"), 1);
 }
@@ -294,16 +294,16 @@ fn clients_that_have_not_logged_in_take_little_memory_together() {
     let requests =
         [format!("*10\r\n{}", word.repeat(9)), "x".repeat(60_000), format!("*2\r\n$4\r\nAUTH\r\n{}", &word[..16000])];
     // A hundred of each are 22 MB.
-    let mut strangers: Vec<_> = (0..300).map(|_| node.connect()).collect();
-    for (number, stranger) in strangers.iter_mut().enumerate() {
-        let _ = stranger.connection().send_raw(requests[number % 3].as_bytes());
+    let mut clients: Vec<_> = (0..300).map(|_| node.connect()).collect();
+    for (number, client) in clients.iter_mut().enumerate() {
+        let _ = client.connection().send_raw(requests[number % 3].as_bytes());
     }
     wait_until("some clients are disconnected", || node.info_number("larder_clients_cut_for_input") > 0);
     let taken = node.info_number("mem_clients_normal");
     assert!(taken < 20 << 20, "{taken} bytes");
-    let mut welcome = node.connect();
-    welcome.check("AUTH secret", "OK");
-    welcome.check("PING", "PONG");
-    drop(strangers);
-    wait_until("they have left", || node.info_number("connected_clients") == 2);
+    let mut authenticated = node.connect();
+    authenticated.check("AUTH secret", "OK");
+    authenticated.check("PING", "PONG");
+    drop(clients);
+    wait_until("they have disconnected", || node.info_number("connected_clients") == 2);
 }

@@ -70,14 +70,14 @@ fn command(random: &mut Random) -> (String, String) {
 }
 
 /// One of the two servers, with the last CAS value that it has returned for each key.
-struct Side {
+struct MemcachedSide {
     client: MemcachedClient,
     last_cas: HashMap<String, String>,
 }
 
-impl Side {
-    fn new(address: SocketAddr) -> Side {
-        Side { client: MemcachedClient::connect(address), last_cas: HashMap::new() }
+impl MemcachedSide {
+    fn new(address: SocketAddr) -> MemcachedSide {
+        MemcachedSide { client: MemcachedClient::connect(address), last_cas: HashMap::new() }
     }
 
     /// Sends a command, and returns the reply without what may differ: CAS values, and the seconds of a TTL.
@@ -113,7 +113,7 @@ fn random_commands_have_the_replies_of_memcached() {
         return;
     }
     let (_node, address) = start(&[]);
-    let (mut own, mut reference) = (Side::new(address), Side::new(memcached.address()));
+    let (mut own, mut reference) = (MemcachedSide::new(address), MemcachedSide::new(memcached.address()));
     let mut random = Random::new(seed());
     let mut before = Vec::new();
     for _ in 0..setting("LARDER_TEST_COMMANDS").unwrap_or(5_000) {
@@ -169,7 +169,7 @@ fn commands_for_other_nodes_are_forwarded() {
     let address = free_address();
     cluster.set(0, "--memcached-port", &address.port().to_string());
     cluster.run_all();
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     let mut client = MemcachedClient::connect(address);
     let keys: Vec<String> = (0..60).map(|number| format!("key:{number}")).collect();
     for key in &keys {

@@ -2,7 +2,7 @@
 
 use larder_client::resp::Reply;
 use larder_tests::load::{peak_bytes, requests, resident_bytes};
-use larder_tests::{Client, Node, wait_until};
+use larder_tests::{Node, TestClient, wait_until};
 
 const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
@@ -31,7 +31,7 @@ struct Flood {
 
 /// Sets `count` keys to values of `len` bytes, and samples `used_memory` after each batch.
 #[track_caller]
-fn flood(client: &mut Client, prefix: &str, count: usize, len: usize, more: &str) -> Flood {
+fn flood(client: &mut TestClient, prefix: &str, count: usize, len: usize, more: &str) -> Flood {
     let value = "x".repeat(len);
     let mut flood = Flood::default();
     for from in (0..count).step_by(DEPTH) {
@@ -42,7 +42,7 @@ fn flood(client: &mut Client, prefix: &str, count: usize, len: usize, more: &str
             words
         }));
         for _ in 0..some {
-            match client.connection().receive().expect("a reply comes") {
+            match client.connection().receive().expect("a reply arrives") {
                 Reply::Simple(_) => {}
                 Reply::Error(text) if text == OUT_OF_MEMORY => flood.refused += 1,
                 other => panic!("an unexpected reply: {other:?}"),
@@ -53,7 +53,7 @@ fn flood(client: &mut Client, prefix: &str, count: usize, len: usize, more: &str
     flood
 }
 
-fn used(client: &mut Client) -> i64 {
+fn used(client: &mut TestClient) -> i64 {
     let info = client.call("INFO memory");
     let text = String::from_utf8_lossy(info.as_bytes().expect("INFO returns a string")).into_owned();
     let line = text.lines().find_map(|line| line.strip_prefix("used_memory:")).expect("INFO reports used_memory");
@@ -94,14 +94,14 @@ fn noeviction_rejects_writes_and_serves_reads() {
     let mut node = start("10mb", "noeviction");
     let seen = flood(&mut node, "key", 20_000, 1000, "");
     assert!(seen.refused > 5_000, "{seen:?}");
-    // What is left between the values may take a small one, but not this.
+    // The gaps between values may fit a small value, but not this one.
     let large = format!("SET k {}", "x".repeat(20_000));
     node.check(&large, OUT_OF_MEMORY);
     node.check("GET key:0", &"x".repeat(1000));
     node.check("EXPIRE key:1 100", "1");
     node.check("DEL key:2", "1");
     node.check("EXISTS key:0", "1");
-    // Room that is made can be used.
+    // Freed memory can be reused.
     (0..2000).for_each(|number| {
         node.call(&format!("DEL key:{number}"));
     });
@@ -116,12 +116,12 @@ fn volatile_policies_evict_only_keys_with_a_ttl() {
         let mut node = start("10mb", policy);
         let steady = flood(&mut node, "steady", 3000, 1000, "");
         assert_eq!(steady.refused, 0);
-        let fleeting = flood(&mut node, "fleeting", 10_000, 1000, "EX 1000");
-        assert_eq!(fleeting.refused, 0, "{policy}");
-        assert!(fleeting.most <= with_slack(10 << 20), "{policy}: {fleeting:?}");
+        let with_ttl = flood(&mut node, "fleeting", 10_000, 1000, "EX 1000");
+        assert_eq!(with_ttl.refused, 0, "{policy}");
+        assert!(with_ttl.most <= with_slack(10 << 20), "{policy}: {with_ttl:?}");
         let kept: i64 = (0..3000).map(|number| node.int(&format!("EXISTS steady:{number}"))).sum();
         assert_eq!(kept, 3000, "{policy}");
-        // Once nothing with a time to live is left, there is no more room to be had.
+        // Once no key has a TTL, nothing more can be evicted.
         let more = flood(&mut node, "more", 10_000, 1000, "");
         assert!(more.refused > 0, "{policy}: {more:?}");
         node.check(&format!("SET k {}", "x".repeat(20_000)), OUT_OF_MEMORY);
@@ -241,7 +241,7 @@ fn deleted_keys_release_their_memory() {
 }
 
 #[test]
-fn flushing_gives_everything_back() {
+fn flushing_releases_all_memory() {
     let mut node = start("0", "noeviction");
     let before = resident_bytes(node.process_id());
     flood(&mut node, "key", 100_000, 500, "");

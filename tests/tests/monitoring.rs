@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::SocketAddr;
 
-/// What the panels and alerts of the dashboards for redis_exporter (Grafana's number 763 and the mixin) ask for.
+/// The metrics that the panels and alerts for redis_exporter use (Grafana dashboard 763 and the mixin).
 const ASKED_BY_DASHBOARDS: [&str; 26] = [
     "redis_up",
     "redis_uptime_in_seconds",
@@ -92,6 +92,40 @@ fn use_node(node: &mut Node) {
     node.check_matches("HGET page:1 \"a\\\"b\\xff\"", "WRONGTYPE*");
 }
 
+/// The metrics of redis_exporter that the queries of a Grafana dashboard name.
+fn queried_metrics(json: &serde_json::Value) -> BTreeSet<&str> {
+    use serde_json::Value;
+    fn of_field<'a>((name, value): (&String, &'a Value)) -> BTreeSet<&'a str> {
+        let Some(query) = value.as_str().filter(|_| name == "expr" || name == "query") else {
+            return queried_metrics(value);
+        };
+        query
+            .split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+            .filter(|word| word.starts_with("redis_"))
+            .collect()
+    }
+    match json {
+        Value::Object(fields) => fields.iter().flat_map(of_field).collect(),
+        Value::Array(items) => items.iter().flat_map(queried_metrics).collect(),
+        _ => BTreeSet::new(),
+    }
+}
+
+#[test]
+fn a_published_grafana_dashboard_finds_its_metrics() {
+    let Some(path) = std::env::var_os("LARDER_TEST_GRAFANA") else {
+        return eprintln!("skipped: LARDER_TEST_GRAFANA does not name the JSON file of a dashboard");
+    };
+    let dashboard = serde_json::from_slice(&std::fs::read(path).expect("the file exists")).expect("it is JSON");
+    let queried = queried_metrics(&dashboard);
+    assert!(!queried.is_empty(), "the dashboard has no query for redis_exporter");
+    let (mut node, address) = start_with_admin_port(&[]);
+    use_node(&mut node);
+    let metrics = scrape(address);
+    let exported: BTreeSet<&str> = metrics.keys().filter_map(|series| series.split('{').next()).collect();
+    assert_eq!(&queried - &exported, BTreeSet::new(), "missing, of {queried:?}");
+}
+
 #[test]
 fn metrics_agree_with_info() {
     let (mut node, address) = start_with_admin_port(&[("--slowlog-log-slower-than", "0")]);
@@ -133,7 +167,7 @@ fn metrics_agree_with_info() {
         assert_eq!(metrics.get(series), Some(&value), "{series}");
     }
     assert!(metrics["redis_slowlog_length"] > 0.0);
-    wait_until("a survey has found the prefixes", || {
+    wait_until("a scan has found the prefixes", || {
         scrape(address).get("larder_prefix_entries{prefix=\"page:\"}") == Some(&50.0)
     });
 }
@@ -175,7 +209,7 @@ fn a_node_without_the_majority_of_its_cluster_is_not_ready() {
     assert_eq!(metrics["redis_cluster_slots_assigned"], 16384.0);
     cluster.kill(1);
     cluster.kill(2);
-    wait_until("the node misses the majority", || {
+    wait_until("the node has no majority", || {
         let reply = get(address, "/health/ready");
         reply.status == 503 && reply.body.contains("no_majority")
     });
@@ -226,7 +260,7 @@ fn the_dashboard_requests_only_this_server() {
 }
 
 #[test]
-fn bad_requests_get_a_status_and_block_nobody() {
+fn bad_requests_get_a_status_and_block_no_other_client() {
     let (mut node, address) = start_with_admin_port(&[("--protected-mode", "yes")]);
     for (line, status) in [("GET /nothing HTTP/1.1", 404), ("POST /metrics HTTP/1.1", 405), ("nonsense", 400)] {
         let reply = request(address, &format!("{line}\r\nHost: localhost\r\nConnection: close\r\n\r\n"));

@@ -5,7 +5,7 @@
 use larder_client::resp::Reply;
 use larder_testing::runs;
 use larder_tests::random::{Random, seed};
-use larder_tests::{Client, Node, render};
+use larder_tests::{Node, TestClient, render};
 
 /// Rules for commands, keys and channels. Redis 7.0 knows all of them.
 const RULES: &[&str] = &[
@@ -97,18 +97,18 @@ const COMMANDS: &[&str] = &[
 const NAMES: &[&str] = &["a", "a1", "b", "b1", "c", "c1", "d"];
 
 /// A server with a connection of its administrator and one of the user.
-struct Side {
+struct AclServer {
     admin: Node,
-    user: Client,
+    user: TestClient,
 }
 
-impl Side {
-    fn new(mut admin: Node) -> Side {
+impl AclServer {
+    fn new(mut admin: Node) -> AclServer {
         // Redis 7.0 only shows the rule for payloads once it was set.
         admin.check("ACL SETUSER u on nopass sanitize-payload", "OK");
         let mut user = admin.connect();
         user.check("AUTH u x", "OK");
-        Side { admin, user }
+        AclServer { admin, user }
     }
 
     /// The rules of the user, except for those about commands: later versions write them in another way.
@@ -154,7 +154,7 @@ fn dry_run(reply: &Reply) -> String {
 #[test]
 fn random_rules_permit_the_same_as_in_redis() {
     let Some(reference) = Node::reference(&[]) else { return };
-    let mut sides = [Side::new(Node::start()), Side::new(reference)];
+    let mut sides = [AclServer::new(Node::start()), AclServer::new(reference)];
     let seed = seed();
     let mut random = Random::new(seed);
     let mut history: Vec<String> = Vec::new();
@@ -166,7 +166,7 @@ fn random_rules_permit_the_same_as_in_redis() {
             let replies = sides.each_mut().map(|side| render(&side.admin.call(&line)));
             history.push(format!("{line} -> {}", replies[0]));
             assert_eq!(replies[0], replies[1], "seed {seed}: {history:#?}");
-            let seen = sides.each_mut().map(Side::rules);
+            let seen = sides.each_mut().map(AclServer::rules);
             assert_eq!(seen[0], seen[1], "seed {seed}: {history:#?}");
         }
         let mut command = random.pick(COMMANDS).to_owned();
@@ -178,7 +178,7 @@ fn random_rules_permit_the_same_as_in_redis() {
         assert_eq!(dry[0], dry[1], "{}", of_context("dry run"));
         let replies = sides.each_mut().map(|side| side.user.call(&command));
         assert_eq!(denied(&replies[0]), denied(&replies[1]), "{}: {replies:?}", of_context("run"));
-        // A script, and the patterns of SORT, may need more than the words say.
+        // A script, and the patterns of SORT, may need more permissions than the arguments show.
         let is_permitted = denied(&replies[0]) == "nothing";
         assert!(dry[0] == "OK" || !is_permitted, "{}", of_context("dry run and run differ"));
         permitted += u64::from(is_permitted);

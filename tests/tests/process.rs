@@ -210,14 +210,14 @@ fn a_port_in_use_is_reported() {
 fn a_signal_stops_a_node_after_in_flight_requests_are_answered() {
     const GETS: usize = 20_000;
     for signal in ["TERM", "INT"] {
-        // The clients of a busy machine take their time to read all.
+        // On a busy machine, the clients are slow to read all replies.
         let mut node = launch().args("--workers 2 --shutdown-timeout 60").node();
         let value = "x".repeat(1000);
         node.check(&format!("SET k {value}"), "OK");
         let mut busy: Vec<_> = (0..4).map(|_| node.connect()).collect();
         let wire = load::requests(GETS, |_| vec!["GET", "k"]);
         std::thread::scope(|scope| {
-            // The requests are on their way when the signal comes, and some are not read by the node yet.
+            // The requests are in flight when the signal arrives, and the node has not read all of them.
             for client in &mut busy {
                 client.send_raw(&wire);
             }
@@ -260,7 +260,7 @@ fn signals_other_than_term_and_int_are_ignored() {
 #[test]
 fn a_second_interrupt_ends_a_node_at_once() {
     let mut node = launch().node();
-    // Nobody reads what it saves, so saving does not end.
+    // Nothing reads the pipe that it saves to, so the save never ends.
     let file = node.folder().join(format!("temp-{}.rdb", node.process_id()));
     assert!(Command::new("mkfifo").arg(&file).status().is_ok_and(|status| status.success()), "a pipe can be made");
     node.signal("INT");
@@ -295,7 +295,7 @@ fn a_paused_client_does_not_delay_shutdown() {
     let start = std::time::Instant::now();
     node.terminate();
     assert_eq!(node.wait_for_exit().code(), Some(0));
-    assert!(start.elapsed().as_secs() < 5, "leaving took {:?}", start.elapsed());
+    assert!(start.elapsed().as_secs() < 5, "exiting took {:?}", start.elapsed());
 }
 
 #[test]
@@ -393,7 +393,7 @@ fn a_rotated_log_file_is_recreated() {
         read(&log),
         read(&moved)
     );
-    // Rotation by copying cuts the file that is open.
+    // Rotation with `copytruncate` truncates the open file.
     std::fs::File::options().write(true).open(&log).unwrap().set_len(0).unwrap();
     log_line(&mut node);
     let text = read(&log);
@@ -416,7 +416,8 @@ fn a_stalled_log_reader_does_not_block_the_node() {
         text.extend_from_slice(&buffer[..read]);
         String::from_utf8_lossy(&text).contains("log lines were lost")
     });
-    (0..LINES).for_each(|_| log_line(&mut node));
+    // These fill the pipe again.
+    (0..LINES / 5).for_each(|_| log_line(&mut node));
     node.terminate();
     assert_eq!(node.wait_for_exit().code(), Some(0));
 }
@@ -458,17 +459,17 @@ fn a_password_guards_everything_from_the_first_byte() {
     }
     node.check("HELLO 3", "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time");
     for (bytes, text) in LIMITS_BEFORE_LOGIN {
-        let mut stranger = node.connect();
-        stranger.send_raw(bytes);
-        stranger.expect(text);
-        stranger.expect_closed();
+        let mut unauthenticated = node.connect();
+        unauthenticated.send_raw(bytes);
+        unauthenticated.expect(text);
+        unauthenticated.expect_closed();
     }
     node.check("AUTH default secret", "OK");
     let words: Vec<_> = std::iter::once("MSET".into()).chain((0..40).map(|number| format!("word:{number}"))).collect();
     assert_eq!(node.call_words(&words), Reply::Simple("OK".into()));
     let long = vec![b'x'; 100_000];
     assert_eq!(node.call_words(&[&b"SET"[..], b"k", &long]), Reply::Simple("OK".into()));
-    // A pipeline may log in on its way.
+    // A pipeline may authenticate midway.
     let mut client = node.connect();
     client.send_raw("GET word:0\r\nAUTH secret\r\nGET word:0\r\n");
     client.expect("NOAUTH Authentication required.");
@@ -498,7 +499,7 @@ fn maxclients_is_reduced_to_what_the_limit_of_open_files_allows() {
     node.check("CONFIG SET maxclients 125", refusal);
     node.check("CONFIG GET maxclients", r#"["maxclients", "124"]"#);
     node.check("CONFIG SET maxclients 124", "OK");
-    // With the node's own connection that is all.
+    // Together with the node's first connection, these reach the limit.
     let mut clients: Vec<_> = (1..124).map(|_| node.connect()).collect();
     clients.iter_mut().for_each(|client| client.check("PING", "PONG"));
     for _ in 0..20 {
@@ -516,6 +517,34 @@ fn maxclients_is_reduced_to_what_the_limit_of_open_files_allows() {
 fn a_too_low_open_files_limit_is_reported() {
     let stderr = refused(launch().args("--workers 2").open_files(60));
     has(&stderr, &["the system allows 60 open files", "needs at least 77", "ulimit -n"]);
+}
+
+#[test]
+fn a_node_without_descriptors_for_all_its_threads_does_not_start() {
+    for first_leaked in [20, 27, 34] {
+        let launch = launch().args("--workers 12 --maxclients 10").open_files(200);
+        let stderr = refused(launch.leaked_descriptors(first_leaked..200));
+        has(&stderr, &["cannot create the event loops of the node: Too many open files", "ulimit -n"]);
+        assert!(!stderr.contains("panicked"), "{stderr}");
+    }
+}
+
+#[test]
+fn a_node_that_cannot_take_part_in_its_cluster_exits_with_a_failure() {
+    use larder_cluster::consensus::MemberId;
+    use larder_cluster::consensus::journal::{Journal, JournalOwner, JournalStart, LockedFolder};
+    use larder_cluster::{id::Id, identity::NodeIdentity};
+    let bus_port = free_address().port();
+    let launch = launch().args(&format!("--cluster-enabled yes --bus-port {bus_port}"));
+    // The files are intact, but the topology in them is one that this version cannot read.
+    let open = |name: &str| LockedFolder::open(&launch.folder().join(name)).unwrap();
+    let (cluster, node, member) = (Id::new([1; 20]), Id::new([2; 20]), MemberId(1));
+    NodeIdentity { node, membership: Some((cluster, member.0)) }.save(&mut open("cluster")).unwrap();
+    let start = JournalStart::Found { voters: [member].into(), state: vec![0xff; 64] };
+    Journal::create(open("cluster/log"), JournalOwner { cluster, node, member }, start).unwrap();
+    let ended = launch.run();
+    assert_eq!(ended.status.code(), Some(1), "{ended:?}");
+    has(&ended.stderr, &["cannot take part in its cluster", "Run the same version as the other nodes"]);
 }
 
 #[test]

@@ -1,11 +1,11 @@
-//! The wire: frames well and badly formed, inline commands, pipelines, and requests that arrive in pieces.
+//! The wire protocol: valid and malformed frames, inline commands, pipelines, and requests that arrive in pieces.
 
 use larder_client::resp::encode_request;
-use larder_tests::{Client, Node};
+use larder_tests::{Node, TestClient};
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 use std::cell::RefCell;
 
-/// Sends bytes on a connection of their own and expects exactly this answer, then the end.
+/// Sends bytes on a connection of their own and expects exactly this reply, followed by a disconnect.
 #[track_caller]
 fn refused(node: &Node, bytes: impl AsRef<[u8]>, error: &str) {
     let mut client = node.connect();
@@ -14,7 +14,7 @@ fn refused(node: &Node, bytes: impl AsRef<[u8]>, error: &str) {
     client.expect_closed();
 }
 
-/// Sends bytes on a connection of their own and expects exactly this answer, after which the connection still works.
+/// Sends bytes on a connection of their own and expects exactly this reply, after which the connection still works.
 #[track_caller]
 fn answered(node: &Node, bytes: impl AsRef<[u8]>, answer: impl AsRef<[u8]>) {
     let mut client = node.connect();
@@ -238,7 +238,7 @@ fn deep_pipelines_are_answered_in_order() {
 }
 
 #[test]
-fn large_values_pass_whole() {
+fn large_values_arrive_intact() {
     let node = Node::start();
     let mut client = node.connect();
     let value: Vec<u8> = (0..=255).cycle().take(40_000_000).collect();
@@ -250,7 +250,7 @@ fn large_values_pass_whole() {
     client.expect_raw(b"+OK\r\n:40000000\r\n$4\r\n\xfc\xfd\xfe\xff\r\n".map(|byte| byte).as_slice());
 }
 
-/// Words that make sense together often enough, and bytes that mean something to a parser.
+/// Words that often form valid commands, and bytes that are special to a parser.
 fn request() -> impl proptest::strategy::Strategy<Value = Vec<Vec<u8>>> {
     use proptest::prelude::*;
     let name = prop_oneof![
@@ -275,7 +275,7 @@ fn request() -> impl proptest::strategy::Strategy<Value = Vec<Vec<u8>>> {
 }
 
 /// Sends `wire` in pieces of the given lengths, again and again, and returns as many bytes as are expected.
-fn answer_to_pieces(client: &mut Client, wire: &[u8], pieces: &[usize], len: usize) -> Vec<u8> {
+fn answer_to_pieces(client: &mut TestClient, wire: &[u8], pieces: &[usize], len: usize) -> Vec<u8> {
     let mut rest = wire;
     for piece in pieces.iter().cycle() {
         if rest.is_empty() {

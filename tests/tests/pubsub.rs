@@ -1,12 +1,12 @@
 //! Pub/sub between connections: delivery, ordering and output limits.
 
 use larder_tests::texts::arity;
-use larder_tests::{Client, Node, wait_until};
+use larder_tests::{Node, TestClient, wait_until};
 use std::thread;
 
 /// Sends a command that is answered by messages alone, and expects these.
 #[track_caller]
-fn check(client: &mut Client, command: &str, messages: &[&str]) {
+fn check(client: &mut TestClient, command: &str, messages: &[&str]) {
     client.send(command);
     messages.iter().for_each(|message| client.expect(message));
 }
@@ -57,7 +57,7 @@ fn a_subscriber_receives_what_is_published() {
 }
 
 #[test]
-fn resp3_brings_messages_between_replies() {
+fn resp3_delivers_messages_between_replies() {
     let mut node = Node::start();
     let mut client = node.resp3();
     check(&mut client, "SUBSCRIBE a", &[r#">["subscribe", "a", 1]"#]);
@@ -156,21 +156,21 @@ fn a_slow_subscriber_is_disconnected_at_the_hard_limit() {
     let mut node = Node::start();
     node.check("CONFIG SET client-output-buffer-limit 'pubsub 1mb 0 0'", "OK");
     let mut slow = node.connect();
-    let mut quick = node.connect();
-    for client in [&mut slow, &mut quick] {
+    let mut fast = node.connect();
+    for client in [&mut slow, &mut fast] {
         check(client, "SUBSCRIBE a", &[r#"["subscribe", "a", 1]"#]);
     }
     let message = "x".repeat(100_000);
     let mut published = 0;
     wait_until("the slow one is disconnected", || {
         let receivers = node.int(&format!("PUBLISH a {message}"));
-        quick.expect(&format!(r#"["message", "a", "{message}"]"#));
+        fast.expect(&format!(r#"["message", "a", "{message}"]"#));
         published += 1;
         receivers == 1
     });
     assert!(published > 10, "it was disconnected after {published} messages of 100 kB");
     node.check("PUBLISH a short", "1");
-    quick.expect(r#"["message", "a", "short"]"#);
+    fast.expect(r#"["message", "a", "short"]"#);
 }
 
 #[test]
@@ -219,10 +219,10 @@ fn concurrent_publishers_each_keep_their_order() {
             scope.spawn(move || {
                 let mut next_of = [0; PUBLISHERS];
                 for _ in 0..PUBLISHERS * MESSAGES {
-                    let message = client.connection().receive().expect("a message comes");
+                    let message = client.connection().receive().expect("a message arrives");
                     let text = message.as_slice().and_then(|words| words[2].as_bytes()).expect("a message has a text");
                     let text = String::from_utf8_lossy(text).into_owned();
-                    let (publisher, number) = text.split_once(':').expect("a message of ours");
+                    let (publisher, number) = text.split_once(':').expect("a message that the test published");
                     let next: &mut usize = &mut next_of[publisher.parse::<usize>().expect("a number")];
                     assert_eq!(number, next.to_string());
                     *next += 1;
@@ -244,7 +244,7 @@ fn no_message_follows_the_end_of_its_subscription() {
                 client.send_raw("SUBSCRIBE a\r\nUNSUBSCRIBE a\r\nPING\r\n");
                 let mut is_subscribed = false;
                 loop {
-                    let reply = client.connection().receive().expect("a reply comes");
+                    let reply = client.connection().receive().expect("a reply arrives");
                     match reply.as_slice().and_then(|words| words[0].as_bytes()) {
                         Some(b"subscribe") => is_subscribed = true,
                         Some(b"unsubscribe") => is_subscribed = false,

@@ -4,13 +4,13 @@
 //! are. Other tests are then skipped, with a note.
 
 use larder_tests::chain::ServerKind;
-use larder_tests::digest::check_alike;
+use larder_tests::digest::check_same_data;
 use larder_tests::{Launch, Node, ProgramOutput, render};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::{env, fs};
 
-/// How many elements make collections leave their small forms.
+/// How many elements make collections outgrow their compact encodings.
 const MANY: usize = 2000;
 
 /// Runs `larder rdb VERB` on a `dump.rdb` with these bytes.
@@ -38,7 +38,7 @@ fn fill(server: &mut Node, command: &str, key: &str, word: impl Fn(usize) -> Vec
     server.call_words(&words.collect::<Vec<_>>());
 }
 
-/// Values of all types, each in its small and its large form; 15 keys in two databases, of which three expire.
+/// Values of all types, each in its compact and its large encoding; 15 keys in two databases, of which three expire.
 fn fill_all(server: &mut Node) {
     server.check("SET greeting hello", "OK");
     server.check("SET number 12345 EX 100", "OK");
@@ -84,7 +84,7 @@ fn a_redis_snapshot_is_valid_and_counted() {
         let file = saved(&mut server);
         let version = server.redis_version();
         let text = printed("check", &file);
-        has(&text, &["a sound RDB file", &format!("Redis {version}"), "15, 3 expire, 1 of them", "check sum   right"]);
+        has(&text, &["a valid RDB file", &format!("Redis {version}"), "15, 3 expire, 1 of them", "checksum    valid"]);
         has(&text, &["db0: 14, 3 expire", "db9: 1\n", "libraries of functions: 1\n", "UTC"]);
         let json = printed("check --json", &file);
         has(&json, &[r#""sound":true"#, r#"{"database":9,"keys":1,"expiring":0,"expired":0}"#, r#""libraries":1"#]);
@@ -115,15 +115,15 @@ fn a_valkey_snapshot_is_valid_and_loads() {
         let file = saved(&mut server);
         let version = server.info("valkey_version").expect("INFO reports the version");
         let text = printed("check", &file);
-        has(&text, &["a sound RDB file", "80 of Valkey", &format!("Valkey {version}"), "16, 3 expire, 1 of them"]);
-        has(&text, &["db9: 1\n", "libraries of functions: 1\n", "check sum   right"]);
+        has(&text, &["a valid RDB file", "80 of Valkey", &format!("Valkey {version}"), "16, 3 expire, 1 of them"]);
+        has(&text, &["db9: 1\n", "libraries of functions: 1\n", "checksum    valid"]);
         let json = printed("stats --json", &file);
         has(&json, &[r#""type":"hash","encoding":"fields that expire","keys":3,"#, r#""elements":299"#]);
     }
     let folder = server.folder().to_str().expect("temporary folders have plain names").to_owned();
     let mut larder = Node::start_with(&[("--dir", &folder)]);
     // Valkey deletes the expired key on access.
-    assert_eq!(check_alike(&[&server, &larder]), 15);
+    assert_eq!(check_same_data(&[&server, &larder]), 15);
     larder.check("GET gone", "nil");
     for line in [
         "HPEXPIRETIME hash:small FIELDS 2 n name",
@@ -243,7 +243,7 @@ fn files_of_all_servers_are_loaded() {
         (ServerKind::Valkey, "valkey-9.1.rdb"),
     ] {
         let larder = started_with(&file_of(kind, SAMPLE, name));
-        assert_eq!(check_alike(&[&expected, &larder]), 11, "{kind:?}");
+        assert_eq!(check_same_data(&[&expected, &larder]), 11, "{kind:?}");
     }
 }
 
@@ -264,7 +264,7 @@ fn all_servers_load_what_larder_has() {
             larder.check("SAVE", "OK");
         }
         let Some(server) = kind.start(&[("--dir", &folder)]) else { continue };
-        assert_eq!(check_alike(&[&larder, &server]), 11, "{kind:?}");
+        assert_eq!(check_same_data(&[&larder, &server]), 11, "{kind:?}");
     }
 }
 
@@ -286,7 +286,7 @@ fn payloads_are_restored_on_both_sides() {
                 assert_eq!(render(&restored), "OK", "{} to {kind:?}", key.escape_ascii());
             }
         }
-        assert_eq!(check_alike(&[&larder, &server, &last]), 11, "{kind:?}");
+        assert_eq!(check_same_data(&[&larder, &server, &last]), 11, "{kind:?}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Cache rules as seen by plain cache-aside clients: GET, and on a miss query the database and SET.
 
 use larder_tests::random::{Random, seed};
-use larder_tests::{Client, Launch, Node, wait_until};
+use larder_tests::{Launch, Node, TestClient, wait_until};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Mutex;
@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 
 /// A slow database that counts its queries.
 #[derive(Default)]
-struct Origin {
+struct SlowDatabase {
     queries: AtomicUsize,
     by_key: Mutex<BTreeMap<String, usize>>,
     takes: Duration,
 }
 
-impl Origin {
-    fn taking(millis: u64) -> Origin {
-        Origin { takes: Duration::from_millis(millis), ..Origin::default() }
+impl SlowDatabase {
+    fn taking(millis: u64) -> SlowDatabase {
+        SlowDatabase { takes: Duration::from_millis(millis), ..SlowDatabase::default() }
     }
 
     fn query(&self, key: &str) -> String {
@@ -41,7 +41,7 @@ struct ReadStats {
 }
 
 /// Reads one key until the time is over.
-fn read_through_origin(client: &mut Client, origin: &Origin, until: Instant, ttl_ms: u64) -> ReadStats {
+fn read_through_origin(client: &mut TestClient, origin: &SlowDatabase, until: Instant, ttl_ms: u64) -> ReadStats {
     let mut seen = ReadStats::default();
     while Instant::now() < until {
         let begin = Instant::now();
@@ -65,7 +65,7 @@ fn flood(rule: Option<&str>, clients: usize) -> (usize, Duration) {
     if let Some(rule) = rule {
         node.connect().check(&format!("CACHE.RULE SET hot: {rule}"), "OK");
     }
-    let origin = Origin::taking(100);
+    let origin = SlowDatabase::taking(100);
     let until = Instant::now() + LASTS;
     let seen: Vec<ReadStats> = thread::scope(|scope| {
         let read = |_| {
@@ -104,7 +104,7 @@ fn an_absent_key_is_loaded_once_per_negative_ttl() {
     let seed = seed();
     let node = Node::start();
     node.connect().check("CACHE.RULE SET row: lease on lease-wait 5s absent-value (none) negative-ttl 10m", "OK");
-    let origin = Origin::taking(1);
+    let origin = SlowDatabase::taking(1);
     thread::scope(|scope| {
         for number in 0..CLIENTS {
             let (mut client, origin) = (node.connect(), &origin);
@@ -282,7 +282,7 @@ fn callers_that_share_a_connection_load_a_key_once() {
     shared.check("GET hot:page", "new");
 }
 
-/// Clients that share one connection among many callers may each have what the other waits for.
+/// Clients that share one connection among many callers may each hold the lease that the other waits for.
 #[test]
 fn a_waiting_get_does_not_delay_pipelined_commands() {
     let node = Node::start_with(&[("--rule", "hot: lease on lease-wait 10m lease-time 10m")]);
@@ -326,7 +326,7 @@ fn rules_load_from_files_and_flags_and_errors_name_the_line() {
             "\n[[rule]]\nprefix = \"a\"\nleas = true\n",
             "node.toml:2: rule: found 'a leas yes': a rule has no field 'leas'",
         ),
-        ("[[rule]]\nprefix = \"a\"\nttl-jitter = \"100%\"\n", "would leave nothing of a TTL"),
+        ("[[rule]]\nprefix = \"a\"\nttl-jitter = \"100%\"\n", "is too high"),
         (
             "[[rule]]\nprefix = \"a\"\nlease = true\n[[rule]]\nprefix = \"a\"\nlease = true\n",
             "there is a rule for 'a' already",

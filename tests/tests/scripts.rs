@@ -2,7 +2,7 @@
 
 use larder_tests::chain::{follow, settle};
 use larder_tests::random::Random;
-use larder_tests::{Client, Node, render, wait_until};
+use larder_tests::{Node, TestClient, render, wait_until};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -18,14 +18,14 @@ const TRANSFERS: usize = 1500;
 /// Its keys are declared, so it locks their stripes alone.
 const TRANSFER: &str = "redis.call('decrby', KEYS[1], ARGV[1]) return redis.call('incrby', KEYS[2], ARGV[1])";
 
-/// It makes up the names of its keys, so it locks all.
+/// It computes the names of its keys, so it locks all stripes.
 const TRANSFER_ANYWHERE: &str = "redis.call('decrby', 'account:' .. ARGV[2], ARGV[1]) \
                                  return redis.call('incrby', 'account:' .. ARGV[3], ARGV[1])";
 
 const SUM: &str =
     "local sum = 0 for _, held in ipairs(redis.call('mget', unpack(KEYS))) do sum = sum + held end return sum";
 
-fn eval(client: &mut Client, script: &str, keys: &[String], args: &[String]) -> String {
+fn eval(client: &mut TestClient, script: &str, keys: &[String], args: &[String]) -> String {
     let count = keys.len().to_string();
     let mut words = vec!["EVAL", script, &count];
     words.extend(keys.iter().chain(args).map(String::as_str));
@@ -87,7 +87,7 @@ fn no_reader_ever_sees_a_part_of_a_script() {
 }
 
 #[test]
-fn a_script_that_never_ends_is_ended_by_another_worker() {
+fn an_endless_script_can_be_killed_from_another_worker() {
     let mut node = Node::start_with(&[("--workers", "2"), ("--busy-reply-threshold", "0")]);
     node.check("SCRIPT KILL", "NOTBUSY No scripts in execution right now.");
     let mut runs = node.connect();
@@ -140,16 +140,16 @@ const BUSY: &str = "BUSY Redis is busy running a script. You can only call SCRIP
 const KILLED: &str = "ERR Script killed by user with SCRIPT KILL... script: *";
 
 /// A server with two workers, ten idle connections on each, and a short busy threshold.
-fn server_with_idle_connections() -> (Node, Vec<Client>) {
+fn server_with_idle_connections() -> (Node, Vec<TestClient>) {
     let mut node = Node::with_workers(2);
     node.check("CONFIG SET busy-reply-threshold 100", "OK");
-    let mut idle: Vec<Client> = (0..20).map(|_| node.connect()).collect();
+    let mut idle: Vec<TestClient> = (0..20).map(|_| node.connect()).collect();
     idle.iter_mut().for_each(|client| client.check("PING", "PONG"));
     (node, idle)
 }
 
 /// Starts a long script, and returns its connection once other clients get BUSY.
-fn run_for_long(node: &mut Node, script: &str) -> Client {
+fn run_for_long(node: &mut Node, script: &str) -> TestClient {
     let mut runs = node.connect();
     runs.send(&format!("EVAL \"{script}\" 1 a"));
     wait_until("clients are answered BUSY", || node.text("PING") == BUSY);
@@ -194,7 +194,7 @@ fn only_shutdown_nosave_stops_a_script_that_has_written() {
 }
 
 #[test]
-fn a_pattern_that_takes_for_ever_can_be_killed() {
+fn an_endless_pattern_match_can_be_killed() {
     let (mut node, mut idle) = server_with_idle_connections();
     if node.info("larder_version").is_none() {
         eprintln!("skipped: other servers cannot interrupt a pattern match");

@@ -2,7 +2,7 @@
 
 use larder_client::resp::Reply;
 use larder_tests::texts::{NO_SUCH_DATABASE, NO_SUCH_KEY, NOT_AN_INTEGER, SYNTAX, arity, no_subcommand};
-use larder_tests::{Client, Node, render, wait_until};
+use larder_tests::{Node, TestClient, render, wait_until};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[test]
@@ -134,18 +134,18 @@ fn lolwut_prints_the_version() {
 }
 
 /// The fields of a section of INFO, by name.
-fn info(client: &mut Client, sections: &str) -> BTreeMap<String, String> {
+fn info(client: &mut TestClient, sections: &str) -> BTreeMap<String, String> {
     let reply = client.call(&format!("INFO {sections}"));
     let text = String::from_utf8_lossy(reply.as_bytes().expect("INFO returns a string")).into_owned();
     assert!(text.is_empty() || text.ends_with("\r\n"));
     let fields = text.split("\r\n").filter(|line| !line.is_empty() && !line.starts_with("# "));
     fields
-        .map(|line| line.split_once(':').unwrap_or_else(|| panic!("'{line}' is no field of INFO")))
+        .map(|line| line.split_once(':').unwrap_or_else(|| panic!("'{line}' is not a field of INFO")))
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect()
 }
 
-/// What clients and monitors read.
+/// The fields that clients and monitoring tools read.
 const INFO_FIELDS: &[(&str, &str)] = &[
     (
         "server",
@@ -267,7 +267,7 @@ fn used_memory_follows_what_is_stored() {
     let grown = used(&mut node) - before;
     assert!((1_000_000..4_000_000).contains(&grown), "a megabyte takes {grown} bytes");
     node.check("DEL k", "1");
-    wait_until("the memory is given back", || used(&mut node) - before < 500_000);
+    wait_until("the memory is released", || used(&mut node) - before < 500_000);
 }
 
 #[test]
@@ -704,7 +704,7 @@ fn debug_does_what_test_suites_call() {
 }
 
 #[test]
-fn debug_sleep_holds_the_server() {
+fn debug_sleep_blocks_the_server() {
     let mut node = Node::start();
     let start = std::time::Instant::now();
     node.check("DEBUG SLEEP 0.05", "OK");

@@ -19,7 +19,7 @@ impl Drop for Daemon {
 }
 
 fn is_alive(pid: &str) -> bool {
-    // A process that has ended but that nobody has waited for still has a folder there.
+    // A zombie process still has a directory there.
     std::fs::read_to_string(Path::new("/proc").join(pid).join("stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }
 
@@ -79,7 +79,7 @@ fn a_node_is_ready_once_its_data_is_loaded() {
     node.check("GET greeting", "LOADING Redis is loading the dataset in memory");
     let mut buffer = [0; 1000];
     let mut next = || {
-        let len = socket.recv(&mut buffer).expect("a message comes");
+        let len = socket.recv(&mut buffer).expect("a message arrives");
         String::from_utf8_lossy(&buffer[..len]).into_owned()
     };
     // Otherwise systemd would stop it when `TimeoutStartSec` is over.
@@ -145,7 +145,7 @@ fn systemd_is_notified_of_start_and_stop() {
     socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     let next = || {
         let mut buffer = [0; 1000];
-        let len = socket.recv(&mut buffer).expect("a message comes");
+        let len = socket.recv(&mut buffer).expect("a message arrives");
         String::from_utf8_lossy(&buffer[..len]).into_owned()
     };
     let launch = Launch::new().env("NOTIFY_SOCKET", path.to_str().unwrap());
@@ -221,7 +221,7 @@ fn the_health_check_reports_whether_clients_are_served() {
 
     for (setting, reason) in [
         (format!("--replicaof 127.0.0.1 {unused}"), "the replica does not have its primary's data yet"),
-        (format!("--join 127.0.0.1:{unused}"), "the node is in no cluster yet"),
+        (format!("--join 127.0.0.1:{unused}"), "the node has not joined a cluster yet"),
     ] {
         let launch = Launch::new();
         let port = launch.port();

@@ -98,7 +98,7 @@ fn large_values_survive_any_split_of_the_request() {
     let mut node = Node::start();
     for len in [16_000, 70_000, 262_144, 262_145, 300_000, 3_000_000] {
         let value = pattern(len, len);
-        // Something stands before it and behind it, in the same request and in others.
+        // Other data precedes and follows it, in the same request and in others.
         let mut wire = b"*1\r\n$4\r\nPING\r\n".to_vec();
         for key in ["a", "b"] {
             wire.extend(format!("*5\r\n$3\r\nSET\r\n$1\r\n{key}\r\n${len}\r\n").into_bytes());
@@ -125,7 +125,7 @@ fn a_long_value_that_is_being_sent_does_not_change() {
         reader.send("GET k");
         wait_until("the reply is on its way", || node.text("CLIENT LIST").contains("cmd=get"));
         node.call(change);
-        assert!(reader.connection().receive().expect("a reply comes").as_bytes() == Some(&value[..]), "{change}");
+        assert!(reader.connection().receive().expect("a reply arrives").as_bytes() == Some(&value[..]), "{change}");
         reader.check("PING", "PONG");
     }
 }
@@ -145,7 +145,7 @@ fn set_nx_and_xx_check_whether_the_key_exists() {
 }
 
 #[test]
-fn set_get_answers_the_old_value() {
+fn set_get_returns_the_old_value() {
     let mut node = Node::start();
     node.check("SET k first GET", "nil");
     node.check("SET k second GET", "first");
@@ -288,7 +288,7 @@ fn a_value_expires_after_its_ttl() {
 }
 
 #[test]
-fn getset_answers_the_old_value_and_drops_the_time_to_live() {
+fn getset_returns_the_old_value_and_clears_the_ttl() {
     let mut node = Node::start();
     node.check("GETSET k first", "nil");
     node.check("EXPIRE k 100", "1");
@@ -350,7 +350,7 @@ fn getex_rejects_invalid_options() {
 }
 
 #[test]
-fn append_lengthens() {
+fn append_extends_the_value() {
     let mut node = Node::start();
     node.check("APPEND k abc", "3");
     node.check("APPEND k ''", "3");
@@ -367,7 +367,7 @@ fn append_lengthens() {
 }
 
 #[test]
-fn a_value_grown_byte_by_byte_is_whole() {
+fn a_value_grown_byte_by_byte_is_intact() {
     let mut node = Node::start();
     let mut expected = String::new();
     for number in 0..500 {

@@ -5,7 +5,7 @@
 use larder_client::resp::Reply;
 use larder_tests::cluster::Cluster;
 use larder_tests::load::requests;
-use larder_tests::{Client, Launch, Node, free_address, wait_until};
+use larder_tests::{Launch, Node, TestClient, free_address, wait_until};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};
@@ -16,7 +16,7 @@ use std::thread;
 const PIPELINE: usize = 2_000;
 
 /// The fields of each row of a report, by name.
-fn rows(client: &mut Client, view: &str) -> Vec<BTreeMap<String, String>> {
+fn rows(client: &mut TestClient, view: &str) -> Vec<BTreeMap<String, String>> {
     let Reply::Array(fields) = client.call(&format!("CACHE.TOP {view} COUNT 1000")) else { panic!("no report") };
     let text = |reply: &Reply| match reply {
         Reply::Int(number) => number.to_string(),
@@ -167,13 +167,13 @@ fn the_forward_port_reports_on_the_whole_cluster() {
     let forwards = free_address();
     cluster.set(0, "--forward-port", &forwards.port().to_string());
     cluster.run_all();
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     let mut plain = cluster.client_at(0, forwards);
     for number in 0..60 {
         plain.check(&format!("SET user:{number} value"), "OK");
         plain.check(&format!("GET user:{number}"), "value");
     }
-    let entries = |client: &mut Client| rows(client, "PREFIXES")[0]["entries"].parse::<u64>().expect("a number");
+    let entries = |client: &mut TestClient| rows(client, "PREFIXES")[0]["entries"].parse::<u64>().expect("a number");
     assert_eq!(entries(&mut plain), 60);
     assert!((5..40).contains(&entries(&mut cluster.client(0))), "without it, the report is about one node");
     assert_eq!(rows(&mut plain, "PREFIXES")[0]["hits"], "60");
@@ -202,8 +202,8 @@ fn larder_top_prints_a_table_or_json() {
     assert!(json.starts_with("{\"totals\":{\"nodes\":1,") && json.ends_with("}]}\n"), "{json}");
     assert!(json.contains("\"prefixes\":[{\"prefix\":\"user:\",\"entries\":30,"), "{json}");
 
-    let nobody = free_address();
-    let ended = Launch::new().args(&format!("top --at {nobody}")).run();
+    let unused_address = free_address();
+    let ended = Launch::new().args(&format!("top --at {unused_address}")).run();
     assert!(!ended.status.success() && ended.stderr.contains("no node answers at"), "{ended:?}");
 }
 

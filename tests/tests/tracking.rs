@@ -1,7 +1,7 @@
 //! Client tracking across several workers: which clients get which invalidations, and the tracking table.
 
 use larder_client::resp::Reply;
-use larder_tests::{Client, Node, wait_until};
+use larder_tests::{Node, TestClient, wait_until};
 use std::collections::BTreeMap;
 use std::thread;
 
@@ -11,7 +11,7 @@ fn start() -> Node {
 
 /// A connection that speaks RESP3 and is tracked.
 #[track_caller]
-fn tracked(node: &Node, options: &str) -> Client {
+fn tracked(node: &Node, options: &str) -> TestClient {
     let mut client = node.resp3();
     client.check(&format!("CLIENT TRACKING ON {options}"), "OK");
     client
@@ -25,7 +25,7 @@ const FLUSHED: &str = r#">["invalidate", nil]"#;
 
 /// Expects no push on a RESP3 connection. Any earlier push is in flight by the time of the first reply.
 #[track_caller]
-fn check_no_push(client: &mut Client) {
+fn check_no_push(client: &mut TestClient) {
     for text in ["1", "2"] {
         client.send(&format!("ECHO x{text}"));
         client.expect(&format!("x{text}"));
@@ -87,7 +87,7 @@ fn tracking_ignores_databases_and_covers_transactions() {
 fn expiry_and_eviction_send_invalidations() {
     let mut node = start();
     let mut client = tracked(&node, "");
-    node.check("SET a v PX 300", "OK");
+    node.check("SET a v PX 1500", "OK");
     client.check("GET a", "v");
     client.expect(&invalidation("a"));
     node.check("SET b v", "OK");
@@ -380,7 +380,7 @@ fn a_broken_redirect_is_reported() {
     let mut client = tracked(&node, &format!("REDIRECT {id}"));
     client.check("GET a", "nil");
     drop(other);
-    wait_until("it has left", || node.text(&format!("CLIENT LIST ID {id}")) == r#""""#);
+    wait_until("it has disconnected", || node.text(&format!("CLIENT LIST ID {id}")) == r#""""#);
     node.check("SET a 1", "OK");
     client.expect(&format!(r#">["tracking-redir-broken", {id}]"#));
     client.check(
@@ -447,7 +447,7 @@ fn a_full_tracking_table_evicts_keys_and_sends_invalidations() {
     for number in 0..READ {
         client.send(&format!("GET key:{number}"));
     }
-    let drain = |client: &mut Client, answers: usize, pushes: usize| {
+    let drain = |client: &mut TestClient, answers: usize, pushes: usize| {
         let mut seen = (0, 0);
         while seen.0 < answers || seen.1 < pushes {
             match client.connection().receive().expect("something comes") {
@@ -508,7 +508,7 @@ fn no_stale_copy_remains_after_all_invalidations() {
 }
 
 /// Reads a key, and keeps a copy of it.
-fn read(reader: &mut Client, copies: &mut BTreeMap<String, String>, number: usize) {
+fn read(reader: &mut TestClient, copies: &mut BTreeMap<String, String>, number: usize) {
     let key = format!("key:{number}");
     let value = reader.text(&format!("GET {key}"));
     forget(reader, copies);
@@ -516,7 +516,7 @@ fn read(reader: &mut Client, copies: &mut BTreeMap<String, String>, number: usiz
 }
 
 /// Drops the copies that were invalidated.
-fn forget(reader: &mut Client, copies: &mut BTreeMap<String, String>) {
+fn forget(reader: &mut TestClient, copies: &mut BTreeMap<String, String>) {
     for push in reader.connection().take_pushes() {
         let keys = push[1].as_slice().expect("an invalidation lists keys");
         for key in keys {

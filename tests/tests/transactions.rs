@@ -1,6 +1,7 @@
 //! Transactions are atomic across all workers.
 
-use larder_tests::{Client, Node, wait_until};
+use larder_testing::Random;
+use larder_tests::{Node, TestClient, wait_until};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::thread;
@@ -28,21 +29,9 @@ fn open_accounts(node: &mut Node) {
     }
 }
 
-/// Numbers that look random, the same for the same seed (xorshift, Marsaglia 2003).
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 % end as u64) as usize
-    }
-}
-
 /// Moves an amount from one account to another. Half of the movers rely on the transaction alone, half read first and rely
 /// on `WATCH`, in which case another client may have been faster: then nothing is moved, and `false` returned.
-fn transfer(client: &mut Client, random: &mut Random, watches: bool) -> bool {
+fn transfer(client: &mut TestClient, random: &mut Random, watches: bool) -> bool {
     let (from, step) = (random.below(ACCOUNTS), 1 + random.below(ACCOUNTS - 1));
     let (from, to) = (account(from), account((from + step) % ACCOUNTS));
     let amount = 1 + random.below(50) as i64;
@@ -102,7 +91,7 @@ fn no_reader_ever_sees_a_part_of_a_transaction() {
             .map(|number: u64| {
                 let (mut client, broken) = (node.connect(), &broken);
                 scope.spawn(move || {
-                    let mut random = Random((seed << 8 | number) + 1);
+                    let mut random = Random::new((seed << 8 | number) + 1);
                     for _ in 0..TRANSFERS {
                         if !transfer(&mut client, &mut random, number.is_multiple_of(2)) {
                             broken.fetch_add(1, Relaxed);
@@ -120,7 +109,7 @@ fn no_reader_ever_sees_a_part_of_a_transaction() {
     let seen = larder_tests::render(&node.call(&format!("MGET {names}")));
     assert_eq!(sum(&seen), TOTAL, "{seen}");
     assert!(read.load(Relaxed) > 100, "{} reads", read.load(Relaxed));
-    assert!(broken.load(Relaxed) > 0, "no watch was ever broken, so none was tested");
+    assert!(broken.load(Relaxed) > 0, "WATCH never aborted a transaction, so it was not tested");
 }
 
 #[test]

@@ -1,20 +1,20 @@
 //! Limits of users: connections, requests and bytes a second, and the memory of replies.
 
-use larder_tests::{Client, Node, wait_until};
+use larder_tests::{Node, TestClient, wait_until};
 use std::io::Write;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 const REFUSED: &str = "CONNLIMIT max number of clients reached for this user";
 
-/// A node with the user `app`, who may do everything within these limits.
+/// A node with the user `app`, which has all permissions and these limits.
 fn node_with(limits: &str) -> Node {
     let mut node = Node::with_workers(2);
     node.check(&format!("ACL SETUSER app on nopass ~* &* +@all {limits}"), "OK");
     node
 }
 
-fn log_in(node: &Node) -> Client {
+fn log_in(node: &Node) -> TestClient {
     let mut client = node.connect();
     client.check("AUTH app x", "OK");
     client
@@ -45,7 +45,7 @@ fn limits_are_rules_of_a_user() {
 fn surplus_connections_are_closed() {
     let mut node = node_with("max-connections=2");
     let (mut first, second) = (log_in(&node), log_in(&node));
-    // Neither a change of the user nor another login frees or takes a place.
+    // Neither a change of the user nor another login changes the count of connections.
     node.check("ACL SETUSER app max-rate=100000", "OK");
     first.check("AUTH app x", "OK");
     for login in ["AUTH app x", "HELLO 3 AUTH app x"] {
@@ -56,7 +56,7 @@ fn surplus_connections_are_closed() {
     assert_eq!((usage(&mut node, "connections"), usage(&mut node, "refused-connections")), (2, 2));
     first.check("RESET", "RESET");
     drop(second);
-    wait_until("both places are free", || usage(&mut node, "connections") == 0);
+    wait_until("both connections are closed", || usage(&mut node, "connections") == 0);
     let _both = (log_in(&node), log_in(&node));
 }
 
@@ -72,7 +72,7 @@ fn a_full_default_user_lets_other_users_log_in() {
 #[test]
 fn connections_share_a_rate_and_get_no_errors() {
     let mut node = node_with("max-rate=200/s");
-    let mut clients: Vec<Client> = (0..4).map(|_| log_in(&node)).collect();
+    let mut clients: Vec<TestClient> = (0..4).map(|_| log_in(&node)).collect();
     let start = Instant::now();
     clients.iter_mut().for_each(|client| client.send_raw("MULTI\r\nINCR n\r\nDECR n\r\nEXEC\r\n".repeat(25)));
     for client in &mut clients {
@@ -98,7 +98,7 @@ fn a_long_reply_delays_its_user_until_the_limit_is_raised() {
 }
 
 #[test]
-fn a_command_that_is_given_up_delays_nobody() {
+fn an_abandoned_command_delays_no_other_client() {
     let mut node = node_with("max-bandwidth=100");
     let mut impatient = log_in(&node);
     impatient.send(&format!("SET k {}", "x".repeat(200_000)));

@@ -36,7 +36,7 @@ fn users_of_a_redis_conf_can_log_in() {
 }
 
 #[test]
-fn a_wrong_user_keeps_the_node_from_starting() {
+fn an_invalid_user_prevents_startup() {
     for (conf, expected) in [
         ("user a on +gett", "user a: '+gett': Unknown command or category name in ACL"),
         ("user a on\nuser a off", "there is a user 'a' already"),

@@ -1,7 +1,7 @@
 //! Warm starts: a restarted node preloads its hottest keys.
 
 use larder_tests::cluster::Cluster;
-use larder_tests::{Client, Launch, Node, wait_until};
+use larder_tests::{Launch, Node, TestClient, wait_until};
 use std::fs;
 use std::path::Path;
 
@@ -23,7 +23,7 @@ fn preloaded(node: &mut Node) -> String {
     node.info("larder_warm_preload").expect("INFO has the field")
 }
 
-fn fill(client: &mut Client, keys: usize, value: &str) {
+fn fill(client: &mut TestClient, keys: usize, value: &str) {
     for number in 0..keys {
         client.send(&format!("SET key:{number} {value}:{number}"));
     }
@@ -109,7 +109,7 @@ fn preloading_does_not_undo_writes_and_deletes() {
     for (at, number) in touched.iter().enumerate() {
         node.check(&format!("GET key:{number}"), if at % 2 == 0 { "new" } else { "nil" });
     }
-    // Some keys share bits with those that were touched, and are passed over.
+    // Some keys share bits with those that were touched, and are skipped.
     node.check_range("DBSIZE", (KEYS - 2 * touched.len()) as i64..=KEYS as i64);
 }
 
@@ -122,7 +122,7 @@ fn preloading_restores_tags_and_skips_invalidated_keys() {
     (0..KEYS).for_each(|_| node.expect("OK"));
     stop(node);
     let mut node = start(home.folder(), &[]);
-    // Some are there by now, and some are not.
+    // Some keys are loaded by now, and some are not.
     node.call("CACHE.INVALIDATE t1");
     node.check("CACHE.CLEAR key:77", "OK");
     assert_eq!(preloaded(&mut node), "done");
@@ -150,7 +150,7 @@ fn clients_may_be_kept_waiting_until_the_keys_are_there() {
 }
 
 #[test]
-fn a_snapshot_comes_first_and_the_list_adds_what_came_after_it() {
+fn the_snapshot_loads_first_and_the_warm_list_adds_newer_keys() {
     let home = Launch::new();
     let mut node = start(home.folder(), &[("--save", "3600 1000000")]);
     node.check("MSET a snapshot b snapshot", "OK");
@@ -168,11 +168,11 @@ fn a_snapshot_comes_first_and_the_list_adds_what_came_after_it() {
 }
 
 /// The node's clock, in seconds since 1970.
-trait Clock {
+trait ServerTime {
     fn now_s(&mut self) -> i64;
 }
 
-impl Clock for Node {
+impl ServerTime for Node {
     fn now_s(&mut self) -> i64 {
         self.info_number("server_time_usec") / 1_000_000
     }
@@ -222,7 +222,7 @@ fn emptied_databases_do_not_come_back() {
 }
 
 #[test]
-fn a_node_that_is_alone_in_its_shard_warms_itself_when_it_comes_back_to_its_cluster() {
+fn the_only_node_of_a_shard_preloads_its_keys_when_it_rejoins() {
     let mut cluster = Cluster::start(3, &[("--warm", "yes"), ("--cluster-replicas", "0")]);
     let owner = cluster.primary_of("key");
     let mut client = cluster.client(owner);

@@ -3,11 +3,11 @@
 use super::help::HELP;
 use super::*;
 use crate::command::cluster::set_user;
-use crate::engine::acl::{DEFAULT_USER, Denial, DenialContext, DenialReason, DeniedCall, Selector, User, UserError};
-use crate::engine::clients::Client;
+use crate::engine::acl::{Denial, DenialContext, DenialReason, DeniedCall, Selector, User, UserError};
+use crate::engine::clients::{Client, DEFAULT_USER};
 use crate::engine::command_info::CommandInfo;
-use crate::engine::forwarding::FanOut;
-use crate::engine::row::{CATEGORIES, Secrets};
+use crate::engine::row::{CATEGORIES, FanOut, Secrets};
+use crate::operations::users;
 use crate::request::reply::Reply;
 use crate::request::words::{OwnedWords, RequestWords, lower};
 
@@ -106,7 +106,7 @@ fn deluser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if cx.engine.cluster.is_on() {
         return deluser_in_cluster(cx, &names);
     }
-    let (deleted, is_own) = cx.engine.delete_users(&names, cx.session.client.id);
+    let (deleted, is_own) = users::delete(cx.engine, &names, cx.session.client.id);
     cx.reply.count(deleted);
     Ok(if is_own { Done::Close } else { Done::Replied })
 }
@@ -301,8 +301,8 @@ const NO_FILE: ErrorReply = ErrorReply::text(
 );
 
 fn load(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    let path = cx.engine.user_file().ok_or(NO_FILE)?;
-    cx.engine.reload_users(path).map_err(|error| ErrorReply::owned(format!("ERR {error}")))?;
+    let path = users::file_path(cx.engine).ok_or(NO_FILE)?;
+    users::reload(cx.engine, path).map_err(|error| ErrorReply::owned(format!("ERR {error}")))?;
     cx.reply.ok();
     REPLIED
 }
@@ -318,8 +318,8 @@ const SAVE: Command = Command {
 };
 
 fn save(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    let path = cx.engine.user_file().ok_or(NO_FILE)?;
-    cx.engine.save_users(path).map_err(|error| {
+    let path = users::file_path(cx.engine).ok_or(NO_FILE)?;
+    users::save(cx.engine, path).map_err(|error| {
         tracing::warn!(%error, "ACL SAVE cannot write {}", path.display());
         ErrorReply::text(
             "ERR There was an error trying to save the ACLs. Please check the server logs for more information",
@@ -392,7 +392,7 @@ const SETUSER: Command = Command {
 
 fn setuser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (engine, name) = (cx.engine, args.word()?);
-    let permits_all_channels = engine.permits_channels_by_default();
+    let permits_all_channels = users::permits_channels_by_default(engine);
     let mut user = match engine.users.get(name) {
         Some(user) => User::clone(&user),
         None => User::new(name, &engine.users.commands, permits_all_channels).map_err(|error| refusal(&error))?,
@@ -402,7 +402,7 @@ fn setuser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if engine.cluster.is_on() {
         return set_user(cx, name, &user.text(), Reply::ok);
     }
-    engine.set_user(user);
+    users::set(engine, user);
     cx.reply.ok();
     REPLIED
 }

@@ -231,7 +231,7 @@ fn add_all(cx: &mut Ctx<'_>, key: Key<'_>, args: &mut Args<'_>, options: &BloomO
     drop(filter);
     cx.reply.array(results.len() + usize::from(refusal.is_some()));
     results.into_iter().for_each(|is_new| cx.reply.bool(is_new));
-    refusal.iter().for_each(|fault| cx.reply.error(fault));
+    refusal.iter().for_each(|error| cx.reply.error(error));
     REPLIED
 }
 

@@ -20,6 +20,7 @@ mod tests;
 use super::help::HELP;
 use super::*;
 use crate::engine::cache::GuardScan;
+use crate::operations::rules;
 pub use freshness::stale_at;
 pub use guard::add_written_keys;
 pub use hot_copies::copy_for_node;
@@ -86,7 +87,7 @@ const RULE: Command = Command {
             flags: READ_FLAGS,
             ..CACHE
         },
-        Command { run: |cx, args| (HELP.run)(cx, args), group: CommandGroup::Cache, ..HELP },
+        Command { run: |cx, args| (HELP.run)(cx, args), group: CommandGroup::Cache, since: CACHE.since, ..HELP },
         Command {
             name: "LIST",
             run: list,
@@ -138,7 +139,7 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if !cx.engine.rules.update(prefix, |old| change(old).map(Some))? {
         return Err(ErrorReply::owned(format!("ERR there are already {RULES_MAX} rules, which is the maximum")));
     }
-    cx.engine.own_rules_changed();
+    rules::apply_and_save(cx.engine);
     cx.reply.ok();
     REPLIED
 }
@@ -171,7 +172,7 @@ fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return Err(ErrorReply::text("ERR the rule is in the file of origins: delete it there, and restart the node"));
     }
     let mut count = 0;
-    // What is left of the rule. Without any field left, the rule itself goes.
+    // The remaining fields of the rule. Without any, the rule is deleted.
     let mut change = |old: Option<&RulePolicy>| {
         let Some(old) = old else { return Ok(None) };
         if names.is_empty() {
@@ -187,7 +188,7 @@ fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     }
     cx.engine.rules.update(prefix, &mut change)?;
     if count > 0 {
-        cx.engine.own_rules_changed();
+        rules::apply_and_save(cx.engine);
     }
     cx.reply.count(count);
     REPLIED

@@ -143,7 +143,7 @@ fn durability(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         Some(Durability::ALL[place])
     };
     if cx.session.durability.is_some_and(|durability| durability != Durability::Async) {
-        cx.engine.enable_durability();
+        cx.engine.replication.enable_durability(&cx.engine.store);
     }
     cx.session.checked_write_offset = cx.session.client.last_write_offset.load(Relaxed);
     cx.reply.ok();

@@ -1,9 +1,10 @@
 //! Connection commands: login, protocol version, selected database.
 
 use super::*;
-use crate::engine::acl::DEFAULT_USER;
+use crate::engine::clients::DEFAULT_USER;
 use crate::engine::row::Secrets;
 use crate::engine::session::ReplyMode;
+use crate::operations::{tracking, transactions};
 use crate::request::words::lower;
 use larder_base::number::parse_i64;
 use larder_base::version::REDIS_VERSION;
@@ -136,10 +137,10 @@ fn parse_hello<'a>(args: &mut Args<'a>) -> Result<HelloOptions<'a>, ErrorReply> 
         } else if args.len() > 1 && args.take("SETNAME") {
             options.name = Some(client::checked_name(args.word()?)?);
         } else {
-            let mut fault = b"ERR Syntax error in HELLO option '".to_vec();
-            fault.extend_from_slice(args.word()?);
-            fault.push(b'\'');
-            return Err(ErrorReply::Bytes(fault));
+            let mut error = b"ERR Syntax error in HELLO option '".to_vec();
+            error.extend_from_slice(args.word()?);
+            error.push(b'\'');
+            return Err(ErrorReply::Bytes(error));
         }
     }
     Ok(options)
@@ -226,8 +227,8 @@ const RESET: Command = Command {
 };
 
 fn reset(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    crate::engine::transaction::reset(cx.engine, cx.session);
-    cx.engine.stop_tracking(&cx.session.client);
+    transactions::reset(cx.engine, cx.session);
+    tracking::stop(cx.engine, &cx.session.client);
     cx.session.tracking = None;
     if cx.session.is_subscriber() {
         cx.session.leave_pubsub(cx.engine);

@@ -9,8 +9,8 @@ mod transfer;
 mod wait;
 
 use super::*;
-use larder_store::{CacheEntry, Key};
-use larder_types::object::Object;
+use crate::command::key_type::type_name;
+use larder_store::Key;
 
 pub const COMMANDS: &[Command] = &[
     DEL,
@@ -50,11 +50,6 @@ const EXISTENCE_ONLY: KeySpecFlags = KeySpecFlags::Flags(&["RO"]);
 
 /// Command tips: split over shards, and add up the replies.
 const SUMMED: &[&str] = &["request_policy:multi_shard", "response_policy:agg_sum"];
-
-/// The name of an entry's type, as `TYPE` returns it.
-pub fn type_name(entry: CacheEntry<'_>) -> &'static str {
-    entry.object().map_or("string", Object::type_name)
-}
 
 const DEL: Command = Command {
     name: "DEL",

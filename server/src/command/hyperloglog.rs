@@ -231,7 +231,7 @@ const PFSELFTEST: Command = Command {
 };
 
 fn pfselftest(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    hll::self_test().map_err(|what| ErrorReply::owned(format!("ERR TESTFAILED {what}")))?;
+    hll::self_test().map_err(|failure| ErrorReply::owned(format!("ERR TESTFAILED {failure}")))?;
     cx.reply.ok();
     REPLIED
 }

@@ -16,6 +16,7 @@ pub mod hash;
 pub mod help;
 pub mod hyperloglog;
 pub mod introspect;
+pub mod key_type;
 pub mod list;
 pub mod memcached;
 pub mod notation;
@@ -47,5 +48,5 @@ pub use crate::engine::row::{
 pub use crate::engine::session::Session;
 pub use crate::request::error_reply::ErrorReply;
 pub use crate::request::key_spec::{BeginSearch, FindKeys, KeySpec};
-pub use crate::request::reply::{Reply, SendProgress};
+pub use crate::request::reply::Reply;
 pub use crate::request::words::Args;

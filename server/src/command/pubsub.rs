@@ -1,8 +1,8 @@
 //! Publish and subscribe: messages to the current subscribers.
 //!
 //! A message is encoded once and copied into the inbox of each subscriber, whose worker sends it
-//! ([`Client::push`](super::clients::Client::push)). Only its first byte depends on the protocol version. The
-//! [`registry`] maps channels to subscribers. The [`subscriptions`] of a connection are kept with its session.
+//! ([`Client::push`](crate::engine::clients::Client::push)). Only its first byte depends on the protocol version. The
+//! registry in `engine::pubsub` maps channels to subscribers. The subscriptions of a connection are in its session.
 //!
 //! Locks are taken in the order stripe, registry, inbox. Handlers publish keyspace events while they hold stripes, so
 //! this module must never lock a stripe.
@@ -12,7 +12,8 @@ mod introspection;
 mod tests;
 
 use super::*;
-use crate::engine::pubsub::{ChannelKind, SubscriptionKind, publish};
+use crate::engine::session::SubscriptionKind;
+use crate::operations::publishing::{ChannelKind, count_receivers, publish};
 
 pub const COMMANDS: &[Command] = &[
     PSUBSCRIBE,
@@ -134,10 +135,10 @@ pub fn take_messages(cx: &mut Ctx<'_>) {
 }
 
 /// Confirms a change, with the current number of subscriptions.
-fn confirm(cx: &mut Ctx<'_>, what: &str, name: Option<&[u8]>, count: usize) {
+fn confirm(cx: &mut Ctx<'_>, kind: &str, name: Option<&[u8]>, count: usize) {
     let reply = &mut *cx.reply;
     reply.push(3);
-    reply.text(what);
+    reply.text(kind);
     match name {
         Some(name) => reply.bulk(name),
         None => reply.null(),
@@ -174,7 +175,7 @@ fn send(cx: &mut Ctx<'_>, args: &mut Args<'_>, audience: ChannelKind) -> Outcome
     }
     if is_of_cluster && cx.engine.store.is_replica() && !cx.session.is_primary {
         // The message was just sent to the primary, and comes back through the replication stream.
-        cx.reply.count(crate::engine::pubsub::count_receivers(cx.engine, channel));
+        cx.reply.count(count_receivers(cx.engine, channel));
         return REPLIED;
     }
     let receivers = publish(cx.engine, audience, channel, message);

@@ -2,6 +2,7 @@
 
 use crate::command::*;
 use crate::engine::replication::{FailoverOptions, ReplicaHandshake, SyncRequest, role};
+use crate::operations::{failover, roles, shard_role};
 use crate::request::words::RequestWords;
 use larder_base::number::parse_i64;
 use std::time::Duration;
@@ -20,7 +21,7 @@ const ROLE: Command = Command {
 };
 
 fn role_command(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    role(cx);
+    role(&cx.engine.replication, cx.reply);
     REPLIED
 }
 
@@ -58,7 +59,7 @@ fn replicaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         let port = parse_i64(port).and_then(|port| u16::try_from(port).ok());
         Some((String::from_utf8_lossy(host).into_owned(), port.ok_or(ErrorReply::text("ERR Invalid master port"))?))
     };
-    let has_changed = cx.engine.set_upstream(target.clone());
+    let has_changed = roles::set_upstream(cx.engine, target.clone());
     match (has_changed, target) {
         (true, Some((host, port))) => tracing::info!(%host, port, "now a replica, at a client's request"),
         (true, None) => tracing::info!("now a primary, at a client's request"),
@@ -93,9 +94,9 @@ fn failover(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return Err(ErrorReply::text("ERR FAILOVER not allowed in cluster mode."));
     }
     if words.len() == 2 && words.get(1).eq_ignore_ascii_case(b"abort") {
-        cx.engine.abort_failover()?;
+        failover::abort(cx.engine)?;
     } else {
-        cx.engine.start_failover(failover_options(words)?)?;
+        failover::start(cx.engine, failover_options(words)?)?;
     }
     cx.reply.ok();
     REPLIED
@@ -159,8 +160,8 @@ const SYNC: Command = Command {
 fn psync(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let id = String::from_utf8_lossy(args.word()?).into_owned();
     let next = parse_i64(args.word()?).ok_or(ErrorReply::NotInteger)?;
-    let asks_to_lead = args.words().len() > 3 && args.words().get(3).eq_ignore_ascii_case(b"failover");
-    start_sync(cx, SyncRequest::Partial { id, next, asks_to_lead })
+    let requests_takeover = args.words().len() > 3 && args.words().get(3).eq_ignore_ascii_case(b"failover");
+    start_sync(cx, SyncRequest::Partial { id, next, requests_takeover })
 }
 
 fn sync(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
@@ -173,10 +174,12 @@ fn start_sync(cx: &mut Ctx<'_>, ask: SyncRequest) -> Outcome {
         return REPLIED;
     }
     let replication = &cx.engine.replication;
-    if cx.session.replica_info.as_ref().is_some_and(|replica| replica.node.is_some()) && !cx.engine.may_feed_cluster() {
+    if cx.session.replica_info.as_ref().is_some_and(|replica| replica.node.is_some())
+        && !shard_role::may_feed_cluster(cx.engine)
+    {
         return Err(ErrorReply::text(NOT_PRIMARY));
     }
-    if let SyncRequest::Partial { id, asks_to_lead: true, .. } = &ask {
+    if let SyncRequest::Partial { id, requests_takeover: true, .. } = &ask {
         if cx.engine.cluster.is_on() {
             return Err(ErrorReply::text("ERR FAILOVER not allowed in cluster mode."));
         }

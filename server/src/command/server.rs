@@ -2,6 +2,7 @@
 //! persistence and debugging.
 
 use super::*;
+use crate::operations::databases;
 use larder_base::number::parse_i64;
 use larder_store::DATABASES;
 use std::sync::atomic::Ordering::Relaxed;
@@ -114,7 +115,7 @@ const FLUSHDB: Command = Command {
 
 fn flushdb(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     flush_mode(args)?;
-    cx.engine.flush(Some(cx.session.db));
+    databases::flush(cx.engine, Some(cx.session.db));
     cx.reply.ok();
     REPLIED
 }
@@ -130,7 +131,7 @@ const FLUSHALL: Command = Command {
 
 fn flushall(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     flush_mode(args)?;
-    cx.engine.flush(None);
+    databases::flush(cx.engine, None);
     cx.reply.ok();
     REPLIED
 }
@@ -162,7 +163,7 @@ fn swapdb(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let one = database(args.word()?, "ERR invalid first DB index")?;
     let other = database(args.word()?, "ERR invalid second DB index")?;
     let in_range = |db: i64| usize::try_from(db).ok().filter(|&db| db < DATABASES).ok_or(ErrorReply::DbIndex);
-    cx.engine.swap_databases(in_range(one)?, in_range(other)?);
+    databases::swap(cx.engine, in_range(one)?, in_range(other)?);
     cx.reply.ok();
     REPLIED
 }

@@ -359,7 +359,7 @@ mod tests {
             client.check(&format!("SSCAN a {words}"), all);
         }
         client.check("SSCAN a 0 MATCH 2", "*2 $1 0 *1 $1 2");
-        for (line, fault) in [
+        for (line, error) in [
             ("SSCAN none x", "invalid cursor"),
             ("SSCAN a 18446744073709551616", "invalid cursor"),
             ("SSCAN a 0 COUNT 0", "syntax error"),
@@ -368,7 +368,7 @@ mod tests {
             ("SSCAN a 0 MATCH", "syntax error"),
             ("SSCAN a 0 TYPE set", "syntax error"),
         ] {
-            client.check(line, &format!("-ERR {fault}"));
+            client.check(line, &format!("-ERR {error}"));
         }
         for line in ["SSCAN none 0", "SSCAN none 0 FOO", "SSCAN none 0 COUNT 0"] {
             client.check(line, "*2 $1 0 *0");

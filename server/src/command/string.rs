@@ -12,6 +12,7 @@ mod substring;
 
 use super::*;
 use crate::engine::cache::count_hit;
+use crate::operations::key_events;
 pub use compare::{digest_of, value_equals};
 use larder_base::number::Digits;
 use larder_store::header::BlockKind;
@@ -78,7 +79,7 @@ fn get_fast_path(call: &FastCall<'_>, reply: &mut Reply) -> bool {
         None => reply_from_view(view, call, reply),
     }
     if has_rules {
-        count_hit(engine, key, context.now_ms);
+        count_hit(&engine.rules, key, context.now_ms);
     }
     true
 }
@@ -89,7 +90,7 @@ fn reply_from_view(view: StringView<'_>, call: &FastCall<'_>, reply: &mut Reply)
     match view.value() {
         Some(value) => reply.value_or_long(value, view.long()),
         None => {
-            call.engine.key_event(EventClass::KeyMiss, "keymiss", call.db, call.key.bytes);
+            key_events::emit(call.engine, EventClass::KeyMiss, "keymiss", call.db, call.key.bytes);
             reply.null();
         }
     }

@@ -1,11 +1,13 @@
 //! A node without a network for handler tests: command lines in, replies out.
 
+use crate::engine::barrier::BarrierPass;
 use crate::engine::clients::Client;
 use crate::engine::clock::{Clock, SystemClock};
 use crate::engine::replication::ReplicaInfo;
 use crate::engine::session::Session;
 use crate::engine::tls::NodeTls;
-use crate::engine::{BarrierPass, Engine, EngineParts};
+use crate::engine::{Engine, EngineParts};
+use crate::operations::{key_changes, roles, settings, topology};
 use crate::pipeline::dispatch::{Batch, BatchEnd};
 use crate::request::reply::Reply;
 use crate::request::words::Span;
@@ -94,7 +96,7 @@ impl TestClient {
     /// A node with settings that can only be set at startup.
     pub fn with_settings(options: StoreOptions, settings: &[(&str, &str)]) -> TestClient {
         let (node, clock) = node(options, settings, None);
-        node.attach_store_listener();
+        key_changes::listen(&node);
         TestClient::on(node, clock)
     }
 
@@ -134,7 +136,7 @@ impl TestClient {
     /// A node in cluster mode that does not know its cluster yet.
     pub fn in_empty_cluster() -> TestClient {
         let (node, clock) = node(StoreOptions::default(), &[], Some(id(1)));
-        node.attach_store_listener();
+        key_changes::listen(&node);
         TestClient::on(node, clock)
     }
 
@@ -147,7 +149,7 @@ impl TestClient {
             topology.apply(index, change).unwrap_or_else(|refused| panic!("{change:?}: {refused}"));
         }
         let view = self.node.cluster.prepare_view(topology);
-        self.node.barrier.run_exclusive(|| self.node.install_topology(view));
+        self.node.barrier.run_exclusive(|| topology::install(&self.node, view));
     }
 
     /// Registers a node in the topology as restarted.
@@ -198,7 +200,7 @@ impl TestClient {
     pub fn configure(&self, name: &str, value: &str) {
         let words = [name.as_bytes(), value.as_bytes()];
         self.node.settings.set(&words, true, &mut |_| Ok(())).expect("tests know what settings take");
-        self.node.settings_changed();
+        settings::apply(&self.node);
     }
 
     /// Switches to RESP3 (3) or RESP2 (2).
@@ -251,14 +253,17 @@ impl TestClient {
         let primary = TestClient::with(options);
         let client = primary.connect().session.client.clone();
         let replica = ReplicaInfo { client, host: "h".into(), port: 1, never_acks: true, node: None };
-        let entered = primary.node.barrier.run_exclusive(|| primary.node.attach_for_full_resync(replica));
+        let entered = primary
+            .node
+            .barrier
+            .run_exclusive(|| primary.node.replication.attach_for_full_resync(&primary.node.store, replica));
         (primary, entered.number)
     }
 
     /// A replica, and the connection from its primary.
     pub fn replica() -> TestClient {
         let mut client = TestClient::new();
-        client.node.barrier.run_exclusive(|| client.node.set_upstream(Some(("h".into(), 1))));
+        client.node.barrier.run_exclusive(|| roles::set_upstream(&client.node, Some(("h".into(), 1))));
         client.session.is_primary = true;
         client
     }

@@ -2,7 +2,8 @@
 
 use crate::engine::context::{Ctx, Outcome, REPLIED};
 use crate::engine::row::{COMMAND, Command, CommandGroup, Flags, KeyAccess, KeySpecFlags, LockScope, key};
-use crate::engine::transaction::{WatchedKey, reset, unwatch_all};
+use crate::engine::transaction::WatchedKey;
+use crate::operations::transactions::{reset, unwatch_all};
 use crate::request::error_reply::ErrorReply;
 use crate::request::words::Args;
 use larder_store::Key;

@@ -1,6 +1,5 @@
-//! What a command's row says about the channels and databases that a call uses, for the permissions of users.
+//! What a command's row says about the keys, channels and databases that a call uses, for the permissions of users.
 
-use super::command_info::CommandInfo;
 use crate::request::words::RequestWords;
 use larder_base::number::parse_i64;
 use larder_store::DATABASES;
@@ -48,7 +47,7 @@ impl DatabaseArgs {
     /// for all. Invalid numbers are left to the handler.
     pub fn find(
         self,
-        info: &CommandInfo,
+        has_keys: bool,
         words: RequestWords<'_>,
         selected: usize,
         is_denied: impl Fn(usize) -> bool,
@@ -56,12 +55,43 @@ impl DatabaseArgs {
         if matches!(self, DatabaseArgs::All) && (0..DATABASES).any(&is_denied) {
             return Some(None);
         }
-        let uses_selected = info.has_keys || matches!(self, DatabaseArgs::Selected);
+        let uses_selected = has_keys || matches!(self, DatabaseArgs::Selected);
         let numbered = self.numbered(words).find(|(_, db)| is_denied(*db)).map(|(at, _)| at);
         match numbered {
             Some(at) => Some(Some(at)),
             None if uses_selected && is_denied(selected) => Some(None),
             None => None,
         }
+    }
+}
+
+/// What a command does with a key, or what a pattern permits. Several may apply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyPermissions(u8);
+
+impl KeyPermissions {
+    /// A command that only tells whether a key exists, or the type of its value.
+    pub const NONE: KeyPermissions = KeyPermissions(0);
+    pub const READ: KeyPermissions = KeyPermissions(1);
+    pub const WRITE: KeyPermissions = KeyPermissions(2);
+    pub const ALL: KeyPermissions = KeyPermissions(3);
+
+    /// The permissions that a command needs, by its key-spec flags.
+    pub fn needed(flags: &[&str]) -> KeyPermissions {
+        let needed = |flag: &&str| match flag.to_ascii_lowercase().as_str() {
+            "access" => KeyPermissions::READ,
+            "insert" | "update" | "delete" => KeyPermissions::WRITE,
+            _ => KeyPermissions::NONE,
+        };
+        flags.iter().map(needed).fold(KeyPermissions::NONE, KeyPermissions::with)
+    }
+
+    pub const fn with(self, other: KeyPermissions) -> KeyPermissions {
+        KeyPermissions(self.0 | other.0)
+    }
+
+    #[inline]
+    pub const fn include(self, needed: KeyPermissions) -> bool {
+        self.0 & needed.0 == needed.0
     }
 }

@@ -4,34 +4,30 @@
 //! restriction pass a gate (`pipeline/permissions.rs`). For all others, that gate is open.
 
 mod acl_log;
-mod changes;
 mod command_rules;
 mod limits;
 mod patterns;
 mod quota;
-mod remote_waits;
 mod selector;
 #[cfg(test)]
 mod tests;
 mod user;
-mod user_file;
+pub mod user_file;
 
 use super::command_info::CommandInfo;
-pub use acl_log::{AclLog, AclLogEntry, DenialContext, DenialReason, DeniedCall};
-pub use changes::UserSetupError;
+use crate::engine::clients::DEFAULT_USER;
+pub use acl_log::{AclLog, DenialContext, DenialReason, DeniedCall};
+use larder_config::UserLine;
 use limits::UserLimits;
 use parking_lot::{Mutex, RwLock};
-pub use patterns::KeyPermissions;
 pub use quota::{UserQuota, UserUsage};
-pub use remote_waits::RemoteWait;
 pub use selector::Selector;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
-pub use user::{DEFAULT_USER, User};
+pub use user::User;
 pub use user_file::{UserFileError, parse_users};
 
 /// How the engine finds commands, whose table is in a higher layer.
@@ -175,9 +171,9 @@ pub struct Users {
     /// Whether any user has restrictions.
     has_restricted: AtomicBool,
     /// The last `requirepass` that was applied. An unchanged one leaves the passwords of `default` alone.
-    requirepass: Mutex<String>,
+    pub(crate) requirepass: Mutex<String>,
     pub log: AclLog,
-    file: OnceLock<std::path::PathBuf>,
+    pub(crate) file: OnceLock<std::path::PathBuf>,
 }
 
 impl Users {
@@ -246,7 +242,7 @@ impl Users {
     }
 
     /// Changes the table of users, and updates what follows from it.
-    fn update<R>(&self, change: impl FnOnce(&mut BTreeMap<Box<[u8]>, Arc<User>>) -> R) -> R {
+    pub(crate) fn update<R>(&self, change: impl FnOnce(&mut BTreeMap<Box<[u8]>, Arc<User>>) -> R) -> R {
         let mut all = self.all.write();
         let result = change(&mut all);
         let default = &all[DEFAULT_USER];
@@ -262,5 +258,19 @@ impl Users {
         }
         self.generation.fetch_add(1, Release);
         result
+    }
+
+    pub fn parse_line(&self, line: &UserLine, permits_all_channels: bool) -> Result<User, UserError> {
+        let rules: Vec<&[u8]> = line.rules.iter().map(String::as_bytes).collect();
+        let mut user = User::new(line.name.as_bytes(), &self.commands, permits_all_channels)?;
+        user.apply_all(&rules, &self.commands, permits_all_channels)?;
+        Ok(user)
+    }
+
+    /// The user `default` as `requirepass` alone makes it.
+    pub fn default_by_password(&self, password: &str) -> User {
+        let mut user = User::unrestricted(&self.commands);
+        user.set_password(password.as_bytes());
+        user
     }
 }

@@ -1,6 +1,6 @@
 //! Blocking commands, which wait for data in a key.
 //!
-//! A handler that finds no data calls [`Ctx::block_on_keys`]. The command becomes a [`BlockedCommand`]: it keeps its
+//! A handler that finds no data calls `Ctx::block_on_keys`. The command becomes a [`BlockedCommand`]: it keeps its
 //! words and joins the queue of each of its keys (`key_watchers`). A later command that changes such a key serves the
 //! queue when it is done. It runs the blocked commands for their clients in order of arrival, and stores the replies.
 //!
@@ -12,24 +12,18 @@
 //! UNBLOCK`.
 
 use super::clients::Client;
-use super::context::{Ctx, Done, Outcome, Wait};
-use super::key_watchers;
 use super::replication::StreamMark;
 use super::row::Flags;
-use crate::engine::Engine;
 use crate::engine::command_info::CommandInfo;
-use crate::engine::context::REPLIED;
 use crate::request::error_reply::ErrorReply;
 use crate::request::reply::Reply;
 use crate::request::words::{OwnedWords, RequestWords};
 use larder_base::long_double::LongDouble;
 use larder_base::number::{parse_f64, parse_i64};
-use larder_config::Durability;
 use larder_store::Key;
-use larder_types::object::CollectionType;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 /// The type of value that a blocked command needs.
@@ -147,100 +141,7 @@ fn checked(ms: i64, now_ms: u64) -> Result<Option<u64>, ErrorReply> {
     Ok((ms > 0).then_some(ms))
 }
 
-impl Ctx<'_> {
-    /// Blocks a command that found no data. It runs again when one of its keys may have what it needs. In a
-    /// transaction, it replies as after a timeout.
-    ///
-    /// The handler must not have changed or replied anything.
-    pub fn block_on_keys(&mut self, wait: BlockingWait<'_>) -> Outcome {
-        let retry_at_ms = wait.retry_ms.map_or(u64::MAX, |ms| self.engine.clock.steady_ms().saturating_add(ms));
-        if self.session.is_proxy {
-            return Ok(Done::Wait(Wait::Until(retry_at_ms)));
-        }
-        if self.session.in_transaction {
-            (wait.timeout_reply)(self.reply);
-            return REPLIED;
-        }
-        let blocked = Arc::new(self.park(&wait, retry_at_ms));
-        let db = self.store.db();
-        for key in wait.keys {
-            let stripe = key.place.stripe();
-            self.store.report_changes(*key);
-            self.engine.key_watchers.add_waiter(stripe, db, key.bytes, &blocked);
-            // Existing data belongs to earlier waiters. They are served after this command.
-            if wait.blocked_on.removes_data() && self.store.entry(*key).is_some() {
-                key_watchers::mark_ready(stripe, db, key.bytes);
-            }
-        }
-        self.session.client.block(wait.timeout_ms.is_some());
-        let until = blocked.wait();
-        self.session.blocked_command = Some(blocked);
-        Ok(Done::Wait(until))
-    }
-
-    /// Whether one of these keys has data for earlier waiters. They have not been served yet, because another worker
-    /// has only just written it. A command that can block must [wait](Ctx::block_on_keys) behind them.
-    #[inline]
-    pub fn has_earlier_waiters<'k, K: CollectionType>(
-        &self,
-        mut keys: impl Iterator<Item = Key<'k>>,
-        what: BlockedOn,
-    ) -> bool {
-        keys.any(|key| self.store.reports_changes(key) && self.has_earlier_data::<K>(key, what))
-    }
-
-    #[cold]
-    fn has_earlier_data<K: CollectionType>(&self, key: Key<'_>, what: BlockedOn) -> bool {
-        !self.session.is_proxy
-            && !self.session.in_transaction
-            && self.store.peek_collection::<K>(key).is_ok_and(|value| value.is_some())
-            && self.engine.key_watchers.has_waiters(key.place.stripe(), self.store.db(), key.bytes, what)
-    }
-
-    fn park(&self, wait: &BlockingWait<'_>, retry_at_ms: u64) -> BlockedCommand {
-        let words = match &wait.words {
-            Some(words) => OwnedWords::of(words.iter().map(Vec::as_slice)),
-            None => OwnedWords::of(self.words.iter()),
-        };
-        let name = |key: &Key<'_>| (key.place.stripe(), key.bytes.into());
-        BlockedCommand {
-            client: self.session.client.clone(),
-            info: self.info,
-            words,
-            db: self.session.db,
-            protocol: self.reply.protocol(),
-            keys: wait.keys.iter().map(name).collect(),
-            blocked_on: wait.blocked_on,
-            arrival: self.engine.key_watchers.next_arrival(),
-            needs_quorum: self.session.durability(self.engine) == Durability::Quorum,
-            // Earlier commands of the batch took time, so the clock is read again. The current millisecond has already
-            // begun and does not count.
-            since_ms: self.engine.clock.steady_ms(),
-            until_ms: wait.timeout_ms.map(|ms| self.engine.clock.steady_ms() + ms + 1),
-            retry_at_ms: AtomicU64::new(retry_at_ms),
-            timeout_reply: wait.timeout_reply,
-            caching: self.session.tracking.as_ref().and_then(|tracking| tracking.caching),
-            state: Mutex::new(BlockedState::Waiting),
-            is_served: AtomicBool::new(false),
-            must_yield: AtomicBool::new(false),
-        }
-    }
-}
-
 impl BlockedCommand {
-    pub(crate) fn wait(&self) -> Wait {
-        Wait::Until(self.until_ms.unwrap_or(u64::MAX).min(self.retry_at_ms.load(Relaxed)))
-    }
-
-    /// Marks its keys as ready if it is time to run it again.
-    pub(crate) fn retry_if_due(&self, engine: &Engine, now_ms: u64) {
-        if self.retry_at_ms.load(Relaxed) <= now_ms {
-            self.retry_at_ms.store(u64::MAX, Relaxed);
-            let db = engine.store.database(self.db);
-            self.keys.iter().for_each(|(stripe, key)| key_watchers::mark_ready(*stripe, db, key));
-        }
-    }
-
     /// Whether its connection has to handle it now.
     pub fn needs_attention(&self, now_ms: u64) -> bool {
         self.until_ms.is_some_and(|until| until <= now_ms)
@@ -257,24 +158,6 @@ impl BlockedCommand {
     /// Ends its wait for a lease, unless it has its reply. The connection then has to run it again.
     pub fn end_lease_wait(&self) {
         self.must_yield.store(true, Relaxed);
-    }
-
-    /// Removes it from all queues. The caller holds no stripe.
-    pub(crate) fn leave(self: &Arc<BlockedCommand>, engine: &Engine) {
-        let db = engine.store.database(self.db);
-        for (stripe, key) in &self.keys {
-            engine.key_watchers.remove_waiter(&engine.store, *stripe, db, key, self);
-        }
-    }
-
-    /// Adds the waiting time to the counters of the key's rule, if it waited for a lease.
-    pub(crate) fn record_wait(&self, engine: &Engine) {
-        if self.blocked_on == BlockedOn::Value {
-            let waited = engine.clock.steady_ms().saturating_sub(self.since_ms);
-            self.keys().for_each(|key| {
-                engine.rules.with_rule(key, |rule| rule.counts.wait_ms.fetch_add(waited, Relaxed));
-            });
-        }
     }
 
     /// The words to run it with.
@@ -295,51 +178,5 @@ impl BlockedCommand {
     /// The flags of its command.
     pub fn flags(&self) -> Flags {
         self.info.row.flags
-    }
-
-    /// Ends the wait with an error, because the node no longer serves the keys. The caller holds no stripe.
-    pub fn refuse(self: &Arc<BlockedCommand>, engine: &Engine, error: &ErrorReply) {
-        let state = self.state.lock();
-        if *state == BlockedState::Waiting {
-            self.answer(engine, state, BlockedState::Refused(error.clone()));
-        }
-    }
-
-    /// Stores how the wait has ended, and wakes the connection.
-    pub(crate) fn answer(
-        self: &Arc<BlockedCommand>,
-        engine: &Engine,
-        mut state: MutexGuard<'_, BlockedState>,
-        ended: BlockedState,
-    ) {
-        // From now on the client is not blocked, even if its connection has not noticed yet. It cannot block again
-        // before `state` is unlocked.
-        self.client.take_unblocked();
-        *state = ended;
-        self.is_served.store(true, Release);
-        drop(state);
-        self.record_wait(engine);
-        self.leave(engine);
-        self.client.wake();
-    }
-
-    /// Ends the wait without a reply, so that the connection can run the command again. Returns whether it was waiting.
-    pub fn stop_waiting(self: &Arc<BlockedCommand>, engine: &Engine) -> bool {
-        let mut state = self.state.lock();
-        if *state != BlockedState::Waiting {
-            return false;
-        }
-        *state = BlockedState::Ended;
-        drop(state);
-        self.record_wait(engine);
-        self.leave(engine);
-        self.client.take_unblocked();
-        true
-    }
-
-    /// Cancels the wait in any state.
-    pub fn cancel(self: &Arc<BlockedCommand>, engine: &Engine) {
-        *self.state.lock() = BlockedState::Ended;
-        self.leave(engine);
     }
 }

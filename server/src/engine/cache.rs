@@ -13,7 +13,7 @@ pub use active_rules::Rules;
 pub use admission::{ConnectionPermit, admit_connection, admit_rate};
 pub use guard_scan::GuardScan;
 pub use hits::{count_hit, reset_sampling};
-pub use leases::{InvalidationTarget, RecentInvalidations, TOKEN_BEFORE_START, admit_next_load};
+pub use leases::{InvalidationTarget, RecentInvalidations, TOKEN_BEFORE_START};
 pub use origin_loads::{JoinedLoads, OriginLoad, ReadThrough};
 pub use saved_rules::FILE as RULES_FILE;
 pub use slot_tags::{SLOT_TAGS, TAG_MAX, prepare_slot_tags};

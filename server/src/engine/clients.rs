@@ -1,22 +1,24 @@
 //! The node's connections, as other connections can see and close them.
 
+mod remote_wait;
 pub mod unauthenticated;
 
-use super::acl::DEFAULT_USER;
 use super::tracking::TrackingState;
-use crate::engine::acl::RemoteWait;
 use crate::engine::clock::Clock;
 use crate::engine::command_info::CommandInfo;
 use crate::engine::endpoint::Endpoint;
 use crate::engine::tls::ClientTls;
 use crate::request::error_reply::ErrorReply;
 use parking_lot::Mutex;
+pub use remote_wait::RemoteWait;
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::Weak;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicPtr, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, fence};
+use std::sync::{Arc, Weak};
 use std::task::Waker;
+
+/// The name of the user that connections have before they log in.
+pub const DEFAULT_USER: &[u8] = b"default";
 
 /// The shared part of a connection. Its worker updates it after each batch; any thread may read it.
 pub struct Client {
@@ -122,7 +124,7 @@ pub enum UnblockReason {
 
 impl UnblockReason {
     /// The error reply for the command, if there is one.
-    pub fn fault(self) -> Option<ErrorReply> {
+    pub fn error(self) -> Option<ErrorReply> {
         match self {
             UnblockReason::TimedOut => None,
             UnblockReason::Refused => Some(ErrorReply::text("UNBLOCKED client unblocked via CLIENT UNBLOCK")),
@@ -267,7 +269,7 @@ impl Client {
         self.watch_broken.load(Relaxed)
     }
 
-    /// Starts to watch anew.
+    /// Resets the watch.
     pub fn reset_watch(&self) {
         self.watch_broken.store(false, Relaxed);
     }
@@ -440,6 +442,12 @@ impl Client {
         if let Some(waker) = &*self.waker.lock() {
             waker.wake_by_ref();
         }
+    }
+
+    /// Whether the client has connected to `tls-port`. Redirects then name that port of other nodes.
+    #[inline]
+    pub fn uses_tls(&self) -> bool {
+        self.tls.is_on.load(Relaxed)
     }
 }
 

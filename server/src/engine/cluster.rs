@@ -1,8 +1,7 @@
 //! The node's view of its cluster: the topology, the health of the other nodes, and migrating slots.
 
 mod departure;
-mod install;
-mod maintenance;
+pub(crate) mod maintenance;
 mod manual;
 mod peer;
 mod peer_status;
@@ -11,9 +10,10 @@ mod slot_access;
 mod slot_import;
 mod view;
 
+pub(crate) use departure::ANSWER_MAX;
 pub use manual::SlotMark;
 pub use peer_status::{Health, PeerStatus, PeerStatuses};
-pub use requests::{ClusterRequest, ClusterRequestError, RequestResult, RequestTicket};
+pub use requests::{ClusterRequest, ClusterRequestError, RequestTicket};
 pub use slot_access::{AccessNeeded, CachedView, KeySlots, SlotAccess};
-pub use slot_import::{KeyCopy, NOT_IMPORTING};
+pub use slot_import::NOT_IMPORTING;
 pub use view::{Cluster, ClusterView, SlotRange, SlotState};

@@ -1,9 +1,8 @@
 //! Facts derived from a command's row.
 
-use crate::engine::acl::KeyPermissions;
-use crate::engine::forwarding::FanOut;
-use crate::engine::row::{Arg, ArgType, Command, Flags, KeyAccess, KeySpecFlags, LockScope};
-use crate::request::key_spec::KeyRange;
+use crate::engine::access_args::KeyPermissions;
+use crate::engine::row::{Arg, ArgType, Command, FanOut, Flags, KeyAccess, KeySpecFlags, LockScope};
+use crate::request::key_range::KeyRange;
 use crate::request::words::RequestWords;
 
 /// A command's row with the facts derived from it, computed once.

@@ -6,7 +6,6 @@ use crate::engine::Engine;
 use crate::engine::command_info::CommandInfo;
 use crate::request::error_reply::ErrorReply;
 use crate::request::reply::Reply;
-pub use crate::request::words::Args;
 use crate::request::words::RequestWords;
 use larder_store::{AccessContext, Key, LockedKeys, RecordHint};
 

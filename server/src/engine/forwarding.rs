@@ -11,25 +11,21 @@
 //! run in any order, like those of different connections.
 //!
 //! This module has no sockets. The connection's worker [takes](Forwarding::take_outgoing) the requests to send, and its
-//! connections to other nodes (`net`) put the results into the [`ReplyHandle`]s.
+//! connections to other nodes (`net`) put the results into the `ReplyHandle`s.
 
 mod fan_out;
 mod first_ready;
-mod peer_reply;
 mod request;
 #[cfg(test)]
 mod tests;
 
 use super::clients::{Client, UnblockReason};
 use crate::engine::cluster::ClusterView;
+use crate::engine::peer_reply::{OutgoingRequest, RemoteLease};
 use crate::request::reply::Reply;
-pub use fan_out::{ClusterCursor, FanOut, ReplyMerge};
+pub use fan_out::ClusterCursor;
 pub use first_ready::FirstReady;
 use larder_cluster::id::Id;
-pub use peer_reply::{
-    GRANTED, LEASED, NodeRequest, OutgoingRequest, PeerConnectionOptions, PeerResult, RemoteLease, ReplyHandle,
-    is_refusal, release_lease_request,
-};
 pub use request::{DedicatedConnection, ForwardOutcome, ForwardPlan, ForwardedRequest};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -187,7 +183,7 @@ impl Forwarding {
     }
 
     /// Takes the leases that the client got, because its connection has closed. Leases that are granted later are released
-    /// when their reply arrives ([`ReplyHandle::lease_release`]).
+    /// when their reply arrives (`ReplyHandle::lease_release`).
     pub fn take_leases(&mut self) -> Vec<RemoteLease> {
         self.pending.iter_mut().for_each(|forwarded| forwarded.collect_replies(0));
         let just_granted = self.pending.iter().filter_map(ForwardedRequest::lease);
@@ -262,7 +258,7 @@ impl Forwarding {
 
     /// Ends the wait of a blocking command on another node, after `CLIENT UNBLOCK` or a change of this node's role.
     fn cancel_wait(&mut self, client: &Client) {
-        let error = client.take_unblocked().and_then(UnblockReason::fault);
+        let error = client.take_unblocked().and_then(UnblockReason::error);
         for forwarded in &mut self.pending {
             let Some(reply_bytes) = forwarded.cancel_reply else { continue };
             let mut reply = Reply::default();

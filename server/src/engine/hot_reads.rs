@@ -21,11 +21,10 @@ use crate::engine::clock::Clock;
 use change_times::ChangeTimes;
 pub use change_times::{ChangedSlots, ForwardedWrite};
 use copies::CopyTable;
-pub use copies::{CopiedKey, HotRead};
+pub use copies::HotRead;
 pub use fetch::CopyFetch;
 use read_counts::ReadCounts;
 use replica_lag::ReplicaLag;
-pub use replica_lag::{LagProbe, StreamReached};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,28 +2,26 @@
 //!
 //! Each stripe of the store has its own [`StripeWatchers`]. Clients are added under the stripe's lock, and may be
 //! removed without it. While there are any, the stripe records its changes ([`larder_store::KeyChange`]) and reports
-//! them to the [`StoreListener`] under its lock. So no change after a client's registration is missed.
+//! them to its listener (`operations::key_changes`) under its lock. So no change after a client's registration is missed.
 //!
 //! Each thread collects the keys that its commands have made ready for blocked commands. After the current command,
 //! dispatch serves them (`blocking`).
 
 use super::blocking::{BlockedCommand, BlockedOn};
 use super::clients::Client;
-use super::keyspace_events::EventClass;
-use crate::engine::Engine;
 use larder_base::while_blocked;
 use larder_config::rules::{LeaseDecision, LeaseRequest, LoadLease};
-use larder_store::{ChangeKind, KeyChange, KeyChangeListener, Store};
+use larder_store::{ChangeKind, Store};
 use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
 use std::collections::hash_map::{Entry, HashMap};
 use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, Weak};
 
 /// A key with the physical number of its database, which `SWAPDB` does not change.
-type DbKey = (usize, Box<[u8]>);
+type PhysicalKey = (usize, Box<[u8]>);
 
 /// A key that is no longer tracked, and the clients that have read it.
 pub type UntrackedKey = (Box<[u8]>, Readers);
@@ -66,12 +64,12 @@ impl AtomicStripeSet {
 #[derive(Default)]
 struct StripeWatchers {
     /// Clients by id.
-    watchers: HashMap<DbKey, BTreeMap<u64, Arc<Client>>>,
-    waiting: HashMap<DbKey, WaitQueues>,
+    watchers: HashMap<PhysicalKey, BTreeMap<u64, Arc<Client>>>,
+    waiting: HashMap<PhysicalKey, WaitQueues>,
     /// The clients that have read a key, in any database.
     readers: HashMap<Box<[u8]>, Readers>,
     /// The leases of keys that are missing or stale.
-    leases: HashMap<DbKey, LoadLease>,
+    leases: HashMap<PhysicalKey, LoadLease>,
 }
 
 /// The commands that wait for a key, by the type of value they need and in order of arrival.
@@ -92,8 +90,8 @@ struct Waiter {
 }
 
 impl WaitQueues {
-    fn of(&self, what: BlockedOn) -> &VecDeque<Waiter> {
-        match what {
+    fn of(&self, blocked_on: BlockedOn) -> &VecDeque<Waiter> {
+        match blocked_on {
             BlockedOn::List => &self.lists,
             BlockedOn::ZSet => &self.zsets,
             BlockedOn::Stream | BlockedOn::Group => &self.streams,
@@ -101,8 +99,8 @@ impl WaitQueues {
         }
     }
 
-    fn of_mut(&mut self, what: BlockedOn) -> &mut VecDeque<Waiter> {
-        match what {
+    fn of_mut(&mut self, blocked_on: BlockedOn) -> &mut VecDeque<Waiter> {
+        match blocked_on {
             BlockedOn::List => &mut self.lists,
             BlockedOn::ZSet => &mut self.zsets,
             BlockedOn::Stream | BlockedOn::Group => &mut self.streams,
@@ -243,9 +241,10 @@ impl KeyWatchers {
 
     /// Whether a command waits for the key to hold such a value. Unless the caller holds the stripe, the answer may be
     /// outdated.
-    pub fn has_waiters(&self, stripe: usize, db: usize, key: &[u8], what: BlockedOn) -> bool {
+    pub fn has_waiters(&self, stripe: usize, db: usize, key: &[u8], blocked_on: BlockedOn) -> bool {
         let part = self.parts[stripe].lock();
-        !part.waiting.is_empty() && part.waiting.get(&(db, key.into())).is_some_and(|queue| !queue.of(what).is_empty())
+        !part.waiting.is_empty()
+            && part.waiting.get(&(db, key.into())).is_some_and(|queue| !queue.of(blocked_on).is_empty())
     }
 
     /// The number of keys that commands wait for, and how many of these have waiters that need a reply when the key is
@@ -273,7 +272,7 @@ impl KeyWatchers {
         self.stop_unused_reports(store, stripe, is_empty);
     }
 
-    /// Stops the change reports of a stripe if nobody needs them.
+    /// Stops the change reports of a stripe if no client needs them.
     fn stop_unused_reports(&self, store: &Store, stripe: usize, is_empty: bool) {
         if is_empty && while_blocked::must_give_up() {
             // A long script may hold the stripe, so it is checked later.
@@ -372,7 +371,7 @@ impl KeyWatchers {
 
     /// Handles a change to a key. Returns the clients that have read it, and the token of its lease if it was being
     /// loaded. The caller holds the stripe.
-    fn changed(&self, stripe: usize, db: usize, key: &[u8], kind: ChangeKind) -> (Readers, Option<u64>) {
+    pub fn changed(&self, stripe: usize, db: usize, key: &[u8], kind: ChangeKind) -> (Readers, Option<u64>) {
         let mut part = self.parts[stripe].lock();
         if part.is_empty() {
             return (Vec::new(), None);
@@ -414,7 +413,7 @@ impl KeyWatchers {
         request: &LeaseRequest,
     ) -> (LeaseDecision, bool) {
         let mut part = self.parts[stripe].lock();
-        if let Some(lease) = part.leases.get_mut(&(db, key.into()) as &DbKey) {
+        if let Some(lease) = part.leases.get_mut(&(db, key.into()) as &PhysicalKey) {
             let failed_before = lease.failed_loads();
             let decision = lease.request(client, now_ms, request);
             return (decision, lease.failed_loads() > failed_before);
@@ -454,24 +453,28 @@ impl KeyWatchers {
 
     /// The token of a key's lease, if it is held. The caller holds the stripe.
     pub fn lease_token(&self, stripe: usize, db: usize, key: &[u8]) -> Option<u64> {
-        self.parts[stripe].lock().leases.get(&(db, key.into()) as &DbKey)?.token()
+        self.parts[stripe].lock().leases.get(&(db, key.into()) as &PhysicalKey)?.token()
     }
 
     /// The time since the lease of a key was granted, if a client holds it. The caller holds the stripe.
     pub fn lease_age_ms(&self, stripe: usize, db: usize, key: &[u8], now_ms: u64) -> Option<u64> {
-        self.parts[stripe].lock().leases.get(&(db, key.into()) as &DbKey)?.load_time_ms(now_ms)
+        self.parts[stripe].lock().leases.get(&(db, key.into()) as &PhysicalKey)?.load_time_ms(now_ms)
     }
 
     /// Whether this is the token of the key's lease. The caller holds the stripe.
     pub fn is_lease(&self, stripe: usize, db: usize, key: &[u8], token: u64) -> bool {
-        self.parts[stripe].lock().leases.get(&(db, key.into()) as &DbKey).is_some_and(|lease| lease.is_held_with(token))
+        self.parts[stripe]
+            .lock()
+            .leases
+            .get(&(db, key.into()) as &PhysicalKey)
+            .is_some_and(|lease| lease.is_held_with(token))
     }
 
     /// Releases the lease of a closed connection, if it holds it. The next client that asks gets the lease, and waiting
     /// clients come first. Returns the lease's token.
     pub fn release_lease(&self, stripe: usize, db: usize, key: &[u8], client: u64) -> Option<u64> {
         let mut part = self.parts[stripe].lock();
-        let name: DbKey = (db, key.into());
+        let name: PhysicalKey = (db, key.into());
         let lease = part.leases.get_mut(&name)?;
         let token = lease.token();
         let was_holder = lease.connection_closed(client);
@@ -493,12 +496,18 @@ impl KeyWatchers {
         request: &LeaseRequest,
     ) -> bool {
         let mut part = self.parts[stripe].lock();
-        let name: DbKey = (db, key.into());
+        let name: PhysicalKey = (db, key.into());
         let has_ended = part.leases.get_mut(&name).is_some_and(|lease| lease.fail(token, now_ms, request));
         if has_ended && part.waiting.contains_key(&name) {
             mark_ready(stripe, db, key);
         }
         has_ended
+    }
+
+    /// Revokes the lease of a key, as deleting the key would. Returns its token if a client held it. The caller holds the
+    /// stripe.
+    pub fn revoke_lease(&self, stripe: usize, db: usize, key: &[u8]) -> Option<u64> {
+        self.changed(stripe, db, key, ChangeKind::RemovedMissing).1
     }
 
     /// Revokes the leases of all keys for which `concerns` returns true. Their data has been replaced, so the values
@@ -511,12 +520,13 @@ impl KeyWatchers {
             if part.leases.len() < before {
                 self.ended.note(stripe);
             }
-            let waits = |((db, key), queue): &(&DbKey, &WaitQueues)| concerns(*db, key) && !queue.values.is_empty();
+            let waits =
+                |((db, key), queue): &(&PhysicalKey, &WaitQueues)| concerns(*db, key) && !queue.values.is_empty();
             part.waiting.iter().filter(waits).for_each(|((db, key), _)| mark_ready(stripe, *db, key));
         }
     }
 
-    /// Removes ended leases, and stops change reports that nobody needs. The caller holds no stripe.
+    /// Removes ended leases, and stops unused change reports. The caller holds no stripe.
     pub fn remove_ended_leases(&self, store: &Store, now_ms: u64) {
         for stripe in self.ended.take() {
             let (is_empty, has_leases) = {
@@ -532,9 +542,14 @@ impl KeyWatchers {
     }
 
     /// The first command that waits for such a value and arrived after `after`.
-    pub fn next_waiter(&self, ready: &ReadyKey, what: BlockedOn, after: Option<u64>) -> Option<Arc<BlockedCommand>> {
+    pub fn next_waiter(
+        &self,
+        ready: &ReadyKey,
+        blocked_on: BlockedOn,
+        after: Option<u64>,
+    ) -> Option<Arc<BlockedCommand>> {
         let part = self.parts[ready.stripe].lock();
-        let queue = part.waiting.get(&(ready.db, ready.key.clone()))?.of(what);
+        let queue = part.waiting.get(&(ready.db, ready.key.clone()))?.of(blocked_on);
         let from = after.map_or(0, |after| queue.partition_point(|waiter| waiter.arrival <= after));
         Some(queue.get(from)?.blocked.clone())
     }
@@ -546,7 +561,7 @@ impl KeyWatchers {
     pub fn mark_changed(&self, changed: impl Fn(usize, &[u8]) -> bool) {
         for (stripe, part) in self.parts.iter().enumerate() {
             // `changed` may lock the stripe, and stripes are locked before their watchers.
-            let names: Vec<DbKey> = {
+            let names: Vec<PhysicalKey> = {
                 let part = part.lock();
                 part.watchers.keys().chain(part.waiting.keys()).cloned().collect()
             };
@@ -610,44 +625,6 @@ impl KeyWatchers {
             let mut part = part.lock();
             part.watchers = part.watchers.drain().map(|((db, key), clients)| ((swapped(db), key), clients)).collect();
             part.waiting = part.waiting.drain().map(|((db, key), queues)| ((swapped(db), key), queues)).collect();
-        }
-    }
-}
-
-/// Receives key changes from the store.
-pub struct StoreListener(pub Weak<Engine>);
-
-impl KeyChangeListener for StoreListener {
-    fn keys_changed(&self, stripe: usize, by: u64, changes: &mut Vec<KeyChange>) {
-        let Some(engine) = self.0.upgrade() else { return };
-        for mut change in changes.drain(..) {
-            let physical = change.db;
-            engine.warm.record_change(&engine.store, by, physical, &change.key);
-            change.db = engine.store.logical(physical);
-            engine.replication.record_removal(&engine.store, stripe, change.db, &change);
-            let KeyChange { key, kind, .. } = change;
-            let db = physical;
-            let (readers, loaded) = engine.key_watchers.changed(stripe, db, &key, kind);
-            loaded.iter().for_each(|token| engine.end_load(&key, *token));
-            readers.iter().for_each(|id| engine.invalidate_read(*id, &key, by));
-            if !matches!(kind, ChangeKind::GroupDestroyed | ChangeKind::RemovedMissing) {
-                engine.broadcast_invalidation(&key, by);
-            }
-            let db = engine.store.logical(db);
-            match kind {
-                ChangeKind::MadeStale { .. } => engine.key_event(EventClass::Expired, "expired", db, &key),
-                ChangeKind::Invalidated => engine.key_event(EventClass::Generic, "del", db, &key),
-                ChangeKind::Expired => engine.key_event(EventClass::Expired, "expired", db, &key),
-                ChangeKind::Evicted => engine.key_event(EventClass::Evicted, "evicted", db, &key),
-                ChangeKind::FieldsExpired { is_last } => {
-                    engine.key_event(EventClass::Hash, "hexpired", db, &key);
-                    if is_last {
-                        engine.key_event(EventClass::Generic, "del", db, &key);
-                    }
-                }
-                ChangeKind::Written | ChangeKind::Removed | ChangeKind::RemovedMissing | ChangeKind::GroupDestroyed => {
-                }
-            }
         }
     }
 }

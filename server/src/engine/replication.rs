@@ -16,40 +16,41 @@ mod info;
 mod lost_writes;
 mod publish;
 mod replicas;
-mod shard_role;
-mod snapshot_receiver;
 mod upstream;
 
 #[cfg(test)]
 mod tests;
 
+use crate::engine::barrier::Barrier;
 use crate::engine::clients::Client;
-use crate::engine::{Engine, random_id};
+use crate::engine::ids::random_id;
 pub use acks::{AckWaiter, AcksNeeded, AwaitedAcks, HeldReply, QuorumRule, StreamMark};
 use aof_feed::AofReader;
 pub use aof_feed::{AofPosition, PendingWrites};
 use failover::Failover;
-pub use failover::FailoverOptions;
+pub use failover::{FailoverOptions, FailoverStep};
 pub use handshake::{ReplicaHandshake, SyncRequest};
 pub use info::{fill_info, role};
 use larder_cluster::id::Id;
 use larder_cluster::repl::buffer::ReplicationBuffer;
 use larder_cluster::repl::command_encoding;
 use larder_cluster::repl::history::ReplicationHistory;
+use larder_config::LiveSettings;
+use larder_store::Store;
 use lost_writes::LossStats;
 pub use lost_writes::{LostTail, LostWrites};
 use parking_lot::Mutex;
-pub use publish::{TransactionRecorder, begin_recording, record_command};
+pub use publish::{
+    TransactionRecorder, begin_recording, end_recording, record, record_addition, record_nothing, take_evicted,
+};
 pub use replicas::{AttachedReplica, ReplicaDropped, ReplicaInfo, ReplicaPhase};
 use replicas::{ConnectedReplica, DepartedReplica};
-pub use shard_role::{HandoverStep, ShardRole};
-pub use snapshot_receiver::{SnapshotReceiveError, SnapshotReceiver};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 pub use upstream::{LinkState, ReplicationGoal, Superseded, Upstream};
 
 /// The stream has grown while the threads that read it slept.
@@ -92,8 +93,8 @@ pub struct Replication {
     wants_durability: AtomicBool,
     /// Offsets acknowledged by one replica, by a quorum, by all candidates for promotion, and by all replicas in sync.
     acked: [AtomicU64; 4],
-    /// Whether the primary's own copy satisfies a quorum, the candidates and the replicas in sync, because nobody else
-    /// is needed.
+    /// Whether the primary's own copy satisfies a quorum, the candidates and the replicas in sync, because no other
+    /// node is needed.
     is_own_quorum: AtomicBool,
     has_no_candidate: AtomicBool,
     has_no_synced_replica: AtomicBool,
@@ -222,7 +223,7 @@ impl Replication {
     /// Appends complete commands to the stream. `first` and `last` are the databases that they start and end in.
     ///
     /// Returns the offset after them. The caller holds the stripes of their keys.
-    fn append(&self, (first, last): (usize, usize), bytes: Vec<u8>) -> u64 {
+    pub fn append(&self, (first, last): (usize, usize), bytes: Vec<u8>) -> u64 {
         let mut state = self.state.lock();
         if state.selected_db != Some(first) {
             let mut select = Vec::with_capacity(24);
@@ -281,7 +282,8 @@ impl Replication {
         self.wake_feed();
     }
 
-    fn wake_follow(&self) {
+    /// Wakes the thread that follows the primary.
+    pub fn wake_follow(&self) {
         if let Some(wake) = self.follow_wake_hook.get() {
             wake();
         }
@@ -328,6 +330,81 @@ impl Replication {
     pub fn selected(&self) -> usize {
         self.state.lock().selected_db.unwrap_or(0)
     }
+
+    /// Starts to record writes, unless that is already on. The caller holds the barrier.
+    fn start_recording(&self, store: &Store) {
+        let mut state = self.state.lock();
+        state.is_active = true;
+        if state.upstream.is_none() && !self.records_writes.swap(true, Relaxed) {
+            state.selected_db = None;
+            drop(state);
+            store.report_expiry_and_eviction(true);
+        }
+    }
+
+    /// Continues from the position of the snapshot that was just loaded.
+    ///
+    /// A primary starts a new history there, as other nodes may have seen more of the old one.
+    pub fn resume_stream(&self, barrier: &Barrier, store: &Store, place: &StreamPosition) {
+        barrier.run_exclusive(|| {
+            let mut state = self.state.lock();
+            state.history = ReplicationHistory::new(place.id.clone());
+            self.restart_buffer(&mut state, place.offset);
+            state.selected_db = place.db;
+            state.is_active = true;
+            if state.upstream.is_none() {
+                state.history.fork(random_id(), place.offset);
+                state.selected_db = None;
+                // Which replicas have this data is unknown until they acknowledge it.
+                self.raise_floor(place.offset);
+                self.records_writes.store(true, Relaxed);
+                drop(state);
+                store.report_expiry_and_eviction(true);
+            }
+        });
+    }
+
+    /// Replication's periodic work, done once a second.
+    pub fn tick(&self, settings: &LiveSettings, barrier: &Barrier, store: &Store, seconds: u64) {
+        let mut state = self.state.lock();
+        state.backlog_bytes = settings.repl_backlog_size().0;
+        if state.replicas.is_empty() {
+            let since = *state.no_replicas_since.get_or_insert_with(Instant::now);
+            // A replica keeps its backlog, as it may be promoted.
+            let is_expired = settings.repl_backlog_ttl().is_some_and(|ttl| since.elapsed() > ttl);
+            let is_wanted = self.wants_durability.load(Relaxed) || state.aof.is_some();
+            if is_expired && !is_wanted && state.is_active && state.upstream.is_none() {
+                drop(state);
+                self.drop_backlog(barrier, store);
+            }
+            return;
+        }
+        state.no_replicas_since = None;
+        let (limits, is_primary) = (settings.client_output_buffer_limit().replica, state.upstream.is_none());
+        state.disconnect_slow_replicas(limits);
+        drop(state);
+        let period = settings.repl_ping_replica_period().as_secs().max(1);
+        if is_primary && seconds.is_multiple_of(period) {
+            self.append_without_db(&[b"PING"]);
+        }
+    }
+
+    /// Drops the backlog and starts a new history, which no replica can continue.
+    fn drop_backlog(&self, barrier: &Barrier, store: &Store) {
+        barrier.run_exclusive(|| {
+            let mut state = self.state.lock();
+            if !state.replicas.is_empty() || state.upstream.is_some() || state.aof.is_some() {
+                return;
+            }
+            self.records_writes.store(false, Relaxed);
+            state.is_active = false;
+            state.history = ReplicationHistory::new(random_id());
+            state.buffer = ReplicationBuffer::at(state.buffer.end());
+            drop(state);
+            store.report_expiry_and_eviction(false);
+            tracing::info!("no replica has connected for repl-backlog-ttl: the backlog is dropped");
+        });
+    }
 }
 
 impl ReplicationState {
@@ -338,92 +415,4 @@ impl ReplicationState {
         let needed = needed.into_iter().chain(left).chain(self.needed_by_aof()).min();
         self.buffer.trim(needed.unwrap_or(u64::MAX), self.backlog_bytes);
     }
-}
-
-impl Engine {
-    /// The offset up to which the node has the stream's data; `None` while it is loading.
-    pub fn held_offset(&self) -> Option<u64> {
-        (!self.loading.is_on()).then(|| self.replication.offset())
-    }
-
-    /// Starts to record writes, unless that is already on. The caller holds the barrier.
-    fn start_recording(&self) {
-        let mut state = self.replication.state.lock();
-        state.is_active = true;
-        if state.upstream.is_none() && !self.replication.records_writes.swap(true, Relaxed) {
-            state.selected_db = None;
-            drop(state);
-            self.store.report_expiry_and_eviction(true);
-        }
-    }
-
-    /// Continues from the position of the snapshot that was just loaded.
-    ///
-    /// A primary starts a new history there, as other nodes may have seen more of the old one.
-    pub fn resume_stream(&self, place: &StreamPosition) {
-        self.barrier.run_exclusive(|| {
-            let mut state = self.replication.state.lock();
-            state.history = ReplicationHistory::new(place.id.clone());
-            self.replication.restart_buffer(&mut state, place.offset);
-            state.selected_db = place.db;
-            state.is_active = true;
-            if state.upstream.is_none() {
-                state.history.fork(random_id(), place.offset);
-                state.selected_db = None;
-                // Which replicas have this data is unknown until they acknowledge it.
-                self.replication.raise_floor(place.offset);
-                self.replication.records_writes.store(true, Relaxed);
-                drop(state);
-                self.store.report_expiry_and_eviction(true);
-            }
-        });
-    }
-
-    /// Replication's periodic work, done once a second.
-    pub fn tick_replication(&self, seconds: u64) {
-        let settings = &self.settings;
-        let mut state = self.replication.state.lock();
-        state.backlog_bytes = settings.repl_backlog_size().0;
-        if state.replicas.is_empty() {
-            let since = *state.no_replicas_since.get_or_insert_with(Instant::now);
-            // A replica keeps its backlog, as it may be promoted.
-            let is_expired = settings.repl_backlog_ttl().is_some_and(|ttl| since.elapsed() > ttl);
-            let is_wanted = self.replication.wants_durability.load(Relaxed) || state.aof.is_some();
-            if is_expired && !is_wanted && state.is_active && state.upstream.is_none() {
-                drop(state);
-                self.drop_backlog();
-            }
-            return;
-        }
-        state.no_replicas_since = None;
-        let (limits, is_primary) = (settings.client_output_buffer_limit().replica, state.upstream.is_none());
-        state.disconnect_slow_replicas(limits);
-        drop(state);
-        let period = settings.repl_ping_replica_period().as_secs().max(1);
-        if is_primary && seconds.is_multiple_of(period) {
-            self.replication.append_without_db(&[b"PING"]);
-        }
-    }
-
-    /// Drops the backlog and starts a new history, which no replica can continue.
-    fn drop_backlog(&self) {
-        self.barrier.run_exclusive(|| {
-            let mut state = self.replication.state.lock();
-            if !state.replicas.is_empty() || state.upstream.is_some() || state.aof.is_some() {
-                return;
-            }
-            self.replication.records_writes.store(false, Relaxed);
-            state.is_active = false;
-            state.history = ReplicationHistory::new(random_id());
-            state.buffer = ReplicationBuffer::at(state.buffer.end());
-            drop(state);
-            self.store.report_expiry_and_eviction(false);
-            tracing::info!("no replica has connected for repl-backlog-ttl: the backlog is dropped");
-        });
-    }
-}
-
-/// How long a replication link may be silent (`repl-timeout`).
-pub fn timeout(node: &Engine) -> Duration {
-    node.settings.repl_timeout()
 }

@@ -2,13 +2,15 @@
 //!
 //! Arity, key positions, ACL categories and the replies of `COMMAND` are derived from it.
 
+mod fan_out;
+
 use super::context::{Ctx, Outcome};
 pub use crate::engine::access_args::{ChannelArgs, DatabaseArgs};
 use crate::engine::context::FastHandler;
-use crate::engine::forwarding::FanOut;
-use crate::request::key_spec::KeyRange;
+use crate::request::key_range::KeyRange;
 pub use crate::request::key_spec::{BeginSearch, FindKeys, KeySpec};
 use crate::request::words::{Args, RequestWords};
+pub use fan_out::{FanOut, ReplyMerge};
 
 /// The function that runs a command. It is never async. To wait, it returns [`crate::engine::context::Done::Wait`]
 /// before it changes anything.
@@ -55,7 +57,7 @@ pub struct Command {
 pub enum Secrets {
     None,
     All,
-    /// So many arguments after one of these words.
+    /// This many arguments after one of these words.
     After(&'static [&'static str], usize),
 }
 
@@ -286,7 +288,7 @@ impl Flags {
 
     /// Internal: the command gives the value of its first key to another key.
     pub const RELOCATES_KEY: Flags = Flags(1 << 32);
-    /// Internal: what `CLIENT CACHING` has said applies to the command after this one.
+    /// Internal: the choice of `CLIENT CACHING` applies to the command after this one.
     pub const KEEPS_CACHING: Flags = Flags(1 << 33);
     /// Internal: the command counts as an access even after `CLIENT NO-TOUCH ON`.
     pub const ALWAYS_TOUCHES: Flags = Flags(1 << 34);

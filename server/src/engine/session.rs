@@ -1,23 +1,28 @@
 //! The state of a connection: its database, protocol, login and modes.
 
+mod subscriptions;
+
 use super::blocking::BlockedCommand;
 use super::clients::Client;
-use super::replication::{AcksNeeded, AwaitedAcks, HeldReply, ReplicaHandshake, StreamMark, SyncRequest};
 use super::row::Flags;
 use super::tracking::TrackingOptions;
 use crate::engine::Engine;
 use crate::engine::acl::{User, UserQuota};
 use crate::engine::cache::{ConnectionPermit, GuardScan, JoinedLoads};
-use crate::engine::cluster::{AccessNeeded, RequestTicket};
+use crate::engine::cluster::{AccessNeeded, ClusterView, RequestTicket};
 use crate::engine::forwarding::Forwarding;
 use crate::engine::migration::PendingMigration;
-use crate::engine::pubsub::Subscriptions;
+use crate::engine::replication::{
+    AcksNeeded, AwaitedAcks, HeldReply, ReplicaHandshake, Replication, StreamMark, SyncRequest,
+};
 use crate::engine::transaction::{TransactionQueue, WatchedKey};
+use crate::request::reply::Reply;
 use larder_config::Durability;
 use larder_store::snapshot::EarlyCapture;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock};
+pub use subscriptions::{SubscriptionKind, Subscriptions};
 
 /// The reply mode that `CLIENT REPLY` sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -269,7 +274,7 @@ impl Session {
 
     /// Whether a `GET` of the key with this hash may wait for a lease.
     ///
-    /// The client of a pipeline may look at no reply before it has all. So it must not wait for one key while others wait
+    /// The client of a pipeline may not read any reply until it has them all. So it must not wait for one key while others wait
     /// for it to load another one.
     pub fn may_wait_for(&self, hash: u64) -> bool {
         self.leased_in_read == 0 || self.leased_in_read == hash
@@ -372,6 +377,27 @@ impl Session {
         self.client.mark_active();
         if self.client.monitor.swap(false, Relaxed) {
             engine.monitors.fetch_sub(1, Relaxed);
+        }
+    }
+
+    /// Forgets shard channels whose subscriptions an installed topology has ended. Called for each new view, by a
+    /// worker that has entered the barrier.
+    #[inline]
+    pub fn follow_topology(&mut self, view: &ClusterView, node: &Engine) {
+        if self.topology_seen != view.version {
+            self.topology_seen = view.version;
+            self.forget_ended_channels(node);
+        }
+    }
+
+    /// Ends a batch: wakes the senders if the stream has grown while they slept, and holds the batch's replies if they
+    /// wait for the append-only file.
+    #[inline]
+    pub fn end_batch(&mut self, replication: &Replication, reply: &Reply) {
+        let duties = replication.batch_duties();
+        if duties != 0 {
+            let held_replies = (!self.is_primary).then_some(&mut self.held_replies);
+            replication.run_batch_duties(duties, &self.client, held_replies, reply);
         }
     }
 }

@@ -1,8 +1,7 @@
 //! The certificates of a running node: how they are renewed, and when they expire.
 
-use crate::engine::Engine;
-use crate::engine::clients::Client;
-use larder_config::Config;
+use crate::engine::clock::Clock;
+use larder_config::{Config, LiveSettings};
 use larder_tls::certificate::CertificateFacts;
 use larder_tls::context::{ClientConfig, TlsContext};
 use larder_tls::error::TlsConfigError;
@@ -10,15 +9,11 @@ use larder_tls::file_stamps::FileStamps;
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// How long before its end a certificate is worth a warning, and how often.
 const WARN_BEFORE: Duration = Duration::from_secs(30 * 24 * 3600);
 const WARN_EVERY: Duration = Duration::from_secs(24 * 3600);
-
-/// How long a client may take for the handshake.
-const HANDSHAKE_MAX_MS: u64 = 10_000;
 
 /// What the rest of the node knows about the TLS of a connection.
 #[derive(Default)]
@@ -28,14 +23,6 @@ pub struct ClientTls {
     pub is_in_handshake: AtomicBool,
     /// Whether the certificate has logged the client in, and its session does not know yet. It looks before the first command.
     pub has_new_login: AtomicBool,
-}
-
-impl Client {
-    /// Whether the client has connected to `tls-port`. It is then told that port of other nodes.
-    #[inline]
-    pub fn uses_tls(&self) -> bool {
-        self.tls.is_on.load(Relaxed)
-    }
 }
 
 /// What new connections use, and the files that it comes from.
@@ -106,26 +93,24 @@ impl NodeTls {
         let expiring = context.certificates().filter(|(_, facts)| is_expiring(facts));
         expiring.map(|(setting, facts)| (setting, facts.clone())).collect()
     }
-}
 
-impl Engine {
     /// Reads certificates again if their files have changed, and warns before they expire. Called about once a second,
     /// by a thread that may wait for the disk.
-    pub fn maintain_certificates(&self) {
-        if self.tls.context().server.is_none() {
+    pub fn maintain(&self, settings: &LiveSettings, clock: &dyn Clock) {
+        if self.context().server.is_none() {
             return;
         }
-        let config = self.settings.config();
-        if self.tls.is_renewed(&config) {
-            match self.tls.load(&config) {
+        let config = settings.config();
+        if self.is_renewed(&config) {
+            match self.load(&config) {
                 Ok(()) => tracing::info!("the TLS certificates have changed: new connections use them"),
                 Err(error) => {
                     tracing::error!("the changed TLS certificates cannot be used, so the old ones stay: {error}")
                 }
             }
         }
-        let now = self.clock.now();
-        for (setting, facts) in self.tls.expiring(now) {
+        let now = clock.now();
+        for (setting, facts) in self.expiring(now) {
             match facts.expires.checked_sub(now) {
                 Some(left) => {
                     tracing::warn!(
@@ -136,34 +121,5 @@ impl Engine {
                 None => tracing::error!("the certificate of {setting} has expired: clients refuse it. Renew it"),
             }
         }
-    }
-
-    /// Closes connections whose handshake takes too long.
-    pub fn close_unfinished_handshakes(&self, now_ms: u64) {
-        for client in self.clients.all() {
-            let age_ms = now_ms.saturating_sub(client.connected_ms);
-            if client.tls.is_in_handshake.load(Relaxed) && age_ms > HANDSHAKE_MAX_MS && client.kill() {
-                tracing::warn!(address = %client.address, "closed: the client has not completed the TLS handshake");
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::command::testing::TestClient;
-
-    #[test]
-    fn only_unfinished_handshakes_are_closed() {
-        let (stuck, ready) = (TestClient::new(), TestClient::new());
-        stuck.session.client.tls.is_in_handshake.store(true, Relaxed);
-        for test in [&stuck, &ready] {
-            let connected_ms = test.session.client.connected_ms;
-            test.node.close_unfinished_handshakes(connected_ms + HANDSHAKE_MAX_MS);
-            assert!(!test.session.client.is_killed());
-            test.node.close_unfinished_handshakes(connected_ms + HANDSHAKE_MAX_MS + 1);
-        }
-        assert!(stuck.session.client.is_killed() && !ready.session.client.is_killed());
     }
 }

@@ -1,29 +1,9 @@
-//! Client tracking: invalidation messages for clients that cache what they read.
-//!
-//! The keys that such a client reads are registered in `key_watchers`, under the lock of the read. The next change to a
-//! key sends the message and removes the entry. [Broadcasting mode](broadcast) registers nothing. As in Redis, messages do
-//! not tell databases apart.
+//! The state of client tracking. `operations::tracking` sends the invalidation messages.
 
-mod broadcast;
-mod soft_expiry;
-
-use super::clients::Client;
-use super::key_watchers::{self, UntrackedKey};
-use crate::engine::Engine;
-pub use broadcast::{BroadcastPrefixes, collect_on_this_thread};
-use larder_base::number::push_integer;
-use larder_store::{Key, LockedKeys};
-pub use soft_expiry::SoftExpiries;
-use std::cell::RefCell;
-use std::sync::Arc;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU64};
-
-/// The channel for invalidation messages that are redirected to a RESP2 connection.
-const CHANNEL: &[u8] = b"__redis__:invalidate";
-
-/// The maximum number of keys to drop in a tick.
-const TRIMMED_MAX: usize = 1024;
 
 /// The options of `CLIENT TRACKING`.
 #[derive(Clone, Debug, Default)]
@@ -94,144 +74,72 @@ impl TrackingState {
         self.modes.store(ON | broadcast | no_loop, Relaxed);
     }
 
-    fn turn_off(&self) {
+    /// Records that the connection that should get the messages is gone.
+    pub fn mark_broken(&self) {
+        self.modes.fetch_or(BROKEN, Relaxed);
+    }
+
+    pub fn turn_off(&self) {
         self.modes.store(0, Relaxed);
         self.redirect.store(0, Relaxed);
     }
 }
 
-thread_local! {
-    /// The client whose blocked command this thread runs, and the messages that follow the reply.
-    static SERVED: RefCell<Option<(u64, Vec<u8>)>> = const { RefCell::new(None) };
-}
+/// The prefixes of all connections in broadcasting mode.
+#[derive(Default)]
+pub struct BroadcastPrefixes(RwLock<Vec<(Box<[u8]>, u64)>>);
 
-/// Runs the blocked command of a client that belongs to another worker. Returns the invalidation messages that the
-/// client gets for its own changes. They have to follow the reply.
-pub fn run_for_blocked<R>(client: u64, run: impl FnOnce() -> R) -> (R, Vec<u8>) {
-    SERVED.set(Some((client, Vec::new())));
-    let result = run();
-    (result, SERVED.take().map(|(_, messages)| messages).unwrap_or_default())
-}
-
-impl Engine {
-    /// Tracks a key that a client is about to read. The caller has locked it, and reads it under the same lock, so that
-    /// no change is missed.
-    pub fn track_read(&self, keys: &mut LockedKeys<'_>, key: Key<'_>, client: &Client) {
-        keys.report_changes(key);
-        let is_there = |id| self.clients.get(id).is_some_and(|client| client.tracked.is_on());
-        let (stripe, keys_max) = (key.place.stripe(), self.limits.tracked_keys_max());
-        let untracked = self.key_watchers.track_read(stripe, key.bytes, client.id, keys_max, is_there);
-        untracked.iter().for_each(|untracked| self.invalidate_untracked(untracked));
+impl BroadcastPrefixes {
+    pub fn add(&self, prefix: &[u8], client: u64) {
+        self.0.write().push((prefix.into(), client));
     }
 
-    /// Sends the invalidation of a key to a client that has read it. `by` is the client that changed it.
-    pub fn invalidate_read(&self, id: u64, key: &[u8], by: u64) {
-        let Some(client) = self.clients.get(id) else { return };
-        // The client may have switched to broadcasting mode since.
-        let is_concerned = client.tracked.is_on() && !client.tracked.is_broadcast();
-        if is_concerned && !(client.tracked.is_no_loop() && by == id) {
-            self.send_keys(&client, Some(&encode_keys(&[key])));
-        }
+    pub fn remove(&self, client: u64) {
+        self.0.write().retain(|(_, other)| *other != client);
     }
 
-    /// Sends the invalidation of some keys to a connection with tracking, or of all keys if `keys` is `None`.
-    fn send_keys(&self, client: &Arc<Client>, keys: Option<&[u8]>) {
-        let redirect = client.tracked.redirect();
-        if redirect == 0 {
-            return self.send_change(client, keys, false);
-        }
-        match self.clients.get(redirect).filter(|target| !target.is_killed()) {
-            Some(target) => self.send_change(&target, keys, true),
-            None => self.send_redirect_broken(client, redirect),
-        }
+    pub fn is_empty(&self) -> bool {
+        self.0.read().is_empty()
     }
 
-    /// Sends invalidation messages for a key that is no longer tracked.
-    pub fn invalidate_untracked(&self, (key, readers): &UntrackedKey) {
-        readers.iter().for_each(|reader| self.invalidate_read(*reader, key, 0));
+    /// The number of different prefixes.
+    pub fn len(&self) -> usize {
+        let mut prefixes: Vec<Box<[u8]>> = self.0.read().iter().map(|(prefix, _)| prefix.clone()).collect();
+        prefixes.sort_unstable();
+        prefixes.dedup();
+        prefixes.len()
     }
 
-    /// Drops keys beyond `tracking-table-max-keys`, which may have been lowered.
-    pub fn trim_tracked(&self) {
-        let untracked = self.key_watchers.trim_tracked(self.limits.tracked_keys_max(), TRIMMED_MAX);
-        untracked.iter().for_each(|untracked| self.invalidate_untracked(untracked));
+    /// Each prefix with the id of its connection.
+    pub fn all(&self) -> RwLockReadGuard<'_, Vec<(Box<[u8]>, u64)>> {
+        self.0.read()
     }
 
-    fn send_change(&self, to: &Arc<Client>, keys: Option<&[u8]>, is_redirected: bool) {
-        let is_resp3 = to.protocol.load(Relaxed) == 3;
-        let mut message = Vec::with_capacity(64 + keys.map_or(0, <[u8]>::len));
-        if is_resp3 {
-            message.extend_from_slice(b"2\r\n$10\r\ninvalidate\r\n");
-        } else if is_redirected && to.subscribed.is_any() {
-            message.extend_from_slice(b"3\r\n$7\r\nmessage\r\n");
-            push_bulk(&mut message, CHANNEL);
-        } else {
-            // In RESP2 the client could not tell the message from a reply.
-            return;
-        }
-        message.extend_from_slice(keys.unwrap_or(if is_resp3 { b"_\r\n" } else { b"$-1\r\n" }));
-        let is_own = SERVED.with_borrow_mut(|served| match served {
-            Some((id, messages)) if *id == to.id => {
-                messages.push(if is_resp3 { b'>' } else { b'*' });
-                messages.extend_from_slice(&message);
-                true
-            }
-            _ => false,
-        });
-        if !is_own {
-            self.enforce_output_limit(self.tuning.pubsub_output().hard, to, to.push(&message));
-        }
-    }
-
-    /// Tells a connection that the target of its redirected messages is gone.
-    fn send_redirect_broken(&self, client: &Arc<Client>, redirect: u64) {
-        client.tracked.modes.fetch_or(BROKEN, Relaxed);
-        if client.protocol.load(Relaxed) == 3 {
-            let mut message = b"2\r\n$21\r\ntracking-redir-broken\r\n:".to_vec();
-            push_integer(&mut message, redirect);
-            message.extend_from_slice(b"\r\n");
-            self.enforce_output_limit(self.tuning.pubsub_output().hard, client, client.push(&message));
-        }
-    }
-
-    /// Invalidates all keys for every connection with tracking, and stops tracking them. As in Redis, the client that
-    /// flushed the data gets the message as well.
-    pub fn invalidate_all(&self) {
-        let all = self.clients.all();
-        all.iter().filter(|client| client.tracked.is_on()).for_each(|client| self.send_keys(client, None));
-        self.key_watchers.clear_tracked();
-    }
-
-    /// Ends a connection's tracking. The caller holds no stripe.
-    pub fn stop_tracking(&self, client: &Client) {
-        if client.tracked.is_on() {
-            let was_broadcast = client.tracked.is_broadcast();
-            client.tracked.turn_off();
-            if was_broadcast {
-                self.tracking_prefixes.remove(client.id);
-                self.refresh_change_notes();
-            }
-        }
+    pub fn matches(&self, key: &[u8]) -> bool {
+        self.0.read().iter().any(|(prefix, _)| key.starts_with(prefix))
     }
 }
 
-/// Encodes an array of keys.
-fn encode_keys(keys: &[&[u8]]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(16 + keys.iter().map(|key| key.len() + 16).sum::<usize>());
-    out.push(b'*');
-    push_integer(&mut out, keys.len());
-    out.extend_from_slice(b"\r\n");
-    keys.iter().for_each(|key| push_bulk(&mut out, key));
-    out
-}
+/// The tracked keys with a soft TTL, each with the time at which its value becomes stale.
+#[derive(Default)]
+pub struct SoftExpiries(Mutex<BTreeSet<(u64, Box<[u8]>)>>);
 
-fn push_bulk(out: &mut Vec<u8>, bytes: &[u8]) {
-    out.push(b'$');
-    push_integer(out, bytes.len());
-    out.extend_from_slice(b"\r\n");
-    out.extend_from_slice(bytes);
-    out.extend_from_slice(b"\r\n");
-}
+impl SoftExpiries {
+    /// Adds a key. Beyond `keys_max` keys, removes and returns the one that becomes stale first. 0 is no limit.
+    pub fn add(&self, stale_at_ms: u64, key: &[u8], keys_max: usize) -> Option<Box<[u8]>> {
+        let mut expiries = self.0.lock();
+        expiries.insert((stale_at_ms, key.into()));
+        let surplus = if keys_max > 0 && expiries.len() > keys_max { expiries.pop_first() } else { None };
+        surplus.map(|(_, key)| key)
+    }
 
-#[cfg(test)]
-mod tests;
+    /// Removes and returns the keys whose values have become stale.
+    pub fn take_due(&self, now_ms: u64) -> BTreeSet<(u64, Box<[u8]>)> {
+        let mut expiries = self.0.lock();
+        if expiries.first().is_none_or(|(at, _)| *at > now_ms) {
+            return BTreeSet::new();
+        }
+        let later = expiries.split_off(&(now_ms + 1, Box::default()));
+        std::mem::replace(&mut *expiries, later)
+    }
+}

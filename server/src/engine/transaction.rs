@@ -1,13 +1,10 @@
 //! The transaction state of a connection: queued commands and watched keys.
 
-use crate::engine::Engine;
 use crate::engine::cluster::KeySlots;
 use crate::engine::command_info::CommandInfo;
 use crate::engine::row::Flags;
-use crate::engine::session::Session;
 use crate::request::words::{RequestWords, Span};
 use larder_cluster::repl::command_encoding::push_command;
-use std::sync::atomic::Ordering::Relaxed;
 
 /// The commands queued for `EXEC`.
 #[derive(Default)]
@@ -37,7 +34,7 @@ pub struct WatchedKey {
     pub db: usize,
     pub stripe: usize,
     pub key: Box<[u8]>,
-    /// Whether the key existed. If it no longer does and nobody changed it, it has expired.
+    /// Whether the key existed. If it no longer does and no client changed it, it has expired.
     pub existed: bool,
 }
 
@@ -99,21 +96,4 @@ impl TransactionQueue {
     pub fn words<'a>(&'a self, request: &QueuedCommand) -> RequestWords<'a> {
         RequestWords { buffer: &self.buffer, spans: &self.spans[request.words.0..request.words.1] }
     }
-}
-
-/// Drops the queued commands, if any, and unwatches all keys. The caller holds no stripe.
-pub fn reset(engine: &Engine, session: &mut Session) {
-    session.queue = None;
-    session.client.queued.store(-1, Relaxed);
-    unwatch_all(engine, session);
-}
-
-/// Unwatches all keys. The caller holds no stripe.
-pub fn unwatch_all(engine: &Engine, session: &mut Session) {
-    session.stop_remote_watch();
-    for WatchedKey { db, stripe, key, .. } in std::mem::take(&mut session.watched) {
-        engine.key_watchers.unwatch(&engine.store, stripe, engine.store.database(db), &key, &session.client);
-    }
-    session.client.watching.store(0, Relaxed);
-    session.client.reset_watch();
 }

@@ -4,8 +4,7 @@
 //! between the requests of its connections. While clients ask all the time, surveys take at most a hundredth of the
 //! workers' time.
 
-use crate::engine::Engine;
-use larder_store::{AccessContext, KeyspaceUsage, UsageWalk};
+use larder_store::{AccessContext, KeyspaceUsage, Store, UsageWalk};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -115,25 +114,31 @@ pub struct SurveyPart {
 impl SurveyPart {
     /// Whether a survey needs this worker.
     #[inline]
-    pub fn is_due(&self, engine: &Engine) -> bool {
-        let current = engine.usage_survey.current.load(Acquire);
+    pub fn is_due(&self, survey: &UsageSurvey) -> bool {
+        let current = survey.current.load(Acquire);
         current != 0 && (current != self.number || self.walk.is_some())
     }
 
-    /// Visits some keys. Returns how long that took.
-    pub fn step(&mut self, engine: &Engine, worker: usize, context: AccessContext) -> Duration {
-        let current = engine.usage_survey.current.load(Acquire);
+    /// Visits some keys of this worker's share of the stripes. Returns how long that took.
+    pub fn step(
+        &mut self,
+        survey: &UsageSurvey,
+        store: &Store,
+        (worker, workers): (usize, usize),
+        context: AccessContext,
+    ) -> Duration {
+        let current = survey.current.load(Acquire);
         if current != self.number {
-            let stripes = engine.store.stripes().skip(worker).step_by(engine.workers);
+            let stripes = store.stripes().skip(worker).step_by(workers);
             *self = SurveyPart { number: current, walk: Some(UsageWalk::over(stripes)), spent: Duration::ZERO };
         }
         let Some(walk) = &mut self.walk else { return Duration::ZERO };
         let began = Instant::now();
-        let has_more = walk.step(&engine.store, context);
+        let has_more = walk.step(store, context);
         let spent = began.elapsed();
         self.spent += spent;
         if !has_more && let Some(walk) = self.walk.take() {
-            engine.usage_survey.add(current, walk.usage, self.spent);
+            survey.add(current, walk.usage, self.spent);
         }
         spent
     }

@@ -1,29 +1,11 @@
-//! Warm starts: the node periodically writes a list of its hottest keys ([`list`]), and loads it at the next start
-//! ([`preload`]).
-//!
-//! The list is an RDB file with the hottest keys first. Its values may be out of date, so it is loaded only if no
-//! better source exists. That means by a primary without replicas, and only for keys that were not written or deleted
-//! since the start.
-//!
-//! One thread does both. With `warm no` there is no such thread, and the cost is one flag check where changes are
-//! reported.
+//! The state of warm starts. `operations::warm` writes the list of the hottest keys, and `pipeline::preload` loads it.
 
-pub mod list;
-pub mod preload;
-#[cfg(test)]
-mod tests;
-
-use crate::engine::Engine;
-use crate::observe::process;
 use larder_store::Store;
-use list::ListSummary;
+use larder_store::hash::KeyPlace;
 use parking_lot::{Condvar, Mutex, RwLock};
-use preload::{ChangedKeys, PreloadProgress};
-use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The name of the list in the data folder.
 pub const FILE: &str = "hot.rdb";
@@ -31,19 +13,16 @@ pub const FILE: &str = "hot.rdb";
 /// Keys that `CACHE.WARM KEYS` can put first.
 pub const PINNED_MAX: usize = 10_000;
 
-/// How often the thread checks for work.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The client id under which loaded keys are reported as changes. No client has it.
+pub const PRELOAD_CLIENT_ID: u64 = u64::MAX;
 
-/// The pause after a list, as a multiple of the CPU time that it took. It limits the thread to a hundredth of a core.
-const REST_FACTOR: u32 = 100;
-
-/// A list that takes more CPU time than this is not written at shutdown, which should be quick.
-const LAST_MAX: Duration = Duration::from_secs(3);
+/// One mebibyte of bits. After 100,000 changed keys, one in 80 of the others is skipped needlessly.
+const CHANGED_KEYS_BITS: u64 = 1 << 23;
 
 /// What the thread is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-enum WarmPhase {
+pub(crate) enum WarmPhase {
     /// The setting `warm` is off.
     Off,
     /// Waiting to load the list until the snapshot is loaded and the node's role is known.
@@ -67,33 +46,33 @@ impl WarmPhase {
 }
 
 /// A key, with the logical number of its database.
-type DbKey = (usize, Box<[u8]>);
+type PinnedKey = (usize, Box<[u8]>);
 
 /// The state of warm starts.
 pub struct WarmStart {
     phase: AtomicU8,
     /// Whether changes are tracked because a list is to be loaded, and whether clients wait for that.
-    is_preloading: AtomicBool,
-    holds_clients: AtomicBool,
+    pub(crate) is_preloading: AtomicBool,
+    pub(crate) holds_clients: AtomicBool,
     /// Whether loading of the snapshot has finished, and when that was made, in seconds since 1970 or 0.
-    is_restored: AtomicBool,
-    snapshot_s: AtomicU64,
-    changed_keys: RwLock<Option<ChangedKeys>>,
-    progress: PreloadProgress,
+    pub(crate) is_restored: AtomicBool,
+    pub(crate) snapshot_s: AtomicU64,
+    pub(crate) changed_keys: RwLock<Option<ChangedKeys>>,
+    pub(crate) progress: PreloadProgress,
     /// How often databases were flushed or swapped. Lists from before such a change are not loaded.
-    flushes: AtomicU64,
-    last_list: Mutex<ListSummary>,
-    pinned: Mutex<Vec<DbKey>>,
-    requested: Mutex<ListRequests>,
+    pub(crate) flushes: AtomicU64,
+    pub(crate) last_list: Mutex<ListSummary>,
+    pub(crate) pinned: Mutex<Vec<PinnedKey>>,
+    pub(crate) requested: Mutex<ListRequests>,
     wake_up: Condvar,
-    has_ended: AtomicBool,
+    pub(crate) has_ended: AtomicBool,
 }
 
 /// Lists that clients have asked for, and how many of these are written or have failed.
 #[derive(Default)]
-struct ListRequests {
+pub(crate) struct ListRequests {
     wanted: u64,
-    done: u64,
+    pub(crate) done: u64,
 }
 
 impl WarmStart {
@@ -115,11 +94,11 @@ impl WarmStart {
         }
     }
 
-    fn phase(&self) -> WarmPhase {
+    pub(crate) fn phase(&self) -> WarmPhase {
         WarmPhase::ALL[usize::from(self.phase.load(Relaxed))]
     }
 
-    fn set_phase(&self, phase: WarmPhase) {
+    pub(crate) fn set_phase(&self, phase: WarmPhase) {
         self.phase.store(phase as u8, Relaxed);
     }
 
@@ -150,7 +129,7 @@ impl WarmStart {
     #[inline]
     pub fn record_change(&self, store: &Store, by: u64, db: usize, key: &[u8]) {
         if self.is_preloading()
-            && by != preload::PRELOAD_CLIENT_ID
+            && by != PRELOAD_CLIENT_ID
             && let Some(changed_keys) = &*self.changed_keys.read()
         {
             changed_keys.note(db, store.place(key));
@@ -199,10 +178,10 @@ impl WarmStart {
 
     /// Waits until a list is requested, the node stops, or the time is over. Returns the highest requested number that
     /// is pending.
-    fn wait(&self, engine: &Engine, time: Duration) -> Option<u64> {
+    pub(crate) fn wait(&self, time: Duration, is_stopping: impl FnOnce() -> bool) -> Option<u64> {
         let mut requested = self.requested.lock();
         // The node is marked as stopping before the thread is woken under this lock.
-        if requested.wanted == requested.done && !engine.is_stopping() {
+        if requested.wanted == requested.done && !is_stopping() {
             self.wake_up.wait_for(&mut requested, time);
         }
         (requested.wanted > requested.done).then_some(requested.wanted)
@@ -220,111 +199,88 @@ impl WarmStart {
     }
 }
 
-impl Engine {
-    /// Checks whether the node should keep a list: it is a primary without replicas. `is_last` is set at shutdown, when
-    /// leases are no longer renewed.
-    ///
-    /// # Errors
-    ///
-    /// Why it should not.
-    pub fn check_keeps_list(&self, is_last: bool) -> Result<(), &'static str> {
-        if !self.warm.is_on() {
-            return Err("warm is off; it can only be set when a node starts");
-        }
-        if self.store.is_replica() {
-            return Err("a replica keeps no list of hot keys, as it receives its primary's data");
-        }
-        if !self.cluster.is_on() {
-            return Ok(());
-        }
-        let view = self.cluster.view();
-        match view.own_shard() {
-            None => Err("the node is in no shard"),
-            // By the time the node returns, one of the replicas is the primary and has newer data than any list.
-            Some(shard) if shard.members().count() > 1 => {
-                Err("the shard has replicas, which keep its data; lists are for shards without replicas")
-            }
-            Some(_) if view.is_primary && (is_last || self.cluster.holds_lease(&view)) => Ok(()),
-            Some(_) => Err("the node is not the primary of its shard"),
-        }
-    }
+/// The result of the last list.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ListSummary {
+    /// When it was written, in seconds since 1970; 0 if none was.
+    pub at_s: u64,
+    pub keys: u64,
+    /// The size of the file.
+    pub bytes: u64,
+    pub took: Duration,
+    pub cpu: Duration,
+    /// Lists written since the start.
+    pub count: u64,
+    /// Why the last list failed, if it did.
+    pub failed: Option<String>,
+}
 
-    /// Identifies the owner of a list. A list of another node or shard may contain other keys.
-    fn list_owner(&self) -> String {
-        let view = self.cluster.view();
-        match (self.cluster.me(), view.shard) {
-            (Some(me), Some(shard)) => format!("{me} in shard {shard}"),
-            (Some(me), None) => me.to_string(),
-            (None, _) => "a node by itself".to_owned(),
-        }
-    }
-
-    /// Writes the list a last time, after all connections and workers have ended.
-    pub fn write_last_list(&self) {
-        // A list that has not been loaded yet stays, as it has more keys than the store.
-        let is_due = self.warm.phase() == WarmPhase::On && !self.warm.has_ended.swap(true, Relaxed);
-        let is_short = self.warm.last_list().cpu <= LAST_MAX;
-        if is_due && is_short && self.check_keeps_list(true).is_ok() {
-            self.write_hot_list(Path::new(FILE), false);
-        }
+impl ListSummary {
+    fn info_fields(&self) -> Vec<(&'static str, String)> {
+        vec![
+            ("lists", self.count.to_string()),
+            ("list-time", self.at_s.to_string()),
+            ("list-keys", self.keys.to_string()),
+            ("list-bytes", self.bytes.to_string()),
+            ("list-ms", self.took.as_millis().to_string()),
+            ("list-cpu-ms", self.cpu.as_millis().to_string()),
+            ("list-status", self.failed.as_ref().map_or("ok", |_| "err").to_owned()),
+        ]
     }
 }
 
-/// Loads the existing list, then writes one periodically until the node stops.
-pub fn run(engine: &Arc<Engine>) {
-    preload::run(engine, Path::new(FILE));
-    // Lower the thread's priority only now, as clients may have to wait for the loading above.
-    process::lower_thread_priority();
-    let mut schedule = ListSchedule { due: Instant::now(), seen: 0, flushes: engine.warm.flushes.load(Relaxed) };
-    if let Some(every) = engine.settings.warm_every() {
-        schedule.due += every;
-    }
-    while !engine.is_stopping() {
-        let requested = engine.warm.wait(engine, POLL_INTERVAL);
-        if !engine.is_stopping() {
-            schedule.write_if_due(engine, requested);
-        }
-    }
-}
+/// The keys that have changed, as a bitmap of their hashes. Other keys may share a bit and are skipped as well.
+pub(crate) struct ChangedKeys(Box<[AtomicU64]>);
 
-/// When to write lists.
-struct ListSchedule {
-    /// When the next list is due.
-    due: Instant,
-    /// The number of reads and changes at the last list. If it stays the same, no new list is needed.
-    seen: u64,
-    flushes: u64,
-}
-
-impl ListSchedule {
-    fn write_if_due(&mut self, engine: &Engine, requested: Option<u64>) {
-        let is_kept = engine.check_keeps_list(false).is_ok();
-        let flushes = engine.warm.flushes.load(Relaxed);
-        if !is_kept && !is_between_leases(engine) || flushes != self.flushes {
-            list::remove(Path::new(FILE), "the data was replaced, or replicas have it");
-            self.flushes = flushes;
-            self.seen = 0;
-        }
-        let every = engine.settings.warm_every();
-        let is_due = every.is_some() && Instant::now() >= self.due;
-        if is_kept && (requested.is_some() || is_due && self.has_activity(engine)) {
-            let cpu = engine.write_hot_list(Path::new(FILE), true);
-            self.due = Instant::now() + every.unwrap_or_default().max(cpu * REST_FACTOR);
-        }
-        if let Some(number) = requested {
-            engine.warm.requested.lock().done = number;
-        }
+impl ChangedKeys {
+    pub fn new() -> ChangedKeys {
+        ChangedKeys((0..CHANGED_KEYS_BITS / 64).map(|_| AtomicU64::new(0)).collect())
     }
 
-    /// Whether keys were read or changed since the last list.
-    fn has_activity(&mut self, engine: &Engine) -> bool {
-        let counters = engine.store.totals().counters;
-        let seen = counters.hits.wrapping_add(counters.misses).wrapping_add(counters.changes);
-        seen != std::mem::replace(&mut self.seen, seen)
+    pub fn note(&self, db: usize, place: KeyPlace) {
+        let (word, bit) = ChangedKeys::at(db, place);
+        self.0[word].fetch_or(bit, Relaxed);
+    }
+
+    pub(crate) fn has(&self, db: usize, place: KeyPlace) -> bool {
+        let (word, bit) = ChangedKeys::at(db, place);
+        self.0[word].load(Relaxed) & bit != 0
+    }
+
+    fn at(db: usize, place: KeyPlace) -> (usize, u64) {
+        // An odd factor gives the same key different bits in different databases.
+        let number = place.hash.wrapping_add(0x9E37_79B9_7F4A_7C15_u64.wrapping_mul(db as u64)) % CHANGED_KEYS_BITS;
+        ((number / 64) as usize, 1 << (number % 64))
     }
 }
 
-/// Whether the node lacks only its lease to keep a list, which is usually a matter of moments.
-fn is_between_leases(engine: &Engine) -> bool {
-    engine.check_keeps_list(true).is_ok()
+/// The progress of loading.
+#[derive(Default)]
+pub(crate) struct PreloadProgress {
+    pub(crate) keys_total: AtomicU64,
+    pub(crate) keys: AtomicU64,
+    pub(crate) bytes: AtomicU64,
+    pub(crate) loaded: AtomicU64,
+    pub(crate) expired: AtomicU64,
+    pub(crate) skipped: AtomicU64,
+    pub(crate) took_ms: AtomicU64,
+    /// The result, once loading has ended.
+    pub(crate) end: Mutex<String>,
+}
+
+impl PreloadProgress {
+    pub fn info_fields(&self) -> Vec<(&'static str, String)> {
+        let number = |number: &AtomicU64| number.load(Relaxed).to_string();
+        let end = self.end.lock().clone();
+        vec![
+            ("preload", if end.is_empty() { "none".to_owned() } else { end }),
+            ("preload-keys-total", number(&self.keys_total)),
+            ("preload-keys", number(&self.keys)),
+            ("preload-bytes", number(&self.bytes)),
+            ("preload-loaded", number(&self.loaded)),
+            ("preload-expired", number(&self.expired)),
+            ("preload-passed-over", number(&self.skipped)),
+            ("preload-ms", number(&self.took_ms)),
+        ]
+    }
 }

@@ -30,7 +30,7 @@ pub fn run(job: &BackupCommand, config: &Config) -> Result<(), BackupError> {
         BackupAction::Restore { force } => larder_backup::restore(&mut nodes, location, force, &mut show)?,
     };
     drop(bar);
-    // The work is done, also if nobody reads this.
+    // The work is done, even if this cannot be printed.
     let _ = print(job, &summary, started.elapsed().as_secs_f64());
     Ok(())
 }

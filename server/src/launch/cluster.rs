@@ -90,7 +90,7 @@ impl fmt::Display for AdminError {
             AdminError::NoPassword(text) => write!(f, "{text}. Set the password with --requirepass"),
             AdminError::Standalone(text) => {
                 let text = without_code(text);
-                write!(f, "{text}. That node is in no cluster; choose another with --at HOST:PORT")
+                write!(f, "{text}. That node is not in a cluster; choose another with --at HOST:PORT")
             }
             AdminError::UnexpectedReply => f.write_str("the node sent an unexpected reply"),
             AdminError::UnknownFormat => f.write_str("the node sent an unknown format of CLUSTER NODES"),

@@ -6,7 +6,7 @@ use std::mem::ManuallyDrop;
 use std::os::fd::AsRawFd;
 use std::process::ExitCode;
 
-/// Which process goes on after [`detach`].
+/// Which process continues after [`detach`].
 pub enum Detached {
     /// The command that a person or script has called. It ends with this code.
     Caller(ExitCode),
@@ -42,7 +42,7 @@ pub fn detach() -> io::Result<Detached> {
         }
         _ => {
             drop(writer);
-            // Nothing comes if the node could not start. It has said why.
+            // Nothing comes if the node could not start. It has printed the reason.
             let is_ready = reader.read(&mut [0])? == 1;
             Ok(Detached::Caller(if is_ready { ExitCode::SUCCESS } else { ExitCode::FAILURE }))
         }

@@ -3,6 +3,7 @@
 use crate::node::CannotStart;
 use larder_base::files::FileIoError;
 use larder_config::ConfigErrors;
+use larder_traces::ExportError;
 use larder_wire::connection;
 use std::path::PathBuf;
 use std::{fmt, io};
@@ -17,6 +18,7 @@ pub enum LaunchError {
     LogFile(FileIoError),
     /// The global logger could not be set.
     Log(Box<dyn std::error::Error + Send + Sync>),
+    Traces(ExportError),
     /// Another operation of the system failed, such as `cannot handle signals`.
     System {
         operation: &'static str,
@@ -55,6 +57,7 @@ impl fmt::Display for LaunchError {
             LaunchError::DataDir(error) => write!(f, "{error}. Create it, or choose another with --data-dir"),
             LaunchError::LogFile(error) => write!(f, "{error}. Choose another with --logfile"),
             LaunchError::Log(error) => write!(f, "cannot start the log: {error}"),
+            LaunchError::Traces(error) => write!(f, "cannot send traces to otlp-endpoint: {error}"),
             LaunchError::System { operation, error } => write!(f, "{operation}: {error}"),
             LaunchError::Start(error) => error.fmt(f),
             LaunchError::Stopped(reason) => f.write_str(reason),

@@ -31,7 +31,9 @@ impl fmt::Display for HealthError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             HealthError::Connection(error) => error.fmt(f),
-            HealthError::NotInCluster => f.write_str("the node is in no cluster yet; its log says what it waits for"),
+            HealthError::NotInCluster => {
+                f.write_str("the node has not joined a cluster yet; its log says what it waits for")
+            }
             HealthError::NotReplaced => {
                 f.write_str("the cluster has not yet removed the node that had this node's address before")
             }
@@ -81,7 +83,7 @@ fn has_predecessor(nodes: &str) -> bool {
     own.is_some() && nodes.lines().filter(|line| address(line) == own).count() > 1
 }
 
-/// Whether `INFO replication` is that of a replica that has never been in sync, or that is getting all data anew.
+/// Whether `INFO replication` is that of a replica that has never been in sync, or that is in a full resync.
 fn is_waiting_for_data(info: &str) -> bool {
     has(info, "master_link_status:down") && (has(info, "master_sync_in_progress:1") || has(info, "slave_repl_offset:0"))
 }
@@ -111,6 +113,6 @@ mod tests {
         assert!(is_waiting_for_data(&replica("down", 1, 0)), "it gets the data");
         assert!(!is_waiting_for_data(&replica("up", 0, 14)));
         assert!(!is_waiting_for_data(&replica("down", 0, 14)), "it has lost its primary");
-        assert!(is_waiting_for_data(&replica("down", 1, 14)), "it gets the data anew");
+        assert!(is_waiting_for_data(&replica("down", 1, 14)), "it is in a full resync");
     }
 }

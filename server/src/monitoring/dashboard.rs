@@ -4,11 +4,11 @@ use super::health::{health_json, ready_problems};
 use super::history::{History, SAMPLE_INTERVAL};
 use super::info_fields::InfoFields;
 use super::larder_metrics::largest_prefixes;
-use super::{printable, survey};
 use crate::command::cache::{rule_counters, top_report};
 use crate::command::cluster::topology_json;
 use crate::engine::Engine;
 use crate::engine::top_report::{KeyRow, PrefixRow, TopRows, TopView, hit_percent};
+use crate::monitoring::key_usage::{printable, survey};
 use crate::observe::slowlog::SlowLogEntry;
 use serde_json::{Map, Value, json};
 

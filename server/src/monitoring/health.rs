@@ -10,7 +10,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(120);
 
 /// Why a node is not healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Problem {
+pub enum HealthProblem {
     /// The periodic work has not run for this long, and nothing explains that.
     Stuck(Duration),
     /// The node is shutting down.
@@ -29,55 +29,55 @@ pub enum Problem {
     UnassignedSlots(u16),
 }
 
-impl Problem {
+impl HealthProblem {
     /// A name for programs.
     pub fn reason(self) -> &'static str {
         match self {
-            Problem::Stuck(_) => "stuck",
-            Problem::Stopping => "stopping",
-            Problem::Loading => "loading",
-            Problem::Syncing => "replica_syncing",
-            Problem::OutOfDate(_) => "replica_out_of_date",
-            Problem::NotInCluster => "not_in_cluster",
-            Problem::NoMajority => "no_majority",
-            Problem::UnassignedSlots(_) => "slots_without_owner",
+            HealthProblem::Stuck(_) => "stuck",
+            HealthProblem::Stopping => "stopping",
+            HealthProblem::Loading => "loading",
+            HealthProblem::Syncing => "replica_syncing",
+            HealthProblem::OutOfDate(_) => "replica_out_of_date",
+            HealthProblem::NotInCluster => "not_in_cluster",
+            HealthProblem::NoMajority => "no_majority",
+            HealthProblem::UnassignedSlots(_) => "slots_without_owner",
         }
     }
 
     /// A sentence for people.
     pub fn text(self) -> String {
         match self {
-            Problem::Stuck(time) => format!("the workers have not responded for {} s", time.as_secs()),
-            Problem::Stopping => "the node is shutting down".into(),
-            Problem::Loading => "the node is loading its data from disk".into(),
-            Problem::Syncing => "the replica has not received all data of its primary yet".into(),
-            Problem::OutOfDate(time) => {
+            HealthProblem::Stuck(time) => format!("the workers have not responded for {} s", time.as_secs()),
+            HealthProblem::Stopping => "the node is shutting down".into(),
+            HealthProblem::Loading => "the node is loading its data from disk".into(),
+            HealthProblem::Syncing => "the replica has not received all data of its primary yet".into(),
+            HealthProblem::OutOfDate(time) => {
                 format!("the replica has not heard from its primary for {} s", time.as_secs())
             }
-            Problem::NotInCluster => "the node is not in its cluster yet".into(),
-            Problem::NoMajority => "the node is cut off from the majority of its cluster".into(),
-            Problem::UnassignedSlots(slots) => format!("{slots} hash slots have no owner"),
+            HealthProblem::NotInCluster => "the node is not in its cluster yet".into(),
+            HealthProblem::NoMajority => "the node is cut off from the majority of its cluster".into(),
+            HealthProblem::UnassignedSlots(slots) => format!("{slots} hash slots have no owner"),
         }
     }
 }
 
 /// Why the process should be restarted.
-pub fn live_problems(engine: &Engine) -> Vec<Problem> {
+pub fn live_problems(engine: &Engine) -> Vec<HealthProblem> {
     let silent_ms = engine.clock.steady_ms().saturating_sub(engine.stats.last_tick_ms());
     let silent = Duration::from_millis(silent_ms);
     let is_explained =
         || engine.loading.is_on() || engine.barrier.is_busy() || engine.saves.is_running() || engine.is_stopping();
-    if silent > STUCK_AFTER && !is_explained() { vec![Problem::Stuck(silent)] } else { Vec::new() }
+    if silent > STUCK_AFTER && !is_explained() { vec![HealthProblem::Stuck(silent)] } else { Vec::new() }
 }
 
 /// Why the node should get no traffic at the moment.
-pub fn ready_problems(engine: &Engine) -> Vec<Problem> {
+pub fn ready_problems(engine: &Engine) -> Vec<HealthProblem> {
     let mut problems = live_problems(engine);
     if engine.is_stopping() || engine.cluster.is_leaving() {
-        problems.push(Problem::Stopping);
+        problems.push(HealthProblem::Stopping);
     }
     if engine.loading.is_on() {
-        problems.push(Problem::Loading);
+        problems.push(HealthProblem::Loading);
     }
     if engine.cluster.is_on() {
         add_cluster_problems(engine, &mut problems);
@@ -88,33 +88,33 @@ pub fn ready_problems(engine: &Engine) -> Vec<Problem> {
 }
 
 /// A replica may lose its link for a moment. It is out of date when the link would have timed out.
-fn replica_problem(upstream: &Upstream, timeout: Duration) -> Option<Problem> {
+fn replica_problem(upstream: &Upstream, timeout: Duration) -> Option<HealthProblem> {
     let silent = upstream.last_received.elapsed();
     match upstream.link {
-        _ if !upstream.is_synced => Some(Problem::Syncing),
-        LinkState::Sync => Some(Problem::Syncing),
-        _ => (silent > timeout).then_some(Problem::OutOfDate(silent)),
+        _ if !upstream.is_synced => Some(HealthProblem::Syncing),
+        LinkState::Sync => Some(HealthProblem::Syncing),
+        _ => (silent > timeout).then_some(HealthProblem::OutOfDate(silent)),
     }
 }
 
-fn add_cluster_problems(engine: &Engine, problems: &mut Vec<Problem>) {
+fn add_cluster_problems(engine: &Engine, problems: &mut Vec<HealthProblem>) {
     let (cluster, view) = (&engine.cluster, engine.cluster.view());
     if view.is_outdated || view.topology.node(view.me).is_none() {
-        return problems.push(Problem::NotInCluster);
+        return problems.push(HealthProblem::NotInCluster);
     }
     let serves = !view.is_primary || cluster.holds_lease(&view) || cluster.is_between_leases();
     let hears_leader = cluster.peers_reported_by().is_some() || !cluster.knows_health();
     if !serves || !hears_leader {
-        problems.push(Problem::NoMajority);
+        problems.push(HealthProblem::NoMajority);
     }
     let assigned: u16 = view.slot_ranges().iter().map(|range| range.last - range.first + 1).sum();
     if assigned < SLOTS {
-        problems.push(Problem::UnassignedSlots(SLOTS - assigned));
+        problems.push(HealthProblem::UnassignedSlots(SLOTS - assigned));
     }
 }
 
 /// The problems as JSON.
-pub fn health_json(problems: &[Problem]) -> serde_json::Value {
+pub fn health_json(problems: &[HealthProblem]) -> serde_json::Value {
     let listed: Vec<_> = problems
         .iter()
         .map(|problem| serde_json::json!({ "reason": problem.reason(), "text": problem.text() }))

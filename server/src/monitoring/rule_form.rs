@@ -1,7 +1,7 @@
 //! The dashboard's form for a rule: what the rule would do, and the commands that set it.
 
-use super::printable;
 use crate::engine::Engine;
+use crate::monitoring::key_usage::printable;
 use larder_config::rules::rule_set::check_prefix;
 use larder_config::rules::{RULE_FIELDS, RuleError, RulePolicy};
 use serde_json::{Value, json};

@@ -11,7 +11,7 @@ use super::acceptor::{Acceptor, ListeningSocket};
 use super::transport::Transport;
 use crate::engine::Engine;
 use crate::engine::endpoint::Endpoint;
-use crate::monitoring::{self, History, PAGE, Problem, SAMPLE_INTERVAL, SCRIPT, STYLE};
+use crate::monitoring::{self, HealthProblem, History, PAGE, SAMPLE_INTERVAL, SCRIPT, STYLE};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderValue};
@@ -25,10 +25,11 @@ use std::convert::Infallible;
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::runtime::Runtime;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::MissedTickBehavior;
 
-type Reply = Response<Full<Bytes>>;
+type HttpResponse = Response<Full<Bytes>>;
 
 /// The maximum size and number of a request's headers.
 const HEADER_BYTES_MAX: usize = 16 << 10;
@@ -99,13 +100,7 @@ struct AdminServer {
 }
 
 /// Serves requests until the node stops.
-pub fn run(engine: &Arc<Engine>, listeners: Vec<TcpListener>, connect: LocalConnect, stop: &Notify) {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_io()
-        .enable_time()
-        .thread_name("larder-monitor")
-        .build()
-        .expect("a runtime can be built when the node starts");
+pub fn run(runtime: Runtime, engine: &Arc<Engine>, listeners: Vec<TcpListener>, connect: LocalConnect, stop: &Notify) {
     runtime.block_on(async {
         let server = Arc::new(AdminServer {
             engine: engine.clone(),
@@ -142,7 +137,7 @@ impl AdminServer {
         let reading = async {
             let turn = self.reader.clone().acquire_owned().await.ok()?;
             let read = move || {
-                // The next one has to wait for this thread, even if nobody waits for its result any more.
+                // The next one has to wait for this thread, even if its result is no longer needed.
                 let _turn = turn;
                 read(&server)
             };
@@ -188,7 +183,11 @@ impl AdminServer {
         }
     }
 
-    async fn respond(self: &Arc<Self>, request: Request<Incoming>, peer: &Endpoint) -> Result<Reply, Infallible> {
+    async fn respond(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        peer: &Endpoint,
+    ) -> Result<HttpResponse, Infallible> {
         let resource = Resource::find(request.uri().path(), request.uri().query());
         let is_for_programs = resource.is_some_and(Resource::is_for_programs);
         let methods = if matches!(resource, Some(Resource::RuleForm(_))) { "POST" } else { "GET, HEAD" };
@@ -209,7 +208,7 @@ impl AdminServer {
         })
     }
 
-    async fn reply(self: &Arc<Self>, resource: Resource, request: Request<Incoming>) -> Reply {
+    async fn reply(self: &Arc<Self>, resource: Resource, request: Request<Incoming>) -> HttpResponse {
         let read = match resource {
             Resource::Page => return reply(StatusCode::OK, "text/html; charset=utf-8", PAGE.into()),
             Resource::Style => return reply(StatusCode::OK, "text/css; charset=utf-8", STYLE.into()),
@@ -230,12 +229,12 @@ impl AdminServer {
     }
 }
 
-fn locked_reply() -> Reply {
+fn locked_reply() -> HttpResponse {
     let text = "the data is locked, probably by a long script; /health/live still responds\n";
     text_reply(StatusCode::SERVICE_UNAVAILABLE, text)
 }
 
-fn reply(status: StatusCode, content_type: &'static str, body: Bytes) -> Reply {
+fn reply(status: StatusCode, content_type: &'static str, body: Bytes) -> HttpResponse {
     let mut reply = Response::new(Full::new(body));
     *reply.status_mut() = status;
     let headers = reply.headers_mut();
@@ -251,11 +250,11 @@ fn reply(status: StatusCode, content_type: &'static str, body: Bytes) -> Reply {
     reply
 }
 
-fn text_reply(status: StatusCode, text: impl Into<Bytes>) -> Reply {
+fn text_reply(status: StatusCode, text: impl Into<Bytes>) -> HttpResponse {
     reply(status, "text/plain; charset=utf-8", text.into())
 }
 
-fn health_reply(problems: &[Problem]) -> Reply {
+fn health_reply(problems: &[HealthProblem]) -> HttpResponse {
     let status = if problems.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     reply(status, JSON, format!("{}\n", monitoring::health_json(problems)).into())
 }

@@ -14,7 +14,8 @@ use super::transport::Transport;
 use crate::engine::Engine;
 use crate::engine::cluster::{ClusterRequest, ClusterRequestError, ClusterView};
 use crate::engine::endpoint::Endpoint;
-use crate::engine::replication::{HandoverStep, ShardRole};
+use crate::operations::shard_role::{HandoverStep, ShardRole};
+use crate::operations::{notifications, roles, topology};
 use larder_cluster::bus::{ChangeOutcome, Message, PeerIdentity};
 use larder_cluster::consensus::MemberId;
 use larder_cluster::consensus::journal::{self, Journal, JournalStart, LockedFolder, RecoveredLog};
@@ -34,6 +35,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
+use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::task::LocalSet;
 
@@ -88,7 +90,7 @@ pub struct BusOptions {
 
 /// Why the node cannot take part in its cluster.
 #[derive(Debug)]
-enum BusError {
+pub enum BusError {
     /// The runtime cannot watch a listening socket.
     Listen(io::Error),
     Control(ControlError),
@@ -119,22 +121,12 @@ impl fmt::Display for BusError {
 impl std::error::Error for BusError {}
 
 /// Runs the node's part in the cluster until the node stops.
-pub fn run(engine: &Arc<Engine>, options: BusOptions) {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            tracing::error!(%error, "cannot start the runtime of the cluster bus");
-            return engine.stop();
-        }
-    };
-    let tasks = LocalSet::new();
-    let participation = async {
-        if let Err(why) = participate(engine, options).await {
-            tracing::error!("this node can no longer take part in its cluster: {why}");
-            engine.stop();
-        }
-    };
-    runtime.block_on(tasks.run_until(participation));
+///
+/// # Errors
+///
+/// Why the node cannot go on. The caller must stop it.
+pub fn run(runtime: Runtime, engine: &Arc<Engine>, options: BusOptions) -> Result<(), BusError> {
+    LocalSet::new().block_on(&runtime, participate(engine, options))
 }
 
 async fn participate(engine: &Arc<Engine>, options: BusOptions) -> Result<(), BusError> {
@@ -504,11 +496,11 @@ impl Bus {
         match &mut self.membership {
             MembershipState::Joining(_) => self.try_to_join(now)?,
             MembershipState::Joined(control) => {
-                control.tick(now, self.engine.held_offset());
+                control.tick(now, roles::held_offset(&self.engine));
                 let knows_leader = control.leader().is_some();
                 if self.ticks.is_multiple_of(REVIEW_TICKS) {
                     let view = self.engine.cluster.view();
-                    self.engine.notify_slot_moves(&view);
+                    notifications::announce_slot_moves(&self.engine, &view);
                     let changes = self.shard_role.review_replicas(&self.engine, &view);
                     let changes = changes.into_iter().chain(self.engine.cluster.renouncement(&view));
                     changes.for_each(|change| control.submit(now, 0, ControlRequest::Change(change)));
@@ -582,7 +574,7 @@ impl Bus {
     /// A node is no member while it cannot create its log, for lack of descriptors or disk space. It retries at
     /// the next tick.
     fn warn_of_retry(&mut self, error: &BusError) {
-        self.warn(format!("cannot create the log of the cluster, and tries again: {error}"));
+        self.warn(format!("cannot create the log of the cluster, retrying: {error}"));
     }
 
     /// Makes the node a member.
@@ -719,7 +711,7 @@ impl Bus {
         let (engine, shard_role) = (&self.engine, &mut self.shard_role);
         let prepared = engine.cluster.prepare_view(topology);
         let view: Arc<ClusterView> = engine.barrier.run_exclusive(|| {
-            engine.install_topology(prepared);
+            topology::install(engine, prepared);
             let view = engine.cluster.view();
             shard_role.apply(engine, &view);
             view

@@ -8,13 +8,14 @@ mod lease_waits;
 
 use super::parser::{self, Parsed, Parser, ProtocolError, RequestLimits};
 use crate::command::table;
+use crate::engine::Engine;
+use crate::engine::barrier::BarrierPass;
 use crate::engine::clients::{BufferSizes, unauthenticated};
 use crate::engine::command_info::CommandInfo;
 use crate::engine::context::Wait;
 use crate::engine::row::{Flags, LockScope};
 use crate::engine::session::Session;
 use crate::engine::tuning::INPUT_MAX;
-use crate::engine::{BarrierPass, Engine};
 use crate::pipeline::dispatch::{Batch, BatchEnd, OUTPUT_PAUSE, RequestRange};
 use crate::request::reply::{Reply, SendProgress};
 use crate::request::words::{LONG_REQUEST_MIN, Span, with_request};

@@ -5,12 +5,16 @@
 use super::connection::{Connection, StreamClosed, WorkerScratch};
 use super::transport::Transport;
 use super::worker::ConnectionHandoff;
+use crate::engine::Engine;
 use crate::engine::clients::Client;
+use crate::engine::ids::random_id;
 use crate::engine::replication::{
     AttachedReplica, ReplicaDropped, ReplicaHandshake, ReplicaInfo, ReplicaPhase, SyncRequest,
 };
-use crate::engine::saving::SnapshotContent;
-use crate::engine::{Engine, random_id, replication};
+use crate::observe::spans;
+use crate::operations::failover;
+use crate::operations::snapshot::{self, SnapshotContent};
+use crate::pipeline::maintenance;
 use crate::request::error_reply::ErrorReply;
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -24,9 +28,12 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{Receiver, UnboundedReceiver, channel};
 use tokio::sync::watch;
 use tokio::task::LocalSet;
+use tracing::Instrument;
+use tracing::field::Empty;
 
 /// Chunks of a snapshot that may be queued for sending.
 const CHUNKS_MAX: usize = 4;
@@ -54,14 +61,11 @@ const FINAL_SEND_MAX: Duration = Duration::from_secs(2);
 /// Serves replicas until the node stops and no more can connect. `stream_grown` changes when there is more to
 /// send.
 pub fn run(
+    runtime: Runtime,
     engine: Arc<Engine>,
     mut handoffs: UnboundedReceiver<ConnectionHandoff>,
     stream_grown: &watch::Receiver<u64>,
 ) {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return tracing::error!(%error, "cannot start the runtime that serves replicas"),
-    };
     let tasks = LocalSet::new();
     let state = Rc::new(FeedState::default());
     runtime.block_on(tasks.run_until(async move {
@@ -105,7 +109,7 @@ enum ReplicaError {
 impl fmt::Display for ReplicaError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ReplicaError::Killed => f.write_str("it was killed"),
+            ReplicaError::Killed => f.write_str("this node closed the connection"),
             ReplicaError::Read(error) => write!(f, "reading failed: {error}"),
             ReplicaError::Write(error) => write!(f, "writing failed: {error}"),
             ReplicaError::Closed => f.write_str("it has closed the connection"),
@@ -142,7 +146,7 @@ async fn serve(
     connection.session.worker = engine.feed_thread_index();
     let handshake = connection.session.replica_info.take().map(|handshake| *handshake).unwrap_or_default();
     let request = connection.session.psync_request.take().map_or(SyncRequest::Full, |request| *request);
-    let Ok(stream) = Transport::attach(stream) else { return engine.disconnect(connection.session) };
+    let Ok(stream) = Transport::attach(stream) else { return maintenance::disconnect(&engine, connection.session) };
     let (read, write) = tokio::io::split(stream);
     let replica = ReplicaInfo {
         host: if handshake.host.is_empty() { client.address.host() } else { handshake.host.clone() },
@@ -151,8 +155,13 @@ async fn serve(
         node: handshake.node.map(|node| (node, handshake.memory)),
         client: client.clone(),
     };
-    let mut sender =
-        ReplicaSender { engine: &engine, client: &client, write, stream_grown, timeout: replication::timeout(&engine) };
+    let mut sender = ReplicaSender {
+        engine: &engine,
+        client: &client,
+        write,
+        stream_grown,
+        timeout: engine.settings.repl_timeout(),
+    };
     client.is_replica.store(true, Relaxed);
     let mut reader = ReplicaReader {
         engine: &engine,
@@ -174,7 +183,7 @@ async fn serve(
         Ok(()) => tracing::info!(address = %client.address, "a replica has disconnected"),
         Err(why) => tracing::warn!(address = %client.address, "a replica has disconnected: {why}"),
     }
-    engine.disconnect(reader.connection.session);
+    maintenance::disconnect(&engine, reader.connection.session);
 }
 
 /// Returns once the client is killed.
@@ -242,10 +251,10 @@ impl ReplicaSender<'_> {
         reader: &mut ReplicaReader<'_>,
     ) -> Result<(), ReplicaError> {
         let partial = match request {
-            SyncRequest::Partial { id, next, asks_to_lead } => {
-                if *asks_to_lead && let Err(fault) = self.engine.take_over(id) {
-                    self.send(format!("-{fault}\r\n").as_bytes()).await?;
-                    return Err(ReplicaError::FailoverRejected(fault));
+            SyncRequest::Partial { id, next, requests_takeover } => {
+                if *requests_takeover && let Err(error) = failover::take_over(self.engine, id) {
+                    self.send(format!("-{error}\r\n").as_bytes()).await?;
+                    return Err(ReplicaError::FailoverRejected(error));
                 }
                 let offset = u64::try_from(next - 1).unwrap_or(u64::MAX);
                 self.engine.replication.attach_partial(replica.clone(), id, offset)
@@ -263,7 +272,16 @@ impl ReplicaSender<'_> {
                 self.send(answer.as_bytes()).await?;
                 number
             }
-            None => self.full_resync(replica, handshake, request, reader).await?,
+            None => {
+                let span = tracing::info_span!(
+                    "full resync send",
+                    client.address = self.client.address.host(),
+                    otel.status_description = Empty
+                );
+                let sent = self.full_resync(replica, handshake, request, reader).instrument(span.clone()).await;
+                spans::record_result(&span, &sent);
+                sent?
+            }
         };
         if handshake.wants_snapshot_only {
             return Ok(());
@@ -373,9 +391,9 @@ impl ReplicaSender<'_> {
             loop {
                 let mut at_start = || {
                     *attached_slot.lock().expect("no holder of this lock panics") =
-                        Some(engine.attach_for_full_resync(replica.clone()));
+                        Some(engine.replication.attach_for_full_resync(&engine.store, replica.clone()));
                 };
-                let result = engine.send_snapshot(version, content, &mut at_start, &mut |bytes| match &mut spool {
+                let result = snapshot::send(&engine, version, content, &mut at_start, &mut |bytes| match &mut spool {
                     Some(file) => file.write_all(bytes),
                     None => send(bytes),
                 });

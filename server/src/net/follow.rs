@@ -7,14 +7,20 @@ mod retry_delay;
 use super::connection::{Connection, StreamClosed, WorkerScratch};
 use super::transport::Transport;
 use crate::command::replication::NOT_PRIMARY;
+use crate::engine::Engine;
 use crate::engine::clients::Client;
 use crate::engine::cluster::Cluster;
-use crate::engine::replication::{LinkState, ReplicationGoal, SnapshotReceiveError, SnapshotReceiver, Superseded};
+use crate::engine::replication::{LinkState, ReplicationGoal, Superseded};
 use crate::engine::session::Session;
-use crate::engine::{Engine, replication};
+use crate::observe::spans;
+use crate::operations::failover;
+use crate::operations::full_resync::{SnapshotReceiveError, SnapshotReceiver};
 use larder_base::allocator::MemoryReclaimer;
 use larder_cluster::repl::command_encoding::push_command;
-use larder_cluster::repl::handshake::{HandshakeAction, HandshakeError, HandshakeOptions, SyncHandshake};
+use larder_cluster::repl::handshake::{
+    HandshakeAction, HandshakeError, HandshakeOptions, SnapshotFraming, SyncHandshake,
+};
+use larder_cluster::repl::history::Ancestry;
 use larder_tls::context::ClientConfig;
 use retry_delay::RetryDelay;
 use std::net::SocketAddr;
@@ -23,7 +29,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::runtime::Runtime;
 use tokio::sync::watch;
+use tracing::Instrument;
+use tracing::field::Empty;
 
 /// Bytes per read.
 const READ_BYTES: usize = 256 * 1024;
@@ -92,7 +101,7 @@ impl fmt::Display for LinkError {
             LinkError::Handshake(error) | LinkError::NotPrimary(error) => f.write_str(&error.0),
             LinkError::Read(error) => write!(f, "cannot be read: {error}"),
             LinkError::Write(error) => write!(f, "cannot be written to: {error}"),
-            LinkError::Closed => f.write_str("has closed it"),
+            LinkError::Closed => f.write_str("has closed the connection"),
             LinkError::Silent { time, is_configured } => {
                 write!(f, "has been silent for {time:?}{}", if *is_configured { " (repl-timeout)" } else { "" })
             }
@@ -113,11 +122,7 @@ impl From<Superseded> for LinkError {
 
 /// Follows the configured primary until the node stops. `upstream_changed` changes when the primary may be a
 /// different one.
-pub fn run(engine: &Arc<Engine>, upstream_changed: watch::Receiver<u64>) {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return tracing::error!(%error, "cannot start the runtime that follows a primary"),
-    };
+pub fn run(runtime: Runtime, engine: &Arc<Engine>, upstream_changed: watch::Receiver<u64>) {
     runtime.block_on(follow(engine, upstream_changed));
 }
 
@@ -125,7 +130,7 @@ async fn follow(engine: &Arc<Engine>, mut upstream_changed: watch::Receiver<u64>
     let (mut last_error, mut retry_delay) = (String::new(), RetryDelay::default());
     while !engine.is_stopping() {
         upstream_changed.borrow_and_update();
-        let failover_timeout = engine.step_failover();
+        let failover_timeout = failover::step(engine);
         let goal = engine.replication.goal();
         let Some((host, port)) = goal.upstream.clone().filter(|_| !engine.loading.is_on()) else {
             // The snapshot that is being loaded says where to continue in the stream.
@@ -188,7 +193,7 @@ async fn run_link(
     (host, port): (&str, u16),
     receiver: &mut Option<SnapshotReceiver>,
 ) -> Result<(), LinkError> {
-    let timeout = replication::timeout(engine);
+    let timeout = engine.settings.repl_timeout();
     engine.replication.set_link(goal.generation, LinkState::Connecting)?;
     let is_in_cluster = engine.cluster.is_on();
     let stream = match is_in_cluster {
@@ -216,41 +221,37 @@ async fn run_link(
         },
         announced_ip: config.replica_announce_ip,
         position: goal.position.clone(),
-        requests_failover: goal.asks_to_lead,
+        requests_failover: goal.requests_takeover,
         node: engine.cluster.replica_identity(),
         proof: engine.cluster.proof_for_primary(),
     });
     let next = link.handshake(&mut handshake).await;
-    if goal.asks_to_lead {
+    if goal.requests_takeover {
         match &next {
-            Ok(_) => engine.finish_failover(goal.generation),
-            Err(_) => {
-                engine.handle_failed_request(goal.generation, handshake.has_sent_psync(), handshake.psync_error())
-            }
+            Ok(_) => failover::finish(engine, goal.generation),
+            Err(_) => failover::handle_failed_request(
+                engine,
+                goal.generation,
+                handshake.has_sent_psync(),
+                handshake.psync_error(),
+            ),
         }
     }
     let next = next?;
     let (db, rest) = match next {
         HandshakeAction::FullResync { id, offset, ancestry, snapshot } => {
-            tracing::info!(%host, port, offset, "full resync with the primary");
-            let shared = goal.position.as_ref().and_then(|(own, _)| ancestry.shared_until(own));
-            let report_lost = || {
-                if let Some(shared) = shared {
-                    lost_writes::report_lost_writes(engine, goal.generation, shared);
-                }
-            };
-            if !SnapshotReceiver::keeps_old_data(engine) {
-                link.renounce(goal.generation).await?;
-                report_lost();
-            }
-            *receiver = Some(
-                SnapshotReceiver::start(engine, goal.generation, (id, offset, ancestry), snapshot)
-                    .map_err(LinkError::Snapshot)?,
+            let span = tracing::info_span!(
+                "full resync receive",
+                server.address = host,
+                server.port = i64::from(port),
+                otel.status_description = Empty
             );
-            link.receive_all(goal.generation, handshake.take_rest(), receiver).await?;
-            report_lost();
-            let rest = link.take_over(receiver)?;
-            tracing::info!(%host, port, keys = engine.store.totals().keys.iter().sum::<usize>(), "full resync complete");
+            span.in_scope(|| tracing::info!(%host, port, offset, "full resync with the primary"));
+            let resync = link.full_resync(goal, (id, offset, ancestry), snapshot, handshake.take_rest(), receiver);
+            let rest = resync.instrument(span.clone()).await;
+            spans::record_result(&span, &rest);
+            let (rest, keys) = (rest?, engine.store.totals().keys.iter().sum::<usize>());
+            span.in_scope(|| tracing::info!(%host, port, keys, "full resync complete"));
             (engine.replication.selected(), rest)
         }
         HandshakeAction::Continue { id, ancestry } => {
@@ -380,6 +381,33 @@ impl PrimaryLink<'_> {
         let (mut out, memory) = (Vec::new(), memory.to_string());
         push_command(&mut out, [&b"REPLCONF"[..], b"memory", memory.as_bytes()].into_iter());
         self.stream.write_all(&out).await.map_err(LinkError::Write)
+    }
+
+    /// Replaces the node's data by the primary's snapshot, whose first bytes are `first`. Returns the bytes that followed it.
+    async fn full_resync(
+        &mut self,
+        goal: &ReplicationGoal,
+        (id, offset, ancestry): (String, u64, Ancestry),
+        framing: SnapshotFraming,
+        first: Vec<u8>,
+        receiver: &mut Option<SnapshotReceiver>,
+    ) -> Result<Vec<u8>, LinkError> {
+        let engine = self.engine;
+        let shared = goal.position.as_ref().and_then(|(own, _)| ancestry.shared_until(own));
+        let report_lost = || {
+            if let Some(shared) = shared {
+                lost_writes::report_lost_writes(engine, goal.generation, shared);
+            }
+        };
+        if !SnapshotReceiver::keeps_old_data(engine) {
+            self.renounce(goal.generation).await?;
+            report_lost();
+        }
+        let started = SnapshotReceiver::start(engine, goal.generation, (id, offset, ancestry), framing);
+        *receiver = Some(started.map_err(LinkError::Snapshot)?);
+        self.receive_all(goal.generation, first, receiver).await?;
+        report_lost();
+        self.take_over(receiver)
     }
 
     /// Receives the whole snapshot. Afterwards it only has to replace the current data.
@@ -569,8 +597,8 @@ mod tests {
     use super::*;
     use crate::command::testing::TestClient;
     use crate::engine::replication::ReplicaInfo;
+    use crate::operations::roles;
     use larder_cluster::repl::command_encoding::push_command;
-    use larder_cluster::repl::history::Ancestry;
     use std::collections::HashMap;
     use std::sync::atomic::Ordering::Relaxed;
     use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -581,7 +609,7 @@ mod tests {
     fn state_under_the_barrier_matches_the_stream_offset() {
         let test = TestClient::new();
         let engine = &test.node;
-        engine.barrier.run_exclusive(|| engine.set_upstream(Some(("primary".to_owned(), 1))));
+        engine.barrier.run_exclusive(|| roles::set_upstream(engine, Some(("primary".to_owned(), 1))));
         let generation = engine.replication.goal().generation;
         let (mut stream, mut pieces, mut sums) = (Vec::new(), Vec::new(), HashMap::from([(0, 0)]));
         let mut sum = 0;
@@ -636,7 +664,7 @@ mod tests {
     fn empty_lines_are_no_part_of_the_stream() {
         let mut test = TestClient::in_empty_cluster();
         let engine = test.node.clone();
-        engine.barrier.run_exclusive(|| engine.set_upstream(Some(("primary".to_owned(), 1))));
+        engine.barrier.run_exclusive(|| roles::set_upstream(&engine, Some(("primary".to_owned(), 1))));
         let (generation, id) = (engine.replication.goal().generation, "a".repeat(40));
         engine
             .replication

@@ -83,22 +83,22 @@ pub enum ClientProtocol {
 
 /// Why a connection is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum ConnectionRefusal {
     TooManyClients,
     /// The client is on another machine, and protected mode is on.
     Protected,
 }
 
-impl Refusal {
+impl ConnectionRefusal {
     /// The reply, including the line end.
     pub fn text(self, protocol: ClientProtocol) -> &'static [u8] {
         match (self, protocol) {
             // Before the handshake, the client would take a text for a broken message.
             (_, ClientProtocol::RedisTls) => b"",
-            (Refusal::TooManyClients, ClientProtocol::Redis) => b"-ERR max number of clients reached\r\n",
-            (Refusal::TooManyClients, ClientProtocol::Memcached) => b"ERROR Too many open connections\r\n",
-            (Refusal::Protected, ClientProtocol::Redis) => DENIED,
-            (Refusal::Protected, ClientProtocol::Memcached) => {
+            (ConnectionRefusal::TooManyClients, ClientProtocol::Redis) => b"-ERR max number of clients reached\r\n",
+            (ConnectionRefusal::TooManyClients, ClientProtocol::Memcached) => b"ERROR Too many open connections\r\n",
+            (ConnectionRefusal::Protected, ClientProtocol::Redis) => DENIED,
+            (ConnectionRefusal::Protected, ClientProtocol::Memcached) => {
                 b"SERVER_ERROR protected mode: without a password, connections are only accepted from this machine. \
 Set one with 'requirepass', or turn the protection off with 'protected-mode no'\r\n"
             }

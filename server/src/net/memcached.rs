@@ -8,7 +8,6 @@ mod requests;
 
 use crate::engine::endpoint::Endpoint;
 use replies::ReplyTranslator;
-pub use requests::NotMemcached;
 use requests::RequestTranslator;
 use std::cell::RefCell;
 use std::collections::VecDeque;

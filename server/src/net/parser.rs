@@ -62,9 +62,9 @@ impl ProtocolError {
     /// as a space.
     fn expected_bulk(first: Option<u8>) -> ProtocolError {
         let shown = first.filter(|byte| !b"\r\n".contains(byte)).unwrap_or(b' ');
-        let mut fault = ProtocolError::new("expected '$', got '");
-        fault.0.extend_from_slice(&[shown, b'\'']);
-        fault
+        let mut error = ProtocolError::new("expected '$', got '");
+        error.0.extend_from_slice(&[shown, b'\'']);
+        error
     }
 
     /// A protocol error that was detected outside the parser.
@@ -326,31 +326,31 @@ mod tests {
     }
 
     /// The error text for malformed bytes.
-    fn fault(bytes: &[u8]) -> String {
-        fault_within(bytes, LIMITS)
+    fn error_of(bytes: &[u8]) -> String {
+        error_within(bytes, LIMITS)
     }
 
-    fn fault_within(bytes: &[u8], limits: RequestLimits) -> String {
+    fn error_within(bytes: &[u8], limits: RequestLimits) -> String {
         let error = feed(bytes, &[], limits).expect_err("these bytes are malformed");
         String::from_utf8_lossy(error.wire()).into_owned()
     }
 
     #[test]
     fn malformed_frames_get_the_error_texts_of_redis() {
-        assert_eq!(fault(b"\x16\x03\x01\x02"), "ERR Protocol error: this port does not use TLS");
-        assert_eq!(fault(b"*x\r\n"), "ERR Protocol error: invalid multibulk length");
-        assert_eq!(fault(b"*2147483648\r\n"), "ERR Protocol error: invalid multibulk length");
-        assert_eq!(fault(b"*1\r\nPING\r\n"), "ERR Protocol error: expected '$', got 'P'");
+        assert_eq!(error_of(b"\x16\x03\x01\x02"), "ERR Protocol error: this port does not use TLS");
+        assert_eq!(error_of(b"*x\r\n"), "ERR Protocol error: invalid multibulk length");
+        assert_eq!(error_of(b"*2147483648\r\n"), "ERR Protocol error: invalid multibulk length");
+        assert_eq!(error_of(b"*1\r\nPING\r\n"), "ERR Protocol error: expected '$', got 'P'");
         for bytes in [&b"*1\r\n\r\n"[..], b"*1\r\n\nx\r\n"] {
-            assert_eq!(fault(bytes), "ERR Protocol error: expected '$', got ' '");
+            assert_eq!(error_of(bytes), "ERR Protocol error: expected '$', got ' '");
         }
-        assert_eq!(fault(b"*1\r\n$-1\r\n"), "ERR Protocol error: invalid bulk length");
-        assert_eq!(fault(b"*1\r\n$536870913\r\n"), "ERR Protocol error: invalid bulk length");
-        assert_eq!(fault(b"*1\r\n$abc\r\n"), "ERR Protocol error: invalid bulk length");
+        assert_eq!(error_of(b"*1\r\n$-1\r\n"), "ERR Protocol error: invalid bulk length");
+        assert_eq!(error_of(b"*1\r\n$536870913\r\n"), "ERR Protocol error: invalid bulk length");
+        assert_eq!(error_of(b"*1\r\n$abc\r\n"), "ERR Protocol error: invalid bulk length");
         let long = vec![b'1'; LINE_MAX + 2];
-        assert_eq!(fault(&[b"*", &long[..]].concat()), "ERR Protocol error: too big mbulk count string");
-        assert_eq!(fault(&[b"*1\r\n$", &long[..]].concat()), "ERR Protocol error: too big bulk count string");
-        assert_eq!(fault(&long), "ERR Protocol error: too big inline request");
+        assert_eq!(error_of(&[b"*", &long[..]].concat()), "ERR Protocol error: too big mbulk count string");
+        assert_eq!(error_of(&[b"*1\r\n$", &long[..]].concat()), "ERR Protocol error: too big bulk count string");
+        assert_eq!(error_of(&long), "ERR Protocol error: too big inline request");
     }
 
     #[test]
@@ -376,9 +376,9 @@ mod tests {
     #[test]
     fn limits_are_lower_before_login() {
         let limits = RequestLimits { logged_in: false, ..LIMITS };
-        let fault = |bytes: &[u8]| fault_within(bytes, limits);
-        assert_eq!(fault(b"*11\r\n"), "ERR Protocol error: unauthenticated multibulk length");
-        assert_eq!(fault(b"*1\r\n$16385\r\n"), "ERR Protocol error: unauthenticated bulk length");
+        let error_of = |bytes: &[u8]| error_within(bytes, limits);
+        assert_eq!(error_of(b"*11\r\n"), "ERR Protocol error: unauthenticated multibulk length");
+        assert_eq!(error_of(b"*1\r\n$16385\r\n"), "ERR Protocol error: unauthenticated bulk length");
     }
 
     #[test]

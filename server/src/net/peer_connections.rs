@@ -10,7 +10,7 @@
 mod pipeline;
 
 use crate::engine::Engine;
-use crate::engine::forwarding::{OutgoingRequest, PeerConnectionOptions, PeerResult};
+use crate::engine::peer_reply::{OutgoingRequest, PeerConnectionOptions, PeerResult};
 use larder_cluster::id::Id;
 use pipeline::RequestPipeline;
 use std::cell::{Cell, RefCell};
@@ -148,7 +148,7 @@ async fn run(connection: Rc<PeerConnection>, idle: IdleConnections, engine: Arc<
     };
     connection.is_closed.set(true);
     tracing::debug!(to = %connection.to, "closed a connection to another node: {why}");
-    let error = format!("-CLUSTERDOWN The node that serves it cannot be asked: {why}\r\n");
+    let error = format!("-CLUSTERDOWN The node that serves the key is unreachable: {why}\r\n");
     for request in connection.queue.borrow_mut().drain(..) {
         if let Some(answer) = &request.reply_handle {
             answer.complete(PeerResult::NotRun(error.clone().into_bytes()));

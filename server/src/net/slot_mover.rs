@@ -26,6 +26,8 @@ use crate::engine::command_info::CommandInfo;
 use crate::engine::replication::ReplicaInfo;
 use crate::engine::row::Flags;
 use crate::observe::process;
+use crate::observe::spans;
+use crate::operations::{slot_keys, users};
 use crate::pipeline::gate;
 use crate::request::words::RequestWords;
 use copy_tracker::{CopyTracker, DbKey, ReplayDecision};
@@ -40,6 +42,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use target_connection::{TargetConnection, TargetError};
+use tracing::field::Empty;
 
 /// How often the thread looks for work.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
@@ -164,7 +167,13 @@ pub fn run(engine: &Arc<Engine>, after_step: AfterStep<'_>) {
                 continue;
             }
             let count = slots.len();
-            match start_move(engine, after_step, &view, target, &slots).and_then(OutgoingMove::finish) {
+            let span = tracing::info_span!(
+                "slot move", larder.shard = %target, larder.slots = count as i64, otel.status_description = Empty
+            )
+            .entered();
+            let moved = start_move(engine, after_step, &view, target, &slots).and_then(OutgoingMove::finish);
+            spans::record_result(&span, &moved);
+            match moved {
                 Ok(keys) => tracing::info!(%target, slots = count, keys, "slots have moved"),
                 Err(why) => {
                     tracing::warn!(%target, slots = count, "moving slots to this shard failed, retrying: {why}");
@@ -252,7 +261,7 @@ fn delete_foreign_keys(engine: &Engine, view: &ClusterView, of: impl Fn(u16) -> 
             if engine.cluster.view().topology.epoch() != view.topology.epoch() {
                 return false;
             }
-            if !engine.delete_some_in_slot(slot) {
+            if !slot_keys::delete_some_in_slot(engine, slot) {
                 break;
             }
             drop(pass);
@@ -300,7 +309,7 @@ impl<'a> OutgoingMove<'a> {
         let (Some(own), Some(other)) = (own, other) else { return Err(MoveError::NoShard) };
         let facts = view.topology.node(other.primary).map(|node| &node.facts).ok_or(MoveError::NoPrimary)?;
         let mut connection = TargetConnection::open(&facts.address.host, facts.address.port, engine.tls.for_cluster())?;
-        if let Some(password) = engine.password_for_nodes() {
+        if let Some(password) = users::password_for_nodes(engine) {
             connection.send(&[b"AUTH", password.as_bytes()])?;
         }
         let proof =
@@ -432,7 +441,7 @@ impl<'a> OutgoingMove<'a> {
         for _ in 0..KEYS_BATCH_MAX {
             let Some(key) = self.tracker.next() else { break };
             let DbKey { db, name } = &key;
-            let copied = self.engine.copy_key(*db, name);
+            let copied = slot_keys::copy_key(self.engine, *db, name);
             self.connection.select(*db)?;
             match &copied.value {
                 Some((payload, expiry)) => {
@@ -639,7 +648,8 @@ impl<'a> StreamCursor<'a> {
             engine.clock.clone(),
         ));
         let replica = ReplicaInfo { client, host: String::new(), port: 0, never_acks: true, node: None };
-        let entered = engine.barrier.run_exclusive(|| engine.attach_for_full_resync(replica));
+        let entered =
+            engine.barrier.run_exclusive(|| engine.replication.attach_for_full_resync(&engine.store, replica));
         StreamCursor {
             engine,
             number: entered.number,

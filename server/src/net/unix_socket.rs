@@ -76,7 +76,7 @@ fn open(path: &Path, FileMode(mode): FileMode, backlog: u32) -> Result<UnixSocke
     socket.bind(&SockAddr::unix(path)?)?;
     let file = SocketFile::new(path)?;
     if mode != 0 {
-        // Nobody can connect before `listen`.
+        // No client can connect before `listen`.
         fs::set_permissions(path, Permissions::from_mode(mode))?;
     }
     socket.listen(backlog.min(i32::MAX as u32) as i32)?;

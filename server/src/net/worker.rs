@@ -10,8 +10,9 @@ use super::round::ReadBuffers;
 use super::transport::DetachedTransport;
 use crate::engine::Engine;
 use crate::engine::cache::reset_sampling;
-use crate::engine::tracking;
 use crate::engine::usage_survey::SurveyPart;
+use crate::operations::{tick, tracking_broadcast};
+use crate::pipeline::maintenance;
 use larder_base::allocator::MemoryReclaimer;
 use larder_base::while_blocked;
 use larder_store::event_sampler;
@@ -20,12 +21,12 @@ use served::{ConnectionRound, ServedConnection, rounds, serve};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::future::poll_fn;
-use std::io;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::{Duration, Instant};
+use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender};
 use tokio::task::{JoinSet, LocalSet};
 
@@ -41,7 +42,7 @@ const EXPIRE_KEYS: usize = 64;
 /// spends 3 % of its time on checking for requests.
 const DUTY_SLICE: Duration = Duration::from_micros(100);
 
-/// Time that a worker spends on a survey in a tick, so that expiry goes on meanwhile.
+/// Time that a worker spends on a survey in a tick, so that expiry continues meanwhile.
 const SURVEY_TIME: Duration = Duration::from_millis(10);
 
 /// Keys that are evicted before connections get a turn, and how often that happens in a tick. It applies while
@@ -92,18 +93,14 @@ impl Worker {
 }
 
 /// Runs a worker until its channel is closed and its connections have ended.
-///
-/// # Errors
-///
-/// If the runtime cannot be created.
 pub fn run(
+    runtime: Runtime,
     number: usize,
     engine: Arc<Engine>,
     handoffs: UnboundedReceiver<ConnectionHandoff>,
     channels: WorkerChannels,
-) -> io::Result<()> {
-    tracking::collect_on_this_thread();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
+) {
+    tracking_broadcast::collect_on_this_thread();
     let io_batch = IoBatch::new(engine.settings.io_uring());
     engine.note_io_uring(io_batch.unavailable().map(ToString::to_string));
     let worker = Rc::new(Worker {
@@ -141,7 +138,6 @@ pub fn run(
         while poll_fn(|cx| worker.tasks.borrow_mut().poll_join_next(cx)).await.is_some() {}
     }));
     while_blocked::set_handler(None);
-    Ok(())
 }
 
 /// Runs the background tasks, and restarts them after a panic, because keys must always expire.
@@ -201,7 +197,8 @@ async fn background_tasks(worker: Rc<Worker>) {
             }
             let is_due = || engine.expires_actively.load(Relaxed);
             let expire = |moment| is_due() && engine.store.expire(stripe, moment, EXPIRE_KEYS);
-            while engine.run_maintenance(worker.number, |moment| expire(moment) | engine.store.sweep(stripe, moment)) {
+            while maintenance::run(engine, worker.number, |moment| expire(moment) | engine.store.sweep(stripe, moment))
+            {
                 slice.step().await;
             }
             slice.step().await;
@@ -209,19 +206,21 @@ async fn background_tasks(worker: Rc<Worker>) {
             slice.step().await;
         }
         let mut survey_time = Duration::ZERO;
-        while survey.is_due(engine) && survey_time < SURVEY_TIME && !engine.barrier.is_busy() {
-            survey_time += engine.run_maintenance(worker.number, |moment| survey.step(engine, worker.number, moment));
+        while survey.is_due(&engine.usage_survey) && survey_time < SURVEY_TIME && !engine.barrier.is_busy() {
+            survey_time += maintenance::run(engine, worker.number, |moment| {
+                survey.step(&engine.usage_survey, &engine.store, (worker.number, engine.workers), moment)
+            });
             slice.step().await;
         }
         if worker.number == 0 {
-            engine.tick(engine.clock.now_ms(), count);
+            tick::run(engine, engine.clock.now_ms(), count);
         }
         if let Some(balancer) = &mut balancer {
             balancer.tick(&worker);
         }
         for _ in 0..EVICT_SLICES {
             if engine.barrier.is_busy()
-                || !engine.run_maintenance(worker.number, |moment| {
+                || !maintenance::run(engine, worker.number, |moment| {
                     engine.store.is_over() && engine.store.make_some_room(moment, EVICT_KEYS)
                 })
             {

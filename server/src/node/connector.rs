@@ -1,11 +1,11 @@
 //! Connections to a node that is embedded in the same process.
 
-use super::{Node, assign_to_worker, refusal};
 use crate::engine::Engine;
 use crate::engine::endpoint::Endpoint;
 use crate::net::listen::ClientProtocol;
 use crate::net::transport::DetachedTransport;
 use crate::net::worker::ConnectionHandoff;
+use crate::node::admission::{assign_to_worker, refusal};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -66,26 +66,5 @@ fn socket_pair() -> io::Result<(TcpStream, DetachedTransport)> {
             node_end.set_nonblocking(true)?;
             return Ok((client_end, DetachedTransport::Tcp(node_end)));
         }
-    }
-}
-
-impl Node {
-    /// Returns a connector for clients in the same process, such as those of the `larder-client` crate:
-    ///
-    /// ```
-    /// use larder::{Node, Run};
-    /// use std::io::{BufRead, BufReader, Write};
-    ///
-    /// let node = Node::start(Run::embedded([("maxmemory", "64mb")])?)?;
-    /// // With the client: Options::new("embedded", 0).through(move |_| connector.connect())
-    /// let mut stream = BufReader::new(node.connector().connect()?);
-    /// stream.get_mut().write_all(b"PING\r\n")?;
-    /// let mut answer = String::new();
-    /// stream.read_line(&mut answer)?;
-    /// assert_eq!(answer, "+PONG\r\n");
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn connector(&self) -> Connector {
-        self.connector.clone()
     }
 }

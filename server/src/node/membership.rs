@@ -238,7 +238,7 @@ fn port_for_nodes(config: &Config, port: u16) -> u16 {
     if config.tls_cluster { config.tls_port } else { port }
 }
 
-/// The port that other nodes are told, and those for clients if the node has TLS.
+/// The port that is announced to other nodes, and those for clients if the node has TLS.
 fn announced_ports(config: &Config, port: u16) -> (u16, Option<ClientPorts>) {
     let (plain, tls) = match (config.cluster_announce_port, config.cluster_announce_tls_port) {
         // As in Redis, a single announced port is that of the protocol between the nodes.

@@ -3,10 +3,12 @@
 mod append_only;
 mod source;
 
-use crate::engine::aof::{AofError, AofStart};
-use crate::engine::loading::{LoadSummary, SnapshotLoadError};
+use crate::engine::aof::AofError;
 use crate::engine::saving::file_locks::FileInUse;
-use crate::engine::{Engine, loading, saving};
+use crate::engine::{Engine, saving};
+use crate::observe::spans;
+use crate::operations::aof::{self, AofStart};
+use crate::operations::loading::{self, LoadSummary, SnapshotLoadError};
 use append_only::AofLoadError;
 use larder_base::files::{self, FileIoError};
 use larder_config::Config;
@@ -16,6 +18,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
+use tracing::field::Empty;
 
 /// How long to wait for another node that writes the same files. A node that is being replaced may still be
 /// saving its last snapshot.
@@ -121,11 +124,13 @@ pub fn start(engine: &Arc<Engine>, config: &Config, may_load: bool) -> Option<Jo
             Some(in_use) => wait_for_files(&engine, &config, in_use).and_then(|()| DataSource::find(&config, may_load)),
             None => found.unwrap_or(Ok(None)),
         };
+        let span = tracing::info_span!("data load", otel.status_description = Empty).entered();
         let result =
             found.and_then(|source| restore(&engine, &config, source, may_load)).and_then(|start| match writes_aof {
-                true => engine.start_aof(start).map_err(RestoreError::Aof),
+                true => aof::start(&engine, start).map_err(RestoreError::Aof),
                 false => Ok(()),
             });
+        spans::record_result(&span, &result);
         match &result {
             // Clients may also have to wait for the hottest keys.
             Ok(()) if engine.warm.holds_clients() => {}
@@ -194,7 +199,7 @@ fn load(engine: &Engine, path: &Path, is_own: bool, is_salvaging: bool) -> Resul
     };
     // Expired keys are not dropped silently, because replicas may still have them. They are deleted later,
     // through the replication stream.
-    let (result, loaded) = engine.load(path, is_own, &mut log_progress);
+    let (result, loaded) = loading::load(engine, path, is_own, &mut log_progress);
     let LoadSummary { keys, expired, skipped, unsupported, seconds, ref place, .. } = loaded;
     // The first snapshot would lack the keys that were left out, so the file is kept beside it then.
     if unsupported == 0 {
@@ -202,7 +207,7 @@ fn load(engine: &Engine, path: &Path, is_own: bool, is_salvaging: bool) -> Resul
     }
     if let (Ok(()), true, Some(place)) = (&result, is_own, place) {
         tracing::info!(id = place.id, offset = place.offset, "the replication stream continues from the snapshot");
-        engine.resume_stream(place);
+        engine.replication.resume_stream(&engine.barrier, &engine.store, place);
     }
     if result.is_ok() || is_salvaging {
         engine.warm.set_restored(loaded.made_s);

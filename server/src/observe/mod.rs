@@ -1,6 +1,7 @@
-//! Measurements that a node reports: the slow log, latency events, latency histograms, and the use of system resources.
+//! Measurements that a node reports: the slow log, latency events, latency histograms, spans, and the use of system resources.
 
 pub mod histogram;
 pub mod latency;
 pub mod process;
 pub mod slowlog;
+pub mod spans;

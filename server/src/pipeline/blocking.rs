@@ -10,7 +10,8 @@ use crate::engine::key_watchers::{self, ReadyKey};
 use crate::engine::replication::StreamMark;
 use crate::engine::row::{Flags, LockScope};
 use crate::engine::session::{ReplyMode, Session};
-use crate::engine::tracking::run_for_blocked;
+use crate::operations::tracking::{self, run_for_blocked};
+use crate::operations::{blocked_commands, tracking_broadcast};
 use crate::pipeline::dispatch::Call;
 use crate::pipeline::gate;
 use crate::request::error_reply::ErrorReply;
@@ -66,17 +67,17 @@ impl BlockedCommand {
         let has_timed_out =
             self.until_ms.is_some_and(|until| until <= engine.clock.steady_ms()) || self.must_yield.load(Relaxed);
         if ended.is_none() && !has_timed_out {
-            self.retry_if_due(engine, engine.clock.steady_ms());
-            return ResumedState::Waits(self.wait());
+            blocked_commands::retry_if_due(engine, self, engine.clock.steady_ms());
+            return ResumedState::Waits(blocked_commands::next_wait(self));
         }
         *state = BlockedState::Ended;
         drop(state);
-        self.record_wait(engine);
-        self.leave(engine);
+        blocked_commands::record_wait(engine, self);
+        blocked_commands::leave(engine, self);
         self.client.take_unblocked();
         // A `GET` that waited for a lease gets nil, not an error about the node's new role.
         let is_read = self.blocked_on == BlockedOn::Value && ended == Some(UnblockReason::Demoted);
-        if let Some(error) = ended.filter(|_| !is_read).and_then(UnblockReason::fault) {
+        if let Some(error) = ended.filter(|_| !is_read).and_then(UnblockReason::error) {
             return ResumedState::Refused(error);
         }
         (self.timeout_reply)(reply);
@@ -137,7 +138,7 @@ impl BlockedCommand {
         }
         reply.out.extend_from_slice(&messages);
         let read = if self.needs_quorum { call.read_mark(self.info) } else { None };
-        self.answer(engine, state, BlockedState::Served(reply.out, read));
+        blocked_commands::answer(engine, self, state, BlockedState::Served(reply.out, read));
         ServeAttempt::Served
     }
 }
@@ -225,7 +226,7 @@ pub fn resume(
 }
 
 /// Whether a client that caches what it reads has to read again. Another connection has read the data for it, and it
-/// would never hear of a change.
+/// would never be notified of a change.
 ///
 /// Nil stays, since it may have come with the lease. So the missing key is tracked here.
 fn must_track(blocked: &BlockedCommand, engine: &Engine, session: &Session, reply: &[u8]) -> bool {
@@ -241,7 +242,7 @@ fn must_track(blocked: &BlockedCommand, engine: &Engine, session: &Session, repl
             let key = engine.store.key(key);
             let mut keys =
                 engine.store.lock_one(key.place.stripe(), session.db, engine.store.context(engine.clock.now_ms()));
-            engine.track_read(&mut keys, key, &session.client);
+            tracking::track_read(engine, &mut keys, key, &session.client);
             keys.entry(key).is_some()
         })
 }
@@ -255,14 +256,14 @@ pub fn serve_blocked(engine: &Engine, worker: usize, context: AccessContext) {
     while let Some(ready) = key_watchers::take_ready() {
         serve(engine, worker, context, &ready);
     }
-    engine.send_broadcasts();
+    tracking_broadcast::send_collected(engine);
 }
 
 fn serve(engine: &Engine, worker: usize, context: AccessContext, ready: &ReadyKey) {
     let key = engine.store.key(&ready.key);
     let waiter_type = waiter_type(&engine.store.lock_one(ready.stripe, engine.store.logical(ready.db), context), key);
-    if let Some(what @ (BlockedOn::List | BlockedOn::ZSet)) = waiter_type {
-        serve_queue(engine, worker, context, ready, what);
+    if let Some(blocked_on @ (BlockedOn::List | BlockedOn::ZSet)) = waiter_type {
+        serve_queue(engine, worker, context, ready, blocked_on);
     }
     // Even if the key no longer holds a stream, since readers of a consumer group then get an error.
     serve_queue(engine, worker, context, ready, BlockedOn::Stream);
@@ -270,13 +271,13 @@ fn serve(engine: &Engine, worker: usize, context: AccessContext, ready: &ReadyKe
 }
 
 /// Serves the commands that wait for this type of value, in order of arrival.
-fn serve_queue(engine: &Engine, worker: usize, context: AccessContext, ready: &ReadyKey, what: BlockedOn) {
+fn serve_queue(engine: &Engine, worker: usize, context: AccessContext, ready: &ReadyKey, blocked_on: BlockedOn) {
     let mut last = None;
-    while let Some(blocked) = engine.key_watchers.next_waiter(ready, what, last) {
+    while let Some(blocked) = engine.key_watchers.next_waiter(ready, blocked_on, last) {
         last = Some(blocked.arrival);
         let attempt = blocked.serve(engine, worker, context, ready);
         // If there is no data left for one command, there is none for later ones.
-        if attempt == ServeAttempt::NoData && what.removes_data() {
+        if attempt == ServeAttempt::NoData && blocked_on.removes_data() {
             return;
         }
     }

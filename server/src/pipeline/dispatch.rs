@@ -3,16 +3,18 @@
 //! Requests run in batches. All keys of a batch are hashed first, and their records are prefetched while earlier
 //! commands run. See `docs/internals/request-path.md`.
 
-use super::{gate, route, scripting, transaction};
 use crate::command::{cache, table};
+use crate::engine::barrier::BarrierPass;
 use crate::engine::cluster::{CachedView, KeySlots, SlotAccess};
 use crate::engine::command_info::CommandInfo;
 use crate::engine::context::{Ctx, Done, Outcome, Wait};
 use crate::engine::replication::{HeldReply, StreamMark};
 use crate::engine::row::{CommandGroup, Flags, LockScope};
 use crate::engine::session::{ReplyMode, Session};
-use crate::engine::{BarrierPass, Engine, key_watchers, replication};
+use crate::engine::{Engine, key_watchers, replication};
+use crate::operations::{blocked_commands, recording, soft_expiry, tracking};
 use crate::pipeline::blocking::{concerns_reads, serve_blocked};
+use crate::pipeline::{gate, scripting, transaction};
 use crate::request::error_reply::{BUSY, ErrorReply};
 use crate::request::reply::Reply;
 use crate::request::words::{Args, HashedKeys, RequestWords, Span};
@@ -36,9 +38,12 @@ use timing::{BRIEF_MAX, CommandTimer};
 mod busy;
 mod fast_path;
 mod gates;
+mod hot_reads;
 mod monitors;
 mod requests;
+pub mod route;
 mod sampling;
+mod slow_commands;
 mod timing;
 mod ungated;
 
@@ -203,7 +208,7 @@ impl Batch {
         pass: &mut BarrierPass<'_>,
     ) -> BatchEnd {
         let end = self.run_requests(held, buffer, engine, session, reply, pass);
-        engine.replication.end_batch(session, reply);
+        session.end_batch(&engine.replication, reply);
         end
     }
 
@@ -437,7 +442,7 @@ impl Call<'_> {
             reply.discard_reply();
             // Serving a blocked command can change the time at which it has to run again.
             return Done::Wait(match (wait, &session.blocked_command) {
-                (Wait::Until(_), Some(blocked)) => blocked.wait(),
+                (Wait::Until(_), Some(blocked)) => blocked_commands::next_wait(blocked),
                 (wait, _) => wait,
             });
         }
@@ -649,7 +654,7 @@ impl Call<'_> {
             cache::add_written_keys(&mut cx, info, self.places);
         }
         if is_recorded {
-            replication::record_command(&mut cx, changes, outcome.is_ok());
+            recording::record_command(&mut cx, changes, outcome.is_ok());
         }
         // `CLIENT CACHING` applies to one command or one transaction.
         let Session { tracking, queue, in_transaction, joined_loads, .. } = &mut *cx.session;
@@ -673,11 +678,11 @@ impl Call<'_> {
         if !client.tracked.is_broadcast() && info.row.flags.has(Flags::READONLY) && tracking.tracks_reads() {
             for at in info.key_positions(self.words) {
                 let key = self.engine.store.key(self.words.get(at));
-                self.engine.track_read(keys, key, client);
+                tracking::track_read(self.engine, keys, key, client);
                 if self.engine.rules.has_any()
                     && let Some(stale_at) = cache::stale_at(&self.engine.rules, keys, key, self.context.now_ms)
                 {
-                    self.engine.invalidate_when_stale(key.bytes, stale_at, self.context.now_ms);
+                    soft_expiry::invalidate_when_stale(self.engine, key.bytes, stale_at, self.context.now_ms);
                 }
             }
         }
@@ -737,30 +742,6 @@ impl Call<'_> {
                 return store.lock_or_give_up(stripes, db, context);
             }
         })
-    }
-
-    #[cold]
-    pub fn record_slow_command(&self, info: &CommandInfo, session: &Session, nanos: u64) {
-        let tuning = &self.engine.tuning;
-        let micros = nanos / 1000;
-        let time_s = self.context.now_ms / 1000;
-        if tuning.is_slow(micros) && !info.row.flags.has(Flags::SKIP_SLOWLOG) {
-            let address = session.client.address.to_string();
-            let name = session.client.names().name;
-            self.engine.slowlog.add(
-                tuning.slowlog_len_max(),
-                time_s,
-                micros,
-                gate::redacted(info, self.words),
-                address,
-                name,
-            );
-        }
-        let threshold = tuning.latency_threshold_ms();
-        if threshold > 0 && micros / 1000 >= threshold {
-            let event = if info.row.flags.has(Flags::FAST) { "fast-command" } else { "command" };
-            self.engine.latency.add(event, time_s, micros / 1000);
-        }
     }
 }
 

@@ -113,7 +113,7 @@ const NO_STREAM: ErrorReply =
 #[inline]
 pub fn pause(pause: Option<Pause>, info: &CommandInfo, flags: Flags) -> Option<u64> {
     let pause = pause?;
-    // `CLIENT` must keep working, or nobody could end the pause.
+    // `CLIENT` must keep working, or the pause could not be ended.
     let exempt = info.row.flags.has(Flags::IGNORES_PAUSE.and(Flags::NO_AUTH));
     let writes = flags.has(Flags::WRITE.and(Flags::MAY_REPLICATE));
     (!exempt && (writes || !pause.writes_only)).then_some(pause.until_ms)

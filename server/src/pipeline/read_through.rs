@@ -14,6 +14,7 @@ use crate::engine::context::{Ctx, REPLIED};
 use crate::engine::row::{CommandGroup, Flags};
 use crate::engine::session::Session;
 use crate::engine::{Engine, key_watchers, replication};
+use crate::operations::{loads, recording, saving};
 use crate::request::reply::Reply;
 use crate::request::words::{OwnedWords, RequestWords};
 use larder_origin::{Change, Host, LoadError, LoadRequest, Loaded, Source};
@@ -102,7 +103,7 @@ fn with_key(
     let words = OwnedWords::of([b"CACHE.REFRESH", key.bytes].into_iter());
     let (words, reply) = (words.words(), &mut Reply::default());
     let info = command(words.get(0));
-    // A panic is logged, and nobody waits for a reply.
+    // A panic is logged, and no client waits for a reply.
     let _ = catch_panic(&info.name, || {
         let store = engine.store.lock_one_or_give_up(key.place.stripe(), session.db, context);
         run(&mut Ctx { command: info.row, info, words, store, reply, session, engine });
@@ -110,24 +111,19 @@ fn with_key(
     });
 }
 
-/// Runs the node's origins on this thread until it stops.
-pub fn run_origins(engine: &Arc<Engine>) {
-    let Some(origins) = engine.read_through.origins() else { return };
+/// The node as its origins see it. It belongs to the thread that runs them.
+pub fn origin_host(engine: &Arc<Engine>) -> Rc<dyn Host> {
     let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let client =
         Client::new(engine.clients.next_id(), address, address, -1, engine.origin_thread_index(), engine.clock.clone());
-    let host: Rc<dyn Host> = Rc::new(OriginHost {
+    Rc::new(OriginHost {
         engine: engine.clone(),
         client: Arc::new(client),
         postponed: RefCell::default(),
         remembered: RefCell::default(),
         deferred: RefCell::default(),
         role: Cell::default(),
-    });
-    if let Err(error) = origins.run(&host) {
-        tracing::error!(%error, "the thread of the origins could not start");
-        engine.stop();
-    }
+    })
 }
 
 type LoadResult = Result<Loaded, LoadError>;
@@ -164,7 +160,7 @@ impl OriginHost {
             if key_watchers::has_ready_keys() {
                 serve_blocked(engine, thread, context_of(engine, &session));
             }
-            engine.replication.end_batch(&mut session, &Reply::default());
+            session.end_batch(&engine.replication, &Reply::default());
             result
         };
         if is_exclusive {
@@ -188,7 +184,7 @@ impl OriginHost {
             let may_store = is_served
                 && !engine.loading.is_on()
                 && engine.clients.paused().is_none()
-                && !engine.refuses_writes()
+                && !saving::refuses_writes(engine)
                 && !engine.replication.is_aof_behind()
                 && engine.replication.check_command(Flags::WRITE).is_ok()
                 && (!engine.store.is_over() || engine.store.make_some_room(context, super::dispatch::EVICTIONS_MAX));
@@ -203,7 +199,7 @@ impl OriginHost {
                     add_written_keys(cx, cx.info, &[key.place]);
                 }
                 if is_recorded {
-                    replication::record_command(cx, changes, true);
+                    recording::record_command(cx, changes, true);
                 }
             });
         });
@@ -313,7 +309,7 @@ impl Host for OriginHost {
     fn tick(&self) -> bool {
         let (engine, now_ms) = (&self.engine, self.engine.clock.steady_ms());
         self.postponed.take().into_iter().for_each(|(load, result)| self.finish_load(&load, result));
-        engine.remove_obsolete_loads();
+        loads::remove_obsolete(engine);
         self.follow_role();
         let mut remembered = self.remembered.borrow_mut();
         remembered.retain(|_, since_ms| now_ms < *since_ms + REMEMBERED_MS);

@@ -6,14 +6,16 @@
 
 use super::dispatch::{Call, catch_panic, wait_for_handover};
 use super::scripting;
+use crate::engine::Engine;
+use crate::engine::barrier::BarrierPass;
 use crate::engine::cluster::CachedView;
 use crate::engine::command_info::CommandInfo;
 use crate::engine::context::{Done, Outcome, REPLIED};
 use crate::engine::replication::TransactionRecorder;
 use crate::engine::row::{CommandGroup, Flags, LockScope};
 use crate::engine::session::Session;
-use crate::engine::transaction::{QueuedCommand, TransactionQueue, reset};
-use crate::engine::{BarrierPass, Engine};
+use crate::engine::transaction::{QueuedCommand, TransactionQueue};
+use crate::operations::transactions::reset;
 use crate::request::error_reply::{BUSY, ErrorReply};
 use crate::request::reply::Reply;
 use larder_base::number::parse_i64;
@@ -199,7 +201,8 @@ impl TransactionRun<'_> {
             return REPLIED;
         }
         reply.array(self.queue.requests.len());
-        let recorder = TransactionRecorder::begin(self.call.engine, StripeSet::ALL);
+        let recorder =
+            TransactionRecorder::begin(&self.call.engine.replication, &self.call.engine.store, StripeSet::ALL);
         for request in &self.queue.requests {
             let words = self.queue.words(request);
             let places = Call::places(request.info, words, self.call.engine);
@@ -243,7 +246,7 @@ impl TransactionRun<'_> {
             return REPLIED;
         }
         reply.array(self.queue.requests.len());
-        let recorder = TransactionRecorder::begin(engine, stripes);
+        let recorder = TransactionRecorder::begin(&engine.replication, &engine.store, stripes);
         for (request, places) in self.queue.requests.iter().zip(&places) {
             let call = Call { words: self.queue.words(request), places, ..*self.call };
             let lent = keys.reborrow(session.db, call.context_for(request.info, session));

@@ -1,7 +1,7 @@
 //! The words of a request. They are positions in the read buffer, so nothing is copied.
 
 use super::error_reply::ErrorReply;
-use crate::request::key_spec::KeyRange;
+use crate::request::key_range::KeyRange;
 use larder_base::number::{parse_f64, parse_i64};
 use larder_store::hash::KeyPlace;
 use larder_store::pieces::PIECES_MAX;

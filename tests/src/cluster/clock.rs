@@ -11,7 +11,7 @@ const SOURCE: &str = include_str!("clock.c");
 
 /// A simulated clock for a node.
 #[derive(Debug)]
-pub(super) struct Clock {
+pub(super) struct SimulatedClock {
     library: PathBuf,
     /// A file with the offsets of the realtime clock and the monotonic clock, in nanoseconds.
     offsets: PathBuf,
@@ -32,7 +32,7 @@ pub(super) fn build(folder: &Path) -> io::Result<PathBuf> {
     ended.status.success().then_some(library).ok_or_else(error)
 }
 
-impl Clock {
+impl SimulatedClock {
     /// Creates a clock without an offset, for the node with this data directory.
     pub(super) fn new(library: &Path, folder: &Path) -> io::Result<Self> {
         let clock = Self { library: library.to_owned(), offsets: folder.join("clock") };

@@ -72,7 +72,7 @@ impl ClusterClient {
     }
 
     /// Sets the timeout for replies. A paused node accepts connections but does not reply.
-    pub fn waiting(mut self, wait: Duration) -> Self {
+    pub fn with_timeout(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self
     }
@@ -87,15 +87,15 @@ impl ClusterClient {
     ///
     /// # Panics
     ///
-    /// If there is no reply within `patience`. The command may have run several times if a reply was lost.
+    /// If there is no reply within `time_limit`. The command may have run several times if a reply was lost.
     #[track_caller]
-    pub fn call(&mut self, patience: Duration, words: &[&str]) -> (Reply, Duration) {
+    pub fn call(&mut self, time_limit: Duration, words: &[&str]) -> (Reply, Duration) {
         let begin = Instant::now();
         loop {
             match self.attempt(words) {
                 AttemptResult::Answered(reply) => return (reply, begin.elapsed()),
                 AttemptResult::Refused(why) | AttemptResult::Unknown(why) => {
-                    assert!(begin.elapsed() < patience, "{words:?} failed for {:?}: {why}", begin.elapsed());
+                    assert!(begin.elapsed() < time_limit, "{words:?} failed for {:?}: {why}", begin.elapsed());
                 }
             }
             thread::sleep(PAUSE);

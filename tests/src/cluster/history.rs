@@ -68,8 +68,8 @@ impl WriteHistory {
 
     /// Acknowledged elements that are missing from this list.
     pub fn lost<'a>(&'a self, list: &[String]) -> Vec<&'a str> {
-        let there: BTreeSet<&String> = list.iter().collect();
-        let is_lost = |append: &&Append| append.acknowledged.is_some() && !there.contains(&append.element);
+        let present: BTreeSet<&String> = list.iter().collect();
+        let is_lost = |append: &&Append| append.acknowledged.is_some() && !present.contains(&append.element);
         self.appended.iter().filter(is_lost).map(|append| append.element.as_str()).collect()
     }
 
@@ -85,22 +85,22 @@ impl WriteHistory {
     /// An element with an unknown result may appear after newer ones, because its request may have been
     /// delayed. All others must be in order, because each was applied before the next was written.
     pub(super) fn find_disorder(&self, list: &[String]) -> Option<String> {
-        let mut places: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut positions: BTreeMap<&str, usize> = BTreeMap::new();
         for (at, element) in list.iter().enumerate() {
-            if let Some(first) = places.insert(element, at) {
+            if let Some(first) = positions.insert(element, at) {
                 return Some(format!("element {element} is duplicated, at {first} and {at}"));
             }
         }
         // From the newest to the oldest write: the position of the first newer element.
         let mut newer: Option<usize> = None;
         for Append { element, acknowledged, .. } in self.appended.iter().rev() {
-            let Some(at) = places.remove(&element[..]) else { continue };
+            let Some(at) = positions.remove(&element[..]) else { continue };
             if acknowledged.is_some() && newer.is_some_and(|newer| newer < at) {
                 return Some(format!("element {element} is after a newer one"));
             }
             newer = Some(newer.map_or(at, |newer| newer.min(at)));
         }
-        places.keys().next().map(|element| {
+        positions.keys().next().map(|element| {
             let is_refused = self.refused.iter().any(|refused| refused == element);
             format!("element {element} was {} but is present", if is_refused { "rejected" } else { "never written" })
         })
@@ -119,13 +119,14 @@ impl WriteHistory {
 /// Reads the list of a key, and retries until there is a reply.
 #[track_caller]
 pub(super) fn list(client: &mut ClusterClient, key: &str) -> Vec<String> {
-    let (reply, _) = client.call(super::PATIENCE, &["LRANGE", key, "0", "-1"]);
+    let (reply, _) = client.call(super::WAIT_MAX, &["LRANGE", key, "0", "-1"]);
     texts(&reply)
 }
 
 /// The elements of a list in a reply.
 pub(super) fn texts(reply: &Reply) -> Vec<String> {
-    let text = |element: &Reply| String::from_utf8_lossy(element.as_bytes().expect("a list is of texts")).into_owned();
+    let text =
+        |element: &Reply| String::from_utf8_lossy(element.as_bytes().expect("list elements are strings")).into_owned();
     reply.as_slice().expect("LRANGE answers a list").iter().map(text).collect()
 }
 
@@ -155,7 +156,7 @@ pub fn check_losses(
         if let Some(element) = lost.iter().find(|element| is_all && !is_reported(element)) {
             let list = list.join(" ");
             panic!(
-                "{}: element {element} is lost but not reported.\nThere are: {list}\n{}",
+                "{}: element {element} is lost but not reported.\nThe list is: {list}\n{}",
                 history.key,
                 history.describe()
             );
@@ -179,7 +180,7 @@ pub fn check_histories(client: &mut ClusterClient, histories: &[WriteHistory]) -
     for history in histories {
         let list = list(client, &history.key);
         if let Some(fault) = history.fault(&list) {
-            panic!("{}: {fault}.\nThere are: {}\n{}", history.key, list.join(" "), history.describe());
+            panic!("{}: {fault}.\nThe list is: {}\n{}", history.key, list.join(" "), history.describe());
         }
         total.iter_mut().zip(history.counts()).for_each(|(sum, count)| *sum += count);
     }

@@ -65,7 +65,8 @@ struct Routes {
 #[track_caller]
 pub fn on_a_network(nodes: usize, test: impl FnOnce(&Network) + Send) {
     match Network::new(nodes) {
-        Ok(network) => namespace::within_network(&network.namespaces[nodes], || test(&network)).expect("it is its own"),
+        Ok(network) => namespace::within_network(&network.namespaces[nodes], || test(&network))
+            .expect("the handle is the thread's own"),
         Err(error) => eprintln!("left out: {error}; {}", namespace::ADVICE),
     }
 }
@@ -209,7 +210,7 @@ impl Router {
     fn deliver_delayed(&mut self) {
         let now = Instant::now();
         while self.delayed.peek().is_some_and(|delayed| delayed.arrives.0.0 <= now) {
-            let delayed = self.delayed.pop().expect("it was just looked at");
+            let delayed = self.delayed.pop().expect("the queue is not empty");
             self.deliver(delayed.to, &delayed.packet);
         }
     }

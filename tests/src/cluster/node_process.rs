@@ -1,7 +1,7 @@
 //! The process of one cluster node, across restarts.
 
-use super::PATIENCE;
-use super::clock::Clock;
+use super::WAIT_MAX;
+use super::clock::SimulatedClock;
 use crate::launch::ProgramOutput;
 use crate::namespace;
 use crate::process::{self, free_address, own_binary};
@@ -22,7 +22,7 @@ pub(super) struct NodeProcess {
     /// The network namespace of the node, if it has its own.
     pub(super) network: Option<Arc<File>>,
     /// The node's simulated clock, if it has one.
-    pub(super) clock: Option<Clock>,
+    pub(super) clock: Option<SimulatedClock>,
     /// The incarnation that the cluster knew when the node was last killed.
     pub(super) last_incarnation: Option<String>,
     child: Option<Child>,
@@ -82,27 +82,27 @@ impl NodeProcess {
     /// Starts the process without waiting.
     #[track_caller]
     pub(super) fn start(&mut self, arguments: &[String], folder: &Path) {
-        assert!(self.child.is_none(), "the node runs already");
+        assert!(self.child.is_none(), "the node is already running");
         self.child = Some(self.spawn(arguments, folder));
     }
 
     /// Waits until the process accepts clients or has exited.
     #[track_caller]
     pub(super) fn wait_until_reachable(&mut self) {
-        let there = poll(|| (TcpStream::connect(self.address).is_ok() || self.status().is_some()).then_some(()));
-        assert!(there.is_some(), "the node does not listen; {}", self.log_tail());
+        let started = poll(|| (TcpStream::connect(self.address).is_ok() || self.status().is_some()).then_some(()));
+        assert!(started.is_some(), "the node does not listen; {}", self.log_tail());
     }
 
     /// Starts the process, and waits until it exits.
     #[track_caller]
     pub(super) fn run_until_exit(&mut self, arguments: &[String], folder: &Path) -> ProgramOutput {
-        assert!(self.child.is_none(), "the node runs already");
+        assert!(self.child.is_none(), "the node is already running");
         let before = self.log().len();
         self.child = Some(self.spawn(arguments, folder));
         let status = poll(|| self.status());
         let printed = self.log().split_off(before);
         self.kill();
-        let status = status.unwrap_or_else(|| panic!("the node does not leave; it printed:\n{printed}"));
+        let status = status.unwrap_or_else(|| panic!("the node does not exit; it printed:\n{printed}"));
         ProgramOutput { status, stdout: printed, stderr: String::new() }
     }
 
@@ -159,7 +159,7 @@ impl NodeProcess {
     #[track_caller]
     pub(super) fn stop(&mut self) {
         process::signal(self.id(), "TERM");
-        wait_long(PATIENCE, "the node stops", || (self.has_exited(), self.log_tail()));
+        wait_long(WAIT_MAX, "the node stops", || (self.has_exited(), self.log_tail()));
         self.kill();
     }
 
@@ -174,7 +174,7 @@ impl NodeProcess {
                 false if path == kept => Ok(()),
                 false => fs::remove_file(&path),
             };
-            removed.expect("what a node has saved can be removed");
+            removed.expect("the node's files can be removed");
         }
     }
 

@@ -3,7 +3,8 @@
 use super::cluster_client::{AttemptResult, ClusterClient};
 use super::history::{Append, WriteHistory, list, texts};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::fmt;
+use std::time::{Duration, Instant};
 
 /// The result of one read of a key.
 #[derive(Clone, Debug)]
@@ -17,11 +18,11 @@ pub struct ListRead {
 pub type ListReads = BTreeMap<String, Vec<ListRead>>;
 
 /// Reads a list, and records it if there is a reply.
-pub fn read(client: &mut ClusterClient, key: &str, readings: &mut ListReads) {
+pub fn read(client: &mut ClusterClient, key: &str, reads: &mut ListReads) {
     let begin = Instant::now();
     if let AttemptResult::Answered(reply) = client.attempt(&["LRANGE", key, "0", "-1"]) {
-        let reading = ListRead { begin, end: Instant::now(), list: texts(&reply) };
-        readings.entry(key.to_owned()).or_default().push(reading);
+        let read = ListRead { begin, end: Instant::now(), list: texts(&reply) };
+        reads.entry(key.to_owned()).or_default().push(read);
     }
 }
 
@@ -58,8 +59,8 @@ impl CheckTotals {
     }
 }
 
-impl std::fmt::Display for CheckTotals {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl fmt::Display for CheckTotals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { acknowledged, unknown, refused, lost, reads, reads_of_unknown } = self;
         write!(f, "{acknowledged} acknowledged, {unknown} unknown, {refused} refused, {lost} lost; ")?;
         write!(f, "{reads} reads, {reads_of_unknown} of what was never acknowledged")
@@ -77,44 +78,103 @@ impl std::fmt::Display for CheckTotals {
 /// prefix must contain what was acknowledged before the read began, and nothing that was written after it
 /// ended. It must not be shorter than the result of an earlier read.
 #[track_caller]
-pub fn check_readings(
+pub fn check_reads_and_writes(
     client: &mut ClusterClient,
-    promise: AckLevel,
+    ack_level: AckLevel,
     histories: &[WriteHistory],
-    readings: &ListReads,
+    reads: &ListReads,
 ) -> CheckTotals {
     let mut sum = CheckTotals::default();
     for history in histories {
         let list = list(client, &history.key);
-        let readings = readings.get(&history.key).map_or(&[][..], |readings| readings);
-        match check_key(history, promise, &list, readings) {
+        let reads = reads.get(&history.key).map_or(&[][..], |reads| reads);
+        match check_key(history, ack_level, &list, reads) {
             Ok(one) => sum.add(one),
-            Err(fault) => panic!("{}: {fault}.\nThere are: {}\n{}", history.key, list.join(" "), history.describe()),
+            Err(fault) => panic!("{}: {fault}.\nThe list is: {}\n{}", history.key, list.join(" "), history.describe()),
         }
     }
     sum
 }
 
-/// Checks one key. Returns its counts, or what is wrong.
+/// A consistency guarantee that the history of a key violates.
+#[derive(Debug, PartialEq, Eq)]
+enum Violation {
+    /// The final list contradicts the writes, as [`WriteHistory::find_disorder`] describes.
+    Disorder(String),
+    LostWrite {
+        element: String,
+    },
+    DirtyRead {
+        element: String,
+    },
+    ReorderedRead {
+        list: Vec<String>,
+    },
+    FutureRead {
+        element: String,
+    },
+    /// A read began `delay` after an element was acknowledged, and did not return it.
+    MissedWrite {
+        element: String,
+        delay: Duration,
+        duration: Duration,
+        list: Vec<String>,
+    },
+    StaleRead {
+        count: usize,
+        acknowledged: usize,
+    },
+    NonMonotonicRead {
+        earlier_count: usize,
+        list: Vec<String>,
+    },
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Disorder(description) => f.write_str(description),
+            Self::LostWrite { element } => write!(f, "element {element} was acknowledged but is missing"),
+            Self::DirtyRead { element } => write!(f, "a read saw element {element}, which is gone"),
+            Self::ReorderedRead { list } => write!(f, "a read saw another order: {}", list.join(" ")),
+            Self::FutureRead { element } => write!(f, "a read saw element {element} before it was written"),
+            Self::MissedWrite { element, delay, duration, list } => write!(
+                f,
+                "a read that began {delay:?} after element {element} was acknowledged, and took {duration:?}, \
+                 saw {} elements: {}",
+                list.len(),
+                list.join(" ")
+            ),
+            Self::StaleRead { count, acknowledged } => {
+                write!(f, "a read saw {count} elements after {acknowledged} had been acknowledged")
+            }
+            Self::NonMonotonicRead { earlier_count, list } => {
+                write!(f, "a read saw {} elements after one had seen {earlier_count}: {}", list.len(), list.join(" "))
+            }
+        }
+    }
+}
+
+/// Checks one key, and returns its counts.
 fn check_key(
     history: &WriteHistory,
-    promise: AckLevel,
+    ack_level: AckLevel,
     list: &[String],
-    readings: &[ListRead],
-) -> Result<CheckTotals, String> {
+    reads: &[ListRead],
+) -> Result<CheckTotals, Violation> {
     let [acknowledged, unknown, refused] = history.counts();
     let lost = history.lost(list).len();
-    let mut sum = CheckTotals { acknowledged, unknown, refused, lost, reads: readings.len(), ..CheckTotals::default() };
+    let mut sum = CheckTotals { acknowledged, unknown, refused, lost, reads: reads.len(), ..CheckTotals::default() };
     if let Some(fault) = history.find_disorder(list) {
-        return Err(fault);
+        return Err(Violation::Disorder(fault));
     }
-    if promise == AckLevel::Async {
+    if ack_level == AckLevel::Async {
         return Ok(sum);
     }
-    let there: BTreeSet<&String> = list.iter().collect();
-    let is_gone = |append: &&Append| append.acknowledged.is_some() && !there.contains(&append.element);
+    let present: BTreeSet<&String> = list.iter().collect();
+    let is_gone = |append: &&Append| append.acknowledged.is_some() && !present.contains(&append.element);
     if let Some(gone) = history.appended().iter().find(is_gone) {
-        return Err(format!("element {} was acknowledged but is missing", gone.element));
+        return Err(Violation::LostWrite { element: gone.element.clone() });
     }
     let unacknowledged = history.appended().iter().filter(|append| append.acknowledged.is_none());
     let unacknowledged: BTreeSet<&String> = unacknowledged.map(|append| &append.element).collect();
@@ -122,64 +182,63 @@ fn check_key(
         history.appended().iter().map(|append| (&append.element, append.begin)).collect();
     // Each read, with the number of elements that it returned.
     let mut seen: Vec<(&ListRead, usize)> = Vec::new();
-    for reading in readings {
-        if let Some(element) = reading.list.iter().find(|element| !there.contains(element)) {
-            return Err(format!("a read saw element {element}, which is gone"));
+    for read in reads {
+        if let Some(element) = read.list.iter().find(|element| !present.contains(element)) {
+            return Err(Violation::DirtyRead { element: element.clone() });
         }
-        if !list.starts_with(&reading.list) {
-            return Err(format!("a read saw another order: {}", reading.list.join(" ")));
+        if !list.starts_with(&read.list) {
+            return Err(Violation::ReorderedRead { list: read.list.clone() });
         }
-        if let Some(element) = reading.list.iter().find(|element| begins[element] > reading.end) {
-            return Err(format!("a read saw element {element} before it was written"));
+        if let Some(element) = read.list.iter().find(|element| begins[element] > read.end) {
+            return Err(Violation::FutureRead { element: element.clone() });
         }
-        sum.reads_of_unknown += usize::from(reading.list.iter().any(|element| unacknowledged.contains(element)));
-        seen.push((reading, reading.list.len()));
+        sum.reads_of_unknown += usize::from(read.list.iter().any(|element| unacknowledged.contains(element)));
+        seen.push((read, read.list.len()));
     }
-    seen.sort_by_key(|(reading, _)| reading.begin);
+    seen.sort_by_key(|(read, _)| read.begin);
     check_not_stale(history, list, &seen)?;
     check_monotonic(&seen)?;
     Ok(sum)
 }
 
 /// Checks that each read returned everything that was acknowledged before it began.
-fn check_not_stale(history: &WriteHistory, list: &[String], seen: &[(&ListRead, usize)]) -> Result<(), String> {
-    let places: BTreeMap<&String, usize> = list.iter().enumerate().map(|(at, element)| (element, at)).collect();
+fn check_not_stale(history: &WriteHistory, list: &[String], seen: &[(&ListRead, usize)]) -> Result<(), Violation> {
+    let positions: BTreeMap<&String, usize> = list.iter().enumerate().map(|(at, element)| (element, at)).collect();
     let mut acknowledged =
         history.appended().iter().filter_map(|append| Some((append.acknowledged?, append))).peekable();
     let mut least = 0;
-    for (reading, count) in seen {
-        while let Some((when, append)) = acknowledged.next_if(|(when, _)| *when < reading.begin) {
-            let needed = places[&append.element] + 1;
+    for (read, count) in seen {
+        while let Some((when, append)) = acknowledged.next_if(|(when, _)| *when < read.begin) {
+            let needed = positions[&append.element] + 1;
             least = least.max(needed);
             if *count < least {
-                let late = reading.begin - when;
-                return Err(format!(
-                    "a read that began {late:?} after element {} was acknowledged, and took {:?}, saw {count} elements: {}",
-                    append.element,
-                    reading.end - reading.begin,
-                    reading.list.join(" ")
-                ));
+                return Err(Violation::MissedWrite {
+                    element: append.element.clone(),
+                    delay: read.begin - when,
+                    duration: read.end - read.begin,
+                    list: read.list.clone(),
+                });
             }
         }
         if *count < least {
-            return Err(format!("a read saw {count} elements after {least} had been acknowledged"));
+            return Err(Violation::StaleRead { count: *count, acknowledged: least });
         }
     }
     Ok(())
 }
 
 /// Checks that no read returned less than one that had ended before it began.
-fn check_monotonic(seen: &[(&ListRead, usize)]) -> Result<(), String> {
+fn check_monotonic(seen: &[(&ListRead, usize)]) -> Result<(), Violation> {
     let mut ended = seen.to_vec();
-    ended.sort_by_key(|(reading, _)| reading.end);
+    ended.sort_by_key(|(read, _)| read.end);
     let mut ended = ended.into_iter().peekable();
     let mut most = 0;
-    for (reading, count) in seen {
-        while let Some((_, before)) = ended.next_if(|(other, _)| other.end < reading.begin) {
+    for (read, count) in seen {
+        while let Some((_, before)) = ended.next_if(|(other, _)| other.end < read.begin) {
             most = most.max(before);
         }
         if *count < most {
-            return Err(format!("a read saw {count} elements after one had seen {most}: {}", reading.list.join(" ")));
+            return Err(Violation::NonMonotonicRead { earlier_count: most, list: read.list.clone() });
         }
     }
     Ok(())
@@ -189,11 +248,10 @@ fn check_monotonic(seen: &[(&ListRead, usize)]) -> Result<(), String> {
 mod tests {
     use super::super::history::history_for_test;
     use super::*;
-    use std::time::Duration;
 
     /// Checks reads with these start and end times in milliseconds. Two of the writes were not acknowledged,
     /// and one of those is missing. Returns how many reads contain an element that was not acknowledged.
-    fn check_reads(reads: &[(u64, u64, &[&str])]) -> Result<usize, String> {
+    fn check_reads(reads: &[(u64, u64, &[&str])]) -> Result<usize, Violation> {
         let start = Instant::now();
         let at = |millis: u64| start + Duration::from_millis(millis);
         let history = history_for_test(
@@ -201,14 +259,13 @@ mod tests {
             &[("0", 10, true), ("1", 20, false), ("2", 30, true), ("3", 40, true), ("4", 50, false)],
         );
         let strings = |list: &[&str]| list.iter().map(|element| element.to_string()).collect::<Vec<_>>();
-        let reading = |&(begin, end, list): &(u64, u64, &[&str])| ListRead {
+        let read = |&(begin, end, list): &(u64, u64, &[&str])| ListRead {
             begin: at(begin),
             end: at(end),
             list: strings(list),
         };
-        let readings: Vec<_> = reads.iter().map(reading).collect();
-        check_key(&history, AckLevel::Quorum, &strings(&["0", "2", "3", "4"]), &readings)
-            .map(|sum| sum.reads_of_unknown)
+        let reads: Vec<_> = reads.iter().map(read).collect();
+        check_key(&history, AckLevel::Quorum, &strings(&["0", "2", "3", "4"]), &reads).map(|sum| sum.reads_of_unknown)
     }
 
     #[test]
@@ -235,7 +292,10 @@ mod tests {
             (&[(52, 53, &["0", "2", "3", "4"][..]), (54, 55, &["0", "2", "3"][..])], "after one had seen 4"),
         ] {
             let result = check_reads(reads);
-            assert!(result.as_ref().is_err_and(|result| result.contains(words)), "{reads:?}: {result:?}");
+            assert!(
+                result.as_ref().is_err_and(|violation| violation.to_string().contains(words)),
+                "{reads:?}: {result:?}"
+            );
         }
     }
 }

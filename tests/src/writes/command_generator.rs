@@ -101,7 +101,7 @@ impl CommandGenerator {
             return word.as_bytes().to_vec();
         };
         let drawn = match name.strip_prefix("same.") {
-            Some(name) => self.drawn.get(name).expect("it stands behind what it repeats").clone(),
+            Some(name) => self.drawn.get(name).expect("`$same` follows the placeholder that it repeats").clone(),
             None => self.draw(name),
         };
         self.drawn.insert(name, drawn.clone());
@@ -138,7 +138,7 @@ impl CommandGenerator {
             "latitude" => format!("{}", 35.0 + self.random.below(5_000) as f64 / 1000.0),
             "database" => self.random.pick(DATABASES).to_owned(),
             "spare" => self.random.pick(SPARE).to_owned(),
-            other => panic!("a line draws ${other}, which is nothing"),
+            other => panic!("unknown placeholder ${other} in a template"),
         };
         text.into_bytes()
     }

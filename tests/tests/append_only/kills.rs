@@ -5,7 +5,7 @@ use larder_client::connection::Connection;
 use larder_client::resp::Reply;
 use larder_tests::random::{Random, seed, setting};
 use larder_tests::small_disk::{SmallDisk, with_small_disks};
-use larder_tests::{Client, Launch, Node, render, wait_until};
+use larder_tests::{Launch, Node, TestClient, render, wait_until};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,7 +15,7 @@ const WRITERS: usize = 4;
 
 /// A writer's progress in appending ascending numbers to its list.
 #[derive(Clone, Copy, Default)]
-struct Appended {
+struct AppendProgress {
     /// The next number.
     next: usize,
     /// The first number without a reply.
@@ -23,7 +23,7 @@ struct Appended {
 }
 
 /// Appends numbers to a list until the node is gone or refuses writes. Every other write is a transaction.
-fn append(address: SocketAddr, list: &str, mut state: Appended, total: &AtomicUsize) -> Appended {
+fn append(address: SocketAddr, list: &str, mut state: AppendProgress, total: &AtomicUsize) -> AppendProgress {
     let Ok(mut connection) = Connection::open(address) else { return state };
     loop {
         let number = state.next.to_string();
@@ -38,7 +38,7 @@ fn append(address: SocketAddr, list: &str, mut state: Appended, total: &AtomicUs
         };
         match reply {
             Ok(Reply::Int(_) | Reply::Array(_)) => state.acknowledged = state.next,
-            Ok(Reply::Error(_)) => return Appended { next: state.next - 1, ..state },
+            Ok(Reply::Error(_)) => return AppendProgress { next: state.next - 1, ..state },
             Ok(other) => panic!("{other:?}"),
             Err(_) => return state,
         }
@@ -48,12 +48,12 @@ fn append(address: SocketAddr, list: &str, mut state: Appended, total: &AtomicUs
 
 /// Checks that a list has all acknowledged numbers, in order, and at most the one after them. Returns its state now.
 #[track_caller]
-fn check_list(node: &mut Node, list: &str, known: Appended) -> Appended {
+fn check_list(node: &mut Node, list: &str, known: AppendProgress) -> AppendProgress {
     let expected: Vec<String> = (0..node.int(&format!("LLEN {list}")) as usize).map(|n| format!("\"{n}\"")).collect();
     assert_eq!(render(&node.call(&format!("LRANGE {list} 0 -1"))), format!("[{}]", expected.join(", ")));
     let len = expected.len();
     assert!((known.acknowledged..=known.next).contains(&len), "{list} has {len}, of {}", known.acknowledged);
-    Appended { next: len, acknowledged: len }
+    AppendProgress { next: len, acknowledged: len }
 }
 
 fn list(number: usize) -> String {
@@ -66,7 +66,7 @@ fn a_killed_node_loses_no_acknowledged_write() {
     let mut random = Random::new(seed());
     // Small files are rewritten often, so that some kills hit a rewrite.
     let flags = [&ALWAYS[..], &[("--auto-aof-rewrite-min-size", "8kb"), ("--workers", "2")]].concat();
-    let mut known = [Appended::default(); WRITERS];
+    let mut known = [AppendProgress::default(); WRITERS];
     let mut node = start_in(launch.folder(), &flags);
     for _ in 0..setting("LARDER_TEST_KILLS").unwrap_or(8) {
         restart(launch.folder(), &mut node, &flags);
@@ -83,7 +83,7 @@ fn a_killed_node_loses_no_acknowledged_write() {
             node.signal("KILL");
             let ended: Vec<_> =
                 writers.into_iter().map(|writer| writer.join().expect("a writer does not fail")).collect();
-            ended.try_into().unwrap_or_else(|_| unreachable!("there are as many"))
+            ended.try_into().unwrap_or_else(|_| unreachable!("there is one result per writer"))
         });
     }
 }
@@ -95,7 +95,7 @@ fn a_killed_node_loses_only_the_last_second_of_writes() {
     let mut node = start_in(launch.folder(), &flags);
     let (address, total) = (node.address(), AtomicUsize::new(0));
     let (known, synced) = thread::scope(|scope| {
-        let writer = scope.spawn(|| append(address, "list", Appended::default(), &total));
+        let writer = scope.spawn(|| append(address, "list", AppendProgress::default(), &total));
         let mut waiting = node.connect();
         wait_until("clients have written enough", || total.load(Relaxed) >= 500);
         // All writes so far precede this one.
@@ -106,7 +106,7 @@ fn a_killed_node_loses_only_the_last_second_of_writes() {
         (writer.join().expect("a writer does not fail"), synced)
     });
     restart(launch.folder(), &mut node, &flags);
-    check_list(&mut node, "list", Appended { acknowledged: synced, ..known });
+    check_list(&mut node, "list", AppendProgress { acknowledged: synced, ..known });
     node.check("GET mark", r#""1""#);
 }
 
@@ -122,14 +122,14 @@ fn a_full_disk_refuses_writes_and_loses_none() {
         let (address, total) = (node.address(), AtomicUsize::new(0));
         let write = |known| append(address, "list", known, &total);
         let known = thread::scope(|scope| {
-            let writer = scope.spawn(|| write(Appended::default()));
+            let writer = scope.spawn(|| write(AppendProgress::default()));
             wait_until("clients write", || total.load(Relaxed) >= 50);
             disk.fill();
             writer.join().expect("a writer does not fail")
         });
         wait_until("the node reports the write error", || node.info("aof_last_write_status").as_deref() == Some("err"));
         let refusal = "MISCONF Errors writing to the AOF file: No space left on device";
-        let mut client: Client = node.connect();
+        let mut client: TestClient = node.connect();
         client.check("SET a 1", refusal);
         client.check("PING", refusal);
         client.check_range("LLEN list", known.acknowledged as i64..=known.next as i64);

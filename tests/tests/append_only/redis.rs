@@ -1,7 +1,7 @@
 //! Files of Redis in Larder, and the other way round.
 
 use crate::{ALWAYS, copy_of, start_in};
-use larder_tests::digest::check_alike;
+use larder_tests::digest::check_same_data;
 use larder_tests::random::seed;
 use larder_tests::writes::WriteLoad;
 use larder_tests::{Node, wait_until};
@@ -10,7 +10,7 @@ use larder_tests::{Node, wait_until};
 fn write(node: &mut Node) {
     let load = WriteLoad { seed: seed(), keys: 2_000, writers: 2, commands: 3_000 };
     load.fill(node);
-    let ((), tally) = load.beside(node, || {
+    let ((), tally) = load.run_during(node, || {
         let mut client = node.connect();
         client.check_matches("BGREWRITEAOF", "Background append only file rewriting *");
         wait_until("the file is rewritten", || {
@@ -27,19 +27,19 @@ fn read_each_other(start: impl Fn(&[(&str, &str)]) -> Option<Node>) {
     write(&mut redis);
     let place = copy_of(redis.folder());
     let mut larder = start_in(place.folder(), &ALWAYS);
-    assert!(check_alike(&[&redis, &larder]) > 1_000);
+    assert!(check_same_data(&[&redis, &larder]) > 1_000);
     // Larder continues these files, and then replaces them.
     write(&mut larder);
     let place = copy_of(place.folder());
     let folder = place.folder().to_str().expect("temporary folders have plain names");
     let mut redis = start(&[&ALWAYS[..], &[("--dir", folder)]].concat()).expect("it has started before");
-    assert!(check_alike(&[&larder, &redis]) > 1_000);
+    assert!(check_same_data(&[&larder, &redis]) > 1_000);
     // And back again.
     redis.check("SET last write", "OK");
     let place = copy_of(place.folder());
     let mut larder = start_in(place.folder(), &ALWAYS);
     larder.check("GET last", "write");
-    check_alike(&[&redis, &larder]);
+    check_same_data(&[&redis, &larder]);
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! The append-only file of a running node: settings, rewrites and replicas.
 
 use crate::{ALWAYS, aof_folder, names, restart, start_in};
-use larder_tests::digest::{Digest, check_alike};
+use larder_tests::digest::{Digest, check_same_data};
 use larder_tests::random::seed;
 use larder_tests::writes::WriteLoad;
-use larder_tests::{Client, Launch, Node, wait_until};
+use larder_tests::{Launch, Node, TestClient, wait_until};
 
 #[track_caller]
 fn wait_for_rewrites(node: &mut Node) {
@@ -52,7 +52,7 @@ fn it_is_rewritten_while_clients_write() {
     let load = WriteLoad { seed: seed(), keys: 3_000, writers: 3, commands: 30_000 };
     load.fill(&node);
     let before = node.info_number("aof_rewrites");
-    let (_, tally) = load.beside(&node, || {
+    let (_, tally) = load.run_during(&node, || {
         let mut client = node.connect();
         for _ in 0..5 {
             let done = rewrites(&mut client);
@@ -74,7 +74,7 @@ fn it_is_rewritten_while_clients_write() {
     assert_eq!(Digest::of(&mut node).sum(), expected.sum());
 }
 
-fn rewrites(client: &mut Client) -> u64 {
+fn rewrites(client: &mut TestClient) -> u64 {
     let info = client.text("INFO persistence");
     let field = info.split("\\n").find_map(|line| line.strip_prefix("aof_rewrites:")).expect("INFO has this field");
     field.trim_end_matches("\\r").parse().expect("it is a number")
@@ -105,7 +105,7 @@ fn a_replica_has_its_own_file() {
     wait_for_rewrites(&mut replica);
     primary.check("SET b 2", "OK");
     primary.check("WAITAOF 0 1 0", "[0, 1]");
-    check_alike(&[&primary, &replica]);
+    check_same_data(&[&primary, &replica]);
     restart(launch.folder(), &mut replica, &ALWAYS);
     replica.check("MGET a b", r#"["1", "2"]"#);
     assert!(!aof_folder(primary.folder()).exists());

@@ -2,14 +2,14 @@
 
 use crate::s3::{Mock, larder_s3};
 use crate::{extras, fails, filled_node, larder, set_large_values, succeeds};
-use larder_tests::cluster::{Cluster, PATIENCE};
+use larder_tests::cluster::{Cluster, WAIT_MAX};
+use larder_tests::concurrency::{TestLoad, TestPermit};
 use larder_tests::digest::difference;
-use larder_tests::places::{Place, Work};
 use larder_tests::{Node, wait_long};
 
 #[test]
 fn data_passes_through_clusters_of_any_size() {
-    let _place = Place::take(Work::UnderLoad);
+    let _permit = TestPermit::acquire(TestLoad::UnderLoad);
     let (mut source, mut target) = (filled_node(), Node::start());
     let file = source.folder().join("backup.rdb");
     let keys = succeeds(larder("backup", source.address(), &file))["keys"].clone();
@@ -31,11 +31,11 @@ fn slot_move(cluster: &Cluster, key: &str, from: usize) -> impl FnOnce() + Send 
         [from, 1 - from].map(|node| (cluster.client(node), cluster.id(node)));
     let (slot, read) = (source.int(&format!("CLUSTER KEYSLOT {key}")), format!("EXISTS {key}"));
     move || {
-        target.connection().set_read_timeout(Some(PATIENCE)).unwrap();
+        target.connection().set_read_timeout(Some(WAIT_MAX)).unwrap();
         target.check(&format!("CLUSTER SETSLOT {slot} IMPORTING {source_id}"), "OK");
         source.check(&format!("CLUSTER SETSLOT {slot} MIGRATING {target_id}"), "OK");
         target.check(&format!("CLUSTER SETSLOT {slot} NODE {target_id}"), "OK");
-        wait_long(PATIENCE, "the slot has moved", || {
+        wait_long(WAIT_MAX, "the slot has moved", || {
             let replies = [source.text(&read), target.text(&read)];
             (replies[0].contains("MOVED") && !replies[1].contains("MOVED"), replies.join(", "))
         });
@@ -46,7 +46,7 @@ fn slot_move(cluster: &Cluster, key: &str, from: usize) -> impl FnOnce() + Send 
 fn each_key_is_copied_once_while_slots_move() {
     /// A hash tag of slot 0, whose shard is saved first.
     const FIRST_SLOT: &str = "{06S}";
-    let _place = Place::take(Work::UnderLoad);
+    let _permit = TestPermit::acquire(TestLoad::UnderLoad);
     let cluster = Cluster::start(2, &[("--cluster-replicas", "0"), ("--routing", "redirect")]);
     let (at, (mock, endpoint)) = (cluster.address(0), Mock::start(&[]));
     cluster.client(0).check(&format!("CLUSTER KEYSLOT {FIRST_SLOT}"), "0");
@@ -71,7 +71,7 @@ fn each_key_is_copied_once_while_slots_move() {
 
 #[test]
 fn there_is_no_backup_without_all_shards() {
-    let _place = Place::take(Work::Waiting);
+    let _permit = TestPermit::acquire(TestLoad::Waiting);
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
     cluster.kill(2);
     let file = cluster.data(0).join("backup.rdb");

@@ -9,7 +9,7 @@ mod schedule;
 
 use larder_tests::random::Random;
 use larder_tests::writes::WriteLoad;
-use larder_tests::{Client, Node, program};
+use larder_tests::{Node, TestClient, program};
 use serde_json::Value;
 use std::ffi::OsStr;
 use std::net::SocketAddr;
@@ -59,8 +59,8 @@ fn filled_node() -> Node {
     node
 }
 
-/// What a digest of the keys does not cover.
-fn extras(mut client: Client) -> [String; 7] {
+/// The data that a digest of the keys does not cover.
+fn extras(mut client: TestClient) -> [String; 7] {
     let fields = "HPEXPIRETIME fields FIELDS 2 a b";
     [
         "CACHE.RULE LIST",
@@ -80,8 +80,8 @@ fn large_node(values: usize) -> Node {
     node
 }
 
-/// Sets so many values of 1 MiB, which cannot be compressed.
-fn set_large_values(client: &mut Client, prefix: &str, values: usize) {
+/// Sets this many values of 1 MiB, which cannot be compressed.
+fn set_large_values(client: &mut TestClient, prefix: &str, values: usize) {
     let mut random = Random::new(1);
     let value: Vec<u8> = (0..1 << 17).flat_map(|_| random.next().to_le_bytes()).collect();
     for number in 0..values {

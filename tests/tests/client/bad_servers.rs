@@ -1,4 +1,4 @@
-//! Servers that hang up, fall silent, or send nonsense.
+//! Servers that disconnect, stop responding, or send garbage.
 
 use larder_client::{Client, Error, Options, cmd};
 use larder_tests::runtime;

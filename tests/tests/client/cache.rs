@@ -9,9 +9,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// A database with one row, and a count of how often it was asked.
+/// A database with one row, and a count of its queries.
 #[derive(Clone, Default)]
-struct Origin(Arc<Row>);
+struct OneRowDatabase(Arc<Row>);
 
 #[derive(Default)]
 struct Row {
@@ -19,7 +19,7 @@ struct Row {
     queries: AtomicU64,
 }
 
-impl Origin {
+impl OneRowDatabase {
     fn change(&self, value: u64) {
         self.0.value.store(value, Relaxed);
     }
@@ -65,7 +65,7 @@ async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
 fn one_load_serves_all_processes() {
     let node = Node::start();
     runtime::run_on_threads(async {
-        let origin = Origin::default();
+        let origin = OneRowDatabase::default();
         origin.change(7);
         let mut tasks = Vec::new();
         for _ in 0..5 {
@@ -86,7 +86,7 @@ fn one_load_serves_all_processes() {
 fn single_flight_within_a_process_works_on_redis() {
     let Some(mut node) = Node::reference(&[]) else { return };
     runtime::run_on_threads(async {
-        let origin = Origin::default();
+        let origin = OneRowDatabase::default();
         let cache = cache(&node, |cache| cache.near(1 << 20)).await;
         let tasks: Vec<_> = (0..50)
             .map(|_| {
@@ -104,10 +104,7 @@ fn single_flight_within_a_process_works_on_redis() {
         assert_eq!(cache.get("row").await, Ok(None));
         assert!(cache.clear().await.unwrap_err().to_string().starts_with("ERR unknown command 'CACHE.CLEAR'"));
         assert_eq!(cache.get_or_load("none", || async { io::Result::Ok(None) }).await.unwrap(), None);
-        cache
-            .get_or_load("none", || async { panic!("it is known that there is nothing") as io::Result<u64> })
-            .await
-            .unwrap();
+        cache.get_or_load("none", || async { panic!("the absence is cached") as io::Result<u64> }).await.unwrap();
     });
     node.check("EXISTS test:none", "1");
 }
@@ -116,7 +113,7 @@ fn single_flight_within_a_process_works_on_redis() {
 fn a_stale_value_is_served_during_a_reload_and_after_a_failed_one() {
     let node = Node::start();
     runtime::run_on_threads(async {
-        let origin = Origin::default();
+        let origin = OneRowDatabase::default();
         let caches = [cache(&node, short_lived).await, cache(&node, short_lived).await];
         assert_eq!(origin.through(&caches[0], QUICK).await, 0);
         origin.change(1);
@@ -157,7 +154,7 @@ fn stale_if_error_serves_the_stale_value_after_a_failed_load() {
         .await;
         let failed = cache.get_or_load("row", || async { Err::<u64, _>("the database is down") }).await;
         assert_eq!(failed.unwrap(), Some(1));
-        let origin = Origin::default();
+        let origin = OneRowDatabase::default();
         origin.change(2);
         assert_eq!(origin.through(&cache, QUICK).await, 1, "no lease is granted for a while");
     });
@@ -171,7 +168,7 @@ fn short_lived(cache: CacheBuilder<u64>) -> CacheBuilder<u64> {
 fn a_value_invalidated_during_its_load_is_not_stored() {
     let node = Node::start();
     runtime::run_on_threads(async {
-        let origin = Origin::default();
+        let origin = OneRowDatabase::default();
         let caches = [cache(&node, |cache| cache).await, cache(&node, |cache| cache).await];
         let early = tokio::spawn({
             let (cache, origin) = (caches[0].clone(), origin.clone());
@@ -195,13 +192,13 @@ fn a_loader_that_panics_or_hangs_fails_and_the_next_caller_loads() {
     let node = Node::start();
     runtime::run_on_threads(async {
         let cache = cache(&node, |cache| cache.timeout(Duration::from_secs(2))).await;
-        let panics = || async { panic!("this is meant to happen") as io::Result<u64> };
+        let panics = || async { panic!("deliberate panic") as io::Result<u64> };
         assert!(matches!(cache.get_or_load("row", panics).await, Err(LoadError::Lost)));
         assert!(matches!(
             cache.get_or_load("row", std::future::pending::<io::Result<u64>>).await,
             Err(LoadError::TimedOut)
         ));
-        assert_eq!(Origin::default().through(&cache, QUICK).await, 0);
+        assert_eq!(OneRowDatabase::default().through(&cache, QUICK).await, 0);
         assert_eq!(cache.get("row").await, Ok(Some(0)));
     });
 }
@@ -216,7 +213,7 @@ fn many_keys_are_loaded_together() {
             let asked = Arc::clone(&asked);
             move |numbers: Vec<u64>| {
                 asked.lock().unwrap().push(numbers.clone());
-                // There is nothing for odd numbers.
+                // Odd numbers have no row.
                 let even = numbers.into_iter().filter(|number| number % 2 == 0);
                 let squares: Vec<(u64, u64)> = even.map(|number| (number, number * number)).collect();
                 async move { io::Result::Ok(squares) }
@@ -254,14 +251,14 @@ fn values_are_invalidated_by_tag_and_by_prefix() {
 }
 
 #[test]
-fn a_near_copy_goes_when_the_key_changes() {
+fn a_near_cache_entry_is_dropped_when_the_key_changes() {
     let servers = || [Some(Node::start()), Node::reference(&[])].into_iter().flatten();
     for (node, is_broadcast) in servers().map(|node| (node, false)).chain(servers().map(|node| (node, true))) {
         runtime::run_on_threads(async {
             let near = |cache: CacheBuilder<u64>| cache.near(1 << 20).near_age_max(Duration::from_secs(60));
             let near =
                 cache(&node, |cache| if is_broadcast { near(cache).near_broadcast() } else { near(cache) }).await;
-            let (other, origin) = (connect(&node).await, Origin::default());
+            let (other, origin) = (connect(&node).await, OneRowDatabase::default());
             let set = async |value: u64| other.run::<()>(cmd("SET").key("test:row").arg(value)).await.unwrap();
             for value in 0..20 {
                 set(value).await;
@@ -282,7 +279,7 @@ fn a_near_copy_goes_when_the_key_changes() {
 }
 
 #[test]
-fn near_copies_of_a_server_that_is_silent_are_not_used_for_long() {
+fn near_cache_entries_expire_when_the_server_is_unresponsive() {
     let node = Node::start();
     runtime::run_on_threads(async {
         const AGE_MAX: Duration = Duration::from_millis(400);
@@ -295,14 +292,14 @@ fn near_copies_of_a_server_that_is_silent_are_not_used_for_long() {
         let mut last_hit = silent_since;
         while silent_since.elapsed() < AGE_MAX * 3 {
             let asked_at = Instant::now();
-            // The copy, or nobody answers.
+            // Only the near cache can serve this read.
             if tokio::time::timeout(QUICK, near.get("row")).await.is_ok_and(|found| found == Ok(Some(1))) {
                 last_hit = asked_at;
             }
         }
         node.signal("CONT");
         let age = last_hit - silent_since;
-        assert!(age <= AGE_MAX, "a copy was used {age:?} after the server had fallen silent");
+        assert!(age <= AGE_MAX, "a copy was used {age:?} after the server stopped responding");
         eventually("copies are used again", async || {
             let before = near.stats().near_hits;
             near.get("row").await == Ok(Some(1)) && near.stats().near_hits > before
@@ -316,7 +313,7 @@ fn a_cache_whose_server_is_gone_loads_everything() {
     let node = Node::start();
     runtime::run_on_threads(async {
         let cache = cache(&node, |cache| cache.server_timeout(Duration::from_millis(100))).await;
-        let origin = Origin::default();
+        let origin = OneRowDatabase::default();
         assert_eq!(origin.through(&cache, QUICK).await, 0);
         drop(node);
         origin.change(1);

@@ -20,26 +20,26 @@ const QUERY: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_secs(5);
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The server is asked twice at the most before a value is loaded without it.
+/// The client tries the server at most twice before it loads a value directly.
 const CALL_MAX: Duration = Duration::from_secs(5 + 2 * 2 + 1);
 
-/// How old a value may be: what near copies promise, and the time that a query and a busy machine take.
+/// The maximum age of a value: the near cache's bound, plus allowances for a query and a busy machine.
 const AGE_MAX: Duration = Duration::from_millis(1000 + 500);
 
 /// The database: rows that have versions.
 #[derive(Default)]
 struct Row {
     version: AtomicU64,
-    /// When each version was known to the cache.
+    /// When the invalidation for each version completed.
     settled: Mutex<Vec<Instant>>,
     queries: AtomicU64,
-    /// The loads of this moment, by the versions that the cache knew of when they began.
+    /// The loads in flight, by the latest invalidated version at their start.
     loading: Mutex<Vec<usize>>,
     /// Loads that began while another was under way since the same change.
     redundant: AtomicU64,
 }
 
-struct Workload {
+struct ChaosWorkload {
     rows: Vec<Row>,
     stop: AtomicBool,
     reads: AtomicU64,
@@ -50,7 +50,7 @@ fn value(row: u64, version: u64) -> u64 {
     row * 1_000_000 + version
 }
 
-impl Workload {
+impl ChaosWorkload {
     fn new() -> Arc<Self> {
         let rows = (0..ROWS).map(|_| Row { settled: Mutex::new(vec![Instant::now()]), ..Row::default() }).collect();
         Arc::new(Self { rows, stop: AtomicBool::new(false), reads: AtomicU64::new(0) })
@@ -63,7 +63,7 @@ impl Workload {
     fn print(&self) {
         let sum = |count: fn(&Row) -> &AtomicU64| self.rows.iter().map(|row| count(row).load(Relaxed)).sum::<u64>();
         println!(
-            "{} reads, {} changes, {} queries, {} of them needless",
+            "{} reads, {} changes, {} queries, {} of them redundant",
             self.reads.load(Relaxed),
             sum(|row| &row.version),
             sum(|row| &row.queries),
@@ -86,7 +86,7 @@ impl Workload {
         tokio::time::sleep(QUERY).await;
         if is_settled {
             let mut loading = row.loading.lock().unwrap();
-            let own = loading.iter().position(|other| *other == known).expect("it was put there");
+            let own = loading.iter().position(|other| *other == known).expect("it was inserted");
             loading.swap_remove(own);
         }
         Ok(value(number, version))
@@ -112,15 +112,15 @@ impl Workload {
     /// Checks that a value belongs to the row and was at most `AGE_MAX` stale when the read began.
     fn check(&self, number: u64, seen: u64, asked_at: Instant) {
         let (row, version) = (seen / 1_000_000, seen % 1_000_000);
-        assert_eq!(row, number, "another row than was asked for");
+        assert_eq!(row, number, "the value belongs to another row");
         let settled = self.rows[number as usize].settled.lock().unwrap();
         if let Some(overtaken) = settled.get(version as usize + 1) {
             let age = asked_at.saturating_duration_since(*overtaken);
-            assert!(age < AGE_MAX, "row {number}: version {version} was asked for {age:?} after the next was known");
+            assert!(age < AGE_MAX, "row {number}: version {version} was read {age:?} after its invalidation");
         }
     }
 
-    /// Changes rows, and takes each out of the cache until that has succeeded.
+    /// Updates rows, and retries each invalidation until it succeeds.
     async fn write(self: Arc<Self>, cache: Cache<u64>) {
         let mut number = 0;
         while !self.stop.load(Relaxed) {
@@ -144,7 +144,7 @@ async fn cache(server: SocketAddr, is_near: bool) -> Cache<u64> {
 }
 
 /// Reads and writes until the workload is stopped.
-async fn run_workload(workload: Arc<Workload>, server: SocketAddr) {
+async fn run_workload(workload: Arc<ChaosWorkload>, server: SocketAddr) {
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..PROCESSES {
         let cache = cache(server, true).await;
@@ -154,15 +154,15 @@ async fn run_workload(workload: Arc<Workload>, server: SocketAddr) {
     }
     tasks.spawn(Arc::clone(&workload).write(cache(server, false).await));
     while let Some(ended) = tasks.join_next().await {
-        // The first that fails ends the others.
+        // The first task that fails stops the others.
         workload.stop.store(true, Relaxed);
         ended.unwrap();
     }
 }
 
 /// Begins to read and write through a server, in another thread.
-fn begin(server: SocketAddr) -> (Arc<Workload>, JoinHandle<()>) {
-    let workload = Workload::new();
+fn begin(server: SocketAddr) -> (Arc<ChaosWorkload>, JoinHandle<()>) {
+    let workload = ChaosWorkload::new();
     let runner = std::thread::spawn({
         let workload = Arc::clone(&workload);
         move || runtime::run_on_threads(run_workload(workload, server))
@@ -181,7 +181,7 @@ fn values_stay_correct_and_fresh_through_failover_and_resharding() {
         cluster.wait_until("reading continues", |_| is_further() || workload.stop.load(Relaxed));
     };
     wait_for_reads(&cluster);
-    assert_eq!(workload.redundant(), 0, "loads of a row that was being loaded, while nothing was wrong");
+    assert_eq!(workload.redundant(), 0, "duplicate loads without any fault");
     let first = cluster.primary_of("row:1");
     cluster.kill(first);
     cluster.wait_until("another node is the primary", |cluster| cluster.primary_of("row:1") != first);
@@ -189,7 +189,7 @@ fn values_stay_correct_and_fresh_through_failover_and_resharding() {
     cluster.run(first);
     let node = cluster.add();
     cluster.run(node);
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     wait_for_reads(&cluster);
     workload.stop.store(true, Relaxed);
     runner.join().expect("no task has failed");
@@ -218,5 +218,5 @@ fn truncated_replies_never_reach_a_caller() {
     workload.print();
     // A cut can lose a lease, which causes one more load.
     let redundant = workload.redundant();
-    assert!(redundant <= CUTS, "{redundant} loads of a row that was being loaded");
+    assert!(redundant <= CUTS, "{redundant} duplicate loads");
 }

@@ -3,7 +3,7 @@
 use crate::alone;
 use larder_client::commands::ChannelCommands;
 use larder_client::{Client, Error, Event, KeyEvent, Options, Reads, cmd};
-use larder_tests::cluster::{Cluster, PATIENCE};
+use larder_tests::cluster::{Cluster, WAIT_MAX};
 use larder_tests::runtime;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,6 +41,11 @@ fn one_address_is_enough_and_requests_are_split_by_slot() {
         let together = client.transaction().then(cmd("INCR").key("{a}1")).then(cmd("INCR").key("{a}2"));
         assert_eq!(together.run().await, Ok((1, 1)));
         assert_eq!(client.dedicated().run(cmd("GET").key("{a}1")).await, Ok(1));
+        for key in &keys[..30] {
+            let mut dedicated = client.dedicated();
+            let first_use = dedicated.transaction().then(cmd("GET").key(key));
+            assert_eq!(first_use.run().await, Ok((format!("value of {key}"),)));
+        }
     });
     // The nodes redirect instead of forwarding, so the client did the routing.
     let served = (0..3).map(|node| cluster.client(node).text("DBSIZE").parse::<usize>().unwrap());
@@ -58,7 +63,7 @@ fn count_while(cluster: &mut Cluster, meanwhile: impl FnOnce(&mut Cluster)) -> u
         let (stop, counted) = (Arc::clone(&stop), Arc::clone(&counted));
         move || {
             runtime::run_on_threads(async move {
-                let options = Options::new(address.ip().to_string(), address.port()).timeout(PATIENCE);
+                let options = Options::new(address.ip().to_string(), address.port()).timeout(WAIT_MAX);
                 let client = Client::connect_with(options).await.unwrap();
                 let tasks: Vec<_> = (0..TASKS)
                     .map(|task| tokio::spawn(count(client.clone(), task, Arc::clone(&stop), Arc::clone(&counted))))
@@ -79,7 +84,7 @@ fn count_while(cluster: &mut Cluster, meanwhile: impl FnOnce(&mut Cluster)) -> u
     counting.join().unwrap()
 }
 
-/// Returns how many increments had no answer.
+/// Returns how many increments got no reply.
 async fn count(client: Client, task: usize, stop: Arc<AtomicBool>, counted: Arc<AtomicUsize>) -> usize {
     let key = format!("count:{task}");
     let (mut least, mut doubtful) = (0, 0);
@@ -107,7 +112,7 @@ fn slot_migration_causes_no_error_and_loses_no_increment() {
     let doubtful = count_while(&mut cluster, |cluster| {
         let node = cluster.add();
         cluster.run(node);
-        cluster.wait_until_whole();
+        cluster.wait_until_healthy();
     });
     assert_eq!(doubtful, 0);
 }

@@ -15,7 +15,7 @@ async fn connect(node: &Node) -> Client {
 #[test]
 fn a_program_has_its_own_node() {
     let node = Node::start(Run::embedded([("maxmemory", "64mb")]).unwrap()).unwrap();
-    assert!(node.addresses().is_empty(), "nobody else can reach it: {:?}", node.addresses());
+    assert!(node.addresses().is_empty(), "no other client can connect: {:?}", node.addresses());
     runtime::run(async {
         let client = connect(&node).await;
         let value = "x".repeat(3_000_000);
@@ -45,6 +45,6 @@ fn a_client_of_a_stopped_node_gets_an_error() {
 #[test]
 fn invalid_settings_are_rejected() {
     let error_of = |settings: &[(&str, &str)]| Run::embedded(settings.iter().copied()).unwrap_err().to_string();
-    assert!(error_of(&[("maxmemry", "64mb")]).contains("maxmemory"), "the nearest right name");
+    assert!(error_of(&[("maxmemry", "64mb")]).contains("maxmemory"), "the closest valid name");
     assert!(error_of(&[("data-dir", "/tmp")]).contains("leave data-dir out"));
 }

@@ -2,14 +2,14 @@
 
 mod addresses;
 mod agreement;
-mod answers;
 mod bad_servers;
 mod cache;
 mod chaos;
 mod cluster;
+mod dedicated_connections;
 mod embedded;
-mod own_connections;
 mod redis_cluster;
+mod replies;
 mod tls;
 mod typed;
 
@@ -17,7 +17,7 @@ use larder_client::{Client, Options};
 use larder_tests::Node;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A client of a node, with all usual options.
+/// A client of a node, with the default options.
 pub async fn connect(node: &Node) -> Client {
     connect_with(node, |options| options).await
 }
@@ -29,7 +29,7 @@ pub async fn connect_with(node: &Node, set: impl FnOnce(Options) -> Options) -> 
     Client::connect_with(options).await.expect("the node answers")
 }
 
-/// Lets one test of a cluster run at a time: its nodes are many processes with short time-outs.
+/// Lets one test of a cluster run at a time: its nodes are many processes with short timeouts.
 pub fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)

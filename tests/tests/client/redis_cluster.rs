@@ -1,4 +1,4 @@
-//! A Redis Cluster whose slots are moved by hand, which asks clients to follow step by step.
+//! A Redis Cluster whose slots are moved by hand, so that clients get ASK and MOVED redirects.
 
 use crate::connect;
 use larder_client::{cmd, slot};

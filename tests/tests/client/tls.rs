@@ -1,18 +1,18 @@
-//! TLS, with certificates of the test's own.
+//! TLS, with certificates that the test generates.
 
 use larder_client::{Client, Error, cmd};
 use larder_tests::{Node, free_address, runtime};
 use std::path::Path;
 use std::process::Command;
 
-/// What `openssl` is asked for, in order: an authority, a request of the server, and its certificate.
+/// The `openssl` calls, in order: they create a CA, the server's signing request, and its certificate.
 const STEPS: &[&str] = &[
     "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=authority -keyout ca.key -out ca.crt",
     "req -newkey rsa:2048 -nodes -subj /CN=server -keyout server.key -out server.csr",
     "x509 -req -days 2 -in server.csr -CA ca.crt -CAkey ca.key -CAcreateserial -extfile names -out server.crt",
 ];
 
-/// Makes certificates in a folder; false, and a note, if there is no `openssl`.
+/// Creates certificates in a folder. Returns `false`, and prints a note, if `openssl` is missing.
 fn certify(folder: &Path) -> bool {
     std::fs::create_dir_all(folder).unwrap();
     std::fs::write(folder.join("names"), "basicConstraints=CA:FALSE\nsubjectAltName=IP:127.0.0.1\n").unwrap();
@@ -48,8 +48,8 @@ fn the_server_certificate_is_verified() {
         let long = "x".repeat(1_000_000);
         client.run::<()>(cmd("SET").key("a").arg(&long)).await.unwrap();
         assert_eq!(client.run(cmd("GET").key("a")).await, Ok(long));
-        let strange = Client::connect(&format!("rediss://127.0.0.1:{port}")).await.unwrap_err();
-        assert!(matches!(&strange, Error::Unreachable { .. } | Error::Config(_)), "{strange:?}");
+        let untrusted = Client::connect(&format!("rediss://127.0.0.1:{port}")).await.unwrap_err();
+        assert!(matches!(&untrusted, Error::Unreachable { .. } | Error::Config(_)), "{untrusted:?}");
         let elsewhere = Client::connect(&format!("rediss://localhost:{port}?ca={authority}")).await.unwrap_err();
         assert!(elsewhere.to_string().contains("not valid for name"), "{elsewhere}");
     });

@@ -51,7 +51,7 @@ fn blocking_commands_do_not_delay_other_commands() {
                 let client = client.clone();
                 async move { client.xread::<(String, HashMap<String, String>)>((), "log", "0", wait).await }
             });
-            // Both wait by now or will find what they want; either way others are served.
+            // Both are blocked by now or will find an element. Either way, other commands are served.
             client.rpush("jobs", "first").await.unwrap();
             let id: Option<String> = client.xadd("log", "*", ("level", "info")).await.unwrap();
             assert_eq!(jobs.await.unwrap(), Ok(Some(("jobs".to_owned(), "first".to_owned()))));

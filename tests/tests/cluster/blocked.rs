@@ -1,16 +1,16 @@
-//! Commands that wait for keys of a shard whose primary becomes a replica.
+//! Commands that block on keys of a shard whose primary becomes a replica.
 
 use crate::side_by_side;
 use larder_tests::cluster::Cluster;
-use larder_tests::{Client, wait_until};
+use larder_tests::{TestClient, wait_until};
 
 /// A cluster of two shards with this routing mode.
 fn start(routing: &str) -> Cluster {
     Cluster::start(4, &[("--cluster-replicas", "1"), ("--routing", routing)])
 }
 
-/// Sends a command that is to wait, and returns once it does.
-fn block(cluster: &Cluster, node: usize, command: &str) -> Client {
+/// Sends a blocking command, and returns once it blocks.
+fn block(cluster: &Cluster, node: usize, command: &str) -> TestClient {
     let mut client = cluster.client(node);
     client.send(command);
     let mut observer = cluster.client(node);
@@ -28,18 +28,18 @@ fn flags(line: &str) -> &str {
     field.unwrap_or_default()
 }
 
-/// Lets the replica of a primary take its place.
+/// Fails a primary over to its replica.
 fn hand_over(cluster: &Cluster, primary: usize) -> usize {
     let replica = cluster.replicas_of(primary)[0];
     cluster.client(replica).check("CLUSTER FAILOVER", "OK");
     cluster.wait_until("the replica is promoted", |cluster| cluster.replicas_of(replica) == [primary]);
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     replica
 }
 
 #[test]
 fn a_standalone_client_stays_blocked_across_a_failover() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let cluster = start("forward");
     let primary = cluster.primary_of("key");
     let other = (0..4).find(|node| *node != primary && cluster.replicas_of(*node).len() == 1).expect("another shard");
@@ -59,7 +59,7 @@ fn a_standalone_client_stays_blocked_across_a_failover() {
 
 #[test]
 fn a_blocked_cluster_client_is_redirected_after_a_failover() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let cluster = start("redirect");
     let primary = cluster.primary_of("key");
     let mut pop = block(&cluster, primary, "BLPOP key 0");

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 #[test]
 fn a_node_serves_its_own_keys_and_redirects_the_others() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let cluster = Cluster::start(3, &[]);
     let own = cluster.primary_of("mine");
     let mut client = cluster.client(own);
@@ -31,7 +31,7 @@ fn a_node_serves_its_own_keys_and_redirects_the_others() {
 
 #[test]
 fn a_replica_serves_reads_after_readonly() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let cluster = Cluster::start(2, &[("--cluster-replicas", "1")]);
     let primary = cluster.primary_of("k");
     let replica = cluster.replicas_of(primary)[0];
@@ -50,7 +50,7 @@ fn a_replica_serves_reads_after_readonly() {
 
 #[test]
 fn a_command_that_waits_for_the_cluster_keeps_no_other_client_waiting() {
-    let _place = under_load();
+    let _permit = under_load();
     // One worker serves both clients.
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--workers", "1")]);
     let [mut one, mut other] = [cluster.client(2), cluster.client(2)];

@@ -3,9 +3,9 @@
 use crate::moves::wait_until_even;
 use crate::{alone, side_by_side};
 use larder_client::connection::Connection;
-use larder_tests::cluster::{Cluster, PATIENCE};
+use larder_tests::cluster::{Cluster, WAIT_MAX};
 use larder_tests::random::{Random, seed};
-use larder_tests::{Client, Node, free_address, render, wait_long, wait_until};
+use larder_tests::{Node, TestClient, free_address, render, wait_long, wait_until};
 use std::collections::{BTreeMap, BTreeSet};
 
 const FORWARD: (&str, &str) = ("--routing", "forward");
@@ -15,7 +15,7 @@ fn three() -> Cluster {
     Cluster::start(3, &[("--cluster-replicas", "0"), FORWARD])
 }
 
-fn in_database(cluster: &Cluster, node: usize, db: usize) -> Client {
+fn in_database(cluster: &Cluster, node: usize, db: usize) -> TestClient {
     let mut client = cluster.client(node);
     client.check(&format!("SELECT {db}"), "OK");
     client
@@ -90,7 +90,7 @@ impl DatabaseModel {
 
 #[test]
 fn each_database_spans_all_nodes() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let cluster = three();
     let keys = spread(&cluster);
     for (node, db) in [0, 1, 15].into_iter().enumerate() {
@@ -128,7 +128,7 @@ fn each_database_spans_all_nodes() {
 
 #[test]
 fn transactions_scripts_and_waiting_clients_stay_in_their_database() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let cluster = three();
     for key in spread(&cluster) {
         let (mut client, mut other) = (in_database(&cluster, 0, 1), cluster.client(0));
@@ -210,7 +210,7 @@ fn slots_move_with_the_keys_of_all_databases() {
     let port = cluster.address(new).port();
     let has_its_share =
         |cluster: &Cluster| cluster.status().at(port).is_some_and(|line| line.slot_count() >= 16384 / 3);
-    wait_long(PATIENCE, "the new node has its share", || {
+    wait_long(WAIT_MAX, "the new node has its share", || {
         (0..200).for_each(|_| write(&mut model));
         (has_its_share(&cluster), format!("{:?}", cluster.status()))
     });
@@ -224,12 +224,12 @@ fn slots_move_with_the_keys_of_all_databases() {
         let counts = sections.split("keys=").skip(1).filter_map(|rest| rest.split(',').next()?.parse::<i64>().ok());
         counts.sum()
     };
-    cluster.wait_until("no key is there twice", |_| (0..3).map(own).sum::<i64>() == model.values.len() as i64);
+    cluster.wait_until("no key is listed twice", |_| (0..3).map(own).sum::<i64>() == model.values.len() as i64);
 }
 
 #[test]
 fn leases_tags_and_guards_belong_to_a_database() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let cluster = Cluster::start(2, &[("--cluster-replicas", "0"), FORWARD]);
     let mut client = in_database(&cluster, 0, 1);
     client.check(
@@ -245,7 +245,7 @@ fn leases_tags_and_guards_belong_to_a_database() {
     for key in &keys {
         client.check(&format!("CACHE.SET {key} in-1 TAGS 1 row"), "OK");
     }
-    // Database 0 has no guard, so a client gets the lease of a missing key, and the keys of database 1 are no answer.
+    // Database 0 has no guard, so a client gets the lease of a missing key, and the keys of database 1 do not count.
     let mut other = cluster.client(1);
     for key in &keys {
         client.check(&format!("GET {key}"), "in-1");
@@ -263,7 +263,7 @@ fn leases_tags_and_guards_belong_to_a_database() {
 
 #[test]
 fn all_databases_survive_a_failover_and_a_restart_of_all_nodes() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), ("--durability", "quorum"), FORWARD]);
     let mut model = DatabaseModel::new(seed());
     let mut client = cluster.client(0);
@@ -281,36 +281,36 @@ fn all_databases_survive_a_failover_and_a_restart_of_all_nodes() {
     });
     model.check(&cluster, left);
     cluster.run(killed);
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     cluster.running_nodes().into_iter().for_each(|node| cluster.client(node).check("SAVE", "OK"));
     cluster.kill_all();
     cluster.run_all();
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     (0..4).for_each(|node| model.check(&cluster, node));
 }
 
 #[test]
 fn a_url_with_a_database_works_in_other_clients() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let forward_port = free_address();
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0"), ("--routing", "auto")]);
     cluster.set(0, "--forward-port", &forward_port.port().to_string());
     cluster.run_all();
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     for (db, address) in [(1, cluster.address(0)), (2, forward_port), (3, cluster.address(2))] {
         let client = redis::Client::open(format!("redis://{address}/{db}")).expect("the URL is valid");
         let mut connection = client.get_connection().expect("the node answers");
         for number in 0..50 {
             let key = format!("key{number}");
-            redis::cmd("SET").arg(&key).arg(db).exec(&mut connection).expect("any node takes any key");
+            redis::cmd("SET").arg(&key).arg(db).exec(&mut connection).expect("any node accepts any key");
             assert_eq!(redis::cmd("GET").arg(&key).query::<i32>(&mut connection), Ok(db), "{key}");
         }
         let mut pipeline = redis::pipe();
         pipeline.atomic().cmd("INCR").arg("key7").cmd("GET").arg("key7");
         assert_eq!(pipeline.query::<(i32, i32)>(&mut connection), Ok((db + 1, db + 1)));
     }
-    let mut router = cluster.guide();
-    let (value, _) = router.call(PATIENCE, &["GET", "key7"]);
+    let mut router = cluster.cluster_client();
+    let (value, _) = router.call(WAIT_MAX, &["GET", "key7"]);
     assert_eq!(render(&value), "nil", "database 0 is empty");
     // A client that knows the nodes selects the database on each.
     larder_tests::runtime::run(async {
@@ -384,7 +384,7 @@ const LINES: &[&str] = &[
 
 #[test]
 fn replies_are_those_of_valkey() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let bus_port = free_address().port().to_string();
     let flags =
         [("--cluster-enabled", "yes"), ("--cluster-databases", "16"), ("--cluster-port", &*bus_port), ("--save", "")];

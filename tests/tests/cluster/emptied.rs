@@ -1,32 +1,32 @@
 //! Nodes that come back with an empty folder, as containers without a volume do.
 
 use crate::side_by_side;
-use larder_tests::cluster::{Cluster, NodeLine, PATIENCE};
+use larder_tests::cluster::{Cluster, NodeLine, WAIT_MAX};
 
 const SIX: (usize, &[(&str, &str)]) = (6, &[("--cluster-replicas", "1")]);
 
 fn fill(cluster: &Cluster) {
-    let mut router = cluster.guide().at_quorum();
+    let mut router = cluster.cluster_client().at_quorum();
     for number in 0..300 {
-        router.call(PATIENCE, &["SET", &format!("key {number}"), &number.to_string()]);
+        router.call(WAIT_MAX, &["SET", &format!("key {number}"), &number.to_string()]);
     }
 }
 
-/// Expects three shards with a replica each, and nobody else in the cluster.
+/// Expects three shards with a replica each, and no other node in the cluster.
 #[track_caller]
 fn wait_for_three_pairs(cluster: &Cluster) {
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     cluster.wait_until("there are three shards with a replica each", |cluster| {
         let seen = cluster.status();
         let has_replica = |primary: &&NodeLine| seen.replicas_of(&primary.id).len() == 1;
         seen.nodes.len() == 6 && seen.primaries().len() == 3 && seen.primaries().iter().all(has_replica)
     });
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
 }
 
 #[test]
 fn a_rolling_restart_with_empty_folders_loses_no_key() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let mut cluster = Cluster::start(SIX.0, SIX.1);
     fill(&cluster);
     for node in 0..6 {
@@ -35,16 +35,16 @@ fn a_rolling_restart_with_empty_folders_loses_no_key() {
         cluster.run(node);
         wait_for_three_pairs(&cluster);
     }
-    let mut router = cluster.guide();
+    let mut router = cluster.cluster_client();
     for number in 0..300 {
-        let (value, _) = router.call(PATIENCE, &["GET", &format!("key {number}")]);
+        let (value, _) = router.call(WAIT_MAX, &["GET", &format!("key {number}")]);
         assert_eq!(value.as_bytes(), Some(number.to_string().as_bytes()), "key {number}");
     }
 }
 
 #[test]
 fn a_rolling_restart_with_empty_folders_that_does_not_wait_ends_with_all_slots_served() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let mut cluster = Cluster::start(SIX.0, SIX.1);
     fill(&cluster);
     for node in 0..6 {
@@ -58,7 +58,7 @@ fn a_rolling_restart_with_empty_folders_that_does_not_wait_ends_with_all_slots_s
 
 #[test]
 fn a_node_joins_although_the_others_dial_the_lost_node_at_its_address() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[]);
     cluster.kill(2);
     cluster.empty(2);
@@ -66,7 +66,7 @@ fn a_node_joins_although_the_others_dial_the_lost_node_at_its_address() {
     cluster.pause(0);
     cluster.wait_for_log(1, "the cluster has no leader");
     cluster.run(2);
-    cluster.wait_for_log(2, "this node is in no cluster yet");
+    cluster.wait_for_log(2, "this node has not joined a cluster yet");
     cluster.resume(0);
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
 }

@@ -1,11 +1,11 @@
 //! Durability and read guarantees under random network, node and clock faults.
 
-use crate::load::Ending;
+use crate::load::StopOnDrop;
 use crate::{alone, some_of, under_load};
 use larder_testing::runs;
 use larder_tests::cluster::{
     AckLevel, CheckTotals, Cluster, ClusterClient, ListReads, Network, NodeLine, Route, WriteHistory, check_losses,
-    check_readings, on_a_network, read,
+    check_reads_and_writes, on_a_network, read,
 };
 use larder_tests::random::{Random, seed, setting};
 use larder_tests::wait_long;
@@ -21,7 +21,7 @@ const READERS: usize = 2;
 /// Keys per writer and round. New keys in each round keep the lists short.
 const KEYS: usize = 4;
 
-/// Between two writes or reads of one client, so that the nodes have time for each other.
+/// The pause between two commands of one client, which leaves the nodes CPU time for cluster traffic.
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// How long clients wait for a reply.
@@ -31,11 +31,11 @@ const WAIT: Duration = Duration::from_millis(700);
 /// The measured gap is printed.
 const GAP_MAX: Duration = Duration::from_secs(10);
 
-/// Writes that are waited for when nothing is wrong.
+/// The number of writes to wait for without faults.
 const WRITES: usize = 100;
 
 /// How long writes may take to resume after all faults have ended.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Injects a fault and returns its description.
 type InjectFault = fn(&mut FaultRun<'_>) -> String;
@@ -73,16 +73,16 @@ const CUTS: &[(&str, Cut)] = &[
 
 #[test]
 fn a_primary_that_is_cut_off_in_any_way_is_replaced_and_becomes_a_replica() {
-    let _place = under_load();
+    let _permit = under_load();
     on_a_network(NODES, |network| {
         let mut cluster = Cluster::prepare_on(network, &[("--cluster-replicas", "1")]);
         cluster.run_all();
         for (name, cut) in some_of(CUTS, &mut Random::new(seed())) {
-            cluster.wait_until_whole();
+            cluster.wait_until_healthy();
             let old = cluster.primary_of("key");
             let new = cluster.replicas_of(old)[0];
-            let mut router = cluster.guide().waiting(WAIT);
-            router.call(PATIENCE, &["SET", "key", "before"]);
+            let mut router = cluster.cluster_client().with_timeout(WAIT);
+            router.call(WAIT_MAX, &["SET", "key", "before"]);
             for other in (0..NODES).filter(|node| *node != old) {
                 let [there, back] = cut(other == new);
                 network.set(old, other, there);
@@ -90,16 +90,16 @@ fn a_primary_that_is_cut_off_in_any_way_is_replaced_and_becomes_a_replica() {
             }
             let mut gap = Duration::ZERO;
             cluster.wait_until("the replica is promoted", |cluster| {
-                gap = gap.max(router.call(PATIENCE, &["SET", "key", name]).1);
+                gap = gap.max(router.call(WAIT_MAX, &["SET", "key", name]).1);
                 let seen = cluster.status_of(new);
                 seen.is_some_and(|seen| seen.at(cluster.address(new).port()).is_some_and(|line| !line.slots.is_empty()))
             });
-            gap = gap.max(router.call(PATIENCE, &["SET", "key", "after"]).1);
+            gap = gap.max(router.call(WAIT_MAX, &["SET", "key", "after"]).1);
             eprintln!("a primary {name}: no writes for {gap:?}");
             assert!(gap <= GAP_MAX, "a primary {name}: no writes for {gap:?}");
             cluster.client(old).check_matches("GET key", "CLUSTERDOWN *");
             network.heal();
-            cluster.wait_until_whole();
+            cluster.wait_until_healthy();
             assert_eq!(cluster.replicas_of(new), [old]);
             cluster.client(new).check("GET key", "after");
         }
@@ -114,11 +114,11 @@ const RECOVERY_MAX: Duration = Duration::from_millis(1500);
 
 #[test]
 fn quorum_writes_resume_soon_after_the_replica_is_reachable() {
-    let _place = under_load();
+    let _permit = under_load();
     on_a_network(NODES, |network| {
         let mut cluster = Cluster::prepare_on(network, &[("--cluster-replicas", "1")]);
         cluster.run_all();
-        cluster.wait_until_whole();
+        cluster.wait_until_healthy();
         let primary = cluster.primary_of("key");
         let replica = cluster.replicas_of(primary)[0];
         let full_resyncs = |cluster: &Cluster| {
@@ -127,23 +127,23 @@ fn quorum_writes_resume_soon_after_the_replica_is_reachable() {
             info.lines().find(|line| line.starts_with("sync_full:")).map(str::to_owned)
         };
         let before = full_resyncs(&cluster);
-        let mut router = cluster.guide().waiting(WAIT).at_quorum();
+        let mut router = cluster.cluster_client().with_timeout(WAIT).at_quorum();
         let mut longest = Duration::ZERO;
-        for lasts in some_of(CUTS_BETWEEN, &mut Random::new(seed())).into_iter().map(Duration::from_millis) {
-            router.call(PATIENCE, &["SET", "key", "before"]);
+        for duration in some_of(CUTS_BETWEEN, &mut Random::new(seed())).into_iter().map(Duration::from_millis) {
+            router.call(WAIT_MAX, &["SET", "key", "before"]);
             network.set_both(primary, replica, Route::Cut);
             let begin = Instant::now();
-            while begin.elapsed() < lasts {
+            while begin.elapsed() < duration {
                 // Keep writing, so that TCP has something to retransmit.
-                let left = lasts.saturating_sub(begin.elapsed());
+                let left = duration.saturating_sub(begin.elapsed());
                 cluster.client(primary).call("SET key meanwhile");
                 thread::sleep(left.min(Duration::from_millis(20)));
             }
             network.set_both(primary, replica, Route::Open);
-            let (_, beyond) = router.call(PATIENCE, &["SET", "key", "after"]);
-            eprintln!("{lasts:?} without the replica: no writes at quorum for {beyond:?} beyond");
+            let (_, beyond) = router.call(WAIT_MAX, &["SET", "key", "after"]);
+            eprintln!("{duration:?} without the replica: no writes at quorum for {beyond:?} beyond");
             longest = longest.max(beyond);
-            cluster.wait_until_whole();
+            cluster.wait_until_healthy();
         }
         assert_eq!(cluster.primary_of("key"), primary);
         assert_eq!(full_resyncs(&cluster), before, "the replica needs no full resync");
@@ -153,13 +153,13 @@ fn quorum_writes_resume_soon_after_the_replica_is_reachable() {
 
 #[test]
 fn faults_lose_nothing_that_a_quorum_acknowledged_or_showed() {
-    let _place = under_load();
+    let _permit = under_load();
     on_a_network(NODES, |network| FaultRun::run(network, 1, AckLevel::Quorum, Duration::from_secs(runs(25))));
 }
 
 #[test]
 fn faults_lose_only_unreplicated_async_writes() {
-    let _place = under_load();
+    let _permit = under_load();
     on_a_network(NODES, |network| FaultRun::run(network, 1, AckLevel::Async, Duration::from_secs(runs(8))));
 }
 
@@ -237,12 +237,12 @@ impl<'a> FaultRun<'a> {
         self.has_killed = false;
         let keys = |writer: usize| (0..KEYS).map(move |key| format!("list {round} {writer} {key}"));
         let (stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
-        let (histories, readings) = thread::scope(|scope| {
-            let _ending = Ending(&stop);
+        let (histories, reads) = thread::scope(|scope| {
+            let _ending = StopOnDrop(&stop);
             let (stop, acknowledged) = (&stop, &acknowledged);
             let router = || match self.ack_level {
-                AckLevel::Async => self.cluster.guide().waiting(WAIT),
-                AckLevel::Quorum => self.cluster.guide().waiting(WAIT).at_quorum(),
+                AckLevel::Async => self.cluster.cluster_client().with_timeout(WAIT),
+                AckLevel::Quorum => self.cluster.cluster_client().with_timeout(WAIT).at_quorum(),
             };
             let writer = |writer: usize| {
                 let (router, keys) = (router(), keys(writer).collect());
@@ -257,7 +257,7 @@ impl<'a> FaultRun<'a> {
             let readers: Vec<_> = (0..READERS).map(reader).collect();
             let wait_for_writes = |when: &str| {
                 let enough = acknowledged.load(Relaxed) + WRITES;
-                wait_long(PATIENCE, &format!("writes succeed {when}"), || {
+                wait_long(WAIT_MAX, &format!("writes succeed {when}"), || {
                     let done = acknowledged.load(Relaxed);
                     (done >= enough, format!("{done} of {enough} are acknowledged"))
                 });
@@ -275,26 +275,27 @@ impl<'a> FaultRun<'a> {
             stop.store(true, Relaxed);
             let histories: Vec<WriteHistory> =
                 writers.into_iter().flat_map(|writer| writer.join().expect("a writer does not fail")).collect();
-            let mut readings = ListReads::new();
+            let mut reads = ListReads::new();
             for reader in readers {
                 for (key, more) in reader.join().expect("a reader does not fail") {
-                    readings.entry(key).or_default().extend(more);
+                    reads.entry(key).or_default().extend(more);
                 }
             }
-            (histories, readings)
+            (histories, reads)
         });
         let gap = histories.iter().map(WriteHistory::gap).max().unwrap_or_default();
-        let sum = check_readings(&mut self.cluster.guide(), self.ack_level, &histories, &readings);
+        let sum = check_reads_and_writes(&mut self.cluster.cluster_client(), self.ack_level, &histories, &reads);
         self.log_event(&format!("round {round}: {sum}; no writes to one key for {gap:.1?} at most"));
         if self.ack_level == AckLevel::Async {
             self.reported_lost.extend(self.cluster.reported_lost_writes());
             let is_all = !self.has_killed;
-            let (gone, reported) = check_losses(&mut self.cluster.guide(), &histories, &self.reported_lost, is_all);
+            let (gone, reported) =
+                check_losses(&mut self.cluster.cluster_client(), &histories, &self.reported_lost, is_all);
             self.log_event(&format!("round {round}: {gone} writes lost, {reported} of them reported"));
         }
         if self.random.percent(20) {
             self.kill_all();
-            let after = check_readings(&mut self.cluster.guide(), self.ack_level, &histories, &readings);
+            let after = check_reads_and_writes(&mut self.cluster.cluster_client(), self.ack_level, &histories, &reads);
             assert_eq!(after.lost, sum.lost, "nothing that was saved is lost");
         }
         sum
@@ -316,9 +317,9 @@ impl<'a> FaultRun<'a> {
         let (name, _, inject) = kind.expect("shares add up");
         *self.counts.entry(name).or_default() += 1;
         let details = inject(self);
-        let lasts = Duration::from_millis(100 + self.random.below(3900) as u64);
-        self.log_event(&format!("{name}: {details}, for {lasts:?}"));
-        thread::sleep(lasts);
+        let duration = Duration::from_millis(100 + self.random.below(3900) as u64);
+        self.log_event(&format!("{name}: {details}, for {duration:?}"));
+        thread::sleep(duration);
     }
 
     /// Ends all faults and restarts the killed nodes.
@@ -329,12 +330,12 @@ impl<'a> FaultRun<'a> {
         self.cluster.run_all();
     }
 
-    /// Ends all faults, and waits until the cluster is whole.
+    /// Ends all faults, and waits until the cluster is healthy.
     fn recover(&mut self) {
         self.end_faults();
-        self.cluster.wait_until_whole();
+        self.cluster.wait_until_healthy();
         let mut shards = Vec::new();
-        wait_long(PATIENCE, "each shard has its replicas", || {
+        wait_long(WAIT_MAX, "each shard has its replicas", || {
             let seen = self.cluster.status();
             let members = |primary: &&NodeLine| {
                 let replicas = seen.replicas_of(&primary.id);
@@ -523,7 +524,7 @@ impl<'a> FaultRun<'a> {
         self.kill_of(2)
     }
 
-    /// Kills all when they have saved what they hold, and starts them again.
+    /// Saves a snapshot on all nodes, kills them, and restarts them.
     fn kill_all(&mut self) {
         *self.counts.entry(ALL_KILLED).or_default() += 1;
         self.log_event(ALL_KILLED);
@@ -550,10 +551,10 @@ fn write(
 }
 
 fn read_to_the_end(mut router: ClusterClient, keys: Vec<String>, mut random: Random, stop: &AtomicBool) -> ListReads {
-    let mut readings = ListReads::new();
+    let mut reads = ListReads::new();
     while !stop.load(Relaxed) {
-        read(&mut router, &keys[random.below(keys.len())], &mut readings);
+        read(&mut router, &keys[random.below(keys.len())], &mut reads);
         thread::sleep(PAUSE);
     }
-    readings
+    reads
 }

@@ -1,9 +1,9 @@
 //! Staleness bounds for hot keys that nodes other than the primary serve.
 
-use crate::load::{Ending, pause};
+use crate::load::{StopOnDrop, pause};
 use crate::{alone, under_load};
 use larder_client::connection::{Connection, Options};
-use larder_tests::cluster::{AttemptResult, Cluster, ClusterClient, PATIENCE};
+use larder_tests::cluster::{AttemptResult, Cluster, ClusterClient, WAIT_MAX};
 use larder_tests::wait_long;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
@@ -37,17 +37,17 @@ fn count(cluster: &Cluster, node: usize, name: &str) -> u64 {
 fn wait_for_reads(cluster: &Cluster, node: usize, more: u64) {
     let total = || count(cluster, node, "copy_reads") + count(cluster, node, "replica_reads");
     let enough = total() + more;
-    wait_long(PATIENCE, &format!("node {node} answers reads itself"), || (total() >= enough, format!("{}", total())));
+    wait_long(WAIT_MAX, &format!("node {node} answers reads itself"), || (total() >= enough, format!("{}", total())));
 }
 
 /// The values of a key are ascending numbers. This has the time at which the write of each was acknowledged, if it was.
 #[derive(Default)]
-struct Writes {
+struct WriteTimes {
     acknowledged: Mutex<Vec<Option<Instant>>>,
     count: AtomicUsize,
 }
 
-impl Writes {
+impl WriteTimes {
     /// How long before `began` a write after that of `value` was acknowledged.
     fn age(&self, value: usize, began: Instant) -> Duration {
         let times = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
@@ -55,7 +55,7 @@ impl Writes {
         next.map_or(Duration::ZERO, |next| began.saturating_duration_since(*next))
     }
 
-    /// Writes until it is over.
+    /// Writes until the test ends.
     fn write(&self, mut client: ClusterClient, key: &str, stop: &AtomicBool) {
         for number in 0.. {
             if stop.load(Relaxed) {
@@ -72,10 +72,10 @@ impl Writes {
     /// Waits until the key is written to again.
     fn wait_for_more(&self) {
         let enough = self.count.load(Relaxed) + 100;
-        wait_long(PATIENCE, "writes succeed", || (self.count.load(Relaxed) >= enough, String::new()));
+        wait_long(WAIT_MAX, "writes succeed", || (self.count.load(Relaxed) >= enough, String::new()));
     }
 
-    /// Reads through one node until it is over. Returns the greatest age of a value.
+    /// Reads through one node until the test ends. Returns the greatest age of a value.
     fn read(&self, address: SocketAddr, key: &str, stop: &AtomicBool) -> Duration {
         let (mut connection, mut oldest) = (None, Duration::ZERO);
         while !stop.load(Relaxed) {
@@ -98,13 +98,13 @@ impl Writes {
 }
 
 /// Writes the key all the time and reads it through all nodes, while `events` happen. No value may be older than [`AGE_MAX`].
-fn check_ages(cluster: &mut Cluster, key: &str, events: impl FnOnce(&mut Cluster, &Writes)) {
-    let (writes, stop) = (Writes::default(), AtomicBool::new(false));
+fn check_ages(cluster: &mut Cluster, key: &str, events: impl FnOnce(&mut Cluster, &WriteTimes)) {
+    let (writes, stop) = (WriteTimes::default(), AtomicBool::new(false));
     let addresses: Vec<SocketAddr> = cluster.running_nodes().iter().map(|node| cluster.address(*node)).collect();
-    let writer = cluster.guide().redirected().at_quorum();
+    let writer = cluster.cluster_client().redirected().at_quorum();
     let ages: Vec<Duration> = thread::scope(|scope| {
         let (writes, stop) = (&writes, &stop);
-        let _ending = Ending(stop);
+        let _ending = StopOnDrop(stop);
         scope.spawn(move || writes.write(writer, key, stop));
         writes.wait_for_more();
         let readers: Vec<_> = addresses
@@ -126,7 +126,7 @@ fn check_ages(cluster: &mut Cluster, key: &str, events: impl FnOnce(&mut Cluster
 
 #[test]
 fn values_are_never_older_than_allowed_when_the_primary_hangs_or_dies() {
-    let _place = under_load();
+    let _permit = under_load();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), FORWARDS]);
     set_rule(&cluster, "100ms");
     let key = "hot";
@@ -145,12 +145,12 @@ fn values_are_never_older_than_allowed_when_the_primary_hangs_or_dies() {
         cluster.wait_until("another node is the primary", |cluster| cluster.primary_of(key) != primary);
         cluster.resume(primary);
         writes.wait_for_more();
-        cluster.wait_until_whole();
+        cluster.wait_until_healthy();
         let primary = cluster.primary_of(key);
         cluster.kill(primary);
         cluster.wait_until("another node is the primary", |cluster| cluster.primary_of(key) != primary);
         cluster.run(primary);
-        cluster.wait_until_whole();
+        cluster.wait_until_healthy();
         writes.wait_for_more();
         others.iter().filter(|node| **node != cluster.primary_of(key)).for_each(|node| {
             wait_for_reads(cluster, *node, 100);
@@ -160,7 +160,7 @@ fn values_are_never_older_than_allowed_when_the_primary_hangs_or_dies() {
 
 #[test]
 fn values_are_never_older_than_allowed_when_their_slot_moves_or_the_rule_ends() {
-    let _place = under_load();
+    let _permit = under_load();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0"), FORWARDS]);
     set_rule(&cluster, "100ms");
     let key = "hot";
@@ -230,18 +230,18 @@ fn measure_one_hot_key() {
 
 #[test]
 fn clients_of_one_node_read_their_own_writes() {
-    let _place = under_load();
+    let _permit = under_load();
     let cluster = Cluster::start(3, &[("--cluster-replicas", "1"), FORWARDS]);
     set_rule(&cluster, "10s");
     let (key, stop) = ("hot", AtomicBool::new(false));
     let primary = cluster.primary_of(key);
     thread::scope(|scope| {
         let (cluster, stop) = (&cluster, &stop);
-        let _ending = Ending(stop);
+        let _ending = StopOnDrop(stop);
         for node in (0..3).filter(|node| *node != primary) {
             let address = cluster.address(node);
             // They keep the key hot.
-            scope.spawn(move || Writes::default().read(address, key, stop));
+            scope.spawn(move || WriteTimes::default().read(address, key, stop));
             let [mut writer, mut reader] = [(); 2].map(|()| cluster.client(node));
             let key = format!("{key}{{{key}}}{node}");
             for number in 0..300 {
@@ -257,11 +257,11 @@ fn clients_of_one_node_read_their_own_writes() {
 
 #[test]
 fn a_copy_ages_while_its_machine_is_suspended() {
-    let _place = under_load();
+    let _permit = under_load();
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0"), FORWARDS]);
     cluster.give_clocks();
     cluster.run_all();
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     set_rule(&cluster, "1s");
     let key = "hot";
     let primary = cluster.primary_of(key);

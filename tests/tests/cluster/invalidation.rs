@@ -1,11 +1,11 @@
 //! Once a tag invalidation is acknowledged, no node serves the old values, even while slots move or a primary dies.
 
-use crate::load::{Ending, pause};
+use crate::load::{StopOnDrop, pause};
 use crate::moves::wait_until_even;
 use crate::under_load;
 use larder_client::connection::Connection;
 use larder_client::resp::Reply;
-use larder_tests::cluster::{Cluster, PATIENCE};
+use larder_tests::cluster::{Cluster, WAIT_MAX};
 use larder_tests::random::{Random, seed};
 use larder_tests::wait_long;
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ const PARTS: u64 = 10;
 
 /// A database of versioned rows. Many keys derive from each row.
 #[derive(Default)]
-struct Origin {
+struct VersionedDatabase {
     rows: [AtomicU64; TAGS],
     /// The oldest version of each row that a read may return. Older ones are invalidated.
     floor: [AtomicU64; TAGS],
@@ -53,15 +53,15 @@ fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
 }
 
 /// A connection that reconnects. A node closes it if a forwarded write was in flight to a node that died.
-struct Link {
+struct ReconnectingClient {
     address: SocketAddr,
     is_reader: bool,
     connection: Option<Connection>,
 }
 
-impl Link {
-    fn new(address: SocketAddr, is_reader: bool) -> Link {
-        Link { address, is_reader, connection: None }
+impl ReconnectingClient {
+    fn new(address: SocketAddr, is_reader: bool) -> ReconnectingClient {
+        ReconnectingClient { address, is_reader, connection: None }
     }
 
     /// The reply to a command, if there is one.
@@ -81,15 +81,15 @@ impl Link {
     }
 }
 
-struct Workload<'a> {
-    origin: &'a Origin,
+struct InvalidationWorkload<'a> {
+    origin: &'a VersionedDatabase,
     counters: &'a Counters,
     stop: &'a AtomicBool,
 }
 
-impl Workload<'_> {
+impl InvalidationWorkload<'_> {
     /// Reads keys on random nodes. With `loads`, it loads missing keys. Otherwise it reads a replica's local data.
-    fn read(&self, mut links: Vec<Link>, mut random: Random, loads: bool) {
+    fn read(&self, mut links: Vec<ReconnectingClient>, mut random: Random, loads: bool) {
         while !self.stop.load(SeqCst) {
             pause();
             let number_of_key = random.below(KEYS);
@@ -117,7 +117,7 @@ impl Workload<'_> {
     }
 
     /// Loads a key for a lease.
-    fn load(&self, link: &mut Link, key: &str, token: i64, row: usize) {
+    fn load(&self, link: &mut ReconnectingClient, key: &str, token: i64, row: usize) {
         let version = self.origin.rows[row].load(SeqCst);
         let filled = link.call(&format!("CACHE.FILL {key} {token} {version} EX 100 TAGS 1 row:{row}"));
         let count =
@@ -126,7 +126,7 @@ impl Workload<'_> {
     }
 
     /// Updates rows and invalidates their tags.
-    fn change(&self, mut links: Vec<Link>, mut random: Random) {
+    fn change(&self, mut links: Vec<ReconnectingClient>, mut random: Random) {
         while !self.stop.load(SeqCst) {
             pause();
             let row = random.below(TAGS);
@@ -147,26 +147,26 @@ impl Workload<'_> {
 
 #[test]
 fn nothing_stale_is_read_anywhere_once_a_tag_is_invalidated() {
-    let _place = under_load();
+    let _permit = under_load();
     let mut cluster = Cluster::start(6, &[("--cluster-replicas", "1"), ("--routing", "auto")]);
     wait_until_even(&cluster, 3);
     cluster.client(0).check("CACHE.RULE SET page: lease on lease-time 1s back-off 10ms", "OK");
     cluster.wait_until("all have the rule", |cluster| {
         (0..6).all(|node| cluster.client(node).text("CACHE.RULE LIST") != "[]")
     });
-    let (origin, counters, stop) = (Origin::default(), Counters::default(), AtomicBool::new(false));
-    let workload = &Workload { origin: &origin, counters: &counters, stop: &stop };
+    let (origin, counters, stop) = (VersionedDatabase::default(), Counters::default(), AtomicBool::new(false));
+    let workload = &InvalidationWorkload { origin: &origin, counters: &counters, stop: &stop };
     let seed = seed();
     let victim = cluster.primary_of("page:0");
     let survivors: Vec<usize> = (0..6).filter(|node| *node != victim).collect();
-    let links = |is_reader: bool| -> Vec<Link> {
-        survivors.iter().map(|node| Link::new(cluster.address(*node), is_reader)).collect()
+    let links = |is_reader: bool| -> Vec<ReconnectingClient> {
+        survivors.iter().map(|node| ReconnectingClient::new(cluster.address(*node), is_reader)).collect()
     };
     let readers: Vec<_> = (0..4).map(|number| links(number % 2 == 0)).collect();
     let writers: Vec<_> = (0..2).map(|_| links(false)).collect();
     let count = |of: &AtomicU64| of.load(SeqCst);
     thread::scope(|scope| {
-        let _ending = Ending(&stop);
+        let _ending = StopOnDrop(&stop);
         for (number, links) in readers.into_iter().enumerate() {
             scope.spawn(move || workload.read(links, Random::new(seed + number as u64), number % 2 == 1));
         }
@@ -178,7 +178,7 @@ fn nothing_stale_is_read_anywhere_once_a_tag_is_invalidated() {
             let hits: Vec<u64> = counters.hits.iter().map(count).collect();
             // Each step has its own timeout, so a slow machine only has to make progress.
             for part in 1..=PARTS {
-                wait_long(PATIENCE, what, || {
+                wait_long(WAIT_MAX, what, || {
                     let is_read = counters.hits.iter().zip(&hits).all(|(now, before)| count(now) > before + 15 * part);
                     let is_changed = count(&counters.invalidations) > invalidations + 30 * part;
                     let is_more = is_read && is_changed && count(&counters.fills) > fills + 100 * part;
@@ -209,7 +209,7 @@ const TAGGED_AT_ONCE: usize = 1000;
 /// `LARDER_TAGGED_KEYS=1000000` sets the number of keys. Prints the time to invalidate all of them, and a single key.
 #[test]
 fn one_command_invalidates_a_large_tag_on_all_nodes() {
-    let _place = under_load();
+    let _permit = under_load();
     let keys: usize = std::env::var("LARDER_TAGGED_KEYS").map_or(6_000, |keys| keys.parse().expect("a number"));
     let cluster = Cluster::start(6, &[("--cluster-replicas", "1"), ("--routing", "auto")]);
     wait_until_even(&cluster, 3);
@@ -224,7 +224,7 @@ fn one_command_invalidates_a_large_tag_on_all_nodes() {
         client.check(&format!("CACHE.INVALIDATE {tag}"), &keys.to_string());
         begin.elapsed()
     };
-    // The first waits until replicas have all that was set before.
+    // The first one waits until the replicas have all earlier writes.
     let mut alone: Vec<Duration> = (0..21)
         .map(|_| {
             cluster.client(0).check("CACHE.SET page:alone value TAGS 1 one", "OK");

@@ -7,9 +7,9 @@ use std::thread;
 use std::time::Duration;
 
 /// Stops the writers when dropped, even if the test fails.
-pub struct Ending<'a>(pub &'a AtomicBool);
+pub struct StopOnDrop<'a>(pub &'a AtomicBool);
 
-impl Drop for Ending<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Relaxed);
     }
@@ -23,7 +23,7 @@ pub fn pause() {
     }
 }
 
-/// Appends to each key in turn until it is over.
+/// Appends to each key in turn until the test ends.
 pub fn append_to_the_end(
     mut router: ClusterClient,
     keys: Vec<String>,

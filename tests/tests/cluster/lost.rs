@@ -2,8 +2,8 @@
 
 use crate::side_by_side;
 use larder_client::slot;
-use larder_tests::cluster::{Cluster, PATIENCE};
-use larder_tests::{Client, wait_long};
+use larder_tests::cluster::{Cluster, WAIT_MAX};
+use larder_tests::{TestClient, wait_long};
 use std::collections::BTreeSet;
 use std::fs;
 
@@ -11,11 +11,11 @@ const WRITES: usize = 50;
 
 #[test]
 fn a_paused_primary_reports_the_writes_that_its_successor_lacks() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "1")]);
     cluster.set(2, "--cluster-witness", "yes");
     cluster.run_all();
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     let old = cluster.primary_of("key");
     let new = cluster.replicas_of(old)[0];
     let mut client = cluster.client(old);
@@ -55,7 +55,7 @@ fn a_paused_primary_reports_the_writes_that_its_successor_lacks() {
         "the replica is promoted",
     );
     cluster.resume(old);
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     assert_eq!((cluster.primary_of("key"), cluster.replicas_of(new)), (new, vec![old]));
 
     let mut client = cluster.client(old);
@@ -82,7 +82,7 @@ fn a_paused_primary_reports_the_writes_that_its_successor_lacks() {
     promoted.check("EXISTS key:0", "0");
 }
 
-fn field(client: &mut Client, name: &str) -> Option<String> {
+fn field(client: &mut TestClient, name: &str) -> Option<String> {
     let info = client.call("INFO replication");
     let info = String::from_utf8_lossy(info.as_bytes().expect("INFO returns a string")).into_owned();
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':').map(str::to_owned))
@@ -90,10 +90,10 @@ fn field(client: &mut Client, name: &str) -> Option<String> {
 
 #[track_caller]
 fn wait(condition: &mut dyn FnMut() -> bool, what: &str) {
-    wait_long(PATIENCE, what, || (condition(), String::new()));
+    wait_long(WAIT_MAX, what, || (condition(), String::new()));
 }
 
-/// Numbers in ascending order as runs of neighbours.
+/// Groups ascending numbers into consecutive runs.
 fn runs(numbers: &[u16]) -> String {
     let runs = numbers.chunk_by(|one, next| one + 1 == *next);
     let shown = runs.map(|run| match run {

@@ -1,8 +1,8 @@
 //! Clusters that an operator assembles with `redis-cli --cluster`.
 
-use crate::load::{Ending, append_to_the_end};
+use crate::load::{StopOnDrop, append_to_the_end};
 use crate::{alone, side_by_side};
-use larder_tests::cluster::{Cluster, ClusterStatus, PATIENCE, WriteHistory, check_histories};
+use larder_tests::cluster::{Cluster, ClusterStatus, WAIT_MAX, WriteHistory, check_histories};
 use larder_tests::wait_long;
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
@@ -16,13 +16,13 @@ fn run_redis_cli(arguments: &[&str]) -> Option<Output> {
     command.arg("--cluster").args(arguments).arg("--cluster-yes");
     match command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn() {
         Ok(mut child) => {
-            // `fix` asks all the same. Others end without reading the answer.
+            // `fix` prompts anyway. Other subcommands exit without reading the input.
             let _ = child.stdin.take().map(|mut answers| answers.write_all(b"yes\n"));
             // It waits without a limit for nodes that never agree.
             let id = child.id().to_string();
             let (sender, output) = std::sync::mpsc::channel();
             thread::spawn(move || sender.send(child.wait_with_output().expect("its output can be read")));
-            Some(output.recv_timeout(5 * PATIENCE).unwrap_or_else(|_| {
+            Some(output.recv_timeout(5 * WAIT_MAX).unwrap_or_else(|_| {
                 let _ = Command::new("kill").arg(id).status();
                 panic!("redis-cli --cluster {arguments:?} does not end")
             }))
@@ -68,7 +68,7 @@ fn create(nodes: usize, members: usize, replicas: &str) -> Option<Cluster> {
 /// Waits until the first nodes agree that all slots are served and settled.
 #[track_caller]
 fn wait_until_ok(cluster: &Cluster, members: usize) {
-    wait_long(PATIENCE, "the members serve all slots", || {
+    wait_long(WAIT_MAX, "the members serve all slots", || {
         let seen: Vec<_> = (0..members).filter_map(|node| cluster.status_of(node)).collect();
         let is_ok = |it: &ClusterStatus| it.is_ok && it.is_settled && it.is_up_to_date && it.roles() == seen[0].roles();
         (seen.len() == members && seen.iter().all(is_ok), format!("{seen:?}"))
@@ -84,7 +84,7 @@ fn slots_of(cluster: &Cluster, node: usize) -> usize {
 #[track_caller]
 fn reshard(cluster: &Cluster, target: usize, slots: usize) {
     let (address, id) = (cluster.address(target).to_string(), cluster.id(target));
-    wait_long(PATIENCE, "the slots have moved", || {
+    wait_long(WAIT_MAX, "the slots have moved", || {
         let missing = (slots - slots_of(cluster, target)).to_string();
         let arguments = ["--cluster-from", "all", "--cluster-to", &id, "--cluster-slots", &missing];
         let output = run_redis_cli(&[&["reshard", &address][..], &arguments].concat());
@@ -106,10 +106,10 @@ fn a_cluster_is_created_changed_and_taken_apart_under_load() {
     let [first, seventh, eighth] = [0, 6, 7].map(|node| cluster.address(node).to_string());
     let (stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
     let histories: Vec<WriteHistory> = thread::scope(|scope| {
-        let _ending = Ending(&stop);
+        let _ending = StopOnDrop(&stop);
         let writers: Vec<_> = (0..2)
             .map(|writer| {
-                let (router, stop, acknowledged) = (cluster.guide_to_first(6), &stop, &acknowledged);
+                let (router, stop, acknowledged) = (cluster.cluster_client_of_first(6), &stop, &acknowledged);
                 let lists = (0..50).map(|key| format!("list {writer} {key}")).collect();
                 scope.spawn(move || append_to_the_end(router, lists, stop, acknowledged))
             })
@@ -124,11 +124,11 @@ fn a_cluster_is_created_changed_and_taken_apart_under_load() {
         wait_until_ok(&cluster, 8);
         // On a busy machine, one may take over from the other.
         let shard = [6, 7];
-        wait_long(PATIENCE, "one is a replica of the other", || {
+        wait_long(WAIT_MAX, "one is a replica of the other", || {
             let replicas = shard.map(|node| cluster.replicas_of(node));
             (replicas == [vec![7], vec![]] || replicas == [vec![], vec![6]], format!("{replicas:?}"))
         });
-        wait_long(PATIENCE, "the slots have moved back", || {
+        wait_long(WAIT_MAX, "the slots have moved back", || {
             let primary = shard.into_iter().find(|node| slots_of(&cluster, *node) > 0);
             let Some(primary) = primary else { return (true, String::new()) };
             let weight = format!("{}=0", cluster.id(primary));
@@ -143,11 +143,11 @@ fn a_cluster_is_created_changed_and_taken_apart_under_load() {
         stop.store(true, Relaxed);
         writers.into_iter().flat_map(|writer| writer.join().expect("a writer does not fail")).collect()
     });
-    let [acknowledged, unknown, refused] = check_histories(&mut cluster.guide_to_first(6), &histories);
+    let [acknowledged, unknown, refused] = check_histories(&mut cluster.cluster_client_of_first(6), &histories);
     eprintln!("{acknowledged} acknowledged, {unknown} unknown, {refused} refused");
     assert!(acknowledged > 1000, "{acknowledged} acknowledged, {unknown} unknown, {refused} refused");
     // A removed node is alone again, and can be added again.
-    wait_long(PATIENCE, "the removed node is alone", || {
+    wait_long(WAIT_MAX, "the removed node is alone", || {
         let nodes = cluster.client(6).text("CLUSTER NODES");
         (nodes.matches(" connected").count() == 1 && !nodes.contains('['), nodes)
     });
@@ -167,7 +167,7 @@ fn meet(cluster: &Cluster, node: usize, other: usize) {
 
 #[test]
 fn a_node_alone_serves_all_slots_until_an_operator_needs_it() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let mut cluster = Cluster::prepare_manual(2, &[]);
     cluster.run_all();
     for node in [0, 1] {
@@ -187,8 +187,8 @@ fn a_node_alone_serves_all_slots_until_an_operator_needs_it() {
 }
 
 #[test]
-fn a_node_alone_keeps_its_data_when_it_is_met() {
-    let _place = side_by_side();
+fn a_single_node_keeps_its_data_after_cluster_meet() {
+    let _permit = side_by_side();
     let mut cluster = Cluster::prepare_manual(2, &[]);
     cluster.run_all();
     cluster.wait_until("it serves its slots", |cluster| cluster.client(0).text("SET key value") == "OK");
@@ -200,8 +200,8 @@ fn a_node_alone_keeps_its_data_when_it_is_met() {
 }
 
 #[test]
-fn nodes_with_data_are_no_part_of_a_new_cluster() {
-    let _place = side_by_side();
+fn nodes_with_data_cannot_form_a_new_cluster() {
+    let _permit = side_by_side();
     let mut cluster = Cluster::prepare_manual(3, &[]);
     cluster.run_all();
     let mut client = cluster.client(1);
@@ -216,7 +216,7 @@ fn nodes_with_data_are_no_part_of_a_new_cluster() {
 
 #[test]
 fn an_interrupted_migration_is_repaired() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let Some(mut cluster) = create(3, 3, "0") else { return };
     let (source, slot) = (cluster.primary_of("key"), larder_client::slot::of(b"key"));
     let target = (source + 1) % 3;
@@ -242,15 +242,15 @@ fn an_interrupted_migration_is_repaired() {
     wait_until_ok(&cluster, 3);
     let owner = cluster.primary_of("key");
     cluster.client(owner).check("GET key", "value");
-    // All of it is still so after a restart.
+    // All of this survives a restart.
     cluster.kill_all();
     cluster.run_all();
     wait_until_ok(&cluster, 3);
 }
 
 #[test]
-fn a_forgotten_node_comes_back_when_it_is_met() {
-    let _place = side_by_side();
+fn a_forgotten_node_rejoins_after_cluster_meet() {
+    let _permit = side_by_side();
     let Some(mut cluster) = create(4, 3, "0") else { return };
     meet(&cluster, 0, 3);
     wait_until_ok(&cluster, 4);

@@ -1,9 +1,9 @@
 //! Slot migration to joining nodes and from leaving ones.
 
-use crate::load::{Ending, append_to_the_end};
+use crate::load::{StopOnDrop, append_to_the_end};
 use crate::under_load;
 use larder_testing::runs;
-use larder_tests::cluster::{Cluster, ClusterClient, ClusterStatus, PATIENCE, WriteHistory, check_histories};
+use larder_tests::cluster::{Cluster, ClusterClient, ClusterStatus, WAIT_MAX, WriteHistory, check_histories};
 use larder_tests::random::{Random, seed};
 use larder_tests::{render, wait_long};
 use std::sync::atomic::Ordering::Relaxed;
@@ -34,7 +34,7 @@ pub fn wait_until_even(cluster: &Cluster, shards: usize) {
     };
     let (mut is_done, mut before) = (false, None);
     while !is_done {
-        wait_long(PATIENCE, &format!("{shards} shards share all slots"), || {
+        wait_long(WAIT_MAX, &format!("{shards} shards share all slots"), || {
             let seen: Vec<ClusterStatus> =
                 cluster.running_nodes().iter().filter_map(|node| cluster.status_of(*node)).collect();
             is_done = seen.len() == cluster.running_nodes().len() && seen.iter().all(is_even);
@@ -69,18 +69,18 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 #[test]
-fn shards_come_and_go_with_the_fewest_moves_and_no_write_is_lost_or_refused() {
-    let _place = under_load();
+fn shards_join_and_leave_with_the_fewest_moves_and_no_write_is_lost_or_refused() {
+    let _permit = under_load();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
     wait_until_even(&cluster, 3);
-    let mut router = cluster.guide();
-    each_kind(&mut router, |router, [make, ..]| drop(router.call(PATIENCE, &words(make))));
+    let mut router = cluster.cluster_client();
+    each_kind(&mut router, |router, [make, ..]| drop(router.call(WAIT_MAX, &words(make))));
     let (stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
     let histories: Vec<WriteHistory> = thread::scope(|scope| {
-        let _ending = Ending(&stop);
+        let _ending = StopOnDrop(&stop);
         let writers: Vec<_> = (0..2)
             .map(|writer| {
-                let (router, stop, acknowledged) = (cluster.guide(), &stop, &acknowledged);
+                let (router, stop, acknowledged) = (cluster.cluster_client(), &stop, &acknowledged);
                 scope.spawn(move || append_to_the_end(router, lists(writer), stop, acknowledged))
             })
             .collect();
@@ -94,7 +94,7 @@ fn shards_come_and_go_with_the_fewest_moves_and_no_write_is_lost_or_refused() {
             let moved = before.iter().zip(&after).filter(|(before, after)| before != after).count();
             let strayed =
                 before.iter().zip(&after).filter(|(before, after)| before != after && **after != port).count();
-            eprintln!("{shards} shards: {moved} slots moved, {ideal} had to");
+            eprintln!("{shards} shards: {moved} slots moved, the minimum is {ideal}");
             assert!(moved <= ideal && strayed == 0, "{moved} slots moved, {strayed} of them between old shards");
             before = after;
         }
@@ -114,29 +114,29 @@ fn shards_come_and_go_with_the_fewest_moves_and_no_write_is_lost_or_refused() {
     // Source and target may briefly redirect to each other, beyond the client's redirect limit.
     assert!(refused <= 1 + acknowledged / 1000, "{refused} of {acknowledged} writes were refused");
     each_kind(&mut router, |router, [_, ask, expected]| {
-        let (reply, _) = router.call(PATIENCE, &words(ask));
+        let (reply, _) = router.call(WAIT_MAX, &words(ask));
         assert_eq!(render(&reply).trim_matches('"'), expected.trim_matches('"'), "{ask}");
     });
-    let (ttl, _) = router.call(PATIENCE, &["PTTL", "short:7"]);
+    let (ttl, _) = router.call(WAIT_MAX, &["PTTL", "short:7"]);
     assert!(ttl.as_int().is_some_and(|ttl| ttl > 3_000_000 && ttl <= 3_600_000), "{ttl:?}");
     // Migrated keys are deleted from the source.
     let keys = |cluster: &Cluster| (0..4).map(|node| cluster.client(node).int("DBSIZE")).sum::<i64>();
-    cluster.wait_until("no key is there twice", |cluster| keys(cluster) == 700);
+    cluster.wait_until("no key is listed twice", |cluster| keys(cluster) == 700);
     assert_eq!(cluster.client(4).int("DBSIZE"), 0);
 }
 
 #[test]
 fn kills_during_migration_leave_each_slot_with_one_owner_and_its_data() {
-    let _place = under_load();
+    let _permit = under_load();
     let mut random = Random::new(seed());
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1")]);
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     let (stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
     let histories: Vec<WriteHistory> = thread::scope(|scope| {
-        let _ending = Ending(&stop);
+        let _ending = StopOnDrop(&stop);
         let writers: Vec<_> = (0..2)
             .map(|writer| {
-                let (router, stop, acknowledged) = (cluster.guide().at_quorum(), &stop, &acknowledged);
+                let (router, stop, acknowledged) = (cluster.cluster_client().at_quorum(), &stop, &acknowledged);
                 scope.spawn(move || append_to_the_end(router, lists(writer), stop, acknowledged))
             })
             .collect();
@@ -144,9 +144,10 @@ fn kills_during_migration_leave_each_slot_with_one_owner_and_its_data() {
         new.iter().for_each(|node| cluster.run(*node));
         for _ in 0..runs(4) {
             let share = random.below(5000);
-            let new_ports = new.map(|node| cluster.address(node).port());
+            // The new shard is the smallest one. Any node may lead it.
             let arrived = |seen: &ClusterStatus| -> usize {
-                seen.nodes.iter().filter(|line| new_ports.contains(&line.port)).map(|line| line.slot_count()).sum()
+                let counts: Vec<usize> = seen.primaries().iter().map(|line| line.slot_count()).collect();
+                counts.iter().copied().min().filter(|_| counts.len() > 2).unwrap_or(0)
             };
             cluster.wait_until("slots move", |cluster| arrived(&cluster.status()) >= share.min(5461));
             let primaries: Vec<u16> = cluster.status().primaries().iter().map(|line| line.port).collect();
@@ -155,14 +156,14 @@ fn kills_during_migration_leave_each_slot_with_one_owner_and_its_data() {
             cluster.kill(killed);
             thread::sleep(Duration::from_millis(random.below(1500) as u64));
             cluster.run(killed);
-            cluster.wait_until_whole();
+            cluster.wait_until_healthy();
         }
         wait_until_even(&cluster, 3);
         stop.store(true, Relaxed);
         writers.into_iter().flat_map(|writer| writer.join().expect("a writer does not fail")).collect()
     });
-    cluster.wait_until_whole();
-    let [acknowledged, unknown, refused] = check_histories(&mut cluster.guide(), &histories);
+    cluster.wait_until_healthy();
+    let [acknowledged, unknown, refused] = check_histories(&mut cluster.cluster_client(), &histories);
     eprintln!("{acknowledged} acknowledged, {unknown} unknown, {refused} refused");
     assert!(acknowledged > 100);
 }

@@ -1,12 +1,12 @@
 //! Standalone clients: any node serves them by forwarding to the key's owner.
 
-use crate::load::{Ending, pause};
+use crate::load::{StopOnDrop, pause};
 use crate::{side_by_side, under_load};
 use larder_client::connection::Connection;
 use larder_client::resp::Reply;
-use larder_tests::cluster::{Cluster, PATIENCE};
+use larder_tests::cluster::{Cluster, WAIT_MAX};
 use larder_tests::random::{Random, seed};
-use larder_tests::{Client, free_address, render, wait_long};
+use larder_tests::{TestClient, free_address, render, wait_long};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,7 +16,7 @@ use std::time::Duration;
 const FORWARDS: (&str, &str) = ("--routing", "auto");
 
 /// A cluster of three shards without replicas, and a client of its first node.
-fn three() -> (Cluster, Client) {
+fn three() -> (Cluster, TestClient) {
     let cluster = Cluster::start(3, &[("--cluster-replicas", "0"), FORWARDS]);
     let client = cluster.client(0);
     (cluster, client)
@@ -34,7 +34,7 @@ fn elsewhere_than(cluster: &Cluster, node: usize, name: &str) -> String {
 
 #[test]
 fn a_script_is_known_and_runs_wherever_its_keys_are() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let (cluster, mut client) = three();
     let digest = "4e6d8fc8bb01276962cce5371fa795a7763657ae";
     client.check("SCRIPT LOAD \"return redis.call('get', KEYS[1])\"", digest);
@@ -58,7 +58,7 @@ fn a_script_is_known_and_runs_wherever_its_keys_are() {
 
 #[test]
 fn all_shards_have_the_same_functions_even_new_ones() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let (mut cluster, mut client) = three();
     let code = "#!lua name=lib\nredis.register_function('f', function(keys) return redis.call('INCR', keys[1]) end)";
     assert_eq!(render(&client.call_words(&["FUNCTION", "LOAD", code])), "lib");
@@ -83,7 +83,7 @@ fn all_shards_have_the_same_functions_even_new_ones() {
 
 #[test]
 fn any_node_serves_all_keys() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--routing", "forward")]);
     let mut client = cluster.client(0);
     let keys: Vec<String> = (0..300).map(|number| format!("key{number}")).collect();
@@ -123,7 +123,7 @@ fn any_node_serves_all_keys() {
 
 #[test]
 fn a_pipeline_over_all_nodes_is_answered_in_its_order() {
-    let _place = under_load();
+    let _permit = under_load();
     let (cluster, _) = three();
     let mut random = Random::new(seed());
     let mut connection = Connection::open(cluster.address(2)).expect("the node listens");
@@ -163,7 +163,7 @@ fn a_pipeline_over_all_nodes_is_answered_in_its_order() {
 
 #[test]
 fn transactions_and_waits_reach_other_nodes() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let (cluster, mut client) = three();
     let far = elsewhere(&cluster, "far");
     let mut other = cluster.client(1);
@@ -200,7 +200,7 @@ fn transactions_and_waits_reach_other_nodes() {
     let mut waiting = cluster.client(0);
     let id = waiting.int("CLIENT ID");
     waiting.send(&format!("BLPOP {far}0 0"));
-    wait_long(PATIENCE, "the client is unblocked", || {
+    wait_long(WAIT_MAX, "the client is unblocked", || {
         let unblocked = cluster.client(0).int(&format!("CLIENT UNBLOCK {id} ERROR"));
         (unblocked == 1, unblocked.to_string())
     });
@@ -209,9 +209,9 @@ fn transactions_and_waits_reach_other_nodes() {
 
 #[test]
 fn messages_reach_the_subscribers_of_every_node() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let cluster = Cluster::start(4, &[("--cluster-replicas", "1"), FORWARDS]);
-    let mut subscribers: Vec<Client> = (0..4).map(|node| cluster.client(node)).collect();
+    let mut subscribers: Vec<TestClient> = (0..4).map(|node| cluster.client(node)).collect();
     for subscriber in &mut subscribers {
         subscriber.check("SUBSCRIBE news", r#"["subscribe", "news", 1]"#);
     }
@@ -272,13 +272,13 @@ fn count_on(address: SocketAddr, name: &str, stop: &AtomicBool) -> (usize, usize
 }
 
 #[test]
-fn nothing_is_lost_or_done_twice_while_nodes_come_and_go() {
-    let _place = under_load();
+fn no_command_is_lost_or_repeated_while_nodes_join_and_leave() {
+    let _permit = under_load();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), FORWARDS]);
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     let stop = AtomicBool::new(false);
     let sums: Vec<(usize, usize)> = thread::scope(|scope| {
-        let _ending = Ending(&stop);
+        let _ending = StopOnDrop(&stop);
         let clients: Vec<_> = (0..4)
             .map(|node| {
                 let (address, stop) = (cluster.address(node), &stop);
@@ -289,12 +289,19 @@ fn nothing_is_lost_or_done_twice_while_nodes_come_and_go() {
             let port = cluster.address(node).port();
             cluster.status().at(port).map_or(0, |line| line.slot_count())
         };
+        let primaries = |cluster: &Cluster| -> Vec<usize> {
+            cluster.status().primaries().iter().map(|line| cluster.at_port(line.port)).collect()
+        };
+        let before = primaries(&cluster);
         let new = [cluster.add(), cluster.add()];
         new.iter().for_each(|node| cluster.run(*node));
-        cluster
-            .wait_until("a third shard has its share", |cluster| new.iter().any(|node| slots(cluster, *node) >= 5461));
-        let leader = if slots(&cluster, new[0]) > 0 { new[0] } else { new[1] };
-        cluster.wait_until_whole();
+        // If the nodes join one after the other, the first may replace a replica, which then leads the new shard.
+        let new_primary = |cluster: &Cluster| primaries(cluster).into_iter().find(|node| !before.contains(node));
+        cluster.wait_until("a third shard has its share", |cluster| {
+            new_primary(cluster).is_some_and(|node| slots(cluster, node) >= 5461)
+        });
+        let leader = new_primary(&cluster).expect("it was just seen");
+        cluster.wait_until_healthy();
         let id = cluster.id(leader);
         let reply = cluster.client(0).text(&format!("CLUSTER CHANGE leave {id}"));
         assert!(!reply.starts_with("ERR"), "{reply}");
@@ -308,7 +315,7 @@ fn nothing_is_lost_or_done_twice_while_nodes_come_and_go() {
 
 #[test]
 fn forwarding_continues_after_a_primary_is_killed() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), FORWARDS]);
     let killed = cluster.primary_of("k");
     let asked = (0..4).find(|node| *node != killed).expect("there are others");
@@ -333,7 +340,7 @@ fn forwarding_continues_after_a_primary_is_killed() {
 
 #[test]
 fn a_node_that_shuts_down_sends_its_clients_moving() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), FORWARDS]);
     let leaving = cluster.primary_of("k");
     let (successor, far) = (cluster.replicas_of(leaving)[0], elsewhere_than(&cluster, leaving, "far"));
@@ -344,7 +351,7 @@ fn a_node_that_shuts_down_sends_its_clients_moving() {
     client.check(&format!("SET {far} w"), "OK");
     cluster.client(leaving).send("SHUTDOWN NOSAVE");
     let mut pushes = Vec::new();
-    wait_long(PATIENCE, "the client gets a MOVING push", || {
+    wait_long(WAIT_MAX, "the client gets a MOVING push", || {
         client.check("PING", "PONG");
         pushes.extend(client.connection().take_pushes());
         let is_moving = |push: &Vec<Reply>| push[0].as_bytes() == Some(b"MOVING");
@@ -358,9 +365,9 @@ fn a_node_that_shuts_down_sends_its_clients_moving() {
     there.check("GET k", "v");
     there.check(&format!("GET {far}"), "w");
     drop(client);
-    wait_long(PATIENCE, "the node ends", || (cluster.has_left(leaving), String::new()));
+    wait_long(WAIT_MAX, "the node ends", || (cluster.has_exited(leaving), String::new()));
     // The successor may learn of its promotion after the old primary has exited.
-    wait_long(PATIENCE, "the shard was handed over", || {
+    wait_long(WAIT_MAX, "the shard was handed over", || {
         let role = cluster.client(successor).text("ROLE");
         (role.contains("\"master\""), role)
     });
@@ -368,12 +375,12 @@ fn a_node_that_shuts_down_sends_its_clients_moving() {
 
 #[test]
 fn the_forward_port_serves_standalone_clients() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0"), FORWARDS]);
     let forwards = free_address();
     cluster.set(0, "--forward-port", &forwards.port().to_string());
     cluster.run_all();
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     let key = elsewhere(&cluster, "key");
     let mut plain = cluster.client_at(0, forwards);
     // Cluster commands do not turn forwarding off.

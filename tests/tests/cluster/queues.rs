@@ -1,6 +1,6 @@
 //! Job queues through plain connections: clients that wait on several nodes, and keys in several slots of one.
 
-use crate::load::{Ending, pause};
+use crate::load::{StopOnDrop, pause};
 use crate::moves::wait_until_even;
 use crate::under_load;
 use larder_client::resp::Reply;
@@ -24,7 +24,7 @@ fn elements(replies: impl IntoIterator<Item = Reply>) -> Vec<usize> {
 
 #[test]
 fn each_element_reaches_one_of_the_clients_that_wait_on_all_nodes() {
-    let _place = under_load();
+    let _permit = under_load();
     let cluster = Cluster::start(3, PLAIN);
     let on_node = |node| (0..).map(|number| format!("queue{number}")).find(|key| cluster.primary_of(key) == node);
     let queues: Vec<String> = (0..3).filter_map(on_node).collect();
@@ -61,8 +61,8 @@ fn each_element_reaches_one_of_the_clients_that_wait_on_all_nodes() {
 }
 
 #[test]
-fn commands_on_several_slots_remain_whole_while_slots_move() {
-    let _place = under_load();
+fn multi_slot_commands_stay_atomic_while_slots_move() {
+    let _permit = under_load();
     let mut cluster = Cluster::start(1, PLAIN);
     wait_until_even(&cluster, 1);
     let lists = 20;
@@ -70,7 +70,7 @@ fn commands_on_several_slots_remain_whole_while_slots_move() {
     (0..lists).for_each(|number| client.check(&format!("RPUSH list{number} {number}"), "1"));
     let stop = AtomicBool::new(false);
     let (moved, refused) = thread::scope(|scope| {
-        let _ending = Ending(&stop);
+        let _ending = StopOnDrop(&stop);
         let (mut client, mut random, stop) = (cluster.client(0), Random::new(seed()), &stop);
         let worker = scope.spawn(move || {
             let (mut moved, mut refused) = (0, 0);

@@ -2,7 +2,7 @@
 
 use crate::moves::wait_until_even;
 use crate::side_by_side;
-use larder_tests::cluster::{Cluster, PATIENCE};
+use larder_tests::cluster::{Cluster, WAIT_MAX};
 use larder_tests::wait_long;
 
 const RULE: &str = "lease on lease-wait 5s stale-while-revalidate 1m";
@@ -10,14 +10,14 @@ const LISTED: &str = r#"["lease", "on", "lease-wait", "5s", "stale-while-revalid
 
 #[test]
 fn a_rule_reaches_all_nodes_including_later_ones() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
     cluster.client(0).check(&format!("CACHE.RULE SET hot: {RULE}"), "OK");
     cluster.client(0).check(&format!("CACHE.RULE SET hot: {RULE}"), "OK");
     cluster.client(1).check_matches("CACHE.RULE SET cold: lease-wait 1s", "ERR lease-wait needs 'lease on'*");
     let node = cluster.add();
     cluster.run(node);
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     for node in 0..=node {
         let has_it = |cluster: &Cluster| cluster.client(node).text("CACHE.RULE GET hot:") == LISTED;
         cluster.wait_until("the node has the rule", has_it);
@@ -25,7 +25,7 @@ fn a_rule_reaches_all_nodes_including_later_ones() {
     // The rule survives a full restart.
     cluster.kill_all();
     cluster.run_all();
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     cluster.client(2).check("CACHE.RULE GET hot:", LISTED);
     // Other fields stay, and reset ones go.
     cluster.client(2).check("CACHE.RULE SET hot: lease-wait 1s", "OK");
@@ -40,9 +40,9 @@ fn a_rule_reaches_all_nodes_including_later_ones() {
 
 #[test]
 fn a_lease_ends_with_its_primary_and_works_through_forwarding() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "1"), ("--routing", "auto")]);
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     cluster.client(0).check(&format!("CACHE.RULE SET hot: {RULE}"), "OK");
     let primary = cluster.primary_of("hot:1");
     let others: Vec<usize> = (0..3).filter(|node| *node != primary).collect();
@@ -56,7 +56,7 @@ fn a_lease_ends_with_its_primary_and_works_through_forwarding() {
     cluster.client(others[0]).check("GET hot:1", "old");
     cluster.kill(primary);
     let mut next = None;
-    wait_long(PATIENCE, "another node is the primary", || {
+    wait_long(WAIT_MAX, "another node is the primary", || {
         let seen = cluster.status();
         let line = seen.nodes.iter().find(|line| line.has_slot(larder_client::slot::of(b"hot:1").number()));
         next = line.map(|line| cluster.at_port(line.port)).filter(|node| *node != primary);
@@ -65,7 +65,7 @@ fn a_lease_ends_with_its_primary_and_works_through_forwarding() {
     let next = next.expect("it was just seen");
     let gateway = *others.iter().find(|node| **node != next).expect("there are two");
     let mut client = cluster.client(next);
-    wait_long(PATIENCE, "a lease is granted", || {
+    wait_long(WAIT_MAX, "a lease is granted", || {
         let answer = client.text("GET hot:1");
         (answer == "nil", answer)
     });
@@ -123,13 +123,13 @@ fn a_lease_ends_with_its_primary_and_works_through_forwarding() {
 fn soft_ttls_and_guards_move_with_their_slots() {
     let _turn = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     cluster.client(0).check("CACHE.RULE SET hot: lease on soft-ttl 1h", "OK");
     let has_it = |cluster: &Cluster| (0..3).all(|node| cluster.client(node).text("CACHE.RULE GET hot:") != "nil");
     cluster.wait_until("all have the rule", has_it);
     let keys: Vec<String> = (0..100).map(|number| format!("hot:{number}")).collect();
-    let mut router = cluster.guide();
-    keys.iter().for_each(|key| drop(router.call(PATIENCE, &["SET", key, "v"])));
+    let mut router = cluster.cluster_client();
+    keys.iter().for_each(|key| drop(router.call(WAIT_MAX, &["SET", key, "v"])));
     (0..3).for_each(|node| cluster.client(node).check("CACHE.GUARD RESERVE known 0.01 1000", "OK"));
     let node = cluster.add();
     cluster.run(node);
@@ -147,7 +147,7 @@ fn callers_that_share_a_connection_to_any_node_load_a_key_once() {
     const CALLERS: usize = 300;
     let _turn = side_by_side();
     let cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--routing", "auto")]);
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     let rule = "lease on lease-wait 10m lease-time 10m stale-while-revalidate 10m";
     cluster.client(0).check(&format!("CACHE.RULE SET hot: {rule}"), "OK");
     let has_it = |cluster: &Cluster| (0..3).all(|node| cluster.client(node).text("CACHE.RULE LIST") != "[]");

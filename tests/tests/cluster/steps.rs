@@ -1,11 +1,11 @@
 //! Slot migrations interrupted at each step: the source or target is killed, or both, or the migration is cancelled.
 //! Afterwards each slot has one owner with all its data.
 
-use crate::load::{Ending, append_to_the_end};
+use crate::load::{StopOnDrop, append_to_the_end};
 use crate::moves::wait_until_even;
 use crate::{alone, under_load};
 use larder_testing::runs;
-use larder_tests::cluster::{Cluster, PATIENCE, WriteHistory, check_histories};
+use larder_tests::cluster::{Cluster, WAIT_MAX, WriteHistory, check_histories};
 use larder_tests::random::{Random, seed};
 use larder_tests::wait_long;
 use std::sync::atomic::Ordering::Relaxed;
@@ -38,7 +38,7 @@ fn all() -> Vec<(&'static str, Interruption)> {
 
 #[test]
 fn interrupted_migrations_leave_each_slot_with_one_owner_and_all_its_data() {
-    let _place = under_load();
+    let _permit = under_load();
     let mut random = Random::new(seed());
     let some: Vec<_> = (0..runs(2)).map(|_| all()[random.below(all().len())]).collect();
     run_cases(&some, &mut random);
@@ -59,10 +59,10 @@ fn run_cases(cases: &[(&str, Interruption)], random: &mut Random) {
         let keys = |writer| (0..KEYS).map(|key| format!("list {writer} {key}")).collect();
         let (stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
         let histories: Vec<WriteHistory> = thread::scope(|scope| {
-            let _ending = Ending(&stop);
+            let _ending = StopOnDrop(&stop);
             let (stop, acknowledged) = (&stop, &acknowledged);
             let writer = |writer| {
-                let (router, keys) = (cluster.guide().at_quorum(), keys(writer));
+                let (router, keys) = (cluster.cluster_client().at_quorum(), keys(writer));
                 scope.spawn(move || append_to_the_end(router, keys, stop, acknowledged))
             };
             let writers: Vec<_> = (0..WRITERS).map(writer).collect();
@@ -72,7 +72,7 @@ fn run_cases(cases: &[(&str, Interruption)], random: &mut Random) {
             stop.store(true, Relaxed);
             writers.into_iter().flat_map(|writer| writer.join().expect("a writer does not fail")).collect()
         });
-        let [acknowledged, unknown, refused] = check_histories(&mut cluster.guide(), &histories);
+        let [acknowledged, unknown, refused] = check_histories(&mut cluster.cluster_client(), &histories);
         eprintln!("{step}: {interruption:?}: {acknowledged} acknowledged, {unknown} unknown, {refused} refused");
         cluster.wait_until("each key is there once", |cluster| {
             let primaries = cluster.status().primaries().iter().map(|line| line.port).collect::<Vec<_>>();
@@ -82,10 +82,10 @@ fn run_cases(cases: &[(&str, Interruption)], random: &mut Random) {
     }
 }
 
-/// Waits until every key has been written to some times more.
+/// Waits for a few more writes to every key.
 fn wait_for_writes(acknowledged: &AtomicUsize) {
     let enough = acknowledged.load(Relaxed) + 5 * WRITERS * KEYS;
-    wait_long(PATIENCE, "writes succeed", || {
+    wait_long(WAIT_MAX, "writes succeed", || {
         (acknowledged.load(Relaxed) >= enough, format!("{acknowledged:?} of {enough}"))
     });
 }
@@ -124,10 +124,10 @@ fn interrupt_migration(cluster: &mut Cluster, step: &str, interruption: Interrup
     } else {
         wait_until_even(cluster, 4);
     }
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
 }
 
-/// Kills nodes, and starts them again sooner or later.
+/// Kills nodes, and restarts them after a delay.
 fn kill_for_a_while(cluster: &mut Cluster, nodes: &[usize], random: &mut Random) {
     nodes.iter().for_each(|node| cluster.kill(*node));
     thread::sleep(Duration::from_millis(random.below(1500) as u64));
@@ -138,7 +138,7 @@ fn kill_for_a_while(cluster: &mut Cluster, nodes: &[usize], random: &mut Random)
 fn leave(cluster: &Cluster, via: usize, nodes: [usize; 2]) {
     for node in nodes {
         let id = cluster.id(node);
-        cluster.wait_until("the cluster takes the change", |cluster| {
+        cluster.wait_until("the cluster accepts the change", |cluster| {
             let answer = cluster.client(via).text(&format!("CLUSTER CHANGE LEAVE {id}"));
             // The cluster may be about to change its leader.
             let not_yet = ["TRYAGAIN", "CLUSTERDOWN", "ERR Unknown node"];

@@ -5,7 +5,7 @@ use larder_tests::cluster::Cluster;
 
 #[test]
 fn a_user_is_the_same_on_all_nodes() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--routing", "forward")]);
     cluster.client(0).check("ACL SETUSER alice on >pw ~a* +@all", "OK");
     cluster.wait_until("all have the user", |cluster| {
@@ -52,9 +52,9 @@ fn a_user_is_the_same_on_all_nodes() {
 
 #[test]
 fn replicas_follow_without_a_user() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "2")]);
-    cluster.wait_until_whole();
+    cluster.wait_until_healthy();
     let primary = cluster.primary_of("k");
     let replica = cluster.replicas_of(primary)[0];
     let mut admin = cluster.client(primary);
@@ -70,7 +70,7 @@ fn replicas_follow_without_a_user() {
 
 #[test]
 fn limits_count_clients_and_no_other_nodes() {
-    let _place = side_by_side();
+    let _permit = side_by_side();
     let cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--routing", "forward")]);
     let mut clients: Vec<_> = (0..3).map(|node| cluster.client(node)).collect();
     clients[0].check("ACL SETUSER default max-connections=1", "OK");

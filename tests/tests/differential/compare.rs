@@ -28,11 +28,11 @@ pub fn is_same(words: &Words, ours: &Reply, theirs: &Reply) -> bool {
         (b"smembers" | b"sinter" | b"sunion" | b"sdiff", ..) => is_reordered(ours, theirs),
         (b"pubsub", b"channels" | b"shardchannels", ..) => is_reordered(ours, theirs),
         (b"hgetall", ..) | (b"config", b"get", ..) => pairs(ours) == pairs(theirs),
-        (b"sort" | b"sort_ro", ..) => is_without_order(words) && is_reordered(ours, theirs),
-        (b"spop" | b"srandmember" | b"hrandfield" | b"zrandmember" | b"randomkey", ..) => is_drawn_alike(ours, theirs),
-        (b"scan" | b"hscan" | b"sscan" | b"zscan", ..) => is_drawn_alike(ours, theirs),
+        (b"sort" | b"sort_ro", ..) => has_unspecified_order(words) && is_reordered(ours, theirs),
+        (b"spop" | b"srandmember" | b"hrandfield" | b"zrandmember" | b"randomkey", ..) => have_same_shape(ours, theirs),
+        (b"scan" | b"hscan" | b"sscan" | b"zscan", ..) => have_same_shape(ours, theirs),
         (b"geosearch" | b"georadius" | b"georadius_ro" | b"georadiusbymember" | b"georadiusbymember_ro", ..) => {
-            are_places_alike(words, ours, theirs)
+            are_geo_replies_equivalent(words, ours, theirs)
         }
         (b"xinfo" | b"xpending", ..) => near_times(ours, theirs),
         (b"command", b"list", ..) => is_reordered(ours, theirs),
@@ -48,7 +48,7 @@ pub fn is_same(words: &Words, ours: &Reply, theirs: &Reply) -> bool {
         }
         (b"memory", b"usage", Reply::Int(_), Reply::Int(_)) => true,
         (b"lolwut" | b"info", ..) => is_text(ours) && is_text(theirs),
-        ([b'z', ..] | [b'b', b'z', ..] | [b'g', b'e', b'o', ..], ..) => alike_replies(ours, theirs),
+        ([b'z', ..] | [b'b', b'z', ..] | [b'g', b'e', b'o', ..], ..) => are_equivalent_replies(ours, theirs),
         _ => false,
     }
 }
@@ -60,7 +60,7 @@ pub fn is_near(ours: i64, theirs: i64, apart: i64) -> bool {
 
 /// Whether two texts are equal or the same floating-point number. The reference prints 17 digits, while 7.2 prints the
 /// shortest form that round-trips.
-pub fn alike(ours: &str, theirs: &str) -> bool {
+pub fn is_equivalent_text(ours: &str, theirs: &str) -> bool {
     if ours == theirs {
         return true;
     }
@@ -70,12 +70,13 @@ pub fn alike(ours: &str, theirs: &str) -> bool {
 }
 
 /// Whether two replies are the same but for how floating-point numbers are written.
-pub fn alike_replies(ours: &Reply, theirs: &Reply) -> bool {
+pub fn are_equivalent_replies(ours: &Reply, theirs: &Reply) -> bool {
     match (ours, theirs) {
         (Reply::Array(ours), Reply::Array(theirs)) => {
-            ours.len() == theirs.len() && ours.iter().zip(theirs).all(|(ours, theirs)| alike_replies(ours, theirs))
+            ours.len() == theirs.len()
+                && ours.iter().zip(theirs).all(|(ours, theirs)| are_equivalent_replies(ours, theirs))
         }
-        (Reply::Bulk(_), Reply::Bulk(_)) => alike(&render(ours), &render(theirs)),
+        (Reply::Bulk(_), Reply::Bulk(_)) => is_equivalent_text(&render(ours), &render(theirs)),
         _ => ours == theirs,
     }
 }
@@ -165,14 +166,14 @@ fn sorted(elements: &[Reply]) -> Vec<String> {
 }
 
 /// Whether SORT leaves the order open: of equal weights as words, and of a set that is not to be sorted.
-fn is_without_order(words: &Words) -> bool {
+fn has_unspecified_order(words: &Words) -> bool {
     let place = |name: &str| words.iter().position(|word| word.eq_ignore_ascii_case(name.as_bytes()));
     let by = place("BY").and_then(|by| words.get(by + 1));
     by.is_some_and(|pattern| place("ALPHA").is_some() || !pattern.contains(&b'*'))
 }
 
 /// Whether two random replies have the same shape.
-fn is_drawn_alike(ours: &Reply, theirs: &Reply) -> bool {
+fn have_same_shape(ours: &Reply, theirs: &Reply) -> bool {
     match (ours, theirs) {
         (Reply::Bulk(_), Reply::Bulk(_)) => true,
         (Reply::Array(ours), Reply::Array(theirs)) | (Reply::Set(ours), Reply::Set(theirs)) => {
@@ -185,13 +186,13 @@ fn is_drawn_alike(ours: &Reply, theirs: &Reply) -> bool {
 }
 
 /// Whether two geo search replies match. The order is unspecified unless requested, as is the choice of ANY.
-fn are_places_alike(words: &Words, ours: &Reply, theirs: &Reply) -> bool {
+fn are_geo_replies_equivalent(words: &Words, ours: &Reply, theirs: &Reply) -> bool {
     let has = |name: &str| words.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
     if has("ANY") {
-        return is_drawn_alike(ours, theirs);
+        return have_same_shape(ours, theirs);
     }
     let is_ordered = has("ASC") || has("DESC") || has("COUNT");
-    alike_replies(ours, theirs) || !is_ordered && is_reordered(ours, theirs)
+    are_equivalent_replies(ours, theirs) || !is_ordered && is_reordered(ours, theirs)
 }
 
 /// A map as sorted pairs of texts, in either protocol.

@@ -29,12 +29,12 @@ const PIECES: &[&str] = &[
     "*1\r\n$5\r\nRESET\r\n",
 ];
 
-/// Bytes that mean something to a parser. A NUL is not among them: the reference looks for the end of a line with C's
+/// Bytes that are special to a parser. A NUL is not among them: the reference looks for the end of a line with C's
 /// functions, which end there, and then waits for more.
 const BYTES: &[u8] = b"*$:+-\r\n '\"\\0129x\xff";
 
 #[test]
-fn mangled_requests_are_answered_alike() {
+fn malformed_requests_get_the_same_replies() {
     let Some(theirs) = Node::reference(&[]) else { return };
     let ours = Node::start();
     let mut random = Random::new(seed());
@@ -69,12 +69,12 @@ fn mangled(random: &mut Random) -> Vec<u8> {
 
 /// Sends the bytes, closes the write side, and returns all replies.
 fn answer(address: SocketAddr, stream: &[u8]) -> Vec<u8> {
-    let mut socket = TcpStream::connect(address).expect("the server takes connections");
-    socket.set_read_timeout(Some(Duration::from_secs(10))).expect("a time can be set");
+    let mut socket = TcpStream::connect(address).expect("the server accepts connections");
+    socket.set_read_timeout(Some(Duration::from_secs(10))).expect("the timeout can be set");
     socket.write_all(stream).expect("the server reads");
     let mut answer = Vec::new();
     socket.shutdown(Shutdown::Write).expect("the server has not closed before it has read");
-    // A server that closes with bytes unread resets the connection; what it had answered has come by then.
+    // A server that closes with bytes unread resets the connection; its earlier replies have arrived by then.
     let _ = socket.read_to_end(&mut answer);
     answer
 }

@@ -1,9 +1,9 @@
-//! From a line (see `groups/mod.rs`) to a call.
+//! Expands a template (see `groups/mod.rs`) into a command.
 
 use crate::random::Random;
 use crate::words::{Dictionary, Words};
 
-/// Makes a call out of a line without its mark. `another` draws the call that `CALL` stands for.
+/// Expands a template without its `!` prefix. `another` generates the command that replaces `CALL`.
 pub fn fill(
     line: &str,
     dictionary: &mut Dictionary<'_>,
@@ -11,7 +11,7 @@ pub fn fill(
 ) -> Words {
     let (name, rest) = line.split_once(' ').unwrap_or((line, ""));
     let names: Vec<&str> = name.split('|').collect();
-    // The name of a command may be the name of a kind of words as well, such as TTL.
+    // A command may have the same name as a placeholder, such as TTL.
     let mut words = vec![dictionary.random.pick(&names).trim_matches('\'').into()];
     for item in items(rest) {
         add(item, dictionary, another, &mut words);
@@ -19,7 +19,7 @@ pub fn fill(
     words
 }
 
-/// Adds an item as often as its mark says: one of its choices, or all items of a group.
+/// Adds an item as often as its quantifier says: one of its choices, or all items of a group.
 fn add(
     item: &str,
     dictionary: &mut Dictionary<'_>,
@@ -52,7 +52,7 @@ fn add(
     }
 }
 
-/// The items of a line or a group: what stands between blanks outside of brackets and quotes.
+/// Splits a template or a group at the spaces outside of brackets and quotes.
 fn items(line: &str) -> Vec<&str> {
     split_outside(line, ' ').into_iter().filter(|item| !item.is_empty()).collect()
 }

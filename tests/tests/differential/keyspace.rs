@@ -1,35 +1,35 @@
-//! Everything that is stored: read from both servers and compared, key by key.
+//! Reads all data from both servers and compares it key by key.
 
-use crate::compare::{CLOCKS_APART_MS, alike_replies, is_near, near_times};
+use crate::compare::{CLOCKS_APART_MS, are_equivalent_replies, is_near, near_times};
 use crate::groups::Group;
 use crate::intended::is_same_encoding;
 use crate::servers::Mismatch;
 use crate::words::Words;
 use larder_client::resp::Reply;
-use larder_tests::{Client, render, split};
+use larder_tests::{TestClient, render, split};
 use std::collections::BTreeMap;
 use std::{fmt, thread};
 
 /// The databases that scripts select; see `DBNO` in `words.rs`.
 const DATABASES: &[u8] = &[0, 1, 2, 15];
 
-/// The value of a key, and all that can be seen of it.
+/// The value of a key and its observable metadata.
 pub struct Value {
-    /// Its type; the refusal, if there is no value.
+    /// Its type, or the error if there is no value.
     kind: String,
     encoding: String,
-    /// Milliseconds to live, -1 for ever.
+    /// The TTL in milliseconds, or -1 for none.
     ttl: i64,
-    /// All of it, in one order.
+    /// The whole content, in canonical order.
     content: Reply,
 }
 
 impl Value {
-    /// Whether another server's value is the same, but for what is meant to differ.
+    /// Whether another server's value is the same, apart from intended differences.
     pub fn is_like(&self, theirs: &Self) -> bool {
         let is_same_time = self.ttl == theirs.ttl || is_near(self.ttl, theirs.ttl, CLOCKS_APART_MS);
         let is_same_content = match self.kind.as_str() {
-            "zset" => alike_replies(&self.content, &theirs.content),
+            "zset" => are_equivalent_replies(&self.content, &theirs.content),
             "stream" => near_times(&self.content, &theirs.content),
             _ => self.content == theirs.content,
         };
@@ -46,8 +46,8 @@ impl fmt::Display for Value {
     }
 }
 
-/// The first key that the servers hold differently.
-pub fn compare(ours: &mut Client, theirs: &mut Client) -> Option<Mismatch> {
+/// The first key whose value differs between the servers.
+pub fn compare(ours: &mut TestClient, theirs: &mut TestClient) -> Option<Mismatch> {
     DATABASES.iter().find_map(|database| {
         let (here, there) = thread::scope(|scope| {
             let here = scope.spawn(|| read(ours, *database));
@@ -70,7 +70,7 @@ pub fn compare(ours: &mut Client, theirs: &mut Client) -> Option<Mismatch> {
 }
 
 /// The value that a payload is restored to, in the database that the connection has selected.
-pub fn restored(client: &mut Client, payload: &[u8]) -> Value {
+pub fn restored(client: &mut TestClient, payload: &[u8]) -> Value {
     let done = client.call_words(&[b"RESTORE", &b"restored"[..], b"0", payload, b"REPLACE"]);
     if matches!(done, Reply::Error(_)) {
         return Value { kind: render(&done), encoding: String::new(), ttl: -1, content: Reply::Null };
@@ -81,8 +81,8 @@ pub fn restored(client: &mut Client, payload: &[u8]) -> Value {
     value
 }
 
-/// What DUMP returns for values of every encoding, of the types that the groups are about.
-pub fn payloads(client: &mut Client, groups: &[&Group]) -> Vec<Vec<u8>> {
+/// DUMP payloads in every encoding of the types that the groups use.
+pub fn payloads(client: &mut TestClient, groups: &[&Group]) -> Vec<Vec<u8>> {
     const STRINGS: [&str; 9] = [
         "SET dumped ''",
         "SET dumped 1",
@@ -123,7 +123,7 @@ pub fn payloads(client: &mut Client, groups: &[&Group]) -> Vec<Vec<u8>> {
     payloads
 }
 
-fn read(client: &mut Client, database: u8) -> BTreeMap<Vec<u8>, Value> {
+fn read(client: &mut TestClient, database: u8) -> BTreeMap<Vec<u8>, Value> {
     let own = "SELECT 9";
     client.check(&format!("SELECT {database}"), "OK");
     let keys = client.call("KEYS *");
@@ -134,12 +134,12 @@ fn read(client: &mut Client, database: u8) -> BTreeMap<Vec<u8>, Value> {
     keys.into_iter().zip(values).collect()
 }
 
-fn values(client: &mut Client, keys: &[Vec<u8>]) -> Vec<Value> {
+fn values(client: &mut TestClient, keys: &[Vec<u8>]) -> Vec<Value> {
     let about = |line: &str, key: &[u8]| -> Words {
         split(line).into_iter().map(|word| if word == b"KEY" { key.to_vec() } else { word }).collect()
     };
-    let questions = ["TYPE KEY", "OBJECT ENCODING KEY", "PTTL KEY"];
-    let asked: Vec<Words> = keys.iter().flat_map(|key| questions.map(|line| about(line, key))).collect();
+    let queries = ["TYPE KEY", "OBJECT ENCODING KEY", "PTTL KEY"];
+    let asked: Vec<Words> = keys.iter().flat_map(|key| queries.map(|line| about(line, key))).collect();
     let facts = client.connection().pipeline(&asked).expect("the server answers");
     let facts: Vec<[Reply; 3]> =
         facts.chunks(3).map(|facts| facts.to_vec().try_into().expect("each chunk has three")).collect();
@@ -150,7 +150,7 @@ fn values(client: &mut Client, keys: &[Vec<u8>]) -> Vec<Value> {
     facts_and_contents
         .map(|([kind, encoding, ttl], content)| {
             let kind = render(&kind);
-            let content = in_one_order(&kind, content);
+            let content = sorted_content(&kind, content);
             Value { encoding: render(&encoding), ttl: ttl.as_int().unwrap_or(-1), content, kind }
         })
         .collect()
@@ -170,7 +170,7 @@ fn reading(kind: &str) -> &'static str {
 }
 
 /// Sorts the content of unordered types.
-fn in_one_order(kind: &str, content: Reply) -> Reply {
+fn sorted_content(kind: &str, content: Reply) -> Reply {
     let width = match kind {
         "hash" => 2,
         "set" => 1,

@@ -10,13 +10,13 @@
 //! * `LARDER_TEST_GROUPS=hash,transaction` tries these groups alone; the names stand in `groups/mod.rs`.
 //! * `LARDER_TEST_SERVER=/usr/bin/redis-server` compares the reference with itself, to check the harness.
 
-mod chance;
 mod compare;
 mod frames;
 mod grammar;
 mod groups;
 mod intended;
 mod keyspace;
+mod random_replies;
 mod script;
 mod servers;
 mod shorten;
@@ -27,7 +27,7 @@ use groups::Group;
 use larder_testing::runs;
 use larder_tests::random;
 use random::{Random, seed, setting};
-use script::{ScriptGenerator, Step};
+use script::{ScriptGenerator, ScriptStep};
 use servers::Servers;
 use shorten::{quoted, shorten, show};
 
@@ -38,7 +38,7 @@ const COMMANDS: u64 = 20_000;
 const SCRIPT_STEPS: usize = 2_000;
 
 #[test]
-fn random_commands_are_answered_alike() {
+fn random_commands_get_the_same_replies() {
     let Some(mut servers) = Servers::start() else { return };
     let groups = servers.known(&groups::chosen());
     if groups.iter().all(|group| group.lines.is_empty() && group.waiting.is_empty()) {
@@ -53,10 +53,10 @@ fn random_commands_are_answered_alike() {
         let has_rule = random.percent(50);
         servers.set_foreign_rule(has_rule);
         let mut generator = ScriptGenerator::new(&mut random, &payloads, &some);
-        let mut script: Vec<Step> = Vec::new();
+        let mut script: Vec<ScriptStep> = Vec::new();
         while left > 0 && script.len() < SCRIPT_STEPS {
             script.push(generator.step());
-            left = left.saturating_sub(script.last().map_or(1, Step::len));
+            left = left.saturating_sub(script.last().map_or(1, ScriptStep::len));
         }
         if let Some(difference) = servers.run(&script) {
             let (script, difference) =

@@ -8,7 +8,7 @@ use larder_tests::split;
 
 /// One step of a script.
 #[derive(Clone, Debug)]
-pub enum Step {
+pub enum ScriptStep {
     /// One connection sends requests at once, all of which are answered.
     Batch { client: usize, requests: Vec<Words> },
     /// One connection sends requests of which only the last is answered.
@@ -17,7 +17,7 @@ pub enum Step {
     Waiting(Vec<(usize, Words)>),
 }
 
-impl Step {
+impl ScriptStep {
     /// How many requests there are.
     pub fn len(&self) -> usize {
         match self {
@@ -118,7 +118,7 @@ pub struct ScriptGenerator<'a> {
 }
 
 impl<'a> ScriptGenerator<'a> {
-    /// `payloads` are what the reference's DUMP has returned.
+    /// `payloads` are DUMP payloads from the reference.
     pub fn new(random: &'a mut Random, payloads: &'a [Vec<u8>], groups: &[&Group]) -> Self {
         let all = |lines: fn(&Group) -> &'static [Line]| -> Vec<Line> {
             groups.iter().flat_map(|group| lines(group)).copied().collect()
@@ -135,7 +135,7 @@ impl<'a> ScriptGenerator<'a> {
         }
     }
 
-    pub fn step(&mut self) -> Step {
+    pub fn step(&mut self) -> ScriptStep {
         if !self.waiting.is_empty() && (self.lines.is_empty() || self.random().percent(4)) {
             return self.blocking_step();
         }
@@ -147,15 +147,15 @@ impl<'a> ScriptGenerator<'a> {
                 let requests = (0..count).map(|_| self.request(client));
                 let requests: Vec<Words> =
                     requests.flat_map(|words| [consumers_of(&words), vec![words]].concat()).collect();
-                // What follows QUIT is not answered.
+                // Requests after QUIT get no reply.
                 let end = requests.iter().position(|words| is(words, "QUIT")).map_or(requests.len(), |quit| quit + 1);
-                Step::Batch { client, requests: requests[..end].to_vec() }
+                ScriptStep::Batch { client, requests: requests[..end].to_vec() }
             }
             _ => {
                 let request = self.request(client);
                 let mut requests = consumers_of(&request);
                 requests.push(request);
-                Step::Batch { client, requests }
+                ScriptStep::Batch { client, requests }
             }
         }
     }
@@ -164,8 +164,8 @@ impl<'a> ScriptGenerator<'a> {
         self.dictionary.random
     }
 
-    /// Requests without replies, and one with, which shows where they end.
-    fn silent(&mut self, client: usize) -> Step {
+    /// Requests with replies turned off, followed by one whose reply marks their end.
+    fn silent(&mut self, client: usize) -> ScriptStep {
         let silenced = loop {
             let words = self.call();
             if !NEVER_SILENT.iter().any(|name| is(&words, name)) {
@@ -177,11 +177,11 @@ impl<'a> ScriptGenerator<'a> {
         } else {
             vec![split("CLIENT REPLY SKIP"), silenced, split("PING")]
         };
-        Step::Silent { client, requests }
+        ScriptStep::Silent { client, requests }
     }
 
     /// Some connections block, and others send writes that may wake them.
-    fn blocking_step(&mut self) -> Step {
+    fn blocking_step(&mut self) -> ScriptStep {
         let mut events = Vec::new();
         let feeder = WAITERS + self.random().below(SUBSCRIBER - WAITERS);
         if self.random().percent(70) {
@@ -201,7 +201,7 @@ impl<'a> ScriptGenerator<'a> {
             let calls: Vec<Words> = line.split(" ; ").map(|call| self.fill(call)).collect();
             events.extend(calls.into_iter().map(|words| (client, words)));
         }
-        Step::Waiting(events)
+        ScriptStep::Waiting(events)
     }
 
     /// A request that fits the connection's state.

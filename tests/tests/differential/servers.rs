@@ -1,12 +1,12 @@
 //! Runs a script on Larder and the reference, and compares their replies.
 
-use crate::compare::{alike, is_same};
+use crate::compare::{is_equivalent_text, is_same};
 use crate::groups::Group;
-use crate::intended::{is_intended_divergence, is_of_other_length};
-use crate::script::{CLIENTS, Step, is};
-use crate::side::{LISTENER, Side};
+use crate::intended::{has_other_arity, is_intended_divergence};
+use crate::script::{CLIENTS, ScriptStep, is};
+use crate::side::{ComparedServer, LISTENER, Unresponsive};
 use crate::words::Words;
-use crate::{chance, keyspace};
+use crate::{keyspace, random_replies};
 use larder_base::crc64::crc64;
 use larder_client::resp::Reply;
 use larder_tests::{Node, render};
@@ -24,16 +24,16 @@ const SETTINGS: &[(&str, &str)] = &[
     ("stream-node-max-entries", "8"),
 ];
 
-/// A rule that makes use of everything.
+/// A rule that uses every feature.
 const EVERY_FIELD: &str = "lease on lease-wait 1s soft-ttl 1s stale-while-revalidate 1m early-refresh 1 ttl-jitter 50% \
                            absent-value none negative-ttl 1s guard nobody origin-concurrency 1 circuit-breaker 1 \
                            max-entries 1 max-memory 1kb max-rate 1/s max-connections 1";
 
 /// Two servers, and the same connections to both.
 pub struct Servers {
-    ours: Side,
-    theirs: Side,
-    /// Of each connection, the requests of the transaction that it is in.
+    ours: ComparedServer,
+    theirs: ComparedServer,
+    /// The queued requests of each connection's transaction.
     queues: Vec<Option<Vec<Words>>>,
     /// Which connections have subscribed to anything.
     subscribed: Vec<bool>,
@@ -43,7 +43,7 @@ pub struct Servers {
 
 /// A request that was answered differently.
 pub struct Difference {
-    /// The place of its step in the script.
+    /// The index of its step in the script.
     pub step: usize,
     pub mismatch: Mismatch,
 }
@@ -65,8 +65,8 @@ impl Servers {
     /// Starts both; `None` if there is no reference on this machine.
     pub fn start() -> Option<Self> {
         let flags = [("--maxmemory-policy", "noeviction"), ("--maxmemory", "0")];
-        let theirs = Side::new(Node::reference(&flags)?);
-        let ours = Side::new(Node::start_with(&flags));
+        let theirs = ComparedServer::new(Node::reference(&flags)?);
+        let ours = ComparedServer::new(Node::start_with(&flags));
         let mut servers = Self { ours, theirs, queues: Vec::new(), subscribed: Vec::new(), listens: false };
         SETTINGS.iter().for_each(|(name, value)| servers.set(name, value));
         Some(servers)
@@ -90,8 +90,8 @@ impl Servers {
     }
 
     fn missing(&mut self, group: &Group) -> Vec<String> {
-        // Nonsense is not known to either, and is part of the group.
-        let knows = |side: &mut Side, name: &str| {
+        // Some groups deliberately contain commands that neither server knows.
+        let knows = |side: &mut ComparedServer, name: &str| {
             let info = side.node().call_words(&["COMMAND", "INFO", name]);
             info.as_slice().is_some_and(|entries| entries[0] != Reply::Null)
         };
@@ -123,13 +123,13 @@ impl Servers {
         }
     }
 
-    /// What the reference's DUMP returns for values of every encoding.
+    /// The reference's DUMP payloads for every encoding.
     pub fn payloads(&mut self, groups: &[&Group]) -> Vec<Vec<u8>> {
         keyspace::payloads(self.theirs.node(), groups)
     }
 
     /// Runs a script on empty servers until it ends, a reply differs, or they diverge as intended.
-    pub fn run(&mut self, script: &[Step]) -> Option<Difference> {
+    pub fn run(&mut self, script: &[ScriptStep]) -> Option<Difference> {
         self.ours.clear(self.listens);
         self.theirs.clear(self.listens);
         self.queues = vec![None; CLIENTS];
@@ -143,18 +143,18 @@ impl Servers {
             .then_some(Difference { step: index, mismatch })
     }
 
-    fn step(&mut self, step: &Step) -> Option<Mismatch> {
+    fn step(&mut self, step: &ScriptStep) -> Option<Mismatch> {
         match step {
-            Step::Batch { client, requests } if requests.len() > 1 && requests.iter().any(is_on_its_own) => {
+            ScriptStep::Batch { client, requests } if requests.len() > 1 && requests.iter().any(must_run_alone) => {
                 requests.iter().find_map(|words| self.batch(*client, std::slice::from_ref(words)))
             }
-            Step::Batch { client, requests } => self.batch(*client, requests),
-            Step::Silent { client, requests } => self.silent(*client, requests),
-            Step::Waiting(events) => self.waiting(events),
+            ScriptStep::Batch { client, requests } => self.batch(*client, requests),
+            ScriptStep::Silent { client, requests } => self.silent(*client, requests),
+            ScriptStep::Waiting(events) => self.waiting(events),
         }
     }
 
-    /// Compares what both hold, and what subscribers were sent.
+    /// Compares the data of both servers, and the messages to subscribers.
     fn compare_state(&mut self) -> Option<Mismatch> {
         self.compare_messages().or_else(|| keyspace::compare(&mut self.ours.control, &mut self.theirs.control))
     }
@@ -193,8 +193,8 @@ impl Servers {
     }
 
     fn silent(&mut self, client: usize, requests: &[Words]) -> Option<Mismatch> {
-        // In these states more or fewer would be answered.
-        if self.queues[client].is_some() || self.subscribed[client] || requests.iter().any(is_on_its_own) {
+        // In these states, the number of replies would differ from that of the requests.
+        if self.queues[client].is_some() || self.subscribed[client] || requests.iter().any(must_run_alone) {
             return None;
         }
         self.ours.send(client, requests);
@@ -227,9 +227,9 @@ impl Servers {
                 (Ok(None), Ok(None)) => waiters.push((*client, words)),
                 (Ok(Some(ours)), Ok(Some(theirs))) if is_same(words, &ours, &theirs) => {}
                 (ours, theirs) => {
-                    let text = |outcome: Result<Option<Reply>, String>| match outcome {
-                        Ok(reply) => reply.map_or_else(|| "(it waits)".to_owned(), |reply| render(&reply)),
-                        Err(text) => text,
+                    let text = |outcome: Result<Option<Reply>, Unresponsive>| match outcome {
+                        Ok(reply) => reply.map_or_else(|| "(blocked)".to_owned(), |reply| render(&reply)),
+                        Err(Unresponsive) => "(neither answered nor blocked)".to_owned(),
                     };
                     return Some(Mismatch { words: words.clone(), ours: text(ours), theirs: text(theirs) });
                 }
@@ -242,7 +242,7 @@ impl Servers {
         let woken = waiters.iter().enumerate().find_map(|(index, (client, words))| {
             let how = if index % 2 == 0 { "TIMEOUT" } else { "ERROR" };
             let (ours, theirs) = (self.ours.wake(*client, how), self.theirs.wake(*client, how));
-            let text = |reply: &Reply| if *reply == Reply::Int(1) { "(it waits still)" } else { "(it was served)" };
+            let text = |reply: &Reply| if *reply == Reply::Int(1) { "(still blocked)" } else { "(it was served)" };
             (ours != theirs).then(|| Mismatch {
                 words: (*words).clone(),
                 ours: text(&ours).to_owned(),
@@ -281,10 +281,10 @@ impl Servers {
     /// reference would put a message to the publisher inside the EXEC reply.
     fn is_never_queued(&self, client: usize, words: &Words) -> bool {
         let publishes_to_itself = self.subscribed[client] && (is(words, "PUBLISH") || is(words, "SPUBLISH"));
-        is_subscription(words) || is(words, "SPOP") || is_of_other_length(words) || publishes_to_itself
+        is_subscription(words) || is(words, "SPOP") || has_other_arity(words) || publishes_to_itself
     }
 
-    /// Keeps track of what transactions will run.
+    /// Tracks the commands that transactions have queued.
     fn follow(&mut self, client: usize, words: &Words, theirs: &Reply) {
         let is_done = *theirs == Reply::Simple("OK".into());
         let is_refused = matches!(theirs, Reply::Error(text) if text.starts_with(b"ERR wrong number"));
@@ -298,7 +298,7 @@ impl Servers {
         }
     }
 
-    /// Compares two replies to one request. One that came alone may be followed by others to see what it has done.
+    /// Compares two replies to one request. If it was not pipelined, further requests may check its effect.
     fn compare(
         &mut self,
         client: usize,
@@ -331,7 +331,7 @@ impl Servers {
         if !is_same(words, ours, theirs) {
             return Some(Mismatch::new(words, ours, theirs));
         }
-        chance::settle(&mut self.ours, &mut self.theirs, client, words, ours, theirs)
+        random_replies::settle(&mut self.ours, &mut self.theirs, client, words, ours, theirs)
     }
 
     fn compare_scans(&mut self, client: usize, words: &Words, ours: &Reply, theirs: &Reply) -> Option<Mismatch> {
@@ -342,16 +342,21 @@ impl Servers {
         }
         let ours = self.ours.scan(client, words, ours);
         let theirs = self.theirs.scan(client, words, theirs);
-        let is_alike = ours.len() == theirs.len() && ours.iter().zip(&theirs).all(|(ours, theirs)| alike(ours, theirs));
-        (!is_alike).then(|| Mismatch { words: words.clone(), ours: format!("{ours:?}"), theirs: format!("{theirs:?}") })
+        let is_equivalent = ours.len() == theirs.len()
+            && ours.iter().zip(&theirs).all(|(ours, theirs)| is_equivalent_text(ours, theirs));
+        (!is_equivalent).then(|| Mismatch {
+            words: words.clone(),
+            ours: format!("{ours:?}"),
+            theirs: format!("{theirs:?}"),
+        })
     }
 
-    /// Payloads differ, but what they are restored to may not.
+    /// Payloads may differ, but they must restore to the same value.
     fn compare_dumps(&mut self, words: &Words, ours: &[u8], theirs: &[u8]) -> Option<Mismatch> {
         let expected = keyspace::restored(&mut self.theirs.control, theirs);
         let mut restored =
             vec![keyspace::restored(&mut self.ours.control, ours), keyspace::restored(&mut self.ours.control, theirs)];
-        // Strings are written alike in both versions.
+        // Both versions encode strings identically.
         if ours[0] == 0 {
             restored.push(keyspace::restored(&mut self.theirs.control, &in_older_version(ours)));
         }
@@ -360,7 +365,7 @@ impl Servers {
     }
 }
 
-fn has_setting(side: &mut Side, name: &str) -> bool {
+fn has_setting(side: &mut ComparedServer, name: &str) -> bool {
     let reply = side.node().call(&format!("CONFIG GET {name}"));
     reply.as_slice().is_some_and(|pairs| !pairs.is_empty())
 }
@@ -377,10 +382,10 @@ fn is_subscription(words: &Words) -> bool {
     NAMES.iter().any(|name| is(words, name))
 }
 
-/// Whether nothing may be sent before the reply is seen: there may be several, members are drawn, it may wait, or must be
-/// left out of a transaction.
-fn is_on_its_own(words: &Words) -> bool {
-    is_subscription(words) || is(words, "SPOP") || is_of_other_length(words) || may_wait(words)
+/// Whether a request must not be pipelined: it may have several replies or a random one, may block, or must stay out of
+/// transactions.
+fn must_run_alone(words: &Words) -> bool {
+    is_subscription(words) || is(words, "SPOP") || has_other_arity(words) || may_wait(words)
 }
 
 fn is_scan_reply(words: &Words, reply: &Reply) -> bool {

@@ -1,16 +1,16 @@
 //! The shortest script that still shows a difference.
 
-use crate::script::Step;
+use crate::script::ScriptStep;
 use crate::servers::{Difference, Servers};
 use crate::words::Words;
 use std::time::{Duration, Instant};
 
 /// How long the search may take.
-const PATIENCE: Duration = Duration::from_secs(40);
+const WAIT_MAX: Duration = Duration::from_secs(40);
 
 /// Leaves steps out, first many at once, as long as there is a difference. `None` if it does not show again.
-pub fn shorten(servers: &mut Servers, script: &[Step]) -> Option<(Vec<Step>, Difference)> {
-    let deadline = Instant::now() + PATIENCE;
+pub fn shorten(servers: &mut Servers, script: &[ScriptStep]) -> Option<(Vec<ScriptStep>, Difference)> {
+    let deadline = Instant::now() + WAIT_MAX;
     let mut difference = servers.run(script)?;
     let mut kept = script[..=difference.step].to_vec();
     let mut width = kept.len().div_ceil(2);
@@ -47,12 +47,12 @@ pub fn shorten(servers: &mut Servers, script: &[Step]) -> Option<(Vec<Step>, Dif
     Some((kept, difference))
 }
 
-/// A script for people: a line for each request, quoted as for `redis-cli`.
-pub fn show(script: &[Step]) -> String {
+/// Formats a script with one line per request, quoted as for `redis-cli`.
+pub fn show(script: &[ScriptStep]) -> String {
     let mut text = String::new();
     for step in script {
         let follows = match step {
-            Step::Waiting(_) => "  (may wait, or is served by the next)",
+            ScriptStep::Waiting(_) => "  (may wait, or is served by the next)",
             _ => "  (at once)",
         };
         for (index, (client, words)) in step.requests().into_iter().enumerate() {
@@ -63,7 +63,7 @@ pub fn show(script: &[Step]) -> String {
     text
 }
 
-/// A request as `redis-cli` takes it; of a long one, the beginning.
+/// Formats a request for `redis-cli`. Long ones are truncated.
 pub fn quoted(words: &Words) -> String {
     const SHOWN_MAX: usize = 60;
     let shown = words.iter().take(SHOWN_MAX).map(|word| format!("\"{}\"", word.escape_ascii()));

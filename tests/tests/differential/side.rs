@@ -4,42 +4,45 @@ use crate::script::{CLIENTS, is};
 use crate::words::Words;
 use larder_client::connection::Error;
 use larder_client::resp::{Reply, encode_request};
-use larder_tests::{Client, Node, render, split};
+use larder_tests::{Node, TestClient, render, split};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// The connection that subscribes to keyspace events. Lower indexes belong to the script.
 pub const LISTENER: usize = CLIENTS;
 
-/// The database in which what is dumped is restored; scripts leave it alone.
+/// The scratch database for restoring DUMP payloads. Scripts do not use it.
 const SELECT_SCRATCH: &str = "SELECT 9";
 
 /// How long to wait for an expected reply.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a request with a short time to wait may take to be answered.
+/// How long to wait for the reply to a blocking command with a short timeout.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long messages may be on their way once they have been published.
+/// How long a published message may take to arrive.
 const DELIVERY: Duration = Duration::from_secs(1);
 
-pub struct Side {
+/// A server neither replied to a request nor blocked the client.
+pub struct Unresponsive;
+
+pub struct ComparedServer {
     node: Node,
     /// A control connection that scripts do not use.
-    pub control: Client,
-    sessions: Vec<Session>,
+    pub control: TestClient,
+    sessions: Vec<ScriptConnection>,
 }
 
 /// A script's connection and the messages pushed to it.
-struct Session {
-    client: Client,
+struct ScriptConnection {
+    client: TestClient,
     id: i64,
     messages: Vec<Reply>,
     /// A counter that makes each marker PING unique.
     pings: u64,
 }
 
-impl Side {
+impl ComparedServer {
     pub fn new(node: Node) -> Self {
         let mut control = node.connect();
         control.check(SELECT_SCRATCH, "OK");
@@ -47,7 +50,7 @@ impl Side {
     }
 
     /// The server's own connection, for settings.
-    pub fn node(&mut self) -> &mut Client {
+    pub fn node(&mut self) -> &mut TestClient {
         &mut self.node
     }
 
@@ -55,7 +58,7 @@ impl Side {
     pub fn clear(&mut self, listens: bool) {
         self.sessions.clear();
         self.node.check("FLUSHALL", "OK");
-        self.sessions = (0..=LISTENER).map(|_| Session::new(self.node.connect())).collect();
+        self.sessions = (0..=LISTENER).map(|_| ScriptConnection::new(self.node.connect())).collect();
         if listens {
             let all = split("PSUBSCRIBE __key*__:*");
             self.send(LISTENER, &[all]);
@@ -71,7 +74,7 @@ impl Side {
         let _ = self.sessions[client].client.connection().send_raw(&bytes);
     }
 
-    /// The next reply that is no message of a channel; `None` if the connection has ended.
+    /// The next reply that is not a pub/sub message; `None` if the connection has ended.
     pub fn receive(&mut self, client: usize) -> Option<Reply> {
         self.sessions[client].receive().ok()
     }
@@ -84,7 +87,7 @@ impl Side {
     /// Expects the connection to end, and opens another in its place.
     pub fn reopen(&mut self, client: usize) {
         while self.sessions[client].receive().is_ok() {}
-        self.sessions[client] = Session::new(self.node.connect());
+        self.sessions[client] = ScriptConnection::new(self.node.connect());
     }
 
     /// Sends a request that may have any number of replies, and returns all of them.
@@ -93,12 +96,12 @@ impl Side {
         self.sessions[client].until_pong()
     }
 
-    /// Returns the reply to a request that was sent and may wait, or `None` as soon as it does wait.
+    /// Returns the reply to a blocking command that was sent, or `None` as soon as it blocks.
     ///
     /// # Errors
     ///
-    /// If it neither answers nor waits.
-    pub fn receive_or_wait(&mut self, client: usize, words: &Words) -> Result<Option<Reply>, String> {
+    /// [`Unresponsive`] if it neither replies nor blocks.
+    pub fn receive_or_wait(&mut self, client: usize, words: &Words) -> Result<Option<Reply>, Unresponsive> {
         if is_brief(words)
             && let Some(reply) = self.sessions[client].receive_within(SHORT_TIMEOUT)
         {
@@ -113,7 +116,7 @@ impl Side {
                 return Ok(Some(reply));
             }
         }
-        Err("(neither answered nor blocked)".to_owned())
+        Err(Unresponsive)
     }
 
     fn is_waiting(&mut self, client: usize) -> bool {
@@ -126,7 +129,7 @@ impl Side {
         self.control.call(&format!("CLIENT UNBLOCK {} {how}", self.sessions[client].id))
     }
 
-    /// The messages that have come since the last time. They are waited for until there are `expected`.
+    /// The messages since the last call. Waits until there are `expected` of them.
     pub fn messages(&mut self, client: usize, expected: usize) -> Vec<Reply> {
         let session = &mut self.sessions[client];
         session.await_messages(expected);
@@ -161,8 +164,8 @@ impl Side {
     }
 }
 
-impl Session {
-    fn new(mut client: Client) -> Self {
+impl ScriptConnection {
+    fn new(mut client: TestClient) -> Self {
         let id = client.int("CLIENT ID");
         let mut session = Self { client, id, messages: Vec::new(), pings: 0 };
         session.set_timeout(TIMEOUT);
@@ -188,10 +191,10 @@ impl Session {
     }
 
     fn set_timeout(&mut self, time: Duration) {
-        self.client.connection().set_read_timeout(Some(time)).expect("the time is not zero");
+        self.client.connection().set_read_timeout(Some(time)).expect("the timeout is not zero");
     }
 
-    /// Waits until as many messages have come.
+    /// Waits until this many messages have arrived.
     fn await_messages(&mut self, expected: usize) {
         let deadline = Instant::now() + DELIVERY;
         while self.messages.len() < expected && Instant::now() < deadline {

@@ -1,6 +1,6 @@
-//! Words for calls, drawn at random by the names that lines use.
+//! Random arguments for the placeholders in templates.
 //!
-//! | Name | A word of it |
+//! | Placeholder | Value |
 //! |---|---|
 //! | `STR` `HKEY` `LKEY` `SKEY` `ZKEY` `XKEY` `BKEY` `PKEY` `GKEY` | a key that mostly holds a string, hash, list, set, sorted set, stream, bits, counter, places |
 //! | `QLIST` `QZSET` `QSTREAM` | a key that others wait for |
@@ -24,10 +24,10 @@ use larder_testing::lookalikes;
 /// A request's words.
 pub type Words = Vec<Vec<u8>>;
 
-/// Draws words.
+/// Generates random arguments.
 pub struct Dictionary<'a> {
     pub random: &'a mut Random,
-    /// What the reference's DUMP has returned.
+    /// DUMP payloads from the reference.
     payloads: &'a [Vec<u8>],
     /// Relative times are never the same twice: GT and LT would depend on the milliseconds between two commands.
     seconds: i64,
@@ -187,7 +187,7 @@ impl<'a> Dictionary<'a> {
         Self { random, payloads, seconds: 1000, newest_id: 0, kind: STRINGS }
     }
 
-    /// Adds a word of a name, or several where the name stands for several; any other name is a word itself.
+    /// Expands a placeholder into one or more words. Any other name is added literally.
     pub fn add(&mut self, name: &str, words: &mut Words) {
         match name {
             "LKEYS" => self.add_numbered("LKEY", words),
@@ -284,13 +284,13 @@ impl<'a> Dictionary<'a> {
         }
     }
 
-    /// One of the first words, at times one of the others.
+    /// Usually one of the first words, sometimes one of the others.
     fn mostly(&mut self, [usual, odd]: [&[&str]; 2]) -> Vec<u8> {
         let choices = if self.random.percent(8) { odd } else { usual };
         self.random.pick(choices).into()
     }
 
-    /// A key of a kind; at times one that holds something else.
+    /// A key of this type, or sometimes of another.
     fn key(&mut self, kind: &'static [&'static str]) -> Vec<u8> {
         self.kind = if self.random.percent(4) { KINDS[self.random.below(KINDS.len())] } else { kind };
         self.random.pick(self.kind).into()

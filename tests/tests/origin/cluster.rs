@@ -4,8 +4,8 @@ use crate::sql::{CHEAPER, NAME, origins, rule, shop};
 use crate::web_server::WebServer;
 use crate::{send_all, stat, wait_for_reply, wait_for_stat};
 use larder_tests::cluster::Cluster;
-use larder_tests::database::Product;
-use larder_tests::places::{Place, Work};
+use larder_tests::concurrency::{TestLoad, TestPermit};
+use larder_tests::database::DatabaseKind;
 use std::time::Instant;
 
 fn start(replicas: &str, origins: &str) -> Cluster {
@@ -21,7 +21,7 @@ fn start(replicas: &str, origins: &str) -> Cluster {
 #[test]
 fn all_nodes_share_one_load_and_a_slot_move_costs_one_more_at_most() {
     const KEYS: usize = 40;
-    let (_place, web) = (Place::take(Work::Waiting), WebServer::start());
+    let (_permit, web) = (TestPermit::acquire(TestLoad::Waiting), WebServer::start());
     let cluster = start("0", &web.origins(&["connections = 100"]));
     let mut clients: Vec<_> = (0..3).map(|node| cluster.client(node)).collect();
     let mget: String = (0..KEYS).map(|id| format!(" p:{id}")).collect();
@@ -47,7 +47,7 @@ fn all_nodes_share_one_load_and_a_slot_move_costs_one_more_at_most() {
 
 #[test]
 fn a_failover_costs_one_more_load() {
-    let (_place, web) = (Place::take(Work::Waiting), WebServer::start());
+    let (_permit, web) = (TestPermit::acquire(TestLoad::Waiting), WebServer::start());
     let mut cluster = start("2", &web.origins(&[]));
     let primary = cluster.primary_of("p:1");
     let mut clients = [1, 2].map(|next| cluster.client((primary + next) % 3));
@@ -73,8 +73,8 @@ fn a_failover_costs_one_more_load() {
 
 #[test]
 fn notifications_reach_the_readers_of_all_nodes() {
-    let _place = Place::take(Work::Waiting);
-    let Some(shop) = shop(Product::Postgres) else { return };
+    let _permit = TestPermit::acquire(TestLoad::Waiting);
+    let Some(shop) = shop(DatabaseKind::Postgres) else { return };
     let rules = [rule("product", NAME, "tags = ['names']\nstale-while-revalidate = '1h'"), CHEAPER.to_owned()];
     let cluster = start("0", &origins(&shop, "listen = 'larder'", &rules));
     let mut clients: Vec<_> = (0..3).map(|node| cluster.client(node)).collect();
@@ -108,7 +108,7 @@ fn notifications_reach_the_readers_of_all_nodes() {
 
 #[test]
 fn a_notification_is_applied_after_a_pause_or_a_promotion() {
-    let Some(shop) = shop(Product::Postgres) else { return };
+    let Some(shop) = shop(DatabaseKind::Postgres) else { return };
     let (mut node, mut primary) =
         (crate::start(&origins(&shop, "listen = 'c'", &[rule("p", NAME, "")])), larder_tests::Node::start());
     wait_for_stat(&mut node, "listening", 1);

@@ -3,7 +3,7 @@
 use crate::web_server::{ENDLESS, WebServer};
 use crate::{check_failure, start, stat, wait_for_reply, wait_for_stat};
 use larder_testing::certificates::Authority;
-use larder_tests::database::Folder;
+use larder_tests::database::TempFolder;
 use larder_tests::{Launch, http};
 
 #[test]
@@ -33,7 +33,7 @@ fn parts_of_keys_stay_in_their_place_of_the_url() {
 }
 
 #[test]
-fn a_negative_entry_is_no_key() {
+fn a_negative_entry_is_not_visible_as_a_key() {
     let (web, mut node) = WebServer::with_node(&["tags = ['t']", "stale-while-revalidate = '1h'"]);
     web.respond(404, &[], "not here");
     for (round, end) in
@@ -138,7 +138,7 @@ fn timeouts_open_the_breaker() {
 
 #[test]
 fn https_needs_a_trusted_certificate() {
-    let folder = Folder::create();
+    let folder = TempFolder::create();
     let (own, other) = (Authority::new(&folder.0, "own"), Authority::new(&folder.0, "other"));
     let web = WebServer::start_with(Some(&own.issue("web", 30)));
     let trusting = |authority: &Authority| {

@@ -1,13 +1,13 @@
 //! SQL origins. The same checks run on each database, which is started once for all of them.
 
 use crate::{check_failure, send_all, start, stat, wait_for_reply, wait_for_stat};
-use larder_tests::database::{Database, PASSWORD, Product};
+use larder_tests::database::{Database, DatabaseKind, PASSWORD};
 use larder_tests::{FaultProxy, Node, wait_until};
 
 pub const NAME: &str = "SELECT name FROM products WHERE id = {id:int}";
 const ROW: &str = "SELECT name, cents FROM products WHERE id = {id:int}";
 
-pub fn shop(product: Product) -> Option<Database> {
+pub fn shop(product: DatabaseKind) -> Option<Database> {
     let shop = Database::start(product)?;
     shop.execute("CREATE TABLE products (id INT PRIMARY KEY, name VARCHAR(50), cents INT)");
     shop.execute("INSERT INTO products VALUES (1, 'honey', 499), (2, 'tea', 250), (3, 'it''s', NULL)");
@@ -22,7 +22,7 @@ pub fn rule(prefix: &str, query: &str, fields: &str) -> String {
 
 /// Writes a file of origins. `fields` are those of the origin.
 pub fn origins(shop: &Database, fields: &str, rules: &[String]) -> String {
-    let login = if shop.product == Product::Sqlite { "" } else { "password-file = 'password'" };
+    let login = if shop.product == DatabaseKind::Sqlite { "" } else { "password-file = 'password'" };
     let timeout = if fields.contains("timeout") { "" } else { "timeout = '1m'" };
     let url = if fields.contains("url") { String::new() } else { format!("url = '{}'", shop.url()) };
     shop.folder
@@ -31,7 +31,7 @@ pub fn origins(shop: &Database, fields: &str, rules: &[String]) -> String {
 
 #[test]
 fn sqlite() {
-    let shop = shop(Product::Sqlite).expect("it is built in");
+    let shop = shop(DatabaseKind::Sqlite).expect("it is built in");
     check_queries(&shop);
     check_types(&shop, "SELECT 1.5 AS a, x'ff00' AS b, 9e999 AS c", r#"{"a":1.5,"b":"/wA=","c":"inf"}"#);
     check_slow_query(&shop, "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT max(i) FROM n");
@@ -39,7 +39,7 @@ fn sqlite() {
 
 #[test]
 fn postgres() {
-    let Some(mut shop) = shop(Product::Postgres) else { return };
+    let Some(mut shop) = shop(DatabaseKind::Postgres) else { return };
     check_queries(&shop);
     check_types(
         &shop,
@@ -63,7 +63,7 @@ fn postgres() {
 
 #[test]
 fn mariadb() {
-    let Some(mut shop) = shop(Product::MariaDb) else { return };
+    let Some(mut shop) = shop(DatabaseKind::MariaDb) else { return };
     check_queries(&shop);
     shop.execute(
         "CREATE TABLE t (a BOOL, b BIGINT UNSIGNED, c FLOAT, d DECIMAL(6,2), e DATETIME, f BLOB, g ENUM('x'), \
@@ -147,7 +147,7 @@ fn check_slow_query(shop: &Database, query: &str) {
 }
 
 fn check_bulk_and_preloading(shop: &Database) {
-    let list = if shop.product == Product::Postgres { "= ANY({id})" } else { "IN ({id})" };
+    let list = if shop.product == DatabaseKind::Postgres { "= ANY({id})" } else { "IN ({id})" };
     let bulk = format!("bulk = 'SELECT id, name FROM products WHERE id {list}'");
     let by_name = "SELECT name FROM products WHERE name = lower({id})";
     let rules = [
@@ -219,7 +219,7 @@ fn check_outage(shop: &mut Database) {
 
 #[test]
 fn loaded_values_reach_replicas_which_load_nothing() {
-    let shop = shop(Product::Sqlite).expect("it is built in");
+    let shop = shop(DatabaseKind::Sqlite).expect("it is built in");
     let file = origins(&shop, "", &[rule("p", NAME, ""), rule("h", ROW, "as = 'hash'\ntags = ['t']")]);
     let (mut primary, mut replica) = (start(&file), start(&file));
     replica.check(&format!("REPLICAOF 127.0.0.1 {}", primary.address().port()), "OK");
@@ -238,7 +238,7 @@ fn loaded_values_reach_replicas_which_load_nothing() {
 
 #[test]
 fn negative_entries_do_not_push_out_values() {
-    let shop = shop(Product::Sqlite).expect("it is built in");
+    let shop = shop(DatabaseKind::Sqlite).expect("it is built in");
     let prefix = "p".repeat(500);
     let file = origins(&shop, "", &[rule(&prefix, NAME, "bulk = 'SELECT id, name FROM products WHERE id IN ({id})'")]);
     let mut node = Node::start_with(&[("--origins", &file), ("--maxmemory", "32mb")]);
@@ -255,7 +255,7 @@ fn negative_entries_do_not_push_out_values() {
 
 #[test]
 fn the_example_works() {
-    let shop = Database::start(Product::Sqlite).expect("it is built in");
+    let shop = Database::start(DatabaseKind::Sqlite).expect("it is built in");
     shop.execute(include_str!("../../../examples/shop/shop.sql"));
     let mut node = start(&shop.folder.write("origins.toml", include_str!("../../../examples/shop/origins.toml")));
     wait_for_reply(&mut node, "GET product:42", "*name*honey*cents*:499}*");

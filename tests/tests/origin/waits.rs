@@ -7,7 +7,7 @@ use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
 #[test]
-fn all_who_wait_get_the_result_of_one_load_even_if_it_is_not_stored() {
+fn all_waiters_get_the_result_of_one_load_even_if_it_is_not_stored() {
     for (status, header, reply) in
         [(200, "a: b", "v"), (200, "cache-control: no-store", "v"), (400, "a: b", "ORIGIN status*")]
     {
@@ -140,7 +140,7 @@ fn keys_that_a_user_or_a_guard_rules_out_are_not_loaded() {
 }
 
 #[test]
-fn a_client_that_caches_a_loaded_value_hears_of_its_change() {
+fn tracking_clients_get_an_invalidation_when_a_loaded_value_changes() {
     let (_web, mut node) = WebServer::with_node(&[]);
     let (mut reader, mut listener) = (node.connect(), node.resp3());
     let tracking = format!("CLIENT TRACKING on OPTIN REDIRECT {}", listener.int("CLIENT ID"));

@@ -1,11 +1,10 @@
 //! An HTTP server whose responses a test chooses, and can hold back.
 
-use crate::PATIENCE;
+use crate::WAIT_MAX;
 use larder_testing::certificates::CertificateFiles;
-use larder_tests::database::Folder;
+use larder_tests::database::TempFolder;
+use larder_tests::https::HttpsAcceptor;
 use larder_tests::{Node, free_address, wait_long};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -29,7 +28,7 @@ type Shared = Arc<(Mutex<ServerState>, Condvar)>;
 
 pub struct WebServer {
     pub address: SocketAddr,
-    pub folder: Folder,
+    pub folder: TempFolder,
     shared: Shared,
 }
 
@@ -41,21 +40,20 @@ impl WebServer {
     pub fn start_with(certificate: Option<&CertificateFiles>) -> WebServer {
         // A process that another test has just forked may still hold the socket with which the port was found.
         let listener = larder_tests::poll(|| TcpListener::bind(free_address()).ok()).expect("a port is free");
-        let (address, shared, tls) = (listener.local_addr().unwrap(), Shared::default(), certificate.map(tls_config));
+        let (address, shared) = (listener.local_addr().unwrap(), Shared::default());
+        let tls = certificate.map(|files| HttpsAcceptor::new(&files.certificate, &files.key));
         let state = shared.clone();
         thread::spawn(move || {
             for stream in listener.incoming().flatten().take_while(|_| !state.0.lock().unwrap().is_stopped) {
                 let (state, tls) = (state.clone(), tls.clone());
                 state.0.lock().unwrap().connections += 1;
                 thread::spawn(move || match tls {
-                    Some(tls) => {
-                        serve(rustls::StreamOwned::new(rustls::ServerConnection::new(tls).unwrap(), stream), &state)
-                    }
+                    Some(tls) => serve(tls.accept(stream), &state),
                     None => serve(stream, &state),
                 });
             }
         });
-        WebServer { address, folder: Folder::create(), shared }
+        WebServer { address, folder: TempFolder::create(), shared }
     }
 
     /// Writes a file of origins that loads `p:{id}` from here. Unless `fields` say otherwise, nothing times out.
@@ -89,7 +87,7 @@ impl WebServer {
 
     #[track_caller]
     pub fn wait_for_requests(&self, count: usize) {
-        wait_long(PATIENCE, "the requests have arrived", || (self.requests() == count, self.requests().to_string()));
+        wait_long(WAIT_MAX, "the requests have arrived", || (self.requests() == count, self.requests().to_string()));
     }
 
     pub fn hold(&self) {
@@ -136,12 +134,4 @@ fn serve(stream: impl Read + Write, shared: &Shared) -> io::Result<()> {
             return Ok(());
         }
     }
-}
-
-fn tls_config(files: &CertificateFiles) -> Arc<rustls::ServerConfig> {
-    let chain = vec![CertificateDer::from_pem_file(&files.certificate).unwrap()];
-    #[expect(deprecated, reason = "the default provider of rustls needs more than a C compiler to build")]
-    let builder = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
-    Arc::new(builder.with_single_cert(chain, PrivateKeyDer::from_pem_file(&files.key).unwrap()).unwrap())
 }

@@ -1,7 +1,7 @@
 //! Chained replication: each server is a replica of the previous one.
 
 use larder_tests::chain::{ServerKind, follow, makes, settle_within};
-use larder_tests::digest::check_alike;
+use larder_tests::digest::check_same_data;
 use larder_tests::random::{Random, seed, setting};
 use larder_tests::writes::WriteLoad;
 use larder_tests::{Node, wait_long};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 const KEYS: u64 = 20_000;
 
 /// How long the chain's full resyncs may take: one minute, plus six per million keys.
-fn patience(keys: usize) -> Duration {
+fn time_limit(keys: usize) -> Duration {
     Duration::from_secs(60) + Duration::from_micros(360) * keys as u32
 }
 
@@ -36,7 +36,7 @@ fn link_under_load(kinds: Vec<ServerKind>, keys: u64) {
     let (primary, replicas) = nodes.split_first_mut().expect("a chain has a primary");
     let addresses: Vec<_> = [primary.address()].into_iter().chain(replicas.iter().map(|node| node.address())).collect();
     let start = Instant::now();
-    let ((), tally) = writes.beside(primary, || {
+    let ((), tally) = writes.run_during(primary, || {
         // Link in random order. When a replica attaches to its primary, its own replicas must resync.
         let mut order: Vec<_> = (0..replicas.len()).collect();
         let mut random = Random::new(seed);
@@ -44,12 +44,12 @@ fn link_under_load(kinds: Vec<ServerKind>, keys: u64) {
             let at = order.swap_remove(random.below(order.len()));
             follow(&mut replicas[at], addresses[at]);
         }
-        wait_long(patience(keys), "the whole chain is linked", || {
+        wait_long(time_limit(keys), "the whole chain is linked", || {
             let links: Vec<_> = replicas.iter_mut().map(|node| node.info("master_link_status")).collect();
             (links.iter().all(|link| link.as_deref() == Some("up")), format!("{links:?}"))
         });
     });
-    eprintln!("linked after {:?}, beside which {tally:?}", start.elapsed());
+    eprintln!("linked after {:?}, with this load: {tally:?}", start.elapsed());
     assert!(!tally.is_broken, "the primary has closed a connection");
     check(&mut nodes, keys);
     // From here on, writes arrive through the replication stream.
@@ -63,9 +63,9 @@ fn link_under_load(kinds: Vec<ServerKind>, keys: u64) {
 }
 
 fn check(nodes: &mut [Node], keys: usize) {
-    settle_within(patience(keys), &mut nodes.iter_mut().collect::<Vec<_>>());
+    settle_within(time_limit(keys), &mut nodes.iter_mut().collect::<Vec<_>>());
     let start = Instant::now();
-    let held = check_alike(&nodes.iter().collect::<Vec<_>>());
+    let held = check_same_data(&nodes.iter().collect::<Vec<_>>());
     eprintln!("{held} keys are compared in {:?}", start.elapsed());
     assert!(held > keys / 2, "only {held} of {keys} keys are left to compare");
 }

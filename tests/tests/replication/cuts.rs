@@ -9,7 +9,7 @@ use larder_tests::writes::WriteLoad;
 /// The number of cuts in a long run.
 const CUTS: u64 = 20;
 
-/// A load that is over in a moment.
+/// A short write load.
 fn some_writes(seed: u64, commands: usize) -> WriteLoad {
     WriteLoad { seed, keys: 2_000, writers: 2, commands }
 }
@@ -32,17 +32,17 @@ fn repeated_cuts_need_only_partial_resyncs() {
             let tally = some_writes(seed + number, 600).run(&pair.primary);
             assert!(!tally.is_broken, "the primary has closed a connection");
             if pair.link.is_waiting() {
-                pair.link.mend();
+                pair.link.heal();
                 pair.link.cut();
             }
             if random.percent(70) {
                 wait_until("the replica reconnects", || pair.link.connections() > connections);
             }
         }
-        let held = pair.settle_alike();
+        let held = pair.settle_and_compare();
         let after = Resyncs::of(&mut pair.primary);
-        eprintln!("{held} keys are alike after {cuts} cuts; before: {before:?}, after: {after:?}");
-        assert_eq!(after.full, before.full, "the backlog had all that was missed");
+        eprintln!("{held} keys match after {cuts} cuts; before: {before:?}, after: {after:?}");
+        assert_eq!(after.full, before.full, "the backlog covered all missed writes");
         // A cut during the handshake causes no extra partial resync.
         assert!(after.partial - before.partial >= cuts as i64 / 4, "{after:?} after {cuts} cuts");
     });
@@ -65,8 +65,8 @@ fn a_backlog_overrun_causes_a_full_resync() {
             some_writes(seed + round, 2_000).run(&pair.primary);
             assert!(round < 100, "too little is written");
         }
-        pair.link.mend();
-        pair.settle_alike();
+        pair.link.heal();
+        pair.settle_and_compare();
         let after = Resyncs::of(&mut pair.primary);
         assert_eq!(after, Resyncs { full: before.full + 1, partial: before.partial, refused: before.refused + 1 });
     });
@@ -91,12 +91,12 @@ fn an_interrupted_full_resync_restarts() {
             wait_until("the replica has tried again", || {
                 pair.link.connections() > connections + 1 || !pair.link.is_waiting() || is_linked(&mut pair)
             });
-            pair.link.mend();
+            pair.link.heal();
             pair.replica.check("REPLICAOF NO ONE", "OK");
             pair.replica.check("SET own value", "OK");
         }
         follow(&mut pair.replica, pair.link.address());
-        let held = pair.settle_alike();
+        let held = pair.settle_and_compare();
         assert!(held > 5_000, "{held} keys are left to compare");
         pair.replica.check("EXISTS own", "0");
     });
@@ -120,8 +120,8 @@ fn a_stalled_link_times_out_and_reconnects() {
         wait_until("the replica's link is down", || !is_linked(&mut pair));
         wait_until("the primary drops its replica", || pair.primary.info_number("connected_slaves") == 0);
         some_writes(seed + 2, 2_000).run(&pair.primary);
-        pair.link.mend();
-        pair.settle_alike();
+        pair.link.heal();
+        pair.settle_and_compare();
         let after = Resyncs::of(&mut pair.primary);
         assert_eq!(after.full, before.full, "{after:?}");
         assert!(after.partial > before.partial, "{after:?}");

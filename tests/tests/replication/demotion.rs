@@ -1,25 +1,25 @@
 //! Blocked clients on a server that becomes a replica.
 
 use larder_tests::chain::{follow, makes};
-use larder_tests::{Client, Node, free_address, wait_until};
+use larder_tests::{Node, TestClient, free_address, wait_until};
 
 const UNBLOCKED: &str = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
 
 /// Opens connections that block, each with a PING pipelined behind.
-fn block(node: &mut Node, commands: &[&str]) -> Vec<Client> {
+fn block(node: &mut Node, commands: &[&str]) -> Vec<TestClient> {
     let clients = commands.iter().map(|command| {
         let mut client = node.connect();
         client.send(command);
         client.send("PING");
         client
     });
-    let clients: Vec<Client> = clients.collect();
+    let clients: Vec<TestClient> = clients.collect();
     wait_until("all of them wait", || node.info_number("blocked_clients") == commands.len() as i64);
     clients
 }
 
 #[track_caller]
-fn check_disconnected(clients: Vec<Client>) {
+fn check_disconnected(clients: Vec<TestClient>) {
     for mut client in clients {
         client.expect(UNBLOCKED);
         client.expect_closed();

@@ -3,7 +3,7 @@
 use larder_client::resp::Reply;
 use larder_tests::chain::{ReplicationPair, ServerKind, makes};
 use larder_tests::random::{Random, seed, setting};
-use larder_tests::{Client, Node, wait_until};
+use larder_tests::{Node, TestClient, wait_until};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -78,7 +78,7 @@ fn kill_and_count(pair: &mut ReplicationPair, depth_max: usize) -> usize {
 
 /// Writes one key after the other in pipelines and returns how many were acknowledged when the primary was gone.
 fn write_to_the_end(
-    client: &mut Client,
+    client: &mut TestClient,
     number: usize,
     depth: usize,
     acknowledged: &AtomicUsize,
@@ -88,7 +88,7 @@ fn write_to_the_end(
     while count < writes_max {
         for at in count..count + depth {
             if client.connection().send(&words(number, at)).is_err() {
-                // What was sent may still have been answered.
+                // Replies to requests in flight may still arrive.
                 return count + replies_left(client, depth);
             }
         }
@@ -104,7 +104,7 @@ fn write_to_the_end(
     count
 }
 
-fn replies_left(client: &mut Client, depth: usize) -> usize {
+fn replies_left(client: &mut TestClient, depth: usize) -> usize {
     let is_ok = |reply: Reply| reply == Reply::Simple("OK".into());
     (0..depth).take_while(|_| client.connection().receive().is_ok_and(is_ok)).count()
 }

@@ -15,7 +15,7 @@ fn the_primary_deletes_expired_keys_on_the_replica() {
             pair.replica.text("GET stays") == "for ever" && pair.replica.int("DBSIZE") == 1
         });
         wait_until("the primary has no other", || pair.primary.int("DBSIZE") == 1);
-        pair.settle_alike();
+        pair.settle_and_compare();
     });
 }
 
@@ -30,7 +30,7 @@ fn put_and_stall(pair: &mut ReplicationPair, put: impl Fn(&mut Node, u64)) {
         if pair.replica.int("PTTL k") > 300 {
             return;
         }
-        pair.link.mend();
+        pair.link.heal();
     }
     panic!("a key that lives for seconds does not reach the replica in time");
 }
@@ -55,9 +55,9 @@ fn a_stalled_replica_hides_expired_keys_but_keeps_them() {
         pair.replica.check("DBSIZE", "2");
         wait_until("the primary deletes them", || pair.primary.int("DBSIZE") == 0);
         pair.replica.check("DBSIZE", "2");
-        pair.link.mend();
+        pair.link.heal();
         wait_until("the deletes are replicated", || pair.replica.int("DBSIZE") == 0);
-        pair.settle_alike();
+        pair.settle_and_compare();
     });
 }
 
@@ -68,10 +68,10 @@ fn a_key_persisted_on_the_primary_reappears_on_the_replica() {
         put_and_stall(&mut pair, |_, _| ());
         pair.primary.check("PERSIST k", "1");
         wait_until("the key has expired on the stalled replica", || pair.replica.text("GET k") == "nil");
-        pair.link.mend();
+        pair.link.heal();
         wait_until("it is back", || pair.replica.text("GET k") == "v");
         pair.replica.check("TTL k", "-1");
-        pair.settle_alike();
+        pair.settle_and_compare();
     });
 }
 

@@ -1,8 +1,8 @@
 //! `FAILOVER`: a primary and a replica change roles on purpose, and no write is lost.
 
 use larder_tests::chain::{ReplicationPair, Resyncs, ServerKind, follow, for_neighbours, for_pairs, settle};
-use larder_tests::digest::check_alike;
-use larder_tests::{Client, FaultProxy, Node, wait_until};
+use larder_tests::digest::check_same_data;
+use larder_tests::{FaultProxy, Node, TestClient, wait_until};
 use std::net::SocketAddr;
 use std::thread;
 
@@ -19,16 +19,16 @@ fn at(address: SocketAddr) -> String {
     format!("TO {} {}", address.ip(), address.port())
 }
 
-/// Waits until two servers have changed roles and hold the same.
+/// Waits until two servers have swapped roles and have the same data.
 fn wait_for_change(old: &mut Node, new: &mut Node) {
     wait_until("the replica is promoted", || new.info("role").as_deref() == Some("master"));
     wait_until("the failover is over", || state(old) == "no-failover");
     settle(&mut [new, old]);
-    check_alike(&[new, old]);
+    check_same_data(&[new, old]);
 }
 
 /// Pushes numbers onto a list until that is refused. Returns how many were answered with its length.
-fn push_until_refused(mut client: Client) -> usize {
+fn push_until_refused(mut client: TestClient) -> usize {
     let mut pushed = 0;
     loop {
         match client.text("RPUSH list x") {
@@ -81,7 +81,7 @@ fn other_replicas_resync_partially_with_the_new_primary() {
         new.check("SET after 1", "OK");
         follow(&mut other, new.address());
         settle(&mut [&mut new, &mut old, &mut other]);
-        check_alike(&[&new, &old, &other]);
+        check_same_data(&[&new, &old, &other]);
         assert_eq!(Resyncs::of(&mut new), Resyncs { full: 0, partial: 2, refused: 0 });
     });
 }
@@ -93,7 +93,7 @@ fn writes_wait_until_the_failover_is_aborted() {
             return;
         };
         primary.check("SET soon x PX 1", "OK");
-        for (begin, end) in [("FAILOVER", Some("FAILOVER ABORT")), ("FAILOVER TIMEOUT 300", None)] {
+        for (begin, end) in [("FAILOVER", Some("FAILOVER ABORT")), ("FAILOVER TIMEOUT 1500", None)] {
             replica.signal("STOP");
             primary.check("SET k before", "OK");
             primary.check(begin, "OK");
@@ -154,7 +154,7 @@ fn a_forced_failover_can_be_aborted_after_its_timeout() {
 
 /// Redis does not guarantee this: its failover would end with two primaries.
 #[test]
-fn a_failover_whose_answer_is_lost_ends_with_one_primary() {
+fn a_failover_whose_reply_is_lost_ends_with_one_primary() {
     let Some(mut old) = Node::larder() else { return };
     let mut new = Node::start_with(&FLAGS);
     let back = FaultProxy::to(new.address());

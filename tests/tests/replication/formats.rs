@@ -2,7 +2,7 @@
 
 use super::valkey::{check_hashes, put_hashes};
 use larder_tests::chain::{ReplicationPair, ServerKind, follow, settle};
-use larder_tests::digest::check_alike;
+use larder_tests::digest::check_same_data;
 use larder_tests::random::seed;
 use larder_tests::writes::WriteLoad;
 use larder_tests::{Node, wait_until};
@@ -20,11 +20,11 @@ fn redis_8_and_larder_replicate_to_each_other() {
         let Some(mut replica) = second.start(&[]) else { return };
         follow(&mut replica, primary.address());
         settle(&mut [&mut primary, &mut replica]);
-        check_alike(&[&primary, &replica]);
+        check_same_data(&[&primary, &replica]);
         check_hashes(&mut primary, &mut replica, &["some", "all", "none", "large"]);
         writes.run(&primary);
         settle(&mut [&mut primary, &mut replica]);
-        assert!(check_alike(&[&primary, &replica]) > 1000);
+        assert!(check_same_data(&[&primary, &replica]) > 1000);
     }
 }
 
@@ -41,7 +41,7 @@ fn messages_that_producers_repeat_are_added_once() {
         pair.primary.call(line);
         pair.primary.check("XLEN stream", &len.to_string());
     }
-    assert_eq!(pair.settle_alike(), 1);
+    assert_eq!(pair.settle_and_compare(), 1);
 }
 
 /// A snapshot with `k` set to `v`, in a format version that does not exist.

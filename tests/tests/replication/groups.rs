@@ -45,7 +45,7 @@ fn tags_survive_full_resync_streaming_and_restart() {
     replica.check("EXISTS large", "0");
 }
 
-/// Another node that is started with what this one holds.
+/// Starts another node from this one's snapshot.
 fn restarted(node: &mut Node) -> Node {
     node.check("SAVE", "OK");
     let file = std::fs::read(node.folder().join("dump.rdb")).expect("it was just written");

@@ -1,7 +1,7 @@
 //! Promotion of a replica: the other nodes resync partially with it.
 
 use larder_tests::chain::{Resyncs, ServerKind, follow, for_neighbours, for_pairs, settle};
-use larder_tests::digest::check_alike;
+use larder_tests::digest::check_same_data;
 use larder_tests::random::seed;
 use larder_tests::writes::WriteLoad;
 use larder_tests::{Node, wait_until};
@@ -41,15 +41,15 @@ fn the_other_replica_resyncs_partially_with_the_promoted_one() {
         assert_eq!(promoted.info("master_replid2").as_ref(), Some(&id), "it keeps the previous replication id");
         assert_eq!(promoted.info_number("second_repl_offset"), offset + 1);
         assert_ne!(promoted.info("master_replid").as_ref(), Some(&id));
-        check_alike(&[&old, &promoted, &other]);
+        check_same_data(&[&old, &promoted, &other]);
         some_writes(seed + 1, 5_000).run(&promoted);
         settle(&mut [&mut promoted, &mut other]);
-        check_alike(&[&promoted, &other]);
+        check_same_data(&[&promoted, &other]);
         // The one that was the primary comes back as a replica, and has written nothing since.
         follow(&mut old, promoted.address());
         some_writes(seed + 2, 5_000).run(&promoted);
         settle(&mut [&mut promoted, &mut other, &mut old]);
-        check_alike(&[&promoted, &other, &old]);
+        check_same_data(&[&promoted, &other, &old]);
         assert_eq!(Resyncs::of(&mut promoted), Resyncs { full: 0, partial: 2, refused: 0 });
     });
 }
@@ -60,7 +60,7 @@ fn after_a_primary_has_died_the_replica_that_is_ahead_can_be_followed() {
         let seed = seed();
         let Some(mut nodes) = start(kinds, seed) else { return };
         let (primary, replicas) = nodes.split_first_mut().expect("there are three");
-        let ((), tally) = some_writes(seed, 1_000_000).beside(primary, || {
+        let ((), tally) = some_writes(seed, 1_000_000).run_during(primary, || {
             let much = replicas[0].info_number("slave_repl_offset") + 300_000;
             wait_until("much is written", || replicas[0].info_number("slave_repl_offset") > much);
             primary.signal("KILL");
@@ -75,7 +75,7 @@ fn after_a_primary_has_died_the_replica_that_is_ahead_can_be_followed() {
         follow(behind, ahead.address());
         some_writes(seed + 1, 3_000).run(ahead);
         settle(&mut [ahead, behind]);
-        check_alike(&[ahead, behind]);
+        check_same_data(&[ahead, behind]);
         assert_eq!(Resyncs::of(ahead), Resyncs { full: 0, partial: 1, refused: 0 });
     });
 }
@@ -103,7 +103,7 @@ fn a_diverged_primary_discards_its_own_writes() {
         one.check("SET only:here 1", "OK");
         follow(&mut one, other.address());
         settle(&mut [&mut other, &mut one]);
-        check_alike(&[&other, &one]);
+        check_same_data(&[&other, &one]);
         one.check("EXISTS only:here", "0");
         assert_eq!(other.info_number("sync_full"), 1);
     });

@@ -1,7 +1,7 @@
 //! What clients and operators see of replication, at both ends.
 
 use larder_tests::chain::{ReplicationPair, follow, following, for_pairs, settle};
-use larder_tests::digest::check_alike;
+use larder_tests::digest::check_same_data;
 use larder_tests::random::seed;
 use larder_tests::writes::WriteLoad;
 use larder_tests::{FaultProxy, Node, wait_until};
@@ -111,7 +111,7 @@ fn info_on_a_primary_lists_its_replicas() {
 #[test]
 fn info_on_a_replica_describes_its_primary() {
     for_pairs(|kinds| {
-        // Valkey's own is larger.
+        // Valkey's default is larger.
         let Some(mut pair) = ReplicationPair::start(kinds, &[("--repl-backlog-size", "1mb")]) else { return };
         pair.primary.check("SET k v", "OK");
         pair.settle();
@@ -149,7 +149,7 @@ fn info_on_a_replica_describes_its_primary() {
 }
 
 #[test]
-fn wait_counts_the_replicas_that_hold_a_write() {
+fn wait_counts_the_replicas_that_have_a_write() {
     for_pairs(|kinds| {
         let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
         pair.primary.check("SET k v", "OK");
@@ -189,7 +189,7 @@ fn min_replicas_to_write_rejects_writes() {
         let Some(mut replica) = kinds[1].start(&[]) else { return };
         let link = FaultProxy::to(primary.address());
         follow(&mut replica, link.address());
-        wait_until("a write is taken", || primary.text("SET k v") == "OK");
+        wait_until("a write is accepted", || primary.text("SET k v") == "OK");
         assert_eq!(field(&mut primary, "min_slaves_good_slaves"), "1");
         link.refuse();
         wait_until("a write is refused", || primary.text("SET k v") == REFUSAL);
@@ -216,7 +216,7 @@ fn a_replica_can_refuse_to_serve_stale_data() {
         pair.replica.check("CONFIG SET replica-serve-stale-data yes", "OK");
         pair.replica.check("GET k", "v");
         pair.replica.check("CONFIG SET replica-serve-stale-data no", "OK");
-        pair.link.mend();
+        pair.link.heal();
         wait_until("reads are served again", || pair.replica.text("GET k") == "v");
     });
 }
@@ -229,7 +229,7 @@ fn replicaof_at_startup_works_with_disk_and_diskless_sync() {
             WriteLoad { seed: seed(), keys: 2_000, writers: 1, commands: 0 }.fill(&primary);
             let Some(mut replica) = kinds[1].start(&[("--replicaof", &following(primary.address()))]) else { return };
             settle(&mut [&mut primary, &mut replica]);
-            assert!(check_alike(&[&primary, &replica]) > 2_000);
+            assert!(check_same_data(&[&primary, &replica]) > 2_000);
         }
     });
 }

@@ -2,7 +2,7 @@
 
 use larder_base::crc64::crc64;
 use larder_tests::chain::{ServerKind, follow, settle};
-use larder_tests::digest::check_alike;
+use larder_tests::digest::check_same_data;
 use larder_tests::random::Random;
 use larder_tests::{FaultProxy, Node, poll, wait_until};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -18,7 +18,7 @@ const STOP: Duration = Duration::from_millis(1400);
 /// Bytes that a reader takes before each stop.
 const READ_BETWEEN: usize = 1 << 20;
 
-/// More than the sockets on the way take while nobody reads.
+/// More than the socket buffers hold while the reader is paused.
 const VALUES: usize = 384;
 const VALUE_BYTES: usize = 64 << 10;
 
@@ -33,13 +33,13 @@ fn primary() -> Option<Node> {
     Some(primary)
 }
 
-/// Expects an RDB file that is whole: the sum at its end is that of all bytes before.
+/// Expects an intact RDB file: its checksum matches the bytes before it.
 #[track_caller]
 fn check_snapshot(snapshot: &[u8]) {
     assert!(snapshot.starts_with(b"REDIS"), "it begins with {:?}", &snapshot[..snapshot.len().min(9)].escape_ascii());
-    let (body, sum) = snapshot.split_last_chunk::<8>().expect("it is longer than its sum");
+    let (body, sum) = snapshot.split_last_chunk::<8>().expect("it is longer than its checksum");
     assert!(snapshot.len() > VALUES * VALUE_BYTES, "{} bytes", snapshot.len());
-    assert_eq!(crc64(0, body), u64::from_le_bytes(*sum), "the snapshot's check sum");
+    assert_eq!(crc64(0, body), u64::from_le_bytes(*sum), "the snapshot's checksum");
 }
 
 /// The next line that is not empty, without its end.
@@ -71,7 +71,7 @@ fn read_slowly(reader: &mut impl Read, is_whole: impl Fn(&[u8]) -> bool) -> Vec<
 fn check_slow_replica(capabilities: &str) {
     let Some(mut primary) = primary() else { return };
     let socket = TcpStream::connect(primary.address()).expect("the primary listens");
-    socket.set_read_timeout(Some(Duration::from_secs(10))).expect("a time-out can be set");
+    socket.set_read_timeout(Some(Duration::from_secs(10))).expect("the timeout can be set");
     let mut replica = BufReader::new(socket);
     write!(replica.get_mut(), "REPLCONF {capabilities}\r\nPSYNC ? -1\r\n").expect("the primary reads");
     assert_eq!(read_line(&mut replica), "+OK");
@@ -114,15 +114,15 @@ fn stop_now_and_then(link: &FaultProxy, process_id: u32) {
         assert!(sent.is_ok_and(|status| status.success()), "the reader has left");
     };
     for _ in 0..STOPS {
-        wait_until("the data comes", || !link.is_waiting());
+        wait_until("the data arrives", || !link.is_waiting());
         signal("-STOP");
-        link.mend();
+        link.heal();
         thread::sleep(STOP);
         link.stall_after(READ_BETWEEN as u64);
         signal("-CONT");
     }
-    wait_until("the data comes", || !link.is_waiting());
-    link.mend();
+    wait_until("the data arrives", || !link.is_waiting());
+    link.heal();
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn a_replica_paused_during_a_full_resync_gets_all_data() {
     follow(&mut replica, link.address());
     stop_now_and_then(&link, replica.process_id());
     settle(&mut [&mut primary, &mut replica]);
-    assert_eq!(check_alike(&[&primary, &replica]), VALUES);
+    assert_eq!(check_same_data(&[&primary, &replica]), VALUES);
     assert_eq!(primary.info_number("sync_full"), 1, "the data was sent once");
 }
 

@@ -1,7 +1,7 @@
 //! Tests of the test helpers: digests, write loads and the fault proxy.
 
 use larder_tests::chain::makes;
-use larder_tests::digest::{Digest, check_alike, difference};
+use larder_tests::digest::{Digest, check_same_data, difference};
 use larder_tests::random::seed;
 use larder_tests::writes::WriteLoad;
 use larder_tests::{FaultProxy, Node, wait_until};
@@ -38,7 +38,7 @@ fn a_digest_sees_every_difference() {
         other.call(line);
     };
     DATA.iter().for_each(|line| both(&mut one, &mut other, line));
-    assert_eq!(check_alike(&[&one, &other]), 9);
+    assert_eq!(check_same_data(&[&one, &other]), 9);
     let sum = Digest::of(&mut one).sum();
     for change in [
         "SET string valuE",
@@ -78,7 +78,7 @@ fn a_digest_sees_every_difference() {
         let seen = difference(&mut one, &mut other);
         assert!(seen.is_some(), "{change} is not seen");
         assert!(difference(&mut other, &mut one).is_some(), "{change} is not seen from the other side");
-        assert_ne!(Digest::of(&mut other).sum(), sum, "{change} leaves the sum as it was");
+        assert_ne!(Digest::of(&mut other).sum(), sum, "{change} does not change the checksum");
         other.check("FLUSHALL", "OK");
         DATA.iter().for_each(|line| drop(other.call(line)));
         assert_eq!(difference(&mut one, &mut other), None, "after {change} was undone");
@@ -107,7 +107,7 @@ fn a_digest_reports_differences_and_ignores_order() {
 fn servers_that_differ_fail_the_test() {
     let Some([mut one, other]) = two() else { panic!("skipped: does not hold what server 0 holds") };
     one.call("SET k v");
-    check_alike(&[&one, &other]);
+    check_same_data(&[&one, &other]);
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn a_link_that_stalls_loses_nothing() {
     socket.set_nonblocking(true).expect("the blocking mode can be set");
     assert!(socket.read(&mut [0]).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock));
     assert_eq!(link.open_connections(), 1);
-    link.mend();
+    link.heal();
     socket.set_nonblocking(false).expect("the blocking mode can be set");
     let mut rest = vec![0; 95_000];
     socket.read_exact(&mut rest).expect("the rest passes");
@@ -184,13 +184,13 @@ fn a_link_that_stalls_loses_nothing() {
 }
 
 #[test]
-fn the_proxy_refuses_until_mended_and_can_be_redirected() {
+fn the_proxy_refuses_until_healed_and_can_be_redirected() {
     let link = FaultProxy::to(sender(10));
     link.refuse();
     assert_eq!(read_all(&link), 0);
     assert_eq!(link.connections(), 0);
-    link.mend();
-    link.lead_to(sender(20));
+    link.heal();
+    link.set_target(sender(20));
     link.cut_after(20);
     assert_eq!(read_all(&link), 20);
     assert_eq!(link.connections(), 1);

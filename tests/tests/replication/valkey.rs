@@ -6,10 +6,10 @@ use larder_tests::{Node, wait_until};
 /// Both directions of replication.
 const BOTH: [[ServerKind; 2]; 2] = [[ServerKind::Valkey, ServerKind::Larder], [ServerKind::Larder, ServerKind::Valkey]];
 
-/// More fields than a hash in its small form has.
+/// More fields than the compact encoding of a hash allows.
 const MANY: usize = 600;
 
-/// A time that does not come while a test runs.
+/// A time far beyond the end of the test.
 const LATER: u64 = 9_000_000_000_000;
 
 /// Hashes of which some fields expire, all, and none: each small, and one large.
@@ -117,7 +117,7 @@ fn a_hash_that_is_restored_keeps_its_fields_expiries() {
                 let words = [b"RESTORE", key.as_bytes(), b"9000000000000", payload, b"REPLACE", b"ABSTTL"];
                 let reply = pair.primary.call_words(&words);
                 let reply = larder_tests::render(&reply);
-                // A Valkey reads no fields that expire in the form of Redis.
+                // Valkey cannot read field expiries in Redis's encoding.
                 let is_foreign = pair.primary.info("valkey_version").is_some() && kind == ServerKind::Larder;
                 assert!(reply == "OK" || is_foreign && key != "none", "{key} of {kind:?}: {reply}");
             }
@@ -158,7 +158,7 @@ fn new_forms_of_commands_mean_the_same_on_both_sides() {
             let reply = pair.primary.call(line);
             assert!(!reply.is_error(), "{line}: {}", larder_tests::render(&reply));
         }
-        pair.settle_alike();
+        pair.settle_and_compare();
         check_understood([&pair.primary, &pair.replica]);
     }
 }
@@ -169,7 +169,7 @@ fn a_stored_polygon_search_is_replicated() {
     pair.primary.check("GEOADD geo 13.361389 38.115556 Palermo 15.087269 37.502669 Catania 2.35 48.85 Paris", "3");
     pair.primary.check("GEOSEARCHSTORE near geo BYPOLYGON 4 12 37 12 40 16 40 16 37", "2");
     pair.primary.check("GEOSEARCHSTORE far geo BYPOLYGON 3 12 37 12 40 16 40 DESC COUNT 1 STOREDIST", "1");
-    pair.settle_alike();
+    pair.settle_and_compare();
     check_understood([&pair.primary, &pair.replica]);
 }
 
@@ -179,7 +179,7 @@ fn effects_of_scripts_and_functions_are_replicated() {
     pair.primary.check("EVAL \"return server.call('hsetex', 'h', 'ex', 100, 'fields', 1, 'a', 'b')\" 0", "1");
     load(&mut pair.primary, "one");
     pair.primary.check("FCALL one 0", "1");
-    pair.settle_alike();
+    pair.settle_and_compare();
     check_hashes(&mut pair.primary, &mut pair.replica, &["h"]);
     check_understood([&pair.primary, &pair.replica]);
 }
@@ -193,7 +193,7 @@ fn load(server: &mut Node, name: &str) {
     assert_eq!(larder_tests::render(&reply), name);
 }
 
-/// The libraries that a server following Larder is given.
+/// The libraries that a replica of Larder receives.
 #[track_caller]
 fn replicated_libraries(larder: &Node) -> Option<String> {
     let mut last = ServerKind::Valkey.start(&[])?;
@@ -237,7 +237,7 @@ fn function_libraries_reach_sub_replicas() {
 }
 
 #[test]
-fn a_primary_may_hand_its_place_over_to_its_replica() {
+fn a_primary_can_fail_over_to_its_replica() {
     for kind in [ServerKind::Valkey, ServerKind::Redis] {
         let Some(pair) = ReplicationPair::start([kind, ServerKind::Larder], &[]) else { continue };
         hand_over(pair);

@@ -13,7 +13,7 @@ const CONNECTIONS: usize = 20;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum FaultKind {
     /// The node is killed, and comes back with its files.
     Kill,
     /// The node is killed, and comes back without its files.
@@ -29,38 +29,38 @@ pub enum Kind {
 }
 
 /// All kinds, with their relative weights.
-const KINDS: &[(Kind, usize)] = &[
-    (Kind::Kill, 3),
-    (Kind::Empty, 2),
-    (Kind::Stop, 3),
-    (Kind::SlowDown, 2),
-    (Kind::FillDisk, 2),
-    (Kind::TakeDescriptors, 2),
+const KINDS: &[(FaultKind, usize)] = &[
+    (FaultKind::Kill, 3),
+    (FaultKind::Empty, 2),
+    (FaultKind::Stop, 3),
+    (FaultKind::SlowDown, 2),
+    (FaultKind::FillDisk, 2),
+    (FaultKind::TakeDescriptors, 2),
 ];
 
-impl Kind {
+impl FaultKind {
     /// One at random of those that are possible.
-    pub fn any(random: &mut Random, service: &dyn Service) -> Kind {
-        let is_possible = |kind: &Kind| match kind {
-            Kind::Empty => service.takes_emptied_nodes(),
-            Kind::FillDisk => !service.disks().is_empty(),
+    pub fn any(random: &mut Random, service: &dyn Service) -> FaultKind {
+        let is_possible = |kind: &FaultKind| match kind {
+            FaultKind::Empty => service.takes_emptied_nodes(),
+            FaultKind::FillDisk => !service.disks().is_empty(),
             _ => true,
         };
         let kinds = KINDS.iter().filter(|(kind, _)| is_possible(kind));
-        let kinds: Vec<Kind> = kinds.flat_map(|(kind, share)| std::iter::repeat_n(*kind, *share)).collect();
+        let kinds: Vec<FaultKind> = kinds.flat_map(|(kind, share)| std::iter::repeat_n(*kind, *share)).collect();
         kinds[random.below(kinds.len())]
     }
 
     /// Whether the node loses its in-memory data, so that another node needs a copy.
     pub fn loses_data(self) -> bool {
-        matches!(self, Kind::Kill | Kind::Empty)
+        matches!(self, FaultKind::Kill | FaultKind::Empty)
     }
 }
 
 /// A fault of a node, which lasts until it is [ended](Fault::end).
 #[derive(Debug)]
 pub struct Fault {
-    pub kind: Kind,
+    pub kind: FaultKind,
     pub node: usize,
     /// Undoes the fault when dropped.
     _held: FaultGuard,
@@ -77,17 +77,19 @@ impl Fault {
     /// # Errors
     ///
     /// If the system does not allow it.
-    pub fn begin(kind: Kind, node: usize, service: &mut dyn Service) -> io::Result<Fault> {
+    pub fn begin(kind: FaultKind, node: usize, service: &mut dyn Service) -> io::Result<Fault> {
         let mut held = FaultGuard::Nothing;
         match kind {
-            Kind::Kill | Kind::Empty => {
+            FaultKind::Kill | FaultKind::Empty => {
                 service.nodes_mut().kill(node);
                 service.replace(node);
             }
-            Kind::Stop => service.nodes_mut().pause(node),
-            Kind::SlowDown => held = FaultGuard::Slow { _process: SlowProcess::new(service.nodes().process_id(node)) },
-            Kind::FillDisk => service.disks()[node].fill(),
-            Kind::TakeDescriptors => {
+            FaultKind::Stop => service.nodes_mut().pause(node),
+            FaultKind::SlowDown => {
+                held = FaultGuard::Slow { _process: SlowProcess::new(service.nodes().process_id(node)) }
+            }
+            FaultKind::FillDisk => service.disks()[node].fill(),
+            FaultKind::TakeDescriptors => {
                 // Wait for startup: a starting node exits if it lacks descriptors.
                 service.nodes().client(node).text("PING");
                 let limit = FewDescriptors::leave(service.nodes().process_id(node), DESCRIPTORS_LEFT)?;
@@ -101,19 +103,19 @@ impl Fault {
 
     pub fn end(self, service: &mut dyn Service) {
         match self.kind {
-            Kind::Kill => service.restart(self.node),
-            Kind::Empty => {
+            FaultKind::Kill => service.restart(self.node),
+            FaultKind::Empty => {
                 empty(&data_folder(service.nodes(), self.node)).expect("files of a node that is gone can be removed");
                 service.restart(self.node);
             }
-            Kind::Stop => service.nodes_mut().resume(self.node),
-            Kind::FillDisk => service.disks()[self.node].make_room(),
-            Kind::SlowDown | Kind::TakeDescriptors => {}
+            FaultKind::Stop => service.nodes_mut().resume(self.node),
+            FaultKind::FillDisk => service.disks()[self.node].make_room(),
+            FaultKind::SlowDown | FaultKind::TakeDescriptors => {}
         }
     }
 }
 
-/// Removes all that is in a folder, which may be a disk of its own.
+/// Empties a folder, which may be a mount point.
 fn empty(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;

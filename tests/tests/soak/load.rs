@@ -6,19 +6,19 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Between two writes of one client, so that the nodes have time for each other.
+/// The pause between two writes of one client, which leaves the nodes CPU time for cluster traffic.
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// One client's write histories and its longest wait for a reply.
 #[derive(Debug)]
-pub struct Written {
+pub struct WriterResult {
     pub histories: Vec<WriteHistory>,
-    pub longest: Wait,
+    pub longest: ReplyWait,
 }
 
-/// A wait for an answer.
+/// A wait for a reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Wait {
+pub struct ReplyWait {
     pub time: Duration,
     pub key: String,
     /// When it began.
@@ -40,9 +40,9 @@ pub fn write(
     keys: Vec<String>,
     is_over: &AtomicBool,
     acknowledged: &AtomicUsize,
-) -> Written {
+) -> WriterResult {
     let mut histories: Vec<_> = keys.into_iter().map(WriteHistory::new).collect();
-    let mut longest = Wait::default();
+    let mut longest = ReplyWait::default();
     while !is_over.load(Relaxed) {
         for history in &mut histories {
             if connections == Connections::New {
@@ -52,10 +52,10 @@ pub fn write(
             acknowledged.fetch_add(usize::from(history.append(&mut router)), Relaxed);
             let time = begin.elapsed();
             if time > longest.time {
-                longest = Wait { time, key: history.key.clone(), begin: Some(begin) };
+                longest = ReplyWait { time, key: history.key.clone(), begin: Some(begin) };
             }
             thread::sleep(PAUSE);
         }
     }
-    Written { histories, longest }
+    WriterResult { histories, longest }
 }

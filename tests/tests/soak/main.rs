@@ -10,7 +10,7 @@
 //!
 //! * every write that was acknowledged is there, once and in its place;
 //! * every slot has an owner, and every shard its replicas;
-//! * no client has waited longer than five seconds for an answer. A refusal is an answer.
+//! * no client has waited longer than five seconds for a reply. An error counts as a reply.
 //!
 //! | Variable | |
 //! |---|---|
@@ -28,19 +28,19 @@ mod soak;
 use larder_testing::runs;
 use larder_tests::random::setting;
 use larder_tests::small_disk::with_small_disks_if_allowed;
-use service::{Clustered, Replicated, Service};
+use service::{ClusterService, ReplicatedService, Service};
 use soak::Soak;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 #[test]
 fn a_primary_with_replicas_survives_faults() {
-    run(Replicated::start);
+    run(ReplicatedService::start);
 }
 
 #[test]
 fn a_cluster_survives_faults() {
-    run(Clustered::start);
+    run(ClusterService::start);
 }
 
 /// Runs one of the two tests, each of which has half of the time.

@@ -3,11 +3,11 @@
 use larder_tests::cluster::{Cluster, ClusterClient, NodeLine};
 use larder_tests::random::setting;
 use larder_tests::small_disk::SmallDisk;
-use larder_tests::{Client, wait_long};
+use larder_tests::{TestClient, wait_long};
 use std::time::Duration;
 
 /// How long recovery may take after all faults have ended.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// KiB of a node's disk, of which its data takes little.
 const DISK_KIB: usize = 8 << 10;
@@ -21,7 +21,7 @@ pub trait Service {
     /// Each node's disk, if they have their own.
     fn disks(&self) -> &[SmallDisk];
 
-    /// Whether a node that has lost its files is taken in again.
+    /// Whether a node that has lost its files can rejoin.
     fn takes_emptied_nodes(&self) -> bool;
 
     /// The nodes of each shard, the primary first.
@@ -34,9 +34,9 @@ pub trait Service {
     fn restart(&mut self, killed: usize);
 
     /// Waits until every slot has an owner and every shard all of its replicas.
-    fn wait_until_whole(&self);
+    fn wait_until_healthy(&self);
 
-    /// A client that asks only nodes which hold everything that was acknowledged.
+    /// A client that reads only from nodes with all acknowledged writes.
     fn reader(&self) -> ClusterClient;
 }
 
@@ -63,7 +63,7 @@ pub fn data_folder(nodes: &Cluster, node: usize) -> std::path::PathBuf {
 const SAVES: (&str, &str) = ("--save", "1 1");
 
 /// A primary and its replicas outside a cluster, with manual failover.
-pub struct Replicated {
+pub struct ReplicatedService {
     disks: Vec<SmallDisk>,
     nodes: Cluster,
     primary: usize,
@@ -71,7 +71,7 @@ pub struct Replicated {
 
 const REPLICAS: usize = 2;
 
-impl Replicated {
+impl ReplicatedService {
     pub fn start(has_disks: bool) -> Self {
         let count = 1 + REPLICAS;
         let mut nodes = Cluster::prepare_alone(count, &[SAVES]);
@@ -106,7 +106,7 @@ impl Replicated {
     }
 }
 
-impl Service for Replicated {
+impl Service for ReplicatedService {
     fn nodes(&self) -> &Cluster {
         &self.nodes
     }
@@ -135,8 +135,8 @@ impl Service for Replicated {
         let offset = |replica: usize| {
             let mut client = self.nodes.client(replica);
             let mut offset = None;
-            // Until then something may still be on its way.
-            wait_long(PATIENCE, "a replica has read all that its primary has sent", || {
+            // Until then, writes may still be in flight.
+            wait_long(WAIT_MAX, "a replica has read all that its primary has sent", || {
                 let info = Replication::of(&mut client);
                 offset = info.field("slave_repl_offset").and_then(|offset| offset.parse::<u64>().ok());
                 (info.field("master_link_status") == Some("down"), info.0)
@@ -158,8 +158,8 @@ impl Service for Replicated {
         self.nodes.run(killed);
     }
 
-    fn wait_until_whole(&self) {
-        wait_long(PATIENCE, "the primary has its replicas", || {
+    fn wait_until_healthy(&self) {
+        wait_long(WAIT_MAX, "the primary has its replicas", || {
             let missing_link = self.missing_link();
             (missing_link.is_none(), missing_link.unwrap_or_default())
         });
@@ -174,7 +174,7 @@ impl Service for Replicated {
 struct Replication(String);
 
 impl Replication {
-    fn of(client: &mut Client) -> Self {
+    fn of(client: &mut TestClient) -> Self {
         let info = client.call("INFO replication");
         Self(String::from_utf8_lossy(info.as_bytes().unwrap_or_default()).into_owned())
     }
@@ -185,14 +185,14 @@ impl Replication {
 }
 
 /// A cluster of three shards with one replica each, and automatic failover.
-pub struct Clustered {
+pub struct ClusterService {
     disks: Vec<SmallDisk>,
     nodes: Cluster,
 }
 
 const NODES: usize = 6;
 
-impl Clustered {
+impl ClusterService {
     pub fn start(has_disks: bool) -> Self {
         let mut nodes = Cluster::prepare(NODES, &[("--cluster-replicas", "1"), SAVES]);
         let disks = mount(&mut nodes, NODES, has_disks);
@@ -201,7 +201,7 @@ impl Clustered {
     }
 }
 
-impl Service for Clustered {
+impl Service for ClusterService {
     fn nodes(&self) -> &Cluster {
         &self.nodes
     }
@@ -234,15 +234,15 @@ impl Service for Clustered {
         self.nodes.run(killed);
     }
 
-    fn wait_until_whole(&self) {
-        self.nodes.wait_until_whole();
-        wait_long(PATIENCE, "each shard has its replica", || {
+    fn wait_until_healthy(&self) {
+        self.nodes.wait_until_healthy();
+        wait_long(WAIT_MAX, "each shard has its replica", || {
             let shards = self.shards();
             (shards.len() == NODES / 2 && shards.iter().all(|shard| shard.len() == 2), format!("{shards:?}"))
         });
     }
 
     fn reader(&self) -> ClusterClient {
-        self.nodes.guide()
+        self.nodes.cluster_client()
     }
 }

@@ -1,7 +1,7 @@
 //! Rounds of faults under load, and what is checked after each.
 
-use crate::faults::{Fault, Kind};
-use crate::load::{Connections, Wait, Written, write};
+use crate::faults::{Fault, FaultKind};
+use crate::load::{Connections, ReplyWait, WriterResult, write};
 use crate::service::Service;
 use larder_tests::cluster::{WriteHistory, check_histories};
 use larder_tests::load::SetOnDrop;
@@ -17,19 +17,19 @@ const WRITERS: usize = 3;
 /// Keys per writer and round. New keys in each round keep the lists short.
 const KEYS: usize = 4;
 
-/// Writes that are waited for when nothing is wrong, and how long that may take.
+/// The number of writes to wait for without faults, and the time limit for them.
 const WRITES: usize = 100;
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// How long any client may wait for an answer.
+/// How long any client may wait for a reply.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// The clients' timeout. It exceeds `ANSWER_MAX`, so that a violation shows.
 const TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How long a fault lasts, in milliseconds. A paused node replies to no client for that long.
-const LASTS_MIN: usize = 100;
-const LASTS_MAX: usize = 2500;
+const FAULT_MS_MIN: usize = 100;
+const FAULT_MS_MAX: usize = 2500;
 
 /// A service under faults and load.
 pub struct Soak<S: Service> {
@@ -77,11 +77,11 @@ impl<S: Service> Soak<S> {
     fn round(&mut self) {
         let round = self.rounds.len();
         let (is_over, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
-        let written: Vec<Written> = thread::scope(|scope| {
+        let written: Vec<WriterResult> = thread::scope(|scope| {
             let _end = SetOnDrop(&is_over);
             let (is_over, acknowledged) = (&is_over, &acknowledged);
             let writer = |writer: usize| {
-                let router = self.service.nodes().guide().waiting(TIMEOUT).at_quorum();
+                let router = self.service.nodes().cluster_client().with_timeout(TIMEOUT).at_quorum();
                 let keys = (0..KEYS).map(|key| format!("list {round} {writer} {key}")).collect();
                 let connections = if writer == 0 { Connections::New } else { Connections::Kept };
                 scope.spawn(move || write(router, connections, keys, is_over, acknowledged))
@@ -100,12 +100,12 @@ impl<S: Service> Soak<S> {
         self.rounds.push(written.into_iter().flat_map(|written| written.histories).collect());
         let acknowledged = self.check(round);
         self.note(format!("round {round}: {acknowledged} acknowledged writes; {}", self.describe(&longest)));
-        assert!(longest.time <= ANSWER_MAX, "a client had no answer for more than {ANSWER_MAX:?}");
+        assert!(longest.time <= ANSWER_MAX, "a client had no reply for more than {ANSWER_MAX:?}");
         let earlier = self.random.below(round + 1);
         self.check(earlier);
     }
 
-    fn describe(&self, longest: &Wait) -> String {
+    fn describe(&self, longest: &ReplyWait) -> String {
         let begin = longest.begin.map_or(0.0, |begin| (begin - self.begin).as_secs_f64());
         format!("the longest wait for an answer was {:.1?}, from {begin:.1} s on, for {}", longest.time, longest.key)
     }
@@ -118,32 +118,32 @@ impl<S: Service> Soak<S> {
 
     /// Injects one fault for a random time. It sometimes stays active during the next ones.
     fn fault(&mut self) {
-        let kind = Kind::any(&mut self.random, &self.service);
+        let kind = FaultKind::any(&mut self.random, &self.service);
         if kind.loses_data() {
             self.recover();
         }
         let node = self.node_for(kind);
-        let lasts = Duration::from_millis((LASTS_MIN + self.random.below(LASTS_MAX - LASTS_MIN)) as u64);
+        let duration = Duration::from_millis((FAULT_MS_MIN + self.random.below(FAULT_MS_MAX - FAULT_MS_MIN)) as u64);
         if self.faults.iter().any(|fault| fault.node == node) {
             return;
         }
         let is_primary = self.shards.iter().any(|shard| shard[0] == node);
         let part = if is_primary { "a primary" } else { "a replica" };
-        self.note(format!("{kind:?} node {node}, {part}, for {lasts:?}"));
+        self.note(format!("{kind:?} node {node}, {part}, for {duration:?}"));
         match Fault::begin(kind, node, &mut self.service) {
             Ok(fault) => self.faults.push(fault),
             Err(error) => return self.note(format!("that is not possible: {error}")),
         }
-        thread::sleep(lasts);
+        thread::sleep(duration);
         let others_follow = self.random.percent(30);
-        self.end_faults(|fault| fault.kind == Kind::Stop || !others_follow);
+        self.end_faults(|fault| fault.kind == FaultKind::Stop || !others_follow);
     }
 
     /// Picks a node for a fault, biased towards primaries. Only replicas are slowed down.
-    fn node_for(&mut self, kind: Kind) -> usize {
+    fn node_for(&mut self, kind: FaultKind) -> usize {
         let shard = self.random.below(self.shards.len());
         let replica = 1 + self.random.below(self.shards[shard].len() - 1);
-        let is_replica = kind == Kind::SlowDown || self.random.percent(40);
+        let is_replica = kind == FaultKind::SlowDown || self.random.percent(40);
         self.shards[shard][if is_replica { replica } else { 0 }]
     }
 
@@ -158,16 +158,16 @@ impl<S: Service> Soak<S> {
     fn recover(&mut self) {
         self.end_faults(|_| true);
         for node in self.shards.iter().flatten() {
-            assert!(!self.service.nodes_mut().has_left(*node), "node {node} exited unexpectedly");
+            assert!(!self.service.nodes_mut().has_exited(*node), "node {node} exited unexpectedly");
         }
-        self.service.wait_until_whole();
+        self.service.wait_until_healthy();
         self.shards = self.service.shards();
     }
 }
 
 fn wait_for_writes(acknowledged: &AtomicUsize, when: &str) {
     let enough = acknowledged.load(Relaxed) + WRITES;
-    wait_long(PATIENCE, &format!("writes succeed {when}"), || {
+    wait_long(WAIT_MAX, &format!("writes succeed {when}"), || {
         let done = acknowledged.load(Relaxed);
         (done >= enough, format!("{done} of {enough} are acknowledged"))
     });

@@ -3,7 +3,7 @@
 use larder::config::{Config, ConnectOptions};
 use larder_client::connection::{Connection, Error, Options};
 use larder_testing::certificates::{Authority, CertificateFiles};
-use larder_tests::{Client, Node, free_address};
+use larder_tests::{Node, TestClient, free_address};
 use larder_tls::{blocking, context};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -54,7 +54,7 @@ impl Certificates {
 
     /// A client of a node, on its port with TLS.
     #[track_caller]
-    pub fn client(&self, node: &Node, port: &str, own: Option<&CertificateFiles>) -> Client {
+    pub fn client(&self, node: &Node, port: &str, own: Option<&CertificateFiles>) -> TestClient {
         let mut client = node.connect();
         *client.connection() = self.open(port, own).unwrap_or_else(|error| panic!("{error}\n{}", node.log()));
         client

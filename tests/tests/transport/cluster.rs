@@ -3,15 +3,15 @@
 use crate::certificates::{Certificates, free_port, text};
 use larder_client::cmd;
 use larder_testing::certificates::{Authority, CertificateFiles};
-use larder_tests::places::{Place, Work};
-use larder_tests::{Client, Launch, Node, runtime, wait_long};
+use larder_tests::concurrency::{TestLoad, TestPermit};
+use larder_tests::{Launch, Node, TestClient, runtime, wait_long};
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const WAIT_MAX: Duration = Duration::from_secs(90);
 
 /// With these flags, whatever reaches a node is encrypted.
 const ONLY_TLS: &str = "--port 0 --tls-cluster yes";
@@ -27,16 +27,16 @@ struct TlsCluster {
     members: Vec<Member>,
     certificates: Certificates,
     own: CertificateFiles,
-    _place: Place,
+    _permit: TestPermit,
 }
 
 impl TlsCluster {
-    fn prepare(name: &str, count: usize, work: Work) -> TlsCluster {
-        let _place = Place::take(work);
+    fn prepare(name: &str, count: usize, work: TestLoad) -> TlsCluster {
+        let _permit = TestPermit::acquire(work);
         let certificates = Certificates::new(name);
         let member = |_| Member { plain: free_port(), tls: free_port(), bus: free_port(), process: None };
         let own = certificates.authority.issue("client", 2);
-        TlsCluster { members: (0..count).map(member).collect(), certificates, own, _place }
+        TlsCluster { members: (0..count).map(member).collect(), certificates, own, _permit }
     }
 
     fn run(&mut self, node: usize, flags: &str) {
@@ -47,7 +47,7 @@ impl TlsCluster {
         let (admin, folder) = (launch.port(), text(&self.certificates.folder));
         let ports = format!("--bind 127.0.0.1 --port {plain} --bus-port {bus} --admin-port {admin}");
         let process = launch.args(&format!("{ports} --dir {folder}/{node} --workers 2 {flags}")).reachable_node();
-        wait_long(PATIENCE, "the node listens", || {
+        wait_long(WAIT_MAX, "the node listens", || {
             (TcpStream::connect(format!("127.0.0.1:{tls}")).is_ok(), process.log())
         });
         self.members[node].process = Some(process);
@@ -70,14 +70,14 @@ impl TlsCluster {
         self.members[node].process.as_ref().expect("the node runs")
     }
 
-    fn client(&self, node: usize) -> Client {
+    fn client(&self, node: usize) -> TestClient {
         self.certificates.client(self.process(node), &self.members[node].tls, Some(&self.own))
     }
 
     #[track_caller]
     fn wait_until(&self, node: usize, command: &str, holds: impl Fn(&str) -> bool) {
         let mut client = self.client(node);
-        wait_long(PATIENCE, command, || {
+        wait_long(WAIT_MAX, command, || {
             let reply = client.text(command);
             (holds(&reply), format!("{reply}\n{}", self.process(node).log()))
         });
@@ -90,7 +90,7 @@ impl TlsCluster {
 
     #[track_caller]
     fn wait_for_log(&self, node: usize, part: &str) {
-        wait_long(PATIENCE, part, || (self.process(node).log().contains(part), self.process(node).log()));
+        wait_long(WAIT_MAX, part, || (self.process(node).log().contains(part), self.process(node).log()));
     }
 
     /// Waits until the first two nodes know that each has half of the slots.
@@ -117,7 +117,7 @@ impl TlsCluster {
 
 #[test]
 fn slots_move_and_commands_are_forwarded_without_a_plain_port() {
-    let mut cluster = TlsCluster::prepare("moves", 2, Work::UnderLoad);
+    let mut cluster = TlsCluster::prepare("moves", 2, TestLoad::UnderLoad);
     let flags = format!("{ONLY_TLS} --cluster-replicas 0 --routing forward --forward-timeout 20000");
     cluster.found(1, &flags);
     let value = |number: usize| format!("v{number}").repeat(1 + number.pow(4) / 8);
@@ -140,7 +140,7 @@ fn slots_move_and_commands_are_forwarded_without_a_plain_port() {
 
 #[test]
 fn clients_get_ports_of_their_kind_before_and_after_nodes_turn_to_tls() {
-    let mut cluster = TlsCluster::prepare("ports", 2, Work::Waiting);
+    let mut cluster = TlsCluster::prepare("ports", 2, TestLoad::Waiting);
     for between_nodes in ["no", "yes"] {
         cluster.found(2, &format!("--tls-cluster {between_nodes} --cluster-replicas 0 --routing redirect"));
         cluster.wait_for_halves();
@@ -149,7 +149,7 @@ fn clients_get_ports_of_their_kind_before_and_after_nodes_turn_to_tls() {
         cluster.wait_for(0, "CLUSTER TOPOLOGY", &format!(r#"\"port\":{for_nodes},"#));
         let plain = cluster.process(0).connect_to(format!("127.0.0.1:{}", first.plain).parse().unwrap());
         for (mut client, port) in [(plain, &second.plain), (cluster.client(0), &second.tls)] {
-            wait_long(PATIENCE, "a key is on the other node", || {
+            wait_long(WAIT_MAX, "a key is on the other node", || {
                 let replies: String = (0..40).map(|number| client.text(&format!("GET key{number}")) + "\n").collect();
                 (replies.contains(&format!(" 127.0.0.1:{port}\n")), replies)
             });
@@ -169,7 +169,7 @@ fn clients_get_ports_of_their_kind_before_and_after_nodes_turn_to_tls() {
 
 #[test]
 fn the_bus_refuses_nodes_without_tls_or_without_a_trusted_certificate() {
-    let mut cluster = TlsCluster::prepare("refused", 4, Work::Waiting);
+    let mut cluster = TlsCluster::prepare("refused", 4, TestLoad::Waiting);
     cluster.found(1, &format!("{ONLY_TLS} --tls-auth-clients no"));
     let join = format!("--join {}", cluster.address(0, ONLY_TLS));
     cluster.run(1, &join);
@@ -187,14 +187,14 @@ fn the_bus_refuses_nodes_without_tls_or_without_a_trusted_certificate() {
         ),
     );
     cluster.wait_for_log(0, "UnknownIssuer");
-    wait_long(PATIENCE, "a peer without a certificate is refused", || {
+    wait_long(WAIT_MAX, "a peer without a certificate is refused", || {
         assert!(cluster.certificates.open(&cluster.members[0].bus, None).and_then(|mut bus| bus.receive()).is_err());
         (cluster.process(0).log().contains("peer sent no certificates"), cluster.process(0).log())
     });
     cluster.wait_for(0, "CLUSTER INFO", r"cluster_known_nodes:1\r");
 }
 
-/// Writes and reads `key0`, `key1` and so on, and counts them, for as long as somebody else has the counter.
+/// Writes and reads `key0`, `key1` and so on, and counts them, for as long as another thread shares the counter.
 fn write_keys(url: &str, written: &Arc<AtomicU64>) -> u64 {
     runtime::run(async {
         let client = larder_client::Client::connect(url).await.unwrap();
@@ -211,7 +211,7 @@ fn write_keys(url: &str, written: &Arc<AtomicU64>) -> u64 {
 
 #[test]
 fn a_client_sees_no_error_while_certificates_are_renewed_and_a_replica_takes_over() {
-    let mut cluster = TlsCluster::prepare("failover", 3, Work::UnderLoad);
+    let mut cluster = TlsCluster::prepare("failover", 3, TestLoad::UnderLoad);
     cluster.found(3, &format!("{ONLY_TLS} --cluster-replicas 2 --user app on >pw ~key* +@all"));
     let is_primary = |cluster: &TlsCluster, node| cluster.client(node).text("INFO replication").contains("role:master");
     for node in 0..3 {
@@ -225,13 +225,13 @@ fn a_client_sees_no_error_while_certificates_are_renewed_and_a_replica_takes_ove
     let load = std::thread::spawn(move || write_keys(&url, &counter));
     let wait_for_writes = || {
         let goal = written.load(SeqCst) + 100;
-        wait_long(PATIENCE, "the client writes", || (written.load(SeqCst) > goal || load.is_finished(), String::new()));
+        wait_long(WAIT_MAX, "the client writes", || (written.load(SeqCst) > goal || load.is_finished(), String::new()));
     };
     wait_for_writes();
     cluster.certificates.authority.issue("node", 60);
     (0..3).for_each(|node| cluster.wait_for_log(node, "new connections use them"));
     let successor = (0..3).find(|node| !is_primary(&cluster, *node)).unwrap();
-    wait_long(PATIENCE, "the replica has taken over", || {
+    wait_long(WAIT_MAX, "the replica has taken over", || {
         let reply = cluster.client(successor).text("CLUSTER FAILOVER");
         (is_primary(&cluster, successor), reply)
     });

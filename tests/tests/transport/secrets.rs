@@ -1,4 +1,4 @@
-//! Secrets come from files and variables, and show nowhere.
+//! Secrets come from files and variables, and appear in no output.
 
 use crate::certificates::{Certificates, free_port, text};
 use larder::config::table::{SETTINGS, Setting};

@@ -1,4 +1,4 @@
-//! TLS for clients and replicas, with certificates of the test's own.
+//! TLS for clients and replicas, with certificates that the test generates.
 
 use crate::certificates::{Certificates, free_port, text};
 use larder_client::{Client, cmd};
@@ -48,18 +48,18 @@ fn clients_need_a_certificate_by_default() {
     let (certificates, port) = (Certificates::new("needed"), free_port());
     let mut node = Node::start_with(&certificates.flags(&port, &[]));
     let own = certificates.authority.issue("client", 2);
-    let strange = Authority::new(&certificates.folder, "other").issue("strange", 2);
+    let untrusted = Authority::new(&certificates.folder, "other").issue("strange", 2);
     let ping = |own: Option<&CertificateFiles>| {
         let output = certificates.redis_cli(&port, own, &["PING"])?;
         Some(output.stdout == b"PONG\n")
     };
     let Some(accepted) = ping(Some(&own)) else { return };
     assert!(accepted);
-    assert_eq!((ping(None), ping(Some(&strange))), (Some(false), Some(false)));
+    assert_eq!((ping(None), ping(Some(&untrusted))), (Some(false), Some(false)));
     node.check("CONFIG SET tls-auth-clients optional", "OK");
-    assert_eq!((ping(None), ping(Some(&strange)), ping(Some(&own))), (Some(true), Some(false), Some(true)));
+    assert_eq!((ping(None), ping(Some(&untrusted)), ping(Some(&own))), (Some(true), Some(false), Some(true)));
     node.check("CONFIG SET tls-auth-clients no", "OK");
-    assert_eq!((ping(None), ping(Some(&strange))), (Some(true), Some(true)));
+    assert_eq!((ping(None), ping(Some(&untrusted))), (Some(true), Some(true)));
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn certificates_are_renewed_under_load() {
 }
 
 #[test]
-fn clients_on_the_wrong_port_are_told() {
+fn connecting_to_the_wrong_port_is_diagnosed() {
     let (certificates, port) = (Certificates::new("wrong-port"), free_port());
     let node = Node::start_with(&certificates.flags(&port, &[("--tls-auth-clients", "no")]));
     let mut plain = TcpStream::connect(format!("127.0.0.1:{port}")).unwrap();
@@ -178,7 +178,7 @@ fn clients_on_the_wrong_port_are_told() {
     let Some(output) = certificates.redis_cli(&own_port, None, &["PING"]) else { return };
     assert!(!output.status.success());
     for part in [format!("port {own_port} is for such clients"), format!("a port without it; tls-port is {port}")] {
-        wait_until("the log tells the port", || node.log().contains(&part));
+        wait_until("the log names the port", || node.log().contains(&part));
     }
 }
 

@@ -30,7 +30,7 @@ fn commands_connect_with_a_certificate_and_a_user() {
     succeeds(Launch::new().args(&format!("health {all} --pass hush")));
     let table = succeeds(Launch::new().args(&format!("top {all}")).env("LARDER_REQUIREPASS", "hush"));
     assert!(table.contains("page:"), "{table}");
-    fails(&format!("cluster status {all} --pass hush"), "That node is in no cluster");
+    fails(&format!("cluster status {all} --pass hush"), "That node is not in a cluster");
 
     fails(&format!("health {all} --pass other"), "WRONGPASS");
     fails(&format!("health {at}"), "--cacert: TLS needs it");

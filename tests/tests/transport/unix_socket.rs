@@ -95,7 +95,7 @@ fn a_node_without_a_port_replaces_the_socket_of_a_dead_one() {
 }
 
 #[test]
-fn a_node_that_nobody_could_reach_does_not_start() {
+fn a_node_without_a_listener_does_not_start() {
     let refused = Launch::new().args("--port 0").run();
     assert!(!refused.status.success());
     assert!(refused.stderr.contains("port 0 would make the node unreachable"), "{refused:?}");
@@ -103,7 +103,7 @@ fn a_node_that_nobody_could_reach_does_not_start() {
 }
 
 #[test]
-fn a_living_socket_of_another_program_is_not_replaced() {
+fn a_socket_in_use_by_another_program_is_not_replaced() {
     let launch = Launch::new();
     let path = launch.folder().join("other.sock");
     let other = UnixListener::bind(&path).unwrap();

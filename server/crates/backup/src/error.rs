@@ -67,7 +67,7 @@ impl fmt::Display for BackupError {
             ),
             Self::NotEmpty(keys) => write!(
                 f,
-                "the target is not empty (keys: {keys}). Flush it first, or use --force to replace the keys that the backup has, too"
+                "the target is not empty (keys: {keys}). Flush it first, or use --force to overwrite keys that are also in the backup"
             ),
             Self::Evicted(keys) => {
                 write!(f, "{keys} keys were evicted for lack of room; raise maxmemory, or add nodes")

@@ -1,7 +1,7 @@
 //! The items of a backup, in and out of the RDB format.
 
 use crate::BackupError;
-use crate::location::Sink;
+use crate::location::BackupSink;
 use larder_persist::rdb::file::{FileError, FileReader, RdbEntry, RdbEvent, SkippedItem};
 use larder_persist::rdb::file_write::{self, EntryMetadata, FileChecksum};
 use larder_persist::rdb::{self, LoadFindings, RdbLimits, RdbReader, RdbValue, RdbVersion, value_type};
@@ -67,7 +67,7 @@ impl ItemReader {
 }
 
 pub struct ItemWriter {
-    sink: Box<dyn Sink>,
+    sink: Box<dyn BackupSink>,
     out: Vec<u8>,
     sum: FileChecksum,
     bytes: u64,
@@ -75,7 +75,7 @@ pub struct ItemWriter {
 }
 
 impl ItemWriter {
-    pub fn new(sink: Box<dyn Sink>, now_ms: u64) -> Self {
+    pub fn new(sink: Box<dyn BackupSink>, now_ms: u64) -> Self {
         let mut out = Vec::new();
         let metadata = [
             ("redis-ver", larder_base::version::REDIS_VERSION.to_owned()),

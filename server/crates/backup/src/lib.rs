@@ -36,7 +36,7 @@ pub struct Summary {
     pub warnings: Vec<String>,
 }
 
-/// How far the work is. `done` is at most `all`.
+/// The progress of a backup or restore. `done` is at most `all`.
 #[derive(Clone, Copy, Debug)]
 pub enum Progress {
     /// In keys.

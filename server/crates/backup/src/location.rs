@@ -19,13 +19,13 @@ pub enum Location {
 }
 
 /// A backup that is being written. If it is dropped before `commit`, its location stays as it was.
-pub trait Sink {
+pub trait BackupSink {
     fn write(&mut self, bytes: &[u8]) -> Result<(), BackupError>;
     fn commit(&mut self) -> Result<(), BackupError>;
 }
 
 /// A backup that is being read. It never returns bytes of another one that replaces it meanwhile.
-pub trait Source {
+pub trait BackupSource {
     fn size(&self) -> u64;
     /// Some bytes from an offset on; none at the end.
     fn read_at(&mut self, offset: u64) -> Result<Vec<u8>, BackupError>;
@@ -48,14 +48,14 @@ impl Location {
         }
     }
 
-    pub(crate) fn create(self) -> Result<Box<dyn Sink>, BackupError> {
+    pub(crate) fn create(self) -> Result<Box<dyn BackupSink>, BackupError> {
         Ok(match self {
             Location::File(path) => Box::new(FileSink::create(&path)?),
             Location::S3(object) => Box::new(Upload::start(*object)?),
         })
     }
 
-    pub(crate) fn open(self) -> Result<Box<dyn Source>, BackupError> {
+    pub(crate) fn open(self) -> Result<Box<dyn BackupSource>, BackupError> {
         Ok(match self {
             Location::File(path) => {
                 let opened = File::open(&path).and_then(|file| Ok((file.metadata()?.len(), file)));
@@ -85,13 +85,13 @@ impl FileSink {
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         let file = options.write(true).create_new(true).open(&temporary);
         let file = file.map_err(FileIoError::new("cannot create a file in", folder))?;
-        // It shows other containers that the file is no leftover. Not every file system has locks.
+        // The lock shows other containers that the file is in use. Not every file system has locks.
         let _ = file.try_lock();
         Ok(FileSink { file, path, temporary })
     }
 }
 
-impl Sink for FileSink {
+impl BackupSink for FileSink {
     fn write(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
         Ok(self.file.write_all(bytes).map_err(FileIoError::new("cannot write", &self.path))?)
     }
@@ -116,7 +116,7 @@ struct FileSource {
     size: u64,
 }
 
-impl Source for FileSource {
+impl BackupSource for FileSource {
     fn size(&self) -> u64 {
         self.size
     }

@@ -64,29 +64,29 @@ impl<'a> Nodes<'a> {
     }
 
     /// The slots as the first node sees them.
-    pub(crate) fn slot_map(&mut self) -> Result<SlotMap, BackupError> {
+    pub(crate) fn slot_map(&mut self) -> Result<SlotOwners, BackupError> {
         self.slot_map_of(&self.first.clone())
     }
 
-    pub(crate) fn slot_map_of(&mut self, address: &str) -> Result<SlotMap, BackupError> {
+    pub(crate) fn slot_map_of(&mut self, address: &str) -> Result<SlotOwners, BackupError> {
         if !self.is_cluster {
             let owners = vec![Some(0); SLOTS.into()];
-            return Ok(SlotMap { primaries: vec![address.to_owned()], owners, own: Some(0) });
+            return Ok(SlotOwners { primaries: vec![address.to_owned()], owners, own: Some(0) });
         }
         let node = self.at(address)?;
-        SlotMap::parse(&node.text(&["CLUSTER", "NODES"])?, address).ok_or_else(|| node.unexpected("CLUSTER NODES"))
+        SlotOwners::parse(&node.text(&["CLUSTER", "NODES"])?, address).ok_or_else(|| node.unexpected("CLUSTER NODES"))
     }
 
     /// The keys in all databases of all primaries.
-    pub(crate) fn key_count(&mut self, map: &SlotMap) -> Result<u64, BackupError> {
+    pub(crate) fn key_count(&mut self, map: &SlotOwners) -> Result<u64, BackupError> {
         self.sum(map, "keyspace", |line| line.split_once(":keys=")?.1.split(',').next())
     }
 
-    pub(crate) fn evicted_keys(&mut self, map: &SlotMap) -> Result<u64, BackupError> {
+    pub(crate) fn evicted_keys(&mut self, map: &SlotOwners) -> Result<u64, BackupError> {
         self.sum(map, "stats", |line| line.strip_prefix("evicted_keys:"))
     }
 
-    fn sum(&mut self, map: &SlotMap, section: &str, number: fn(&str) -> Option<&str>) -> Result<u64, BackupError> {
+    fn sum(&mut self, map: &SlotOwners, section: &str, number: fn(&str) -> Option<&str>) -> Result<u64, BackupError> {
         let mut sum = 0;
         for address in &map.primaries {
             let info = self.at(address)?.text(&["INFO", section])?;
@@ -136,7 +136,7 @@ impl NodeConnection {
 }
 
 /// The owners of all slots, as one node sees them.
-pub struct SlotMap {
+pub struct SlotOwners {
     /// The addresses of the nodes that are up and have slots.
     pub primaries: Vec<String>,
     /// For each slot, an index into `primaries`.
@@ -145,10 +145,10 @@ pub struct SlotMap {
     own: Option<usize>,
 }
 
-impl SlotMap {
+impl SlotOwners {
     /// Parses the reply to `CLUSTER NODES` of the node at `asked`.
-    fn parse(text: &str, asked: &str) -> Option<SlotMap> {
-        let mut map = SlotMap { primaries: Vec::new(), owners: vec![None; SLOTS.into()], own: None };
+    fn parse(text: &str, asked: &str) -> Option<SlotOwners> {
+        let mut map = SlotOwners { primaries: Vec::new(), owners: vec![None; SLOTS.into()], own: None };
         for line in text.lines() {
             let words: Vec<&str> = line.split_whitespace().collect();
             let ([_, address, flags, ..], ranges) = words.split_first_chunk::<8>()?;
@@ -201,12 +201,15 @@ mod tests {
                     b cache-2:7002@17002,cache-2 master - 0 5 3 connected 12-16383\n\
                     c cache-3:7003@17003 master,fail - 0 5 3 disconnected 10\n\
                     d cache-4:7004@17004 slave a 0 5 2 connected\n";
-        let map = SlotMap::parse(text, "asked").unwrap();
+        let map = SlotOwners::parse(text, "asked").unwrap();
         assert_eq!(map.primaries, ["[::1]:7001", "cache-2:7002"]);
         assert_eq!([9, 10, 11, 12].map(|slot| map.is_own(slot)), [true, false, true, false]);
         assert!(matches!(map.check_complete(), Err(BackupError::SlotNotServed(10))));
         for range in ["0-16384", "9-1", "x"] {
-            assert!(SlotMap::parse(&format!("a h:1@2 master - 0 0 2 connected {range}"), "asked").is_none(), "{range}");
+            assert!(
+                SlotOwners::parse(&format!("a h:1@2 master - 0 0 2 connected {range}"), "asked").is_none(),
+                "{range}"
+            );
         }
     }
 }

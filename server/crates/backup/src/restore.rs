@@ -1,8 +1,8 @@
 //! Sends the items of a file to the nodes that own them, as ordinary commands.
 
 use crate::format::{self, Item, ItemReader};
-use crate::location::Source;
-use crate::nodes::{NodeConnection, RETRY_MAX, RETRY_PAUSE, SlotMap};
+use crate::location::BackupSource;
+use crate::nodes::{NodeConnection, RETRY_MAX, RETRY_PAUSE, SlotOwners};
 use crate::timestamp::now_ms;
 use crate::{BackupError, Location, Nodes, Progress, Summary};
 use larder_persist::rdb::file::RdbEntry;
@@ -54,7 +54,7 @@ pub fn restore(
 
 /// Visits each item with the offset of its end. Returns how the items differ from the file.
 fn each_item(
-    source: &mut dyn Source,
+    source: &mut dyn BackupSource,
     visit: &mut dyn FnMut(Item, u64) -> Result<(), BackupError>,
 ) -> Result<Vec<String>, BackupError> {
     let (mut reader, mut offset) = (ItemReader::new(), 0);
@@ -127,14 +127,14 @@ impl KeyRequests {
 
 struct Restore<'a, 'b> {
     nodes: &'a mut Nodes<'b>,
-    map: SlotMap,
+    map: SlotOwners,
     batch: Vec<KeyRequests>,
     batch_bytes: usize,
     summary: Summary,
 }
 
 impl Restore<'_, '_> {
-    fn run(mut self, source: &mut dyn Source, progress: &mut dyn FnMut(u64)) -> Result<Summary, BackupError> {
+    fn run(mut self, source: &mut dyn BackupSource, progress: &mut dyn FnMut(u64)) -> Result<Summary, BackupError> {
         let first_map = self.nodes.slot_map()?;
         let evicted_before = self.nodes.evicted_keys(&first_map)?;
         let mut rules = Vec::new();

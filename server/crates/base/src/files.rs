@@ -47,8 +47,8 @@ pub fn backup_path(path: &Path, label: &str, now_s: u64) -> PathBuf {
 /// # Errors
 ///
 /// If the file can be neither linked nor renamed.
-pub fn keep_backup(path: &Path, aside: &Path) -> io::Result<()> {
-    fs::hard_link(path, aside).or_else(|_| fs::rename(path, aside))
+pub fn keep_backup(path: &Path, backup: &Path) -> io::Result<()> {
+    fs::hard_link(path, backup).or_else(|_| fs::rename(path, backup))
 }
 
 /// An operation on a file or a directory failed.
@@ -108,8 +108,8 @@ impl FileLock {
                 Err(TryLockError::WouldBlock) => return Err(LockError::AlreadyLocked),
                 Err(TryLockError::Error(error)) => return Err(LockError::Unavailable(error)),
             }
-            let there = fs::metadata(path).ok().and_then(|data| identity(&data));
-            if file.metadata().ok().and_then(|data| identity(&data)) == there {
+            let on_disk = fs::metadata(path).ok().and_then(|data| identity(&data));
+            if file.metadata().ok().and_then(|data| identity(&data)) == on_disk {
                 return Ok(FileLock { file, path: path.to_owned() });
             }
             // The previous holder has removed the file, so the next process would lock another one. Try again.
@@ -226,17 +226,17 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    struct Folder(PathBuf);
+    struct TempFolder(PathBuf);
 
-    impl Folder {
-        fn new(name: &str) -> Folder {
+    impl TempFolder {
+        fn new(name: &str) -> TempFolder {
             let path = std::env::temp_dir().join(format!("larder-files-{}-{name}", std::process::id()));
             fs::create_dir_all(&path).unwrap();
-            Folder(path)
+            TempFolder(path)
         }
     }
 
-    impl Drop for Folder {
+    impl Drop for TempFolder {
         fn drop(&mut self) {
             let _ = fs::remove_dir_all(&self.0);
         }
@@ -259,22 +259,22 @@ mod tests {
 
     #[test]
     fn backups_do_not_overwrite_files() {
-        let folder = Folder::new("aside");
+        let folder = TempFolder::new("backup");
         let path = folder.0.join("dump.rdb");
         for (content, expected) in [("one", "dump.rdb.kept-7"), ("two", "dump.rdb.kept-8")] {
             fs::write(&path, content).unwrap();
-            let aside = backup_path(&path, "kept", 7);
-            assert_eq!(aside, folder.0.join(expected));
-            keep_backup(&path, &aside).unwrap();
+            let backup = backup_path(&path, "kept", 7);
+            assert_eq!(backup, folder.0.join(expected));
+            keep_backup(&path, &backup).unwrap();
             let _ = fs::remove_file(&path);
-            assert_eq!(fs::read_to_string(aside).unwrap(), content);
+            assert_eq!(fs::read_to_string(backup).unwrap(), content);
         }
     }
 
     #[cfg(unix)]
     #[test]
     fn leftovers_of_dead_processes_are_removed() {
-        let folder = Folder::new("leftovers");
+        let folder = TempFolder::new("leftovers");
         let id_of = |name: &str| name.strip_prefix("temp-")?.parse().ok();
         // No system has a process with this id; the parent of this process is alive.
         let (dead, own, parent) = (u32::MAX, std::process::id(), std::os::unix::process::parent_id());
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn a_lock_has_one_holder_at_a_time() {
-        let folder = Folder::new("lock");
+        let folder = TempFolder::new("lock");
         let path = folder.0.join("lock");
         let lock = FileLock::acquire(&path).unwrap();
         assert!(matches!(FileLock::acquire(&path), Err(LockError::AlreadyLocked)));

@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn a_thousand_stars_are_the_limit() {
         let text = vec![b'a'; 2000];
-        assert!(matches(&b"a*".repeat(1001), &text, false), "the last star needs no entering");
+        assert!(matches(&b"a*".repeat(1001), &text, false), "a trailing star does not count");
         assert!(matches(&[&b"a*".repeat(1000)[..], b"a"].concat(), &text, false));
         assert!(!matches(&[&b"a*".repeat(1001)[..], b"a"].concat(), &text, false));
     }

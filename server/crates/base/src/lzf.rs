@@ -157,7 +157,7 @@ mod tests {
     fn literals_and_back_references_are_decompressed() {
         assert_eq!(decompress(b"", 0), Ok(vec![]));
         assert_eq!(decompress(b"\x02abc", 3), Ok(b"abc".to_vec()));
-        assert_eq!(decompress(b"\x00a\x20\x00", 4), Ok(b"aaaa".to_vec()), "a repeat may reach into itself");
+        assert_eq!(decompress(b"\x00a\x20\x00", 4), Ok(b"aaaa".to_vec()), "a back reference may overlap its output");
         assert_eq!(decompress(b"\x01ab\xe0\x00\x01", 11), Ok(b"abababababa".to_vec()));
         assert_eq!(decompress(b"\x00a\xe0\xff\x00", 265), Ok(vec![b'a'; 265]));
     }

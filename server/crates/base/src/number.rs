@@ -368,7 +368,7 @@ fn push_with_point(out: &mut Vec<u8>, digits: &[u8], leading: i32) {
 
 fn push_scientific(out: &mut Vec<u8>, digits: &[u8], leading: i32) {
     push_mantissa(out, digits);
-    write!(out, "e{leading:+}").expect("a Vec takes every write");
+    write!(out, "e{leading:+}").expect("writing to a `Vec` cannot fail");
 }
 
 fn push_mantissa(out: &mut Vec<u8>, digits: &[u8]) {
@@ -398,7 +398,7 @@ pub fn push_f64_17(out: &mut Vec<u8>, value: f64) {
     }
     if !(-4..WRITTEN_OUT_DIGITS).contains(&leading) {
         push_mantissa(out, digits);
-        write!(out, "e{leading:+03}").expect("a Vec takes every write");
+        write!(out, "e{leading:+03}").expect("writing to a `Vec` cannot fail");
     } else if leading >= digits.len() as i32 - 1 {
         out.extend_from_slice(digits);
         out.extend(std::iter::repeat_n(b'0', leading as usize + 1 - digits.len()));

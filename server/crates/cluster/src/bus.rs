@@ -2,7 +2,7 @@
 //!
 //! Both ends of a connection first prove that they know the cluster's secret, without revealing it
 //! ([`PeerHandshake`]). All later messages travel in [frames](FrameWriter) with a message authentication code, whose
-//! key is unique to the connection. So nobody in between can add, change, repeat or reorder messages. The messages
+//! key is unique to the connection. So an on-path attacker cannot add, change, repeat or reorder messages. The messages
 //! are not encrypted; that takes `tls-cluster`.
 
 mod frame;

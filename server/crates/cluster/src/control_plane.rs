@@ -42,8 +42,9 @@ const REPORT_TICKS: u64 = 2;
 /// Ticks between two attempts to register changed facts.
 const REGISTER_TICKS: u64 = 10;
 
-/// A gap between two ticks that is longer than this means that the process or the machine was suspended.
-const SUSPENSION_MIN: Duration = Duration::from_secs(1);
+/// A gap between two ticks that is longer than this means that the process or the machine was suspended. A
+/// shorter gap, with the intervals between reports before and after it, must fit into a lease.
+const SUSPENSION_MIN: Duration = Duration::from_millis(500);
 
 /// The log is replaced by a snapshot once it exceeds this many bytes.
 ///

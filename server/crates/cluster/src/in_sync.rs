@@ -265,8 +265,7 @@ mod tests {
         assert_eq!(
             update(&log, 200, &[at(2, 100)]),
             (required(&[]), 0),
-            "its acknowledgement is from before the \
-                                                                          restart"
+            "its acknowledgement is from before the restart"
         );
         let restarted = ReplicaProgress { data_epoch: log.1, ..at(2, 0) };
         assert_eq!(update(&log, 300, &[restarted]), (required(&[2]), 0));

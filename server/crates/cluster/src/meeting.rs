@@ -4,7 +4,7 @@
 //! keys, it first gives them up. When two clusters meet, a node that is alone leaves its cluster and joins the other one, with
 //! the slots that an operator has given it:
 //!
-//! 1. A node with slots first invites the other one, which comes if it is alone and has none.
+//! 1. A node with slots first invites the other one, which joins if it is alone and has none.
 //! 2. Otherwise the node asks the other cluster to register it ([`TopologyChange::Meet`]), if it is alone itself.
 //!
 //! While a node asks, it lets no other node join its own cluster. Otherwise two nodes could join each other, and both
@@ -42,7 +42,7 @@ pub struct OwnPosition {
     pub is_free: bool,
     /// Whether an operator is still assembling the cluster, so that it may be merged with another one.
     pub may_merge: bool,
-    /// Whether it has slots or rules, so that others should rather come to it.
+    /// Whether it has slots or rules, so that other nodes should join it instead.
     pub has_state: bool,
 }
 
@@ -98,7 +98,7 @@ struct Meeting {
     /// The node at the address and its cluster, once there is a connection.
     peer: Option<(Id, Option<Id>)>,
     stage: Stage,
-    /// The last reason why it has not worked yet.
+    /// The reason why the last attempt failed.
     reason: Option<String>,
 }
 
@@ -109,12 +109,12 @@ enum Stage {
         number: u64,
         until: Duration,
     },
-    /// The other node has accepted the invitation. It may have joined a third cluster just before, so it is invited again
-    /// if it does not come.
+    /// The other node has accepted the invitation. It may have joined a third cluster just before, so it is invited
+    /// again if it does not join.
     Awaited {
         until: Duration,
     },
-    /// The other node does not come.
+    /// The other node does not join.
     Declined,
     Asked {
         number: u64,
@@ -201,11 +201,11 @@ impl Meetings {
     /// Handles an invitation. Returns whether this node will join.
     pub fn accept(&mut self, now: Duration, own: OwnPosition, invitation: &Invitation) -> bool {
         let prefers_to_stay = own.has_state && !invitation.sender_stays;
-        let comes = own.may_join(Some(invitation.cluster)) && !prefers_to_stay && !self.is_asking();
-        if comes {
+        let will_join = own.may_join(Some(invitation.cluster)) && !prefers_to_stay && !self.is_asking();
+        if will_join {
             self.start(now, &invitation.host, invitation.bus_port);
         }
-        comes
+        will_join
     }
 
     /// Whether the node is asking another cluster to register it. Meanwhile no node may join its own cluster.
@@ -332,7 +332,7 @@ mod tests {
         Outcome { number: u64, outcome: ChangeOutcome },
     }
 
-    struct Node {
+    struct MeetingNode {
         meetings: Meetings,
         cluster: usize,
         is_abandoned: bool,
@@ -341,16 +341,16 @@ mod tests {
     }
 
     /// Nodes that start alone. Node `n` is at port `n`, and alone in cluster `n`.
-    struct World {
-        nodes: Vec<Node>,
+    struct MeetingSimulation {
+        nodes: Vec<MeetingNode>,
         /// The members of each cluster, as its log says.
         members: BTreeMap<usize, Vec<usize>>,
         now: Duration,
     }
 
-    impl World {
-        fn new(nodes: usize, has_state: impl Fn(usize) -> bool) -> World {
-            let node = |number| Node {
+    impl MeetingSimulation {
+        fn new(nodes: usize, has_state: impl Fn(usize) -> bool) -> MeetingSimulation {
+            let node = |number| MeetingNode {
                 meetings: Meetings::default(),
                 cluster: number,
                 is_abandoned: false,
@@ -358,7 +358,7 @@ mod tests {
                 inbox: VecDeque::new(),
             };
             let members = (0..nodes).map(|number| (number, vec![number])).collect();
-            World { nodes: (0..nodes).map(node).collect(), members, now: Duration::ZERO }
+            MeetingSimulation { nodes: (0..nodes).map(node).collect(), members, now: Duration::ZERO }
         }
 
         fn own(&self, at: usize) -> OwnPosition {
@@ -408,8 +408,8 @@ mod tests {
                     let cluster = cluster_id(self.nodes[at].cluster);
                     self.nodes[at].is_abandoned |= invitation.former == Some(cluster);
                     let own = self.own(at);
-                    let comes = self.nodes[at].meetings.accept(now, own, &invitation);
-                    let outcome = match comes {
+                    let will_join = self.nodes[at].meetings.accept(now, own, &invitation);
+                    let outcome = match will_join {
                         true => ChangeOutcome::Applied(0),
                         false => ChangeOutcome::Refused("it does not come".into()),
                     };
@@ -452,10 +452,10 @@ mod tests {
             let mut random = Random::new(seed);
             let count = 2 + random.below(6);
             let with_state = random.below(count + 1);
-            let mut world = World::new(count, |number| number < with_state);
+            let mut world = MeetingSimulation::new(count, |number| number < with_state);
             let is_centre = random.below(2) == 0;
             for number in 1..count {
-                // Everyone meets the first, or the first meets everyone, or they meet in a chain.
+                // All nodes meet the first, or the first meets all others, or they meet in a chain.
                 let other = if random.below(3) == 0 { number - 1 } else { 0 };
                 let (from, to) = if is_centre { (other, number) } else { (number, other) };
                 world.nodes[from].meetings.start(Duration::ZERO, "h", to as u16);

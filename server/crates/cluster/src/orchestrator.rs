@@ -117,6 +117,8 @@ pub struct Orchestrator {
     settings: OrchestratorSettings,
     /// When this node became the leader.
     leader_since: Duration,
+    /// When this leader began to expect reports from each node. `None` before the first decision.
+    expected_since: Option<BTreeMap<Id, Duration>>,
     reports: BTreeMap<Id, LastReport>,
     /// When a majority last followed this leader.
     confirmed_at: Duration,
@@ -173,7 +175,7 @@ impl std::error::Error for FailoverError {}
 
 #[derive(Clone, Debug)]
 struct LastReport {
-    /// When this leader first heard from the current incarnation of the node.
+    /// When this leader got the first report from the current incarnation of the node.
     first_seen: Duration,
     received_at: Duration,
     report: NodeReport,
@@ -195,6 +197,7 @@ impl Orchestrator {
         Orchestrator {
             settings,
             leader_since,
+            expected_since: None,
             confirmed_at,
             reports,
             last_leases,
@@ -265,7 +268,7 @@ impl Orchestrator {
     /// Returns the next changes. The caller proposes all of them and calls this again once it knows all outcomes. An
     /// earlier call would forget promotions that are still pending.
     pub fn decide(&mut self, now: Duration, topology: &Topology, members: &MemberNumbers) -> Vec<ProposedChange> {
-        self.reports.retain(|id, _| topology.node(*id).is_some());
+        self.track_nodes(now, topology);
         self.stopping
             .retain(|id, incarnation| topology.node(*id).is_some_and(|node| node.facts.incarnation == *incarnation));
         self.track_primaries(now, topology);
@@ -290,6 +293,18 @@ impl Orchestrator {
         proposed.extend(voters::decide(&view, members).map(ProposedChange::Voters));
         (self.hand_overs, self.plan, self.promoting) = (hand_overs, plan, promoting);
         proposed
+    }
+
+    /// Forgets removed nodes, and gives a node that has just joined time for its first report.
+    fn track_nodes(&mut self, now: Duration, topology: &Topology) {
+        self.reports.retain(|id, _| topology.node(*id).is_some());
+        let expected_since = topology.nodes().keys().map(|id| (*id, self.expected_since(*id, now))).collect();
+        self.expected_since = Some(expected_since);
+    }
+
+    /// When this leader began to expect reports from a node: at its own election, or when the node joined.
+    fn expected_since(&self, id: Id, now: Duration) -> Duration {
+        self.expected_since.as_ref().map_or(self.leader_since, |since| since.get(&id).copied().unwrap_or(now))
     }
 
     /// Gives a newly promoted primary time to request its lease. Otherwise another node would be promoted at once.
@@ -332,10 +347,10 @@ impl OrchestratorView<'_> {
         &self.orchestrator.settings
     }
 
-    /// The time since the last report of a node.
+    /// The time since a node's last report. If it has sent none, how long the leader has waited for one.
     fn silence(&self, id: Id) -> Duration {
-        let last = self.orchestrator.reports.get(&id).map_or(self.orchestrator.leader_since, |last| last.received_at);
-        self.now.saturating_sub(last)
+        let last = self.orchestrator.reports.get(&id).map(|last| last.received_at);
+        self.now.saturating_sub(last.unwrap_or_else(|| self.orchestrator.expected_since(id, self.now)))
     }
 
     /// Whether the node has reported recently. A new leader has no reports at first.

@@ -40,8 +40,8 @@ impl PrimaryLease {
     /// Gives up the lease of this epoch for good, so that another node can be promoted at once.
     ///
     /// It cannot be taken back: the promotion may succeed although this node does not learn of it. Replies on their
-    /// way, and a former leader, may still grant leases of this epoch. If the promotion fails, the node has itself
-    /// promoted, which starts a new epoch.
+    /// way, and a former leader, may still grant leases of this epoch. If the promotion fails, the node proposes its
+    /// own promotion, which starts a new epoch.
     pub fn relinquish(&mut self, epoch: u64) {
         self.lease = self.lease.filter(|lease| lease.epoch > epoch);
         self.relinquished_epoch = self.relinquished_epoch.max(epoch);
@@ -131,8 +131,7 @@ mod tests {
         assert_eq!(
             primary_lease.writable_shard(ms(21), &topology, ME),
             Some((ShardId(1), 4)),
-            "the lease of a later \
-                                                                                                epoch remains"
+            "the lease of a later epoch remains"
         );
     }
 

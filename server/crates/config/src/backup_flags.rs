@@ -47,7 +47,7 @@ pub(crate) fn commands() -> [Command; 2] {
     [
         command("backup", "Copy all keys, functions and rules of a node or cluster to one file"),
         command("restore", "Load a backup into a running node, or a cluster of any size")
-            .arg(flag("force", "Accept nodes that have keys, and replace those that the backup has, too")),
+            .arg(flag("force", "Accept nodes that have keys, and overwrite those that are also in the backup")),
     ]
 }
 

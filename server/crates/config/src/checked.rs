@@ -188,9 +188,21 @@ pub fn notices(raw: &RawConfig, values: &SettingValues, machine: &HostResources)
     let notices = SettingId::all().filter(idle).filter_map(notice);
     notices
         .chain(unlikely_memory_limit(raw, values, machine))
+        .chain(missing_databases(raw, values))
         .chain(append_only_in_cluster(raw, values))
         .chain(rules_without_keys(raw, values))
         .collect()
+}
+
+/// The store has room for this many databases.
+const DATABASES: u32 = 16;
+
+fn missing_databases(raw: &RawConfig, values: &SettingValues) -> Option<String> {
+    let origin = raw.source_of(known("databases"))?;
+    let wanted = Config::new(values.clone()).databases;
+    (wanted > DATABASES).then(|| {
+        format!("{origin}: there are {DATABASES} databases, not {wanted}; SELECT {DATABASES} and above will fail")
+    })
 }
 
 fn append_only_in_cluster(raw: &RawConfig, values: &SettingValues) -> Option<String> {
@@ -392,6 +404,16 @@ mod tests {
     }
 
     #[test]
+    fn more_than_sixteen_databases_cause_a_notice() {
+        let noticed = |count: &str| {
+            let raw = raw(&[("databases", count, true)]);
+            notices(&raw, &check(&raw, &MACHINE).0, &MACHINE)
+        };
+        assert_eq!(noticed("16"), [""; 0]);
+        assert_eq!(noticed("32"), ["--databases: there are 16 databases, not 32; SELECT 16 and above will fail"]);
+    }
+
+    #[test]
     fn a_node_of_a_cluster_has_no_append_only_file() {
         let noticed = |cluster: &str| {
             let raw = raw(&[("appendonly", "yes", true), ("cluster-enabled", cluster, true)]);
@@ -404,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_append_only_files_are_no_paths() {
+    fn names_of_append_only_files_must_not_be_paths() {
         assert_eq!(
             errors(&[("appendfilename", "../x", true), ("appenddirname", "", true)]),
             [

@@ -19,7 +19,7 @@ pub struct ConnectOptions {
     pub user: Option<String>,
 }
 
-/// The flags that are no settings when they follow a command.
+/// The flags that are not settings when they follow a command.
 pub(crate) const NAMES: &[&str] = &["tls", "cacert", "cert", "key", "user"];
 
 /// The flag that stands for `--requirepass` when it follows a command.

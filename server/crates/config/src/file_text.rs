@@ -43,32 +43,35 @@ pub fn decode(path: &Path, bytes: &[u8]) -> Result<String, ConfigError> {
 mod tests {
     use super::*;
 
-    fn read(bytes: &[u8]) -> Result<String, String> {
-        decode(Path::new("a.conf"), bytes).map_err(|error| error.to_string())
+    fn read(bytes: &[u8]) -> Result<String, ConfigError> {
+        decode(Path::new("a.conf"), bytes)
     }
 
     #[test]
     fn line_ends_of_all_systems_are_read() {
-        assert_eq!(read(b"a 1\nb 2").as_deref(), Ok("a 1\nb 2"));
-        assert_eq!(read(b"a 1\r\nb 2\r\n").as_deref(), Ok("a 1\r\nb 2\r\n"));
-        assert_eq!(read(b"# a\rrequirepass b\r").as_deref(), Ok("# a\nrequirepass b\n"));
-        assert_eq!(read(b"").as_deref(), Ok(""));
+        assert_eq!(read(b"a 1\nb 2").unwrap(), "a 1\nb 2");
+        assert_eq!(read(b"a 1\r\nb 2\r\n").unwrap(), "a 1\r\nb 2\r\n");
+        assert_eq!(read(b"# a\rrequirepass b\r").unwrap(), "# a\nrequirepass b\n");
+        assert_eq!(read(b"").unwrap(), "");
     }
 
     #[test]
     fn a_byte_order_mark_is_skipped() {
-        assert_eq!(read(b"\xef\xbb\xbfport 1\n").as_deref(), Ok("port 1\n"));
+        assert_eq!(read(b"\xef\xbb\xbfport 1\n").unwrap(), "port 1\n");
     }
 
     #[test]
     fn comments_may_be_latin_1() {
-        assert_eq!(read(b"port 1\n  # caf\xe9\n").as_deref(), Ok("port 1\n  # caf\u{e9}\n"));
+        assert_eq!(read(b"port 1\n  # caf\xe9\n").unwrap(), "port 1\n  # caf\u{e9}\n");
     }
 
     #[test]
     fn other_lines_must_be_utf_8() {
         let problem = "the line is not UTF-8; save the file as UTF-8 text";
-        assert_eq!(read(b"port 1\nrequirepass caf\xe9\n"), Err(format!("a.conf:2: {problem}")));
-        assert_eq!(read(b"\xff\xfep\0o\0"), Err("a.conf:1: found a NUL byte; save the file as UTF-8 text".to_owned()));
+        assert_eq!(read(b"port 1\nrequirepass caf\xe9\n").unwrap_err().to_string(), format!("a.conf:2: {problem}"));
+        assert_eq!(
+            read(b"\xff\xfep\0o\0").unwrap_err().to_string(),
+            "a.conf:1: found a NUL byte; save the file as UTF-8 text"
+        );
     }
 }

@@ -283,13 +283,13 @@ mod tests {
     }
 
     /// A file with a given text. It is deleted on drop.
-    struct Written(std::path::PathBuf);
+    struct TempFile(std::path::PathBuf);
 
-    impl Written {
-        fn new(name: &str, text: &str) -> Written {
+    impl TempFile {
+        fn new(name: &str, text: &str) -> TempFile {
             let path = std::env::temp_dir().join(format!("larder-config-{}-{name}", std::process::id()));
             std::fs::write(&path, text).unwrap();
-            Written(path)
+            TempFile(path)
         }
 
         fn path(&self) -> &str {
@@ -297,7 +297,7 @@ mod tests {
         }
     }
 
-    impl Drop for Written {
+    impl Drop for TempFile {
         fn drop(&mut self) {
             drop(std::fs::remove_file(&self.0));
         }
@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn flags_override_variables_and_variables_override_files() {
-        let file = Written::new("order.toml", "[network]\nport = 1\ntimeout = 1\n[clients]\nmaxclients = 1\n");
+        let file = TempFile::new("order.toml", "[network]\nport = 1\ntimeout = 1\n[clients]\nmaxclients = 1\n");
         let env = [("LARDER_PORT", "2"), ("LARDER_TIMEOUT", "2")];
         let run = run(&[file.path(), "--port", "3"], &env);
         assert_eq!((run.config.port, run.config.maxclients), (3, 1));
@@ -324,7 +324,7 @@ mod tests {
     fn a_redis_conf_is_accepted() {
         let text = "bind 127.0.0.1 -::1\nprotected-mode yes\nport 7000\nsave 3600 1\nsave 300 100\nactivedefrag yes\n\
                     maxmemory 100mb\nmaxmemory-policy allkeys-lfu\nclient-output-buffer-limit pubsub 32mb 8mb 60\n";
-        let file = Written::new("redis.conf", text);
+        let file = TempFile::new("redis.conf", text);
         let run = run(&[file.path()], &[]);
         assert_eq!((run.config.port, run.config.maxmemory), (7000, Bytes(100 << 20)));
         assert_eq!(run.config.maxmemory_policy, EvictionPolicy::AllkeysLfu);
@@ -334,7 +334,7 @@ mod tests {
 
     #[test]
     fn unknown_settings_of_a_redis_conf_are_warnings() {
-        let file = Written::new("unknown.conf", "port 7000\nnew-in-redis-9 yes\n");
+        let file = TempFile::new("unknown.conf", "port 7000\nnew-in-redis-9 yes\n");
         let notices = run(&[file.path()], &[]).notices;
         assert_eq!(notices.len(), 1);
         assert!(
@@ -348,7 +348,7 @@ mod tests {
     #[test]
     fn a_snapshot_may_replace_the_configuration_file() {
         for name in ["dump.rdb", "other"] {
-            let file = Written::new(name, "REDIS0011");
+            let file = TempFile::new(name, "REDIS0011");
             let run = run(&[file.path(), "--port", "7000"], &[]);
             assert_eq!(run.config.load.as_deref(), Some(Path::new(file.path())));
             assert_eq!(run.config.port, 7000);
@@ -364,13 +364,13 @@ mod tests {
 
     #[test]
     fn a_variable_may_name_the_file() {
-        let file = Written::new("variable.conf", "port 7000\n");
+        let file = TempFile::new("variable.conf", "port 7000\n");
         assert_eq!(run(&[], &[("LARDER_CONFIG", file.path())]).config.port, 7000);
     }
 
     #[test]
     fn errors_of_all_sources_are_reported_together() {
-        let file = Written::new("wrong.toml", "[memory]\nmaxmemory = \"lots\"\nmaxmemory-polcy = \"noeviction\"\n");
+        let file = TempFile::new("wrong.toml", "[memory]\nmaxmemory = \"lots\"\nmaxmemory-polcy = \"noeviction\"\n");
         let error = start(&[file.path(), "--prot", "1"], &[("LARDER_WORKERS", "0")]).unwrap_err();
         assert_eq!(error.errors.len(), 4);
         let text = error.to_string();
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_nobody_could_reach_is_rejected() {
+    fn a_node_without_a_listener_is_rejected() {
         assert!(refused(&["--port", "0"]).contains("port 0 would make the node unreachable"));
     }
 

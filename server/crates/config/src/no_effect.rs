@@ -1,5 +1,5 @@
-//! Names that a configuration for another server may contain, and that have no effect here: settings of Redis, directives
-//! that are no settings, and settings of other servers and versions.
+//! Names that a configuration for another server may contain, and that have no effect here: settings of Redis,
+//! directives that are not settings, and settings of other servers and versions.
 
 use super::choices::{Access, NamedVariants};
 use super::kind::{SettingKind, SettingUnit};

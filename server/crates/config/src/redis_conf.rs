@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_settings_are_no_errors() {
+    fn unknown_settings_are_not_errors() {
         let text = "prot 7000\nwhatever-this-is 1\nvm-enabled no\nprimaryauth x\n";
         let parsed = read(Path::new("redis.conf"), text);
         assert!(parsed.errors.is_empty(), "{:?}", parsed.errors);

@@ -120,13 +120,13 @@ mod tests {
     const MACHINE: HostResources = HostResources { memory: 8 << 30, cores: 4 };
 
     /// A configuration file that is deleted on drop.
-    struct Written(ConfigFile);
+    struct TempConfigFile(ConfigFile);
 
-    impl Written {
-        fn new(name: &str, format: ConfigFormat, text: &str) -> Written {
+    impl TempConfigFile {
+        fn new(name: &str, format: ConfigFormat, text: &str) -> TempConfigFile {
             let path = std::env::temp_dir().join(format!("larder-rewrite-{}-{name}", std::process::id()));
             fs::write(&path, text).unwrap();
-            Written(ConfigFile { path, format })
+            TempConfigFile(ConfigFile { path, format })
         }
 
         fn start(&self, more: Vec<RawSetting>) -> LiveSettings {
@@ -143,7 +143,7 @@ mod tests {
         }
     }
 
-    impl Drop for Written {
+    impl Drop for TempConfigFile {
         fn drop(&mut self) {
             drop(fs::remove_file(&self.0.path));
         }
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_redis_conf_is_updated() {
-        let file = Written::new(
+        let file = TempConfigFile::new(
             "a.conf",
             ConfigFormat::RedisConf,
             "# mine\nmaxmemory 1gb\nsave 900 1\nsave 60 10\nport 7000\n",
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn a_toml_file_is_updated() {
-        let file = Written::new("a.toml", ConfigFormat::Toml, "[memory]\n# much\nmaxmemory = \"50%\"\n");
+        let file = TempConfigFile::new("a.toml", ConfigFormat::Toml, "[memory]\n# much\nmaxmemory = \"50%\"\n");
         let live = file.start(Vec::new());
         set(&live, &["timeout", "9", "maxmemory-policy", "allkeys-lru", "save", "1 2 3 4"]);
         live.rewrite().unwrap();
@@ -196,7 +196,7 @@ mod tests {
     fn changed_rules_are_saved_in_either_format() {
         let mut now = rules(&["ab: lease on", "api: lease on ttl-jitter 5%", "hot: lease on", "new: max-entries 5"]);
         now[0].prefix = "a \"b\":".to_owned();
-        let file = Written::new(
+        let file = TempConfigFile::new(
             "f.toml",
             ConfigFormat::Toml,
             "[[rule]] # mine\nprefix = \"hot:\"\nlease = true # why\n\n[[rule]]\nprefix = \"old:\"\nlease = true\n\n\
@@ -213,8 +213,11 @@ mod tests {
              prefix = \"a \\\"b\\\":\"\nlease = \"on\"\n\n[[rule]]\nprefix = \"new:\"\nmax-entries = \"5\"\n"
         );
         assert_eq!(file.start(Vec::new()).config().rule, now);
-        let file =
-            Written::new("g.conf", ConfigFormat::RedisConf, "rule hot: lease on\nport 7000\nrule old: lease on\n");
+        let file = TempConfigFile::new(
+            "g.conf",
+            ConfigFormat::RedisConf,
+            "rule hot: lease on\nport 7000\nrule old: lease on\n",
+        );
         let live = file.start(Vec::new());
         live.record_rules(now.clone());
         live.rewrite().unwrap();
@@ -228,14 +231,14 @@ mod tests {
     #[test]
     fn without_changes_the_file_stays_the_same() {
         let text = "maxmemory    8589934592\nclient-output-buffer-limit normal 1gb 0 0";
-        let file = Written::new("b.conf", ConfigFormat::RedisConf, text);
+        let file = TempConfigFile::new("b.conf", ConfigFormat::RedisConf, text);
         file.start(Vec::new()).rewrite().unwrap();
         assert_eq!(file.text(), text);
     }
 
     #[test]
     fn flags_are_saved_but_variables_only_if_changed() {
-        let file = Written::new("c.conf", ConfigFormat::RedisConf, "");
+        let file = TempConfigFile::new("c.conf", ConfigFormat::RedisConf, "");
         let variable = |name: &str, word| entry(name, word, SettingSource::Variable(String::new()));
         let live = file.start(vec![
             entry("port", "7001", SettingSource::Flag("port".to_owned())),
@@ -249,7 +252,7 @@ mod tests {
 
     #[test]
     fn a_file_with_errors_is_not_replaced() {
-        let file = Written::new("d.toml", ConfigFormat::Toml, "port = 7000\n");
+        let file = TempConfigFile::new("d.toml", ConfigFormat::Toml, "port = 7000\n");
         let live = file.start(Vec::new());
         set(&live, &["timeout", "6"]);
         fs::write(&file.0.path, "port = [\n").unwrap();
@@ -260,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_deleted_file_is_recreated() {
-        let file = Written::new("e.conf", ConfigFormat::RedisConf, "");
+        let file = TempConfigFile::new("e.conf", ConfigFormat::RedisConf, "");
         let live = file.start(Vec::new());
         set(&live, &["timeout", "6"]);
         fs::remove_file(&file.0.path).unwrap();
@@ -272,7 +275,7 @@ mod tests {
     #[test]
     fn permissions_and_links_are_kept() {
         use std::os::unix::fs::{PermissionsExt, symlink};
-        let file = Written::new("f.conf", ConfigFormat::RedisConf, "");
+        let file = TempConfigFile::new("f.conf", ConfigFormat::RedisConf, "");
         fs::set_permissions(&file.0.path, fs::Permissions::from_mode(0o600)).unwrap();
         let link: PathBuf = file.0.path.with_extension("link");
         symlink(&file.0.path, &link).unwrap();

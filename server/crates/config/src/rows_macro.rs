@@ -22,13 +22,13 @@ macro_rules! settings {
         impl Config {
             /// Converts validated values to typed fields.
             pub fn new(values: SettingValues) -> Config {
-                Config { $($field: values.typed(&$row),)* rest: values }
+                Config { $($field: values.typed(const { &$row }),)* rest: values }
             }
 
             /// The values of all settings.
             pub fn values(&self) -> SettingValues {
                 let mut values = self.rest.clone();
-                $(values.set_typed(&$row, &self.$field);)*
+                $(values.set_typed(const { &$row }, &self.$field);)*
                 values
             }
         }

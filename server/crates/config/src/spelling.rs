@@ -1,4 +1,4 @@
-//! Other ways in which people write values in files, variables and flags. `CONFIG SET` takes Redis's alone.
+//! Alternative spellings of values in files, variables and flags. `CONFIG SET` accepts only those of Redis.
 
 use super::kind::SettingKind;
 use super::table::Setting;

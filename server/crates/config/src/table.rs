@@ -172,7 +172,7 @@ settings! {
     /// Read from and write to many clients with one system call each, if the system supports io_uring. Linux does from
     /// 6.1 on, but most containers block it.
     io_uring: bool = node("io-uring", switch(true)).restart(),
-    /// The number of databases for SELECT.
+    /// The number that CONFIG GET reports to tools. SELECT always has 16 databases, and a higher number causes a warning.
     databases: u32 = node("databases", whole(16, 1, INT)).restart(),
     /// The directory for the node's files.
     dir: PathBuf = node("dir", text("./")).alias(&["data-dir"]).protected(),
@@ -295,6 +295,9 @@ settings! {
     /// The format of the log: `text` for people, or `json` with one object per line. The values `legacy` and `logfmt` of
     /// Valkey mean `text`.
     log_format: LogFormat = watch("log-format", choice("text", LogFormat::NAMES)).restart(),
+    /// The URL of an OpenTelemetry collector that takes OTLP over HTTP, such as http://localhost:4318; empty means no traces.
+    /// See docs/traces.md.
+    otlp_endpoint: String = watch("otlp-endpoint", text("")).restart(),
     /// The minimum duration of commands in the slow log; 0 logs all commands, -1 none.
     slowlog_log_slower_than: Option<Duration> =
         watch("slowlog-log-slower-than", timed(SettingUnit::Micros, 10_000, -1, LONG))

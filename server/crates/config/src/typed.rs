@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// A Rust type that represents a setting. The row of the setting determines the unit.
 pub trait Typed: Sized {
-    /// What holds the value in a running node.
+    /// The cell that holds the value in a running node.
     type Cell: LiveCell<Self>;
 
     /// Converts a value to this type. `None` if the value is of another kind.

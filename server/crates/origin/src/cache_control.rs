@@ -10,7 +10,7 @@ const SECONDS_MAX: u64 = 366 * 86_400;
 /// The notes in each of the two generations of a source.
 const NOTES_MAX: usize = 50_000;
 
-/// How long a result may be used. Where the origin says nothing, the rule applies.
+/// How long a result may be used. If the origin specifies nothing, the rule applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lifetime {
     pub ttl: Option<Duration>,
@@ -45,7 +45,7 @@ impl Lifetime {
     }
 }
 
-/// What is remembered of the last response for a key.
+/// The metadata of the last response for a key.
 #[derive(Clone)]
 pub(crate) struct ResponseNote {
     pub(crate) lifetime: Lifetime,

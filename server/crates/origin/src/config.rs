@@ -1,4 +1,4 @@
-//! The file of origins. It is apart from the settings and the cache rules, which clients can read and change.
+//! The origins file. It is separate from the settings and the cache rules, which clients can read and change.
 
 mod fields;
 #[cfg(test)]
@@ -28,16 +28,16 @@ const SIZE_MAX: u64 = 512 << 20;
 const CLIENT_FIELDS: [&str; 7] =
     ["lease", "lease-wait", "lease-time", "absent-value", "negative-ttl", "origin-concurrency", "circuit-breaker"];
 
-/// A mistake in the file of origins. Its text never has a URL or a credential.
+/// An error in the origins file. Its text never contains a URL or a credential.
 #[derive(Debug)]
 pub struct OriginFileError {
     /// The file, the line and the field.
     place: String,
-    problem: Problem,
+    problem: OriginFileProblem,
 }
 
 #[derive(Debug)]
-pub(crate) enum Problem {
+pub(crate) enum OriginFileProblem {
     Unreadable(PathBuf, io::Error),
     Syntax(String),
     /// With the names that the table may have.
@@ -55,20 +55,20 @@ impl fmt::Display for OriginFileError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}: ", self.place)?;
         match &self.problem {
-            Problem::Unreadable(path, error) => write!(out, "cannot read {}: {error}", path.display()),
-            Problem::Syntax(message) => write!(out, "this is not TOML: {message}"),
-            Problem::UnknownField(known) => write!(out, "there is no such field here; there are: {known}"),
-            Problem::Number(text, range) => {
+            OriginFileProblem::Unreadable(path, error) => write!(out, "cannot read {}: {error}", path.display()),
+            OriginFileProblem::Syntax(message) => write!(out, "this is not TOML: {message}"),
+            OriginFileProblem::UnknownField(known) => write!(out, "there is no such field here; there are: {known}"),
+            OriginFileProblem::Number(text, range) => {
                 write!(out, "'{text}' is not an integer from {} to {}", range.start(), range.end())
             }
-            Problem::Value(error) => error.fmt(out),
-            Problem::Rule(error) => error.fmt(out),
-            Problem::Pattern(error) => error.fmt(out),
-            Problem::Url => out.write_str(
+            OriginFileProblem::Value(error) => error.fmt(out),
+            OriginFileProblem::Rule(error) => error.fmt(out),
+            OriginFileProblem::Pattern(error) => error.fmt(out),
+            OriginFileProblem::Url => out.write_str(
                 "the URL is not valid; use http://HOST, https://HOST, postgres://USER@HOST/DATABASE, \
                  mysql://USER@HOST/DATABASE or sqlite:FILE",
             ),
-            Problem::Invalid(advice) => out.write_str(advice),
+            OriginFileProblem::Invalid(advice) => out.write_str(advice),
         }
     }
 }
@@ -86,12 +86,12 @@ pub(crate) fn read(path: &Path) -> Parsed<OriginFile> {
     parse(path, &read_text(path).map_err(|problem| OriginFileError { place: "origins".to_owned(), problem })?)
 }
 
-fn read_text(path: &Path) -> Result<String, Problem> {
+fn read_text(path: &Path) -> Result<String, OriginFileProblem> {
     let mut text = String::new();
     match std::fs::File::open(path).and_then(|file| file.take(FILE_MAX + 1).read_to_string(&mut text)) {
-        Ok(len) if len as u64 > FILE_MAX => Err(Problem::Invalid("the file is larger than 1 MB")),
+        Ok(len) if len as u64 > FILE_MAX => Err(OriginFileProblem::Invalid("the file is larger than 1 MB")),
         Ok(_) => Ok(text),
-        Err(error) => Err(Problem::Unreadable(path.to_owned(), error)),
+        Err(error) => Err(OriginFileProblem::Unreadable(path.to_owned(), error)),
     }
 }
 
@@ -111,12 +111,12 @@ fn parse(path: &Path, text: &str) -> Parsed<OriginFile> {
     for (name, mut fields) in queries {
         let args: String = fields.texts("args")?.iter().map(|arg| format!(":{{{arg}}}")).collect();
         let pattern = KeyPattern::parse(&format!("query:{{{{{name}}}}}{args}"));
-        let pattern = pattern.map_err(|error| fields.error("args", Problem::Pattern(error)))?;
+        let pattern = pattern.map_err(|error| fields.error("args", OriginFileProblem::Pattern(error)))?;
         file.add_source(pattern, Some(name), &mut fields)?;
     }
     for mut fields in rules {
         let pattern = KeyPattern::parse(&fields.required("pattern")?);
-        let pattern = pattern.map_err(|error| fields.error("pattern", Problem::Pattern(error)))?;
+        let pattern = pattern.map_err(|error| fields.error("pattern", OriginFileProblem::Pattern(error)))?;
         file.add_source(pattern, None, &mut fields)?;
     }
     Ok(file)
@@ -142,7 +142,7 @@ fn origin(name: String, url: &str, fields: &mut Fields<'_>) -> Parsed<Arc<Origin
         "https" => (fields.secret("authorization")?, fields.path("ca-file")?),
         "postgres" | "postgresql" | "mysql" | "mariadb" => (fields.secret("password")?, fields.path("ca-file")?),
         "sqlite" => (None, None),
-        _ => return Err(fields.error("url", Problem::Url)),
+        _ => return Err(fields.error("url", OriginFileProblem::Url)),
     };
     let channel = if scheme.starts_with("postgres") { fields.text("listen")? } else { None };
     let (login, ca_file) = (secret.as_deref(), ca_file.as_deref());
@@ -151,7 +151,7 @@ fn origin(name: String, url: &str, fields: &mut Fields<'_>) -> Parsed<Arc<Origin
         #[cfg(feature = "sql")]
         _ => crate::sql::SqlOrigin::new(url, login, ca_file, fields.folder()).map(Box::new).map(Backend::Sql),
         #[cfg(not(feature = "sql"))]
-        _ => Err(Problem::Invalid(
+        _ => Err(OriginFileProblem::Invalid(
             "this build has no SQL drivers; install a package, or build with: cargo build --release --features sql",
         )),
     };
@@ -257,7 +257,7 @@ impl OriginFile {
         let with_lease =
             |lease| RulePolicy::parse(["lease", lease].into_iter().chain(words.iter().map(String::as_str)));
         let policy = check_prefix(prefix.as_bytes()).and_then(|()| with_lease("off").or_else(|_| with_lease("on")));
-        let policy = policy.map_err(|error| fields.error("", Problem::Rule(error)))?;
+        let policy = policy.map_err(|error| fields.error("", OriginFileProblem::Rule(error)))?;
         if *self.rules.entry(prefix.as_bytes().into()).or_insert_with(|| policy.clone()) != policy {
             let advice =
                 "patterns that begin with the same text share a cache rule; give them the same fields of rules";
@@ -268,7 +268,7 @@ impl OriginFile {
 }
 
 fn template(pattern: &mut KeyPattern, text: &str, fields: &Fields<'_>, field: &str) -> Parsed<Template> {
-    pattern.template(text).map_err(|error| fields.error(field, Problem::Pattern(error)))
+    pattern.template(text).map_err(|error| fields.error(field, OriginFileProblem::Pattern(error)))
 }
 
 fn statement(pattern: &mut KeyPattern, text: &str, fields: &Fields<'_>, field: &str) -> Parsed<Template> {

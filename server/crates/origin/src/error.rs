@@ -35,7 +35,7 @@ impl FailureKind {
         (FailureKind::Type, "type", "the result cannot be stored"),
         (FailureKind::TooLarge, "too_large", "the result is larger than max-size"),
         (FailureKind::Busy, "busy", "too many loads wait for the origin; see connections, queue and load-rate"),
-        (FailureKind::BreakerOpen, "breaker_open", "the origin is left alone after several failed loads"),
+        (FailureKind::BreakerOpen, "breaker_open", "loads are suspended after several failures"),
     ];
 
     pub fn name(self) -> &'static str {
@@ -57,7 +57,7 @@ impl FailureKind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadError {
     pub kind: FailureKind,
-    /// What clients may know, such as an HTTP status.
+    /// Details that are safe to show to clients, such as an HTTP status.
     detail: String,
     /// The message of a library or the origin, for the log.
     pub(crate) cause: String,

@@ -1,7 +1,7 @@
 //! HTTP origins: one GET for each key, over connections that are kept alive.
 
 use crate::cache_control::{Lifetime, ResponseNote};
-use crate::config::Problem;
+use crate::config::OriginFileProblem;
 use crate::error::{FailureKind, LoadError, causes, is_tls};
 use crate::loader::{LoadRequest, Loaded, Value};
 use crate::pattern::push_percent_encoded;
@@ -35,21 +35,25 @@ impl HttpOrigin {
         authorization: Option<&str>,
         ca_file: Option<&Path>,
         connections: usize,
-    ) -> Result<HttpOrigin, Problem> {
+    ) -> Result<HttpOrigin, OriginFileProblem> {
         if url.contains(['{', '}', '?', '#']) {
-            return Err(Problem::Invalid("the address is fixed; parts of keys and a query string belong in the path"));
+            return Err(OriginFileProblem::Invalid(
+                "the address is fixed; parts of keys and a query string belong in the path",
+            ));
         }
-        let uri: Uri = url.parse().map_err(|_| Problem::Url)?;
-        let authority = uri.authority().filter(|it| !it.host().is_empty()).ok_or(Problem::Url)?;
+        let uri: Uri = url.parse().map_err(|_| OriginFileProblem::Url)?;
+        let authority = uri.authority().filter(|it| !it.host().is_empty()).ok_or(OriginFileProblem::Url)?;
         if authority.as_str().contains('@') {
-            return Err(Problem::Invalid("an HTTP origin logs in with authorization-env or authorization-file"));
+            return Err(OriginFileProblem::Invalid(
+                "an HTTP origin logs in with authorization-env or authorization-file",
+            ));
         }
         if authority.as_str() != authority.host() && authority.port().is_none() {
-            return Err(Problem::Url);
+            return Err(OriginFileProblem::Url);
         }
         let authorization = authorization.map(HeaderValue::from_str).transpose();
         let authorization =
-            authorization.map_err(|_| Problem::Invalid("the authorization must be one line of text"))?;
+            authorization.map_err(|_| OriginFileProblem::Invalid("the authorization must be one line of text"))?;
         let roots = if url.starts_with("https:") { trusted(ca_file)? } else { rustls::RootCertStore::empty() };
         #[expect(deprecated, reason = "ring has no post-quantum algorithms, but needs only a C compiler")]
         let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
@@ -75,6 +79,9 @@ impl HttpOrigin {
             .header(header::ACCEPT_ENCODING, "identity");
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
+        }
+        if let Some(traceparent) = larder_traces::traceparent() {
+            request = request.header("traceparent", traceparent);
         }
         let known = load.old_value.as_ref().zip(notes.get(&load.key)).and_then(|(value, note)| {
             let (etag, _) = note.etag.filter(|(_, hash)| *hash == notes.hash(value))?;
@@ -120,17 +127,19 @@ pub(crate) fn is_path(text: &str) -> bool {
 }
 
 /// The certificates in a file, or else those of the system.
-fn trusted(ca_file: Option<&Path>) -> Result<rustls::RootCertStore, Problem> {
+fn trusted(ca_file: Option<&Path>) -> Result<rustls::RootCertStore, OriginFileProblem> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add_parsable_certificates(match ca_file {
         Some(path) => {
-            let text = std::fs::read(path).map_err(|error| Problem::Unreadable(path.to_owned(), error))?;
+            let text = std::fs::read(path).map_err(|error| OriginFileProblem::Unreadable(path.to_owned(), error))?;
             CertificateDer::pem_slice_iter(&text).flatten().collect()
         }
         None => rustls_native_certs::load_native_certs().certs,
     });
     if roots.is_empty() {
-        return Err(Problem::Invalid("there are no certificates to trust; set ca-file to a PEM file that has some"));
+        return Err(OriginFileProblem::Invalid(
+            "there are no certificates to trust; set ca-file to a PEM file that has some",
+        ));
     }
     Ok(roots)
 }

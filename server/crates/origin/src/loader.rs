@@ -13,9 +13,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{Instant, MissedTickBehavior};
+use tracing::Instrument;
 
 /// The most keys in one bulk query.
 pub(crate) const BULK_MAX: usize = 512;
@@ -38,7 +40,7 @@ pub struct Loaded {
     pub lifetime: Lifetime,
 }
 
-/// A key to load. It has a place in the queue of its origin until it is dropped.
+/// A key to load. It counts towards the queue of its origin until it is dropped.
 pub struct LoadRequest {
     pub source: Arc<Source>,
     pub key: Box<[u8]>,
@@ -50,7 +52,7 @@ pub struct LoadRequest {
 }
 
 impl LoadRequest {
-    /// Takes a place in the queue. The timeout counts from now.
+    /// Enters the queue. The timeout counts from now.
     ///
     /// # Errors
     ///
@@ -124,7 +126,7 @@ impl Origins {
     ///
     /// # Errors
     ///
-    /// The first mistake, with its line.
+    /// The first error, with its line.
     pub fn read(path: &Path) -> Result<Origins, OriginFileError> {
         Ok(Origins { file: config::read(path)?, queue: Mutex::default(), has_requests: Notify::new() })
     }
@@ -161,12 +163,7 @@ impl Origins {
     }
 
     /// Runs loads on this thread until [`Host::tick`] ends it. Loads that are under way then get no result.
-    ///
-    /// # Errors
-    ///
-    /// If the system has no resources for an event loop.
-    pub fn run(&self, host: &Rc<dyn Host>) -> std::io::Result<()> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
+    pub fn run(&self, runtime: Runtime, host: &Rc<dyn Host>) {
         runtime.block_on(LocalSet::new().run_until(async {
             #[cfg(feature = "sql")]
             crate::sql::start_background_tasks(self, host);
@@ -184,7 +181,6 @@ impl Origins {
         }));
         // A name lookup that hangs must not keep the node from stopping.
         runtime.shutdown_background();
-        Ok(())
     }
 }
 
@@ -215,6 +211,6 @@ pub(crate) async fn load_one(host: Rc<dyn Host>, request: LoadRequest) {
         #[cfg(feature = "sql")]
         Backend::Sql(sql) => Box::pin(sql.load(&request, &parts)).await,
     };
-    let result = origin.request(request.deadline, attempt).await;
+    let result = origin.request(request.deadline, attempt).instrument(request.source.load_span(1)).await;
     request.finish(&*host, result);
 }

@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
+use tracing::Span;
+use tracing::field::display;
 
 /// The longest pause before the first retry. It doubles with each further one.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -116,7 +118,7 @@ impl Origin {
         self.counts.invalid_keys.fetch_add(1, Relaxed);
     }
 
-    /// The numbers that only grow: name, meaning and value.
+    /// The counters: name, description and value.
     pub fn counters(&self) -> [(&'static str, &'static str, u64); 6] {
         let counts = &self.counts;
         [
@@ -129,7 +131,7 @@ impl Origin {
         ]
     }
 
-    /// The present state: name, meaning and value.
+    /// The gauges: name, description and value.
     pub fn gauges(&self) -> [(&'static str, &'static str, u64); 5] {
         let counts = &self.counts;
         [
@@ -168,7 +170,19 @@ impl Origin {
     }
 
     /// Makes a request within the limits, and repeats it after transient failures. It ends by the deadline.
+    ///
+    /// Failures and retries are recorded in the current span.
     pub(crate) async fn request<T>(
+        &self,
+        deadline: Instant,
+        attempt: impl AsyncFn() -> Result<T, LoadError>,
+    ) -> Result<T, LoadError> {
+        self.request_with_retries(deadline, attempt).await.inspect_err(|error| {
+            Span::current().record("error.type", error.kind.name()).record("otel.status_description", display(error));
+        })
+    }
+
+    async fn request_with_retries<T>(
         &self,
         deadline: Instant,
         attempt: impl AsyncFn() -> Result<T, LoadError>,
@@ -200,6 +214,7 @@ impl Origin {
             }
             sleep(pause).await;
             retries += 1;
+            Span::current().record("larder.retries", i64::from(retries));
             self.counts.retries.fetch_add(1, Relaxed);
         }
     }

@@ -40,7 +40,7 @@ pub(crate) enum PatternError {
 impl fmt::Display for PatternError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            PatternError::Brace => out.write_str("a brace has no partner; write {{ and }} for braces themselves"),
+            PatternError::Brace => out.write_str("a brace is unmatched; write {{ and }} for braces themselves"),
             PatternError::UnknownType(name) => write!(out, "there is no type '{name}'; use int, uuid, text or any"),
             PatternError::UnknownPart(name) => {
                 write!(out, "there is no part '{name}'; write {{{{ and }}}} for braces themselves")
@@ -53,16 +53,16 @@ impl fmt::Display for PatternError {
     }
 }
 
-/// A text with holes for parts of a key. Part 0 is the whole key.
+/// A text with placeholders for parts of a key. Part 0 is the whole key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Template {
-    /// Each hole with the text in front of it.
+    /// Each placeholder with the text before it.
     pub(crate) holes: Vec<(String, usize)>,
     pub(crate) end: String,
 }
 
 impl Template {
-    /// `part_of` gets what stands between two braces, and returns the number of that part.
+    /// `part_of` gets the text between two braces, and returns the number of that part.
     fn parse(
         text: &str,
         part_of: &mut dyn FnMut(&str) -> Result<usize, PatternError>,
@@ -84,7 +84,7 @@ impl Template {
         Ok(template)
     }
 
-    /// Builds the text. `fill` appends what stands for a part.
+    /// Builds the text. `fill` appends the replacement for a part.
     pub(crate) fn render(&self, mut fill: impl FnMut(&mut String, usize)) -> String {
         let mut text = String::new();
         for (before, part) in &self.holes {
@@ -154,8 +154,8 @@ impl KeyPattern {
         self.parts[part].1.unwrap_or(PartType::Text)
     }
 
-    /// Passes the parts of a key to `found`. Returns whether the key matches. A part ends where the text behind it first
-    /// occurs, so nothing is tried twice.
+    /// Passes the parts of a key to `found`. Returns whether the key matches. A part ends where the text after it first
+    /// occurs, so there is no backtracking.
     pub(crate) fn split<'a>(&self, key: &'a [u8], mut found: impl FnMut(&'a [u8])) -> bool {
         let Template { holes, end } = &self.template;
         let Some(mut rest) = key.strip_suffix(end.as_bytes()) else { return false };

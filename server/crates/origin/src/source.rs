@@ -5,6 +5,8 @@ use crate::origin::Origin;
 use crate::pattern::{KeyPattern, Template};
 use std::sync::Arc;
 use std::time::Duration;
+use tracing::Span;
+use tracing::field::Empty;
 
 /// The longest key that is loaded, in bytes.
 const KEY_MAX: usize = 2048;
@@ -30,9 +32,9 @@ pub struct Source {
     pub origin: Arc<Origin>,
     /// The number of the database that has the keys.
     pub db: usize,
-    /// How long a value is kept, unless the origin says.
+    /// The TTL of a value, unless the origin specifies one.
     pub ttl: Duration,
-    /// How long it is remembered that the origin lacks a key.
+    /// The TTL of a negative entry.
     pub negative_ttl: Duration,
     /// The name for `CACHE.QUERY`. Its arguments are the parts of the key, with `%` and `:` escaped.
     pub(crate) query_name: Option<String>,
@@ -51,6 +53,20 @@ impl Source {
     /// The text with which all keys begin. It is the prefix of their rule.
     pub fn prefix(&self) -> &str {
         self.pattern.prefix()
+    }
+
+    /// The span of a request for some keys, from its wait for a connection to its last retry.
+    pub(crate) fn load_span(&self, keys: usize) -> Span {
+        tracing::info_span!(
+            "origin load",
+            otel.kind = "client",
+            otel.status_description = Empty,
+            "error.type" = Empty,
+            larder.origin = self.origin.name,
+            larder.prefix = self.prefix(),
+            larder.keys = keys as i64,
+            larder.retries = Empty,
+        )
     }
 
     /// The whole key and its parts. `None` if the origin cannot have the key.
@@ -97,7 +113,7 @@ impl Source {
         self.tags_of(key.as_bytes()).map(|_| key.into_bytes())
     }
 
-    /// What the origin last said about the lifetime of a key, as far as that is remembered.
+    /// The lifetime from the origin's last response for a key, if it is still known.
     pub fn lifetime_of(&self, key: &[u8]) -> Lifetime {
         self.notes.get(key).map(|note| note.lifetime).unwrap_or_default()
     }

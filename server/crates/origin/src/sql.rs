@@ -1,18 +1,19 @@
 //! SQL origins: queries for one key and for many, whose parameters are the parts of the keys.
 
+use tracing::Instrument;
 mod background;
 mod columns;
 mod driver;
 mod rows;
 
-use crate::config::Problem;
+use crate::config::OriginFileProblem;
 use crate::error::{FailureKind, LoadError};
 use crate::loader::{Host, LoadRequest, Loaded, load_one};
 use crate::origin::{Backend, Origin};
 use crate::pattern::{PartType, Template};
 use crate::source::Source;
 pub(crate) use background::start_background_tasks;
-use driver::{Address, Connection, RowSink, Statement};
+use driver::{Address, RowSink, SqlConnection, Statement};
 use parking_lot::Mutex;
 use rows::ValueBuilder;
 use std::collections::HashMap;
@@ -21,7 +22,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A connection that has been idle for longer is not used again. Firewalls drop such connections without a word.
+/// A connection that has been idle for longer is not used again. Firewalls drop such connections silently.
 const IDLE_MAX: Duration = Duration::from_secs(120);
 
 /// A database. The pool of sqlx is not used: it reports a refused connection only as a timeout, and waits for the end of
@@ -29,7 +30,7 @@ const IDLE_MAX: Duration = Duration::from_secs(120);
 pub(crate) struct SqlOrigin {
     address: Address,
     /// Each with the time of its last use, the newest last.
-    idle: Mutex<Vec<(Connection, Instant)>>,
+    idle: Mutex<Vec<(SqlConnection, Instant)>>,
 }
 
 impl Origin {
@@ -46,8 +47,8 @@ impl SqlOrigin {
         password: Option<&str>,
         ca_file: Option<&Path>,
         folder: &Path,
-    ) -> Result<SqlOrigin, Problem> {
-        let address = Address::parse(url, password, ca_file, folder).map_err(|_| Problem::Url)?;
+    ) -> Result<SqlOrigin, OriginFileProblem> {
+        let address = Address::parse(url, password, ca_file, folder).map_err(|_| OriginFileProblem::Url)?;
         Ok(SqlOrigin { address, idle: Mutex::default() })
     }
 
@@ -116,7 +117,7 @@ pub(crate) async fn load_bulk(host: Rc<dyn Host>, requests: Vec<LoadRequest>) {
     let source = requests[0].source.clone();
     let (origin, template) = (&source.origin, source.bulk.as_ref().expect("only such requests are grouped"));
     let ids: Vec<Option<String>> = requests.iter().map(|request| source.parts(&request.key)?.pop()).collect();
-    // Repeats fill the list up, so that a connection prepares few different statements.
+    // The list is padded with duplicates, so that a connection prepares few different statements.
     let padded = |_| ids.iter().flatten().map(String::as_str).cycle().take(ids.len().next_power_of_two()).collect();
     let statement = origin.sql().statement(&source, template, &padded);
     let is_text = matches!(source.pattern.type_of(1), PartType::Text | PartType::Any);
@@ -139,7 +140,7 @@ pub(crate) async fn load_bulk(host: Rc<dyn Host>, requests: Vec<LoadRequest>) {
         origin.sql().query(&requests[0], &statement, &mut add).await?;
         Ok(values)
     };
-    let mut values = origin.request(requests[0].deadline, attempt).await;
+    let mut values = origin.request(requests[0].deadline, attempt).instrument(source.load_span(requests.len())).await;
     let mut single_loads = Vec::new();
     for (request, id) in requests.into_iter().zip(&ids) {
         let value = match &mut values {

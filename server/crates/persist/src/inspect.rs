@@ -137,7 +137,7 @@ fn read_items(
 ) -> Result<FileSummary, ReadFailure> {
     let started = Instant::now();
     let (mut file, bytes_all) = open(path).map_err(ReadFailure::new)?;
-    // Whether a newer file has only known parts is what the report is to say.
+    // Read newer versions too, so that the report can tell whether all their parts are known.
     let mut reader = FileReader::new(RdbLimits { reads_newer: true, ..RdbLimits::default() });
     let (mut piece, mut bytes_read) = (vec![0; PIECE], 0);
     let (mut keys, mut key_last) = (0, None);

@@ -43,7 +43,7 @@ use larder_base::crc64::crc64;
 use larder_types::object::Object;
 use larder_types::{hash, list, set, zset};
 pub use note::LoadNote;
-pub use read::{LoadError, RdbReader, RdbResult};
+pub use read::{RdbReader, RdbResult, RdbValueError};
 pub use save::{push_body, type_byte};
 pub use unsupported::{ModuleType, UnsupportedType};
 pub use write::{push_length, push_millis, push_string};

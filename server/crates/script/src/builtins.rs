@@ -4,7 +4,7 @@
 //! must not own anything when they may raise an error. The [`ScriptHost`] owns the arguments and replies of commands.
 
 use super::digest::ScriptDigest;
-use super::random::Random;
+use super::random::Rand48;
 use super::reply::string_on_top;
 use super::values::{push_bytes, push_field, push_reply};
 use super::{CallPermission, ScriptHost};
@@ -29,7 +29,7 @@ pub const CHUNK: &CStr = c"@user_script";
 /// A running script.
 pub struct ScriptRun<'a> {
     pub host: &'a mut dyn ScriptHost,
-    pub random: &'a mut Random,
+    pub random: &'a mut Rand48,
     /// The protocol of command replies, and of the script's own `true` and `false`.
     pub protocol: u8,
     /// Why the script must stop. It cannot catch this error.
@@ -42,7 +42,7 @@ pub struct ScriptRun<'a> {
 }
 
 impl<'a> ScriptRun<'a> {
-    pub fn new(host: &'a mut dyn ScriptHost, random: &'a mut Random) -> ScriptRun<'a> {
+    pub fn new(host: &'a mut dyn ScriptHost, random: &'a mut Rand48) -> ScriptRun<'a> {
         ScriptRun {
             host,
             random,

@@ -3,7 +3,7 @@
 use super::builtins::{BUILTINS, CHUNK, CurrentRun, SANDBOX, ScriptRun, record_error_location, take_failure};
 use super::digest::ScriptDigest;
 use super::library::{Library, LibraryFunction, LoadHost};
-use super::random::Random;
+use super::random::Rand48;
 use super::reply::{ReplySink, write_reply};
 use super::values::push_bytes;
 use super::{Script, ScriptHost, libs};
@@ -49,7 +49,7 @@ impl std::error::Error for InterpreterError {}
 
 pub struct Interpreter {
     lua: Lua,
-    random: Random,
+    random: Rand48,
     /// Compiled scripts by their digests, as references into Lua's registry.
     functions: HashMap<ScriptDigest, c_int>,
     /// The functions of each library by its number, in the order in which they were registered.
@@ -95,7 +95,7 @@ impl Interpreter {
         let (functions, libraries) = Default::default();
         Ok(Interpreter {
             lua,
-            random: Random::new(),
+            random: Rand48::new(),
             functions,
             libraries,
             globals,

@@ -6,17 +6,17 @@ use std::sync::atomic::Ordering::Relaxed;
 const MASK: u64 = (1 << 48) - 1;
 
 /// The state of `lrand48` before it is seeded.
-const BEGIN: u64 = 0x1234_ABCD_330E;
+const INITIAL_STATE: u64 = 0x1234_ABCD_330E;
 
 /// The number of interpreters so far. Each one starts with a different state, so that workers do not produce the same
 /// numbers.
-static MADE: AtomicU64 = AtomicU64::new(0);
+static INSTANCES: AtomicU64 = AtomicU64::new(0);
 
-pub struct Random(u64);
+pub struct Rand48(u64);
 
-impl Random {
-    pub fn new() -> Random {
-        Random(BEGIN ^ MADE.fetch_add(1, Relaxed).wrapping_mul(0x9E37_79B9_7F4A) & MASK)
+impl Rand48 {
+    pub fn new() -> Rand48 {
+        Rand48(INITIAL_STATE ^ INSTANCES.fetch_add(1, Relaxed).wrapping_mul(0x9E37_79B9_7F4A) & MASK)
     }
 
     pub fn seed(&mut self, seed: i32) {
@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn numbers_match_lrand48() {
-        let mut random = Random(BEGIN);
+        let mut random = Rand48(INITIAL_STATE);
         assert!((random.draw() - 0.39646477363839).abs() < 1e-12);
         random.seed(7);
         assert_eq!((random.draw() * 1000.0).floor() + 1.0, 267.0);

@@ -99,7 +99,7 @@ unsafe fn write_value(state: *mut lua_State, writer: &mut ReplyWriter<'_>, depth
 /// Writes a table. The first of these fields with the right type determines the reply. Without one, the table is an
 /// array.
 unsafe fn write_table(state: *mut lua_State, writer: &mut ReplyWriter<'_>, depth: usize) {
-    // SAFETY: as `write_reply`, which has seen to six slots; what a field has pushed is popped before the next.
+    // SAFETY: as `write_reply`, which has reserved six slots. Each field's values are popped before the next field.
     unsafe {
         if push_field_of_type(state, c"err", LUA_TSTRING) {
             writer.sink.error(string_on_top(state));

@@ -715,7 +715,7 @@ mod tests {
     }
 
     #[test]
-    fn bins_hold_what_they_promise() {
+    fn holes_are_at_least_as_large_as_their_bin() {
         for units in (UNITS_MIN..SEGMENT_UNITS).step_by(if cfg!(miri) { 131 } else { 1 }) {
             assert!(bin_of(units) < BINS);
             assert!(bin_above(units) >= bin_of(units));
@@ -727,7 +727,7 @@ mod tests {
     }
 
     #[test]
-    fn freed_neighbours_join_and_the_segment_goes_back() {
+    fn freed_neighbours_merge_and_the_segment_is_released() {
         let mut arena = Arena::new(Arc::default());
         let blocks: Vec<BlockRef> = (0..50).map(|_| arena.grow(11)).collect();
         for &block in &blocks {

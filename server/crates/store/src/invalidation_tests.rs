@@ -138,7 +138,7 @@ impl InvalidationCheck {
         }
     }
 
-    fn check_met(&self) {
+    fn check_on_access(&self) {
         for key in 0..40 {
             let model = self.model.get(&key).cloned().unwrap_or_default();
             let is_live = self.model.contains_key(&key) && !model.is_stale;
@@ -166,13 +166,13 @@ proptest! {
             check.step(step);
             check.check();
             if number % 8 == 7 {
-                check.check_met();
+                check.check_on_access();
                 check.store.each_stripe(|stripe| stripe.check());
             }
         }
         check.store.sweep_all(check.store.context(NOW));
         prop_assert_eq!(check.store.keys(0), check.model.values().filter(|model| !model.is_stale).count());
-        check.check_met();
+        check.check_on_access();
         check.store.each_stripe(|stripe| stripe.check());
     }
 }

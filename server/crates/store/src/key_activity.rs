@@ -1,4 +1,4 @@
-//! What clients do with the keys of a node, from sampled requests, expiries and evictions.
+//! Key activity on a node, from sampled requests, expiries and evictions.
 //!
 //! `event_sampler` selects the events. So the lock is taken a few thousand times a second, and never by the fast path.
 

@@ -1,4 +1,4 @@
-//! What belongs to a key beside its value: tags, and the flags and CAS value of memcached clients.
+//! The metadata of a key: tags, and the flags and CAS value of memcached clients.
 
 use super::key_tags::{KeyId, KeyIdMap, TagList};
 use super::locked_keys::LockedKeys;

@@ -46,7 +46,7 @@ impl RecentMisses {
 
     /// The time since the miss of a key that is written now, in milliseconds, if that was a load.
     ///
-    /// A time below a millisecond is none: no client was involved, but a command such as `GETSET`, or a script.
+    /// A time below a millisecond is not a load: no client was involved, but a command such as `GETSET`, or a script.
     pub fn load_ms(&self, db: usize, place: KeyPlace, now_ms: u64) -> Option<u32> {
         let (set, key) = position(db, place);
         self.0[set].iter().find(|miss| miss.key == key)?.load_ms(now_ms)
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn of_equally_used_keys_those_stay_that_took_longer_to_load() {
+    fn slower_loads_win_among_equally_used_keys() {
         let load_ms = |number: u64| if number.is_multiple_of(2) { 400 } else { 5 };
         let kept = |eviction, by_load_time| {
             let store = store(eviction);

@@ -95,7 +95,7 @@ impl Deref for StripeGuard<'_> {
 
     #[inline(always)]
     fn deref(&self) -> &Stripe {
-        // SAFETY: the lock is held, and `&self` keeps `deref_mut` from lending it out to be changed.
+        // SAFETY: the lock is held, and `&self` keeps `deref_mut` from borrowing it mutably.
         unsafe { &*self.0.stripe.get() }
     }
 }
@@ -103,7 +103,7 @@ impl Deref for StripeGuard<'_> {
 impl DerefMut for StripeGuard<'_> {
     #[inline(always)]
     fn deref_mut(&mut self) -> &mut Stripe {
-        // SAFETY: the lock is held, and `&mut self` makes this the one reference.
+        // SAFETY: the lock is held, and `&mut self` makes this the only reference.
         unsafe { &mut *self.0.stripe.get() }
     }
 }
@@ -244,7 +244,7 @@ impl<'a> LockedStripes<'a> {
     /// See [`LockedStripes::stripe_mut`].
     pub fn stripe(&self, number: usize) -> &Stripe {
         assert!(self.holds(number), "a command accessed a key that its row does not declare");
-        // SAFETY: the lock is held, and `&self` keeps `stripe` from lending it out to be changed.
+        // SAFETY: the lock is held, and `&self` keeps `stripe` from borrowing it mutably.
         unsafe { &*self.cells[number].stripe.get() }
     }
 
@@ -256,7 +256,7 @@ impl<'a> LockedStripes<'a> {
     #[inline]
     pub fn stripe_mut(&mut self, number: usize) -> &mut Stripe {
         assert!(self.holds(number), "a command accessed a key that its row does not declare");
-        // SAFETY: the lock is held, and `&mut self` makes this the one reference.
+        // SAFETY: the lock is held, and `&mut self` makes this the only reference.
         unsafe { &mut *self.cells[number].stripe.get() }
     }
 }

@@ -31,14 +31,14 @@ thread_local! {
 
 /// Runs the requests of a buffer. A value that fills most of the buffer keeps it instead of being copied.
 pub fn with_request<R>(buffer: &Arc<Vec<u8>>, run: impl FnOnce() -> R) -> R {
-    struct Clear;
-    impl Drop for Clear {
+    struct ClearOnDrop;
+    impl Drop for ClearOnDrop {
         fn drop(&mut self) {
             REQUEST.set(None);
         }
     }
     REQUEST.set(Some(buffer.clone()));
-    let _clear = Clear;
+    let _clear = ClearOnDrop;
     run()
 }
 

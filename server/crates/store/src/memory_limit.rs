@@ -33,7 +33,7 @@ const SLACK_PART: u64 = 8;
 /// first used.
 const SLACK_BYTES: RangeInclusive<u64> = 2 << 20..=3 << 20;
 
-/// The most evictions in one call, so that the caller gets on.
+/// The most evictions in one call, which bounds the caller's delay.
 const EVICTIONS_MAX: usize = 4096;
 
 /// A volatile policy may draw this many keys for each sample, since keys without an expiry do not count.
@@ -340,11 +340,11 @@ impl Store {
 
     /// Releases a segment if the stripe is sparse enough.
     fn release_sparse_segment(&self, stripe: &mut Stripe) -> bool {
-        let gave = stripe.arena.is_sparse() && stripe.release_segment();
-        if gave {
+        let released = stripe.arena.is_sparse() && stripe.release_segment();
+        if released {
             self.update_accounting(stripe);
         }
-        gave
+        released
     }
 
     /// The stripe with the lowest queue age among this one and a few random ones.

@@ -54,7 +54,7 @@ impl Segment {
     ///
     /// `base` must come from [`Segment::into_base`], and must not be used again.
     pub unsafe fn from_base(base: *mut u8) -> Segment {
-        // SAFETY: the caller says that it was a segment's.
+        // SAFETY: the caller guarantees that it is the address of a segment.
         Segment(unsafe { NonNull::new_unchecked(base) })
     }
 
@@ -77,7 +77,7 @@ struct Inner {
     /// Spans that are entirely free. The last `warm` of them are resident.
     free: Vec<NonNull<u8>>,
     warm: usize,
-    /// The lowest `warm` since the last trim: spans that nobody needed.
+    /// The lowest `warm` since the last trim: spans that were not needed.
     warm_min: usize,
     /// Spans with free and used segments, by address, with a bit for each free segment.
     partly_free: BTreeMap<NonNull<u8>, u64>,
@@ -315,7 +315,7 @@ mod system {
     /// Returns pages to the system. They read as zeros afterwards. Both ends must be page boundaries, as the system
     /// clears the whole last page.
     pub fn discard(at: NonNull<u8>, bytes: usize) {
-        // SAFETY: the caller owns the bytes and needs their contents no more.
+        // SAFETY: the caller owns the bytes and no longer needs their contents.
         unsafe { libc::madvise(at.as_ptr().cast(), bytes, libc::MADV_DONTNEED) };
     }
 

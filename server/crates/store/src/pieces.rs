@@ -57,7 +57,7 @@ pub(super) fn count_for(len: usize) -> usize {
 /// `to` must have room for them.
 pub(super) unsafe fn write_parts(to: *mut u8, first: BlockRef, value: &[u8]) {
     let rest = &value[count_for(value.len()) * PIECE_LEN..];
-    // SAFETY: the caller vouches for the room; the fields may lie unaligned.
+    // SAFETY: the caller guarantees the room. The fields may be unaligned.
     unsafe {
         to.cast::<BlockRef>().write_unaligned(first);
         to.add(4).cast::<u32>().write_unaligned(value.len() as u32);
@@ -111,7 +111,7 @@ pub(super) fn write(at: NonNull<u8>, next: BlockRef, bytes: &[u8]) {
 /// Writes the value's bytes of a piece, which must be [`PIECE_LEN`].
 pub(super) fn rewrite(at: NonNull<u8>, bytes: &[u8]) {
     assert_eq!(bytes.len(), PIECE_LEN, "a piece is full");
-    // SAFETY: the block has room for `PIECE_LEN` bytes behind the head of a piece.
+    // SAFETY: the block has room for `PIECE_LEN` bytes after the head of a piece.
     unsafe { at.as_ptr().add(PIECE_HEAD).copy_from_nonoverlapping(bytes.as_ptr(), PIECE_LEN) };
 }
 
@@ -127,7 +127,7 @@ pub(super) fn set_before(at: NonNull<u8>, before: BlockRef) {
 /// The next piece, or [`NIL`] after the last one.
 pub(super) fn next(at: NonNull<u8>) -> BlockRef {
     debug_assert_eq!(record::header(at).kind(), BlockKind::Piece);
-    // SAFETY: it stands behind the header of every piece.
+    // SAFETY: it follows the header of every piece.
     unsafe { at.as_ptr().add(8).cast::<BlockRef>().read() }
 }
 

@@ -218,7 +218,7 @@ mod tests {
     use crate::ExpiryMode;
 
     #[test]
-    fn the_count_to_expect_is_that_of_many_accesses() {
+    fn the_expected_count_matches_simulated_accesses() {
         lfu::seed(1);
         for (accesses, factor) in [(10, 0), (100, 1), (1_000, 10), (20_000, 10), (50_000, 100), (10_000_000, 10)] {
             let context = AccessContext { lfu_log_factor: factor, ..context(0) };
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_time_survives_the_turn_of_the_clock() {
+    fn idle_time_survives_clock_wraparound() {
         let then = (1u64 << 23) * 100 - 500;
         assert_eq!(lru::idle_ms(lru::now(then), then + 3_000), 3_000);
     }

@@ -1,8 +1,8 @@
 //! Statistics of keys by prefix, in bounded memory.
 //!
-//! A prefix ends with a delimiter: `shop:cart:7` has the prefixes `shop:` and `shop:cart:`. Ids are no prefixes, so the
-//! number of prefixes is small in most applications. If there are too many, the rare ones are dropped. A frequent one
-//! is seen again before the next time, and loses next to nothing (Manku and Motwani 2002).
+//! A prefix ends with a delimiter: `shop:cart:7` has the prefixes `shop:` and `shop:cart:`. Ids are not prefixes, so
+//! the number of prefixes is small in most applications. If there are too many, the rare ones are dropped. A frequent
+//! one is seen again before the next time, and loses next to nothing (Manku and Motwani 2002).
 
 use larder_base::hash::ProcessHasher;
 use std::collections::HashMap;

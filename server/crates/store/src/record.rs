@@ -147,7 +147,7 @@ fn placed(shape: BlockKind, len: usize, part: ValueStorage<'_>) -> PlacedValue<'
     PlacedValue { shape, len, date: None, part }
 }
 
-/// Decides where to store bytes that are no integer. `inline` is the kind of the record if they fit into it.
+/// Decides where to store bytes that are not an integer. `inline` is the kind of the record if they fit into it.
 fn place_bytes(bytes: &[u8], inline: BlockKind) -> PlacedValue<'_> {
     match bytes.len() {
         0..=INLINE_MAX => placed(inline, bytes.len(), ValueStorage::Bytes(bytes)),
@@ -283,7 +283,7 @@ pub(super) fn blocks_for(key_len: usize, value_len: usize, expires: bool) -> (us
     (units_for(key_len, len_in_record(value_len), expires), pieces::count_for(value_len))
 }
 
-/// Bytes inside the record and on the heap, for an edited value of `len` bytes that is no integer.
+/// Bytes inside the record and on the heap, for an edited value of `len` bytes that is not an integer.
 pub(super) fn split(len: usize) -> (usize, usize) {
     if len > INLINE_MAX { (HEAP_HANDLE_LEN, len) } else { (len, 0) }
 }
@@ -462,7 +462,7 @@ fn is_dated(at: NonNull<u8>) -> bool {
 
 /// The time of the write, if the record has it.
 pub(super) fn date(at: NonNull<u8>) -> Option<WriteTime> {
-    // SAFETY: a record that says so has a date behind its value.
+    // SAFETY: the flag says that a write time follows the value.
     is_dated(at)
         .then(|| WriteTime(unsafe { value_start(at).add(header(at).value_len()).cast::<u32>().read_unaligned() }))
 }
@@ -582,7 +582,7 @@ pub(super) fn value_start(at: NonNull<u8>) -> *mut u8 {
 pub(super) fn inline_value<'a>(at: NonNull<u8>, key_len: usize) -> Option<&'a [u8]> {
     let header = header(at);
     let start = prefix_len(header) + key_len + if key_len > SHORT_KEY_MAX { 4 } else { 0 };
-    // SAFETY: the value lies in the block, behind the key.
+    // SAFETY: the value lies in the block, after the key.
     header
         .is_kind(BlockKind::Bytes)
         .then(|| unsafe { std::slice::from_raw_parts(at.as_ptr().add(start), header.value_len()) })

@@ -68,7 +68,7 @@ impl RequestRates {
     /// The seconds that both windows cover.
     fn seconds(&self, now_ms: u64) -> f64 {
         let started_ms = self.previous.as_ref().map_or(self.current.started_ms, |window| window.started_ms);
-        // A few requests within a moment are no high rate.
+        // A short burst of a few requests is not a high rate.
         now_ms.saturating_sub(started_ms).max(1000) as f64 / 1000.0
     }
 

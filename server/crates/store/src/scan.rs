@@ -386,7 +386,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_scan_sees_lasting_keys_while_others_change(
+        fn a_scan_sees_stable_keys_while_others_change(
             stay in 1usize..2000,
             tagged in any::<bool>(),
             count in 1usize..50,

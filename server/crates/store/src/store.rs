@@ -89,7 +89,7 @@ pub struct Store {
     reaper: SyncSender<ReaperJob>,
     listener: OnceLock<Box<dyn KeyChangeListener>>,
     is_replica: AtomicBool,
-    /// Values that the reaper has got to free.
+    /// The number of values that were sent to the reaper.
     lazily_freed: AtomicU64,
     /// Whether a snapshot is in progress.
     pub(super) snapshotting: AtomicBool,
@@ -235,7 +235,7 @@ impl Store {
     /// Reads a string in place if `is_wanted` agrees, and counts a hit or a miss.
     ///
     /// Returns `None`, without effect, if `is_wanted` declines or the key needs the general path. That is so if it has
-    /// expired, may be invalidated, or is no string.
+    /// expired, may be invalidated, or is not a string.
     #[inline(always)]
     pub fn view(
         &self,

@@ -781,7 +781,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_sees_lasting_keys_while_the_table_grows_and_shrinks() {
+    fn a_scan_sees_stable_keys_while_the_table_grows_and_shrinks() {
         let (mut table, mut lines) = filled(0..500);
         let mut seen = BTreeSet::new();
         let mut at = Some(SlotScanPosition(0));

@@ -21,7 +21,7 @@ const SAMPLES: u32 = 6;
 /// Further stripes that are sampled, since a small tenant has few keys in each.
 const OTHERS: usize = 3;
 
-/// The most evictions in one call, so that the caller gets on. The rest follows later.
+/// The most evictions in one call, which bounds the caller's delay. The rest follows later.
 const EVICTIONS_MAX: usize = 1024;
 
 /// The quota of a tenant on this node; 0 for no limit.

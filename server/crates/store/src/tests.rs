@@ -227,7 +227,7 @@ fn page_bytes() -> impl Strategy<Value = usize> {
 
 fn cases() -> ProptestConfig {
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok());
-    ProptestConfig::with_cases(cases.unwrap_or(if cfg!(miri) { 2 } else { 40 }))
+    ProptestConfig::with_cases(cases.unwrap_or(if cfg!(miri) { 2 } else { larder_testing::runs(40) as u32 }))
 }
 
 struct ModelValue {
@@ -276,14 +276,14 @@ impl StoreCheck {
 
     /// Removes a key from the model if the store does not have it, provided that it may have expired or been evicted.
     fn settle(&mut self, db: usize, key: &[u8]) {
-        let there = self.with(&[(db, key)], |keys| keys.peek(self.store.key(key)).is_some());
+        let exists = self.with(&[(db, key)], |keys| keys.peek(self.store.key(key)).is_some());
         let Some(held) = self.model[db].get(key) else {
-            assert!(!there, "{:?} exists, but was not set", String::from_utf8_lossy(key));
+            assert!(!exists, "{:?} exists, but was not set", String::from_utf8_lossy(key));
             return;
         };
         let is_due = held.expiry.is_some_and(|expiry| expiry <= self.now_ms);
-        assert!(!(there && is_due), "an expired key is served");
-        if !there {
+        assert!(!(exists && is_due), "an expired key is served");
+        if !exists {
             assert!(is_due || self.evicts(), "{:?} is lost", String::from_utf8_lossy(key));
             self.model[db].remove(key);
         }

@@ -1,7 +1,7 @@
 //! Measures what fills a node: entries and bytes by prefix, and the largest keys.
 //!
 //! A [`UsageWalk`] visits all keys of some stripes in steps of some tens of microseconds. So several threads can share
-//! the work, and do others in between.
+//! the work, and do other work in between.
 
 use super::hash::KeyPlace;
 use super::prefix_stats::{KeyStats, PrefixStats};

@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_go_within_two_ticks_of_their_time_whatever_their_ttl() {
+    fn keys_are_deleted_within_two_ticks_of_their_expiry() {
         let start = 1_700_000_000_000;
         let ttls = [1, 100, 128, 5_000, 8_191, 8_192, 60_000, 600_000, 3_600_000, 50_000_000];
         let mut wheel = Wheel::default();

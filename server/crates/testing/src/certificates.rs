@@ -1,4 +1,4 @@
-//! Certificates for tests of TLS, which nobody else trusts.
+//! Throwaway certificates for TLS tests.
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType, date_time_ymd};
 use std::fs;
@@ -11,7 +11,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     folder: PathBuf,
-    /// The file that those who trust it need.
+    /// The CA certificate file.
     pub certificate: PathBuf,
 }
 

@@ -19,7 +19,7 @@ pub fn random_text(random: &mut Random) -> Vec<u8> {
     }
 }
 
-/// Whether random tests and tests of faults take their time: with `LARDER_TEST_LONG=1`, as in CI.
+/// Whether random tests and tests of faults run at full length: with `LARDER_TEST_LONG=1`, as in CI.
 pub fn is_long() -> bool {
     std::env::var_os("LARDER_TEST_LONG").is_some()
 }

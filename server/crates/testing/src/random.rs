@@ -9,7 +9,7 @@ impl Random {
         Random(seed)
     }
 
-    #[expect(clippy::should_implement_trait, reason = "the numbers never end")]
+    #[expect(clippy::should_implement_trait, reason = "the sequence is infinite, so there is no `Option`")]
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
@@ -20,7 +20,12 @@ impl Random {
 
     /// A number below `end`, which must not be 0.
     pub fn below(&mut self, end: usize) -> usize {
-        (self.next() % end as u64) as usize
+        self.below_u64(end as u64) as usize
+    }
+
+    /// Like [`Random::below`], for 64-bit numbers.
+    pub fn below_u64(&mut self, end: u64) -> u64 {
+        self.next() % end
     }
 
     /// Returns true with a probability of 1 / `times`.

@@ -1,13 +1,19 @@
-//! Reads the sources and checks the rules of `ARCHITECTURE.md`: layers use only the layers below them, few modules name a
-//! third-party crate, only the outer layers wait, and nothing unfinished is committed.
+//! Reads the sources and checks the rules of `ARCHITECTURE.md`: layers use only the layers below them, their modules form no
+//! cycles, few modules name a third-party crate, only the outer layers wait, and nothing unfinished is committed.
 //!
 //! It compares words, not types: comments and literals are blanked, and the rest is searched for paths. Cargo checks the
 //! order of the crates under `server/crates/`.
 
+mod tidy {
+    pub mod imports;
+    pub mod source;
+}
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
+use tidy::imports;
+use tidy::source::{Source, packages, read, root, sources, words};
 
 /// The layers inside the package `larder`, and the layers that each may use.
 ///
@@ -16,16 +22,31 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("observe", &[]),
     ("request", &[]),
     ("engine", &["observe", "request"]),
-    ("command", &["observe", "request", "engine"]),
-    ("pipeline", &["observe", "request", "engine", "command"]),
-    ("monitoring", &["observe", "request", "engine", "command"]),
-    ("net", &["observe", "request", "engine", "command", "pipeline", "monitoring"]),
-    ("node", &["observe", "request", "engine", "command", "pipeline", "net"]),
-    ("launch", &["request", "engine", "command", "node", "progress"]),
+    ("operations", &["observe", "request", "engine"]),
+    ("command", &["observe", "request", "engine", "operations"]),
+    ("pipeline", &["observe", "request", "engine", "operations", "command"]),
+    ("monitoring", &["observe", "request", "engine", "operations", "command"]),
+    ("net", &["observe", "request", "engine", "operations", "command", "pipeline", "monitoring"]),
+    ("node", &["observe", "request", "engine", "operations", "command", "pipeline", "net"]),
+    ("launch", &["request", "engine", "operations", "command", "node", "progress"]),
 ];
 
+/// Imports that close a cycle and cannot be avoided: the importing module, the imported one, and the reason. A layer's
+/// name stands for all its modules.
+const INHERENT_CYCLES: &[(&str, &str, &str)] = &[
+    ("engine/row", "engine/context", "a row points to its handler, whose context has the parts that keep rows"),
+    ("command", "command/table", "the table lists all commands, and some look up others: COMMAND, HELP, INFO, ACL"),
+    ("command/cache", "command/string", "GET and SET apply the cache rules, and the cache commands store strings"),
+    ("pipeline/blocking", "pipeline/dispatch", "a command runs the blocked commands that it has served"),
+    ("pipeline/scripting", "pipeline/dispatch", "EVAL is a command that runs commands"),
+    ("pipeline/transaction", "pipeline/dispatch", "EXEC is a command that runs commands"),
+];
+
+/// The only file with methods of `Engine`.
+const ENGINE: &str = "server/src/engine.rs";
+
 /// Layers and crates that may await. Functions of all others return without waiting.
-const AWAITING: &[&str] = &["net", "node", "launch", "origin"];
+const AWAITING: &[&str] = &["net", "node", "launch", "origin", "traces"];
 
 /// The file that reads the system's clock for the node.
 const CLOCK: &str = "server/src/engine/clock.rs";
@@ -35,9 +56,6 @@ const LINES_MAX: usize = 800;
 
 /// Files that may be longer, since they are lists of rows.
 const LISTS: &[&str] = &["server/crates/config/src/table.rs"];
-
-/// The packages of the workspace, beside those under `server/crates/`.
-const PACKAGES: &[&str] = &["server", "client", "client/wire", "benches", "tests"];
 
 #[test]
 fn layers_use_only_the_layers_below_them() {
@@ -55,6 +73,47 @@ fn layers_use_only_the_layers_below_them() {
         }
     }
     found.report("What must travel up is a closure or a channel that `node` hands in (LAYERS in this file).");
+}
+
+#[test]
+fn the_modules_of_a_layer_form_no_cycle() {
+    let mut found = Findings::default();
+    let mut unused = INHERENT_CYCLES.to_vec();
+    for (layer, _) in LAYERS {
+        let files: Vec<&Source> =
+            sources().iter().filter(|source| source.layer() == Some(layer) && !source.is_test()).collect();
+        let all = imports::between_siblings(layer, &files);
+        let mut first_uses = BTreeMap::new();
+        for import in &all {
+            let covers =
+                |&(from, to, _): &(&str, &str, &str)| (from == import.from || from == *layer) && to == import.to;
+            unused.retain(|exception| !covers(exception));
+            if !INHERENT_CYCLES.iter().any(covers) {
+                first_uses.entry((import.from.as_str(), import.to.as_str())).or_insert(import);
+            }
+        }
+        let edges: BTreeSet<(&str, &str)> = first_uses.keys().copied().collect();
+        for (&(from, to), import) in &first_uses {
+            if let Some(back) = imports::chain(&edges, to, from) {
+                found.add(import.source, import.line, format!("a cycle: {from} -> {}", back.join(" -> ")));
+            }
+        }
+    }
+    assert!(unused.is_empty(), "these rows of INHERENT_CYCLES match no import: {unused:?}");
+    found.report("Pass in the part that is needed, or move what both modules share into a third one.");
+}
+
+#[test]
+fn the_engine_has_its_methods_in_one_file() {
+    let mut found = Findings::default();
+    for source in sources().iter().filter(|source| source.file.starts_with("server/src/") && source.file != ENGINE) {
+        for (line, text) in source.code_lines() {
+            if text.trim_start().starts_with("impl") && (text.ends_with(" Engine {") || text.ends_with("::Engine {")) {
+                found.add(source, line, "`impl Engine`".into());
+            }
+        }
+    }
+    found.report("Write a method of the part that it concerns, or a function in `operations` if it needs many parts.");
 }
 
 #[test]
@@ -265,6 +324,14 @@ fn examples(text: &str) -> Vec<String> {
     lines
 }
 
+impl Source {
+    /// The layer that the file belongs to.
+    fn layer(&self) -> Option<&str> {
+        let is_listed = |layer: &&str| LAYERS.iter().any(|(name, _)| name == layer);
+        Some(self.top()).filter(|_| self.file.starts_with("server/src/")).filter(is_listed)
+    }
+}
+
 // --- what is found
 
 #[derive(Default)]
@@ -347,275 +414,4 @@ fn dependency_lines(manifest: &str, is_asked: impl Fn(&str) -> bool) -> Vec<(usi
         }
     }
     all
-}
-
-// --- sources
-
-struct Source {
-    /// From the root of the workspace.
-    file: String,
-    /// The package and the module, such as `server/store/lock`; `server` alone for a crate's root. A file outside of
-    /// `src` has its folder: `tests/tests/strings`.
-    module: String,
-    text: String,
-    /// The text with comments and the insides of literals blanked, line by line as long as it.
-    code: String,
-}
-
-impl Source {
-    fn read(file: String) -> Source {
-        let text = read(&file);
-        let code = blanked(&text);
-        Source { module: module(&file), file, text, code }
-    }
-
-    /// The first part of the module's path inside its package.
-    fn top(&self) -> &str {
-        self.module.split('/').nth(1).unwrap_or_default()
-    }
-
-    /// The layer that the file belongs to.
-    fn layer(&self) -> Option<&str> {
-        let is_listed = |layer: &&str| LAYERS.iter().any(|(name, _)| name == layer);
-        Some(self.top()).filter(|_| self.file.starts_with("server/src/")).filter(is_listed)
-    }
-
-    /// Numbered from 1.
-    fn code_lines(&self) -> impl Iterator<Item = (usize, &str)> {
-        self.code.lines().enumerate().map(|(index, line)| (index + 1, line))
-    }
-
-    fn line(&self, number: usize) -> &str {
-        self.code.lines().nth(number - 1).unwrap_or_default()
-    }
-
-    fn lines_with_word(&self, word: &str) -> Vec<usize> {
-        self.code_lines()
-            .filter(|(_, line)| words(line).any(|(_, found)| found == word))
-            .map(|(line, _)| line)
-            .collect()
-    }
-
-    /// The lines that name a crate: its name at the front of a path, or alone behind `use`.
-    fn naming<'a>(&'a self, name: &'a str) -> impl Iterator<Item = usize> + 'a {
-        let names = move |line: &str| {
-            words(line).any(|(at, word)| {
-                let (before, after) = (line[..at].trim_end(), &line[at + word.len()..]);
-                let is_first = !before.ends_with("::") && !before.ends_with('.');
-                word == name && is_first && (after.starts_with("::") || before.ends_with("use"))
-            })
-        };
-        self.code_lines().filter(move |(_, line)| names(line)).map(|(line, _)| line)
-    }
-
-    /// The layers that paths lead to, by `crate::` or by enough `super::`.
-    fn layers_used(&self) -> Vec<(usize, String)> {
-        let mut used = Vec::new();
-        let mut inline = Vec::new();
-        for (number, line) in self.code_lines() {
-            let indent = line.len() - line.trim_start().len();
-            if inline.last() == Some(&indent) && line.trim() == "}" {
-                inline.pop();
-            }
-            let depth = self.module.matches('/').count() + inline.len();
-            used.extend(layers_in(line, depth).map(|layer| (number, layer)));
-            let is_module = words(line).any(|(_, word)| word == "mod") && line.ends_with('{');
-            if is_module {
-                inline.push(indent);
-            }
-        }
-        used
-    }
-
-    /// Whether the file holds nothing but tests.
-    fn is_test(&self) -> bool {
-        self.file.split('/').any(|part| ["tests", "tests.rs", "testing.rs", "simulation"].contains(&part))
-    }
-
-    fn lines_without_tests(&self) -> usize {
-        let tests = "\n#[cfg(test)]\nmod tests {";
-        self.code.find(tests).map_or(self.code.as_str(), |at| &self.code[..at]).lines().count()
-    }
-}
-
-/// The layers named in a line of a module that lies so deep in its crate.
-fn layers_in(line: &str, depth: usize) -> impl Iterator<Item = String> {
-    words(line).filter_map(move |(at, word)| {
-        let path = &line[at..];
-        let supers = path.split("::").take_while(|part| *part == "super").count();
-        let is_first = !line[..at].ends_with("::");
-        let rest = match word {
-            "crate" if is_first => path.strip_prefix("crate::")?,
-            "super" if is_first && supers >= depth => &path[supers * "super::".len()..],
-            _ => return None,
-        };
-        // A group of layers in one `use` would hide them from a reader too.
-        let layer =
-            if rest.starts_with('{') { Some("a group of layers in braces") } else { words(rest).next().map(|w| w.1) };
-        layer.map(str::to_owned)
-    })
-}
-
-/// The words of a line of code, with their places.
-fn words(line: &str) -> impl Iterator<Item = (usize, &str)> {
-    let is_part = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
-    line.split(move |letter| !is_part(letter))
-        .filter(|word| !word.is_empty())
-        .map(move |word| (word.as_ptr() as usize - line.as_ptr() as usize, word))
-}
-
-fn module(file: &str) -> String {
-    let path = file.trim_end_matches(".rs");
-    let path = path.strip_suffix("/mod").unwrap_or(path);
-    let path = path.replacen("/src", "", 1).replacen("/crates", "", 1);
-    path.strip_suffix("/lib").unwrap_or(&path).to_owned()
-}
-
-/// The code with spaces in place of comments and of what stands inside of literals. Lines stay where they are.
-fn blanked(text: &str) -> String {
-    let mut code = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(first) = rest.chars().next() {
-        let hidden = if code.ends_with(|c: char| c.is_ascii_alphanumeric() || c == '_') { 0 } else { hidden_len(rest) };
-        let len = hidden.max(first.len_utf8());
-        if hidden == 0 {
-            code.push(first);
-        } else {
-            let blank = |letter: char| if letter == '\n' || letter == '"' { letter } else { ' ' };
-            code.extend(rest[..len].chars().map(blank));
-        }
-        rest = &rest[len..];
-    }
-    code
-}
-
-/// Bytes of the comment or literal at the front of the text; 0 if there is none.
-fn hidden_len(text: &str) -> usize {
-    let to = |end: Option<usize>| end.unwrap_or(text.len());
-    if text.starts_with("//") {
-        return to(text.find('\n'));
-    }
-    if text.starts_with("/*") {
-        return to(text.find("*/").map(|at| at + 2));
-    }
-    if text.starts_with('\'') || text.starts_with("b'") {
-        return char_len(text);
-    }
-    let body = text.trim_start_matches(['b', 'c']);
-    let prefix = text.len() - body.len();
-    if prefix > 1 {
-        return 0;
-    }
-    if let Some(raw) = body.strip_prefix('r') {
-        let hashes = raw.len() - raw.trim_start_matches('#').len();
-        let end = format!("\"{}", &raw[..hashes]);
-        let Some(inside) = raw[hashes..].strip_prefix('"') else { return 0 };
-        return to(inside.find(&end).map(|at| text.len() - inside.len() + at + end.len()));
-    }
-    match body.strip_prefix('"') {
-        Some(inside) => to(closing(inside, '"').map(|at| text.len() - inside.len() + at + 1)),
-        None => 0,
-    }
-}
-
-/// Bytes of the character at the front of the text; 0 if it is a lifetime.
-fn char_len(text: &str) -> usize {
-    let inside = text.trim_start_matches('b').get(1..).unwrap_or_default();
-    let mut letters = inside.chars();
-    let is_char = matches!((letters.next(), letters.next()), (Some('\\'), _) | (Some(_), Some('\'')));
-    let end = closing(inside, '\'').filter(|_| is_char);
-    end.map_or(0, |at| text.len() - inside.len() + at + 1)
-}
-
-/// Where a literal ends: at the first such mark that no backslash precedes.
-fn closing(inside: &str, mark: char) -> Option<usize> {
-    let mut escaped = false;
-    inside.char_indices().find_map(|(at, letter)| {
-        let is_end = letter == mark && !escaped;
-        escaped = letter == '\\' && !escaped;
-        is_end.then_some(at)
-    })
-}
-
-fn packages() -> Vec<String> {
-    let crates = fs::read_dir(root().join("server/crates")).expect("the server's crates are there").flatten();
-    let crates = crates.map(|entry| format!("server/crates/{}", entry.file_name().to_string_lossy()));
-    PACKAGES.iter().map(|package| package.to_string()).chain(crates).collect()
-}
-
-/// The sources of all packages, which the tests of this file share.
-fn sources() -> &'static [Source] {
-    static SOURCES: LazyLock<Vec<Source>> = LazyLock::new(read_sources);
-    &SOURCES
-}
-
-fn read_sources() -> Vec<Source> {
-    let mut files = Vec::new();
-    packages().iter().for_each(|package| collect(&root().join(package), &mut files));
-    files.sort();
-    let named =
-        files.into_iter().map(|file| file.strip_prefix(root()).expect("inside").to_string_lossy().replace('\\', "/"));
-    let sources: Vec<Source> = named.map(Source::read).collect();
-    assert!(sources.len() > 100, "the sources are somewhere else");
-    sources
-}
-
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).expect("a package's folder can be read").flatten() {
-        let path = entry.path();
-        // A folder with a manifest is a package of its own, and `released` holds programs of other versions.
-        let is_skipped = || path.ends_with("target") || path.ends_with("released") || path.join("Cargo.toml").exists();
-        if path.is_dir() && !is_skipped() {
-            collect(&path, files);
-        } else if path.extension().is_some_and(|ending| ending == "rs") {
-            files.push(path);
-        }
-    }
-}
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("the package is in server/crates")
-}
-
-fn read(file: &str) -> String {
-    fs::read_to_string(root().join(file)).unwrap_or_else(|error| panic!("{file}: {error}"))
-}
-
-// --- this file's own tests
-
-#[test]
-fn comments_and_literals_are_blanked() {
-    for (text, code) in [
-        ("a // crate::net", "a              "),
-        ("a /* b\nc */ d", "a     \n     d"),
-        ("f(\"crate::x\", 1)", "f(\"        \", 1)"),
-        (r##"r#"a"b"# + c"##, "  \" \" \"  + c"),
-        (r"'\'' + b'x' + &'a str", "     +      + &'a str"),
-        (r#""\\" x"#, "\"  \" x"),
-        ("for r in b {}", "for r in b {}"),
-    ] {
-        assert_eq!(blanked(text), code, "{text}");
-    }
-}
-
-#[test]
-fn layers_are_found_in_paths() {
-    let layers = |line: &str, depth| layers_in(line, depth).collect::<Vec<_>>();
-    assert_eq!(layers("use crate::observe::latency;", 2), ["observe"]);
-    assert_eq!(layers("let x = crate::store::Key { place: crate::net::y() };", 2), ["store", "net"]);
-    assert_eq!(layers("use super::super::store::Key;", 2), ["store"]);
-    assert_eq!(layers("use super::words::Words;", 2), [""; 0]);
-    assert_eq!(layers("pub(crate) fn f() {}", 2), [""; 0]);
-    assert_eq!(layers("use crate::{base, net};", 2), ["a group of layers in braces"]);
-}
-
-#[test]
-fn files_are_modules() {
-    assert_eq!(module("server/src/store/mod.rs"), "server/store");
-    assert_eq!(module("server/src/store/lock.rs"), "server/store/lock");
-    assert_eq!(module("server/src/lib.rs"), "server");
-    assert_eq!(module("server/crates/store/src/lib.rs"), "server/store");
-    assert_eq!(module("server/crates/store/src/stripe/chain.rs"), "server/store/stripe/chain");
-    assert_eq!(module("tests/tests/strings.rs"), "tests/tests/strings");
-    assert_eq!(module("tests/src/client.rs"), "tests/client");
 }

@@ -1,4 +1,4 @@
-//! What the node has to know about a certificate: when it expires, and whose it is.
+//! The fields of a certificate that the node needs: its expiry and its subject.
 
 use rustls::pki_types::CertificateDer;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub struct CertificateFacts {
 }
 
 impl CertificateFacts {
-    /// `None` if the bytes are no certificate.
+    /// `None` if the bytes are not a certificate.
     pub fn read(der: &CertificateDer<'_>) -> Option<CertificateFacts> {
         let certificate = Certificate::from_der(der).ok()?.tbs_certificate;
         let names = certificate.subject.0.iter().flat_map(|name| name.0.iter());

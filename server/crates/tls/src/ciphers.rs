@@ -23,7 +23,7 @@ const SUITES_12: &[(&str, CipherSuite)] = &[
 /// Names of OpenSSL that include all of these.
 const ALL: &[&str] = &["ALL", "DEFAULT", "HIGH", "SECURE", "TLSv1.2", "COMPLEMENTOFDEFAULT"];
 
-/// The versions in `tls-protocols`. Older versions than 1.2 are left out, as nobody should use them.
+/// The versions in `tls-protocols`. Older versions than 1.2 are left out, as they are insecure.
 pub fn versions(setting: &str) -> Result<Vec<&'static SupportedProtocolVersion>, TlsConfigError> {
     if setting.trim().is_empty() {
         return Ok(vec![&version::TLS13, &version::TLS12]);

@@ -20,7 +20,7 @@ use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme, Suppo
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What new connections use. Existing ones keep what they started with.
+/// The TLS configuration for new connections. Existing ones keep their own.
 #[derive(Clone, Debug, Default)]
 pub struct TlsContext {
     /// For connections that the node accepts. `None` if no setting turns TLS on.
@@ -286,8 +286,8 @@ fn client_config(
 
 /// Accepts other nodes whose certificate comes from a trusted authority, whatever its names are.
 ///
-/// As in Redis, the authority decides who is a node. Nodes are often known by addresses that their certificates do not
-/// contain.
+/// As in Redis, the authority alone decides which peers are nodes. Nodes are often known by addresses that their
+/// certificates do not contain.
 #[derive(Debug)]
 struct NodeVerifier {
     roots: Arc<RootCertStore>,

@@ -20,7 +20,7 @@ pub enum TlsConfigProblem {
         needed_by: &'static str,
     },
     Unreadable(PathBuf, io::Error),
-    /// The file has none of what it is for, such as a certificate.
+    /// The file lacks the expected content, such as a certificate.
     Nothing(PathBuf, &'static str),
     /// The key is encrypted, and there is no password.
     NoPassword(PathBuf),

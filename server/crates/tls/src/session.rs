@@ -102,18 +102,18 @@ impl Plaintext<'_> {
     }
 }
 
-/// What to send once both sides may.
+/// The data to send once the handshake allows it.
 #[derive(Clone, Copy)]
 enum Output<'a> {
     Nothing,
     Plaintext(&'a [u8]),
-    /// The message that nothing more follows.
+    /// The `close_notify` alert.
     Close,
 }
 
 /// The state after a step.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum SessionState {
     /// There is more to process.
     Continue,
     /// The handshake needs more ciphertext.
@@ -125,14 +125,14 @@ enum Step {
 }
 
 impl Role {
-    /// Processes ciphertext up to the next state. Returns how many of its bytes are done with.
+    /// Processes ciphertext up to the next state. Returns the number of bytes consumed.
     fn step(
         &mut self,
         ciphertext: &mut [u8],
         plaintext: &mut Plaintext<'_>,
         out: &mut Vec<u8>,
         output: Output<'_>,
-    ) -> Result<(usize, Step), rustls::Error> {
+    ) -> Result<(usize, SessionState), rustls::Error> {
         match self {
             Role::Server(connection) => handle(connection.process_tls_records(ciphertext), plaintext, out, output),
             Role::Client(connection) => handle(connection.process_tls_records(ciphertext), plaintext, out, output),
@@ -153,7 +153,7 @@ fn handle<Data>(
     plaintext: &mut Plaintext<'_>,
     out: &mut Vec<u8>,
     output: Output<'_>,
-) -> Result<(usize, Step), rustls::Error> {
+) -> Result<(usize, SessionState), rustls::Error> {
     let step = match state? {
         ConnectionState::ReadTraffic(mut traffic) => {
             while let Some(record) = traffic.next_record() {
@@ -161,7 +161,7 @@ fn handle<Data>(
                 discard += record.discard;
                 plaintext.push(record.payload);
             }
-            Step::Continue
+            SessionState::Continue
         }
         ConnectionState::EncodeTlsData(mut message) => {
             append(out, 0, |room| match message.encode(room) {
@@ -169,12 +169,12 @@ fn handle<Data>(
                 Err(EncodeError::AlreadyEncoded) => Err(None),
                 Ok(len) => Ok(len),
             })?;
-            Step::Continue
+            SessionState::Continue
         }
         // The caller sends `out` before anything else.
         ConnectionState::TransmitTlsData(message) => {
             message.done();
-            Step::Continue
+            SessionState::Continue
         }
         ConnectionState::WriteTraffic(mut traffic) => {
             match output {
@@ -188,10 +188,10 @@ fn handle<Data>(
                     append(out, RECORD_OVERHEAD, |room| traffic.queue_close_notify(room).map_err(missing))?
                 }
             }
-            Step::Established
+            SessionState::Established
         }
-        ConnectionState::BlockedHandshake => Step::Handshaking,
-        ConnectionState::PeerClosed | ConnectionState::Closed => Step::Closed,
+        ConnectionState::BlockedHandshake => SessionState::Handshaking,
+        ConnectionState::PeerClosed | ConnectionState::Closed => SessionState::Closed,
         // The configuration allows no data before the handshake.
         _ => return Err(rustls::Error::General("the connection is in an unknown state".to_owned())),
     };
@@ -205,7 +205,7 @@ fn missing(error: EncryptError) -> Option<usize> {
     }
 }
 
-/// Lets a function write behind the end of a buffer. It gets `len` bytes, or as many as it then asks for.
+/// Lets a function append to a buffer. It gets `len` bytes, or as many as it then asks for.
 fn append(
     out: &mut Vec<u8>,
     len: usize,
@@ -222,7 +222,7 @@ fn append(
     written.map(drop).map_err(|_| rustls::Error::EncryptError)
 }
 
-/// The name to ask a host for. The verifier of nodes ignores it, so a host that is no valid name gets none.
+/// The name to ask a host for. The verifier of nodes ignores it, so a host that is not a valid name gets none.
 pub(crate) fn server_name(host: &str) -> ServerName<'static> {
     ServerName::try_from(host.to_owned()).unwrap_or(ServerName::from(Ipv4Addr::UNSPECIFIED))
 }
@@ -338,12 +338,12 @@ impl TlsSession {
                     return Err(error.into());
                 }
             };
-            self.has_records = step == Step::Continue && start < ciphertext.len();
+            self.has_records = step == SessionState::Continue && start < ciphertext.len();
             match step {
-                Step::Continue if !(plaintext.is_full() && self.has_records) => continue,
-                Step::Established => self.is_established = true,
-                Step::Closed => self.is_closed = true,
-                Step::Continue | Step::Handshaking => {}
+                SessionState::Continue if !(plaintext.is_full() && self.has_records) => continue,
+                SessionState::Established => self.is_established = true,
+                SessionState::Closed => self.is_closed = true,
+                SessionState::Continue | SessionState::Handshaking => {}
             }
             break;
         }
@@ -392,12 +392,12 @@ impl TlsSession {
                 Ok((done, step)) => {
                     start += done;
                     match step {
-                        Step::Continue => {}
-                        Step::Established => break Ok(()),
-                        Step::Handshaking => break Err(rustls::Error::HandshakeNotComplete),
+                        SessionState::Continue => {}
+                        SessionState::Established => break Ok(()),
+                        SessionState::Handshaking => break Err(rustls::Error::HandshakeNotComplete),
                         // The second report means that this side has closed as well.
-                        Step::Closed if self.is_closed => break Err(rustls::Error::EncryptError),
-                        Step::Closed => self.is_closed = true,
+                        SessionState::Closed if self.is_closed => break Err(rustls::Error::EncryptError),
+                        SessionState::Closed => self.is_closed = true,
                     }
                 }
                 Err(error) => break Err(error),

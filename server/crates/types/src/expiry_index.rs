@@ -42,8 +42,8 @@ impl ExpiryIndex {
 
     /// How many fields expire at or before `expiry`.
     pub fn count_until(&self, expiry: u64) -> usize {
-        let behind = self.blocks.partition_point(|block| block[0].expiry <= expiry);
-        let Some(last) = behind.checked_sub(1) else { return 0 };
+        let tail = self.blocks.partition_point(|block| block[0].expiry <= expiry);
+        let Some(last) = tail.checked_sub(1) else { return 0 };
         let full: usize = self.blocks[..last].iter().map(|block| block.len()).sum();
         full + self.blocks[last].partition_point(|entry| entry.expiry <= expiry)
     }
@@ -81,14 +81,14 @@ impl ExpiryIndex {
 
     /// Splits a block in two. The second may be empty until the caller fills it.
     fn cut(&mut self, number: usize, at: usize) {
-        let behind = Box::from(&self.blocks[number][at..]);
+        let tail = Box::from(&self.blocks[number][at..]);
         if at < BLOCK_MAX {
             self.blocks[number] = Box::from(&self.blocks[number][..at]);
         }
         if self.blocks.len() == self.blocks.capacity() {
             self.blocks.reserve_exact(1 + self.blocks.len() / 8);
         }
-        self.blocks.insert(number + 1, behind);
+        self.blocks.insert(number + 1, tail);
     }
 
     /// Removes an entry and returns whether it was present.

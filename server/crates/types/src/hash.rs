@@ -581,7 +581,8 @@ mod tests {
             });
             assert_eq!(count, 30);
         }
-        Hash::new().sample_with_replacement(3, 0, &mut || random.next(), |_| unreachable!("nothing can be drawn"));
+        Hash::new()
+            .sample_with_replacement(3, 0, &mut || random.next(), |_| unreachable!("there is nothing to sample"));
     }
 
     #[test]

@@ -19,7 +19,7 @@ mod estimate;
 mod hash;
 mod sparse;
 
-use estimate::Histogram;
+use estimate::RegisterHistogram;
 use std::fmt;
 
 /// The number of registers.
@@ -212,7 +212,7 @@ impl HllUnion {
 
     /// The estimated number of distinct elements in all counters.
     pub fn estimate(&self) -> u64 {
-        let mut histogram = Histogram::default();
+        let mut histogram = RegisterHistogram::default();
         for &count in &self.registers {
             histogram.add(count, 1);
         }

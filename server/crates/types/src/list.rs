@@ -223,11 +223,17 @@ impl List {
     pub fn positions(&self, value: &[u8], end: ListEnd, length: usize, mut visit: impl FnMut(usize) -> bool) {
         let wanted = Element::of(value);
         let last = self.len().wrapping_sub(1);
-        let mut tell = |equal: bool, index: usize| !equal || visit(index);
+        let mut visit_match = |equal: bool, index: usize| !equal || visit(index);
         match end {
-            ListEnd::Head => _ = self.iter().take(length).enumerate().all(|(index, one)| tell(one == wanted, index)),
+            ListEnd::Head => {
+                _ = self.iter().take(length).enumerate().all(|(index, one)| visit_match(one == wanted, index))
+            }
             ListEnd::Tail => {
-                _ = self.rev_from(last).take(length).enumerate().all(|(index, one)| tell(one == wanted, last - index));
+                _ = self
+                    .rev_from(last)
+                    .take(length)
+                    .enumerate()
+                    .all(|(index, one)| visit_match(one == wanted, last - index));
             }
         }
     }

@@ -233,11 +233,11 @@ impl<const BIDIRECTIONAL: bool> PackedList<BIDIRECTIONAL> {
 
     /// Splits the list at an offset that has `before` elements before it, and returns the second part.
     pub fn split_off(&mut self, at: usize, before: usize) -> Self {
-        let behind: Box<[u8]> = Box::from(&self.bytes[at..]);
+        let tail: Box<[u8]> = Box::from(&self.bytes[at..]);
         let count = self.count - before as u32;
-        splice::cut(&mut self.bytes, at, behind.len());
+        splice::cut(&mut self.bytes, at, tail.len());
         self.count = before as u32;
-        Self { bytes: behind, count, _niche: PackedNiche::Zero }
+        Self { bytes: tail, count, _niche: PackedNiche::Zero }
     }
 
     /// Appends the elements of another list.
@@ -450,9 +450,9 @@ mod tests {
                     model.drain(number..number + many);
                 }
                 7 if random.below(8) == 0 => {
-                    let mut behind = list.split_off(at, number);
-                    behind.append(&list);
-                    list = behind;
+                    let mut tail = list.split_off(at, number);
+                    tail.append(&list);
+                    list = tail;
                     model.rotate_left(number);
                 }
                 _ => {

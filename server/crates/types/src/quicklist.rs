@@ -247,11 +247,11 @@ impl Quicklist {
 
     /// Splits a chunk before one of its elements.
     fn split_chunk(&mut self, position: ChunkPosition, inside: usize) {
-        let behind = self.change(position, |chunk| match chunk {
+        let tail = self.change(position, |chunk| match chunk {
             Chunk::Packed(packed) => packed.split_off(packed.offset_of(inside), inside),
             Chunk::Plain(_) => unreachable!("a single element cannot be split"),
         });
-        self.insert_chunk(ChunkPosition { chunk: position.chunk + 1, ..position }, Chunk::Packed(behind));
+        self.insert_chunk(ChunkPosition { chunk: position.chunk + 1, ..position }, Chunk::Packed(tail));
     }
 
     /// Replaces an existing element.
@@ -356,8 +356,8 @@ impl Quicklist {
             removed += self.remove_equal_in(position, item, skip, equal);
             if self.is_emptied(position) {
                 self.remove_chunk(position);
-            } else if let Some(behind) = self.next_in_block(position) {
-                self.join(behind, limits);
+            } else if let Some(tail) = self.next_in_block(position) {
+                self.join(tail, limits);
             }
         }
         removed

@@ -469,6 +469,6 @@ mod tests {
             set.sample(100, &mut || random.next(), &mut count);
             assert_eq!(drawn.iter().map(Cell::get).sum::<u32>(), 20_020);
         }
-        Set::new().sample_with_replacement(3, &mut || random.next(), |_| unreachable!("nothing can be drawn"));
+        Set::new().sample_with_replacement(3, &mut || random.next(), |_| unreachable!("there is nothing to sample"));
     }
 }

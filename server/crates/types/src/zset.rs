@@ -284,10 +284,10 @@ impl ZSet {
         start..end.max(start)
     }
 
-    /// Shows some members and returns the next cursor. A scan starts and ends with 0.
+    /// Visits some members and returns the next cursor. A scan starts and ends with 0.
     ///
-    /// Every member that exists from the first call to the last is shown at least once, whatever is inserted or removed
-    /// between calls. A call shows a small set completely, and some 30 members of a large one.
+    /// Every member that exists from the first call to the last is visited at least once, whatever is inserted or
+    /// removed between calls. A call visits a small set completely, and some 30 members of a large one.
     pub fn scan(&self, cursor: u64, mut show: impl FnMut(&[u8], f64)) -> u64 {
         match &self.0 {
             ZSetEncoding::Small(_) => {
@@ -354,8 +354,8 @@ pub struct Iter<'a>(ZSetIterRepr<'a>);
 
 #[derive(Clone)]
 enum ZSetIterRepr<'a> {
-    Small(small::Iter<'a>),
-    Large(large::Iter<'a>),
+    Small(small::SmallIter<'a>),
+    Large(large::LargeIter<'a>),
 }
 
 impl<'a> Iterator for Iter<'a> {

@@ -65,7 +65,7 @@ fn options_configure_a_new_filter() {
     client.check("BF.INFO f EXPANSION", "*1 :4");
     client.check("BF.INSERT f NOCREATE ITEMS a c", "*2 :0 :1");
     client.check("BF.INSERT g nonscaling capacity 1 items a b", "*2 :1 -ERR non scaling filter is full");
-    for (line, fault) in [
+    for (line, error) in [
         ("BF.RESERVE x much 1", "ERR bad error rate"),
         ("BF.RESERVE x 0 1", "ERR (0 < error rate range < 1)"),
         ("BF.RESERVE x 1 1", "ERR (0 < error rate range < 1)"),
@@ -99,7 +99,7 @@ fn options_configure_a_new_filter() {
         ("BF.LOADCHUNK x 1 a", "ERR received bad data"),
         ("BF.LOADCHUNK x much a", "ERR Second argument must be numeric"),
     ] {
-        client.check(line, &format!("-{fault}"));
+        client.check(line, &format!("-{error}"));
     }
     client.check("EXISTS x", ":0");
 }
@@ -202,7 +202,7 @@ fn a_filter_can_be_copied_in_chunks() {
     assert_eq!(chunks, 2);
     assert_eq!(client.run("BF.INFO g"), client.run("BF.INFO f"));
     assert_eq!(bulk(&client.call(&[b"DUMP", b"g"])), bulk(&client.call(&[b"DUMP", b"f"])));
-    for (end, data, fault) in [
+    for (end, data, error) in [
         ("0", "xx", "ERR received bad data"),
         ("1", "xx", "ERR received bad data"),
         ("2", "", "ERR received bad data"),
@@ -211,7 +211,7 @@ fn a_filter_can_be_copied_in_chunks() {
         ("1000000000", "xx", "ERR invalid offset - no link found"),
     ] {
         let reply = client.call(&[b"BF.LOADCHUNK", b"g", end.as_bytes(), data.as_bytes()]);
-        assert_eq!(String::from_utf8_lossy(&reply), format!("-{fault}\r\n"), "{end}");
+        assert_eq!(String::from_utf8_lossy(&reply), format!("-{error}\r\n"), "{end}");
     }
     for from in ["-1", "99999999999", "9223372036854775807", "-9223372036854775808"] {
         client.check(&format!("BF.SCANDUMP f {from}"), "*2 :0 $0");

@@ -60,7 +60,7 @@ pub const GUARD: Command = Command {
             flags: GUARD_WRITE_FLAGS,
             ..CACHE
         },
-        Command { run: |cx, args| (HELP.run)(cx, args), group: CommandGroup::Cache, ..HELP },
+        Command { run: |cx, args| (HELP.run)(cx, args), group: CommandGroup::Cache, since: CACHE.since, ..HELP },
         Command {
             name: "INFO",
             run: info,
@@ -501,7 +501,7 @@ fn load_batch(cx: &Ctx<'_>, guard: &[u8], scan: &mut GuardScan) -> Result<bool, 
         if result.is_ok() {
             match load_name(cx, guard, &serves, element.text(&mut Digits::new())) {
                 Ok(is_new) => new += u64::from(is_new),
-                Err(fault) => result = Err(fault),
+                Err(error) => result = Err(error),
             }
         }
     };

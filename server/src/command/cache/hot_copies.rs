@@ -45,7 +45,7 @@ pub fn copy_for_node(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     REPLIED
 }
 
-/// Whether one of so many reads would load the value before it expires.
+/// Whether one of this many reads would load the value before it expires.
 fn is_refresh_due(cx: &Ctx<'_>, key: Key<'_>, left_ms: u64, meta: CacheMeta, reads: u64) -> bool {
     let beta = |rule: &Arc<Rule>| if rule.policy.lease { rule.policy.early_refresh } else { 0.0 };
     let beta = cx.engine.rules.with_rule(key.bytes, beta).unwrap_or(0.0);
@@ -70,6 +70,7 @@ pub fn explain(cx: &Ctx<'_>, key: &[u8], rule: &Rule) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use crate::command::testing::TestClient;
+    use crate::operations::rules;
     use larder_config::rules::RulePolicy;
 
     const START: u64 = 1_700_000_000_000;
@@ -80,7 +81,7 @@ mod tests {
         client.clock.stop_at(START);
         let policy = |_: Option<&RulePolicy>| RulePolicy::parse(fields.split(' ')).map(Some);
         assert_eq!(client.node.rules.update(b"b", policy), Ok(true));
-        client.node.rules_changed();
+        rules::apply(&client.node);
         client
     }
 
@@ -94,7 +95,7 @@ mod tests {
         client.check("CLUSTER COPY b 0", "*2 :4999 $1 v");
         client.check("SET b none EX 5", "+OK");
         client.check("CLUSTER COPY b 0", "*2 :2999 $4 none");
-        // A stale value is only for those who know that another client loads a new one.
+        // A stale value is only for clients that know that another client loads a new one.
         client.check("SET b 17", "+OK");
         client.clock.stop_at(START + 9_000);
         client.check("CLUSTER COPY b 0", "*2 :999 $2 17");

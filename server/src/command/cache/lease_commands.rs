@@ -5,6 +5,7 @@ use super::invalidation::{EntryOptions, RETENTION, TAGS};
 use super::read::{LeaseLookup, LookupOutcome};
 use super::*;
 use crate::command::string::{self, ExpiryOption, SetMode};
+use crate::operations::loads;
 use larder_base::digest;
 use larder_config::rules::LeaseDecision;
 use larder_store::{CacheEntry, Key};
@@ -131,7 +132,7 @@ fn get(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let is_fresh = |entry| freshness::fresh_until(&cx.engine.rules, entry, now) > now;
     let is_fresh = string::read(&mut cx.store, key)?.is_some_and(is_fresh);
     if is_fresh {
-        crate::engine::cache::count_hit(cx.engine, key, cx.now_ms());
+        crate::engine::cache::count_hit(&cx.engine.rules, key, cx.now_ms());
     }
     let rule = cx.engine.rules.find(key.bytes);
     let status = match &rule {
@@ -178,7 +179,7 @@ fn request_status(
         Some(LookupOutcome {
             verdict: LeaseDecision::Wait(for_ms) | LeaseDecision::WaitForOtherLoad(for_ms), ..
         }) => Status::Wait(for_ms),
-        // Nobody may load it here, but its TTL is not over.
+        // No client may load it here, but its TTL is not over.
         None if cx.store.entry(key).is_some() => Status::Stale,
         _ => Status::Miss,
     }
@@ -239,7 +240,7 @@ fn fill(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if cx.engine.recent_invalidations.may_be_invalid(lease, key.bytes, &options.tags) {
         // Release the lease, so that other clients no longer wait for this one.
         cx.engine.key_watchers.release_lease(stripe, db, key.bytes, cx.session.client.id);
-        cx.engine.end_load(key.bytes, lease);
+        loads::end(cx.engine, key.bytes, lease);
         return Err(ErrorReply::owned(format!(
             "NOLEASE the value loaded under {token} may be out of date: the prefix or a tag of the key was invalidated since; call \
              CACHE.GET again"

@@ -2,10 +2,11 @@
 
 use super::{BlockedOn, BlockingWait, Ctx, ErrorReply, Outcome, Reply, freshness, guard, read_through};
 use crate::command::string;
-use crate::engine::cache::{Rules, admit_next_load};
+use crate::engine::cache::Rules;
 use crate::engine::context::REPLIED;
-use crate::engine::forwarding::{GRANTED, LEASED};
+use crate::engine::peer_reply::{GRANTED, LEASED};
 use crate::engine::session::Sharing;
+use crate::operations::loads::{self, admit_next_load};
 use larder_base::cache_meta::CacheMeta;
 use larder_config::rules::early_refresh::{is_too_early_to_refresh, should_refresh_early};
 use larder_config::rules::{LeaseDecision, LeaseRequest, Rule, RulePolicy, lease_wait};
@@ -79,7 +80,7 @@ fn get_by_rule(cx: &mut Ctx<'_>, key: Key<'_>, early: Option<(u64, u64)>) -> Out
         _ => {
             reply_value(cx, key, ValueAge::Fresh);
             if early.is_some() || cx.store.entry(key).is_some() {
-                crate::engine::cache::count_hit(cx.engine, key, cx.now_ms());
+                crate::engine::cache::count_hit(&cx.engine.rules, key, cx.now_ms());
             } else {
                 count_miss(cx, key);
             }
@@ -106,7 +107,7 @@ pub fn reply_without_lease(cx: &mut Ctx<'_>, key: Key<'_>) {
 
 #[inline]
 fn count_hit(cx: &Ctx<'_>, key: Key<'_>, is_negative: bool) {
-    crate::engine::cache::count_hit(cx.engine, key, cx.now_ms());
+    crate::engine::cache::count_hit(&cx.engine.rules, key, cx.now_ms());
     if is_negative {
         cx.engine.rules.with_rule(key.bytes, |rule| rule.counts.negative.fetch_add(1, Relaxed));
     }
@@ -281,7 +282,7 @@ pub(super) fn fail_lease(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule, token: u64) ->
     );
     if has_ended {
         record_failed_load(rule, cx.engine.clock.steady_ms());
-        cx.engine.end_load(key.bytes, token);
+        loads::end(cx.engine, key.bytes, token);
     }
     has_ended
 }
@@ -294,7 +295,7 @@ fn get_or_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, is_fresh: bool) -> 
     let may_wait = session.is_forwarder
         || session.may_await_lease && session.may_wait_for(key.place.hash) && is_last_or_repeated(cx, key);
     if session.leased_in_read == key.place.hash {
-        // Nobody needs the same key twice at once, so these are several callers.
+        // One caller does not need the same key twice at once, so these are several callers.
         cx.session.sharing = Sharing::Shared;
     }
     let lookup = LeaseLookup { is_refresh: is_fresh, may_wait, may_load: true, by_token: false, load_ms_max: None };

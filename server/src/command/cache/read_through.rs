@@ -7,6 +7,7 @@ mod loads;
 use super::*;
 use crate::engine::cache::{OriginLoad, count_hit};
 use crate::engine::cluster::{AccessNeeded, CachedView};
+use crate::operations::soft_expiry;
 pub use fill::finish_load;
 use larder_origin::{FailureKind, LoadError, LoadRequest, Loaded, Source, Value};
 use larder_store::{CacheEntry, Key, LockedKeys};
@@ -295,13 +296,15 @@ fn reply_string(cx: &mut Ctx<'_>, key: Key<'_>, answer: &Answer) -> Outcome {
 fn note_reply(cx: &Ctx<'_>, key: Key<'_>, answer: &Answer) {
     let (engine, now) = (cx.engine, cx.now_ms());
     match answer {
-        Answer::Fresh => count_hit(engine, key, now),
+        Answer::Fresh => count_hit(&engine.rules, key, now),
         Answer::Stale => _ = engine.rules.with_rule(key.bytes, |rule| rule.counts.stale.fetch_add(1, Relaxed)),
         Answer::Absent => {
-            count_hit(engine, key, now);
+            count_hit(&engine.rules, key, now);
             engine.rules.with_rule(key.bytes, |rule| rule.counts.negative.fetch_add(1, Relaxed));
         }
-        Answer::Loaded(_) if cx.session.tracking.is_some() => engine.invalidate_when_stale(key.bytes, now, now),
+        Answer::Loaded(_) if cx.session.tracking.is_some() => {
+            soft_expiry::invalidate_when_stale(engine, key.bytes, now, now)
+        }
         Answer::Loaded(_) => {}
     }
 }

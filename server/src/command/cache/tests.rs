@@ -1,7 +1,9 @@
 //! Cache rules, as the connections of one node see them.
 
 use crate::command::testing::TestClient;
+use crate::operations::slot_keys;
 use crate::pipeline::dispatch::BatchEnd;
+use crate::pipeline::maintenance;
 
 mod bounds;
 mod explicit_leases;
@@ -61,7 +63,7 @@ fn rules_can_be_set_listed_and_deleted() {
     client.check("CACHE.RULE DEL hot:user:", ":0");
     for (line, expected) in [
         ("CACHE.RULE SET a: least on", "-ERR a rule has no field 'least'; there are: lease, lease-wait"),
-        ("CACHE.RULE SET a: ttl-jitter 100%", "-ERR ttl-jitter: '100%' would leave nothing of a TTL"),
+        ("CACHE.RULE SET a: ttl-jitter 100%", "-ERR ttl-jitter: '100%' is too high"),
         (
             "CACHE.RULE SET hot:* lease on",
             "-ERR 'hot:*' is a pattern, and rules have a prefix: use 'hot:' for all keys",
@@ -144,7 +146,7 @@ fn waiting_clients_time_out_or_take_over_the_lease() {
     holder.check("MGET hot:1", "*1 $-1");
     assert_eq!([first.run("GET hot:1"), second.run("GET hot:1")], ["", ""]);
     test.pass(400);
-    test.client.node.disconnect(holder.session);
+    maintenance::disconnect(&test.client.node, holder.session);
     // It gets the lease now.
     first.check("GET hot:1", "$-1");
     second.check("GET hot:1", "");
@@ -586,7 +588,7 @@ fn clearing_a_slot_removes_stale_values() {
     test.pass(101);
     let node = test.client.node.clone();
     let slot = larder_wire::slot::of(b"hot:1").number();
-    while node.delete_some_in_slot(slot) {}
+    while slot_keys::delete_some_in_slot(&node, slot) {}
     test.client.check("DBSIZE", ":0");
     test.client.check("GET hot:1", "$-1");
     test.client.connect().check("MGET hot:1", "*1 $-1");

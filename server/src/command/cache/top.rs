@@ -1,9 +1,9 @@
 //! `CACHE.TOP`: what fills the cache, and how it is used, without any rules.
 
 use super::*;
-use crate::command::generic::type_name;
+use crate::command::key_type::type_name;
 use crate::engine::context::{Done, Wait};
-use crate::engine::forwarding::{FanOut, ReplyMerge};
+use crate::engine::row::{FanOut, ReplyMerge};
 use crate::engine::top_report::{KeyRow, NodeTotals, PrefixRow, ROWS_MAX, TopReport, TopRows, TopView};
 use crate::engine::usage_survey::FinishedSurvey;
 use larder_store::CacheEntry;

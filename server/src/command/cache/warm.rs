@@ -1,14 +1,15 @@
-//! `CACHE.WARM`: the list of the hottest keys, and the progress of loading it after a start (`engine/warm`).
+//! `CACHE.WARM`: the list of the hottest keys, and the progress of loading it after a start (`operations/warm`).
 
 use super::*;
 use crate::engine::context::{Done, Wait};
+use crate::operations::warm;
 
 pub const WARM: Command = Command {
     name: "CACHE.WARM",
     summary: "Manages the list of the hottest keys, which a node loads when it starts.",
     complexity: "Depends on subcommand.",
     subcommands: &[
-        Command { run: |cx, args| (HELP.run)(cx, args), group: CommandGroup::Cache, ..HELP },
+        Command { run: |cx, args| (HELP.run)(cx, args), group: CommandGroup::Cache, since: CACHE.since, ..HELP },
         Command {
             name: "KEYS",
             run: keys,
@@ -41,7 +42,7 @@ pub const WARM: Command = Command {
 const POLL_MS: u64 = 5;
 
 fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    cx.engine.check_keeps_list(false).map_err(list_error)?;
+    warm::check_keeps_list(cx.engine, false).map_err(list_error)?;
     let (mut names, mut are_there) = (Vec::new(), 0);
     while !args.is_empty() {
         let key = args.key()?;
@@ -57,7 +58,7 @@ fn now(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     let number = match cx.session.hot_keys_request.take() {
         Some(number) => number,
         None => {
-            cx.engine.check_keeps_list(false).map_err(list_error)?;
+            warm::check_keeps_list(cx.engine, false).map_err(list_error)?;
             cx.engine.warm.request_list()
         }
     };

@@ -3,6 +3,7 @@
 use super::OWN_CONNECTION;
 use crate::command::*;
 use crate::engine::tracking::TrackingOptions;
+use crate::operations::tracking;
 
 pub const CACHING: Command = Command {
     name: "CACHING",
@@ -79,7 +80,7 @@ fn tracking(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         options.check(cx)?;
         enable_tracking(cx, options);
     } else if status.eq_ignore_ascii_case(b"OFF") {
-        cx.engine.stop_tracking(&cx.session.client);
+        tracking::stop(cx.engine, &cx.session.client);
         cx.session.tracking = None;
     } else {
         return Err(ErrorReply::Syntax);

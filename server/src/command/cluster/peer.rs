@@ -45,7 +45,7 @@ fn parse_proof(digits: &[u8]) -> Option<[u8; 32]> {
 /// restricted user come with its name.
 pub fn forward(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if !is_authenticated(cx, args, ProofPurpose::Forward)? {
-        return Err(ErrorReply::text("ERR only the nodes of the cluster bring commands of their clients"));
+        return Err(ErrorReply::text("ERR only nodes of the cluster can forward commands"));
     }
     cx.session.is_forwarder = true;
     if let Some(user) = args.peek() {

@@ -4,6 +4,7 @@ use super::slot_placement::await_moves;
 use super::{Args, Ctx, Done, ErrorReply, Outcome, REPLIED, Reply, Wait, view};
 use crate::engine::Engine;
 use crate::engine::cluster::{ClusterView, Health, PeerStatuses, SlotMark, SlotRange};
+use crate::operations::topology;
 use larder_cluster::id::{Id, ShardId};
 use larder_cluster::topology::{ClusterNode, NodeEndpoint, Shard};
 use larder_wire::slot::SLOTS;
@@ -187,7 +188,7 @@ pub fn nodes(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
         return Ok(Done::Wait(Wait::RetryAt(cx.engine.clock.steady_ms() + MOVES_POLL_MS)));
     }
     let status = ClusterStatus::new(cx)?;
-    let shows_slots = !is_assembling || !cx.engine.gives_slots_up(&view.topology);
+    let shows_slots = !is_assembling || !topology::gives_slots_up(cx.engine, &view.topology);
     let mut text = String::new();
     let nodes = status.view.topology.nodes();
     if !nodes.contains_key(&status.view.me) {
@@ -231,12 +232,12 @@ fn push_node_line(status: &ClusterStatus<'_>, id: Id, node: &ClusterNode, shows_
         }
         None => text.push_str(" -"),
     }
-    // For an unreachable node, the last ping is reported as sent when the node was last heard.
-    let last_heard_ms = status.peers.get(&id).filter(|_| !is_me).map_or(0, |peer| peer.last_heard_ms);
-    let ping_sent_ms = if health.is_up() { 0 } else { last_heard_ms };
+    // For an unreachable node, the last ping is reported as sent when the node was last seen.
+    let last_seen_ms = status.peers.get(&id).filter(|_| !is_me).map_or(0, |peer| peer.last_seen_ms);
+    let ping_sent_ms = if health.is_up() { 0 } else { last_seen_ms };
     let epoch = shard.map_or(0, |shard| shard.epoch);
     let link = if health.is_up() { "connected" } else { "disconnected" };
-    let _ = write!(text, " {ping_sent_ms} {last_heard_ms} {epoch} {link}");
+    let _ = write!(text, " {ping_sent_ms} {last_seen_ms} {epoch} {link}");
     if primary.is_none() && shows_slots {
         push_slots(status, node, is_me, text);
     }

@@ -2,6 +2,7 @@
 
 use super::{Args, Ctx, ErrorReply, Outcome, REPLIED, peer, view};
 use crate::engine::cluster::{KeySlots, SlotAccess};
+use crate::operations::slot_keys;
 use larder_cluster::bus::ProofPurpose;
 use larder_config::Durability;
 use larder_wire::slot::SLOTS;
@@ -32,7 +33,7 @@ pub fn clear(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         let slot =
             u16::try_from(args.int()?).ok().filter(|slot| *slot < SLOTS).ok_or(ErrorReply::text("ERR Invalid slot"))?;
         stand.admit_import(Some(KeySlots { first: slot, crosses: false }))?;
-        while cx.engine.delete_some_in_slot(slot) {}
+        while slot_keys::delete_some_in_slot(cx.engine, slot) {}
     }
     // Hold the reply until the replicas have deleted the keys, too.
     cx.session.client.last_write_offset.store(cx.engine.replication.offset(), Relaxed);

@@ -2,13 +2,14 @@
 //! those of Redis.
 //!
 //! `SETSLOT MIGRATING` and `IMPORTING` only mark a slot. The first `MIGRATE` of one of its keys, or `SETSLOT NODE`, lets
-//! the cluster move the slot with all its keys. The move goes on after the reply, and the slot's keys are no longer
+//! the cluster move the slot with all its keys. The move continues after the reply, and the slot's keys are no longer
 //! listed here, so that `redis-cli` continues with the next slot.
 
 use super::cluster_requests::{await_topology, request_for_operator};
 use super::queries::find_node;
 use super::{Args, Ctx, ErrorReply, Outcome, REPLIED, view};
 use crate::engine::cluster::{ClusterRequest, ClusterView, Health, SlotMark, SlotState};
+use crate::operations::topology;
 use larder_base::number::parse_i64;
 use larder_cluster::id::Id;
 use larder_cluster::slot_ranges::SlotRanges;
@@ -67,7 +68,7 @@ pub fn add(cx: &mut Ctx<'_>, args: &mut Args<'_>, are_ranges: bool) -> Outcome {
     let slots = parse_slots(cx, args, are_ranges)?;
     let (engine, in_transaction) = (cx.engine, cx.session.in_transaction);
     let make_request = |view: &ClusterView| {
-        let gives_slots_up = engine.gives_slots_up(&view.topology);
+        let gives_slots_up = topology::gives_slots_up(engine, &view.topology);
         let slots = check_slots(&slots, |slot| {
             // In a transaction, `DELSLOTS` may have come before.
             let is_free = gives_slots_up

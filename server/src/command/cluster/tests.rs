@@ -1,6 +1,7 @@
 //! Sessions on a node of a cluster, and on one outside.
 
 use crate::command::testing::{TestClient, id};
+use crate::operations::slot_keys;
 use crate::pipeline::dispatch::BatchEnd;
 use larder_cluster::bus::{ProofPurpose, peer_proof};
 use larder_cluster::id::ShardId;
@@ -396,7 +397,7 @@ fn a_cluster_has_all_databases() {
         client.check(line, expected);
     }
     // Keys that are left behind after a move are deleted in all databases.
-    while client.node.delete_some_in_slot(3300) {}
+    while slot_keys::delete_some_in_slot(&client.node, 3300) {}
     assert_eq!(client.node.store.totals().keys, [0; larder_store::DATABASES]);
 }
 

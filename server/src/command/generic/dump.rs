@@ -282,7 +282,7 @@ mod tests {
     fn errors_are_reported_in_the_order_of_redis() {
         let mut client = TestClient::new();
         client.check("SET busy v", "+OK");
-        for (line, fault) in [
+        for (line, error) in [
             ("RESTORE busy abc abc IDLETIME", "ERR syntax error"),
             ("RESTORE busy abc abc IDLETIME -1", "ERR Invalid IDLETIME value, must be >= 0"),
             ("RESTORE busy abc abc IDLETIME abc", "ERR value is not an integer or out of range"),
@@ -297,7 +297,7 @@ mod tests {
             ("RESTORE k 0 abc", "ERR DUMP payload version or checksum are wrong"),
             ("RESTORE busy 0 abc REPLACE", "ERR DUMP payload version or checksum are wrong"),
         ] {
-            client.check(line, &format!("-{fault}"));
+            client.check(line, &format!("-{error}"));
         }
         client.check("GET busy", "$1 v");
     }

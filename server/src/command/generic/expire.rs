@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn invalid_options_are_reported_before_invalid_times_and_keys() {
         let mut client = TestClient::new();
-        for (line, fault) in [
+        for (line, error) in [
             ("EXPIRE nosuch abc foo", "Unsupported option foo"),
             ("EXPIRE k abc NX XX", "NX and XX, GT or LT options at the same time are not compatible"),
             ("EXPIRE k 1 LT GT", "GT and LT options at the same time are not compatible"),
@@ -280,7 +280,7 @@ mod tests {
             ("EXPIRE nosuch -9223372036854775808", "invalid expire time in 'expire' command"),
             ("EXPIREAT nosuch 9223372036854775807", "invalid expire time in 'expireat' command"),
         ] {
-            client.check(line, &format!("-ERR {fault}"));
+            client.check(line, &format!("-ERR {error}"));
         }
     }
 

@@ -1,9 +1,9 @@
 //! Finding keys: `SCAN`, `KEYS` and `RANDOMKEY`.
 
-use super::type_name;
+use crate::command::key_type::type_name;
 use crate::command::scan::{self as shared, ScanOptions};
 use crate::command::*;
-use crate::engine::forwarding::{FanOut, ReplyMerge};
+use crate::engine::row::{FanOut, ReplyMerge};
 use larder_base::glob;
 
 pub const SCAN: Command = Command {
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn invalid_cursors_and_options_are_rejected() {
         let mut client = TestClient::new();
-        for (line, fault) in [
+        for (line, error) in [
             ("SCAN abc", "invalid cursor"),
             ("SCAN 99999999999999999999", "invalid cursor"),
             ("SCAN 0 COUNT 0", "syntax error"),
@@ -158,7 +158,7 @@ mod tests {
             ("KEYS", "wrong number of arguments for 'keys' command"),
             ("RANDOMKEY x", "wrong number of arguments for 'randomkey' command"),
         ] {
-            client.check(line, &format!("-ERR {fault}"));
+            client.check(line, &format!("-ERR {error}"));
         }
     }
 

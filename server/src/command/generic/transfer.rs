@@ -273,7 +273,7 @@ mod tests {
     fn invalid_copies_and_moves_are_rejected() {
         let mut client = TestClient::new();
         client.check("SET a v", "+OK");
-        for (line, fault) in [
+        for (line, error) in [
             ("COPY a a", SAME),
             ("COPY nosuch nosuch", SAME),
             ("COPY a a DB 0", SAME),
@@ -287,7 +287,7 @@ mod tests {
             ("MOVE a abc", "-ERR value is not an integer or out of range"),
             ("MOVE a 99999999999", "-ERR value is out of range, value must between -2147483648 and 2147483647"),
         ] {
-            client.check(line, fault);
+            client.check(line, error);
         }
     }
 

@@ -4,8 +4,8 @@
 
 use crate::command::*;
 use crate::engine::clients::UnblockReason;
-use crate::engine::forwarding::FanOut;
 use crate::engine::replication::{AckWaiter, AcksNeeded, AwaitedAcks};
+use crate::engine::row::FanOut;
 use larder_base::number::parse_i64;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -68,8 +68,8 @@ fn await_acks(cx: &mut Ctx<'_>, needed: AcksNeeded, timeout_ms: u64) -> Result<O
     let unblocked = if cx.session.client.is_unblocked() { cx.session.client.take_unblocked() } else { None };
     if is_over || unblocked.is_some() {
         stop_waiting(cx);
-        if let Some(fault) = unblocked.and_then(UnblockReason::fault) {
-            return Err(fault);
+        if let Some(error) = unblocked.and_then(UnblockReason::error) {
+            return Err(error);
         }
         return Ok(Some(awaited.offset));
     }
@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn invalid_arguments_are_rejected() {
         let mut client = TestClient::new();
-        for (line, fault) in [
+        for (line, error) in [
             ("WAIT a b", "value is not an integer or out of range"),
             ("WAIT 0 b", "timeout is not an integer or out of range"),
             ("WAIT 0 99999999999999999999", "timeout is not an integer or out of range"),
@@ -161,7 +161,7 @@ mod tests {
             ("WAITAOF 1 0 -5", "timeout is negative"),
             ("WAITAOF 1 0 0", "WAITAOF cannot be used when numlocal is set but appendonly is disabled."),
         ] {
-            client.check(line, &format!("-ERR {fault}"));
+            client.check(line, &format!("-ERR {error}"));
         }
     }
 }

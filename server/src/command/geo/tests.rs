@@ -36,7 +36,7 @@ fn invalid_arguments_are_rejected() {
     let mut client = TestClient::new();
     client.check("GEOADD g 1 2 a", ":1");
     client.check("SET s 1", "+OK");
-    for (line, fault) in [
+    for (line, error) in [
         ("GEOADD g 1 2", "wrong number of arguments for 'geoadd' command"),
         ("GEOADD g NX XX CH", "syntax error"),
         ("GEOADD g NX XX 1 2 b", "syntax error"),
@@ -51,18 +51,18 @@ fn invalid_arguments_are_rejected() {
         ("GEOADD g inf 2 b", "invalid longitude,latitude pair inf,2.000000"),
         ("GEOADD g 1 2 b 1 86 c", "invalid longitude,latitude pair 1.000000,86.000000"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("GEOADD s 1 2 b", WRONG_TYPE);
     client.check("GEOADD s x 2 b", "-ERR value is not a valid float");
     client.check("ZCARD g", ":1");
-    for (line, fault) in [
+    for (line, error) in [
         ("GEODIST g a b xx", "unsupported unit provided. please use M, KM, FT, MI"),
         ("GEODIST none a b xx", "unsupported unit provided. please use M, KM, FT, MI"),
         ("GEODIST g a b km x", "syntax error"),
         ("GEODIST g a", "wrong number of arguments for 'geodist' command"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     for line in ["GEODIST s a b", "GEOPOS s a", "GEOHASH s a"] {
         client.check(line, WRONG_TYPE);
@@ -90,7 +90,7 @@ fn a_polygon_is_searched_as_in_valkey() {
     client.check("GEOSEARCH none BYPOLYGON 3 12 37 12 40 16 40", "*0");
     client.check("GEOSEARCHSTORE d g BYPOLYGON 3 12 37 12 40 16 40 STOREDIST", ":2");
     client.check("ZRANGE d 0 -1", "*2 $2 e1 $7 Palermo");
-    for (words, fault) in [
+    for (words, error) in [
         ("BYPOLYGON 2 12 37 12 40", "GEOSEARCH BYPOLYGON must have at least 3 vertices"),
         ("BYPOLYGON 3 12 37 12 40 16", "GEOSEARCH BYPOLYGON must have at least 3 vertices"),
         ("BYPOLYGON 3 12 37 12 40 16 x", "value is not a valid float"),
@@ -100,7 +100,7 @@ fn a_polygon_is_searched_as_in_valkey() {
         ("BYPOLYGON 3 12 37 12 40 16 40 BYRADIUS 1 km", "syntax error"),
         ("BYBOX 1 1 km BYPOLYGON 3 12 37 12 40 16 40", "syntax error"),
     ] {
-        client.check(&format!("GEOSEARCH g {words}"), &format!("-ERR {fault}"));
+        client.check(&format!("GEOSEARCH g {words}"), &format!("-ERR {error}"));
     }
 }
 
@@ -175,7 +175,7 @@ fn georadius_rejects_invalid_arguments() {
     let mut client = TestClient::new();
     client.check("GEOADD g 1 2 a", ":1");
     client.check("SET s 1", "+OK");
-    for (line, fault) in [
+    for (line, error) in [
         ("GEORADIUS g x 2 3 km", "value is not a valid float"),
         ("GEORADIUS g 1 2 x km", "need numeric radius"),
         ("GEORADIUS g 1 2 -3 km", "radius cannot be negative"),
@@ -184,10 +184,10 @@ fn georadius_rejects_invalid_arguments() {
         ("GEORADIUS none x 2 3 km", "value is not a valid float"),
         ("GEORADIUS none 1 2 3 km FOO", "syntax error"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("GEORADIUS s x 2 3 km", WRONG_TYPE);
-    for (line, fault) in [
+    for (line, error) in [
         ("GEORADIUS g 1 2 3", "wrong number of arguments for 'georadius' command"),
         ("GEORADIUS g 1 2 3 km COUNT 0", "COUNT must be > 0"),
         ("GEORADIUS g 1 2 3 km COUNT -1", "COUNT must be > 0"),
@@ -213,7 +213,7 @@ fn georadius_rejects_invalid_arguments() {
         ("GEORADIUSBYMEMBER g none x km", "could not decode requested zset member"),
         ("GEORADIUSBYMEMBER g a x km", "need numeric radius"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("GEORADIUSBYMEMBER none none x xx", "*0");
     client.check("GEORADIUSBYMEMBER none none 1 km FOO", "-ERR syntax error");
@@ -226,7 +226,7 @@ fn geosearch_rejects_invalid_arguments() {
     let mut client = TestClient::new();
     client.check("GEOADD g 1 2 a", ":1");
     client.check("SET s 1", "+OK");
-    for (line, fault) in [
+    for (line, error) in [
         ("GEOSEARCH g FROMMEMBER none BYRADIUS 1 m", "could not decode requested zset member"),
         ("GEOSEARCH g FROMMEMBER a FROMLONLAT 1 2 BYRADIUS 1 m", "syntax error"),
         ("GEOSEARCH g FROMLONLAT 1 2 FROMMEMBER a BYRADIUS 1 m", "syntax error"),
@@ -254,10 +254,10 @@ fn geosearch_rejects_invalid_arguments() {
         ("GEOSEARCH none FROMMEMBER a BYRADIUS 1 m ANY", "the ANY argument requires COUNT argument"),
         ("GEOSEARCH none FROMMEMBER a FROMLONLAT 1 2 BYRADIUS 1 m", "syntax error"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("GEOSEARCH s FROMMEMBER a BYRADIUS 1 m FOO", WRONG_TYPE);
-    for (line, fault) in [
+    for (line, error) in [
         (
             "GEOSEARCHSTORE d g FROMMEMBER a BYRADIUS 1 m WITHDIST",
             "GEOSEARCHSTORE is not compatible with WITHDIST, WITHHASH and WITHCOORD options",
@@ -271,7 +271,7 @@ fn geosearch_rejects_invalid_arguments() {
             "exactly one of FROMMEMBER or FROMLONLAT can be specified for GEOSEARCHSTORE",
         ),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("GEOSEARCHSTORE d s FROMMEMBER a BYRADIUS 1 m", WRONG_TYPE);
     client.check("GEOSEARCHSTORE d g FROMMEMBER a", "-ERR wrong number of arguments for 'geosearchstore' command");

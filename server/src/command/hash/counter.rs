@@ -102,7 +102,7 @@ mod tests {
     fn values_that_are_not_numbers_are_rejected_without_creating_a_key() {
         let mut client = TestClient::new();
         client.check("SET s 1", "+OK");
-        for (line, fault) in [
+        for (line, error) in [
             ("HINCRBY h a 9999999999999999999", "-ERR value is not an integer or out of range"),
             ("HINCRBY h a 1.5", "-ERR value is not an integer or out of range"),
             ("HINCRBY s a x", "-ERR value is not an integer or out of range"),
@@ -113,7 +113,7 @@ mod tests {
             ("HINCRBYFLOAT s a -inf", "-ERR value is NaN or Infinity"),
             ("HINCRBYFLOAT s a 1", WRONG_TYPE),
         ] {
-            client.check(line, fault);
+            client.check(line, error);
         }
         client.check("EXISTS h", ":0");
         client.check("GET s", "$1 1");

@@ -245,7 +245,7 @@ mod tests {
         let mut client = TestClient::new();
         client.check("HSET h a 1", ":1");
         client.check("SET s 1", "+OK");
-        for (line, fault) in [
+        for (line, error) in [
             ("HSCAN h x", "-ERR invalid cursor"),
             ("HSCAN none x", "-ERR invalid cursor"),
             ("HSCAN s x", "-ERR invalid cursor"),
@@ -257,7 +257,7 @@ mod tests {
             ("HSCAN h 0 COUNT x", "-ERR value is not an integer or out of range"),
             ("HSCAN h", "-ERR wrong number of arguments for 'hscan' command"),
         ] {
-            client.check(line, fault);
+            client.check(line, error);
         }
     }
 
@@ -285,7 +285,7 @@ mod tests {
         client.check("HSET h a 1", ":1");
         client.check("SET s 1", "+OK");
         let range = "-ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
-        for (line, fault) in [
+        for (line, error) in [
             ("HRANDFIELD h -9223372036854775808", range),
             ("HRANDFIELD h 9223372036854775807 WITHVALUES", "-ERR value is out of range"),
             ("HRANDFIELD h -4611686018427387904 WITHVALUES", "-ERR value is out of range"),
@@ -297,7 +297,7 @@ mod tests {
             ("HRANDFIELD s 1", WRONG_TYPE),
             ("HRANDFIELD s", WRONG_TYPE),
         ] {
-            client.check(line, fault);
+            client.check(line, error);
         }
         client.check("HRANDFIELD h 9223372036854775807", "*1 $1 a");
         client.check("HRANDFIELD h 4611686018427387903 WITHVALUES", "*2 $1 a $1 1");

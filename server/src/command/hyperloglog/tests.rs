@@ -109,12 +109,12 @@ fn other_values_are_rejected_and_unchanged() {
     client.check("SET s notahll", "+OK");
     client.check("SET n 12", "+OK");
     client.check("HSET l f v", ":1");
-    for (key, fault) in [("s", NOT_A_COUNTER), ("n", NOT_A_COUNTER), ("l", WRONG_TYPE)] {
+    for (key, error) in [("s", NOT_A_COUNTER), ("n", NOT_A_COUNTER), ("l", WRONG_TYPE)] {
         for line in ["PFADD KEY", "PFADD KEY a", "PFCOUNT KEY", "PFCOUNT h KEY", "PFMERGE h KEY", "PFMERGE KEY h"] {
-            client.check(&line.replace("KEY", key), fault);
+            client.check(&line.replace("KEY", key), error);
         }
         for name in ["ENCODING", "DECODE", "GETREG", "TODENSE", "FOO"] {
-            client.check(&format!("PFDEBUG {name} {key}"), fault);
+            client.check(&format!("PFDEBUG {name} {key}"), error);
         }
     }
     client.check("PFCOUNT s l", NOT_A_COUNTER);

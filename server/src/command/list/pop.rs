@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::engine::blocking::{BlockedOn, BlockingWait, parse_timeout_seconds};
-use crate::engine::forwarding::FanOut;
+use crate::engine::row::FanOut;
 use larder_base::number::Digits;
 use larder_store::Key;
 use larder_types::list::ListLimits;
@@ -324,7 +324,7 @@ mod tests {
         let mut client = TestClient::new();
         let keys = "numkeys should be greater than 0";
         let count = "count should be greater than 0";
-        for (words, fault) in [
+        for (words, error) in [
             ("0 a LEFT", keys),
             ("x a LEFT", keys),
             ("-1 a LEFT", keys),
@@ -339,8 +339,8 @@ mod tests {
             ("1 d LEFT COUNT x", count),
             ("1 d LEFT COUNT 9223372036854775808", count),
         ] {
-            client.check(&format!("LMPOP {words}"), &format!("-ERR {fault}"));
-            client.check(&format!("BLMPOP x {words}"), &format!("-ERR {fault}"));
+            client.check(&format!("LMPOP {words}"), &format!("-ERR {error}"));
+            client.check(&format!("BLMPOP x {words}"), &format!("-ERR {error}"));
         }
         client.check("LMPOP 1 a", "-ERR wrong number of arguments for 'lmpop' command");
         client.check("BLMPOP 1 1 a", "-ERR wrong number of arguments for 'blmpop' command");

@@ -86,8 +86,8 @@ mod tests {
         client.check("SET s v", "+OK");
         for name in ["LPUSH", "RPUSH", "LPUSHX", "RPUSHX"] {
             client.check(&format!("{name} s a"), WRONG_TYPE);
-            let fault = format!("-ERR wrong number of arguments for '{}' command", name.to_lowercase());
-            client.check(&format!("{name} l"), &fault);
+            let error = format!("-ERR wrong number of arguments for '{}' command", name.to_lowercase());
+            client.check(&format!("{name} l"), &error);
         }
         client.check("GET s", "$1 v");
         client.check("EXISTS l", ":0");

@@ -137,7 +137,7 @@ mod tests {
         let mut client = TestClient::new();
         client.check("SET s v", "+OK");
         let range = "value is out of range, value must between -9223372036854775807 and 9223372036854775807";
-        for (options, fault) in [
+        for (options, error) in [
             (
                 "RANK 0",
                 "RANK can't be zero: use 1 to start from the first match, 2 from the second ... \
@@ -154,7 +154,7 @@ mod tests {
             ("FOO 1", "syntax error"),
             ("COUNT -1 FOO", "COUNT can't be negative"),
         ] {
-            client.check(&format!("LPOS s c {options}"), &format!("-ERR {fault}"));
+            client.check(&format!("LPOS s c {options}"), &format!("-ERR {error}"));
         }
         client.check("LPOS s c", WRONG_TYPE);
         client.check("LPOS s", "-ERR wrong number of arguments for 'lpos' command");

@@ -3,6 +3,7 @@
 use super::meta_flags::{MetaFlags, push_number, push_ttl};
 use super::*;
 use crate::command::string;
+use crate::operations::key_events;
 use larder_store::ValueRef;
 
 pub const GET: Command = Command {
@@ -35,7 +36,7 @@ fn get_fast_path(call: &FastCall<'_>, reply: &mut Reply) -> bool {
         Some(value) => push_value(reply, key, value, view.memcached_flags(&engine.store, db, key.place), None),
         None => {
             drop(view);
-            engine.key_event(EventClass::KeyMiss, "keymiss", db, key.bytes);
+            key_events::emit(engine, EventClass::KeyMiss, "keymiss", db, key.bytes);
             reply.bulk(b"");
         }
     }

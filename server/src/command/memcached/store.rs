@@ -3,6 +3,7 @@
 use super::meta_flags::{MetaFlags, push_number, push_ttl};
 use super::*;
 use crate::command::string::{self, ExpiryOption, SetMode, ValueBuffer};
+use crate::operations::loads;
 use larder_store::{NewValue, ValueRef};
 
 const WRITES: Flags = Flags::WRITE.and(Flags::DENYOOM).and(OUTSIDE_TRANSACTIONS);
@@ -290,6 +291,10 @@ fn remove(cx: &mut Ctx<'_>, key: Key<'_>) -> bool {
 
 /// Makes a value stale, with another TTL if there is one.
 fn invalidate(cx: &mut Ctx<'_>, key: Key<'_>, ttl: Option<i32>) -> &'static str {
+    // A load that is under way may have read the origin before its change.
+    if let Some(token) = cx.engine.key_watchers.revoke_lease(key.place.stripe(), cx.store.db(), key.bytes) {
+        loads::end(cx.engine, key.bytes, token);
+    }
     if cx.store.peek(key).is_none() {
         return if cx.store.stale_entry(key).is_some() { "HD" } else { "NF" };
     }

@@ -2,6 +2,7 @@
 
 use crate::command::testing::TestClient;
 use crate::pipeline::dispatch::BatchEnd;
+use crate::pipeline::maintenance;
 use larder_store::StoreOptions;
 
 /// The messages that a connection received apart from replies, with line ends as spaces.
@@ -148,7 +149,7 @@ fn pubsub_lists_channels_and_subscribers() {
     client.check("PUBSUB SHARDCHANNELS", "*1 $1 s");
     client.check("PUBSUB SHARDNUMSUB s news.a", "*4 $1 s :1 $6 news.a :0");
     client.check("PUBSUB SHARDNUMSUB", "*0");
-    for (line, fault) in [
+    for (line, error) in [
         ("PUBSUB", "wrong number of arguments for 'pubsub' command"),
         ("PUBSUB NOPE", "unknown subcommand 'NOPE'. Try PUBSUB HELP."),
         ("PUBSUB NUMPAT x", "wrong number of arguments for 'pubsub|numpat' command"),
@@ -161,7 +162,7 @@ fn pubsub_lists_channels_and_subscribers() {
         ("PUBLISH a", "wrong number of arguments for 'publish' command"),
         ("COMMAND GETKEYS SPUBLISH a m", "The command has no key arguments"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     assert!(client.run("PUBSUB HELP").contains("+CHANNELS [pattern]\r\n"));
 }
@@ -182,7 +183,7 @@ fn client_list_shows_subscribers() {
     client.check("CLIENT KILL TYPE pubsub", ":1");
     assert!(other.session.client.is_killed());
     let node = client.node.clone();
-    node.disconnect(other.session);
+    maintenance::disconnect(&node, other.session);
     assert_eq!((node.pubsub.channels.len(), node.pubsub.patterns.len(), node.pubsub.shard_channels.len()), (0, 0, 0));
     assert_eq!(node.pubsub.clients(), 0);
 }

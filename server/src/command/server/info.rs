@@ -307,7 +307,9 @@ fn memory_ratios(usage: &MemoryUsage, fields: &mut InfoText) {
 
 fn write_replication(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.section("Replication");
-    replication::fill_info(source.engine, &mut |name, value| fields.put(name, value));
+    replication::fill_info(&source.engine.replication, &source.engine.settings, &mut |name, value| {
+        fields.put(name, value)
+    });
 }
 
 fn cpu(_: &InfoSource<'_>, fields: &mut InfoText) {

@@ -4,6 +4,7 @@ use super::info::InfoSource;
 use super::info_text::InfoText;
 use super::*;
 use crate::command::table;
+use crate::operations::aof;
 use std::time::Duration;
 
 pub fn persistence(source: &InfoSource<'_>, fields: &mut InfoText) {
@@ -52,7 +53,7 @@ pub fn persistence(source: &InfoSource<'_>, fields: &mut InfoText) {
         fields.put("aof_current_size", aof.current_bytes);
         fields.put("aof_base_size", aof.base_bytes);
         fields.put("aof_pending_rewrite", 0);
-        fields.put("aof_buffer_length", source.engine.unwritten_aof_bytes());
+        fields.put("aof_buffer_length", aof::unwritten_bytes(source.engine));
         fields.put_all(&[("aof_pending_bio_fsync", "0"), ("aof_delayed_fsync", "0")]);
     }
 }

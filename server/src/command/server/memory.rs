@@ -176,7 +176,7 @@ fn malloc_stats(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
         ("resident, as the system counts", usage.resident_with_files()),
     ];
     let text: String =
-        lines.iter().map(|(what, bytes)| format!("{bytes:>16} {:>9}  {what}\n", human(*bytes))).collect();
+        lines.iter().map(|(label, bytes)| format!("{bytes:>16} {:>9}  {label}\n", human(*bytes))).collect();
     cx.reply.verbatim(&text);
     REPLIED
 }

@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::engine::saving::SaveInProgress;
+use crate::operations::aof::rewrite;
+use crate::operations::{departure, saving};
 
 pub const LASTSAVE: Command = Command {
     name: "LASTSAVE",
@@ -31,7 +33,7 @@ pub const SAVE: Command = Command {
 pub const BUSY: ErrorReply = ErrorReply::text("ERR Background save already in progress");
 
 fn save(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    match cx.engine.save() {
+    match saving::save(cx.engine) {
         Ok(Ok(())) => cx.reply.ok(),
         Ok(Err(why)) => return Err(ErrorReply::owned(format!("ERR {why}"))),
         Err(SaveInProgress) => return Err(BUSY),
@@ -51,7 +53,7 @@ pub const BGSAVE: Command = Command {
 fn bgsave(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let _ = args.take("SCHEDULE");
     args.expect_end()?;
-    match cx.engine.save_in_background() {
+    match saving::save_in_background(cx.engine) {
         // The save cannot start before the transaction ends.
         Ok(()) if cx.session.in_transaction => cx.reply.simple("Background saving scheduled"),
         Ok(()) => cx.reply.simple("Background saving started"),
@@ -78,7 +80,7 @@ fn rewrite_log(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
         return Err(ErrorReply::text("ERR There is no append-only file. Use CONFIG SET appendonly yes, or BGSAVE"));
     }
     let is_scheduled = cx.session.in_transaction || cx.engine.saves.is_running();
-    if !cx.engine.rewrite_aof_in_background() {
+    if !rewrite::start(cx.engine) {
         return Err(ErrorReply::text("ERR Background append only file rewriting already in progress"));
     }
     // It starts once the transaction or the snapshot in progress has ended.
@@ -123,7 +125,7 @@ fn shutdown(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     // The final snapshot is written after all connections are closed. Saving once before that shows whether it can be
     // written. If not, the node keeps running and no data is lost.
     if saves && !cx.engine.loading.is_on() {
-        match cx.engine.save() {
+        match saving::save(cx.engine) {
             Ok(Ok(())) | Err(SaveInProgress) => {}
             Ok(Err(_)) if options.force => {}
             Ok(Err(_)) => return Err(ErrorReply::text("ERR Errors trying to SHUTDOWN. Check logs.")),
@@ -136,7 +138,7 @@ fn shutdown(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     match cx.engine.itself().filter(|node| node.cluster.is_on() && !options.now && !is_busy) {
         Some(node) => {
             let leave = move || {
-                node.leave_cluster();
+                departure::leave_cluster(&node);
                 node.stop_with_save(saves);
             };
             let started = std::thread::Builder::new().name("larder-leave".into()).spawn(leave);

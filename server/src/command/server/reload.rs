@@ -1,8 +1,9 @@
 //! `DEBUG RELOAD`: saves a snapshot, deletes all data, and loads it again.
 
 use super::*;
-use crate::engine::loading::{SnapshotLoadError, SnapshotLoader};
 use crate::engine::saving::SaveInProgress;
+use crate::operations::loading::{self, SnapshotLoadError, SnapshotLoader};
+use crate::operations::saving;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -26,7 +27,7 @@ pub fn reload(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     }
     let engine = cx.engine;
     if saves {
-        match engine.save() {
+        match saving::save(engine) {
             Ok(saved) => saved.map_err(|why| ErrorReply::owned(format!("ERR {why}")))?,
             Err(SaveInProgress) => return Err(persistence::BUSY),
         }
@@ -38,7 +39,7 @@ pub fn reload(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     verify(engine, &path).map_err(unusable)?;
     engine.store.flush_all();
     // Expired keys are deleted later, through the replication stream.
-    let (loaded, _) = engine.load(&path, true, &mut |_, _| {});
+    let (loaded, _) = loading::load(engine, &path, true, &mut |_, _| {});
     loaded.map_err(|error| ErrorReply::owned(format!("ERR {} was loaded in part: {error}", path.display())))?;
     cx.reply.ok();
     REPLIED

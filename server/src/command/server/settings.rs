@@ -3,6 +3,7 @@
 use super::*;
 use crate::engine::aof::AofFolder;
 use crate::engine::saving::file_locks::PreparedLocks;
+use crate::operations::{aof, rules, settings, users};
 use larder_base::glob;
 use larder_config::live::{SettingChange, SettingRejection};
 use larder_config::value::SettingValue;
@@ -59,7 +60,7 @@ pub fn set(engine: &Engine, session: &Session, words: &[&[u8]]) -> Result<(), Er
         }
         Ok(())
     });
-    let notices = notices.map_err(|fault| ErrorReply::owned(fault.to_string()))?;
+    let notices = notices.map_err(|error| ErrorReply::owned(error.to_string()))?;
     notices.iter().for_each(|notice| tracing::warn!("{notice}"));
     if let Ok(folder) = std::env::current_dir()
         && words.iter().step_by(2).any(|name| table::find(&String::from_utf8_lossy(name)) == table::find("dir"))
@@ -67,8 +68,8 @@ pub fn set(engine: &Engine, session: &Session, words: &[&[u8]]) -> Result<(), Er
         // A relative path would refer to another folder after a restart.
         engine.settings.record_working_dir(&folder);
     }
-    engine.settings_changed();
-    engine.apply_aof_settings();
+    settings::apply(engine);
+    aof::apply_settings(engine);
     if limits_output {
         // Clients that have sent nothing since may already exceed the new limit.
         engine.clients.all().iter().for_each(|client| client.wake());
@@ -154,10 +155,10 @@ fn system_text(error: &std::io::Error) -> String {
 
 /// Writes the settings to the configuration file.
 pub fn rewrite(engine: &Engine) -> Result<(), ErrorReply> {
-    let users =
-        engine.user_lines().map_err(|error| ErrorReply::owned(format!("ERR Rewriting config file: {error}")))?;
+    let users = users::config_lines(engine)
+        .map_err(|error| ErrorReply::owned(format!("ERR Rewriting config file: {error}")))?;
     engine.settings.record_users(users);
-    engine.settings.rewrite().map_err(|fault| ErrorReply::owned(fault.to_string()))?;
-    engine.rules_written();
+    engine.settings.rewrite().map_err(|error| ErrorReply::owned(error.to_string()))?;
+    rules::note_config_written(engine);
     Ok(())
 }

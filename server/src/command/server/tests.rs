@@ -2,6 +2,7 @@
 
 use crate::command::table;
 use crate::command::testing::TestClient;
+use crate::operations::tick;
 use crate::pipeline::dispatch;
 use larder_store::{Eviction, StoreOptions};
 use std::sync::atomic::Ordering::Relaxed;
@@ -165,7 +166,7 @@ fn info_shows_the_load_time_that_hits_saved() {
     (0..5).for_each(|_| client.check("GET a", "$5 value"));
     // Not loaded by a client after a miss.
     client.check("GETSET b value", "$-1");
-    client.node.tick(START + 1_000, 0);
+    tick::run(&client.node, START + 1_000, 0);
     let fields = |client: &mut TestClient| {
         let info = client.run("INFO stats");
         ["larder_loads", "larder_load_ms", "larder_saved_ms"].map(|name| value_of(&info, name))

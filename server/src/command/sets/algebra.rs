@@ -251,8 +251,8 @@ mod tests {
         client.check("SINTERCARD 1 str", WRONG_TYPE);
         for name in ["sinter", "sunion", "sdiff", "sinterstore", "sunionstore", "sdiffstore"] {
             let destination = if name.ends_with("store") { "d" } else { "" };
-            let fault = format!("-ERR wrong number of arguments for '{name}' command");
-            client.check(&format!("{name} {destination}"), &fault);
+            let error = format!("-ERR wrong number of arguments for '{name}' command");
+            client.check(&format!("{name} {destination}"), &error);
         }
     }
 

@@ -251,7 +251,7 @@ fn invalid_arguments_and_types_are_rejected() {
     client.check("HSET h f v", ":1");
     let no_integer = "-ERR value is not an integer or out of range";
     let syntax = "-ERR syntax error";
-    for (line, fault) in [
+    for (line, error) in [
         ("SORT", "-ERR wrong number of arguments for 'sort' command"),
         ("SORT_RO", "-ERR wrong number of arguments for 'sort_ro' command"),
         ("SORT str", WRONG_TYPE),
@@ -276,7 +276,7 @@ fn invalid_arguments_and_types_are_rejected() {
         ("SORT str LIMIT a b", no_integer),
         ("SORT w STORE l", NO_DOUBLE),
     ] {
-        client.check(line, fault);
+        client.check(line, error);
     }
     sorts(&mut client, "SORT l BY nosort", "3 1 2");
     client.check("COMMAND GETKEYS SORT a BY b* STORE c", "*2 $1 a $1 c");

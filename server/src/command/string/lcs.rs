@@ -1,6 +1,7 @@
 //! LCS: the longest common subsequence of two strings.
 
 use super::*;
+use crate::operations::key_events;
 use larder_base::lcs::{self, LcsError};
 
 pub const LCS: Command = Command {
@@ -44,7 +45,7 @@ fn lcs(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let b = match read_value(store, other)? {
         Some(entry) => value_bytes(entry.value(), &mut text),
         None => {
-            node.key_event(EventClass::KeyMiss, "keymiss", session.db, other.bytes);
+            key_events::emit(node, EventClass::KeyMiss, "keymiss", session.db, other.bytes);
             &[]
         }
     };

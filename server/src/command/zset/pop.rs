@@ -3,7 +3,7 @@
 use super::{MemberFormat, ScoreEnd, ZSET, write_member, write_members_header};
 use crate::command::*;
 use crate::engine::blocking::{BlockedOn, BlockingWait, parse_timeout_seconds};
-use crate::engine::forwarding::FanOut;
+use crate::engine::row::FanOut;
 use larder_base::number::{Digits, parse_i64};
 use larder_store::Key;
 use larder_types::zset::ZSet;

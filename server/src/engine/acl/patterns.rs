@@ -1,37 +1,7 @@
 //! Patterns for keys and channels.
 
+use crate::engine::access_args::KeyPermissions;
 use larder_base::glob;
-
-/// What a command does with a key, or what a pattern permits. Several may apply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyPermissions(u8);
-
-impl KeyPermissions {
-    /// A command that only tells whether a key exists, or the type of its value.
-    pub const NONE: KeyPermissions = KeyPermissions(0);
-    pub const READ: KeyPermissions = KeyPermissions(1);
-    pub const WRITE: KeyPermissions = KeyPermissions(2);
-    pub const ALL: KeyPermissions = KeyPermissions(3);
-
-    /// The permissions that a command needs, by its key-spec flags.
-    pub fn needed(flags: &[&str]) -> KeyPermissions {
-        let needed = |flag: &&str| match flag.to_ascii_lowercase().as_str() {
-            "access" => KeyPermissions::READ,
-            "insert" | "update" | "delete" => KeyPermissions::WRITE,
-            _ => KeyPermissions::NONE,
-        };
-        flags.iter().map(needed).fold(KeyPermissions::NONE, KeyPermissions::with)
-    }
-
-    pub const fn with(self, other: KeyPermissions) -> KeyPermissions {
-        KeyPermissions(self.0 | other.0)
-    }
-
-    #[inline]
-    pub const fn include(self, needed: KeyPermissions) -> bool {
-        self.0 & needed.0 == needed.0
-    }
-}
 
 /// A glob pattern. The common forms are compared without the general algorithm.
 #[derive(Clone, Debug, PartialEq, Eq)]

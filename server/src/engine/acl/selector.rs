@@ -1,8 +1,9 @@
 //! A selector: commands together with the keys, channels and databases for which they are permitted.
 
 use super::command_rules::CommandRules;
-use super::patterns::{KeyPattern, KeyPermissions, Pattern};
+use super::patterns::{KeyPattern, Pattern};
 use super::{CommandCatalog, Denial, RuleError, has_spaces};
+use crate::engine::access_args::KeyPermissions;
 use crate::engine::command_info::CommandInfo;
 use crate::engine::key_args::key_args;
 use crate::engine::row::ChannelArgs;
@@ -106,7 +107,7 @@ impl Selector {
             return Err(Denial::Command);
         }
         if let Some(permitted) = &self.databases
-            && let Some(denied) = info.row.databases.find(info, words, db, |db| !permitted.contains(&db))
+            && let Some(denied) = info.row.databases.find(info.has_keys, words, db, |db| !permitted.contains(&db))
         {
             return Err(Denial::Database(denied));
         }

@@ -3,13 +3,11 @@
 use super::limits::UserLimits;
 use super::selector::Selector;
 use super::{CommandCatalog, Denial, RuleError, UserError, has_spaces};
+use crate::engine::clients::DEFAULT_USER;
 use crate::engine::command_info::CommandInfo;
 use crate::request::words::RequestWords;
 use larder_base::secret;
 use sha2::{Digest, Sha256};
-
-/// The name of the user that connections have before they log in.
-pub const DEFAULT_USER: &[u8] = b"default";
 
 /// The maximum length of a user's name, and of all rules together, in bytes. So a cluster can share them.
 const NAME_BYTES_MAX: usize = 512;

@@ -61,7 +61,7 @@ impl AofFolder {
     }
 
     /// Replaces the manifest.
-    pub(super) fn write_manifest(&self, manifest: &Manifest) -> Result<(), FileIoError> {
+    pub(crate) fn write_manifest(&self, manifest: &Manifest) -> Result<(), FileIoError> {
         let path = self.manifest_path();
         let temporary = self.path.join(format!("temp-{}.manifest", std::process::id()));
         files::write_atomically(&path, &temporary, &manifest.text(), |_| Ok(()))
@@ -70,23 +70,23 @@ impl AofFolder {
     }
 
     /// A number that neither the manifest nor any file in the folder has, so that no file is overwritten.
-    pub(super) fn next_sequence(&self, manifest: &Manifest) -> u64 {
+    pub(crate) fn next_sequence(&self, manifest: &Manifest) -> u64 {
         let number = |name: &str| name.strip_prefix(&self.prefix)?.strip_prefix('.')?.split('.').next()?.parse().ok();
         let names = fs::read_dir(&self.path).into_iter().flatten().flatten().map(|entry| entry.file_name());
         let used = names.filter_map(|name| number(name.to_str()?)).max().unwrap_or(0);
         manifest.next_sequence().max(used + 1)
     }
 
-    pub(super) fn base(&self, sequence: u64) -> ManifestFile {
+    pub(crate) fn base(&self, sequence: u64) -> ManifestFile {
         ManifestFile { name: format!("{}.{sequence}.base.rdb", self.prefix), sequence, role: FileRole::Base }
     }
 
-    pub(super) fn increment(&self, sequence: u64) -> ManifestFile {
+    pub(crate) fn increment(&self, sequence: u64) -> ManifestFile {
         ManifestFile { name: format!("{}.{sequence}.incr.aof", self.prefix), sequence, role: FileRole::Increment }
     }
 
     /// Returns the file to append to after a manifest was loaded: its last increment, or a new one.
-    pub(super) fn continue_manifest(
+    pub(crate) fn continue_manifest(
         &self,
         manifest: Manifest,
         now_s: u64,
@@ -110,7 +110,7 @@ impl AofFolder {
 
     /// Removes files that a rewrite has replaced. With `keeps`, renames them, because they have data that the node has
     /// not loaded.
-    pub(super) fn discard(&self, replaced: &[ManifestFile], keeps: bool, now_s: u64) -> Result<(), FileIoError> {
+    pub(crate) fn discard(&self, replaced: &[ManifestFile], keeps: bool, now_s: u64) -> Result<(), FileIoError> {
         for file in replaced {
             let path = self.file(&file.name);
             let discarded = if keeps {

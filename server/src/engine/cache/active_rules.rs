@@ -144,7 +144,7 @@ impl Rules {
         saved_rules::write(path, &changes)
     }
 
-    /// The node's own rules as lines of a configuration. Those whose prefix is no text cannot stand there.
+    /// The node's own rules as lines of a configuration. Rules whose prefix is not text are left out.
     pub fn lines(&self) -> Vec<RuleLine> {
         let state = self.state.lock();
         let lines = state.local.iter().filter_map(|(prefix, policy)| {

@@ -15,7 +15,7 @@ pub fn admit_rate(rule: &Rule, now_ms: u64) -> Result<(), ErrorReply> {
     rule.counts.rate.admit(1, limit, now_ms).map_err(|wait_ms| {
         refused(rule, |prefix| {
             format!(
-                "RATELIMIT the rule for '{prefix}' takes {limit} keys a second on this node; ask again in {wait_ms} ms"
+                "RATELIMIT the rule for '{prefix}' allows {limit} keys per second on this node; retry in {wait_ms} ms"
             )
         })
     })

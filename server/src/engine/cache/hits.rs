@@ -4,7 +4,7 @@
 //! time window exactly. Of the others it samples one in [`SAMPLE_INTERVAL`] at random. Counts are exact up to 15,000
 //! hits a second and worker.
 
-use crate::engine::Engine;
+use super::Rules;
 use larder_store::Key;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
@@ -47,9 +47,9 @@ thread_local! {
 
 /// Counts a hit for the rule of a key.
 #[inline(always)]
-pub fn count_hit(engine: &Engine, key: Key<'_>, now_ms: u64) {
+pub fn count_hit(rules: &Rules, key: Key<'_>, now_ms: u64) {
     match SKIP.get() {
-        0 => count_sampled(engine, key, now_ms),
+        0 => count_sampled(rules, key, now_ms),
         skip => SKIP.set(skip - 1),
     }
 }
@@ -61,12 +61,12 @@ pub fn reset_sampling() {
 }
 
 #[inline(never)]
-fn count_sampled(engine: &Engine, key: Key<'_>, now_ms: u64) {
+fn count_sampled(rules: &Rules, key: Key<'_>, now_ms: u64) {
     let mut window = WINDOW.get();
     let (weight, skip) = window.sample(now_ms, larder_store::random);
     WINDOW.set(window);
     SKIP.set(skip);
-    engine.rules.with_rule(key.bytes, |rule| rule.counts.hits.fetch_add(weight.into(), Relaxed));
+    rules.with_rule(key.bytes, |rule| rule.counts.hits.fetch_add(weight.into(), Relaxed));
 }
 
 #[cfg(test)]

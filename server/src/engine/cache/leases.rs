@@ -1,22 +1,9 @@
 //! Lease tokens, and the recent invalidations that make the result of a load out of date.
 
-use crate::engine::blocking::BlockedOn;
-use crate::engine::{Engine, key_watchers};
-use larder_config::rules::Rule;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-
-/// Wakes the clients that wait to load a key of the rule, as far as its limit on concurrent loads allows.
-pub fn admit_next_load(engine: &Engine, rule: &Rule) {
-    let Some(limit) = rule.policy.origin_concurrency else { return };
-    while let Some((stripe, db, key)) = rule.counts.loads.next_waiting(limit, engine.clock.steady_ms()) {
-        if engine.key_watchers.has_waiters(stripe, db, &key, BlockedOn::Value) {
-            return key_watchers::mark_ready(stripe, db, &key);
-        }
-    }
-}
 
 /// What an invalidation covers.
 pub enum InvalidationTarget {

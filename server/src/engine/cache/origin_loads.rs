@@ -3,7 +3,6 @@
 //! A load holds the lease of its key, so whatever ends a lease makes it outdated. Its result is then not stored, and no
 //! further read joins it. A result that cannot be read from the store, such as an error, stays here for a short time.
 
-use crate::engine::Engine;
 use crate::engine::clients::Client;
 use larder_origin::{LoadError, Loaded, Origin, Origins, Source};
 use parking_lot::Mutex;
@@ -37,12 +36,6 @@ impl OriginLoad {
 
     pub fn tags(&self) -> Vec<&[u8]> {
         self.tags.iter().map(String::as_bytes).collect()
-    }
-
-    /// Whether the key was neither written nor invalidated since the load began. The caller holds the stripe.
-    pub fn is_current(&self, engine: &Engine) -> bool {
-        engine.key_watchers.is_lease(self.stripe, engine.store.database(self.source.db), &self.key, self.token)
-            && !engine.recent_invalidations.may_be_invalid(self.token, &self.key, &self.tags())
     }
 
     pub fn is_obsolete(&self, now_ms: u64) -> bool {
@@ -108,33 +101,23 @@ impl ReadThrough {
     pub fn find(&self, token: u64) -> Option<Arc<OriginLoad>> {
         self.loads.lock().get(&token).cloned()
     }
-}
 
-impl Engine {
-    /// Gives the node its origins and their rules. Called once, before any command runs.
-    pub fn set_origins(&self, origins: Origins) {
-        self.rules.set_origin_rules(self.read_through.origins.get_or_init(|| origins).rules().clone());
-        self.rules_changed();
+    /// Sets the origins, and returns them. A second call changes nothing.
+    pub fn set_origins(&self, origins: Origins) -> &Origins {
+        self.origins.get_or_init(|| origins)
     }
 
-    /// Ends a load, and wakes its readers. Others may get the result for `keep_ms`.
-    pub fn end_origin_load(&self, load: &OriginLoad, result: Result<Loaded, LoadError>, keep_ms: u64) {
-        load.end.get_or_init(|| (result, self.clock.steady_ms() + keep_ms));
-        if keep_ms == 0 || self.read_through.loads.lock().len() > KEPT_MAX {
-            self.read_through.loads.lock().remove(&load.token);
-            self.remove_lease_of(load);
+    /// Removes a load that has ended, unless its result is wanted and there is room. Returns whether it was removed.
+    pub fn remove_unless_kept(&self, load: &OriginLoad, is_wanted: bool) -> bool {
+        let is_removed = !is_wanted || self.loads.lock().len() > KEPT_MAX;
+        if is_removed {
+            self.loads.lock().remove(&load.token);
         }
-        std::mem::take(&mut *load.waiters.lock()).values().for_each(|client| client.wake());
+        is_removed
     }
 
-    /// Removes the results whose time is over.
-    pub fn remove_obsolete_loads(&self) {
-        let now_ms = self.clock.steady_ms();
-        let obsolete: Vec<_> = self.read_through.loads.lock().extract_if(|_, load| load.is_obsolete(now_ms)).collect();
-        obsolete.iter().for_each(|(_, load)| self.remove_lease_of(load));
-    }
-
-    fn remove_lease_of(&self, load: &OriginLoad) {
-        self.key_watchers.remove_lease(load.stripe, self.store.database(load.source.db), &load.key, load.token);
+    /// Removes and returns the loads whose results are no longer valid.
+    pub fn take_obsolete(&self, now_ms: u64) -> Vec<Arc<OriginLoad>> {
+        self.loads.lock().extract_if(|_, load| load.is_obsolete(now_ms)).map(|(_, load)| load).collect()
     }
 }

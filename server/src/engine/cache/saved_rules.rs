@@ -12,7 +12,7 @@ use std::path::Path;
 /// The file's name in the folder of the node.
 pub const FILE: &str = "rules.saved";
 
-/// The first line. A file without it belongs to somebody else, and is never replaced.
+/// The first line. A file without it belongs to another program, and is never replaced.
 const TITLE: &str = "# Larder: rules that CACHE.RULE has changed";
 
 const COLUMNS: &str = "# prefix, fields in the configuration at that time, fields now";

@@ -1,5 +1,5 @@
-//! Limits for connections that have not authenticated yet, so that nobody can exhaust memory or connections without the
-//! password.
+//! Limits for connections that have not authenticated yet, so that clients without the password cannot exhaust memory or
+//! connections.
 
 use super::super::tuning::OutputBytesMax;
 use super::{Client, Clients};

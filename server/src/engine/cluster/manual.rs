@@ -2,9 +2,7 @@
 //! restart; the topology has the rest.
 
 use super::view::{Cluster, ClusterView};
-use crate::engine::Engine;
 use larder_cluster::id::Id;
-use larder_cluster::topology::Topology;
 use larder_wire::slot::Slot;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -32,15 +30,6 @@ pub(super) struct ManualState {
     removed: Mutex<BTreeMap<Id, Duration>>,
     /// `CLUSTER SET-CONFIG-EPOCH`; 0 if it was not used.
     config_epoch: AtomicU64,
-}
-
-impl Engine {
-    /// Whether the node gives its slots up when an operator assembles a cluster with it. It has founded a cluster by itself,
-    /// is still alone there, and has no keys.
-    pub fn gives_slots_up(&self, topology: &Topology) -> bool {
-        let is_as_founded = self.cluster.me().is_some_and(|me| topology.is_as_founded_by(me));
-        is_as_founded && !self.loading.is_on() && self.store.keys(0) == 0
-    }
 }
 
 impl Cluster {

@@ -13,8 +13,8 @@ pub struct PeerStatus {
     pub health: Health,
     /// Its replication offset; 0 if unknown.
     pub offset: u64,
-    /// When it was last heard, in milliseconds since 1970; 0 for never.
-    pub last_heard_ms: u64,
+    /// When it was last seen, in milliseconds since 1970; 0 for never.
+    pub last_seen_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -60,7 +60,7 @@ impl fmt::Display for ClusterRequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             ClusterRequestError::NoLeader => "the cluster has no leader just now; try again",
-            ClusterRequestError::NotMember => "this node is in no cluster yet",
+            ClusterRequestError::NotMember => "this node has not joined a cluster yet",
             ClusterRequestError::Refused(reason) => reason,
             ClusterRequestError::Unknown => "the result is unknown; check the cluster, and try again if needed",
         })
@@ -130,7 +130,7 @@ impl Cluster {
         result
     }
 
-    /// Forgets a request that nobody waits for any more.
+    /// Forgets a request that no client waits for any more.
     pub fn forget_request(&self, ticket: u64) {
         self.requests.open.lock().results.remove(&ticket);
     }

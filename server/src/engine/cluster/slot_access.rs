@@ -162,7 +162,7 @@ mod tests {
         let incarnation = topology.node(id(number)).map_or(0, |node| node.facts.incarnation);
         let view = ClusterView::new(1, (id(number), incarnation), topology);
         let result = SlotAccess { view: &view, leads }.admit(slots(at), needed);
-        result.err().map_or_else(String::new, |fault| fault.to_string())
+        result.err().map_or_else(String::new, |error| error.to_string())
     }
 
     #[test]

@@ -7,20 +7,13 @@
 
 use super::slot_access::{KeySlots, SlotAccess};
 use super::view::{Cluster, SlotState};
-use crate::engine::Engine;
-use crate::engine::dump::dump_payload;
 use crate::request::error_reply::ErrorReply;
-use larder_persist::rdb::RdbVersion;
-use larder_store::{AccessContext, AccessHistory, CacheEntry, ExpiryMode, KeyLabels};
 use larder_wire::slot::{SLOTS, Slot};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 /// The error for commands on slots that are not being imported.
 pub const NOT_IMPORTING: &str = "ERR the slot is not being imported, or this node is not the primary of its shard";
-
-/// How many keys to look up at a time while clearing a slot.
-const NAMES_AT_ONCE: usize = 128;
 
 /// The state of slot migrations beyond the topology.
 #[derive(Default)]
@@ -93,54 +86,5 @@ impl SlotAccess<'_> {
         let Some(slots) = slots else { return Ok(()) };
         let is_importing = self.leads && !slots.crosses && self.view.slot_state(slots.first) == SlotState::Importing;
         if is_importing { Ok(()) } else { Err(ErrorReply::text(NOT_IMPORTING)) }
-    }
-}
-
-/// A copy of a key at an offset of the stream.
-pub struct KeyCopy {
-    /// The copy includes all writes before this offset and none after it.
-    pub offset: u64,
-    /// The value in the format of `DUMP`, and when it expires in milliseconds since 1970. `None` if the key does not
-    /// exist.
-    pub value: Option<(Vec<u8>, Option<u64>)>,
-    pub labels: KeyLabels,
-    /// When the value was written, in milliseconds since 1970, if a soft TTL may need it.
-    pub written_ms: Option<u64>,
-    /// The option of `RESTORE` for the key's idle time or frequency, and its value.
-    pub usage: Option<(&'static str, u64)>,
-}
-
-impl Engine {
-    /// Copies a key. The caller holds no stripe.
-    pub fn copy_key(&self, db: usize, name: &[u8]) -> KeyCopy {
-        let key = self.store.key(name);
-        let context = self.store.context(self.clock.now_ms());
-        let keys = self.store.lock_one(key.place.stripe(), db, context);
-        let labels = keys.labels(key);
-        let entry = keys.entry(key);
-        let usage = entry.and_then(|entry| context.access_history(entry.policy())).map(AccessHistory::option);
-        let date = entry.and_then(CacheEntry::write_time).filter(|_| self.rules.has_soft_ttls());
-        let written_ms = date.map(|date| date.unix_ms(context.now_ms));
-        let value = entry.map(|entry| (dump_payload(entry, RdbVersion::V11, false), entry.expiry()));
-        // Writes are recorded while their stripe is locked, so the offset matches the copy.
-        KeyCopy { offset: self.replication.offset(), value, labels, written_ms, usage }
-    }
-
-    /// Deletes some keys of a slot that this node does not serve, in any database, and replicates that. Returns whether
-    /// there may be more. The caller holds no stripe.
-    pub fn delete_some_in_slot(&self, slot: u16) -> bool {
-        // Include expired keys that could be served stale. The slot may come back with other values.
-        let context =
-            AccessContext { expiry_mode: ExpiryMode::PrimaryStream, ..self.store.context(self.clock.now_ms()) };
-        let Some(db) = self.store.databases_in_slot(slot).pop() else { return false };
-        let names = self.store.some_keys_in_slot(db, slot, NAMES_AT_ONCE, context);
-        for name in &names {
-            let key = self.store.key(name);
-            let mut keys = self.store.lock_one(key.place.stripe(), db, context);
-            if keys.remove(key) {
-                self.replication.record_delete(&self.store, db, key);
-            }
-        }
-        !names.is_empty()
     }
 }

@@ -68,7 +68,7 @@ pub struct Cluster {
     pub(super) requests: OpenRequests,
     pub(super) slot_moves: SlotMoves,
     pub(super) secret: PeerSecret,
-    pub(super) maintenance: Maintenance,
+    pub(crate) maintenance: Maintenance,
     pub(super) manual: ManualState,
 }
 
@@ -339,7 +339,7 @@ impl Cluster {
     }
 
     /// Replaces the current view. The caller holds the barrier, and handles the effects on clients.
-    pub(super) fn install(&self, view: ClusterView) {
+    pub fn install(&self, view: ClusterView) {
         if self.me.is_none() {
             return;
         }

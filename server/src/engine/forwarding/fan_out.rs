@@ -1,72 +1,9 @@
-//! Commands that run on several nodes: which nodes, and how to merge their replies.
-//!
-//! Most of this follows from Redis's [command tips](https://redis.io/docs/latest/develop/reference/command-tips/) in
-//! the rows. A node forwards such a command as a cluster-aware client would.
+//! Merges the replies of a command that runs on several nodes, as a cluster-aware client would.
 
-use crate::engine::row::{Command, CommandGroup};
+use crate::engine::row::ReplyMerge;
 use crate::engine::top_report;
 use larder_base::number::{parse_i64, push_integer};
 use larder_wire::resp::{Limits, Scan};
-
-/// The nodes that run a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FanOut {
-    /// The node that has the keys, or without keys the one that the client is connected to.
-    Single,
-    /// The nodes that have some of the keys. Each gets its own.
-    Keys(ReplyMerge),
-    /// The node with the first key that has data. The command blocks until there is one.
-    FirstReady,
-    /// The primaries of all shards.
-    AllShards(ReplyMerge),
-    /// One shard after another, selected by the cursor of `SCAN`.
-    Scan,
-}
-
-/// How to merge the replies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReplyMerge {
-    /// Array elements, in the order of the command's keys.
-    Elements,
-    /// The sum of integers.
-    Sum,
-    /// The smallest integer.
-    Min,
-    /// Any reply, since all are `OK`.
-    AllOk,
-    /// Concatenated arrays.
-    Concat,
-    /// The first reply that is not null.
-    FirstNonNull,
-    /// The reports of `CACHE.TOP`.
-    Top,
-}
-
-impl FanOut {
-    /// Derives the value from a row.
-    pub fn of(row: &Command) -> FanOut {
-        let tip = |about: &str| row.tips.iter().find_map(|tip| tip.strip_prefix(about));
-        let gather = match tip("response_policy:") {
-            Some("agg_sum") => Some(ReplyMerge::Sum),
-            Some("agg_min") => Some(ReplyMerge::Min),
-            Some("all_succeeded") => Some(ReplyMerge::AllOk),
-            _ => None,
-        };
-        if let Some(fan_out) = row.fan_out {
-            return fan_out;
-        }
-        match (tip("request_policy:"), row.group) {
-            (Some("multi_shard"), _) if row.specs.is_empty() => FanOut::Keys(gather.unwrap_or(ReplyMerge::Elements)),
-            (Some("all_shards"), CommandGroup::Generic | CommandGroup::Server | CommandGroup::Cache) => {
-                gather.map_or(FanOut::Single, FanOut::AllShards)
-            }
-            (Some("all_nodes" | "all_shards"), CommandGroup::Scripting) => {
-                gather.map_or(FanOut::Single, FanOut::AllShards)
-            }
-            _ => FanOut::Single,
-        }
-    }
-}
 
 /// The reply of a node, and the indexes of its keys among the command's keys.
 pub struct NodeReply<'a> {
@@ -205,6 +142,7 @@ impl ClusterCursor {
 mod tests {
     use super::*;
     use crate::command::table;
+    use crate::engine::row::FanOut;
 
     fn merged(gather: ReplyMerge, replies: &[(&[u32], &str)]) -> String {
         let replies: Vec<(&[u32], String)> =

@@ -1,14 +1,14 @@
 //! A forwarded command: its requests to other nodes, and how their results become the reply.
 
-use super::fan_out::{ClusterCursor, NodeReply, ReplyMerge};
+use super::fan_out::{ClusterCursor, NodeReply};
 use super::first_ready::{FirstReady, NextRequests, encoded_error};
-use super::peer_reply::{
-    OutgoingRequest, PeerConnectionOptions, PeerResult, RemoteLease, ReplyHandle, first_key, granted, leased_ms,
-};
-use crate::engine::acl::RemoteWait;
-use crate::engine::clients::Client;
+use crate::engine::clients::{Client, RemoteWait};
 use crate::engine::cluster::ClusterView;
 use crate::engine::hot_reads::{CopyFetch, ForwardedWrite};
+use crate::engine::peer_reply::{
+    OutgoingRequest, PeerConnectionOptions, PeerResult, RemoteLease, ReplyHandle, first_key, granted, leased_ms,
+};
+use crate::engine::row::ReplyMerge;
 use crate::request::error_reply::ErrorReply;
 use crate::request::words::OwnedWords;
 use larder_cluster::id::{Id, ShardId};

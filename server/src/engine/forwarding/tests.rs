@@ -4,9 +4,10 @@
 mod databases;
 mod hot_reads;
 
-use super::{ForwardOutcome, OutgoingRequest, PeerResult};
+use super::ForwardOutcome;
 use crate::command::testing::{TestClient, id};
 use crate::engine::context::Wait;
+use crate::engine::peer_reply::{OutgoingRequest, PeerResult};
 use crate::pipeline::dispatch::BatchEnd;
 use larder_cluster::slot_ranges::SlotRanges;
 use larder_cluster::topology::TopologyChange;
@@ -514,7 +515,7 @@ fn published_messages_go_to_all_nodes() {
 fn forwarded_commands_run_here_or_are_refused() {
     let mut client = client();
     let me = id(1);
-    let wrong = "-ERR only the nodes of the cluster bring commands of their clients";
+    let wrong = "-ERR only nodes of the cluster can forward commands";
     client.check(&format!("CLUSTER FORWARD {} {}", id(2), "0".repeat(64)), wrong);
     client.node.cluster.set_secret(b"secret");
     let proof = larder_cluster::bus::peer_proof(

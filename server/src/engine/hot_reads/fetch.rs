@@ -1,7 +1,7 @@
 //! Fetching the value of a hot key from its primary, for all clients that wait for it.
 
 use super::HotReads;
-use crate::engine::forwarding::{NodeRequest, PeerResult, ReplyHandle};
+use crate::engine::peer_reply::{NodeRequest, PeerResult, ReplyHandle};
 use larder_cluster::repl::command_encoding::push_command;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};

@@ -4,7 +4,7 @@
 //! all writes that were acknowledged before it had asked.
 
 use super::HotReads;
-use crate::engine::forwarding::{NodeRequest, PeerResult};
+use crate::engine::peer_reply::{NodeRequest, PeerResult};
 use larder_cluster::repl::command_encoding::push_command;
 use parking_lot::Mutex;
 use std::sync::atomic::AtomicU64;

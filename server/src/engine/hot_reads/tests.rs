@@ -2,10 +2,11 @@
 
 use super::copies::{BYTES_MAX, KEYS_MAX, REFUSED_US};
 use super::read_counts::HOT_READS_MIN;
+use super::replica_lag::LagProbe;
 use super::*;
 use crate::command::testing::TestClient;
 use crate::engine::clock::SystemClock;
-use crate::engine::forwarding::{NodeRequest, PeerResult, ReplyHandle};
+use crate::engine::peer_reply::{NodeRequest, PeerResult, ReplyHandle};
 use larder_store::hash::KeyPlace;
 use larder_testing::Random;
 use std::cell::Cell;
@@ -93,7 +94,7 @@ fn a_hot_key_is_fetched_once_for_all_reads() {
     }
     pass(40_000);
     assert!(matches!(read(&hot_reads), (value, None) if value == "v"));
-    // The first read in the second half fetches the next copy, and nobody waits.
+    // The first read in the second half fetches the next copy, and no read waits.
     pass(20_000);
     let (value, Some(next)) = read(&hot_reads) else { panic!("a fetch is due") };
     assert_eq!(value, "v");

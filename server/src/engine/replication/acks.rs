@@ -8,7 +8,6 @@
 //! enough.
 
 use super::{ReplicaPhase, Replication, ReplicationState};
-use crate::engine::Engine;
 use crate::engine::clients::Client;
 use larder_cluster::id::Id;
 use larder_cluster::in_sync::ReplicaProgress;
@@ -28,7 +27,7 @@ pub enum QuorumRule {
     /// Each of these cluster nodes. If the set is empty, the primary's own copy is enough.
     All(BTreeSet<Id>),
     /// There are too few nodes for a quorum.
-    Nobody,
+    Unreachable,
 }
 
 /// The acknowledgements that a connection waits for.
@@ -37,7 +36,7 @@ pub enum AcksNeeded {
     Replicas(usize),
     Quorum,
     /// Every node that may become the next primary.
-    Heirs,
+    Candidates,
     /// All replicas in sync.
     Synced,
     /// The append-only file on this node.
@@ -75,7 +74,7 @@ impl HeldReply {
     pub fn needed(&self) -> AcksNeeded {
         match self.durability {
             _ if self.is_cluster_wide => AcksNeeded::Synced,
-            _ if self.is_read => AcksNeeded::Heirs,
+            _ if self.is_read => AcksNeeded::Candidates,
             Durability::Quorum => AcksNeeded::Quorum,
             Durability::Replica => AcksNeeded::Replicas(1),
             Durability::Async => AcksNeeded::Disk,
@@ -141,7 +140,7 @@ impl ReplicationState {
         match needed {
             AcksNeeded::Replicas(count) => self.acked_by(offset) >= count,
             AcksNeeded::Quorum => self.acked_by_quorum(&self.quorum_rule) >= offset,
-            AcksNeeded::Heirs => self.acked_by_quorum(&self.candidates) >= offset,
+            AcksNeeded::Candidates => self.acked_by_quorum(&self.candidates) >= offset,
             AcksNeeded::Synced => self.acked_by_quorum(&self.synced) >= offset,
             AcksNeeded::Disk => synced >= offset,
             AcksNeeded::AppendOnlyFiles { is_own, replicas } => {
@@ -159,7 +158,7 @@ impl ReplicationState {
     fn acked_by_quorum(&self, of: &QuorumRule) -> u64 {
         match of {
             QuorumRule::Majority => self.offset_acked_by(self.majority()),
-            QuorumRule::Nobody => 0,
+            QuorumRule::Unreachable => 0,
             QuorumRule::All(nodes) => {
                 nodes.iter().map(|node| self.acked_by_node(*node)).min().unwrap_or(self.buffer.end())
             }
@@ -219,10 +218,10 @@ impl Replication {
         }
         let waiting = std::mem::take(&mut state.ack_waiters);
         let synced = self.aof_synced.load(Relaxed);
-        let (met, left): (Vec<_>, Vec<_>) =
+        let (satisfied, left): (Vec<_>, Vec<_>) =
             waiting.into_iter().partition(|one| state.is_met(one.offset, one.needed, synced));
         state.ack_waiters = left;
-        met.iter().for_each(|waiting| waiting.client.wake());
+        satisfied.iter().for_each(|waiting| waiting.client.wake());
     }
 
     /// How many replicas have acknowledged an offset.
@@ -262,14 +261,14 @@ impl Replication {
     pub fn may_send(&self, held: &HeldReply) -> bool {
         let offset = held.mark.offset;
         let is_met = match held.needed() {
-            AcksNeeded::Heirs => self.is_known_to_candidates(offset),
+            AcksNeeded::Candidates => self.is_known_to_candidates(offset),
             AcksNeeded::Synced => self.has_no_synced_replica.load(Relaxed) || self.acked[3].load(Relaxed) >= offset,
             _ => self.is_durable(offset, held.durability),
         };
         is_met && self.is_on_disk(held.sync_offset) && !self.is_superseded(held)
     }
 
-    /// Whether the node's role has changed since the reply was held. Then nobody will acknowledge its offset.
+    /// Whether the node's role has changed since the reply was held. Then its offset will never be acknowledged.
     pub fn is_superseded(&self, held: &HeldReply) -> bool {
         held.mark.generation != self.generation.load(Relaxed) && held.needed() != AcksNeeded::Disk
     }
@@ -292,7 +291,7 @@ impl Replication {
     }
 
     /// Treats every stripe as written up to this offset. The caller holds the barrier, or all stripes.
-    pub(super) fn raise_floor(&self, offset: u64) {
+    pub fn raise_floor(&self, offset: u64) {
         self.written_floor.fetch_max(offset, Relaxed);
     }
 
@@ -304,10 +303,10 @@ impl Replication {
         }
         // Apply the acknowledgements so far under the old rules.
         self.update_acked(&mut state);
-        let nobody = QuorumRule::All(BTreeSet::new());
-        self.is_own_quorum.store(of == nobody, Relaxed);
-        self.has_no_candidate.store(candidates == nobody, Relaxed);
-        self.has_no_synced_replica.store(synced == nobody, Relaxed);
+        let empty = QuorumRule::All(BTreeSet::new());
+        self.is_own_quorum.store(of == empty, Relaxed);
+        self.has_no_candidate.store(candidates == empty, Relaxed);
+        self.has_no_synced_replica.store(synced == empty, Relaxed);
         (state.quorum_rule, state.candidates, state.synced) = (of, candidates, synced);
         self.update_acked(&mut state);
     }
@@ -375,13 +374,11 @@ impl Replication {
         self.disk_waiters.lock().remove(&client);
         self.state.lock().ack_waiters.retain(|waiting| waiting.client.id != client);
     }
-}
 
-impl Engine {
     /// Records writes from now on even without replicas, as a connection waits for acknowledgements. The caller holds
     /// the barrier.
-    pub fn enable_durability(&self) {
-        self.replication.wants_durability.store(true, Relaxed);
-        self.start_recording();
+    pub fn enable_durability(&self, store: &Store) {
+        self.wants_durability.store(true, Relaxed);
+        self.start_recording(store);
     }
 }

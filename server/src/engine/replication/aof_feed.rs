@@ -5,12 +5,12 @@
 
 use super::upstream::AOF_BEHIND;
 use super::{AOF_FAILED, HOLD_REPLIES, HeldReply, Replication, ReplicationState, WAKE_FEED};
-use crate::engine::Engine;
 use crate::engine::clients::Client;
-use crate::engine::session::Session;
 use crate::request::reply::Reply;
 use larder_cluster::repl::buffer::{ReplicationBuffer, StreamChunk};
 use larder_config::Durability;
+use larder_store::Store;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::Thread;
@@ -150,7 +150,7 @@ impl Replication {
     }
 
     /// Records whether the append-only file can be written. If not, connections whose replies wait for it are closed, as
-    /// nobody knows when their writes will be on disk.
+    /// it is unknown when their writes will be on disk.
     pub fn set_aof_failed(&self, has_failed: bool) {
         match has_failed {
             true => _ = self.batch_duties.fetch_or(AOF_FAILED, Relaxed),
@@ -196,40 +196,45 @@ impl Replication {
         offset == 0 || self.batch_duties.load(Relaxed) & HOLD_REPLIES == 0 || self.aof_synced.load(Relaxed) >= offset
     }
 
-    /// Ends a batch: wakes the senders if the stream has grown while they slept, and holds the batch's replies if they
-    /// wait for the append-only file.
+    /// What is left to do after a batch, for [`Replication::run_batch_duties`]. 0 if nothing is.
     #[inline]
-    pub fn end_batch(&self, session: &mut Session, reply: &Reply) {
-        let duties = self.batch_duties.load(Relaxed);
-        if duties != 0 {
-            self.run_batch_duties(duties, session, reply);
-        }
+    pub fn batch_duties(&self) -> u8 {
+        self.batch_duties.load(Relaxed)
     }
 
+    /// `held_replies` is `None` for the link from the primary, whose replies never wait.
     #[cold]
-    fn run_batch_duties(&self, duties: u8, session: &mut Session, reply: &Reply) {
-        if duties & HOLD_REPLIES != 0 && !session.is_primary {
-            self.hold_until_synced(session, reply);
+    pub fn run_batch_duties(
+        &self,
+        duties: u8,
+        client: &Client,
+        held_replies: Option<&mut VecDeque<HeldReply>>,
+        reply: &Reply,
+    ) {
+        if duties & HOLD_REPLIES != 0
+            && let Some(held_replies) = held_replies
+        {
+            self.hold_until_synced(client, held_replies, reply);
         }
         if duties & WAKE_FEED != 0 {
             self.wake_feed();
         }
     }
 
-    fn hold_until_synced(&self, session: &mut Session, reply: &Reply) {
+    fn hold_until_synced(&self, client: &Client, held_replies: &mut VecDeque<HeldReply>, reply: &Reply) {
         let end = match self.has_aof_failed() {
             // Reads continue. No new write can be acknowledged.
-            true => session.client.last_write_offset.load(Relaxed).min(self.offset()),
+            true => client.last_write_offset.load(Relaxed).min(self.offset()),
             false => self.offset(),
         };
         if self.is_on_disk(end) {
             return;
         }
         // Replies that wait for replicas already hold back those after them.
-        session.held_replies.iter_mut().filter(|held| held.sync_offset == 0).for_each(|held| held.sync_offset = end);
-        let (from, to) = (session.held_replies.back().map_or(0, |last| last.to), reply.out.len());
+        held_replies.iter_mut().filter(|held| held.sync_offset == 0).for_each(|held| held.sync_offset = end);
+        let (from, to) = (held_replies.back().map_or(0, |last| last.to), reply.out.len());
         if from < to {
-            session.held_replies.push_back(HeldReply {
+            held_replies.push_back(HeldReply {
                 from,
                 to,
                 mark: self.mark(end),
@@ -241,35 +246,33 @@ impl Replication {
             });
         }
     }
-}
 
-impl Engine {
     /// Starts an append-only file at the present end of the stream, which is recorded from now on. The caller holds the
     /// barrier.
-    pub fn attach_aof(&self) -> AofPosition {
-        self.start_recording();
-        let mut state = self.replication.state.lock();
+    pub fn attach_aof(&self, store: &Store) -> AofPosition {
+        self.start_recording(store);
+        let mut state = self.state.lock();
         state.last_aof_epoch += 1;
         let epoch = state.last_aof_epoch;
         let offset = state.buffer.end();
         state.aof = Some(AofReader { position: offset, epoch, is_replaced: false, has_base: false });
-        self.replication.aof_synced.store(0, Relaxed);
+        self.aof_synced.store(0, Relaxed);
         AofPosition { epoch, offset, db: state.selected_db.unwrap_or(0) }
     }
 
     /// The present end of the stream, for the next append-only file. `None` if that would not continue the one before.
     /// The caller holds the barrier.
     pub fn aof_position(&self) -> Option<AofPosition> {
-        let state = self.replication.state.lock();
+        let state = self.state.lock();
         let aof = state.aof.as_ref().filter(|aof| !aof.is_replaced)?;
         Some(AofPosition { epoch: aof.epoch, offset: state.buffer.end(), db: state.selected_db.unwrap_or(0) })
     }
 
     /// Ends the append-only file.
     pub fn detach_aof(&self) {
-        let mut state = self.replication.state.lock();
+        let mut state = self.state.lock();
         state.aof = None;
-        self.replication.slow_down_for_aof(&state);
+        self.slow_down_for_aof(&state);
         state.trim_backlog();
     }
 }

@@ -1,11 +1,6 @@
-//! Planned failover without losing a write (`FAILOVER`).
-//!
-//! Writes are held until a replica has acknowledged the whole stream. Then this node becomes a replica of that one, and
-//! its first `PSYNC id offset FAILOVER` promotes the other. The held writes are refused, as this node is a replica by
-//! then. Other replicas reconnect to the new primary, which knows the history that they have.
+//! The state of a planned failover. `operations::failover` describes and drives it.
 
 use super::{ReplicaPhase, ReplicationState};
-use crate::engine::Engine;
 use crate::request::error_reply::ErrorReply;
 use std::time::{Duration, Instant};
 
@@ -37,7 +32,7 @@ enum FailoverStage {
 }
 
 /// What to do next in a failover that waits for a replica.
-enum FailoverStep {
+pub enum FailoverStep {
     Wait,
     Follow((String, u16)),
     GiveUp,
@@ -121,142 +116,6 @@ impl ReplicationState {
     }
 }
 
-impl Engine {
-    /// Starts a failover. The caller holds the barrier.
-    ///
-    /// # Errors
-    ///
-    /// As in Redis.
-    pub fn start_failover(&self, options: FailoverOptions) -> Result<(), ErrorReply> {
-        let mut state = self.replication.state.lock();
-        state.check_failover(&options)?;
-        let target = options.target.as_ref().map_or("any replica".to_owned(), |(host, port)| format!("{host}:{port}"));
-        let until = options.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-        state.failover = Some(Failover { options, until, stage: FailoverStage::Waiting });
-        drop(state);
-        tracing::info!(%target, "failover started: writes wait until the replica has everything");
-        self.clients.hold_writes(true);
-        // Pause expiry as well, so that the stream stops growing.
-        self.store.set_replica(true);
-        self.replication.request_acks();
-        self.replication.wake_follow();
-        Ok(())
-    }
-
-    /// Cancels a failover for a client. The caller holds the barrier.
-    ///
-    /// # Errors
-    ///
-    /// As in Redis.
-    pub fn abort_failover(&self) -> Result<(), ErrorReply> {
-        if self.replication.state.lock().failover.is_none() {
-            return Err(ErrorReply::text("ERR No failover in progress."));
-        }
-        self.cancel_failover("a client requested it");
-        Ok(())
-    }
-
-    /// Advances a failover if a replica is ready or the timeout has passed.
-    ///
-    /// Returns the longest time until the next call; an acknowledgement wakes the caller earlier. The caller must not
-    /// have entered the barrier.
-    pub fn step_failover(&self) -> Duration {
-        let wait = |state: &ReplicationState| {
-            state.failover.as_ref().filter(|it| it.is_waiting()).map_or(Duration::MAX, Failover::left)
-        };
-        let state = self.replication.state.lock();
-        if let FailoverStep::Wait = state.failover_step() {
-            return wait(&state);
-        }
-        drop(state);
-        self.barrier.run_exclusive(|| {
-            let state = self.replication.state.lock();
-            let step = state.failover_step();
-            drop(state);
-            match step {
-                FailoverStep::Wait => {}
-                FailoverStep::Follow(target) => self.follow_new_primary(target),
-                FailoverStep::GiveUp => self.cancel_failover("no replica had everything in time"),
-            }
-        });
-        wait(&self.replication.state.lock())
-    }
-
-    fn follow_new_primary(&self, target: (String, u16)) {
-        if let Some(failover) = &mut self.replication.state.lock().failover {
-            failover.stage = FailoverStage::Following { has_asked: false };
-        }
-        tracing::info!(host = %target.0, port = target.1, "asking the replica to take over");
-        self.set_upstream(Some(target));
-    }
-
-    /// Completes the failover: the new primary has accepted this node as a replica.
-    pub fn finish_failover(&self, generation: u64) {
-        let mut state = self.replication.state.lock();
-        if state.is_following(generation) {
-            state.failover = None;
-            drop(state);
-            tracing::info!("failover complete");
-            self.clients.hold_writes(false);
-        }
-    }
-
-    /// Handles an error or missing answer from the replica to promote. The caller must not have entered the barrier.
-    pub fn handle_failed_request(&self, generation: u64, has_asked: bool, refusal: Option<&str>) {
-        let mut state = self.replication.state.lock();
-        if !state.is_following(generation) {
-            return;
-        }
-        let Some(Failover { stage: FailoverStage::Following { has_asked: before }, .. }) = &mut state.failover else {
-            return;
-        };
-        let leads_already = *before && refusal.is_some_and(|text| text.contains(ALREADY_PRIMARY));
-        *before |= has_asked;
-        drop(state);
-        match refusal {
-            // It had already taken over, and the answer was lost. Replicate from it as usual.
-            Some(_) if leads_already => self.finish_failover(generation),
-            Some(text) => self.barrier.run_exclusive(|| {
-                if self.replication.is_current(generation) {
-                    self.cancel_failover(&format!("the replica answered \"{text}\""));
-                }
-            }),
-            // The next attempt repeats the request.
-            None => {}
-        }
-    }
-
-    /// Cancels the failover and stays the primary. The caller holds the barrier.
-    fn cancel_failover(&self, why: &str) {
-        let failover = self.replication.state.lock().failover.take();
-        tracing::warn!("failover cancelled: {why}");
-        match failover.map(|failover| failover.stage) {
-            Some(FailoverStage::Following { .. }) => {
-                self.set_upstream(None);
-            }
-            _ => self.store.set_replica(false),
-        }
-        self.clients.hold_writes(false);
-    }
-
-    /// Becomes a primary at the request of the current one, whose history has this id.
-    ///
-    /// # Errors
-    ///
-    /// The reply to the primary.
-    pub fn take_over(&self, id: &str) -> Result<(), ErrorReply> {
-        self.barrier.run_exclusive(|| {
-            self.replication.may_take_over(id)?;
-            tracing::info!("now a primary, at the previous primary's request");
-            self.set_upstream(None);
-            Ok(())
-        })
-    }
-}
-
-/// Part of the error by which a primary refuses a request to become one.
-const ALREADY_PRIMARY: &str = "can't be sent to a master";
-
 impl super::Replication {
     /// Checks that the node is a replica in the history with this id, and can be promoted by its primary.
     ///
@@ -277,5 +136,63 @@ impl super::Replication {
     /// Whether a failover is in progress.
     pub fn is_failing_over(&self) -> bool {
         self.state.lock().failover.is_some()
+    }
+
+    /// Starts to wait for a replica that has acknowledged the whole stream.
+    ///
+    /// # Errors
+    ///
+    /// As in Redis.
+    pub fn begin_failover(&self, options: FailoverOptions) -> Result<(), ErrorReply> {
+        let mut state = self.state.lock();
+        state.check_failover(&options)?;
+        let until = options.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        state.failover = Some(Failover { options, until, stage: FailoverStage::Waiting });
+        Ok(())
+    }
+
+    pub fn failover_step(&self) -> FailoverStep {
+        self.state.lock().failover_step()
+    }
+
+    /// How long a failover may still wait for a replica. `Duration::MAX` if none waits, or it has no timeout.
+    pub fn failover_time_left(&self) -> Duration {
+        let state = self.state.lock();
+        state.failover.as_ref().filter(|failover| failover.is_waiting()).map_or(Duration::MAX, Failover::left)
+    }
+
+    /// Records that the node is about to follow the replica to promote.
+    pub fn mark_failover_following(&self) {
+        if let Some(failover) = &mut self.state.lock().failover {
+            failover.stage = FailoverStage::Following { has_asked: false };
+        }
+    }
+
+    /// Records whether a failed request to take over may have arrived. Returns whether an earlier one may have, or `None`
+    /// if the node does not follow a replica to promote in this generation.
+    pub fn record_failover_request(&self, generation: u64, has_asked: bool) -> Option<bool> {
+        let mut state = self.state.lock();
+        let is_current = state.generation == generation;
+        match &mut state.failover {
+            Some(Failover { stage: FailoverStage::Following { has_asked: before }, .. }) if is_current => {
+                Some(std::mem::replace(before, *before || has_asked))
+            }
+            _ => None,
+        }
+    }
+
+    /// Ends the failover if the node follows the replica to promote in this generation. Returns whether it does.
+    pub fn complete_failover(&self, generation: u64) -> bool {
+        let mut state = self.state.lock();
+        let is_following = state.is_following(generation);
+        if is_following {
+            state.failover = None;
+        }
+        is_following
+    }
+
+    /// Removes the failover. Returns whether the node already followed the replica to promote.
+    pub fn remove_failover(&self) -> bool {
+        matches!(self.state.lock().failover.take(), Some(Failover { stage: FailoverStage::Following { .. }, .. }))
     }
 }

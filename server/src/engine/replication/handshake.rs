@@ -52,8 +52,8 @@ impl ReplicaHandshake {
 pub enum SyncRequest {
     /// To continue a history from an offset; `?` stands for none. The offset is that of the next byte, counted from 1.
     ///
-    /// With `asks_to_lead`, the sender was the primary of this node and asks it to take over.
-    Partial { id: String, next: i64, asks_to_lead: bool },
+    /// With `requests_takeover`, the sender was the primary of this node and asks it to take over.
+    Partial { id: String, next: i64, requests_takeover: bool },
     /// A full resync in the style of Redis 2.6, whose reply is the snapshot itself.
     Full,
 }

@@ -1,16 +1,16 @@
 //! `INFO replication` and `ROLE`.
 
 use super::failover::Failover;
-use super::{LinkState, ReplicaPhase, ReplicationState};
-use crate::engine::Engine;
-use crate::engine::context::Ctx;
+use super::{LinkState, ReplicaPhase, Replication, ReplicationState};
+use crate::request::reply::Reply;
 use larder_cluster::repl::history::NO_ID;
+use larder_config::LiveSettings;
 use std::time::Duration;
 
 /// Writes all fields of `INFO replication`.
-pub fn fill_info(engine: &Engine, put: &mut dyn FnMut(&str, String)) {
-    let config = engine.settings.config();
-    let state = engine.replication.state.lock();
+pub fn fill_info(replication: &Replication, settings: &LiveSettings, put: &mut dyn FnMut(&str, String)) {
+    let config = settings.config();
+    let state = replication.state.lock();
     match &state.upstream {
         None => put("role", "master".into()),
         Some(upstream) => {
@@ -55,7 +55,7 @@ pub fn fill_info(engine: &Engine, put: &mut dyn FnMut(&str, String)) {
         if state.is_active { (state.buffer.start() + 1, state.buffer.end() - state.buffer.start()) } else { (0, 0) };
     put("repl_backlog_first_byte_offset", first.to_string());
     put("repl_backlog_histlen", length.to_string());
-    engine.replication.losses.lock().fill_info(put);
+    replication.losses.lock().fill_info(put);
 }
 
 fn fill_replicas(state: &ReplicationState, config: &larder_config::Config, put: &mut dyn FnMut(&str, String)) {
@@ -77,29 +77,29 @@ fn fill_replicas(state: &ReplicationState, config: &larder_config::Config, put: 
 }
 
 /// Replies to `ROLE`.
-pub fn role(cx: &mut Ctx<'_>) {
-    let state = cx.engine.replication.state.lock();
+pub fn role(replication: &Replication, reply: &mut Reply) {
+    let state = replication.state.lock();
     if let Some(upstream) = &state.upstream {
-        cx.reply.array(5);
-        cx.reply.text("slave");
-        cx.reply.bulk(upstream.host.as_bytes());
-        cx.reply.int(upstream.port.into());
-        cx.reply.text(upstream.link.name());
+        reply.array(5);
+        reply.text("slave");
+        reply.bulk(upstream.host.as_bytes());
+        reply.int(upstream.port.into());
+        reply.text(upstream.link.name());
         let offset = if upstream.link == LinkState::Connected { state.buffer.end() as i64 } else { -1 };
-        cx.reply.int(offset);
+        reply.int(offset);
         return;
     }
     let online: Vec<_> =
         state.replicas.values().filter(|replica| replica.phase == ReplicaPhase::Online && !replica.is_lost).collect();
-    cx.reply.array(3);
-    cx.reply.text("master");
-    cx.reply.int(state.buffer.end() as i64);
-    cx.reply.array(online.len());
+    reply.array(3);
+    reply.text("master");
+    reply.int(state.buffer.end() as i64);
+    reply.array(online.len());
     for replica in online {
-        cx.reply.array(3);
-        cx.reply.bulk(replica.info.host.as_bytes());
-        cx.reply.bulk_int(replica.info.port.into());
-        cx.reply.bulk_int(replica.acked as i64);
+        reply.array(3);
+        reply.bulk(replica.info.host.as_bytes());
+        reply.bulk_int(replica.info.port.into());
+        reply.bulk_int(replica.acked as i64);
     }
 }
 

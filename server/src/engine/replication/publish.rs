@@ -1,25 +1,20 @@
 //! Recording writes in the replication stream.
 //!
 //! Commands are recorded after they ran, while their stripes are still locked. So the stream agrees with the order of
-//! changes to every key. A command is recorded with its own words, unless its handler calls [`Ctx::replicate`]. The
+//! changes to every key. A command is recorded with its own words, unless its handler calls `Ctx::replicate`. The
 //! recorded form must have the same effect whenever and wherever it runs.
 //!
 //! Commands that changed nothing are skipped. The store's listener records expired and evicted keys as deletions. A
 //! transaction is collected and recorded as a whole.
 
 use super::Replication;
-use crate::engine::Engine;
 use crate::engine::clients::Client;
-use crate::engine::context::Ctx;
-use crate::engine::row::{Flags, LockScope};
+use crate::request::words::RequestWords;
 use larder_base::number::Digits;
 use larder_cluster::repl::command_encoding;
 use larder_store::{ChangeKind, Key, KeyChange, LockedKeys, Store, StripeSet};
 use std::cell::RefCell;
 use std::sync::atomic::Ordering::Relaxed;
-
-/// Runs the command in the arguments if the server has it.
-const LARDER_SCRIPT: &[u8] = b"redis.pcall(unpack(ARGV))";
 
 /// What this thread collects for the stream.
 #[derive(Default)]
@@ -77,20 +72,14 @@ pub fn begin_recording() {
     });
 }
 
-/// Records a command that has run, while its stripes are still locked. `before` is the change count of the stripes when
-/// it started.
-pub fn record_command(cx: &mut Ctx<'_>, before: u64, succeeded: bool) {
-    // Expired and evicted keys were removed before the command changed anything.
-    cx.store.notify_listener();
-    let is_changed = match cx.command.scope {
-        LockScope::Exclusive => succeeded && cx.command.flags.has(Flags::WRITE),
-        _ => cx.store.changes() != before,
-    };
-    let db = cx.session.db;
-    let collected = RECORDER.with_borrow_mut(|recorder| {
+/// Ends [`begin_recording`]. Returns the bytes to append to the stream, unless there are none or a transaction collects
+/// them.
+#[inline]
+pub fn end_recording(db: usize, words: RequestWords<'_>, is_changed: bool) -> Option<Vec<u8>> {
+    RECORDER.with_borrow_mut(|recorder| {
         recorder.is_running = false;
         if !recorder.is_chosen && is_changed {
-            command_encoding::push_command(&mut recorder.out, cx.words.iter());
+            command_encoding::push_command(&mut recorder.out, words.iter());
             recorder.commands = 1;
         }
         let bytes = std::mem::take(&mut recorder.out);
@@ -110,29 +99,35 @@ pub fn record_command(cx: &mut Ctx<'_>, before: u64, succeeded: bool) {
                 Some(bytes)
             }
         }
-    });
-    if let Some(bytes) = collected {
-        let written = cx.engine.replication.append((db, db), bytes);
-        cx.session.client.last_write_offset.store(written, Relaxed);
-        match cx.command.scope {
-            LockScope::Exclusive => cx.engine.replication.raise_floor(written),
-            _ => cx.store.set_replication_offset(written),
-        }
-    }
-    repeat_deletions(cx);
+    })
 }
 
-/// Records deletions again for keys that the command wrote and then lost to eviction. The first deletion precedes the
-/// command in the stream.
-fn repeat_deletions(cx: &Ctx<'_>) {
-    let evicted = RECORDER.with_borrow_mut(|recorder| std::mem::take(&mut recorder.evicted));
-    for (stripe, db, key) in evicted {
-        let of_key = cx.engine.store.key(&key);
-        let is_held = cx.store.holds(stripe);
-        if is_held && db == cx.session.db && cx.store.entry(of_key).is_none() {
-            cx.engine.replication.record_deletion(&cx.engine.store, stripe, db, &key, &[]);
-        }
-    }
+/// The keys that were evicted during the last command, each after its stripe and database.
+#[inline]
+pub fn take_evicted() -> Vec<(usize, usize, Box<[u8]>)> {
+    RECORDER.with_borrow_mut(|recorder| std::mem::take(&mut recorder.evicted))
+}
+
+/// Records these words in place of the running command. Several calls add up.
+#[cold]
+pub fn record<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) {
+    RECORDER.with_borrow_mut(|recorder| {
+        recorder.is_chosen = true;
+        recorder.commands += 1;
+        command_encoding::push_command(&mut recorder.out, words);
+    });
+}
+
+/// Records a command after those of [`record`], outside their transaction.
+pub fn record_addition(words: &[&[u8]]) {
+    RECORDER.with_borrow_mut(|recorder| {
+        command_encoding::push_command(&mut recorder.addition, words.iter().copied());
+    });
+}
+
+/// Records nothing in place of the running command.
+pub fn record_nothing() {
+    RECORDER.with_borrow_mut(|recorder| recorder.is_chosen = true);
 }
 
 /// Wraps several commands in a transaction, so that a replica never stops between them.
@@ -149,20 +144,21 @@ fn wrap_in_transaction(bytes: Vec<u8>, commands: usize) -> Vec<u8> {
 
 /// A transaction whose commands are collected until [`TransactionRecorder::end`].
 pub struct TransactionRecorder<'a> {
-    engine: &'a Engine,
+    replication: &'a Replication,
+    store: &'a Store,
     is_on: bool,
 }
 
 impl<'a> TransactionRecorder<'a> {
     /// Starts a transaction. `held` are the stripes that stay locked until its end; all of them if the caller holds the
     /// barrier.
-    pub fn begin(engine: &'a Engine, held: StripeSet) -> TransactionRecorder<'a> {
-        let is_on = engine.replication.records_writes();
+    pub fn begin(replication: &'a Replication, store: &'a Store, held: StripeSet) -> TransactionRecorder<'a> {
+        let is_on = replication.records_writes();
         if is_on {
             let collected = PendingTransaction { held, bytes: Vec::new(), commands: 0, databases: None };
             RECORDER.with_borrow_mut(|recorder| recorder.transaction = Some(collected));
         }
-        TransactionRecorder { engine, is_on }
+        TransactionRecorder { replication, store, is_on }
     }
 
     /// Records the transaction while its stripes are still locked. Returns the offset after it, if there was anything
@@ -177,12 +173,11 @@ impl<'a> TransactionRecorder<'a> {
         }
         let collected = RECORDER.with_borrow_mut(|recorder| recorder.transaction.take())?;
         let databases = collected.databases?;
-        let offset =
-            self.engine.replication.append(databases, wrap_in_transaction(collected.bytes, collected.commands));
+        let offset = self.replication.append(databases, wrap_in_transaction(collected.bytes, collected.commands));
         if collected.held == StripeSet::ALL {
-            self.engine.replication.raise_floor(offset);
+            self.replication.raise_floor(offset);
         } else {
-            collected.held.iter().for_each(|stripe| self.engine.store.set_replication_offset(stripe, offset));
+            collected.held.iter().for_each(|stripe| self.store.set_replication_offset(stripe, offset));
         }
         Some(offset)
     }
@@ -193,81 +188,6 @@ impl Drop for TransactionRecorder<'_> {
         // If a handler panics, the changes of the commands before it remain, so record them.
         self.flush();
     }
-}
-
-impl Ctx<'_> {
-    /// Whether the command is recorded. Handlers use it to skip costly work for [`Ctx::replicate`].
-    #[inline]
-    pub fn is_recorded(&self) -> bool {
-        self.engine.replication.records_writes() && !self.session.is_primary
-    }
-
-    /// Records these words in place of the command's own. Several calls add up.
-    #[inline]
-    pub fn replicate(&self, words: &[&[u8]]) {
-        if self.is_recorded() {
-            record(words.iter().copied());
-        }
-    }
-
-    /// Records words behind those of [`Ctx::replicate`], for Larder nodes. They are in no transaction, because Redis would
-    /// discard it for a command that it does not have.
-    pub fn replicate_addition(&self, words: &[&[u8]]) {
-        if self.is_recorded() {
-            RECORDER.with_borrow_mut(|recorder| {
-                command_encoding::push_command(&mut recorder.addition, words.iter().copied());
-            });
-        }
-    }
-
-    /// Like [`Ctx::replicate`], for a command that only Larder has. Outside a cluster, it is recorded as a script, which has
-    /// no effect on other servers. By itself, it would make them discard the transaction around it.
-    ///
-    /// The replicas in a cluster are all Larder nodes. There, commands in scripts are refused while a replica is promoted.
-    pub fn replicate_to_larder(&self, key: Key<'_>, words: &[&[u8]]) {
-        if self.engine.cluster.is_on() {
-            self.replicate(words);
-        } else if self.is_recorded() {
-            record([&[&b"EVAL"[..], LARDER_SCRIPT, b"1", key.bytes], words].concat().into_iter());
-        }
-    }
-
-    /// Like [`Ctx::replicate`], for owned words.
-    pub fn replicate_all(&self, words: &[Vec<u8>]) {
-        if self.is_recorded() {
-            record(words.iter().map(Vec::as_slice));
-        }
-    }
-
-    /// Like [`Ctx::replicate`], for a key that expires at a time in milliseconds since 1970.
-    pub fn replicate_expiry(&self, key: Key<'_>, at_ms: u64) {
-        if self.is_recorded() {
-            record([b"PEXPIREAT", key.bytes, Digits::new().format(at_ms).as_bytes()].into_iter());
-        }
-    }
-
-    /// Records the command's own words even if no key has changed.
-    pub fn replicate_as_is(&self) {
-        if self.is_recorded() {
-            record(self.words.iter());
-        }
-    }
-
-    /// Records nothing, whatever has changed.
-    pub fn replicate_nothing(&self) {
-        if self.is_recorded() {
-            RECORDER.with_borrow_mut(|recorder| recorder.is_chosen = true);
-        }
-    }
-}
-
-#[cold]
-fn record<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) {
-    RECORDER.with_borrow_mut(|recorder| {
-        recorder.is_chosen = true;
-        recorder.commands += 1;
-        command_encoding::push_command(&mut recorder.out, words);
-    });
 }
 
 impl Replication {
@@ -329,7 +249,7 @@ impl Replication {
     }
 
     /// Records the deletion of a key, or of some of its fields.
-    fn record_deletion(&self, store: &Store, stripe: usize, db: usize, key: &[u8], fields: &[Box<[u8]>]) {
+    pub fn record_deletion(&self, store: &Store, stripe: usize, db: usize, key: &[u8], fields: &[Box<[u8]>]) {
         let mut bytes = Vec::with_capacity(key.len() + 32);
         match fields {
             [] => command_encoding::push_command(&mut bytes, [&b"DEL"[..], key].into_iter()),

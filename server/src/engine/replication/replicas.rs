@@ -1,12 +1,12 @@
 //! The node's replicas: their offsets, and the backlog that is kept for them.
 
 use super::{Replication, ReplicationState};
-use crate::engine::Engine;
 use crate::engine::clients::Client;
 use larder_cluster::id::Id;
 use larder_cluster::repl::buffer::{ReplicationBuffer, StreamChunk};
 use larder_cluster::repl::history::Ancestry;
 use larder_config::OutputLimit;
+use larder_store::Store;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -288,13 +288,11 @@ impl Replication {
         };
         state.replicas.values().filter(is_good).count()
     }
-}
 
-impl Engine {
     /// Adds a replica that starts with a snapshot of this moment. The caller holds the barrier.
-    pub fn attach_for_full_resync(&self, info: ReplicaInfo) -> AttachedReplica {
-        self.start_recording();
-        let mut state = self.replication.state.lock();
+    pub fn attach_for_full_resync(&self, store: &Store, info: ReplicaInfo) -> AttachedReplica {
+        self.start_recording(store);
+        let mut state = self.state.lock();
         // The snapshot does not contain the selected database, so the stream selects it again.
         if state.upstream.is_none() {
             state.selected_db = None;

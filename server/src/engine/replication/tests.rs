@@ -528,14 +528,14 @@ fn compare_replicas(seeds: Range<u64>, steps: usize, options: StoreOptions) -> u
 
 #[test]
 fn a_replica_has_the_same_data_as_its_primary() {
-    compare_replicas(0..5, 2_000, StoreOptions::default());
+    compare_replicas(0..larder_testing::runs(5), 2_000, StoreOptions::default());
 }
 
 #[test]
 fn a_replica_deletes_what_its_primary_evicts() {
     for eviction in [Eviction::AllkeysLarder, Eviction::VolatileLru] {
         let evicted = compare_replicas(
-            100..102,
+            100..100 + larder_testing::runs(2),
             1_500,
             StoreOptions { memory_max: 8 << 20, eviction, ..StoreOptions::default() },
         );

@@ -1,12 +1,13 @@
 //! The primary that the node replicates from, the state of the link, and the stream received over it.
 
-use super::{AcksNeeded, QuorumRule, Replication, ReplicationState, WAKE_FEED};
-use crate::engine::clients::UnblockReason;
+use super::{AckWaiter, QuorumRule, Replication, ReplicationState, WAKE_FEED};
+use crate::engine::clients::Clients;
+use crate::engine::ids::random_id;
 use crate::engine::row::Flags;
-use crate::engine::{Engine, random_id};
 use crate::request::error_reply::ErrorReply;
 use larder_cluster::repl::history::{Ancestry, ReplicationHistory};
-use larder_config::Durability;
+use larder_config::{Durability, LiveSettings};
+use larder_store::Store;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
@@ -63,7 +64,7 @@ pub struct ReplicationGoal {
     /// The database selected at that offset.
     pub db: usize,
     /// Whether to ask the upstream, which is still a replica, to take over.
-    pub asks_to_lead: bool,
+    pub requests_takeover: bool,
 }
 
 /// The upstream has changed, so the result of work for the earlier one is dropped.
@@ -86,7 +87,7 @@ impl Replication {
             upstream: state.upstream.as_ref().map(|upstream| (upstream.host.clone(), upstream.port)),
             position: state.is_active.then(|| (state.history.id.clone(), state.buffer.end())),
             db: state.selected_db.unwrap_or(0),
-            asks_to_lead: state.failover.as_ref().is_some_and(|failover| !failover.is_waiting()),
+            requests_takeover: state.failover.as_ref().is_some_and(|failover| !failover.is_waiting()),
         }
     }
 
@@ -199,103 +200,6 @@ impl Replication {
     }
 }
 
-impl Engine {
-    /// Makes the node a replica of `target`, or a primary if it is `None`. Returns whether anything changed. The caller
-    /// holds the barrier.
-    pub fn set_upstream(&self, target: Option<(String, u16)>) -> bool {
-        let mut state = self.replication.state.lock();
-        let now = state.upstream.as_ref().map(|upstream| (upstream.host.clone(), upstream.port));
-        if now == target {
-            return false;
-        }
-        state.generation += 1;
-        state.disconnect_replicas();
-        self.replication.generation.store(state.generation, Relaxed);
-        self.replication.acked.iter().for_each(|acked| acked.store(0, Relaxed));
-        state.former_primary = None;
-        if self.cluster.is_on() {
-            // Count nothing as acknowledged until the replicas have been reviewed in the new role.
-            (state.quorum_rule, state.candidates, state.synced) =
-                (QuorumRule::Nobody, QuorumRule::Nobody, QuorumRule::Nobody);
-            self.replication.is_own_quorum.store(false, Relaxed);
-            self.replication.has_no_candidate.store(false, Relaxed);
-            self.replication.has_no_synced_replica.store(false, Relaxed);
-        }
-        // Wake connections with held replies, as these can no longer be acknowledged.
-        let waiting = std::mem::take(&mut state.ack_waiters);
-        waiting.iter().for_each(|waiting| waiting.client.wake());
-        state.upstream = target.clone().map(|(host, port)| Upstream {
-            host,
-            port,
-            link: LinkState::Connect,
-            last_received: Instant::now(),
-            down_since: Instant::now(),
-            sync_bytes: 0,
-            is_synced: false,
-        });
-        // Disconnect the old primary, even in the middle of a command.
-        let clients = self.clients.all();
-        clients.iter().filter(|client| client.is_primary.load(Relaxed)).for_each(|client| {
-            client.kill();
-        });
-        self.settings.record_primary(target.as_ref());
-        let is_promoted = target.is_none();
-        if is_promoted {
-            // The replicas of this node and of its former primary can continue from here.
-            let end = state.buffer.end();
-            state.history.fork(random_id(), end);
-            state.selected_db = None;
-        }
-        // Which replicas have the current data is unknown until they acknowledge it.
-        let floor = if is_promoted { state.buffer.end() } else { 0 };
-        self.replication.written_floor.store(floor, Relaxed);
-        self.store.reset_replication_offsets();
-        state.is_active |= self.replication.wants_durability.load(Relaxed) || state.aof.is_some();
-        let notes = is_promoted && state.is_active;
-        self.replication.records_writes.store(notes, Relaxed);
-        drop(state);
-        self.store.set_replica(target.is_some());
-        self.store.report_expiry_and_eviction(notes);
-        if target.is_some() && self.read_through.origins().is_some() {
-            // The new primary does not know them. It would never delete them, and its commands would find empty strings.
-            self.store.each_stripe(|stripe| stripe.remove_absent_entries());
-        }
-        if !is_promoted {
-            // Only the primary can write these keys now. Commands that wait for other nodes of the cluster are not
-            // affected.
-            waiting.iter().filter(|waiting| matches!(waiting.needed, AcksNeeded::Replicas(_))).for_each(|waiting| {
-                waiting.client.unblock(UnblockReason::Demoted);
-            });
-            self.key_watchers.all_blocked().iter().for_each(|parked| {
-                parked.client().unblock(UnblockReason::Demoted);
-            });
-        }
-        self.apply_replication_settings();
-        self.replication.wake_follow();
-        self.replication.wake_feed();
-        true
-    }
-
-    /// Applies the replication settings, and updates which commands are refused.
-    pub fn apply_replication_settings(&self) {
-        let (config, replication) = (self.settings.config(), &self.replication);
-        replication.serves_stale.store(config.replica_serve_stale_data, Relaxed);
-        replication.is_read_only.store(config.replica_read_only, Relaxed);
-        let lag_max = config.min_replicas_max_lag;
-        let needed = if lag_max.is_some() { config.min_replicas_to_write } else { 0 };
-        replication.replicas_min.store(needed.into(), Relaxed);
-        replication.lag_max_ms.store(lag_max.map_or(0, |lag| lag.as_millis() as u64), Relaxed);
-        replication.durability.store(config.durability as u8, Relaxed);
-        replication.durability_timeout_ms.store(config.durability_timeout.as_millis() as u64, Relaxed);
-        if config.durability != Durability::Async {
-            self.enable_durability();
-        }
-        let mut state = replication.state.lock();
-        state.backlog_bytes = config.repl_backlog_size.0;
-        replication.update_refusals(&state);
-    }
-}
-
 /// Why commands may be refused, as bits.
 const READ_ONLY: u8 = 1;
 const LINK_DOWN: u8 = 2;
@@ -306,23 +210,23 @@ pub(super) const AOF_BEHIND: u8 = 8;
 impl Replication {
     /// Updates which commands replication refuses.
     fn update_refusals(&self, state: &ReplicationState) {
-        let mut bars = self.refusals.load(Relaxed) & AOF_BEHIND;
+        let mut reasons = self.refusals.load(Relaxed) & AOF_BEHIND;
         match &state.upstream {
             Some(upstream) => {
-                bars |= if self.is_read_only.load(Relaxed) { READ_ONLY } else { 0 };
+                reasons |= if self.is_read_only.load(Relaxed) { READ_ONLY } else { 0 };
                 let is_down = upstream.link != LinkState::Connected && !self.serves_stale.load(Relaxed);
-                bars |= if is_down { LINK_DOWN } else { 0 };
+                reasons |= if is_down { LINK_DOWN } else { 0 };
             }
-            None => bars |= if self.replicas_min.load(Relaxed) > 0 { TOO_FEW_REPLICAS } else { 0 },
+            None => reasons |= if self.replicas_min.load(Relaxed) > 0 { TOO_FEW_REPLICAS } else { 0 },
         }
-        self.refusals.store(bars, Relaxed);
+        self.refusals.store(reasons, Relaxed);
     }
 
     /// Turns one reason on or off. The caller holds the lock of the state.
     pub(super) fn set_refusal(&self, reason: u8, is_on: bool) {
-        let bars = self.refusals.load(Relaxed);
-        let next = if is_on { bars | reason } else { bars & !reason };
-        if next != bars {
+        let reasons = self.refusals.load(Relaxed);
+        let next = if is_on { reasons | reason } else { reasons & !reason };
+        if next != reasons {
             self.refusals.store(next, Relaxed);
         }
     }
@@ -347,22 +251,22 @@ impl Replication {
     pub fn check_command(&self, flags: Flags) -> Result<(), ErrorReply> {
         match self.refusals.load(Relaxed) {
             0 => Ok(()),
-            bars => self.check_refusals(bars, flags),
+            reasons => self.check_refusals(reasons, flags),
         }
     }
 
-    fn check_refusals(&self, bars: u8, flags: Flags) -> Result<(), ErrorReply> {
+    fn check_refusals(&self, reasons: u8, flags: Flags) -> Result<(), ErrorReply> {
         let is_write = flags.has(Flags::WRITE);
-        if bars & READ_ONLY != 0 && is_write {
+        if reasons & READ_ONLY != 0 && is_write {
             return Err(ErrorReply::text("READONLY You can't write against a read only replica."));
         }
-        if bars & LINK_DOWN != 0 && !flags.has(Flags::STALE) {
+        if reasons & LINK_DOWN != 0 && !flags.has(Flags::STALE) {
             return Err(ErrorReply::text(
                 "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
             ));
         }
         let lag_max = Duration::from_millis(self.lag_max_ms.load(Relaxed));
-        if bars & TOO_FEW_REPLICAS != 0
+        if reasons & TOO_FEW_REPLICAS != 0
             && is_write
             && (self.healthy_replicas(Some(lag_max)) as u64) < self.replicas_min.load(Relaxed)
         {
@@ -370,18 +274,103 @@ impl Replication {
         }
         Ok(())
     }
+
+    /// Applies the replication settings, and updates which commands are refused.
+    pub fn apply_settings(&self, settings: &LiveSettings, store: &Store) {
+        let config = settings.config();
+        self.serves_stale.store(config.replica_serve_stale_data, Relaxed);
+        self.is_read_only.store(config.replica_read_only, Relaxed);
+        let lag_max = config.min_replicas_max_lag;
+        let needed = if lag_max.is_some() { config.min_replicas_to_write } else { 0 };
+        self.replicas_min.store(needed.into(), Relaxed);
+        self.lag_max_ms.store(lag_max.map_or(0, |lag| lag.as_millis() as u64), Relaxed);
+        self.durability.store(config.durability as u8, Relaxed);
+        self.durability_timeout_ms.store(config.durability_timeout.as_millis() as u64, Relaxed);
+        if config.durability != Durability::Async {
+            self.enable_durability(store);
+        }
+        let mut state = self.state.lock();
+        state.backlog_bytes = config.repl_backlog_size.0;
+        self.update_refusals(&state);
+    }
+
+    /// Switches the stream and the store to a new role, as the first step of `operations::roles::set_upstream`. Returns
+    /// the connections that waited for acknowledgements, or `None` if the role is the same. The caller holds the barrier.
+    pub fn switch_upstream(
+        &self,
+        target: Option<(String, u16)>,
+        is_clustered: bool,
+        clients: &Clients,
+        settings: &LiveSettings,
+        store: &Store,
+    ) -> Option<Vec<AckWaiter>> {
+        let mut state = self.state.lock();
+        let now = state.upstream.as_ref().map(|upstream| (upstream.host.clone(), upstream.port));
+        if now == target {
+            return None;
+        }
+        state.generation += 1;
+        state.disconnect_replicas();
+        self.generation.store(state.generation, Relaxed);
+        self.acked.iter().for_each(|acked| acked.store(0, Relaxed));
+        state.former_primary = None;
+        if is_clustered {
+            // Count nothing as acknowledged until the replicas have been reviewed in the new role.
+            (state.quorum_rule, state.candidates, state.synced) =
+                (QuorumRule::Unreachable, QuorumRule::Unreachable, QuorumRule::Unreachable);
+            self.is_own_quorum.store(false, Relaxed);
+            self.has_no_candidate.store(false, Relaxed);
+            self.has_no_synced_replica.store(false, Relaxed);
+        }
+        // Wake connections with held replies, as these can no longer be acknowledged.
+        let waiting = std::mem::take(&mut state.ack_waiters);
+        waiting.iter().for_each(|waiting| waiting.client.wake());
+        state.upstream = target.clone().map(|(host, port)| Upstream {
+            host,
+            port,
+            link: LinkState::Connect,
+            last_received: Instant::now(),
+            down_since: Instant::now(),
+            sync_bytes: 0,
+            is_synced: false,
+        });
+        // Disconnect the old primary, even in the middle of a command.
+        clients.all().iter().filter(|client| client.is_primary.load(Relaxed)).for_each(|client| {
+            client.kill();
+        });
+        settings.record_primary(target.as_ref());
+        let is_promoted = target.is_none();
+        if is_promoted {
+            // The replicas of this node and of its former primary can continue from here.
+            let end = state.buffer.end();
+            state.history.fork(random_id(), end);
+            state.selected_db = None;
+        }
+        // Which replicas have the current data is unknown until they acknowledge it.
+        let floor = if is_promoted { state.buffer.end() } else { 0 };
+        self.written_floor.store(floor, Relaxed);
+        store.reset_replication_offsets();
+        state.is_active |= self.wants_durability.load(Relaxed) || state.aof.is_some();
+        let records_writes = is_promoted && state.is_active;
+        self.records_writes.store(records_writes, Relaxed);
+        drop(state);
+        store.set_replica(target.is_some());
+        store.report_expiry_and_eviction(records_writes);
+        Some(waiting)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use crate::command::testing::TestClient;
-    use crate::engine::replication::SnapshotReceiver;
+    use crate::operations::full_resync::SnapshotReceiver;
+    use crate::operations::roles;
     use crate::pipeline::dispatch::BatchEnd;
     use larder_cluster::repl::handshake::SnapshotFraming;
     use larder_cluster::repl::history::Ancestry;
 
     fn demoted(client: &TestClient) {
-        client.node.barrier.run_exclusive(|| client.node.set_upstream(Some(("primary".to_owned(), 1))));
+        client.node.barrier.run_exclusive(|| roles::set_upstream(&client.node, Some(("primary".to_owned(), 1))));
     }
 
     #[test]
@@ -401,12 +390,12 @@ mod tests {
             )
             .unwrap()
         };
-        assert_eq!(client.node.held_offset(), Some(700));
+        assert_eq!(roles::held_offset(&client.node), Some(700));
         let receiving = begin();
-        assert_eq!(client.node.held_offset(), None, "it is loading");
+        assert_eq!(roles::held_offset(&client.node), None, "it is loading");
         receiving.abort(&client.node);
         assert_eq!(replication.goal().position, None);
-        assert_eq!(client.node.held_offset(), Some(0));
+        assert_eq!(roles::held_offset(&client.node), Some(0));
     }
 
     #[test]
@@ -419,7 +408,7 @@ mod tests {
             .unwrap();
         let shared = |own: &str, asked: &str| replication.ancestry(own).shared_until(asked);
         assert_eq!(shared(&followed, &followed), None, "all of it is its own");
-        client.node.barrier.run_exclusive(|| client.node.set_upstream(None));
+        client.node.barrier.run_exclusive(|| roles::set_upstream(&client.node, None));
         let own = replication.id();
         assert_eq!(shared(&own, &followed), Some(700));
         assert_eq!(shared(&own, &"b".repeat(40)), None);

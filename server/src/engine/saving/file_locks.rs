@@ -30,8 +30,8 @@ impl std::fmt::Display for FileInUse {
         let file = self.0.display();
         write!(
             f,
-            "another node writes {file}. Give each node a folder of its own with --dir, or another --dbfilename; one that is to save \
-             nothing runs with --save \"\" --appendonly no"
+            "another node writes {file}. Give each node a folder of its own with --dir, or another --dbfilename; to save \
+             nothing, use --save \"\" --appendonly no"
         )
     }
 }
@@ -87,7 +87,7 @@ impl FileLocks {
         self.held.lock().clear();
     }
 
-    /// Whether the folder was not writable when the node started to use it. Then nobody expects a snapshot there.
+    /// Whether the folder was not writable when the node started to use it. Then no snapshot is expected there.
     pub fn is_read_only(&self) -> bool {
         self.is_read_only.load(Relaxed)
     }

@@ -1,6 +1,6 @@
 //! The live view of `larder top`. One thread asks the node, and another shows the reports and reads keys.
 
-use super::screen::{Key, Screen};
+use super::screen::{KeyPress, Screen};
 use super::table::{Table, header};
 use super::{AdminConnection, AdminError, ROWS, TopReport, TopView, report};
 use crate::engine::top_report::NodeTotals;
@@ -55,7 +55,7 @@ pub fn run(node: AdminConnection, at: &str) -> Result<(), AdminError> {
         }
         let size = screen.size().map_err(AdminError::Terminal)?;
         let key = screen.key(POLL).map_err(AdminError::Terminal)?;
-        if key == Some(Key::Quit) {
+        if key == Some(KeyPress::Quit) {
             break;
         }
         let shown = view.view;
@@ -82,7 +82,7 @@ fn stop_on_signals() -> Result<Arc<AtomicBool>, AdminError> {
     Ok(is_stopped)
 }
 
-/// Asks the node for reports until it fails or nobody wants them.
+/// Asks the node for reports until it fails or their receiver is gone.
 fn ask(mut node: AdminConnection, views: &Receiver<TopView>, reports: &Sender<Result<TopReport, AdminError>>) {
     let mut view = TopView::Prefixes;
     loop {
@@ -109,25 +109,25 @@ impl View {
     }
 
     /// Handles a key. Returns whether the view changes.
-    fn press(&mut self, key: Key) -> bool {
+    fn press(&mut self, key: KeyPress) -> bool {
         let columns = self.last.as_ref().map_or(2, |(report, _)| Table::of(report).titles.len());
         let next = match key {
-            Key::Letter('p') => TopView::Prefixes,
-            Key::Letter('k') => TopView::Keys,
-            Key::Letter('b') => TopView::Big,
-            Key::Tab => {
+            KeyPress::Letter('p') => TopView::Prefixes,
+            KeyPress::Letter('k') => TopView::Keys,
+            KeyPress::Letter('b') => TopView::Big,
+            KeyPress::Tab => {
                 let at = TopView::ALL.iter().position(|view| *view == self.view).unwrap_or(0);
                 TopView::ALL[(at + 1) % TopView::ALL.len()]
             }
-            Key::Left | Key::Letter('<') => {
+            KeyPress::Left | KeyPress::Letter('<') => {
                 self.sorted = if self.sorted > 1 { self.sorted - 1 } else { columns - 1 };
                 return true;
             }
-            Key::Right | Key::Letter('>') => {
+            KeyPress::Right | KeyPress::Letter('>') => {
                 self.sorted = if self.sorted + 1 < columns { self.sorted + 1 } else { 1 };
                 return true;
             }
-            Key::Letter(_) | Key::Quit => return false,
+            KeyPress::Letter(_) | KeyPress::Quit => return false,
         };
         (self.view, self.sorted) = (next, Table::FIRST_SORTED);
         true
@@ -176,18 +176,18 @@ mod tests {
     fn keys_switch_views_and_sort_columns() {
         let mut view = View { view: TopView::Prefixes, sorted: 1, last: None, before: None };
         assert_eq!(view.lines("h:1", 80, 24).0, ["asking h:1 ..."]);
-        assert!(view.press(Key::Letter('k')) && view.view == TopView::Keys);
+        assert!(view.press(KeyPress::Letter('k')) && view.view == TopView::Keys);
         view.receive(report(TopView::Keys, 1));
         let (lines, titles) = view.lines("h:1", 80, 24);
         assert!(lines[titles].contains("requests/s*") && lines[titles + 1].starts_with("hot"), "{lines:?}");
-        assert!(view.press(Key::Right));
+        assert!(view.press(KeyPress::Right));
         let (lines, titles) = view.lines("h:1", 80, 24);
         assert!(lines[titles].contains("memory*") && lines[titles + 1].starts_with("large"), "{lines:?}");
-        assert!(view.press(Key::Left) && view.press(Key::Left) && view.sorted == 4);
-        assert!(view.press(Key::Tab) && view.view == TopView::Big && view.sorted == 1);
+        assert!(view.press(KeyPress::Left) && view.press(KeyPress::Left) && view.sorted == 4);
+        assert!(view.press(KeyPress::Tab) && view.view == TopView::Big && view.sorted == 1);
         // The last report is of another view.
         assert_eq!(view.lines("h:1", 80, 24).0.last().map(String::as_str), Some(HELP));
-        assert!(!view.press(Key::Letter('x')));
+        assert!(!view.press(KeyPress::Letter('x')));
         for height in 0..10 {
             assert!(view.lines("h:1", 20, height).0.len() <= height.max(1));
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// A key that the user pressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Key {
+pub enum KeyPress {
     Letter(char),
     Tab,
     Left,
@@ -68,7 +68,7 @@ impl Screen {
     /// # Errors
     ///
     /// If the terminal is gone.
-    pub fn key(&mut self, time: Duration) -> io::Result<Option<Key>> {
+    pub fn key(&mut self, time: Duration) -> io::Result<Option<KeyPress>> {
         if !event::poll(time)? {
             return Ok(None);
         }
@@ -79,14 +79,14 @@ impl Screen {
     }
 }
 
-fn key_of(KeyEvent { code, modifiers, .. }: KeyEvent) -> Option<Key> {
+fn key_of(KeyEvent { code, modifiers, .. }: KeyEvent) -> Option<KeyPress> {
     match code {
-        KeyCode::Char('c' | 'd') if modifiers.contains(KeyModifiers::CONTROL) => Some(Key::Quit),
-        KeyCode::Char('q') | KeyCode::Esc => Some(Key::Quit),
-        KeyCode::Char(letter) => Some(Key::Letter(letter)),
-        KeyCode::Tab => Some(Key::Tab),
-        KeyCode::Left => Some(Key::Left),
-        KeyCode::Right => Some(Key::Right),
+        KeyCode::Char('c' | 'd') if modifiers.contains(KeyModifiers::CONTROL) => Some(KeyPress::Quit),
+        KeyCode::Char('q') | KeyCode::Esc => Some(KeyPress::Quit),
+        KeyCode::Char(letter) => Some(KeyPress::Letter(letter)),
+        KeyCode::Tab => Some(KeyPress::Tab),
+        KeyCode::Left => Some(KeyPress::Left),
+        KeyCode::Right => Some(KeyPress::Right),
         _ => None,
     }
 }

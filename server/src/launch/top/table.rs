@@ -9,30 +9,30 @@ use std::time::Duration;
 const NAME_WIDTH_MIN: usize = 12;
 
 /// A value with the number to sort by.
-struct Cell {
+struct TableCell {
     text: String,
     order: f64,
 }
 
-impl Cell {
-    fn number(value: u64) -> Cell {
-        Cell { text: with_separators(value), order: value as f64 }
+impl TableCell {
+    fn number(value: u64) -> TableCell {
+        TableCell { text: with_separators(value), order: value as f64 }
     }
 
-    fn size(bytes: u64) -> Cell {
-        Cell { text: size(bytes), order: bytes as f64 }
+    fn size(bytes: u64) -> TableCell {
+        TableCell { text: size(bytes), order: bytes as f64 }
     }
 
     /// A value with one decimal; a dash if there is none.
-    fn decimal(value: Option<f64>) -> Cell {
-        Cell { text: value.map_or("-".to_owned(), |value| format!("{value:.1}")), order: value.unwrap_or(-1.0) }
+    fn decimal(value: Option<f64>) -> TableCell {
+        TableCell { text: value.map_or("-".to_owned(), |value| format!("{value:.1}")), order: value.unwrap_or(-1.0) }
     }
 }
 
 /// A report as a table. The first column has names, the others can be sorted by.
 pub struct Table {
     pub titles: &'static [&'static str],
-    rows: Vec<(String, Vec<Cell>)>,
+    rows: Vec<(String, Vec<TableCell>)>,
 }
 
 impl Table {
@@ -86,27 +86,27 @@ impl Table {
     }
 }
 
-fn prefix_row(PrefixRow { prefix, stats }: &PrefixRow, memory: u64) -> (String, Vec<Cell>) {
+fn prefix_row(PrefixRow { prefix, stats }: &PrefixRow, memory: u64) -> (String, Vec<TableCell>) {
     let name = if prefix.is_empty() { "(others)".to_owned() } else { printable(prefix) };
     let cells = vec![
-        Cell::size(stats.bytes),
-        Cell::decimal(hit_percent(stats.bytes.min(memory), memory.saturating_sub(stats.bytes))),
-        Cell::number(stats.entries),
-        Cell::number(stats.hits),
-        Cell::number(stats.misses),
-        Cell::decimal(hit_percent(stats.hits, stats.misses)),
-        Cell::number(stats.evicted),
-        Cell::number(stats.expired),
+        TableCell::size(stats.bytes),
+        TableCell::decimal(hit_percent(stats.bytes.min(memory), memory.saturating_sub(stats.bytes))),
+        TableCell::number(stats.entries),
+        TableCell::number(stats.hits),
+        TableCell::number(stats.misses),
+        TableCell::decimal(hit_percent(stats.hits, stats.misses)),
+        TableCell::number(stats.evicted),
+        TableCell::number(stats.expired),
     ];
     (name, cells)
 }
 
-fn key_row(row: &KeyRow, is_by_size: bool) -> (String, Vec<Cell>) {
+fn key_row(row: &KeyRow, is_by_size: bool) -> (String, Vec<TableCell>) {
     let mut cells = vec![
-        Cell::decimal(Some(row.requests_per_second)),
-        Cell::size(row.bytes),
-        Cell { text: row.kind.clone(), order: 0.0 },
-        Cell::number(row.db),
+        TableCell::decimal(Some(row.requests_per_second)),
+        TableCell::size(row.bytes),
+        TableCell { text: row.kind.clone(), order: 0.0 },
+        TableCell::number(row.db),
     ];
     if is_by_size {
         cells.swap(0, 1);

@@ -1,8 +1,9 @@
-//! Who may read what on `admin-port`.
+//! Access control for `admin-port`.
 
-use super::{Reply, text_reply};
+use super::{HttpResponse, text_reply};
 use crate::engine::Engine;
-use crate::engine::acl::{DEFAULT_USER, User};
+use crate::engine::acl::User;
+use crate::engine::clients::DEFAULT_USER;
 use crate::engine::endpoint::Endpoint;
 use crate::request::words::OwnedWords;
 use base64::Engine as _;
@@ -14,12 +15,12 @@ use std::net::IpAddr;
 /// The commands whose data metrics and health checks show.
 const PROGRAM_DATA: &[&[&str]] = &[&["INFO"]];
 
-/// Those whose data the dashboard shows.
+/// The commands whose data the dashboard shows.
 const PAGE_DATA: &[&[&str]] = &[&["INFO"], &["SLOWLOG", "GET"], &["CACHE.RULE", "LIST"], &["CACHE.TOP"]];
 
 /// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum AccessRefusal {
     /// The client is on another machine, and protected mode is on.
     Protected,
     /// The request names a host that could be anyone's, and protected mode is on.
@@ -30,20 +31,20 @@ pub enum Refusal {
     Permission,
 }
 
-impl Refusal {
-    pub fn reply(self) -> Reply {
+impl AccessRefusal {
+    pub fn reply(self) -> HttpResponse {
         match self {
-            Refusal::Protected => text_reply(
+            AccessRefusal::Protected => text_reply(
                 StatusCode::FORBIDDEN,
                 "protected mode: without a password, this port is only for this machine. Set one with 'requirepass', or \
                  turn the protection off with 'protected-mode no' if nobody else can reach this port\n",
             ),
-            Refusal::ForeignHost => text_reply(
+            AccessRefusal::ForeignHost => text_reply(
                 StatusCode::FORBIDDEN,
                 "protected mode: without a password, use localhost or an IP address in the URL, as any website could have \
                  a name that leads here\n",
             ),
-            Refusal::Login => {
+            AccessRefusal::Login => {
                 let mut reply = text_reply(
                     StatusCode::UNAUTHORIZED,
                     "log in as a user of this node; with 'requirepass' alone, that is 'default'\n",
@@ -52,7 +53,7 @@ impl Refusal {
                 reply.headers_mut().insert(WWW_AUTHENTICATE, challenge);
                 reply
             }
-            Refusal::Permission => text_reply(
+            AccessRefusal::Permission => text_reply(
                 StatusCode::FORBIDDEN,
                 "this user needs permission for INFO, and for the dashboard also for SLOWLOG GET, CACHE.RULE LIST and CACHE.TOP \
                  with all keys\n",
@@ -67,12 +68,17 @@ impl Refusal {
 /// # Errors
 ///
 /// Why the request is refused.
-pub fn check(engine: &Engine, peer: &Endpoint, headers: &HeaderMap, is_for_programs: bool) -> Result<(), Refusal> {
+pub fn check(
+    engine: &Engine,
+    peer: &Endpoint,
+    headers: &HeaderMap,
+    is_for_programs: bool,
+) -> Result<(), AccessRefusal> {
     if engine.admission().is_protected {
         return match headers.get(HOST).map_or(Some(""), |host| host.to_str().ok()) {
-            _ if !peer.is_local() => Err(Refusal::Protected),
+            _ if !peer.is_local() => Err(AccessRefusal::Protected),
             Some(host) if is_own_host(host) => Ok(()),
-            _ => Err(Refusal::ForeignHost),
+            _ => Err(AccessRefusal::ForeignHost),
         };
     }
     if is_for_programs && engine.settings.metrics_without_password() {
@@ -81,15 +87,15 @@ pub fn check(engine: &Engine, peer: &Endpoint, headers: &HeaderMap, is_for_progr
     let user = match headers.get(AUTHORIZATION).and_then(|value| login(value.as_bytes())) {
         Some((name, password)) => {
             let name = if name.is_empty() { DEFAULT_USER } else { &name };
-            engine.users.log_in(name, &password).ok_or(Refusal::Login)?
+            engine.users.log_in(name, &password).ok_or(AccessRefusal::Login)?
         }
-        None if engine.users.need_login() => return Err(Refusal::Login),
+        None if engine.users.need_login() => return Err(AccessRefusal::Login),
         None => engine.users.default_user(),
     };
     // The page shows the names of keys.
     let (data, shows_keys) = if is_for_programs { (PROGRAM_DATA, false) } else { (PAGE_DATA, true) };
     let is_permitted = user.is_unrestricted() || data.iter().all(|call| may_run(engine, &user, call, shows_keys));
-    if is_permitted { Ok(()) } else { Err(Refusal::Permission) }
+    if is_permitted { Ok(()) } else { Err(AccessRefusal::Permission) }
 }
 
 /// Whether a user may run a command, and read all keys with it if `shows_keys` is set.
@@ -122,6 +128,7 @@ fn login(value: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
 mod tests {
     use super::*;
     use crate::command::testing::TestClient;
+    use crate::operations::settings;
 
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
         pairs.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect()
@@ -131,15 +138,15 @@ mod tests {
     fn without_a_password_only_this_machine_is_served() {
         let client = TestClient::new();
         let [here, there] = ["127.0.0.1:1", "10.0.0.1:1"].map(|at| Endpoint::Tcp(at.parse().unwrap()));
-        client.node.settings_changed();
+        settings::apply(&client.node);
         let of = |peer, host| check(&client.node, peer, &headers(&[("host", host)]), true);
         for host in ["localhost:9121", "127.0.0.1", "[::1]:9121", "::1", "LOCALHOST", "node.localhost:1"] {
             assert_eq!(of(&here, host), Ok(()), "{host}");
         }
         for host in ["example.com", "127.0.0.1.example.com:9121", "localhost.example.com"] {
-            assert_eq!(of(&here, host), Err(Refusal::ForeignHost), "{host}");
+            assert_eq!(of(&here, host), Err(AccessRefusal::ForeignHost), "{host}");
         }
-        assert_eq!(of(&there, "localhost"), Err(Refusal::Protected));
+        assert_eq!(of(&there, "localhost"), Err(AccessRefusal::Protected));
         assert_eq!(check(&client.node, &here, &HeaderMap::new(), false), Ok(()));
     }
 
@@ -149,12 +156,12 @@ mod tests {
         client.check("ACL SETUSER scraper on >p +info", "+OK");
         client.check("ACL SETUSER operator on >p ~* +info +slowlog|get +cache.rule|list +cache.top", "+OK");
         client.check("ACL SETUSER default >p", "+OK");
-        client.node.settings_changed();
+        settings::apply(&client.node);
         let here = Endpoint::Tcp("127.0.0.1:1".parse().unwrap());
         for (login, programs, page) in [
-            ("", Err(Refusal::Login), Err(Refusal::Login)),
-            ("scraper:wrong", Err(Refusal::Login), Err(Refusal::Login)),
-            ("scraper:p", Ok(()), Err(Refusal::Permission)),
+            ("", Err(AccessRefusal::Login), Err(AccessRefusal::Login)),
+            ("scraper:wrong", Err(AccessRefusal::Login), Err(AccessRefusal::Login)),
+            ("scraper:p", Ok(()), Err(AccessRefusal::Permission)),
             ("operator:p", Ok(()), Ok(())),
             (":p", Ok(()), Ok(())),
         ] {

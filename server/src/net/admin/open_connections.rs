@@ -1,5 +1,5 @@
 //! The connections of `admin-port`. Their number is limited: a new one takes the place of the one that has been idle for
-//! longest, so that idle and slow clients lock nobody out.
+//! longest, so that idle and slow clients do not lock others out.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! client. The password is in the body. A browser adds a basic login to requests of other sites by itself, so that
 //! one never permits a change.
 
-use super::{AdminServer, JSON, READ_MAX, Reply, locked_reply, reply, text_reply};
+use super::{AdminServer, HttpResponse, JSON, READ_MAX, locked_reply, reply, text_reply};
 use crate::engine::Engine;
 use crate::engine::acl::User;
 use crate::monitoring::RuleForm;
@@ -31,7 +31,11 @@ pub enum FormAction {
 }
 
 impl AdminServer {
-    pub(super) async fn reply_to_form(self: &Arc<Self>, action: FormAction, request: Request<Incoming>) -> Reply {
+    pub(super) async fn reply_to_form(
+        self: &Arc<Self>,
+        action: FormAction,
+        request: Request<Incoming>,
+    ) -> HttpResponse {
         if !is_from_own_page(request.headers()) {
             return text_reply(StatusCode::FORBIDDEN, "only the dashboard may send this, as application/json\n");
         }
@@ -46,7 +50,7 @@ impl AdminServer {
         replied.await.unwrap_or_else(if action == FormAction::Save { unconfirmed_reply } else { locked_reply })
     }
 
-    fn save_rule(&self, form: &RuleForm) -> io::Result<Reply> {
+    fn save_rule(&self, form: &RuleForm) -> io::Result<HttpResponse> {
         let mut connection = BufReader::new((self.connect)()?);
         connection.get_ref().set_read_timeout(Some(READ_MAX))?;
         connection.get_ref().set_write_timeout(Some(READ_MAX))?;
@@ -101,6 +105,6 @@ fn error_of(connection: &mut BufReader<TcpStream>, words: &[&str]) -> io::Result
     Ok(line.strip_prefix('-').map(|error| error.split_once(' ').map_or(error, |(_code, text)| text).to_owned()))
 }
 
-fn unconfirmed_reply() -> Reply {
+fn unconfirmed_reply() -> HttpResponse {
     text_reply(StatusCode::SERVICE_UNAVAILABLE, "the node has not confirmed the change; check the list of rules\n")
 }

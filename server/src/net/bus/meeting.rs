@@ -3,7 +3,8 @@
 use super::link::{LinkCloseReason, LinkDirection};
 use super::{Bus, BusError, BusLink, DialTarget, MembershipState, random};
 use crate::engine::cluster::ClusterRequest;
-use crate::engine::replication::ShardRole;
+use crate::operations::shard_role::ShardRole;
+use crate::operations::topology;
 use larder_cluster::bus::{ChangeOutcome, Message, PeerIdentity};
 use larder_cluster::consensus::MemberId;
 use larder_cluster::control_plane::ControlRequest;
@@ -141,7 +142,7 @@ impl Bus {
     /// Lets a node that has founded a cluster by itself give its slots up. Returns whether that is still to happen.
     fn place_manually(&mut self, now: Duration) -> bool {
         let MembershipState::Joined(control) = &mut self.membership else { return false };
-        let has_slots = self.engine.gives_slots_up(control.topology());
+        let has_slots = topology::gives_slots_up(&self.engine, control.topology());
         if has_slots && now >= self.operator.place_manually_at {
             self.operator.place_manually_at = now + PLACE_MANUALLY_RETRY;
             control.submit(now, 0, ControlRequest::Change(TopologyChange::PlaceManually));
@@ -170,7 +171,7 @@ impl Bus {
             cluster,
             is_free: is_alone || was_removed || self.operator.is_abandoned,
             may_merge: is_assembled,
-            has_state: !self.engine.gives_slots_up(topology)
+            has_state: !topology::gives_slots_up(&self.engine, topology)
                 && (!self.own_slots().is_empty() || !topology.rules().is_empty()),
         }
     }

@@ -77,7 +77,7 @@ impl Bus {
         let awaited = attempt.waiting_for();
         if self.outage.should_report(now) {
             let seeds = (0..self.seeds.len()).map(DialTarget::Seed).collect::<Vec<_>>();
-            tracing::warn!("this node is in no cluster yet: {awaited}{}", self.unreachable_peers(&seeds));
+            tracing::warn!("this node has not joined a cluster yet: {awaited}{}", self.unreachable_peers(&seeds));
         }
     }
 
@@ -98,7 +98,7 @@ impl Bus {
                 voters.iter().filter_map(|voter| topology.node_by_number(voter.0)).map(|(id, _)| DialTarget::Node(id));
             let others: Vec<DialTarget> = others.collect();
             tracing::warn!(
-                "the cluster has no leader and serves no slots until most of its {} voters are there{}",
+                "the cluster has no leader and serves no slots until a majority of its {} voters is reachable{}",
                 voters.len(),
                 self.unreachable_peers(&others)
             );
@@ -135,9 +135,9 @@ impl Bus {
                 true => PeerStatus {
                     health: Health::Failed,
                     offset,
-                    last_heard_ms: before.get(id).map_or(0, |it| it.last_heard_ms),
+                    last_seen_ms: before.get(id).map_or(0, |it| it.last_seen_ms),
                 },
-                false => PeerStatus { health: Health::Online, offset, last_heard_ms: self.engine.clock.now_ms() },
+                false => PeerStatus { health: Health::Online, offset, last_seen_ms: self.engine.clock.now_ms() },
             }
         };
         let status: PeerStatuses = topology.nodes().keys().map(|id| (*id, status(id))).collect();

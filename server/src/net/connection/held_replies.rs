@@ -112,12 +112,12 @@ impl Connection {
     pub(super) fn reject_held_reply(&mut self, hold: &HeldReply, engine: &Engine) {
         let what = match (hold.is_cluster_wide, hold.is_read) {
             (true, _) => "A replica in sync has not confirmed it",
-            (_, true) => "What was read may be lost yet",
-            _ => "The write stands on the primary only",
+            (_, true) => "The data that was read may still be lost",
+            _ => "Only the primary has the write",
         };
         let name = hold.durability_name();
         let why = match engine.replication.is_superseded(hold) {
-            true => format!("this node ceased to lead before durability {name} was reached"),
+            true => format!("this node stopped being the primary before durability {name} was reached"),
             false => {
                 format!("durability {name} was not reached within {} ms", engine.replication.durability_timeout_ms())
             }

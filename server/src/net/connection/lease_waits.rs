@@ -12,10 +12,12 @@
 mod origin_waits;
 
 use super::{Connection, NextAction, Parsed, RequestLimits, WorkerScratch};
+use crate::engine::Engine;
+use crate::engine::barrier::BarrierPass;
 use crate::engine::blocking::{BlockedCommand, BlockedOn};
 use crate::engine::replication::HeldReply;
 use crate::engine::session::Sharing;
-use crate::engine::{BarrierPass, Engine};
+use crate::operations::blocked_commands;
 use crate::pipeline::blocking::may_overtake_reads;
 use crate::pipeline::dispatch::BatchEnd;
 use crate::request::reply::Reply;
@@ -94,10 +96,13 @@ impl Connection {
             return true;
         }
         if reads.len > reads.request_len {
-            // Nobody needs the same key twice at once, so these are several callers.
+            // One caller does not need the same key twice at once, so these are several callers.
             self.session.sharing = Sharing::Shared;
         }
-        if reads.is_sharing_test && self.session.sharing == Sharing::Shared && blocked.stop_waiting(engine) {
+        if reads.is_sharing_test
+            && self.session.sharing == Sharing::Shared
+            && blocked_commands::stop_waiting(engine, &blocked)
+        {
             // They run again, and then wait for as long as the rule says.
             self.session.blocked_command = None;
             self.parser.begin();

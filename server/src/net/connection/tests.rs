@@ -3,6 +3,7 @@
 use super::{Connection, NextAction, WorkerScratch};
 use crate::command::testing::{Random, TestClient};
 use crate::engine::replication::{QuorumRule, ReplicaInfo, ReplicaPhase};
+use crate::operations::roles;
 use larder_cluster::repl::command_encoding::push_command;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,7 +26,11 @@ impl HeldReplies {
             never_acks: false,
             node: None,
         };
-        let replica = client.node.barrier.run_exclusive(|| client.node.attach_for_full_resync(replica_info)).number;
+        let replica = client
+            .node
+            .barrier
+            .run_exclusive(|| client.node.replication.attach_for_full_resync(&client.node.store, replica_info))
+            .number;
         client.node.replication.set_phase(replica, ReplicaPhase::Online);
         let mut held = HeldReplies { client, connection: Connection::new(other.session), replica };
         held.type_in("CLIENT DURABILITY quorum");
@@ -81,9 +86,11 @@ fn a_read_without_acknowledgement_in_time_gets_an_error() {
     held.type_in("SET k w");
     held.check("");
     held.client.clock.stop_at(1_001_000);
-    held.check("-NOTDURABLE What was read may be lost yet: durability quorum was not reached within 1000 ms +PONG");
+    held.check(
+        "-NOTDURABLE The data that was read may still be lost: durability quorum was not reached within 1000 ms +PONG",
+    );
     held.client.clock.stop_at(1_001_999);
-    held.check("-NOTDURABLE The write stands on the primary only: durability quorum was not reached within 1000 ms");
+    held.check("-NOTDURABLE Only the primary has the write: durability quorum was not reached within 1000 ms");
 }
 
 #[test]
@@ -93,9 +100,9 @@ fn a_former_primary_rejects_held_replies_at_once() {
     held.type_in("GET k");
     held.check("");
     let engine = held.client.node.clone();
-    engine.barrier.run_exclusive(|| engine.set_upstream(Some(("h".into(), 1))));
+    engine.barrier.run_exclusive(|| roles::set_upstream(&engine, Some(("h".into(), 1))));
     held.check(
-        "-NOTDURABLE What was read may be lost yet: this node ceased to lead before durability quorum was reached",
+        "-NOTDURABLE The data that was read may still be lost: this node stopped being the primary before durability quorum was reached",
     );
 }
 
@@ -106,8 +113,8 @@ fn reads_after_the_end_of_the_lease_get_an_error() {
     let other = client.connect();
     let mut held = HeldReplies { client, connection: Connection::new(other.session), replica: 0 };
     let engine = held.client.node.clone();
-    let nobody = || QuorumRule::All(BTreeSet::new());
-    engine.replication.set_quorum(nobody(), nobody(), nobody());
+    let empty = || QuorumRule::All(BTreeSet::new());
+    engine.replication.set_quorum(empty(), empty(), empty());
     held.type_in("CLIENT DURABILITY quorum");
     held.check("+OK");
     let mut batch = Vec::new();
@@ -126,7 +133,10 @@ fn reads_after_the_end_of_the_lease_get_an_error() {
     let sent = String::from_utf8_lossy(held.connection.output()).into_owned();
     assert!(sent.starts_with("$-1\r\n"), "{}", &sent[..sent.len().min(100)]);
     let last = sent.lines().last().expect("there are replies");
-    assert!(last.starts_with("-NOTDURABLE What was read") && last.contains("ceased to lead"), "{last}");
+    assert!(
+        last.starts_with("-NOTDURABLE The data that was read") && last.contains("stopped being the primary"),
+        "{last}"
+    );
 }
 
 /// Two connections of one worker. Each uses its own keys.
@@ -184,7 +194,7 @@ impl TwoConnections {
 
 #[test]
 fn rounds_give_the_same_replies_as_single_reads_however_requests_are_split() {
-    for seed in 0..60 {
+    for seed in 0..larder_testing::runs(60) {
         let mut random = Random::new(seed);
         let (mut rounds, mut single) = (TwoConnections::new(), TwoConnections::new());
         let mut line = |own: usize| {

@@ -56,6 +56,7 @@ fn read(tail: &LostTail) -> (LostWrites, bool) {
 mod tests {
     use super::*;
     use crate::command::testing::TestClient;
+    use crate::operations::roles;
     use larder_cluster::repl::history::Ancestry;
     use std::path::PathBuf;
 
@@ -71,7 +72,7 @@ mod tests {
             let reply = client.run(line);
             assert!(!reply.starts_with('-'), "{line}: {reply}");
         }
-        client.node.barrier.run_exclusive(|| client.node.set_upstream(Some(("primary".to_owned(), 1))));
+        client.node.barrier.run_exclusive(|| roles::set_upstream(&client.node, Some(("primary".to_owned(), 1))));
         let generation = client.node.replication.goal().generation;
         (client, generation, offset)
     }
@@ -141,7 +142,7 @@ mod tests {
         engine.replication.report_lost_writes(&folder.join("none"), 1_700_000_000_000, tail, lost_writes, is_whole);
         let reported = ["total:1", "last_count:1", "last_is_all:0", "last_from:990", "last_to:1027", "last_slots:3300"];
         assert_eq!(fields(&mut client)[..6], reported);
-        assert_eq!(fields(&mut client)[6], "last_file:", "there is no such folder, and the rest is told all the same");
+        assert_eq!(fields(&mut client)[6], "last_file:", "there is no such folder, and the rest is still reported");
         std::fs::remove_dir_all(folder).unwrap();
     }
 }

@@ -1,7 +1,7 @@
 //! How long a replica waits before it connects to its primary again.
 
 use super::LinkError;
-use crate::engine::replication::SnapshotReceiveError;
+use crate::operations::full_resync::SnapshotReceiveError;
 use std::time::Duration;
 
 /// The usual delay. It is shorter in a cluster, where writes may wait for the replica.

@@ -131,7 +131,7 @@ impl RequestTranslator {
         if std::mem::take(&mut self.is_new) && input.first() == Some(&0x80) {
             return Err(NotMemcached::BinaryProtocol);
         }
-        let (mut at, mut output) = (0, Output { out, forms });
+        let (mut at, mut output) = (0, TranslatedRequests { out, forms });
         while at < input.len() && output.out.len() < OUTPUT_PAUSE {
             let rest = &input[at..];
             let used = match self.position {
@@ -175,7 +175,7 @@ impl RequestTranslator {
     }
 
     /// Translates a command line, or the start of a list of keys.
-    fn line(&mut self, input: &[u8], output: &mut Output<'_>) -> Result<usize, NotMemcached> {
+    fn line(&mut self, input: &[u8], output: &mut TranslatedRequests<'_>) -> Result<usize, NotMemcached> {
         // Only these two may have lines of any length.
         let command = ["get ", "gets "].into_iter().find(|command| input.starts_with(command.as_bytes()));
         if let Some(command) = command {
@@ -213,7 +213,12 @@ impl RequestTranslator {
 
     /// Translates the next key of a list. Whether it is the last one has to be known, as its reply then ends that of the
     /// command.
-    fn keys(&mut self, input: &[u8], form: GetForm, output: &mut Output<'_>) -> Result<usize, NotMemcached> {
+    fn keys(
+        &mut self,
+        input: &[u8],
+        form: GetForm,
+        output: &mut TranslatedRequests<'_>,
+    ) -> Result<usize, NotMemcached> {
         let spaces = input.iter().take_while(|&&byte| byte == b' ').count();
         if spaces > 0 {
             return Ok(spaces);
@@ -251,14 +256,14 @@ impl RequestTranslator {
     }
 
     /// Ends a list at a key that is too long. Returns a byte of that key; the rest of the line is skipped.
-    fn reject_keys(&mut self, output: &mut Output<'_>) -> usize {
+    fn reject_keys(&mut self, output: &mut TranslatedRequests<'_>) -> usize {
         self.position = Position::SkippedLine;
         output.text(BAD_LINE);
         1
     }
 
     /// Translates a complete command line, except for lists of keys.
-    fn command(&mut self, words: &[&[u8]], output: &mut Output<'_>) -> Result<(), NotMemcached> {
+    fn command(&mut self, words: &[&[u8]], output: &mut TranslatedRequests<'_>) -> Result<(), NotMemcached> {
         let [command, args @ ..] = words else {
             output.text("ERROR");
             return Ok(());
@@ -308,7 +313,7 @@ impl RequestTranslator {
             (b"touch", [key, exptime]) => output.on_key(b"MEMCACHED.TOUCH", key, &[command, exptime], form),
             (b"flush_all", [] | [b"0"]) => output.request(&[b"FLUSHDB"], form),
             (b"flush_all", [_]) => {
-                output.reply("CLIENT_ERROR flush_all takes no delay here; send it when the items have to go", form);
+                output.reply("CLIENT_ERROR flush_all with a delay is not supported", form);
             }
             (b"version", []) => output.text(VERSION_LINE),
             (b"verbosity", [_, ..]) => output.reply("OK", form),
@@ -321,7 +326,7 @@ impl RequestTranslator {
     }
 
     /// Starts a command with a value of `len` bytes, which follow the line.
-    fn store(&mut self, key: &[u8], len: &[u8], words: &[&[u8]], form: ReplyForm, output: &mut Output<'_>) {
+    fn store(&mut self, key: &[u8], len: &[u8], words: &[&[u8]], form: ReplyForm, output: &mut TranslatedRequests<'_>) {
         let Some(len) = parse(len).and_then(|len: i32| usize::try_from(len).ok()) else {
             return output.reply(BAD_LINE, form);
         };
@@ -339,7 +344,7 @@ impl RequestTranslator {
             result => {
                 self.position = Position::SkippedValue(len + 2);
                 if let (Ok(key), b"set") = (&result, words[0]) {
-                    // Nobody may take the old value for the new one.
+                    // No client may mistake the old value for the new one.
                     output.request(&[b"MEMCACHED.DELETE", key, b"delete"], ReplyForm::Silent);
                 }
                 return output.reply(result.err().unwrap_or("SERVER_ERROR object too large for cache"), form);
@@ -357,7 +362,7 @@ impl RequestTranslator {
     }
 
     /// Logs in with a data block of user name and password. Returns 0 if it is incomplete.
-    fn credentials(&mut self, input: &[u8], len: usize, output: &mut Output<'_>) -> usize {
+    fn credentials(&mut self, input: &[u8], len: usize, output: &mut TranslatedRequests<'_>) -> usize {
         let Some(block) = input.get(..len + 2) else { return 0 };
         self.position = Position::Line;
         match block.strip_suffix(b"\r\n") {
@@ -403,13 +408,13 @@ fn parse<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
     str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Where requests go.
-struct Output<'a> {
+/// The buffers that take the translated requests and the forms of their replies.
+struct TranslatedRequests<'a> {
     out: &'a mut Vec<u8>,
     forms: &'a mut VecDeque<ReplyForm>,
 }
 
-impl Output<'_> {
+impl TranslatedRequests<'_> {
     fn request(&mut self, words: &[&[u8]], form: ReplyForm) {
         push_command(self.out, words.iter().copied());
         self.forms.push_back(form);
@@ -428,7 +433,7 @@ impl Output<'_> {
         self.reply(line, ReplyForm::Text);
     }
 
-    /// Like [`Output::text`], unless the client wants no reply. A request without effect passes through the connection, so
+    /// Like [`TranslatedRequests::text`], unless the client wants no reply. A request without effect passes through the connection, so
     /// that the line follows the replies to earlier commands.
     fn reply(&mut self, line: &'static str, form: ReplyForm) {
         self.request(&[b"PING"], if form == ReplyForm::Silent { form } else { ReplyForm::Line(line) });

@@ -203,7 +203,7 @@ fn mistakes_are_reported_and_the_next_command_runs() {
          mg ! b -> CLIENT_ERROR error decoding key
          ms a 1 MX|x -> CLIENT_ERROR invalid mode for ms M token
          md a v v -> CLIENT_ERROR invalid or duplicate flag
-         flush_all 10 -> CLIENT_ERROR flush_all takes no delay here; send it when the items have to go
+         flush_all 10 -> CLIENT_ERROR flush_all with a delay is not supported
          stats nonsense -> ERROR
          mn -> MN"
     ));
@@ -277,6 +277,29 @@ fn one_client_gets_the_task_to_load_a_key() {
     client.check("ms a 5|newer -> HD");
     client.check(&format!("ms a 3 I C{cas}|old -> HD"));
     client.check("mg a v -> VA 3 X W|old");
+}
+
+#[test]
+fn an_invalidation_rejects_the_load_that_began_before_it() {
+    for (setup, read, code) in [
+        (&["ms a 3 T100|old -> HD", "md a I -> HD"][..], "mg a c", "EX"),
+        (&["ms a 3 T100|old -> HD"], "mg a R200 c", "EX"),
+        (&[], "mg a N30 c", "NF"),
+    ] {
+        let mut client = MemcachedClient::new();
+        setup.iter().for_each(|step| client.check(step));
+        let begin_load = |client: &mut MemcachedClient, read: &str| {
+            let reply = client.send(format!("{read}\r\n").as_bytes());
+            assert!(reply.ends_with(b" W\r\n"), "{read}: {}", reply.escape_ascii());
+            number_after(&reply, "c")
+        };
+        let before = begin_load(&mut client, read);
+        client.send(b"md a I\r\n");
+        client.check(&format!("ms a 3 C{before}|old -> {code}"));
+        let after = begin_load(&mut client, "mg a N30 c");
+        client.check(&format!("ms a 3 C{after}|new -> HD"));
+        client.check("mg a v -> VA 3|new");
+    }
 }
 
 #[test]

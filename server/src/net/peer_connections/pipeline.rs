@@ -2,8 +2,9 @@
 
 use super::{IdleConnections, PeerConnection};
 use crate::engine::Engine;
-use crate::engine::forwarding::{OutgoingRequest, PeerResult, ReplyHandle, is_refusal};
+use crate::engine::peer_reply::{OutgoingRequest, PeerResult, ReplyHandle, is_refusal};
 use crate::net::transport::Transport;
+use crate::operations::users;
 use larder_cluster::bus::ProofPurpose;
 use larder_cluster::repl::command_encoding::{push_command, push_select};
 use larder_wire::resp::{Limits, Malformed, Scan};
@@ -148,7 +149,7 @@ impl RequestPipeline {
 
     /// Authenticates the node, and sets the connection's options. Returns the number of replies to expect.
     fn send_handshake(&mut self, connection: &PeerConnection, engine: &Engine, me: &str, proof: &str) -> usize {
-        let password = engine.password_for_nodes();
+        let password = users::password_for_nodes(engine);
         let mut count = 0;
         let mut add = |words: &[&[u8]]| {
             push_command(&mut self.out, words.iter().copied());

@@ -2,12 +2,14 @@
 //! served together.
 
 use super::{ConnectionHandoff, Worker};
-use crate::engine::BarrierPass;
+use crate::engine::barrier::BarrierPass;
 use crate::engine::clients::{Client, unauthenticated};
 use crate::net::connection::{Connection, NextAction, PreparedRequests, WorkerScratch};
 use crate::net::io_batch::IoBatch;
 use crate::net::round::{MEMBERS_MAX, READ_BYTES, ReadBuffers, SLOT_BYTES};
 use crate::net::transport::Transport;
+use crate::operations::transactions;
+use crate::pipeline::maintenance;
 use larder_base::ticks::Ticks;
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
@@ -51,7 +53,7 @@ pub fn serve(handoff: ConnectionHandoff, worker: Rc<Worker>) -> impl Future<Outp
 fn open(handoff: ConnectionHandoff, worker: &Rc<Worker>) -> Option<(Rc<RefCell<ServedConnection>>, Arc<Client>)> {
     let ConnectionHandoff { stream, mut connection } = handoff;
     let Ok(stream) = Transport::attach(stream) else {
-        worker.engine.disconnect(connection.session);
+        maintenance::disconnect(&worker.engine, connection.session);
         return None;
     };
     let client = connection.session.client.clone();
@@ -101,12 +103,12 @@ async fn serve_open(served: Rc<RefCell<ServedConnection>>, client: Arc<Client>, 
         if connection.next_action() == NextAction::HandOver && !client.is_killed() {
             return hand_over(stream, connection, &worker, &worker.channels.feed);
         }
-        connection.session.stop_remote_watch();
+        transactions::stop_remote_watch(&mut connection.session);
         connection.session.release_remote_leases(&worker.engine);
         if let Some(forwarding) = &mut connection.session.forwarding {
             worker.peer_connections.borrow_mut().send(forwarding.take_outgoing(), worker.number, &worker.engine);
         }
-        worker.engine.disconnect(connection.session);
+        maintenance::disconnect(&worker.engine, connection.session);
         // The peer may have closed it already.
         let _ = stream.shut_down();
     }
@@ -117,10 +119,10 @@ fn hand_over(stream: Transport, connection: Connection, worker: &Worker, to: &Un
     match stream.detach() {
         Ok(stream) => {
             if let Err(refused) = to.send(ConnectionHandoff { stream, connection }) {
-                worker.engine.disconnect(refused.0.connection.session);
+                maintenance::disconnect(&worker.engine, refused.0.connection.session);
             }
         }
-        Err(_) => worker.engine.disconnect(connection.session),
+        Err(_) => maintenance::disconnect(&worker.engine, connection.session),
     }
 }
 

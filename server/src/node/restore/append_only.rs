@@ -3,10 +3,10 @@
 use super::source::AofFiles;
 use crate::command::table;
 use crate::engine::Engine;
-use crate::engine::aof::AofStart;
-use crate::engine::loading::{SnapshotLoadError, SnapshotLoader};
 use crate::engine::row::Flags;
 use crate::net::replay::CommandReplay;
+use crate::operations::aof::AofStart;
+use crate::operations::loading::{SnapshotLoadError, SnapshotLoader};
 use larder_config::Config;
 use larder_persist::aof::command_reader::{AofFormatError, CommandReader};
 use std::fmt;
@@ -110,7 +110,7 @@ pub fn load(engine: &Arc<Engine>, files: &AofFiles, config: &Config) -> Result<A
     let start = match loaded {
         Err(error) if config.salvage && !matches!(error.problem, AofLoadProblem::Unreadable(_)) => {
             tracing::warn!("{error}");
-            tracing::warn!("--salvage: kept are the {} keys before the damage", error.keys);
+            tracing::warn!("--salvage: the {} keys before the damage are kept", error.keys);
             restart(true)
         }
         Err(error) => return Err(error),

@@ -7,7 +7,10 @@
 //! A gate that closes during a batch takes effect from the next batch on. Where no command may slip through, the caller
 //! takes the barrier, which waits for all running batches. A failover and `CLIENT PAUSE` do that.
 
+use super::route::CommandRoute;
 use super::{CAPTURE_BLOCKS, Call, EVICTIONS_MAX, HANDOVER_RETRY_MS};
+use crate::engine::Engine;
+use crate::engine::barrier::BarrierPass;
 use crate::engine::cache::{admit_connection, admit_rate};
 use crate::engine::clients::Pause;
 use crate::engine::cluster::{CachedView, SlotAccess};
@@ -15,9 +18,8 @@ use crate::engine::command_info::CommandInfo;
 use crate::engine::context::{Done, Outcome, REPLIED, Wait};
 use crate::engine::row::{Flags, LockScope};
 use crate::engine::session::{ReplyMode, Session};
-use crate::engine::{BarrierPass, Engine};
+use crate::operations::saving;
 use crate::pipeline::blocking::{ResumeAction, resume};
-use crate::pipeline::route::CommandRoute;
 use crate::pipeline::{gate, scripting, transaction};
 use crate::request::error_reply::ErrorReply;
 use crate::request::reply::Reply;
@@ -67,7 +69,7 @@ gates! { |engine, session, slot_access|
     /// The memory limit is exceeded. Commands that skip the gates check it themselves.
     Memory: false,
     /// Snapshots or the append-only file cannot be written.
-    Disk: engine.refuses_writes(),
+    Disk: saving::refuses_writes(engine),
     /// The node is a replica, or lacks replicas, or its append-only file is too far behind.
     Replication: engine.replication.may_refuse(),
     /// The connection has subscriptions, which restrict its commands in RESP2.
@@ -309,7 +311,7 @@ impl Call<'_> {
             Gate::Memory => gate::memory(true, self.flags_of_call(info, flags), || {
                 engine.store.make_some_room(self.context, EVICTIONS_MAX) || self.has_holes()
             })?,
-            Gate::Disk => gate::disk(engine.write_refusal(), self.flags_of_call(info, flags))?,
+            Gate::Disk => gate::disk(saving::write_refusal(engine), self.flags_of_call(info, flags))?,
             Gate::Replication => {
                 let flags = self.flags_of_call(info, flags);
                 engine.replication.check_command(flags)?;

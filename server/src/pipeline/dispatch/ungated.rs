@@ -4,11 +4,12 @@ use super::Call;
 use super::gates::GateState;
 use super::requests::RequestRun;
 use super::timing::CommandTimer;
+use crate::engine::barrier::BarrierPass;
 use crate::engine::cluster::SlotAccess;
 use crate::engine::command_info::CommandInfo;
 use crate::engine::context::Done;
+use crate::engine::key_watchers;
 use crate::engine::session::Session;
-use crate::engine::{BarrierPass, key_watchers};
 use crate::request::reply::Reply;
 
 impl Call<'_> {

@@ -6,7 +6,7 @@ use super::slots;
 use crate::command::scripting::access;
 use crate::command::scripting::runner::ScriptBuffers;
 use crate::command::table;
-use crate::engine::OverdueScript;
+use crate::engine::barrier::OverdueScript;
 use crate::engine::cluster::{CachedView, KeySlots};
 use crate::engine::command_info::CommandInfo;
 use crate::engine::context::Outcome;
@@ -16,6 +16,7 @@ use crate::engine::row::{Flags, LockScope};
 use crate::engine::saving::DiskProblem;
 use crate::engine::scripts::{RunningFunction, ScriptKind};
 use crate::engine::session::Session;
+use crate::operations::saving;
 use crate::pipeline::dispatch::{Call, catch_panic};
 use crate::pipeline::gate;
 use crate::request::error_reply::ErrorReply;
@@ -111,7 +112,7 @@ impl<'a, 'k> ScriptContext<'a, 'k> {
             if session.durability(engine) == Durability::Quorum {
                 session.read_mark = engine.replication.last_write_mark(&engine.store, held.iter());
             }
-            TransactionRecorder::begin(engine, held)
+            TransactionRecorder::begin(&engine.replication, &engine.store, held)
         });
         (session.in_transaction, session.in_script) = (true, true);
         engine.scripts.begin(session.worker, call.context.now_ms, kind_of(script));
@@ -369,7 +370,7 @@ fn admit(call: &Call<'_>, script: &Script, limits: ScriptLimits) -> Result<(), E
         if engine.store.is_replica() && engine.replication.check_command(Flags::WRITE.and(Flags::STALE)).is_err() {
             return Err(ErrorReply::text("READONLY Can not run script with write flag on readonly replica"));
         }
-        if engine.refuses_writes() {
+        if saving::refuses_writes(engine) {
             let configured = match engine.saves.problems.has(DiskProblem::Snapshot) {
                 true => "save RDB snapshots",
                 false => "persist data to AOF",
@@ -410,7 +411,7 @@ impl CommandCheck<'_> {
             return Err(ErrorReply::OutOfMemory);
         }
         if flags.has(Flags::WRITE) {
-            gate::disk(call.engine.write_refusal(), flags)?;
+            gate::disk(saving::write_refusal(call.engine), flags)?;
             call.engine.replication.check_command(flags)?;
         } else if call.engine.replication.check_command(flags).is_err() {
             return Err(ErrorReply::text("ERR Can not execute the command on a stale replica"));

@@ -2,6 +2,7 @@
 
 use crate::command::testing::{TestClient, id};
 use crate::engine::scripts::{KillOutcome, ScriptKind};
+use crate::operations::roles;
 use crate::pipeline::dispatch::BatchEnd;
 use larder_cluster::id::ShardId;
 use larder_cluster::slot_ranges::SlotRanges;
@@ -196,7 +197,7 @@ fn the_commands_of_a_script_pass_the_gates_for_writes() {
     assert!(refused.starts_with("-NOREPLICAS Not enough good replicas to write. script: "), "{refused}");
     client.check(read, "$1 1");
     client.check("CONFIG SET min-replicas-to-write 0", "+OK");
-    client.node.barrier.run_exclusive(|| client.node.set_upstream(Some(("h".into(), 1))));
+    client.node.barrier.run_exclusive(|| roles::set_upstream(&client.node, Some(("h".into(), 1))));
     let refused = client.run(write);
     assert!(refused.starts_with("-READONLY You can't write against a read only replica. script: "), "{refused}");
     client.check(read, "$1 1");

@@ -154,10 +154,11 @@ fn changes_before_watch_or_after_unwatch_do_not_count() {
 
 #[test]
 fn expiry_of_a_watched_key_aborts_the_transaction() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::stopped_at(1000);
     client.check("SET a 1 PX 1", "+OK");
     client.check("WATCH a b", "+OK");
-    while client.connect().run("EXISTS a") != ":0\r\n" {}
+    client.clock.stop_at(1002);
+    client.connect().check("EXISTS a", ":0");
     client.check("MULTI", "+OK");
     client.check("EXEC", "*-1");
 }

@@ -1,4 +1,4 @@
-//! `larder-ride LIBRARY PORT`: redis-rs's cluster client (`redis-rs`) or fred (`fred`), as ride.py leads it.
+//! `larder-ride LIBRARY PORT`: redis-rs's cluster client (`redis-rs`) or fred (`fred`), driven by ride.py.
 
 use fred::interfaces::{ClientLike, KeysInterface};
 use fred::types::config::{Config, ReconnectPolicy, ServerConfig};
@@ -10,41 +10,44 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
-/// Each has keys of its own.
-const LANES: usize = 8;
+/// An error of either client library.
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Concurrent writers, each with its own keys.
+const WRITERS: usize = 8;
 
 /// As in redis-py's ride.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What ride.py has said.
-struct Instructions {
+/// The state that ride.py controls.
+struct Control {
     is_strict: AtomicBool,
-    /// How often errors began to be excusable.
-    tolerations: AtomicUsize,
-    goes_on: AtomicBool,
+    /// The number of fault windows so far. Errors are tolerated in these.
+    fault_windows: AtomicUsize,
+    is_running: AtomicBool,
 }
 
-impl Instructions {
-    /// How often errors had been excusable by now, if none is.
+impl Control {
+    /// The number of fault windows so far, or `None` during one.
     fn strictness(&self) -> Option<usize> {
-        let tolerations = self.tolerations.load(SeqCst);
-        self.is_strict.load(SeqCst).then_some(tolerations)
+        let fault_windows = self.fault_windows.load(SeqCst);
+        self.is_strict.load(SeqCst).then_some(fault_windows)
     }
 }
 
 #[derive(Clone)]
-enum Client {
+enum AnyClient {
     Redis(redis::cluster_async::ClusterConnection),
     Fred(fred::clients::Client),
 }
 
-impl Client {
-    async fn connect(library: &str, port: u16) -> Result<Client, String> {
+impl AnyClient {
+    async fn connect(library: &str, port: u16) -> Result<AnyClient, BoxError> {
         match library {
             "redis-rs" => {
                 let nodes = vec![format!("redis://127.0.0.1:{port}")];
                 let client = redis::cluster::ClusterClient::builder(nodes).response_timeout(TIMEOUT).build();
-                Ok(Client::Redis(client.map_err(text)?.get_async_connection().await.map_err(text)?))
+                Ok(AnyClient::Redis(client?.get_async_connection().await?))
             }
             "fred" => {
                 let server = ServerConfig::new_clustered(vec![("127.0.0.1", port)]);
@@ -52,77 +55,73 @@ impl Client {
                 // Without a policy it gives up at the first lost connection.
                 builder.set_policy(ReconnectPolicy::new_exponential(0, 50, 1000, 2));
                 builder.with_performance_config(|config| config.default_command_timeout = TIMEOUT);
-                let client = builder.build().map_err(text)?;
-                client.init().await.map_err(text)?;
-                Ok(Client::Fred(client))
+                let client = builder.build()?;
+                client.init().await?;
+                Ok(AnyClient::Fred(client))
             }
-            _ => Err(format!("{library} is neither redis-rs nor fred")),
+            _ => Err(format!("{library} is neither redis-rs nor fred").into()),
         }
     }
 
-    async fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+    async fn set(&mut self, key: &str, value: &str) -> Result<(), BoxError> {
         match self {
-            Client::Redis(client) => client.set(key, value).await.map_err(text),
-            Client::Fred(client) => client.set(key, value, None, None, false).await.map_err(text),
+            AnyClient::Redis(client) => Ok(client.set(key, value).await?),
+            AnyClient::Fred(client) => Ok(client.set(key, value, None, None, false).await?),
         }
     }
 
-    async fn get(&mut self, key: &str) -> Result<Option<String>, String> {
+    async fn get(&mut self, key: &str) -> Result<Option<String>, BoxError> {
         match self {
-            Client::Redis(client) => client.get(key).await.map_err(text),
-            Client::Fred(client) => client.get(key).await.map_err(text),
+            AnyClient::Redis(client) => Ok(client.get(key).await?),
+            AnyClient::Fred(client) => Ok(client.get(key).await?),
         }
     }
 
-    async fn incr(&mut self, key: &str) -> Result<i64, String> {
+    async fn incr(&mut self, key: &str) -> Result<i64, BoxError> {
         match self {
-            Client::Redis(client) => client.incr(key, 1).await.map_err(text),
-            Client::Fred(client) => client.incr(key).await.map_err(text),
+            AnyClient::Redis(client) => Ok(client.incr(key, 1).await?),
+            AnyClient::Fred(client) => Ok(client.incr(key).await?),
         }
     }
 }
 
-fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
-}
-
-/// What a lane has done and seen.
+/// The results of one writer.
 #[derive(Default)]
-struct Lane {
+struct Writer {
     operations: usize,
-    excused: usize,
+    tolerated: usize,
     errors: Vec<String>,
     wrong: Vec<String>,
-    /// What is to be there in the end.
+    /// The expected final values.
     written: HashMap<String, String>,
     counters: HashMap<String, i64>,
 }
 
-impl Lane {
-    /// Writes, reads and counts until told to stop.
-    async fn ride(mut self, number: usize, mut client: Client, told: Arc<Instructions>) -> Lane {
+impl Writer {
+    /// Writes, reads and increments until `stop` arrives.
+    async fn ride(mut self, number: usize, mut client: AnyClient, control: Arc<Control>) -> Writer {
         let mut round = 0;
-        while told.goes_on.load(SeqCst) {
+        while control.is_running.load(SeqCst) {
             round += 1;
             let name = format!("key:{number}:{}", round % 500);
             let counter = format!("counter:{number}:{}", round % 100);
-            let strictness = told.strictness();
+            let strictness = control.strictness();
             let done = self.step(&mut client, &name, &counter, &round.to_string()).await;
-            // Whether no error has been excusable since the round began.
-            let is_strict = strictness.is_some() && strictness == told.strictness();
+            // Whether this round overlaps no fault window.
+            let is_strict = strictness.is_some() && strictness == control.strictness();
             match done {
                 Ok(wrong) => {
                     self.operations += 3;
-                    // What a killed primary had not sent on is lost.
+                    // A killed primary loses the writes that it has not replicated.
                     if is_strict {
                         self.wrong.extend(wrong);
                     }
                 }
                 Err(error) => {
-                    // It may have been done or not.
+                    // The write may or may not have been applied.
                     self.written.remove(&name);
                     self.counters.remove(&counter);
-                    if is_strict { self.errors.push(error) } else { self.excused += 1 }
+                    if is_strict { self.errors.push(error.to_string()) } else { self.tolerated += 1 }
                 }
             }
             if !is_strict {
@@ -133,14 +132,14 @@ impl Lane {
         self
     }
 
-    /// One round. Returns what is not as it was written.
+    /// One round. Returns the mismatches.
     async fn step(
         &mut self,
-        client: &mut Client,
+        client: &mut AnyClient,
         name: &str,
         counter: &str,
         value: &str,
-    ) -> Result<Vec<String>, String> {
+    ) -> Result<Vec<String>, BoxError> {
         let mut wrong = Vec::new();
         client.set(name, value).await?;
         self.written.insert(name.to_owned(), value.to_owned());
@@ -156,7 +155,7 @@ impl Lane {
         Ok(wrong)
     }
 
-    async fn check(&mut self, client: &mut Client) -> Result<(), String> {
+    async fn check(&mut self, client: &mut AnyClient) -> Result<(), BoxError> {
         for (name, value) in &self.written {
             let found = client.get(name).await?;
             if found.as_ref() != Some(value) {
@@ -167,49 +166,49 @@ impl Lane {
     }
 }
 
-/// Hears what ride.py says, a word a line.
-async fn listen(told: Arc<Instructions>) {
+/// Reads the commands of ride.py, one per line.
+async fn listen(control: Arc<Control>) {
     let mut lines = BufReader::new(stdin()).lines();
     while let Ok(Some(line)) = lines.next_line().await {
         match line.trim() {
             "tolerate" => {
-                told.is_strict.store(false, SeqCst);
-                told.tolerations.fetch_add(1, SeqCst);
+                control.is_strict.store(false, SeqCst);
+                control.fault_windows.fetch_add(1, SeqCst);
             }
-            "strict" => told.is_strict.store(true, SeqCst),
+            "strict" => control.is_strict.store(true, SeqCst),
             "stop" => break,
             _ => {}
         }
     }
-    told.goes_on.store(false, SeqCst);
+    control.is_running.store(false, SeqCst);
 }
 
-async fn run(library: &str, port: u16) -> Result<bool, String> {
-    let mut client = Client::connect(library, port).await?;
+async fn run(library: &str, port: u16) -> Result<bool, BoxError> {
+    let mut client = AnyClient::connect(library, port).await?;
     client.set("first", "1").await?;
-    let told = Arc::new(Instructions {
+    let control = Arc::new(Control {
         is_strict: AtomicBool::new(true),
-        tolerations: AtomicUsize::new(0),
-        goes_on: AtomicBool::new(true),
+        fault_windows: AtomicUsize::new(0),
+        is_running: AtomicBool::new(true),
     });
-    tokio::spawn(listen(told.clone()));
+    tokio::spawn(listen(control.clone()));
     println!("ready");
-    let ride = |number| tokio::spawn(Lane::default().ride(number, client.clone(), told.clone()));
-    let riding: Vec<_> = (0..LANES).map(ride).collect();
-    let mut sum = Lane::default();
-    for lane in riding {
-        let mut lane = lane.await.map_err(text)?;
-        lane.check(&mut client).await?;
-        sum.operations += lane.operations;
-        sum.excused += lane.excused;
-        sum.errors.append(&mut lane.errors);
-        sum.wrong.append(&mut lane.wrong);
+    let ride = |number| tokio::spawn(Writer::default().ride(number, client.clone(), control.clone()));
+    let tasks: Vec<_> = (0..WRITERS).map(ride).collect();
+    let mut sum = Writer::default();
+    for writer in tasks {
+        let mut writer = writer.await?;
+        writer.check(&mut client).await?;
+        sum.operations += writer.operations;
+        sum.tolerated += writer.tolerated;
+        sum.errors.append(&mut writer.errors);
+        sum.wrong.append(&mut writer.wrong);
     }
-    let Lane { operations, excused, errors, wrong, .. } = &sum;
+    let Writer { operations, tolerated, errors, wrong, .. } = &sum;
     let some = |list: &[String]| list[..list.len().min(3)].join("; ");
     let (errors_shown, wrong_shown) = (some(errors), some(wrong));
     println!(
-        "{operations} operations, {excused} errors excused, {} not: [{errors_shown}], wrong: [{wrong_shown}]",
+        "{operations} operations, {tolerated} errors excused, {} not: [{errors_shown}], wrong: [{wrong_shown}]",
         errors.len()
     );
     Ok(errors.is_empty() && wrong.is_empty() && *operations >= 1000)
@@ -223,7 +222,7 @@ async fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let Ok(port) = port.parse() else {
-        eprintln!("{port} is no port");
+        eprintln!("{port} is not a port");
         return ExitCode::from(2);
     };
     match run(library, port).await {

@@ -1,4 +1,4 @@
-//! Keys of any type: their names, their times, and their values as payloads.
+//! Keys of any type: renaming, expiry, DUMP and RESTORE.
 
 use super::Group;
 

@@ -9,12 +9,12 @@
 //! | `word?` | the word, or nothing; of several in brackets, `(EX TTL)?`, all or nothing |
 //! | `word+` | the word, or the group, one to four times |
 //! | `word%` | the word, or the group, some hundred times: enough to take a value out of its small encoding |
-//! | `'a b'` | the word as it stands, whatever is in it |
+//! | `'a b'` | the literal word, without expansion |
 //! | a word that `words.rs` lists, such as `KEY` | one of its kind |
 //! | any other | itself |
 //!
-//! A line that begins with `!` is tried as it stands: a word more or less in it could block the connection, end others or
-//! change what cannot be changed back.
+//! A template that begins with `!` is never mutated: an extra or missing word could block the connection, close others,
+//! or make an irreversible change.
 
 mod bits;
 mod blocking;

@@ -1,5 +1,5 @@
-//! Channels and patterns. What subscribers are sent is compared as well. No pattern matches the channels of keyspace events:
-//! before 7.2 these stood in the middle of the reply to EXEC.
+//! Channels and patterns. The messages to subscribers are compared as well. No pattern matches the channels of keyspace
+//! events: before 7.2 these stood in the middle of the reply to EXEC.
 
 use super::Group;
 

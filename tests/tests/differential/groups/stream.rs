@@ -1,5 +1,5 @@
-//! Streams and their groups. Entries get the ids they are given, as clocks differ; idle times are either gone by for all
-//! or far away.
+//! Streams and their groups. Entries have explicit ids, since clocks differ. Minimum idle times are either always
+//! reached or never.
 
 use super::Group;
 

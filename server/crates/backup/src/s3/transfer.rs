@@ -3,7 +3,7 @@
 use super::signature::encode;
 use super::{S3Error, S3Object, S3Request, xml_text};
 use crate::BackupError;
-use crate::location::{Sink, Source};
+use crate::location::{BackupSink, BackupSource};
 use ureq::http::Response;
 
 pub const PART_BYTES: usize = 8 << 20;
@@ -38,7 +38,7 @@ impl Upload {
     }
 }
 
-impl Sink for Upload {
+impl BackupSink for Upload {
     fn write(&mut self, mut bytes: &[u8]) -> Result<(), BackupError> {
         loop {
             let room = (PART_BYTES << (self.etags.len() / PARTS_PER_SIZE)) - self.part.len();
@@ -93,7 +93,7 @@ impl Download {
     }
 }
 
-impl Source for Download {
+impl BackupSource for Download {
     fn size(&self) -> u64 {
         self.size
     }

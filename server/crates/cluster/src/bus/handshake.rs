@@ -75,7 +75,7 @@ impl fmt::Display for PeerRejection {
             PeerRejection::Secret => write!(f, "it has another secret: set `cluster-secret` to the same on all nodes"),
             PeerRejection::Cluster { own, found } => write!(
                 f,
-                "it is of cluster {found}, and this node of {own}: to let it join this one, stop it and empty its \
+                "it belongs to cluster {found}, but this node belongs to {own}: to let it join this one, stop it and empty its \
                  data folder"
             ),
             PeerRejection::Itself => write!(f, "its address is now that of this node"),

@@ -96,7 +96,7 @@ fn foreign_peers_are_rejected_with_a_hint() {
     assert_eq!(
         rejection(caller),
         format!(
-            "it is of cluster {found}, and this node of {own}: to let it join this one, stop it and empty its data \
+            "it belongs to cluster {found}, but this node belongs to {own}: to let it join this one, stop it and empty its data \
              folder"
         )
     );

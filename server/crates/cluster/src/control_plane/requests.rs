@@ -99,7 +99,7 @@ impl<D: Disk> ControlPlane<D> {
     fn version_error(&self, ticket: u64) -> Option<String> {
         let ControlRequest::Change(change) = &self.pending.by_ticket.get(&ticket)?.request else { return None };
         self.topology.outdated_node(change).map(|node| {
-            format!("node {node} runs an earlier version of Larder, which knows no placement by hand: upgrade it first")
+            format!("node {node} runs an earlier version of Larder, which does not support manual slot placement: upgrade it first")
         })
     }
 
@@ -128,7 +128,7 @@ impl<D: Disk> ControlPlane<D> {
         let address = &known.facts.address;
         self.leader_state.as_ref()?.has_duplicate_id(now, *node, facts.incarnation).then(|| {
             format!(
-                "a node with the id {node} runs already, at {}:{}: if a data folder was copied, empty the copy and \
+                "a node with the id {node} is already running at {}:{}: if a data folder was copied, empty the copy and \
                  let the node join as a new one; if the node has just moved, wait a moment",
                 address.host, address.port
             )
@@ -152,7 +152,7 @@ impl<D: Disk> ControlPlane<D> {
     /// Forwards a request to the leader, or proposes the change if this node is the leader.
     fn dispatch(&mut self, now: Duration, ticket: u64) {
         let (is_leader, leader) = (self.is_leader(), self.leader());
-        // A node that was removed from the cluster while it was down does not hear from a leader. Another member
+        // A node that was removed from the cluster while it was down gets no messages from a leader. Another member
         // forwards its registration.
         let others = || self.topology.nodes().keys().filter(|id| **id != self.me.node);
         let any_other = others().nth(ticket as usize % others().count().max(1)).copied();

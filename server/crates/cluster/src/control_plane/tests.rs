@@ -20,23 +20,27 @@ fn id(node: u8) -> Id {
     Id::new([node; 20])
 }
 
-struct Host {
+struct ControlPlaneHost {
     control: ControlPlane<SimulatedDisk>,
     /// By how many thousandths its clock is fast.
     clock_drift: i64,
     began: Duration,
     last_tick: Duration,
+    /// Until then the node does not run, and messages wait for it.
+    paused_until: Duration,
 }
 
-struct World {
+struct ControlPlaneCluster {
     random: Random,
     now: Duration,
-    hosts: BTreeMap<u8, Host>,
+    hosts: BTreeMap<u8, ControlPlaneHost>,
     down: BTreeMap<u8, (SimulatedDisk, u64)>,
     /// Nodes can only reach nodes of the same group. The default is group 0.
     groups: BTreeMap<u8, u8>,
     /// The percentage of messages that are lost.
     dropped: usize,
+    /// An additional delay of Raft messages, as if disks were slow.
+    raft_delay: Duration,
     in_flight: BTreeMap<(Duration, u64), (u8, u64, u8, Message)>,
     sent: u64,
     /// Nodes that are about to join.
@@ -53,9 +57,9 @@ fn facts(node: u8, incarnation: u64) -> NodeFacts {
     NodeFacts { address, incarnation, is_witness: false, weight: 100, zone: String::new(), client_ports: None }
 }
 
-impl World {
+impl ControlPlaneCluster {
     /// Creates a cluster of one node.
-    fn create(mut random: Random, replicas: u8) -> World {
+    fn create(mut random: Random, replicas: u8) -> ControlPlaneCluster {
         let mut topology = Topology::default();
         topology
             .apply(1, &TopologyChange::FoundCluster { cluster: CLUSTER, first: 1, replicas_wanted: replicas })
@@ -63,13 +67,14 @@ impl World {
         let start = JournalStart::Found { voters: BTreeSet::from([MemberId(1)]), state: topology.encode() };
         // As in earlier versions of Larder, the first bit is 0.
         let incarnation = random.next() >> 1;
-        let mut world = World {
+        let mut world = ControlPlaneCluster {
             random,
             now: Duration::from_secs(5),
             hosts: BTreeMap::new(),
             down: BTreeMap::new(),
             groups: BTreeMap::new(),
             dropped: 0,
+            raft_delay: Duration::ZERO,
             in_flight: BTreeMap::new(),
             sent: 0,
             joining: BTreeSet::new(),
@@ -78,6 +83,16 @@ impl World {
             trace: std::env::var_os("LARDER_TEST_TRACE").is_some(),
         };
         world.host(1, 1, incarnation, |owner| Journal::create(SimulatedDisk::default(), owner, start).expect("room"));
+        world
+    }
+
+    /// Creates three shards with a replica each, and waits until five nodes vote.
+    fn with_six_nodes(random: Random) -> ControlPlaneCluster {
+        let mut world = ControlPlaneCluster::create(random, 1);
+        (2..=6).for_each(|node| world.join(node));
+        world.run_until("six nodes serve", |world| {
+            world.is_at_rest(6, 1) && world.hosts[&1].control.members().voters.len() == 5
+        });
         world
     }
 
@@ -90,17 +105,16 @@ impl World {
     ) {
         let owner = JournalOwner { cluster: CLUSTER, node: id(node), member: MemberId(number) };
         let me = LocalNode { node: id(node), number, facts: facts(node, incarnation) };
-        let control = ControlPlane::new(me, OrchestratorSettings::default(), journal(owner)).expect(
-            "the journal is \
-                                                                                                     valid",
-        );
+        let control =
+            ControlPlane::new(me, OrchestratorSettings::default(), journal(owner)).expect("the journal is valid");
         let clock_drift = self.random.below(60) as i64 - 30;
-        let host = Host { control, clock_drift, began: self.now, last_tick: Duration::ZERO };
+        let (last_tick, paused_until) = Default::default();
+        let host = ControlPlaneHost { control, clock_drift, began: self.now, last_tick, paused_until };
         self.hosts.insert(node, host);
     }
 
     /// The time on the clock of a node.
-    fn clock(&self, host: &Host) -> Duration {
+    fn clock(&self, host: &ControlPlaneHost) -> Duration {
         let passed = (self.now - host.began).as_micros() as i64;
         Duration::from_micros((10_000_000 + passed + passed * host.clock_drift / 1000) as u64)
     }
@@ -122,6 +136,22 @@ impl World {
         self.host(node, number, incarnation, |owner| Journal::open(disk, owner).expect("the journal was synced"));
     }
 
+    fn pause(&mut self, node: u8, time: Duration) {
+        if let Some(host) = self.hosts.get_mut(&node) {
+            host.paused_until = self.now + time;
+        }
+    }
+
+    fn is_paused(&self, node: u8) -> bool {
+        self.hosts.get(&node).is_some_and(|host| self.now < host.paused_until)
+    }
+
+    /// The primary and the epoch of each shard.
+    fn primaries(&self) -> BTreeSet<(Id, u64)> {
+        let topology = self.hosts.values().next().expect("one runs").control.topology();
+        topology.shards().values().map(|shard| (shard.primary, shard.epoch)).collect()
+    }
+
     fn reaches(&self, one: u8, other: u8) -> bool {
         self.groups.get(&one) == self.groups.get(&other)
     }
@@ -130,7 +160,10 @@ impl World {
         if self.random.below(100) < self.dropped {
             return;
         }
-        let delay = Duration::from_millis(1 + self.random.below(20) as u64);
+        let mut delay = Duration::from_millis(1 + self.random.below(20) as u64);
+        if matches!(message, Message::Raft(_)) {
+            delay += self.raft_delay;
+        }
         self.sent += 1;
         self.in_flight.insert((self.now + delay, self.sent), (from, number, to.bytes()[0], message));
     }
@@ -138,8 +171,13 @@ impl World {
     fn step(&mut self) {
         self.now += STEP;
         while let Some(entry) = self.in_flight.first_entry().filter(|entry| entry.key().0 <= self.now) {
-            let (from, number, to, message) = entry.remove();
+            let ((_, sent), (from, number, to, message)) = entry.remove_entry();
             if !self.reaches(from, to) {
+                continue;
+            }
+            if self.is_paused(to) {
+                // The node ticks before it reads its sockets.
+                self.in_flight.insert((self.hosts[&to].paused_until + STEP, sent), (from, number, to, message));
                 continue;
             }
             if self.joining.contains(&to)
@@ -163,7 +201,7 @@ impl World {
                 self.send(node, 0, id(via), Message::Propose { number: 7, change });
             }
         }
-        for node in self.hosts.keys().copied().collect::<Vec<_>>() {
+        for node in self.hosts.keys().copied().filter(|node| !self.is_paused(*node)).collect::<Vec<_>>() {
             self.run(node);
         }
         self.check();
@@ -184,8 +222,8 @@ impl World {
         let number = host.control.me.number;
         let out = host.control.step().expect("the disk works");
         for (shard, after) in host.control.topology.shards() {
-            let was = before.shards().get(shard).map(|shard| shard.primary);
-            self.promotions += u64::from(was.is_some_and(|was| was != after.primary));
+            let old_primary = before.shards().get(shard).map(|shard| shard.primary);
+            self.promotions += u64::from(old_primary.is_some_and(|old_primary| old_primary != after.primary));
         }
         if self.trace && out.topology_changed {
             eprintln!("{:?} node {node}: epoch {}", self.now, self.hosts[&node].control.topology.epoch());
@@ -251,7 +289,7 @@ impl World {
 
     /// Steps until a condition holds.
     #[track_caller]
-    fn run_until(&mut self, what: &str, condition: impl Fn(&World) -> bool) {
+    fn run_until(&mut self, what: &str, condition: impl Fn(&ControlPlaneCluster) -> bool) {
         let until = self.now + Duration::from_secs(300);
         while !condition(self) {
             if self.now >= until {
@@ -287,7 +325,7 @@ impl World {
         let is_known = |control: &ControlPlane<_>| {
             topology.node(control.me.node).map(|node| &node.facts) == Some(&control.me.facts)
         };
-        let holds = |host: &Host| host.control.writable_shard(self.clock(host)).is_some();
+        let holds = |host: &ControlPlaneHost| host.control.writable_shard(self.clock(host)).is_some();
         self.joining.is_empty()
             && self.hosts.len() == nodes
             && topology.nodes().len() == nodes
@@ -303,7 +341,7 @@ impl World {
 
 #[test]
 fn one_node_serves_all_slots() {
-    let mut world = World::create(Random::new(1), 0);
+    let mut world = ControlPlaneCluster::create(Random::new(1), 0);
     let began = world.now;
     world.run_until("one node serves", |world| world.is_at_rest(1, 0));
     assert!(world.now - began < Duration::from_secs(4), "after {:?}", world.now - began);
@@ -311,7 +349,7 @@ fn one_node_serves_all_slots() {
 
 #[test]
 fn six_nodes_become_three_shards_with_a_replica_each() {
-    let mut world = World::create(Random::new(2), 1);
+    let mut world = ControlPlaneCluster::create(Random::new(2), 1);
     (2..=6).for_each(|node| world.join(node));
     world.run_until("six nodes serve", |world| {
         let held = world.hosts[&1].control.topology().slots().slot_counts();
@@ -324,11 +362,7 @@ fn six_nodes_become_three_shards_with_a_replica_each() {
 fn a_killed_primary_is_replaced_in_time() {
     let mut late = Vec::new();
     for seed in seeds(5) {
-        let mut world = World::create(random_from(seed), 1);
-        (2..=6).for_each(|node| world.join(node));
-        world.run_until("six nodes serve", |world| {
-            world.is_at_rest(6, 1) && world.hosts[&1].control.members().voters.len() == 5
-        });
+        let mut world = ControlPlaneCluster::with_six_nodes(random_from(seed));
         for node in 1..=6 {
             let topology = world.hosts[&node].control.topology();
             let Some((&shard, _)) = topology.shards().iter().find(|(_, shard)| shard.primary == id(node)) else {
@@ -336,7 +370,7 @@ fn a_killed_primary_is_replaced_in_time() {
             };
             world.crash(node);
             let began = world.now;
-            let is_held = move |world: &World| {
+            let is_held = move |world: &ControlPlaneCluster| {
                 let mut held = world.hosts.values().filter_map(|host| host.control.writable_shard(world.clock(host)));
                 held.any(|(held, _)| held == shard)
             };
@@ -353,14 +387,45 @@ fn a_killed_primary_is_replaced_in_time() {
 }
 
 #[test]
+fn a_pause_of_all_nodes_does_not_replace_primaries() {
+    for seed in seeds(2) {
+        let mut world = ControlPlaneCluster::with_six_nodes(random_from(seed));
+        let primaries = world.primaries();
+        for pause in (400..1200).step_by(25).map(Duration::from_millis) {
+            (1..=6).for_each(|node| world.pause(node, pause));
+            world.run_for(pause + Duration::from_secs(1));
+            world.run_until("the cluster has recovered", |world| world.is_at_rest(6, 1));
+            assert_eq!(world.primaries(), primaries, "after a pause of {pause:?}");
+        }
+    }
+}
+
+#[test]
+fn a_slow_log_does_not_replace_primaries() {
+    for seed in seeds(2) {
+        let mut world = ControlPlaneCluster::with_six_nodes(random_from(seed));
+        let primaries = world.primaries();
+        // Too slow for leases, but fast enough to keep the leader.
+        world.raft_delay = Duration::from_millis(150);
+        world.run_for(Duration::from_secs(10));
+        let has_lease = |host: &ControlPlaneHost| host.control.writable_shard(world.clock(host)).is_some();
+        assert!(!world.hosts.values().any(has_lease), "the delay is too short to end the leases");
+        world.raft_delay = Duration::ZERO;
+        world.run_for(Duration::from_secs(3));
+        world.run_until("the cluster has recovered", |world| world.is_at_rest(6, 1));
+        assert_eq!(world.primaries(), primaries, "after {} promotions", world.promotions / 6);
+    }
+}
+
+#[test]
 fn no_two_nodes_ever_hold_a_shard_and_the_cluster_recovers() {
-    for seed in seeds(6) {
-        let mut world = World::create(random_from(seed), 1);
+    for seed in seeds(larder_testing::runs(6)) {
+        let mut world = ControlPlaneCluster::create(random_from(seed), 1);
         (2..=7).for_each(|node| world.join(node));
         world.run_for(Duration::from_secs(10));
         for _ in 0..40 {
             let node = 1 + world.random.below(7) as u8;
-            match world.random.below(7) {
+            match world.random.below(9) {
                 0 => world.crash(node),
                 1 => world.restart(node),
                 2 => {
@@ -369,13 +434,18 @@ fn no_two_nodes_ever_hold_a_shard_and_the_cluster_recovers() {
                 3 => world.groups.clear(),
                 4 => world.dropped = world.random.below(40),
                 5 => world.groups.extend([(2, 1), (4, 1), (6, 1)]),
-                _ => world.dropped = 0,
+                6 => {
+                    let time = world.random.below(1500) as u64;
+                    world.pause(node, Duration::from_millis(time));
+                }
+                7 => world.raft_delay = Duration::from_millis(world.random.below(200) as u64),
+                _ => (world.dropped, world.raft_delay) = (0, Duration::ZERO),
             }
             let time = world.random.below(3000) as u64;
             world.run_for(Duration::from_millis(time));
         }
         world.groups.clear();
-        world.dropped = 0;
+        (world.dropped, world.raft_delay) = (0, Duration::ZERO);
         (1..=7).for_each(|node| world.restart(node));
         world.run_until("the cluster has recovered", |world| world.is_at_rest(7, 1));
     }
@@ -384,10 +454,11 @@ fn no_two_nodes_ever_hold_a_shard_and_the_cluster_recovers() {
 #[test]
 fn nodes_that_come_back_empty_take_over_their_former_votes() {
     for seed in seeds(3) {
-        let mut world = World::create(random_from(seed), 1);
+        let mut world = ControlPlaneCluster::create(random_from(seed), 1);
         (2..=6).for_each(|node| world.join(node));
-        let votes = |world: &World| world.hosts.values().next().expect("one runs").control.members().voters;
-        let is_whole = |world: &World| {
+        let votes =
+            |world: &ControlPlaneCluster| world.hosts.values().next().expect("one runs").control.members().voters;
+        let is_whole = |world: &ControlPlaneCluster| {
             let numbers: BTreeSet<_> = world.hosts.values().map(|host| MemberId(host.control.me.number)).collect();
             world.is_at_rest(6, 1) && votes(world).len() == 5 && votes(world).is_subset(&numbers)
         };
@@ -409,11 +480,11 @@ fn nodes_that_come_back_empty_take_over_their_former_votes() {
 
 #[test]
 fn placement_by_hand_waits_until_all_nodes_can_read_it() {
-    let mut world = World::create(Random::new(3), 0);
+    let mut world = ControlPlaneCluster::create(Random::new(3), 0);
     world.run_until("one node serves", |world| world.is_at_rest(1, 0));
     let me = id(1);
     let slots = || std::iter::once(Slot::all().next().expect("there are slots")).collect();
-    let place = |world: &mut World, number| {
+    let place = |world: &mut ControlPlaneCluster, number| {
         let change = TopologyChange::PlaceSlots { slots: slots(), primary: me, may_move: true };
         let now = world.now;
         let host = world.hosts.get_mut(&1).expect("it runs");
@@ -422,8 +493,9 @@ fn placement_by_hand_waits_until_all_nodes_can_read_it() {
         world.settled[&number].clone()
     };
     // Its incarnation is that of an earlier version.
-    let reason =
-        format!("node {me} runs an earlier version of Larder, which knows no placement by hand: upgrade it first");
+    let reason = format!(
+        "node {me} runs an earlier version of Larder, which does not support manual slot placement: upgrade it first"
+    );
     assert_eq!(place(&mut world, 1), ChangeOutcome::Refused(reason));
     world.crash(1);
     world.restart(1);

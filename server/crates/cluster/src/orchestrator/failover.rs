@@ -29,7 +29,9 @@ pub(super) fn decide(view: &OrchestratorView<'_>) -> Vec<Promotion> {
         let node = match shard.lacks_complete_copy() {
             // Without a complete copy there is no lease to wait for.
             true => requested.or_else(|| most_complete_member(view, shard)),
-            false if is_lease_over(view, id, shard) => requested.or_else(|| best_replica(view, shard)),
+            false if is_lease_over(view, id, shard) => {
+                requested.or_else(|| best_replica(view, shard).filter(|_| has_primary_failed(view, id, shard)))
+            }
             false => None,
         };
         Some(Promotion { shard: id, epoch: shard.epoch, node: node?, forced })
@@ -48,6 +50,14 @@ pub(super) fn is_lease_over(view: &OrchestratorView<'_>, id: ShardId, shard: &Sh
         if shard.has_valid_primary() { view.settings().confirmation_age_max } else { Duration::ZERO };
     view.now.saturating_sub(last) > lease
         && view.now.saturating_sub(view.orchestrator.leader_since) > lease + confirmation_age
+}
+
+/// Whether the primary has restarted or fallen silent. One that still reports has lost its lease only because the
+/// leader could not grant it, and a successor would get none either.
+fn has_primary_failed(view: &OrchestratorView<'_>, id: ShardId, shard: &Shard) -> bool {
+    // A proposed promotion may still be committed, so the primary must not get its lease back.
+    let is_being_replaced = view.orchestrator.promoting.contains(&(id, shard.epoch));
+    is_being_replaced || !shard.has_valid_primary() || view.silence(shard.primary) > view.settings().lease
 }
 
 /// Chooses the replica with the highest offset among those that have all writes acknowledged at `quorum`.

@@ -54,7 +54,7 @@ fn small_clusters_survive_random_events() {
     let seed = seed();
     for round in 0..8 {
         let nodes = [1, 2, 3, 4, 6, 9][round % 6];
-        run(seed + round as u64, nodes, (round % 3) as u8, 120);
+        run(seed + round as u64, nodes, (round % 3) as u8, larder_testing::runs(120) as usize);
     }
 }
 

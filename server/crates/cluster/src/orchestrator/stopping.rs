@@ -58,6 +58,7 @@ impl Orchestrator {
     /// Forgets all reports after a suspension of the leader: the silence of other nodes says nothing about them.
     pub fn resume_after_pause(&mut self, now: Duration) {
         self.leader_since = now;
+        self.expected_since = None;
         self.reports.clear();
     }
 }

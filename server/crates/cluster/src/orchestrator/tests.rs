@@ -5,7 +5,7 @@ use crate::slot_ranges::SlotRanges;
 use crate::topology::{NodeEndpoint, NodeFacts};
 
 /// A cluster, its leader, and a clock.
-struct Scene {
+struct Scenario {
     topology: Topology,
     orchestrator: Orchestrator,
     members: MemberNumbers,
@@ -26,22 +26,23 @@ fn facts(node: u8, incarnation: u64) -> NodeFacts {
 
 const SHARD: ShardId = ShardId(1);
 
-impl Scene {
+impl Scenario {
     /// A cluster of one shard with this many nodes. All are in sync, node 1 is the
     /// primary, and no node has reported yet.
-    fn of(nodes: u8, replicas_wanted: u8) -> Scene {
+    fn of(nodes: u8, replicas_wanted: u8) -> Scenario {
         let now = Duration::from_secs(100);
         let members = MemberNumbers { voters: BTreeSet::from([1]), ..MemberNumbers::default() };
         let orchestrator = Orchestrator::new(now, OrchestratorSettings::default());
-        let mut scene = Scene { topology: Topology::default(), orchestrator, members, now, index: 0 };
-        scene.make(TopologyChange::FoundCluster { cluster: id(99), first: 0, replicas_wanted });
-        (1..=nodes)
-            .for_each(|node| scene.make(TopologyChange::Join { node: id(node), number: None, facts: facts(node, 1) }));
-        scene.make(TopologyChange::NewShard { primary: id(1), replicas: (2..=nodes).map(id).collect() });
-        let epoch = scene.shard().epoch;
+        let mut scenario = Scenario { topology: Topology::default(), orchestrator, members, now, index: 0 };
+        scenario.make(TopologyChange::FoundCluster { cluster: id(99), first: 0, replicas_wanted });
+        (1..=nodes).for_each(|node| {
+            scenario.make(TopologyChange::Join { node: id(node), number: None, facts: facts(node, 1) })
+        });
+        scenario.make(TopologyChange::NewShard { primary: id(1), replicas: (2..=nodes).map(id).collect() });
+        let epoch = scenario.shard().epoch;
         (2..=nodes).for_each(|node| {
-            let memory = scene.topology.node(id(node)).expect("it has joined").data_epoch;
-            scene.make(TopologyChange::SetInSync {
+            let memory = scenario.topology.node(id(node)).expect("it has joined").data_epoch;
+            scenario.make(TopologyChange::SetInSync {
                 shard: SHARD,
                 epoch,
                 node: id(node),
@@ -49,8 +50,8 @@ impl Scene {
                 is_in: true,
             })
         });
-        assert_eq!(scene.decide(), [], "no node has reported");
-        scene
+        assert_eq!(scenario.decide(), [], "no node has reported");
+        scenario
     }
 
     fn shard(&self) -> &super::super::topology::Shard {
@@ -113,140 +114,173 @@ impl Scene {
 
 #[test]
 fn a_new_primary_has_time_to_request_its_lease() {
-    let mut scene = Scene::of(3, 2);
-    scene.pass(1131);
-    scene.report_all(&[2, 3]);
-    scene.apply_only(scene.promote(2));
-    scene.pass(50);
-    assert_eq!(scene.decide(), [], "it has only just been promoted");
-    scene.pass(880);
-    assert_eq!(scene.decide(), []);
-    scene.pass(1);
-    assert_eq!(scene.decide(), [scene.promote(3)], "it has not requested a lease in time");
+    let mut scenario = Scenario::of(3, 2);
+    scenario.pass(1131);
+    scenario.report_all(&[2, 3]);
+    scenario.apply_only(scenario.promote(2));
+    scenario.pass(50);
+    assert_eq!(scenario.decide(), [], "it has only just been promoted");
+    scenario.pass(880);
+    assert_eq!(scenario.decide(), []);
+    scenario.pass(1);
+    assert_eq!(scenario.decide(), [scenario.promote(3)], "it has not requested a lease in time");
+}
+
+#[test]
+fn a_node_that_joins_has_time_to_report() {
+    let mut scenario = Scenario::of(2, 1);
+    let silent = |scenario: &Scenario| scenario.orchestrator.health(scenario.now, &scenario.topology).0;
+    scenario.pass(3_600_000);
+    scenario.report_all(&[1, 2]);
+    scenario.make(TopologyChange::Join { node: id(3), number: None, facts: facts(3, 1) });
+    assert_eq!(silent(&scenario), BTreeSet::new());
+    assert_eq!(scenario.decide(), [], "it is neither lost nor alive");
+    scenario.pass(OrchestratorSettings::default().silence_max.as_millis() as u64);
+    scenario.report_all(&[1, 2]);
+    assert_eq!(silent(&scenario), BTreeSet::new());
+    scenario.pass(1);
+    assert_eq!(silent(&scenario), BTreeSet::from([id(3)]));
+}
+
+#[test]
+fn all_nodes_have_time_to_report_to_a_leader_that_was_suspended() {
+    let mut scenario = Scenario::of(3, 2);
+    let silent = |scenario: &Scenario| scenario.orchestrator.health(scenario.now, &scenario.topology).0;
+    scenario.pass(3_600_000);
+    scenario.report_all(&[1, 2, 3]);
+    scenario.pass(2000);
+    scenario.orchestrator.resume_after_pause(scenario.now);
+    assert_eq!(silent(&scenario), BTreeSet::new());
+    scenario.report(1, 1);
+    assert_eq!(scenario.decide(), []);
+    scenario.pass(OrchestratorSettings::default().silence_max.as_millis() as u64 + 1);
+    scenario.report_all(&[1, 2]);
+    assert_eq!(silent(&scenario), BTreeSet::from([id(3)]));
 }
 
 #[test]
 fn a_primary_that_is_being_replaced_gets_no_lease() {
-    let mut scene = Scene::of(2, 1);
-    scene.pass(1131);
-    scene.report(2, 1);
-    assert_eq!(scene.decide(), [scene.promote(2)]);
+    let mut scenario = Scenario::of(2, 1);
+    scenario.pass(1131);
+    scenario.report(2, 1);
+    assert_eq!(scenario.decide(), [scenario.promote(2)]);
     // The promotion may already be in the log, and the next leader would not wait for a lease that is granted now.
-    assert_eq!(scene.report(1, 1).lease, None);
-    // The promotion failed, and nobody can be promoted any more.
-    scene.pass(2000);
-    scene.report(1, 1);
-    assert_eq!(scene.decide(), []);
-    assert_eq!(scene.report(1, 1).lease, Some((SHARD, scene.shard().epoch)));
+    assert_eq!(scenario.report(1, 1).lease, None);
+    assert_eq!(scenario.decide(), [scenario.promote(2)], "the report comes too late");
+    // The promotion failed, and no node can be promoted any more.
+    scenario.pass(2000);
+    scenario.report(1, 1);
+    assert_eq!(scenario.decide(), []);
+    assert_eq!(scenario.report(1, 1).lease, Some((SHARD, scenario.shard().epoch)));
 }
 
 #[test]
 fn a_restarted_primary_has_a_new_epoch_and_no_lease() {
-    let mut scene = Scene::of(2, 1);
-    scene.pass(100);
-    scene.report(2, 1);
-    let before = scene.shard().epoch;
-    assert_eq!(scene.report(1, 1).lease, Some((SHARD, before)));
-    assert_eq!(scene.report(1, 2), ReportReply::default(), "it must register first");
-    scene.make(TopologyChange::Join { node: id(1), number: None, facts: facts(1, 2) });
-    assert_eq!(scene.shard().epoch, scene.index, "its earlier proposals are stale");
-    assert!(!scene.shard().has_complete_copy(id(1)), "its data is lost");
-    assert_eq!(scene.report(1, 2).lease, None);
-    assert_eq!(scene.report(1, 1), ReportReply::default(), "reports of the previous process are ignored");
+    let mut scenario = Scenario::of(2, 1);
+    scenario.pass(100);
+    scenario.report(2, 1);
+    let before = scenario.shard().epoch;
+    assert_eq!(scenario.report(1, 1).lease, Some((SHARD, before)));
+    assert_eq!(scenario.report(1, 2), ReportReply::default(), "it must register first");
+    scenario.make(TopologyChange::Join { node: id(1), number: None, facts: facts(1, 2) });
+    assert_eq!(scenario.shard().epoch, scenario.index, "its earlier proposals are stale");
+    assert!(!scenario.shard().has_complete_copy(id(1)), "its data is lost");
+    assert_eq!(scenario.report(1, 2).lease, None);
+    assert_eq!(scenario.report(1, 1), ReportReply::default(), "reports of the previous process are ignored");
     // There is no lease to wait for, beyond the first moments of a new leader.
-    scene.pass(800);
-    scene.report(2, 1);
-    scene.apply_only(scene.promote(2));
-    assert_eq!(scene.report(2, 1).lease, Some((SHARD, scene.index)));
-    assert_eq!(scene.report(1, 2).lease, None);
+    scenario.pass(800);
+    scenario.report(2, 1);
+    scenario.apply_only(scenario.promote(2));
+    assert_eq!(scenario.report(2, 1).lease, Some((SHARD, scenario.index)));
+    assert_eq!(scenario.report(1, 2).lease, None);
 }
 
 #[test]
 fn a_drained_replica_stays_until_another_is_in_sync() {
-    let mut scene = Scene::of(2, 1);
-    scene.make(TopologyChange::SetLeaving { node: id(2), is_leaving: true });
-    scene.make(TopologyChange::Join { node: id(3), number: None, facts: facts(3, 1) });
-    scene.pass(100);
-    scene.report_all(&[1, 2, 3]);
-    scene.apply_only(TopologyChange::Attach { shard: SHARD, node: id(3) });
-    scene.report_all(&[1, 2, 3]);
-    assert_eq!(scene.decide(), [], "it is alive but has no data yet");
-    let epoch = scene.shard().epoch;
-    let memory = scene.topology.node(id(3)).expect("it has joined").data_epoch;
-    scene.make(TopologyChange::SetInSync { shard: SHARD, epoch, node: id(3), data_epoch: memory, is_in: true });
+    let mut scenario = Scenario::of(2, 1);
+    scenario.make(TopologyChange::SetLeaving { node: id(2), is_leaving: true });
+    scenario.make(TopologyChange::Join { node: id(3), number: None, facts: facts(3, 1) });
+    scenario.pass(100);
+    scenario.report_all(&[1, 2, 3]);
+    scenario.apply_only(TopologyChange::Attach { shard: SHARD, node: id(3) });
+    scenario.report_all(&[1, 2, 3]);
+    assert_eq!(scenario.decide(), [], "it is alive but has no data yet");
+    let epoch = scenario.shard().epoch;
+    let memory = scenario.topology.node(id(3)).expect("it has joined").data_epoch;
+    scenario.make(TopologyChange::SetInSync { shard: SHARD, epoch, node: id(3), data_epoch: memory, is_in: true });
     // The silent node had all data, but may have lost it since.
     for node in [1, 2].repeat(4) {
-        scene.pass(250);
-        scene.report(node, 1);
+        scenario.pass(250);
+        scenario.report(node, 1);
     }
-    assert_eq!(scene.decide(), []);
-    scene.report(3, 1);
-    assert_eq!(scene.decide(), [TopologyChange::Detach { shard: SHARD, node: id(2) }]);
+    assert_eq!(scenario.decide(), []);
+    scenario.report(3, 1);
+    assert_eq!(scenario.decide(), [TopologyChange::Detach { shard: SHARD, node: id(2) }]);
 }
 
 #[test]
 fn a_spare_is_kept_while_the_other_copies_are_silent() {
     // Three more nodes form a second shard together with the spare replica.
-    let mut scene = Scene::of(3, 1);
-    scene.make(TopologyChange::Join { node: id(4), number: None, facts: facts(4, 1) });
-    scene.pass(100);
-    scene.report(1, 1);
-    scene.pass(1600);
-    scene.report_all(&[1, 3, 4]);
+    let mut scenario = Scenario::of(3, 1);
+    scenario.make(TopologyChange::Join { node: id(4), number: None, facts: facts(4, 1) });
+    scenario.pass(100);
+    scenario.report(1, 1);
+    scenario.pass(1600);
+    scenario.report_all(&[1, 3, 4]);
     let may_detach =
         |changes: Vec<TopologyChange>, node| changes.contains(&TopologyChange::Detach { shard: SHARD, node: id(node) });
-    assert!(!may_detach(scene.decide(), 3), "node 2 is silent");
-    scene.report(2, 1);
-    assert!(may_detach(scene.decide(), 2));
+    assert!(!may_detach(scenario.decide(), 3), "node 2 is silent");
+    scenario.report(2, 1);
+    assert!(may_detach(scenario.decide(), 2));
 }
 
 #[test]
 fn without_a_complete_copy_the_node_with_most_data_is_promoted() {
-    let mut scene = Scene::of(3, 2);
-    scene.pass(100);
-    scene.report_all(&[1, 2, 3]);
-    [2, 3, 1].iter().for_each(|node| scene.restart(*node));
-    assert!(scene.shard().lacks_complete_copy());
-    assert_eq!(scene.report_at(1, 2, Some(0)).lease, None, "another node may have more data");
-    scene.report_at(2, 2, Some(70));
-    assert_eq!(scene.decide(), [], "the third node has not reported its offset");
-    scene.report_at(3, 2, None);
-    assert_eq!(scene.decide(), [], "it is loading and may have more data");
-    scene.pass(30_000);
-    scene.report_at(1, 2, Some(0));
-    scene.report_at(2, 2, Some(70));
-    scene.report_at(3, 2, None);
-    assert_eq!(scene.decide(), [], "loading nodes have no time limit");
-    scene.report_at(3, 2, Some(60));
-    let epoch = scene.shard().epoch;
-    scene.apply_only(TopologyChange::Promote { shard: SHARD, epoch, node: id(2), forced: false });
-    let epoch = scene.shard().epoch;
-    assert_eq!(scene.report_at(2, 2, Some(70)).lease, Some((SHARD, epoch)));
+    let mut scenario = Scenario::of(3, 2);
+    scenario.pass(100);
+    scenario.report_all(&[1, 2, 3]);
+    [2, 3, 1].iter().for_each(|node| scenario.restart(*node));
+    assert!(scenario.shard().lacks_complete_copy());
+    assert_eq!(scenario.report_at(1, 2, Some(0)).lease, None, "another node may have more data");
+    scenario.report_at(2, 2, Some(70));
+    assert_eq!(scenario.decide(), [], "the third node has not reported its offset");
+    scenario.report_at(3, 2, None);
+    assert_eq!(scenario.decide(), [], "it is loading and may have more data");
+    scenario.pass(30_000);
+    scenario.report_at(1, 2, Some(0));
+    scenario.report_at(2, 2, Some(70));
+    scenario.report_at(3, 2, None);
+    assert_eq!(scenario.decide(), [], "loading nodes have no time limit");
+    scenario.report_at(3, 2, Some(60));
+    let epoch = scenario.shard().epoch;
+    scenario.apply_only(TopologyChange::Promote { shard: SHARD, epoch, node: id(2), forced: false });
+    let epoch = scenario.shard().epoch;
+    assert_eq!(scenario.report_at(2, 2, Some(70)).lease, Some((SHARD, epoch)));
 }
 
 #[test]
 fn without_a_complete_copy_silent_nodes_delay_the_promotion() {
-    let mut scene = Scene::of(2, 1);
-    scene.pass(100);
-    scene.report_all(&[1, 2]);
-    [2, 1].iter().for_each(|node| scene.restart(*node));
-    scene.report_at(1, 2, Some(5));
-    assert_eq!(scene.decide(), []);
-    scene.pass(OrchestratorSettings::default().grace_period.as_millis() as u64 + 1);
-    scene.report_at(1, 2, Some(5));
-    let epoch = scene.shard().epoch;
-    scene.apply_only(TopologyChange::Promote { shard: SHARD, epoch, node: id(1), forced: false });
+    let mut scenario = Scenario::of(2, 1);
+    scenario.pass(100);
+    scenario.report_all(&[1, 2]);
+    [2, 1].iter().for_each(|node| scenario.restart(*node));
+    scenario.report_at(1, 2, Some(5));
+    assert_eq!(scenario.decide(), []);
+    scenario.pass(OrchestratorSettings::default().grace_period.as_millis() as u64 + 1);
+    scenario.report_at(1, 2, Some(5));
+    let epoch = scenario.shard().epoch;
+    scenario.apply_only(TopologyChange::Promote { shard: SHARD, epoch, node: id(1), forced: false });
 }
 
 /// Lets time pass while these nodes report, and applies all proposed changes.
-fn run(scene: &mut Scene, ms: u64, nodes: &[u8]) -> Vec<TopologyChange> {
+fn run(scenario: &mut Scenario, ms: u64, nodes: &[u8]) -> Vec<TopologyChange> {
     let mut made = Vec::new();
     for _ in 0..ms / 100 {
-        scene.pass(100);
-        scene.report_all(nodes);
-        for change in scene.decide() {
+        scenario.pass(100);
+        scenario.report_all(nodes);
+        for change in scenario.decide() {
             made.push(change.clone());
-            scene.make(change);
+            scenario.make(change);
         }
     }
     made
@@ -254,103 +288,103 @@ fn run(scene: &mut Scene, ms: u64, nodes: &[u8]) -> Vec<TopologyChange> {
 
 #[test]
 fn a_new_node_replaces_the_silent_node_with_its_address() {
-    let mut scene = Scene::of(2, 1);
-    run(&mut scene, 2000, &[1, 2]);
-    scene.make(TopologyChange::Join { node: id(12), number: None, facts: facts(12, 1) });
-    assert_eq!(run(&mut scene, 1400, &[1, 12]), [], "node 2 may still be alive");
+    let mut scenario = Scenario::of(2, 1);
+    run(&mut scenario, 2000, &[1, 2]);
+    scenario.make(TopologyChange::Join { node: id(12), number: None, facts: facts(12, 1) });
+    assert_eq!(run(&mut scenario, 1400, &[1, 12]), [], "node 2 may still be alive");
     let [attach, forget] =
         [TopologyChange::Attach { shard: SHARD, node: id(12) }, TopologyChange::Forget { node: id(2), forced: true }];
-    assert_eq!(run(&mut scene, 500, &[1, 12]), [forget, attach]);
+    assert_eq!(run(&mut scenario, 500, &[1, 12]), [forget, attach]);
 }
 
 #[test]
 fn a_live_node_is_not_replaced_by_another_with_its_address() {
-    let mut scene = Scene::of(2, 1);
-    run(&mut scene, 2000, &[1, 2]);
-    scene.make(TopologyChange::Join { node: id(12), number: None, facts: facts(12, 1) });
-    let made = run(&mut scene, 30_000, &[1, 2, 12]);
+    let mut scenario = Scenario::of(2, 1);
+    run(&mut scenario, 2000, &[1, 2]);
+    scenario.make(TopologyChange::Join { node: id(12), number: None, facts: facts(12, 1) });
+    let made = run(&mut scenario, 30_000, &[1, 2, 12]);
     assert_eq!(made, [TopologyChange::Attach { shard: SHARD, node: id(12) }], "it becomes a spare replica");
     // The node has moved and registered its new address. Its old address no longer matters.
-    let mut scene = Scene::of(2, 1);
-    scene.make(TopologyChange::Join { node: id(2), number: None, facts: facts(3, 2) });
-    scene.make(TopologyChange::Join { node: id(12), number: None, facts: facts(12, 1) });
-    assert!(!run(&mut scene, 30_000, &[1, 12]).contains(&TopologyChange::Forget { node: id(2), forced: true }));
+    let mut scenario = Scenario::of(2, 1);
+    scenario.make(TopologyChange::Join { node: id(2), number: None, facts: facts(3, 2) });
+    scenario.make(TopologyChange::Join { node: id(12), number: None, facts: facts(12, 1) });
+    assert!(!run(&mut scenario, 30_000, &[1, 12]).contains(&TopologyChange::Forget { node: id(2), forced: true }));
 }
 
 #[test]
-fn the_only_copy_is_given_up_late_and_only_if_nobody_else_may_have_data() {
-    // Node 2 was never in sync, and node 1 comes back with an empty folder. So nobody has the data any more.
-    let mut scene = Scene::of(1, 1);
-    scene.make(TopologyChange::Join { node: id(2), number: None, facts: facts(2, 1) });
-    run(&mut scene, 2000, &[1, 2]);
-    scene.make(TopologyChange::Join { node: id(11), number: None, facts: facts(11, 1) });
-    assert_eq!(run(&mut scene, 9900, &[2, 11]), []);
-    let made = run(&mut scene, 500, &[2, 11]);
+fn the_only_copy_is_abandoned_late_and_only_if_no_other_node_may_have_data() {
+    // Node 2 was never in sync, and node 1 comes back with an empty folder. So no node has the data any more.
+    let mut scenario = Scenario::of(1, 1);
+    scenario.make(TopologyChange::Join { node: id(2), number: None, facts: facts(2, 1) });
+    run(&mut scenario, 2000, &[1, 2]);
+    scenario.make(TopologyChange::Join { node: id(11), number: None, facts: facts(11, 1) });
+    assert_eq!(run(&mut scenario, 9900, &[2, 11]), []);
+    let made = run(&mut scenario, 500, &[2, 11]);
     assert_eq!(made[0], TopologyChange::Forget { node: id(1), forced: true });
     assert!(matches!(made[1], TopologyChange::Promote { node, .. } if node == id(2)), "{made:?}");
     assert_eq!(made[2], TopologyChange::Attach { shard: SHARD, node: id(11) });
 
     // Node 1 has restarted and may have saved some data. Node 2 has none and must not become primary in its place.
-    let mut scene = Scene::of(1, 1);
-    scene.make(TopologyChange::Join { node: id(2), number: None, facts: facts(2, 1) });
-    run(&mut scene, 2000, &[1, 2]);
-    scene.restart(1);
-    assert_eq!(run(&mut scene, 50_000, &[2]), []);
+    let mut scenario = Scenario::of(1, 1);
+    scenario.make(TopologyChange::Join { node: id(2), number: None, facts: facts(2, 1) });
+    run(&mut scenario, 2000, &[1, 2]);
+    scenario.restart(1);
+    assert_eq!(run(&mut scenario, 50_000, &[2]), []);
 }
 
 #[test]
 fn a_stopping_node_learns_what_would_be_lost() {
-    let stops = |scene: &mut Scene, node: u8| {
-        let (topology, members) = (scene.topology.clone(), scene.members.clone());
-        scene.orchestrator.prepare_stop(scene.now, &topology, &members, (id(node), 1))
+    let stops = |scenario: &mut Scenario, node: u8| {
+        let (topology, members) = (scenario.topology.clone(), scenario.members.clone());
+        scenario.orchestrator.prepare_stop(scenario.now, &topology, &members, (id(node), 1))
     };
     let impact = |is_last_copy, is_vote_needed, is_replacement_coming| {
         Some(StopImpact { is_last_copy, is_vote_needed, is_replacement_coming })
     };
-    let mut scene = Scene::of(3, 2);
-    scene.members.voters = BTreeSet::from([1, 2, 3]);
-    scene.pass(100);
-    scene.report_all(&[1, 2]);
-    assert_eq!(stops(&mut scene, 3), None, "it is not known yet which nodes are alive");
-    scene.report(3, 1);
-    scene
+    let mut scenario = Scenario::of(3, 2);
+    scenario.members.voters = BTreeSet::from([1, 2, 3]);
+    scenario.pass(100);
+    scenario.report_all(&[1, 2]);
+    assert_eq!(stops(&mut scenario, 3), None, "it is not known yet which nodes are alive");
+    scenario.report(3, 1);
+    scenario
         .make(TopologyChange::Assign { shard: SHARD, slots: SlotRanges::checked(&[(0, 16383)]).expect("valid slots") });
-    assert_eq!(stops(&mut scene, 3), impact(false, false, false));
+    assert_eq!(stops(&mut scenario, 3), impact(false, false, false));
     assert_eq!(
-        stops(&mut scene, 2),
+        stops(&mut scenario, 2),
         impact(false, true, true),
         "one of three voters remains, and node 3 may come back"
     );
-    assert_eq!(stops(&mut scene, 1), impact(true, true, false), "all stop");
-    scene.make(TopologyChange::Join { node: id(4), number: None, facts: facts(4, 1) });
-    scene.report(4, 1);
-    assert_eq!(stops(&mut scene, 1), impact(true, true, true), "node 4 is about to get a copy and a vote");
+    assert_eq!(stops(&mut scenario, 1), impact(true, true, false), "all stop");
+    scenario.make(TopologyChange::Join { node: id(4), number: None, facts: facts(4, 1) });
+    scenario.report(4, 1);
+    assert_eq!(stops(&mut scenario, 1), impact(true, true, true), "node 4 is about to get a copy and a vote");
 }
 
 /// The highest number of slots that move at a time while half of all slots move to a second shard, in groups that take
 /// this many milliseconds.
 fn most_moves_at_a_time(takes_ms: u64) -> usize {
-    let mut scene = Scene::of(2, 0);
+    let mut scenario = Scenario::of(2, 0);
     let mut most = 0;
     for _ in 0..200 {
-        scene.report_all(&[1, 2]);
-        let proposed = scene.orchestrator.decide(scene.now, &scene.topology, &scene.members);
+        scenario.report_all(&[1, 2]);
+        let proposed = scenario.orchestrator.decide(scenario.now, &scenario.topology, &scenario.members);
         for change in proposed {
             if let ProposedChange::Change(change) = change {
-                scene.make(change);
+                scenario.make(change);
             }
         }
-        let moves: Vec<_> = scene.topology.moves().iter().map(|(slot, slot_move)| (*slot, *slot_move)).collect();
+        let moves: Vec<_> = scenario.topology.moves().iter().map(|(slot, slot_move)| (*slot, *slot_move)).collect();
         most = most.max(moves.len());
         (0..takes_ms / 100).for_each(|_| {
-            scene.pass(100);
-            scene.report_all(&[1, 2]);
+            scenario.pass(100);
+            scenario.report_all(&[1, 2]);
         });
         if let Some((_, first)) = moves.first() {
-            let epoch = |shard| scene.topology.shard(shard).expect("it exists").epoch;
+            let epoch = |shard| scenario.topology.shard(shard).expect("it exists").epoch;
             let (began, from_epoch, to_epoch) = (first.began, epoch(first.from), epoch(first.to));
             let slots = moves.iter().map(|(slot, _)| *slot).collect();
-            scene.make(TopologyChange::EndMove { slots, began, from_epoch, to_epoch });
+            scenario.make(TopologyChange::EndMove { slots, began, from_epoch, to_epoch });
         }
     }
     most

@@ -15,20 +15,20 @@ use std::time::Instant;
 
 /// A cluster that carries out each plan at once.
 #[derive(Clone, Default)]
-struct Cluster {
+struct PlacedCluster {
     map: SlotMap,
     weights: Weights,
     /// The statistics of the last change.
     last: Option<BalanceReport>,
 }
 
-impl Cluster {
-    fn of(shards: &[u32]) -> Cluster {
-        Cluster::weighing(shards.iter().map(|&shard| (shard, 1)))
+impl PlacedCluster {
+    fn of(shards: &[u32]) -> PlacedCluster {
+        PlacedCluster::weighing(shards.iter().map(|&shard| (shard, 1)))
     }
 
-    fn weighing(shards: impl IntoIterator<Item = (u32, u32)>) -> Cluster {
-        let mut cluster = Cluster { weights: weights(shards), ..Cluster::default() };
+    fn weighing(shards: impl IntoIterator<Item = (u32, u32)>) -> PlacedCluster {
+        let mut cluster = PlacedCluster { weights: weights(shards), ..PlacedCluster::default() };
         cluster.settle();
         cluster
     }
@@ -84,7 +84,7 @@ fn same_owners(a: &SlotMap, b: &SlotMap) -> usize {
 
 #[test]
 fn three_shards_become_four_and_five_and_four_again() {
-    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let mut cluster = PlacedCluster::of(&[1, 2, 3]);
     cluster.check("1: 5462, 2: 5461, 3: 5461", 16384);
     cluster.join(4);
     cluster.check("1: 4096, 2: 4096, 3: 4096, 4: 4096", 4096);
@@ -98,7 +98,7 @@ fn three_shards_become_four_and_five_and_four_again() {
 
 #[test]
 fn a_shard_of_twice_the_weight_has_twice_the_slots() {
-    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let mut cluster = PlacedCluster::of(&[1, 2, 3]);
     cluster.weigh(3, 2);
     cluster.check("1: 4096, 2: 4096, 3: 8192", 2731);
     cluster.weigh(1, 5);
@@ -110,7 +110,7 @@ fn a_shard_of_twice_the_weight_has_twice_the_slots() {
 /// A shard that joins while another one leaves gets its slots, and nothing else moves.
 #[test]
 fn a_shard_is_replaced_by_another() {
-    let mut cluster = Cluster::of(&[1, 2, 3, 4]);
+    let mut cluster = PlacedCluster::of(&[1, 2, 3, 4]);
     let before = cluster.map.clone();
     cluster.weights = weights([(1, 1), (5, 1), (3, 1), (4, 1)]);
     cluster.settle();
@@ -122,7 +122,7 @@ fn a_shard_is_replaced_by_another() {
 
 #[test]
 fn the_first_shard_gets_all_slots_and_the_last_one_leaves_them_unowned() {
-    let mut cluster = Cluster::of(&[]);
+    let mut cluster = PlacedCluster::of(&[]);
     cluster.check("", 0);
     cluster.join(7);
     cluster.check("7: 16384", 16384);
@@ -132,7 +132,7 @@ fn the_first_shard_gets_all_slots_and_the_last_one_leaves_them_unowned() {
 
 #[test]
 fn a_share_below_one_slot_gets_one_or_none() {
-    let mut cluster = Cluster::weighing([(1, 1000), (2, 1), (3, 1_000_000)]);
+    let mut cluster = PlacedCluster::weighing([(1, 1000), (2, 1), (3, 1_000_000)]);
     cluster.check("1: 16, 3: 16368", 16384);
     cluster.leave(3);
     cluster.check("1: 16368, 2: 16", 16368);
@@ -156,7 +156,7 @@ fn the_largest_weights_do_not_overflow() {
 /// Nodes of different versions must agree on the plan, so these values must never change.
 #[test]
 fn placements_never_change_between_versions() {
-    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let mut cluster = PlacedCluster::of(&[1, 2, 3]);
     let mut seen = vec![format!("{:?}", cluster.map)];
     cluster.join(4);
     seen.push(format!("{:?}", cluster.map));
@@ -183,9 +183,9 @@ fn range_count(map: &SlotMap) -> usize {
 #[test]
 fn a_new_cluster_has_one_range_for_each_shard() {
     for count in 1..=12 {
-        let cluster = Cluster::of(&(1..=count).collect::<Vec<_>>());
+        let cluster = PlacedCluster::of(&(1..=count).collect::<Vec<_>>());
         assert_eq!(range_count(&cluster.map), count as usize);
-        let uneven = Cluster::weighing((1..=count).map(|shard| (shard, 1 + shard % 3)));
+        let uneven = PlacedCluster::weighing((1..=count).map(|shard| (shard, 1 + shard % 3)));
         assert_eq!(range_count(&uneven.map), count as usize);
     }
 }
@@ -193,7 +193,7 @@ fn a_new_cluster_has_one_range_for_each_shard() {
 /// Each shard that joins or leaves adds at most two ranges for each other shard, and often none.
 #[test]
 fn ranges_remain_few_while_shards_join_and_leave() {
-    let mut cluster = Cluster::of(&[1]);
+    let mut cluster = PlacedCluster::of(&[1]);
     let mut grown = Vec::new();
     for shard in 2..=12 {
         cluster.join(shard);
@@ -224,7 +224,7 @@ fn a_balanced_map_is_kept_even_if_it_has_many_ranges() {
 
 #[test]
 fn unowned_slots_are_assigned_first() {
-    let mut torn = Cluster::of(&[1, 2]).map;
+    let mut torn = PlacedCluster::of(&[1, 2]).map;
     for number in 0..100 {
         torn.set(slot(number), None);
     }
@@ -239,7 +239,7 @@ fn unowned_slots_are_assigned_first() {
 /// both have received about the same.
 #[test]
 fn moves_are_spread_over_sources_and_targets() {
-    let before = Cluster::of(&[1, 2, 3, 4]).map;
+    let before = PlacedCluster::of(&[1, 2, 3, 4]).map;
     let target = place(&before, &weights((1..=6).map(|shard| (shard, 1))));
     let plan = moves(&before, &target);
     assert_eq!(plan.len(), 5460);
@@ -260,7 +260,7 @@ fn moves_are_spread_over_sources_and_targets() {
 
 #[test]
 fn the_report_names_shares_and_moves() {
-    let before = Cluster::of(&[1, 2, 3]).map;
+    let before = PlacedCluster::of(&[1, 2, 3]).map;
     let wanted = weights([(1, 1), (2, 1), (4, 3)]);
     let now = BalanceReport::of(&before, &before, &wanted);
     assert_eq!(
@@ -464,11 +464,11 @@ proptest! {
             if wanted.is_empty() {
                 continue;
             }
-            let mut amid = map.clone();
+            let mut partial = map.clone();
             for (step, _) in moves(&map, &target).into_iter().zip(made.iter().cycle()).filter(|(_, made)| **made) {
-                amid.set(step.slot, Some(step.to));
+                partial.set(step.slot, Some(step.to));
             }
-            prop_assert_eq!(place(&amid, &wanted), target);
+            prop_assert_eq!(place(&partial, &wanted), target);
         }
     }
 
@@ -478,7 +478,7 @@ proptest! {
         again in Just((1..=40u32).collect::<Vec<_>>()).prop_shuffle(),
     ) {
         let weigh = |shards: Vec<u32>| weights(shards.into_iter().map(|shard| (shard, 1 + shard % 7)));
-        let map = Cluster::of(&[3, 5, 50]).map;
+        let map = PlacedCluster::of(&[3, 5, 50]).map;
         prop_assert_eq!(place(&map, &weigh(listed)), place(&map, &weigh(again)));
     }
 

@@ -18,7 +18,7 @@ const VERSION: u8 = 5;
 /// can be in the same cluster.
 const VERSION_WITHOUT_MANUAL: u8 = 2;
 
-/// The version without users. It is written where these are none, for the same reason.
+/// The version without users. It is written where there are none, for the same reason.
 const VERSION_WITHOUT_USERS: u8 = 3;
 
 /// The version without ports for TLS, likewise.

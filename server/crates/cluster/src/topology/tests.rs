@@ -1,4 +1,4 @@
-//! Tests of the topology from the view of those who propose changes.
+//! Tests of the topology through its changes.
 
 use super::*;
 use proptest::prelude::*;

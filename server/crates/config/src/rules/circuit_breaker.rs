@@ -55,13 +55,13 @@ mod tests {
         fails(3);
         assert!(breaker.is_open(102) && !breaker.is_open(103));
         breaker.record_attempt(3, 100, 103);
-        assert!(breaker.is_open(104), "one is enough to see whether it answers again");
+        assert!(breaker.is_open(104), "one probe is enough to test the origin");
         fails(150);
         assert!(breaker.is_open(249) && !breaker.is_open(250));
         breaker.record_attempt(3, 100, 250);
         breaker.record_success();
         assert!(!breaker.is_open(251));
         fails(252);
-        assert!(!breaker.is_open(252), "they are counted anew");
+        assert!(!breaker.is_open(252), "the failure count restarts");
     }
 }

@@ -34,6 +34,6 @@ mod tests {
         let least = 1.0 / (1u64 << 53) as f64;
         assert!(is_too_early_to_refresh(37_001, 100) && !should_refresh_early(37_001, 100, BETA_MAX, least));
         assert!(!is_too_early_to_refresh(36_000, 100) && should_refresh_early(36_000, 100, BETA_MAX, least));
-        assert!(!should_refresh_early(1, 0, 1.0, 0.001), "what it costs is not known");
+        assert!(!should_refresh_early(1, 0, 1.0, 0.001), "the load time is unknown");
     }
 }

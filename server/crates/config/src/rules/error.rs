@@ -95,7 +95,7 @@ impl fmt::Display for RuleValueError {
             RuleValueError::Switch(text) => write!(out, "'{text}' is neither on nor off"),
             RuleValueError::Percentage(text) => write!(out, "'{text}' is not a whole percentage"),
             RuleValueError::PercentageTooHigh(text) => {
-                write!(out, "'{text}' would leave nothing of a TTL: it has to be below 100%")
+                write!(out, "'{text}' is too high: it must be below 100%")
             }
             RuleValueError::Count(text) => write!(out, "'{text}' is not an integer from 1 to {COUNT_MAX}"),
             RuleValueError::MemorySize(text) => {
@@ -115,7 +115,7 @@ impl fmt::Display for RuleValueError {
             RuleValueError::AbsentValueWithSpaces => out.write_str("it must not contain spaces"),
             RuleValueError::AbsentValueTooLong => write!(out, "it is longer than {ABSENT_MAX} bytes"),
             RuleValueError::GuardNameCharacters => {
-                out.write_str("the name of a guard has neither blanks nor braces, and letters of ASCII alone")
+                out.write_str("the name of a guard must be ASCII, without spaces or braces")
             }
             RuleValueError::GuardNameLength => write!(out, "the name of a guard has 1 to {GUARD_MAX} bytes"),
         }

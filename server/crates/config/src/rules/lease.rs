@@ -4,9 +4,9 @@
 //! *lease* to load the value. The others get the stale value, wait, or get nil after waiting long enough. (Nishtala et
 //! al., "Scaling Memcache at Facebook", NSDI 2013, section 3.2.1, describe leases for clients that support them.)
 //!
-//! Many callers may share the connection that holds a lease, so its other requests get the stale value like everyone's.
-//! They wait only if the connection is known to be shared. Otherwise the load may be over without a value, or a pool may
-//! need the connection for the write that the others wait for.
+//! Many callers may share the connection that holds a lease, so its other requests get the stale value like those of
+//! other connections. They wait only if the connection is known to be shared. Otherwise the load may be over without a
+//! value, or a pool may need the connection for the write that the others wait for.
 
 use super::RulePolicy;
 use std::time::Duration;
@@ -231,7 +231,7 @@ mod tests {
         assert_eq!(lease.request(2, 10, &BARE), Nil);
         let patient = LeaseRequest { wait_ms: 500, ..BARE };
         assert_eq!(lease.request(2, 10, &patient), Wait(500));
-        assert_eq!(lease.request(1, 10, &patient), Nil, "it has it already");
+        assert_eq!(lease.request(1, 10, &patient), Nil, "the connection already holds the lease");
         assert_eq!(
             lease.request(1, 10, &LeaseRequest { own_wait_ms: 20, ..patient }),
             Wait(20),
@@ -317,7 +317,7 @@ mod tests {
         for rest in [200, 400, 800, 1600, 3200, 6400, 6400] {
             assert_eq!(lease.request(2, now + 999, &request), Stale);
             now += 1000;
-            assert_eq!(lease.request(2, now, &request), Stale, "nobody is sent now");
+            assert_eq!(lease.request(2, now, &request), Stale, "no client gets the lease now");
             now += rest;
             assert_eq!(lease.request(2, now - 1, &request), Stale);
             assert_eq!(lease.request(3, now, &request), Granted);

@@ -76,12 +76,12 @@ mod tests {
         loads.enqueue(next(b"b"));
         assert_eq!(loads.next_waiting(2, 0), None);
         loads.finish(7);
-        assert_eq!(loads.next_waiting(2, 0), None, "that was another's");
+        assert_eq!(loads.next_waiting(2, 0), None, "the token belongs to another load");
         loads.finish(1);
         assert_eq!(loads.next_waiting(2, 0), Some(next(b"a")));
         assert!(loads.try_start(4, 100, 2, 0));
         assert_eq!(loads.next_waiting(2, 49), None);
-        assert_eq!(loads.next_waiting(2, 50), Some(next(b"b")), "one has taken too long");
+        assert_eq!(loads.next_waiting(2, 50), Some(next(b"b")), "one load has timed out");
         assert_eq!(loads.next_waiting(2, 50), None);
     }
 }

@@ -595,7 +595,7 @@ mod tests {
         assert_eq!(shown(line).join(" "), line);
         assert_eq!(shown("LEASE yes ttl-jitter 5"), ["lease on", "ttl-jitter 5%"]);
         assert!(parsed("lease off").unwrap() == RulePolicy::default());
-        assert_eq!(RULE_FIELDS.len(), 20, "each has a place in the line above");
+        assert_eq!(RULE_FIELDS.len(), 20, "the rule above sets every field");
     }
 
     #[test]
@@ -614,12 +614,12 @@ mod tests {
             ("lease on lease-wait 20s", "lease-wait is longer than lease-time"),
             ("lease on soft-ttl 0s", "soft-ttl 0"),
             ("lease on stale-while-revalidate 10s stale-if-error 5s", "stale-if-error is shorter than"),
-            ("ttl-jitter 100%", "ttl-jitter: '100%' would leave nothing of a TTL"),
+            ("ttl-jitter 100%", "ttl-jitter: '100%' is too high"),
             ("ttl-jitter much", "ttl-jitter: 'much' is not a whole percentage"),
             ("absent-value none", "absent-value needs negative-ttl"),
             ("absent-value \t negative-ttl 1s", "absent-value: it must not contain spaces"),
             ("negative-ttl 1s", "negative-ttl needs absent-value"),
-            ("guard a{b}", "guard: the name of a guard has neither blanks nor braces"),
+            ("guard a{b}", "guard: the name of a guard must be ASCII, without spaces or braces"),
             ("origin-concurrency 5", "origin-concurrency needs 'lease on'"),
             ("lease on lease-wait 0s origin-concurrency 5", "origin-concurrency needs lease-wait, or an old value"),
             ("circuit-breaker 5", "circuit-breaker needs 'lease on'"),

@@ -76,7 +76,7 @@ mod tests {
     fn requests_are_accepted_up_to_the_rate() {
         let rate = RateLimiter::default();
         let admitted = |from: u64, to: u64| (from..to).filter(|ms| rate.admit(1, 100, *ms).is_ok()).count();
-        assert_eq!(admitted(10_000, 10_500), 149, "what a second has, and what comes in half of one");
+        assert_eq!(admitted(10_000, 10_500), 149, "one burst, plus the refill of half a second");
         assert_eq!(admitted(10_500, 12_501), 201);
         assert_eq!(rate.admit(1, 100, 12_500), Err(10));
         assert_eq!(rate.admit(30, 100, 12_500), Err(300));

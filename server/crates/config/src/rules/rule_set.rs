@@ -37,8 +37,9 @@ pub fn check_prefix(prefix: &[u8]) -> Result<(), RuleError> {
 
 /// Where a glob pattern begins, if the prefix is surely meant as one.
 ///
-/// Keys with `*` are unheard of. But `?` and `[` occur in keys that are made from URLs and IPv6 addresses. So they only
-/// count where those do not have them: `?` right after a colon, and `[` as the start of ranges such as `[0-9a-f]`.
+/// Keys practically never contain `*`. But `?` and `[` occur in keys that are made from URLs and IPv6 addresses. So
+/// they only count where those do not have them: `?` right after a colon, and `[` as the start of ranges such as
+/// `[0-9a-f]`.
 fn pattern_start(prefix: &[u8]) -> Option<usize> {
     let is_start = |at: &usize| match prefix[*at] {
         b'*' => true,
@@ -197,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_are_no_prefixes() {
+    fn patterns_are_rejected_as_prefixes() {
         for (pattern, prefix) in [
             ("foo*", "foo"),
             ("*", ""),

@@ -1,6 +1,6 @@
 //! Takes typed fields out of a TOML table. Errors have the line of their field.
 
-use super::{OriginFileError, Problem};
+use super::{OriginFileError, OriginFileProblem};
 use larder_config::rules::duration_text;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use toml::de::{DeTable, DeValue};
 
 pub(super) type Parsed<T> = Result<T, OriginFileError>;
 
-/// A table, and which of its fields have been asked for.
+/// A table, and the fields that have been read from it.
 pub(super) struct Fields<'a> {
     path: &'a Path,
     text: &'a str,
@@ -25,12 +25,12 @@ impl<'a> Fields<'a> {
         DeTable::parse(text).map(|table| fields(0, table.into_inner())).map_err(|error| {
             // The error's own text quotes the line, which may have a password.
             let start = error.span().map_or(0, |span| span.start);
-            fields(start, DeTable::new()).error("", Problem::Syntax(error.message().to_owned()))
+            fields(start, DeTable::new()).error("", OriginFileProblem::Syntax(error.message().to_owned()))
         })
     }
 
     /// An error in a field, or in the table if it has no such field.
-    pub(super) fn error(&self, field: &str, problem: Problem) -> OriginFileError {
+    pub(super) fn error(&self, field: &str, problem: OriginFileProblem) -> OriginFileError {
         let at = self.table.get(field).map_or(self.start, |value| value.span().start);
         let line = 1 + self.text.bytes().take(at).filter(|byte| *byte == b'\n').count();
         let separator = if field.is_empty() { "" } else { ": " };
@@ -38,7 +38,7 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn invalid(&self, field: &str, advice: &'static str) -> OriginFileError {
-        self.error(field, Problem::Invalid(advice))
+        self.error(field, OriginFileProblem::Invalid(advice))
     }
 
     fn take(&mut self, name: &str) -> Option<DeValue<'a>> {
@@ -97,12 +97,12 @@ impl<'a> Fields<'a> {
     pub(super) fn number(&mut self, name: &str, range: RangeInclusive<u64>) -> Parsed<Option<u64>> {
         let Some(text) = self.text(name)? else { return Ok(None) };
         let number = text.trim_end_matches("/s").parse().ok().filter(|number| range.contains(number));
-        number.map(Some).ok_or_else(|| self.error(name, Problem::Number(text, range)))
+        number.map(Some).ok_or_else(|| self.error(name, OriginFileProblem::Number(text, range)))
     }
 
     pub(super) fn duration(&mut self, name: &str, default: Duration) -> Parsed<Duration> {
         let Some(text) = self.text(name)? else { return Ok(default) };
-        duration_text::parse(&text).map_err(|error| self.error(name, Problem::Value(error)))
+        duration_text::parse(&text).map_err(|error| self.error(name, OriginFileProblem::Value(error)))
     }
 
     /// The folder of the file, in which relative paths start.
@@ -129,10 +129,10 @@ impl<'a> Fields<'a> {
         Ok(Some(secret.trim_end_matches(['\r', '\n']).to_owned()))
     }
 
-    /// Refuses fields that nobody has asked for.
+    /// Rejects fields that have not been read.
     pub(super) fn finish(&self) -> Parsed<()> {
         match self.table.keys().find(|name| !self.known.iter().any(|known| known == name.get_ref())) {
-            Some(name) => Err(self.error(name.get_ref(), Problem::UnknownField(self.known.join(", ")))),
+            Some(name) => Err(self.error(name.get_ref(), OriginFileProblem::UnknownField(self.known.join(", ")))),
             None => Ok(()),
         }
     }

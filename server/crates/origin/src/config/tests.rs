@@ -1,4 +1,4 @@
-//! Mistakes in the file of origins, and the keys that a valid file describes.
+//! Errors in the origins file, and the keys that a valid file describes.
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn rule(pattern: &str, origin: &str, more: &str) -> String {
 const URL: &str = "http://localhost/{id}";
 
 #[test]
-fn mistakes_are_named_with_their_line() {
+fn errors_name_their_line() {
     for (more, expected) in [
         ("ttl = 5", "o.toml:4: ttl: '5' has no known unit"),
         ("tll = '5s'", "o.toml:4: tll: there is no such field here; there are: pattern, origin, connections"),
@@ -32,7 +32,7 @@ fn mistakes_are_named_with_their_line() {
     }
     for (pattern, expected) in [
         ("p:*", "instead of *"),
-        ("p:{id", "no partner"),
+        ("p:{id", "unmatched"),
         ("{id}", "text in front"),
         ("p:{id}:{id}", "cannot name a part"),
         ("p:{id:float}", "no type 'float'"),

@@ -1,6 +1,6 @@
 //! Decodes the column types of each database. `None` stands for a type or value that has no text here.
 
-use super::rows::Cell;
+use super::rows::SqlValue;
 use sqlx::mysql::MySqlRow;
 use sqlx::postgres::{PgRow, PgTypeKind};
 use sqlx::sqlite::SqliteRow;
@@ -11,7 +11,7 @@ use sqlx::{Row, TypeInfo, ValueRef};
 /// PostgreSQL counts time from the year 2000. This is its start in Unix time.
 const POSTGRES_EPOCH_S: i64 = 946_684_800;
 
-pub(super) fn of_postgres(row: &PgRow, at: usize) -> Option<Cell> {
+pub(super) fn of_postgres(row: &PgRow, at: usize) -> Option<SqlValue> {
     let raw = row.try_get_raw(at).ok()?;
     let kind = raw.type_info();
     // The driver's own conversions panic at `infinity`.
@@ -22,25 +22,25 @@ pub(super) fn of_postgres(row: &PgRow, at: usize) -> Option<Cell> {
         "FLOAT4" => float(get::<f32, _>(row, at)?),
         "FLOAT8" => float(get::<f64, _>(row, at)?),
         "NUMERIC" => {
-            // The fourth number of the header is the count of digits behind the point.
+            // The fourth number of the header is the count of digits after the decimal point.
             let scale = u16::from_be_bytes(raw.as_bytes().ok()?.get(6..8)?.try_into().ok()?);
-            Cell::Json(get::<BigDecimal, _>(row, at)?.with_scale(scale.into()).to_plain_string())
+            SqlValue::Json(get::<BigDecimal, _>(row, at)?.with_scale(scale.into()).to_plain_string())
         }
-        "TEXT" | "VARCHAR" | "CHAR" | "NAME" | "citext" => Cell::Text(get(row, at)?),
-        "BYTEA" => Cell::Binary(get(row, at)?),
-        "JSON" => Cell::Json(get(row, at)?),
-        "JSONB" => Cell::Json(raw.as_str().ok()?.strip_prefix('\u{1}')?.to_owned()),
-        "UUID" => Cell::Text(get::<Uuid, _>(row, at)?.to_string()),
-        "DATE" => Cell::Text(time(get::<i64, _>(row, at)?.checked_mul(86_400_000_000)?)?.date_naive().to_string()),
-        "TIME" => Cell::Text(get::<NaiveTime, _>(row, at)?.to_string()),
+        "TEXT" | "VARCHAR" | "CHAR" | "NAME" | "citext" => SqlValue::Text(get(row, at)?),
+        "BYTEA" => SqlValue::Binary(get(row, at)?),
+        "JSON" => SqlValue::Json(get(row, at)?),
+        "JSONB" => SqlValue::Json(raw.as_str().ok()?.strip_prefix('\u{1}')?.to_owned()),
+        "UUID" => SqlValue::Text(get::<Uuid, _>(row, at)?.to_string()),
+        "DATE" => SqlValue::Text(time(get::<i64, _>(row, at)?.checked_mul(86_400_000_000)?)?.date_naive().to_string()),
+        "TIME" => SqlValue::Text(get::<NaiveTime, _>(row, at)?.to_string()),
         "TIMESTAMP" => timestamp(time(get(row, at)?)?.naive_utc(), ""),
         "TIMESTAMPTZ" => timestamp(time(get(row, at)?)?.naive_utc(), "Z"),
-        _ if matches!(kind.kind(), PgTypeKind::Enum(_)) => Cell::Text(get(row, at)?),
+        _ if matches!(kind.kind(), PgTypeKind::Enum(_)) => SqlValue::Text(get(row, at)?),
         _ => return None,
     })
 }
 
-pub(super) fn of_mysql(row: &MySqlRow, at: usize) -> Option<Cell> {
+pub(super) fn of_mysql(row: &MySqlRow, at: usize) -> Option<SqlValue> {
     Some(match row.try_get_raw(at).ok()?.type_info().name() {
         name if name.ends_with("UNSIGNED") || name == "YEAR" || name == "BIT" => literal(get::<u64, _>(row, at)?),
         name if name.ends_with("INT") => literal(get::<i64, _>(row, at)?),
@@ -48,27 +48,27 @@ pub(super) fn of_mysql(row: &MySqlRow, at: usize) -> Option<Cell> {
         "BOOLEAN" => row.try_get::<u64, _>(at).ok().map(literal).or_else(|| get::<i64, _>(row, at).map(literal))?,
         "FLOAT" => float(get::<f32, _>(row, at)?),
         "DOUBLE" => float(get::<f64, _>(row, at)?),
-        "DECIMAL" => Cell::Json(get::<BigDecimal, _>(row, at)?.to_plain_string()),
-        "JSON" => Cell::Json(get(row, at)?),
-        "DATE" => Cell::Text(get::<NaiveDate, _>(row, at)?.to_string()),
-        "TIME" => Cell::Text(get::<NaiveTime, _>(row, at)?.to_string()),
+        "DECIMAL" => SqlValue::Json(get::<BigDecimal, _>(row, at)?.to_plain_string()),
+        "JSON" => SqlValue::Json(get(row, at)?),
+        "DATE" => SqlValue::Text(get::<NaiveDate, _>(row, at)?.to_string()),
+        "TIME" => SqlValue::Text(get::<NaiveTime, _>(row, at)?.to_string()),
         "DATETIME" => timestamp(get(row, at)?, ""),
         "TIMESTAMP" => timestamp(get(row, at)?, "Z"),
         "GEOMETRY" => return None,
         // The names do not tell bytes from texts with a binary collation. The driver's check of the type does.
         name if name.ends_with("BLOB") || name.ends_with("BINARY") => {
-            row.try_get(at).ok().map(Cell::Text).or_else(|| get(row, at).map(Cell::Binary))?
+            row.try_get(at).ok().map(SqlValue::Text).or_else(|| get(row, at).map(SqlValue::Binary))?
         }
-        _ => Cell::Text(get(row, at)?),
+        _ => SqlValue::Text(get(row, at)?),
     })
 }
 
-pub(super) fn of_sqlite(row: &SqliteRow, at: usize) -> Option<Cell> {
+pub(super) fn of_sqlite(row: &SqliteRow, at: usize) -> Option<SqlValue> {
     Some(match row.try_get_raw(at).ok()?.type_info().name() {
         "INTEGER" => literal(get::<i64, _>(row, at)?),
         "REAL" => float(get::<f64, _>(row, at)?),
-        "BLOB" => Cell::Binary(get(row, at)?),
-        _ => Cell::Text(get(row, at)?),
+        "BLOB" => SqlValue::Binary(get(row, at)?),
+        _ => SqlValue::Text(get(row, at)?),
     })
 }
 
@@ -79,15 +79,15 @@ where
     row.try_get_unchecked(at).ok()
 }
 
-fn literal(value: impl ToString) -> Cell {
-    Cell::Json(value.to_string())
+fn literal(value: impl ToString) -> SqlValue {
+    SqlValue::Json(value.to_string())
 }
 
 /// JSON has no infinite numbers, so these are texts.
-fn float(number: impl Into<f64> + ToString + Copy) -> Cell {
-    if number.into().is_finite() { literal(number) } else { Cell::Text(number.to_string()) }
+fn float(number: impl Into<f64> + ToString + Copy) -> SqlValue {
+    if number.into().is_finite() { literal(number) } else { SqlValue::Text(number.to_string()) }
 }
 
-fn timestamp(time: NaiveDateTime, zone: &str) -> Cell {
-    Cell::Text(format!("{}T{}{zone}", time.date(), time.time()))
+fn timestamp(time: NaiveDateTime, zone: &str) -> SqlValue {
+    SqlValue::Text(format!("{}T{}{zone}", time.date(), time.time()))
 }

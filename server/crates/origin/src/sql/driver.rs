@@ -1,7 +1,7 @@
 //! Connections to the three kinds of databases, and the kinds of their errors.
 
 use super::columns;
-use super::rows::{Cell, Row};
+use super::rows::{Row, SqlValue};
 use crate::error::{FailureKind, LoadError, is_tls};
 use crate::pattern::PartType;
 use futures_util::TryStreamExt;
@@ -31,7 +31,7 @@ pub(super) enum Address {
     Sqlite(SqliteConnectOptions),
 }
 
-pub(super) enum Connection {
+pub(super) enum SqlConnection {
     Postgres(PgConnection),
     MySql(MySqlConnection),
     Sqlite(SqliteConnection),
@@ -75,12 +75,12 @@ impl Address {
     }
 
     /// Opens a connection that only reads, and on which the database ends queries after `timeout`.
-    pub(super) async fn connect(&self, timeout: Duration) -> Result<Connection, LoadError> {
+    pub(super) async fn connect(&self, timeout: Duration) -> Result<SqlConnection, LoadError> {
         let connecting = async {
             Ok(match self {
                 Address::Postgres(options) => {
                     let settings = [("statement_timeout", timeout.as_millis()), ("default_transaction_read_only", 1)];
-                    Connection::Postgres(options.clone().options(settings).connect().await?)
+                    SqlConnection::Postgres(options.clone().options(settings).connect().await?)
                 }
                 Address::MySql(options) => {
                     let mut connection = options.connect().await?;
@@ -90,16 +90,18 @@ impl Address {
                         let of_mysql = format!("SET max_execution_time = {}", timeout.as_millis());
                         connection.execute(AssertSqlSafe(of_mysql)).await?;
                     }
-                    Connection::MySql(connection)
+                    SqlConnection::MySql(connection)
                 }
-                Address::Sqlite(options) => Connection::Sqlite(options.clone().busy_timeout(timeout).connect().await?),
+                Address::Sqlite(options) => {
+                    SqlConnection::Sqlite(options.clone().busy_timeout(timeout).connect().await?)
+                }
             })
         };
         connecting.await.map_err(connect_error)
     }
 }
 
-impl Connection {
+impl SqlConnection {
     pub(super) async fn query(
         &mut self,
         statement: &Statement<'_>,
@@ -107,11 +109,13 @@ impl Connection {
         sink: RowSink<'_>,
     ) -> Result<(), LoadError> {
         match self {
-            Connection::Postgres(connection) => {
+            SqlConnection::Postgres(connection) => {
                 fetch::<sqlx::Postgres>(connection, statement, columns::of_postgres, sink).await
             }
-            Connection::MySql(connection) => fetch::<sqlx::MySql>(connection, statement, columns::of_mysql, sink).await,
-            Connection::Sqlite(connection) => {
+            SqlConnection::MySql(connection) => {
+                fetch::<sqlx::MySql>(connection, statement, columns::of_mysql, sink).await
+            }
+            SqlConnection::Sqlite(connection) => {
                 let may_go_on = move || Instant::now() < deadline;
                 connection.lock_handle().await.map_err(query_error)?.set_progress_handler(SQLITE_STEPS, may_go_on);
                 fetch::<sqlx::Sqlite>(connection, statement, columns::of_sqlite, sink).await
@@ -123,7 +127,7 @@ impl Connection {
 async fn fetch<D: Database>(
     connection: &mut D::Connection,
     statement: &Statement<'_>,
-    decode: fn(&D::Row, usize) -> Option<Cell>,
+    decode: fn(&D::Row, usize) -> Option<SqlValue>,
     sink: RowSink<'_>,
 ) -> Result<(), LoadError>
 where
@@ -148,7 +152,7 @@ where
         let mut cells = Vec::new();
         for (at, column) in row.columns().iter().enumerate() {
             let is_null = row.try_get_raw(at).is_ok_and(|value| value.is_null());
-            let Some(cell) = (if is_null { Some(Cell::Null) } else { decode(&row, at) }) else {
+            let Some(cell) = (if is_null { Some(SqlValue::Null) } else { decode(&row, at) }) else {
                 let (name, kind) = (column.name(), column.type_info().name());
                 return Err(LoadError::new(
                     FailureKind::Type,

@@ -7,7 +7,7 @@ use base64::Engine;
 use larder_base::json::json_string;
 
 /// The value of a column in a row.
-pub(super) enum Cell {
+pub(super) enum SqlValue {
     Null,
     /// A number, a boolean or a document: valid JSON as it is.
     Json(String),
@@ -16,23 +16,23 @@ pub(super) enum Cell {
 }
 
 /// Cells with the names of their columns.
-pub(super) type Row<'a> = Vec<(&'a str, Cell)>;
+pub(super) type Row<'a> = Vec<(&'a str, SqlValue)>;
 
-impl Cell {
+impl SqlValue {
     pub(super) fn bytes(&self) -> Option<&[u8]> {
         match self {
-            Cell::Null => None,
-            Cell::Json(text) | Cell::Text(text) => Some(text.as_bytes()),
-            Cell::Binary(bytes) => Some(bytes),
+            SqlValue::Null => None,
+            SqlValue::Json(text) | SqlValue::Text(text) => Some(text.as_bytes()),
+            SqlValue::Binary(bytes) => Some(bytes),
         }
     }
 
     fn json(&self) -> String {
         match self {
-            Cell::Null => "null".to_owned(),
-            Cell::Json(text) => text.clone(),
-            Cell::Text(text) => json_string(text),
-            Cell::Binary(bytes) => json_string(&base64::engine::general_purpose::STANDARD.encode(bytes)),
+            SqlValue::Null => "null".to_owned(),
+            SqlValue::Json(text) => text.clone(),
+            SqlValue::Text(text) => json_string(text),
+            SqlValue::Binary(bytes) => json_string(&base64::engine::general_purpose::STANDARD.encode(bytes)),
         }
     }
 }
@@ -53,7 +53,7 @@ impl<'a> ValueBuilder<'a> {
         self.rows == 0
     }
 
-    pub(super) fn add(&mut self, row: &[(&str, Cell)]) -> Result<(), LoadError> {
+    pub(super) fn add(&mut self, row: &[(&str, SqlValue)]) -> Result<(), LoadError> {
         self.check_size(row.iter().filter_map(|(_, cell)| cell.bytes()).map(<[u8]>::len).sum())?;
         self.rows += 1;
         let unfit = |why| Err(LoadError::new(FailureKind::Type, why));
@@ -89,7 +89,7 @@ impl<'a> ValueBuilder<'a> {
     }
 }
 
-fn json_object(row: &[(&str, Cell)]) -> String {
+fn json_object(row: &[(&str, SqlValue)]) -> String {
     let members: Vec<String> =
         row.iter().map(|(name, cell)| format!("{}:{}", json_string(name), cell.json())).collect();
     format!("{{{}}}", members.join(","))

@@ -37,7 +37,7 @@ pub struct AofCommand<'a> {
     pub name: &'a [u8],
 }
 
-/// The bytes at an offset are no command.
+/// The bytes at an offset are not a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AofFormatError {
     /// The start of the command.
@@ -66,7 +66,7 @@ impl fmt::Display for AofFormatError {
                     found.escape_ascii()
                 )
             }
-            AofFormatProblem::Length(text) => write!(f, "\"{}\" is no valid length", text.escape_ascii()),
+            AofFormatProblem::Length(text) => write!(f, "\"{}\" is not a valid length", text.escape_ascii()),
             AofFormatProblem::WordEnd => f.write_str("a word does not have the announced length"),
         }
     }
@@ -251,9 +251,9 @@ mod tests {
                 "at byte 27: expected a command, whose next line starts with '*', and found \"\\x00\\x00\\x00\"",
             ),
             (b"$3\r\n", "at byte 27: expected a command, whose next line starts with '*', and found \"$3\\r\\n\""),
-            (b"*x\r\n", "at byte 27: \"*x\\r\\n\" is no valid length"),
-            (b"*0\r\n", "at byte 27: \"*0\\r\\n\" is no valid length"),
-            (b"*1\r\n$99999999999\r\n", "at byte 27: \"$99999999999\\r\\n\" is no valid length"),
+            (b"*x\r\n", "at byte 27: \"*x\\r\\n\" is not a valid length"),
+            (b"*0\r\n", "at byte 27: \"*0\\r\\n\" is not a valid length"),
+            (b"*1\r\n$99999999999\r\n", "at byte 27: \"$99999999999\\r\\n\" is not a valid length"),
             (b"*1\r\n$3\r\nabcd\r\n", "at byte 27: a word does not have the announced length"),
             (
                 b"*2\r\n$1\r\na\r\n*1\r\n",

@@ -3,7 +3,7 @@
 use larder_base::quote::{SplitArgs, push_quoted};
 use std::fmt;
 
-/// What a file of the manifest has.
+/// The content of a file in the manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileRole {
     /// All data at one point in time.

@@ -102,7 +102,7 @@ impl CheckReport {
 
     pub(super) fn text(&self, path: &Path, summary: &FileSummary) -> String {
         let server = if summary.version >= VERSION_VALKEY { "Valkey" } else { "Redis" };
-        let mut out = format!("{}: a sound RDB file\n", path.display());
+        let mut out = format!("{}: a valid RDB file\n", path.display());
         let mut line = |name: &str, text: String| out += &format!("  {name:<11} {text}\n");
         let newer = if is_version_known(summary.version) { "" } else { ", which is newer than Larder knows" };
         line("format", format!("{} of {server}{newer}", summary.version));
@@ -129,7 +129,7 @@ impl CheckReport {
         if summary.bytes_behind > 0 {
             line("", format!("{} more after the end, which are ignored", grouped(summary.bytes_behind)));
         }
-        line("check sum", checksum(summary.checksum).to_owned());
+        line("checksum", checksum(summary.checksum).to_owned());
         line("read in", format!("{:.2} s", summary.elapsed.as_secs_f64()));
         out
     }
@@ -163,7 +163,7 @@ impl CheckReport {
 
 fn checksum(checksum: Checksum) -> &'static str {
     match checksum {
-        Checksum::Valid => "right",
+        Checksum::Valid => "valid",
         Checksum::Absent => "none was computed, so damage that leaves values readable cannot be detected",
     }
 }

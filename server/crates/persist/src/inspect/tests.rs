@@ -8,17 +8,17 @@ use larder_types::object::{CollectionType, Object};
 use std::path::PathBuf;
 
 /// A temporary file that is deleted when this is dropped.
-struct Written(PathBuf);
+struct TempRdbFile(PathBuf);
 
-impl Written {
-    fn new(name: &str, bytes: &[u8]) -> Written {
+impl TempRdbFile {
+    fn new(name: &str, bytes: &[u8]) -> TempRdbFile {
         let path = std::env::temp_dir().join(format!("larder-inspect-{}-{name}.rdb", std::process::id()));
         std::fs::write(&path, bytes).expect("a file can be written");
-        Written(path)
+        TempRdbFile(path)
     }
 }
 
-impl Drop for Written {
+impl Drop for TempRdbFile {
     fn drop(&mut self) {
         drop(std::fs::remove_file(&self.0));
     }
@@ -68,7 +68,7 @@ fn sample() -> Vec<u8> {
 
 /// The output of a command for a file with these bytes, with a placeholder for the path.
 fn output_of(name: &str, bytes: &[u8], inspect: impl Fn(&Path) -> InspectOutput) -> (String, Option<String>) {
-    let written = Written::new(name, bytes);
+    let written = TempRdbFile::new(name, bytes);
     let found = inspect(&written.0);
     let path = written.0.display().to_string();
     let without = |text: String| text.replace(&path, "FILE");
@@ -96,14 +96,14 @@ fn a_valid_file_is_described() {
     has(
         &text,
         &[
-            "FILE: a sound RDB file\n",
+            "FILE: a valid RDB file\n",
             "  format      11 of Redis\n",
             "  written by  Redis 7.2.4\n",
             "  written at  2023-11-14 22:13:20 UTC\n",
             "  keys        4, 2 expire, 1 of them have expired\n",
             "db0: 2, 1 expire, 1 of them have expired\n",
             "db3: 2, 1 expire\n",
-            "  check sum   right\n",
+            "  checksum    valid\n",
         ],
     );
     let (json, _) = output_of("sound-json", &sample(), quiet(check, true));
@@ -188,7 +188,7 @@ fn a_file_without_a_checksum_is_accepted_with_a_note() {
     file.extend_from_slice(b"more");
     let (text, error) = output_of("unsummed", &file, quiet(check, false));
     assert_eq!(error, None);
-    has(&text, &["check sum   none was computed", "4 more after the end"]);
+    has(&text, &["checksum    none was computed", "4 more after the end"]);
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn stats_show_which_keys_take_the_space() {
 #[test]
 fn progress_is_reported_in_bytes() {
     let file = sample();
-    let written = Written::new("progress", &file);
+    let written = TempRdbFile::new("progress", &file);
     let mut progress = Vec::new();
     check(&written.0, false, &mut |done, all| progress.push((done, all)));
     assert_eq!(progress, [(file.len() as u64, file.len() as u64)]);

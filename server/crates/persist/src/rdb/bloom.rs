@@ -13,7 +13,7 @@
 //! Filters with independent hashes have an option that says so, and their own type number. RedisBloom would look for
 //! their items in the wrong places, and not all of its versions check for unknown options.
 
-use super::read::{LoadError, RdbReader, RdbResult};
+use super::read::{RdbReader, RdbResult, RdbValueError};
 use super::write::{push_double, push_length, push_string};
 use super::{ModuleType, UnsupportedType};
 use larder_types::bloom::{Bloom, BloomError, EXPANSION_DEFAULT, HashScheme, Layer, LayerParams};
@@ -99,7 +99,7 @@ fn of_options(options: u64, growth: u64) -> Option<Bloom> {
 /// Reads a filter.
 pub(super) fn load(reader: &mut RdbReader<'_>) -> RdbResult<Bloom> {
     let number = reader.length()?;
-    let unsupported = LoadError::Unsupported(UnsupportedType::Module(ModuleType(number)));
+    let unsupported = RdbValueError::Unsupported(UnsupportedType::Module(ModuleType(number)));
     if ![NUMBER, OWN_NUMBER].contains(&number) {
         return Err(unsupported);
     }
@@ -107,7 +107,7 @@ pub(super) fn load(reader: &mut RdbReader<'_>) -> RdbResult<Bloom> {
     let (options, growth) = (unsigned(reader)?, unsigned(reader)?);
     let mut bloom = of_options(options, growth).ok_or(unsupported)?;
     if layers == 0 {
-        return Err(LoadError::Corrupt);
+        return Err(RdbValueError::Corrupt);
     }
     let mut at = 0;
     for _ in 0..layers {
@@ -116,14 +116,14 @@ pub(super) fn load(reader: &mut RdbReader<'_>) -> RdbResult<Bloom> {
         let bits = reader.string()?;
         let items = unsigned(reader)?;
         if n2 != 0 || bits.len() as u64 != params.bytes() {
-            return Err(LoadError::Corrupt);
+            return Err(RdbValueError::Corrupt);
         }
-        bloom.push_layer(params, items).map_err(|_| LoadError::Corrupt)?;
-        bloom.write(at, &bits).map_err(|_| LoadError::Corrupt)?;
+        bloom.push_layer(params, items).map_err(|_| RdbValueError::Corrupt)?;
+        bloom.write(at, &bits).map_err(|_| RdbValueError::Corrupt)?;
         at += params.bytes();
     }
     part(reader, END)?;
-    if bloom.len() == items { Ok(bloom) } else { Err(LoadError::Corrupt) }
+    if bloom.len() == items { Ok(bloom) } else { Err(RdbValueError::Corrupt) }
 }
 
 /// Reads the parameters of a layer and `n2`.
@@ -131,7 +131,7 @@ fn params(reader: &mut RdbReader<'_>) -> RdbResult<(LayerParams, u64)> {
     let capacity = unsigned(reader)?;
     part(reader, DOUBLE)?;
     let error_rate = reader.double()?;
-    let hashes = u32::try_from(unsigned(reader)?).map_err(|_| LoadError::Corrupt)?;
+    let hashes = u32::try_from(unsigned(reader)?).map_err(|_| RdbValueError::Corrupt)?;
     part(reader, DOUBLE)?;
     let bits_per_item = reader.double()?;
     let (bits, n2) = (unsigned(reader)?, unsigned(reader)?);
@@ -139,7 +139,7 @@ fn params(reader: &mut RdbReader<'_>) -> RdbResult<(LayerParams, u64)> {
 }
 
 fn part(reader: &mut RdbReader<'_>, expected: u64) -> RdbResult<()> {
-    if reader.length()? == expected { Ok(()) } else { Err(LoadError::Corrupt) }
+    if reader.length()? == expected { Ok(()) } else { Err(RdbValueError::Corrupt) }
 }
 
 fn unsigned(reader: &mut RdbReader<'_>) -> RdbResult<u64> {
@@ -266,7 +266,7 @@ mod tests {
         let mut bytes = Vec::new();
         push_length(&mut bytes, NUMBER);
         bytes.extend_from_slice(parts);
-        let bloom = loaded(&bytes).expect("it is sound");
+        let bloom = loaded(&bytes).expect("it is valid");
         assert_eq!((bloom.len(), bloom.capacity(), bloom.expansion()), (1, 100, Some(2)));
         // The parameters equal those that Larder computes from the capacity and the rate.
         assert_eq!(bloom.layers()[0].params, Bloom::new().layers()[0].params);
@@ -321,7 +321,7 @@ mod tests {
         push(&mut sound, &filled(50, Some(3)), false);
         assert!(loaded(&sound).is_ok());
         for cut in 0..sound.len() {
-            assert_eq!(loaded(&sound[..cut]).err(), Some(LoadError::Corrupt), "{cut}");
+            assert_eq!(loaded(&sound[..cut]).err(), Some(RdbValueError::Corrupt), "{cut}");
         }
         // With any wrong byte, it is rejected or it is another valid filter.
         for at in 0..sound.len() {
@@ -356,7 +356,7 @@ mod tests {
         let json = ModuleType::new(b"ReJSON-RL", 3);
         push_length(&mut other, json.0);
         push_length(&mut other, END);
-        assert_eq!(loaded(&other).err(), Some(LoadError::Unsupported(UnsupportedType::Module(json))));
+        assert_eq!(loaded(&other).err(), Some(RdbValueError::Unsupported(UnsupportedType::Module(json))));
         assert_eq!(restore(&payload(&other), &RdbLimits::default()).err(), Some(RestoreError::Format));
         let summary =
             |options, growth| of_options(options, growth).map(|bloom| (bloom.expansion(), bloom.hash_scheme()));

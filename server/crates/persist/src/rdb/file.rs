@@ -18,10 +18,11 @@ mod tests;
 
 use super::item_scanner::{self, ItemPart, ItemScanner};
 use super::{
-    LoadError, LoadNote, RdbLimits, RdbReader, RdbResult, RdbValue, UnsupportedType, VERSION_VALKEY, is_version_known,
+    LoadNote, RdbLimits, RdbReader, RdbResult, RdbValue, RdbValueError, UnsupportedType, VERSION_VALKEY,
+    is_version_known,
 };
 pub(super) use error::quoted_key;
-pub use error::{FileError, Problem};
+pub use error::{FileError, FileProblem};
 use larder_base::crc64::crc64;
 
 /// Bytes of magic and version.
@@ -228,13 +229,13 @@ impl FileReader {
     ///
     /// # Errors
     ///
-    /// [`FileError`] if the file is incomplete: [`Problem::Truncated`], or the error that occurred before.
+    /// [`FileError`] if the file is incomplete: [`FileProblem::Truncated`], or the error that occurred before.
     pub fn end_of_input(&self) -> Result<Checksum, FileError> {
         let problem = match &self.stage {
             ReadState::Ended(checksum) => return Ok(*checksum),
             ReadState::Failed(error) => return Err(error.clone()),
-            ReadState::Head if self.window.is_empty() => Problem::Empty,
-            _ => Problem::Truncated { end: self.offset + (self.window.len() - self.start) as u64 },
+            ReadState::Head if self.window.is_empty() => FileProblem::Empty,
+            _ => FileProblem::Truncated { end: self.offset + (self.window.len() - self.start) as u64 },
         };
         Err(self.error(problem))
     }
@@ -277,7 +278,7 @@ impl FileReader {
                 ReadState::Inside(scanner) => {
                     let is_whole = scanner.advance(&self.window[self.start..]);
                     let len = scanner.len();
-                    if !is_whole.map_err(|error| self.error(Problem::Value(error)))? {
+                    if !is_whole.map_err(|error| self.error(FileProblem::Value(error)))? {
                         return Ok(RdbEvent::NeedMore);
                     }
                     self.stage = ReadState::Between;
@@ -290,7 +291,7 @@ impl FileReader {
     }
 
     /// The structure of an item that begins with this byte.
-    fn scanner(&self, first: u8) -> Result<ItemScanner, Problem> {
+    fn scanner(&self, first: u8) -> Result<ItemScanner, FileProblem> {
         use ItemPart::{Bytes, Length, Module, Text, Times};
         let version = self.version.unwrap_or_default();
         Ok(match first {
@@ -307,10 +308,10 @@ impl FileReader {
             item_scanner::KEY_METADATA if item_scanner::has_key_metadata(version) => {
                 ItemScanner::of(item_scanner::METADATA)
             }
-            opcode::COMMAND if version > VERSION_VALKEY => return Err(Problem::Command),
+            opcode::COMMAND if version > VERSION_VALKEY => return Err(FileProblem::Command),
             opcode::END if version >= VERSION_WITH_SUM => ItemScanner::of(&[Bytes(8)]),
             opcode::END => ItemScanner::of(&[]),
-            opcode::FIRST.. => return Err(Problem::UnknownOpcode(first)),
+            opcode::FIRST.. => return Err(FileProblem::UnknownOpcode(first)),
             // An unknown type is reported together with the key.
             kind => ItemScanner::of_entry(item_scanner::value(kind, version).unwrap_or_default()),
         })
@@ -324,7 +325,7 @@ impl FileReader {
             opcode::END => return self.end(len).map(Some),
             opcode::FIRST.. => {
                 let read = read_opcode(bytes[0], &mut reader, &mut self.attributes);
-                let event = read.map_err(|error| self.error(Problem::Value(error)))?;
+                let event = read.map_err(|error| self.error(FileProblem::Value(error)))?;
                 match &event {
                     Some(RdbEvent::Database(database)) => self.database = *database,
                     None | Some(RdbEvent::Skipped(SkippedItem::KeyMetadata)) => self.attributes.bytes += len as u64,
@@ -343,18 +344,20 @@ impl FileReader {
         let mut reader = RdbReader::new(body, self.version.unwrap_or_default());
         let read = reader.string().and_then(|key| {
             let value = match reader.value(kind, &self.limits) {
-                Ok(_) if !reader.rest().is_empty() => return Err(LoadError::Corrupt),
-                Err(error @ (LoadError::Empty | LoadError::Unsupported(_))) => Err(error),
+                Ok(_) if !reader.rest().is_empty() => return Err(RdbValueError::Corrupt),
+                Err(error @ (RdbValueError::Empty | RdbValueError::Unsupported(_))) => Err(error),
                 value => Ok(value?),
             };
             Ok((key.into_owned(), value))
         });
-        let (key, value) = read.map_err(|error| self.error(Problem::Value(error)))?;
+        let (key, value) = read.map_err(|error| self.error(FileProblem::Value(error)))?;
         let notes = reader.into_notes();
         let KeyAttributes { expiry_ms, idle_s, frequency, bytes } = std::mem::take(&mut self.attributes);
         let database = self.database;
         Ok(match value {
-            Err(LoadError::Unsupported(value)) => RdbEvent::Skipped(SkippedItem::Unsupported { database, key, value }),
+            Err(RdbValueError::Unsupported(value)) => {
+                RdbEvent::Skipped(SkippedItem::Unsupported { database, key, value })
+            }
             Err(_) => RdbEvent::Skipped(SkippedItem::Empty { database, key, kind }),
             Ok(value) => {
                 let bytes = bytes + len as u64;
@@ -371,7 +374,7 @@ impl FileReader {
         let checksum = match found {
             0 => Checksum::Absent,
             sum if sum == computed => Checksum::Valid,
-            found => return Err(self.error(Problem::Checksum { found, computed })),
+            found => return Err(self.error(FileProblem::Checksum { found, computed })),
         };
         self.pass(len);
         self.stage = ReadState::Ended(checksum);
@@ -385,7 +388,7 @@ impl FileReader {
     }
 
     /// An error in the current item. The item begins with the attributes of its key.
-    fn error(&self, problem: Problem) -> FileError {
+    fn error(&self, problem: FileProblem) -> FileError {
         let unread = self.unread();
         let key = unread.split_first().filter(|&(&first, _)| self.version.is_some() && first < opcode::FIRST);
         let key = key.and_then(|(_, rest)| RdbReader::new(rest, 0).string().ok());
@@ -395,18 +398,18 @@ impl FileReader {
 }
 
 /// The format version. `None` if more bytes are needed.
-fn head(bytes: &[u8], reads_newer: bool) -> Result<Option<u16>, Problem> {
+fn head(bytes: &[u8], reads_newer: bool) -> Result<Option<u16>, FileProblem> {
     let begins = |magic: &&[u8]| magic.iter().zip(bytes).all(|(one, other)| one == other);
-    let magic = [REDIS, VALKEY, COMPRESSED].into_iter().find(begins).ok_or(Problem::BadMagic)?;
+    let magic = [REDIS, VALKEY, COMPRESSED].into_iter().find(begins).ok_or(FileProblem::BadMagic)?;
     if magic == COMPRESSED {
-        return if bytes.len() < COMPRESSED.len() { Ok(None) } else { Err(Problem::Compressed) };
+        return if bytes.len() < COMPRESSED.len() { Ok(None) } else { Err(FileProblem::Compressed) };
     }
     let Some(digits) = bytes.get(magic.len()..HEAD) else { return Ok(None) };
     let text = str::from_utf8(digits).ok().filter(|_| digits.iter().all(u8::is_ascii_digit));
-    let version: u16 = text.and_then(|digits| digits.parse().ok()).ok_or(Problem::BadMagic)?;
+    let version: u16 = text.and_then(|digits| digits.parse().ok()).ok_or(FileProblem::BadMagic)?;
     let is_own = (magic == VALKEY) == (version >= VERSION_VALKEY);
     if version == 0 || !is_own || !reads_newer && !is_version_known(version) {
-        return Err(Problem::UnknownVersion { version, is_valkey: magic == VALKEY });
+        return Err(FileProblem::UnknownVersion { version, is_valkey: magic == VALKEY });
     }
     Ok(Some(version))
 }
@@ -437,7 +440,7 @@ fn read_opcode(opcode: u8, reader: &mut RdbReader<'_>, attributes: &mut KeyAttri
                     // Only this value means that there is no expiry.
                     attributes.expiry_ms = (millis != -1).then_some(millis.max(1) as u64);
                 }
-                unknown => return Err(LoadError::UnknownType(unknown)),
+                unknown => return Err(RdbValueError::UnknownType(unknown)),
             }
             return Ok(None);
         }

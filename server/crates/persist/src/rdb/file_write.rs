@@ -124,7 +124,7 @@ const AUX_WRITTEN: &str = "larder-written";
 /// The metadata that precedes an entry with flags of a memcached client.
 const AUX_FLAGS: &str = "larder-memcached-flags";
 
-/// What Larder saves of an entry in metadata before it.
+/// The metadata that Larder saves before an entry.
 #[derive(Default)]
 pub struct EntryMetadata {
     pub labels: KeyLabels,

@@ -4,7 +4,7 @@
 //! intset = width:u32 members:u32 member*         width: 2, 4 or 8 bytes; everything is little-endian
 //! ```
 
-use super::read::{LoadError, RdbResult};
+use super::read::{RdbResult, RdbValueError};
 
 const HEAD: usize = 8;
 
@@ -32,7 +32,7 @@ fn width_of(value: i64) -> usize {
 pub(super) fn open(bytes: &[u8]) -> RdbResult<impl ExactSizeIterator<Item = i64> + Clone + '_> {
     parse(bytes)
         .filter(|members| members.len() > 0 && members.clone().is_sorted_by(|a, b| a < b))
-        .ok_or(LoadError::Corrupt)
+        .ok_or(RdbValueError::Corrupt)
 }
 
 fn parse(bytes: &[u8]) -> Option<impl ExactSizeIterator<Item = i64> + Clone + '_> {
@@ -65,7 +65,7 @@ mod tests {
             assert_eq!((bytes[0], bytes.len()), (width, HEAD + all.len() * usize::from(width)));
             assert_eq!(members(&bytes), Some(all));
         }
-        assert_eq!(members(b"\x04\0\0\0\x01\0\0\0\xff\xff\xff\xff"), Some(vec![-1]), "wider than it need be");
+        assert_eq!(members(b"\x04\0\0\0\x01\0\0\0\xff\xff\xff\xff"), Some(vec![-1]), "wider than necessary");
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! This is cheaper than parsing the value again with each new piece. It also distinguishes incomplete items from
 //! invalid ones: after a length that is too large, the scanner waits for more bytes and reserves nothing.
 
-use super::read::{LoadError, RdbResult};
+use super::read::{RdbResult, RdbValueError};
 use super::write::{ENCODED_INT8, ENCODED_INT16, ENCODED_INT32, ENCODED_LZF};
 use super::{VERSION_VALKEY, value_type};
 use ItemPart::{Array, ArrayValue, Bytes, Double, Length, Module, Text, Times};
@@ -61,13 +61,13 @@ pub(super) const METADATA: &[ItemPart] = &[Times(&[Bytes(4), Module])];
 ///
 /// # Errors
 ///
-/// [`LoadError::Corrupt`]
+/// [`RdbValueError::Corrupt`]
 pub(super) fn metadata_len(payload: &[u8], version: u16) -> RdbResult<usize> {
     if payload.first() != Some(&KEY_METADATA) || !has_key_metadata(version) {
         return Ok(0);
     }
     let mut scanner = ItemScanner::of(METADATA);
-    if scanner.advance(payload)? { Ok(scanner.len()) } else { Err(LoadError::Corrupt) }
+    if scanner.advance(payload)? { Ok(scanner.len()) } else { Err(RdbValueError::Corrupt) }
 }
 
 /// The parts of a value. `None` if the type does not exist.
@@ -210,7 +210,7 @@ impl ItemScanner {
     ///
     /// # Errors
     ///
-    /// [`LoadError::Corrupt`] if a length or a string is invalid, whatever follows.
+    /// [`RdbValueError::Corrupt`] if a length or a string is invalid, whatever follows.
     pub(super) fn advance(&mut self, window: &[u8]) -> RdbResult<bool> {
         loop {
             let skipped = self.ahead.min((window.len() - self.len) as u64);
@@ -287,7 +287,7 @@ fn module(bytes: &[u8]) -> RdbResult<Option<PartPrefix>> {
         3 => PartRest::Again(4),
         4 => PartRest::Again(8),
         5 => PartRest::AgainBehindText,
-        _ => return Err(LoadError::Corrupt),
+        _ => return Err(RdbValueError::Corrupt),
     };
     Ok(Some(PartPrefix { len, then }))
 }
@@ -302,7 +302,7 @@ fn array(bytes: &[u8]) -> RdbResult<Option<PartPrefix>> {
             None => return Ok(None),
             Some((_, position)) => len += 1 + position,
         },
-        Some(_) => return Err(LoadError::Corrupt),
+        Some(_) => return Err(RdbValueError::Corrupt),
     }
     Ok(Some(PartPrefix { len, then: PartRest::Repeat(&[Length, ArrayValue], count) }))
 }
@@ -316,7 +316,7 @@ fn array_value(bytes: &[u8]) -> RdbResult<Option<PartPrefix>> {
             None => return Ok(None),
             Some((rest, len)) => (1 + len, rest),
         },
-        Some(_) => return Err(LoadError::Corrupt),
+        Some(_) => return Err(RdbValueError::Corrupt),
     };
     Ok(Some(PartPrefix { len, then: PartRest::Bytes(rest) }))
 }
@@ -329,7 +329,7 @@ fn length(bytes: &[u8]) -> RdbResult<Option<(u64, usize)>> {
         0x40..0x80 => bytes.get(1).map(|&low| (u64::from(first & 0x3f) << 8 | u64::from(low), 2)),
         0x80 => bytes[1..].first_chunk().map(|&bytes| (u32::from_be_bytes(bytes).into(), 5)),
         0x81 => bytes[1..].first_chunk().map(|&bytes| (u64::from_be_bytes(bytes), 9)),
-        _ => return Err(LoadError::Corrupt),
+        _ => return Err(RdbValueError::Corrupt),
     })
 }
 
@@ -401,15 +401,15 @@ mod tests {
     #[test]
     fn invalid_lengths_fail_immediately() {
         for bytes in [&b"\x82"[..], b"\xbf", b"\xc0", b"\xff"] {
-            assert_eq!(len(&[Length], bytes), Err(LoadError::Corrupt));
-            assert_eq!(len(&[Times(&[Text])], bytes), Err(LoadError::Corrupt));
+            assert_eq!(len(&[Length], bytes), Err(RdbValueError::Corrupt));
+            assert_eq!(len(&[Times(&[Text])], bytes), Err(RdbValueError::Corrupt));
         }
         for bytes in [&b"\x82"[..], b"\xc4", b"\xff", b"\xc3\xc0", b"\xc3\x01\xc0"] {
-            assert_eq!(len(&[Text], bytes), Err(LoadError::Corrupt));
+            assert_eq!(len(&[Text], bytes), Err(RdbValueError::Corrupt));
         }
-        assert_eq!(len(&[Module], b"\x06"), Err(LoadError::Corrupt));
-        assert_eq!(len(&[Array], b"\x01\x02"), Err(LoadError::Corrupt));
-        assert_eq!(len(&[Array], b"\x01\x00\x05\x04"), Err(LoadError::Corrupt));
+        assert_eq!(len(&[Module], b"\x06"), Err(RdbValueError::Corrupt));
+        assert_eq!(len(&[Array], b"\x01\x02"), Err(RdbValueError::Corrupt));
+        assert_eq!(len(&[Array], b"\x01\x00\x05\x04"), Err(RdbValueError::Corrupt));
     }
 
     #[test]
@@ -426,7 +426,7 @@ mod tests {
         for version in [11, 14, 80, 81] {
             for kind in 0..=u8::MAX {
                 let loaded = RdbReader::new(b"", version).value(kind, &RdbLimits::default()).err();
-                let is_unknown = matches!(loaded, Some(LoadError::UnknownType(_)));
+                let is_unknown = matches!(loaded, Some(RdbValueError::UnknownType(_)));
                 assert_eq!(value(kind, version).is_none(), is_unknown, "{kind}");
             }
         }

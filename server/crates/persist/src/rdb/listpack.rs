@@ -6,7 +6,7 @@
 //!
 //! Source: antirez's listpack.md. The encoding of an element is in [`listpack_value`], which streams use as well.
 
-use super::read::{LoadError, RdbResult};
+use super::read::{RdbResult, RdbValueError};
 use larder_types::element::Element;
 use larder_types::stream::{ListpackValue, listpack_value};
 
@@ -65,7 +65,7 @@ pub(super) struct Listpack<'a> {
 impl<'a> Listpack<'a> {
     /// Validates the header, the end, the count, every element and its length.
     pub(super) fn open(bytes: &'a [u8]) -> RdbResult<Listpack<'a>> {
-        Listpack::parse(bytes).ok_or(LoadError::Corrupt)
+        Listpack::parse(bytes).ok_or(RdbValueError::Corrupt)
     }
 
     fn parse(bytes: &'a [u8]) -> Option<Listpack<'a>> {
@@ -153,7 +153,7 @@ mod tests {
             assert_eq!(texts(&damaged).is_some(), is_content, "byte {at}");
             assert_eq!(texts(&good[..at]), None);
         }
-        assert_eq!(texts(b"\x08\x00\x00\x00\x01\x00\xf5\xff"), None, "no element begins so");
+        assert_eq!(texts(b"\x08\x00\x00\x00\x01\x00\xf5\xff"), None, "no element starts with this byte");
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! meaning is clear, the value is loaded with a [`LoadNote`]. Scores that are NaN or not a number are rejected.
 
 use super::listpack::Listpack;
-use super::read::{LoadError, RdbReader, RdbResult};
+use super::read::{RdbReader, RdbResult, RdbValueError};
 use super::save::{CONTAINER_PACKED, CONTAINER_PLAIN};
 use super::ziplist::Ziplist;
 use super::zipmap::Zipmap;
@@ -25,7 +25,7 @@ impl RdbReader<'_> {
     ///
     /// # Errors
     ///
-    /// [`LoadError`]
+    /// [`RdbValueError`]
     pub fn value(&mut self, kind: u8, limits: &RdbLimits) -> RdbResult<RdbValue> {
         if kind == value_type::STRING {
             return Ok(RdbValue::String(self.string()?.into_owned()));
@@ -37,8 +37,8 @@ impl RdbReader<'_> {
         if kind >= value_type::HASH_2 && self.version() >= VERSION_VALKEY {
             return match kind {
                 value_type::HASH_2 => self.valkey_hash(limits).map(CollectionType::into_object),
-                value_type::PATH_HASH => Err(LoadError::Unsupported(UnsupportedType::PathHash)),
-                unknown => Err(LoadError::UnknownType(unknown)),
+                value_type::PATH_HASH => Err(RdbValueError::Unsupported(UnsupportedType::PathHash)),
+                unknown => Err(RdbValueError::UnknownType(unknown)),
             };
         }
         match kind {
@@ -65,9 +65,9 @@ impl RdbReader<'_> {
             | value_type::STREAM_LISTPACKS_3
             | value_type::STREAM_LISTPACKS_4
             | value_type::STREAM_LISTPACKS_5 => stream::load(self, kind).map(CollectionType::into_object),
-            value_type::ARRAY => Err(LoadError::Unsupported(UnsupportedType::Array)),
+            value_type::ARRAY => Err(RdbValueError::Unsupported(UnsupportedType::Array)),
             value_type::MODULE_2 => bloom::load(self).map(CollectionType::into_object),
-            unknown => Err(LoadError::UnknownType(unknown)),
+            unknown => Err(RdbValueError::UnknownType(unknown)),
         }
     }
 
@@ -81,7 +81,7 @@ impl RdbReader<'_> {
             }
         }
         // Chunks without elements are ignored, as in Redis, but there must be at least one element.
-        if list.is_empty() { Err(LoadError::Empty) } else { Ok(list) }
+        if list.is_empty() { Err(RdbValueError::Empty) } else { Ok(list) }
     }
 
     /// Adds one element or one chunk of elements to a list.
@@ -100,7 +100,7 @@ impl RdbReader<'_> {
             (CONTAINER_PLAIN, _) => push(Element::of(&text)),
             (CONTAINER_PACKED, value_type::LIST_QUICKLIST_2) => Listpack::open(&text)?.iter().for_each(push),
             (CONTAINER_PACKED, _) => Ziplist::open(&text)?.iter().for_each(push),
-            _ => return Err(LoadError::Corrupt),
+            _ => return Err(RdbValueError::Corrupt),
         }
         Ok(())
     }
@@ -125,7 +125,7 @@ impl RdbReader<'_> {
         if added < listpack.len() {
             self.note(LoadNote::Duplicates);
         }
-        if set.is_empty() { Err(LoadError::Empty) } else { Ok(set) }
+        if set.is_empty() { Err(RdbValueError::Empty) } else { Ok(set) }
     }
 
     fn plain_set(&mut self, limits: &RdbLimits) -> RdbResult<Set> {
@@ -164,7 +164,7 @@ impl RdbReader<'_> {
                 }
             }
         }
-        if zset.is_empty() { Err(LoadError::Empty) } else { Ok(zset) }
+        if zset.is_empty() { Err(RdbValueError::Empty) } else { Ok(zset) }
     }
 
     fn hash(&mut self, kind: u8, limits: &RdbLimits) -> RdbResult<Hash> {
@@ -194,7 +194,7 @@ impl RdbReader<'_> {
                 }
             }
         }
-        if hash.is_empty() { Err(LoadError::Empty) } else { Ok(hash) }
+        if hash.is_empty() { Err(RdbValueError::Empty) } else { Ok(hash) }
     }
 
     /// Valkey's encoding: each field with its expiry as a time, where -1 means none.
@@ -205,7 +205,7 @@ impl RdbReader<'_> {
             let expiry = match self.millis()? {
                 -1 => None,
                 // The time 0 is an expiry in the past here, but means no expiry elsewhere.
-                expiry => Some(u64::try_from(expiry).map_err(|_| LoadError::Corrupt)?.max(1)),
+                expiry => Some(u64::try_from(expiry).map_err(|_| RdbValueError::Corrupt)?.max(1)),
             };
             set(&mut hash, &field, &value, expiry, limits)?;
         }
@@ -220,7 +220,7 @@ impl RdbReader<'_> {
         for _ in 0..self.count()? {
             let expiry = match self.length()? {
                 0 => None,
-                distance => Some((distance - 1).checked_add(first).ok_or(LoadError::Corrupt)?),
+                distance => Some((distance - 1).checked_add(first).ok_or(RdbValueError::Corrupt)?),
             };
             let expiry = expiry.filter(|&expiry| expiry > 0);
             let field = self.string()?;
@@ -239,18 +239,18 @@ impl RdbReader<'_> {
         let (mut hash, mut elements) = (Hash::new(), listpack.iter());
         while let Some(field) = elements.next() {
             let (Some(value), Some(Element::Int(expiry))) = (elements.next(), elements.next()) else {
-                return Err(LoadError::Corrupt);
+                return Err(RdbValueError::Corrupt);
             };
-            let expiry = u64::try_from(expiry).map_err(|_| LoadError::Corrupt)?;
+            let expiry = u64::try_from(expiry).map_err(|_| RdbValueError::Corrupt)?;
             set_element(&mut hash, field, value, Some(expiry).filter(|&expiry| expiry > 0), limits)?;
         }
-        if hash.is_empty() { Err(LoadError::Empty) } else { Ok(hash) }
+        if hash.is_empty() { Err(RdbValueError::Empty) } else { Ok(hash) }
     }
 
     /// The earliest expiry. If there is none, it is 0 or one more than the latest possible time.
     fn first_expiry(&mut self) -> RdbResult<u64> {
         let first = u64::try_from(self.millis()?).ok().filter(|&first| first <= STAMP_MAX + 1);
-        first.ok_or(LoadError::Corrupt)
+        first.ok_or(RdbValueError::Corrupt)
     }
 }
 
@@ -261,13 +261,13 @@ fn announced(count: u64) -> usize {
 
 /// Adds a member. Fails if it is a duplicate.
 fn add(set: &mut Set, member: Element<'_>, limits: &RdbLimits) -> RdbResult<()> {
-    set.add_element(member, &limits.set).then_some(()).ok_or(LoadError::Corrupt)
+    set.add_element(member, &limits.set).then_some(()).ok_or(RdbValueError::Corrupt)
 }
 
 /// Adds a member. Fails if it is a duplicate or its score is NaN.
 fn insert(zset: &mut ZSet, member: &[u8], score: f64, limits: &RdbLimits) -> RdbResult<()> {
     if score.is_nan() || zset.insert(member, score, &limits.zset) != InsertOutcome::Added {
-        return Err(LoadError::Corrupt);
+        return Err(RdbValueError::Corrupt);
     }
     Ok(())
 }
@@ -293,9 +293,9 @@ fn scored<'a>(
 ) -> RdbResult<()> {
     zset.apply_size_hint(len / 2, &limits.zset);
     while let Some(member) = elements.next() {
-        let score = match elements.next().ok_or(LoadError::Corrupt)? {
+        let score = match elements.next().ok_or(RdbValueError::Corrupt)? {
             Element::Int(score) => score as f64,
-            Element::Text(text) => parse_f64(text).ok_or(LoadError::Corrupt)?,
+            Element::Text(text) => parse_f64(text).ok_or(RdbValueError::Corrupt)?,
         };
         insert(zset, member.text(&mut Digits::new()), score, limits)?;
     }
@@ -311,7 +311,7 @@ fn fields<'a>(
 ) -> RdbResult<()> {
     for _ in 0..len.div_ceil(2) {
         let (Some(field), Some(value)) = (elements.next(), elements.next()) else {
-            return Err(LoadError::Corrupt);
+            return Err(RdbValueError::Corrupt);
         };
         set_element(hash, field, value, None, limits)?;
     }
@@ -322,7 +322,7 @@ fn fields<'a>(
 fn first_fields(listpack: &Listpack<'_>, limits: &RdbLimits) -> RdbResult<Hash> {
     let (mut hash, mut elements) = (Hash::new(), listpack.iter());
     while let Some(field) = elements.next() {
-        let value = elements.next().ok_or(LoadError::Corrupt)?;
+        let value = elements.next().ok_or(RdbValueError::Corrupt)?;
         if hash.get(field.text(&mut Digits::new()), 0).is_none() {
             set_element(&mut hash, field, value, None, limits)?;
         }
@@ -343,7 +343,7 @@ fn set_element(
 /// Sets a field and its expiry. Fails if the field is a duplicate.
 fn set(hash: &mut Hash, field: &[u8], value: &[u8], expiry: Option<u64>, limits: &RdbLimits) -> RdbResult<()> {
     if expiry.is_some_and(|expiry| expiry > STAMP_MAX) || !hash.set(field, value, ExpiryUpdate::Clear, &limits.hash) {
-        return Err(LoadError::Corrupt);
+        return Err(RdbValueError::Corrupt);
     }
     if expiry.is_some() {
         hash.set_expiry(field, expiry);

@@ -10,7 +10,7 @@ use std::fmt;
 
 /// Why a value could not be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LoadError {
+pub enum RdbValueError {
     /// The bytes end too early or are inconsistent: wrong lengths, unknown encodings, or duplicate members.
     Corrupt,
     /// A collection without elements, which no key can have. RESTORE rejects it, and files skip its key, as in Redis.
@@ -21,23 +21,23 @@ pub enum LoadError {
     UnknownType(u8),
 }
 
-impl fmt::Display for LoadError {
+impl fmt::Display for RdbValueError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            LoadError::Corrupt => f.write_str("a truncated or inconsistent value"),
-            LoadError::Empty => f.write_str("a collection without elements"),
-            LoadError::Unsupported(unsupported) => {
+            RdbValueError::Corrupt => f.write_str("a truncated or inconsistent value"),
+            RdbValueError::Empty => f.write_str("a collection without elements"),
+            RdbValueError::Unsupported(unsupported) => {
                 write!(f, "a value of the {unsupported}, which Larder does not have")
             }
-            LoadError::UnknownType(kind) => write!(f, "a value of the unknown type {kind}"),
+            RdbValueError::UnknownType(kind) => write!(f, "a value of the unknown type {kind}"),
         }
     }
 }
 
-impl std::error::Error for LoadError {}
+impl std::error::Error for RdbValueError {}
 
 /// The result of reading from [`RdbReader`].
-pub type RdbResult<T> = Result<T, LoadError>;
+pub type RdbResult<T> = Result<T, RdbValueError>;
 
 /// The remaining input. Every method consumes a part from the start. After an error the rest is unusable.
 ///
@@ -76,7 +76,7 @@ impl<'a> RdbReader<'a> {
 
     /// A string in any encoding. Plain ones are not copied.
     pub fn string(&mut self) -> RdbResult<Cow<'a, [u8]>> {
-        match *self.rest.first().ok_or(LoadError::Corrupt)? {
+        match *self.rest.first().ok_or(RdbValueError::Corrupt)? {
             ENCODED_INT8 => self.encoded().map(|bytes| decimal(i8::from_le_bytes(bytes).into())),
             ENCODED_INT16 => self.encoded().map(|bytes| decimal(i16::from_le_bytes(bytes).into())),
             ENCODED_INT32 => self.encoded().map(|bytes| decimal(i32::from_le_bytes(bytes).into())),
@@ -97,7 +97,7 @@ impl<'a> RdbReader<'a> {
             _ => match first {
                 0x80 => self.chunk().map(|bytes| u32::from_be_bytes(bytes).into()),
                 0x81 => self.chunk().map(u64::from_be_bytes),
-                _ => Err(LoadError::Corrupt),
+                _ => Err(RdbValueError::Corrupt),
             },
         }
     }
@@ -105,7 +105,7 @@ impl<'a> RdbReader<'a> {
     /// The number of elements of a collection. Fails if it is 0.
     pub(super) fn count(&mut self) -> RdbResult<u64> {
         match self.length()? {
-            0 => Err(LoadError::Empty),
+            0 => Err(RdbValueError::Empty),
             count => Ok(count),
         }
     }
@@ -129,15 +129,15 @@ impl<'a> RdbReader<'a> {
             NAN => Ok(f64::NAN),
             INFINITY => Ok(f64::INFINITY),
             NEGATIVE_INFINITY => Ok(f64::NEG_INFINITY),
-            length => parse_f64(self.bytes(length.into())?).ok_or(LoadError::Corrupt),
+            length => parse_f64(self.bytes(length.into())?).ok_or(RdbValueError::Corrupt),
         }
     }
 
     fn compressed(&mut self) -> RdbResult<Vec<u8>> {
         self.byte()?;
         let packed_length = self.length()?;
-        let length = usize::try_from(self.length()?).map_err(|_| LoadError::Corrupt)?;
-        lzf::decompress(self.bytes(packed_length)?, length).map_err(|_| LoadError::Corrupt)
+        let length = usize::try_from(self.length()?).map_err(|_| RdbValueError::Corrupt)?;
+        lzf::decompress(self.bytes(packed_length)?, length).map_err(|_| RdbValueError::Corrupt)
     }
 
     fn encoded<const N: usize>(&mut self) -> RdbResult<[u8; N]> {
@@ -152,15 +152,15 @@ impl<'a> RdbReader<'a> {
 
     /// An array of bytes.
     pub fn chunk<const N: usize>(&mut self) -> RdbResult<[u8; N]> {
-        let (chunk, rest) = self.rest.split_first_chunk().ok_or(LoadError::Corrupt)?;
+        let (chunk, rest) = self.rest.split_first_chunk().ok_or(RdbValueError::Corrupt)?;
         self.rest = rest;
         Ok(*chunk)
     }
 
     /// A slice of `length` bytes.
     pub fn bytes(&mut self, length: u64) -> RdbResult<&'a [u8]> {
-        let length = usize::try_from(length).map_err(|_| LoadError::Corrupt)?;
-        let (bytes, rest) = self.rest.split_at_checked(length).ok_or(LoadError::Corrupt)?;
+        let length = usize::try_from(length).map_err(|_| RdbValueError::Corrupt)?;
+        let (bytes, rest) = self.rest.split_at_checked(length).ok_or(RdbValueError::Corrupt)?;
         self.rest = rest;
         Ok(bytes)
     }
@@ -200,9 +200,9 @@ mod tests {
             (b"\x130.10000000000000001", Ok(0.1)),
             (b"\xfe", Ok(f64::INFINITY)),
             (b"\xff", Ok(f64::NEG_INFINITY)),
-            (b"\x00", Err(LoadError::Corrupt)),
-            (b"\x02x1", Err(LoadError::Corrupt)),
-            (b"\x051", Err(LoadError::Corrupt)),
+            (b"\x00", Err(RdbValueError::Corrupt)),
+            (b"\x02x1", Err(RdbValueError::Corrupt)),
+            (b"\x051", Err(RdbValueError::Corrupt)),
         ];
         for (bytes, expected) in cases {
             assert_eq!(RdbReader::new(bytes, 11).text_double(), expected, "{}", bytes.escape_ascii());

@@ -14,7 +14,7 @@
 //! Since Redis 8.8, a consumer can release a pending entry (XNACK). Here such entries belong to a consumer with an empty
 //! name, which XPENDING shows for them on both sides.
 
-use super::read::{LoadError, RdbReader, RdbResult};
+use super::read::{RdbReader, RdbResult, RdbValueError};
 use super::write::{push_length, push_millis, push_string};
 use super::{LoadNote, RdbVersion, value_type};
 use larder_types::stream::{Consumer, ConsumerGroup, Delivery, EntryLog, GroupMut, Stream, StreamCounters, StreamId};
@@ -139,8 +139,8 @@ pub(super) fn load(reader: &mut RdbReader<'_>, kind: u8) -> RdbResult<Stream> {
 
 fn load_nodes(reader: &mut RdbReader<'_>, log: &mut EntryLog) -> RdbResult<()> {
     for _ in 0..reader.length()? {
-        let raw = <[u8; 16]>::try_from(&*reader.string()?).map_err(|_| LoadError::Corrupt)?;
-        log.load_listpack(id_of(raw), &reader.string()?).map_err(|_| LoadError::Corrupt)?;
+        let raw = <[u8; 16]>::try_from(&*reader.string()?).map_err(|_| RdbValueError::Corrupt)?;
+        log.load_listpack(id_of(raw), &reader.string()?).map_err(|_| RdbValueError::Corrupt)?;
     }
     Ok(())
 }
@@ -175,9 +175,9 @@ fn load_group(reader: &mut RdbReader<'_>, stream: &mut Stream, kind: u8) -> RdbR
         false => stream.log().added_until(last_id),
     };
     if !stream.create_group(&name, last_id, entries_read) {
-        return Err(LoadError::Corrupt);
+        return Err(RdbValueError::Corrupt);
     }
-    let mut group = stream.group_mut(&name).ok_or(LoadError::Corrupt)?;
+    let mut group = stream.group_mut(&name).ok_or(RdbValueError::Corrupt)?;
     let mut pending = load_pending(reader)?;
     for _ in 0..reader.length()? {
         load_consumer(reader, &mut group, &mut pending, kind)?;
@@ -186,7 +186,7 @@ fn load_group(reader: &mut RdbReader<'_>, stream: &mut Stream, kind: u8) -> RdbR
     if has_released(kind) {
         for _ in 0..reader.length()? {
             let id = id_of(reader.chunk()?);
-            released.push((id, pending.remove(&id).ok_or(LoadError::Corrupt)?));
+            released.push((id, pending.remove(&id).ok_or(RdbValueError::Corrupt)?));
         }
     }
     if !pending.is_empty() {
@@ -209,7 +209,7 @@ fn load_pending(reader: &mut RdbReader<'_>) -> RdbResult<HashMap<StreamId, Deliv
         let id = id_of(reader.chunk()?);
         let delivery = Delivery { time_ms: reader.millis()?, count: reader.length()? };
         if pending.insert(id, delivery).is_some() {
-            return Err(LoadError::Corrupt);
+            return Err(RdbValueError::Corrupt);
         }
     }
     Ok(pending)
@@ -226,12 +226,12 @@ fn load_consumer(
     let active_ms = if has_active_times(kind) { reader.millis()? } else { seen_ms };
     let (consumer, is_new) = group.find_or_add_consumer(&name, seen_ms);
     if !is_new {
-        return Err(LoadError::Corrupt);
+        return Err(RdbValueError::Corrupt);
     }
     group.set_times(consumer, seen_ms, Some(active_ms).filter(|&active_ms| active_ms != NEVER));
     for _ in 0..reader.length()? {
         let id = id_of(reader.chunk()?);
-        let delivery = pending.remove(&id).ok_or(LoadError::Corrupt)?;
+        let delivery = pending.remove(&id).ok_or(RdbValueError::Corrupt)?;
         group.load_pending(consumer, id, delivery);
     }
     Ok(())

@@ -139,7 +139,7 @@ fn refuse(body: &[u8]) {
 
 /// Checks why a value is rejected, which RESTORE does not report.
 #[track_caller]
-fn refuse_for(body: &[u8], expected: LoadError) {
+fn refuse_for(body: &[u8], expected: RdbValueError) {
     let loaded = RdbReader::new(&body[1..], VERSION).value(body[0], &RdbLimits::default());
     assert_eq!(loaded.map(|value| describe(&value)), Err(expected), "{}", body.escape_ascii());
 }
@@ -190,7 +190,7 @@ fn a_wrong_footer_is_rejected() {
     let mut changed = good.clone();
     changed[3] ^= 1;
     let mut unsigned = good.clone();
-    unsigned[9..].fill(0); // A check sum of zero means none in RDB files, but not in a payload.
+    unsigned[9..].fill(0); // A checksum of zero means none in RDB files, but not in a payload.
     for payload in [&b""[..], b"abc", &good[..good.len() - 1], &changed, &unsigned] {
         let restored = restore(payload, &RdbLimits::default()).map(|value| describe(&value));
         assert_eq!(restored, Err(RestoreError::Footer), "{}", payload.escape_ascii());
@@ -250,9 +250,9 @@ fn strings_are_accepted_and_rejected_as_in_redis() {
 fn unknown_types_are_named_in_errors() {
     // 6 is from a release candidate of Redis 4.0, 8 does not exist, and 29 is newer.
     for kind in [6, 8, 29, 99, 255] {
-        refuse_for(&[kind, 1, b'a'], LoadError::UnknownType(kind));
+        refuse_for(&[kind, 1, b'a'], RdbValueError::UnknownType(kind));
     }
-    assert_eq!(LoadError::UnknownType(7).to_string(), "a value of the unknown type 7");
+    assert_eq!(RdbValueError::UnknownType(7).to_string(), "a value of the unknown type 7");
 }
 
 #[test]

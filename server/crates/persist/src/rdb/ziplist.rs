@@ -10,7 +10,7 @@
 //!
 //! Source: the description in Redis's `ziplist.c`.
 
-use super::read::{LoadError, RdbResult};
+use super::read::{RdbResult, RdbValueError};
 use larder_types::element::Element;
 
 const HEAD: usize = 10;
@@ -31,7 +31,7 @@ pub(super) struct Ziplist<'a> {
 impl<'a> Ziplist<'a> {
     /// Validates the header, the end, the count, every element and the length before it.
     pub(super) fn open(bytes: &'a [u8]) -> RdbResult<Ziplist<'a>> {
-        Ziplist::parse(bytes).ok_or(LoadError::Corrupt)
+        Ziplist::parse(bytes).ok_or(RdbValueError::Corrupt)
     }
 
     fn parse(bytes: &'a [u8]) -> Option<Ziplist<'a>> {

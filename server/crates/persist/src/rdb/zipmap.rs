@@ -7,7 +7,7 @@
 //!
 //! Source: the description in Redis's `zipmap.c`.
 
-use super::read::{LoadError, RdbResult};
+use super::read::{RdbResult, RdbValueError};
 
 const END: u8 = 0xff;
 const LENGTH_LONG: u8 = 0xfe;
@@ -21,7 +21,7 @@ pub(super) struct Zipmap<'a> {
 impl<'a> Zipmap<'a> {
     /// Validates the end, the count and every entry.
     pub(super) fn open(bytes: &'a [u8]) -> RdbResult<Zipmap<'a>> {
-        Zipmap::parse(bytes).ok_or(LoadError::Corrupt)
+        Zipmap::parse(bytes).ok_or(RdbValueError::Corrupt)
     }
 
     fn parse(bytes: &'a [u8]) -> Option<Zipmap<'a>> {

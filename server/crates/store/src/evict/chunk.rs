@@ -24,7 +24,7 @@ const NUMBER: usize = 5;
 const PAIR: u16 = 1 << 15;
 const AGE: u16 = 1 << 14;
 
-/// See the head of this file.
+/// See the module documentation.
 pub struct QueueChunk {
     words: Box<[u16]>,
 }
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_come_back_as_they_were_put() {
+    fn codes_round_trip() {
         let narrow = QueueEntry { slot: 63, prefix: 0x1ff, bits: QueueEntry::NARROW };
         let wide = QueueEntry { slot: 63, prefix: 0xff_ffff, bits: QueueEntry::WIDE };
         let zero = QueueEntry { slot: 0, prefix: 0, bits: QueueEntry::WIDE };

@@ -27,7 +27,7 @@ const SHIFT_MAX: u32 = 16;
 /// The number of records in a shadow cache at which the sample is halved.
 const RECORDS_MAX: usize = 60_000;
 
-/// See the head of this file.
+/// See the module documentation.
 pub struct Duel {
     capacity: u64,
     shift: u32,

@@ -14,12 +14,12 @@ const SIZE_MAX: usize = SIZES[SIZES.len() - 1];
 /// The initial size of a chunk that is not the first. The FIFO is long, so the chunk will fill up.
 const SIZE_LATER: usize = 64;
 
-/// See the head of this file.
+/// See the module documentation.
 pub struct AgedFifo {
     /// The chunk with the front entry. Without memory if there are no entries.
     first: QueueChunk,
     /// Later chunks. They are boxed because most FIFOs are short, and most stripes have a dozen.
-    rest: Option<Box<Rest>>,
+    rest: Option<Box<LaterChunks>>,
     /// The age of the front entry.
     front_age: f64,
     /// The age of the back entry, as it will be decoded.
@@ -30,7 +30,7 @@ pub struct AgedFifo {
 }
 
 #[derive(Default)]
-struct Rest {
+struct LaterChunks {
     chunks: VecDeque<QueueChunk>,
     /// The total size of these chunks in words.
     words: usize,
@@ -61,7 +61,7 @@ impl AgedFifo {
     /// Heap bytes.
     pub fn bytes(&self) -> usize {
         let rest = self.rest.as_ref().map_or(0, |rest| {
-            size_of::<Rest>() + rest.words * size_of::<u16>() + rest.chunks.capacity() * size_of::<QueueChunk>()
+            size_of::<LaterChunks>() + rest.words * size_of::<u16>() + rest.chunks.capacity() * size_of::<QueueChunk>()
         });
         self.first.size() * size_of::<u16>() + rest
     }
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_follows_what_is_held() {
+    fn memory_use_follows_the_number_of_entries() {
         let (mut fifo, mut numbers) = (AgedFifo::new(), 0);
         let narrow = entry(1);
         let mut put = |fifo: &mut AgedFifo| {

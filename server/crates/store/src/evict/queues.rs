@@ -411,20 +411,8 @@ fn least_worth(queue: u8, first: f32) -> f64 {
 mod tests {
     use super::super::{EvictionDecision, USES_MAX};
     use super::*;
+    use larder_testing::Random;
     use std::collections::{HashMap, VecDeque};
-
-    /// A random number generator for tests (SplitMix64).
-    struct Random(u64);
-
-    impl Random {
-        fn below(&mut self, n: u64) -> u64 {
-            self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            let mut x = self.0;
-            x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-            (x ^ (x >> 31)) % n
-        }
-    }
 
     struct Record {
         name: RecordHash,
@@ -445,7 +433,7 @@ mod tests {
 
     /// The records of a stripe, with an index by queue entry like that of a table, and a model of the queues.
     #[derive(Default)]
-    struct Stripe {
+    struct ModelStripe {
         queues: Queues,
         records: HashMap<u64, Record>,
         by_entry: HashMap<QueueEntry, Vec<u64>>,
@@ -454,7 +442,7 @@ mod tests {
         first: f32,
     }
 
-    impl Stripe {
+    impl ModelStripe {
         fn push(&mut self, id: u64, name: RecordHash, bytes: u32, f: u8) {
             let age = self.queues.age();
             let position = self.queues.push(name, bytes, f);
@@ -479,7 +467,7 @@ mod tests {
         }
 
         fn sweep(&mut self) {
-            let Stripe { queues, records, by_entry, .. } = self;
+            let ModelStripe { queues, records, by_entry, .. } = self;
             queues.sweep(|entry, old, new| {
                 let id = by_entry.get(&entry).and_then(|ids| ids.iter().find(|id| records[id].position == old));
                 id.inspect(|id| records.get_mut(id).unwrap().position = new).is_some()
@@ -487,7 +475,7 @@ mod tests {
         }
 
         fn lowest(&mut self) -> Option<(u64, EvictionCandidate)> {
-            let Stripe { queues, records, by_entry, first, .. } = self;
+            let ModelStripe { queues, records, by_entry, first, .. } = self;
             let candidate = queues.pop_lowest(*first, |entry, position| {
                 let &id = by_entry.get(&entry)?.iter().find(|id| records[id].position == position)?;
                 let record = &records[&id];
@@ -543,21 +531,21 @@ mod tests {
     }
 
     fn mix(random: &mut Random) -> (u32, u8) {
-        let most = 1 << (4 + random.below(9));
-        let uses = if random.below(3) == 0 { 15 } else { 2 };
-        (40 + random.below(most) as u32, 1 + random.below(uses) as u8)
+        let most = 1 << (4 + random.below_u64(9));
+        let uses = if random.below_u64(3) == 0 { 15 } else { 2 };
+        (40 + random.below_u64(most) as u32, 1 + random.below_u64(uses) as u8)
     }
 
     /// Random pushes, hits, removals and evictions, compared with the model. Each id is used once: a record that is
     /// removed and pushed again at once could be found through its old entry, if both are in the same chunk.
     fn run(seed: u64, steps: u64, recent: u64, removals: u64, evictions: u64) {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let mut ids = 0;
-        let mut stripe = Stripe { first: 0.5, ..Stripe::default() };
+        let mut stripe = ModelStripe { first: 0.5, ..ModelStripe::default() };
         for step in 0..steps {
-            let id = ids - random.below(recent.min(ids + 1));
-            match random.below(100) {
-                0 if random.below(50) == 0 => stripe.first = [1.0, 0.5, 0.1][random.below(3) as usize],
+            let id = ids - random.below_u64(recent.min(ids + 1));
+            match random.below_u64(100) {
+                0 if random.below_u64(50) == 0 => stripe.first = [1.0, 0.5, 0.1][random.below(3)],
                 n if n < removals => {
                     if stripe.records.contains_key(&id) {
                         stripe.remove(id);
@@ -577,7 +565,7 @@ mod tests {
                     None => {
                         ids += 1;
                         let (bytes, f) = mix(&mut random);
-                        stripe.push(ids, name(ids, random.below(4) == 0), bytes, f);
+                        stripe.push(ids, name(ids, random.below_u64(4) == 0), bytes, f);
                     }
                 },
             }
@@ -603,7 +591,7 @@ mod tests {
 
     #[test]
     fn values_order_records_across_queues() {
-        let mut stripe = Stripe { first: 0.5, ..Stripe::default() };
+        let mut stripe = ModelStripe { first: 0.5, ..ModelStripe::default() };
         for (id, bytes, f) in [(1, 100, 1), (2, 1000, 1), (3, 1000, 15), (4, 100, 2), (5, 60, 1)] {
             stripe.push(id, name(id, false), bytes, f);
         }
@@ -613,7 +601,7 @@ mod tests {
 
     #[test]
     fn evictions_raise_the_age_of_later_records() {
-        let mut stripe = Stripe { first: 1.0, ..Stripe::default() };
+        let mut stripe = ModelStripe { first: 1.0, ..ModelStripe::default() };
         stripe.push(1, name(1, false), 100, 5);
         stripe.push(2, name(2, false), 100, 1);
         stripe.queues.evicted(0.045);
@@ -632,7 +620,7 @@ mod tests {
 
     #[test]
     fn a_requeued_record_is_not_found_by_its_old_entry() {
-        let mut stripe = Stripe { first: 1.0, ..Stripe::default() };
+        let mut stripe = ModelStripe { first: 1.0, ..ModelStripe::default() };
         stripe.push(1, name(1, false), 100, 1);
         stripe.push(2, name(2, false), 100, 1);
         stripe.remove(1);
@@ -647,7 +635,7 @@ mod tests {
 
     #[test]
     fn a_resized_record_is_valued_by_its_present_size() {
-        let mut stripe = Stripe { first: 1.0, ..Stripe::default() };
+        let mut stripe = ModelStripe { first: 1.0, ..ModelStripe::default() };
         for id in 1..4 {
             stripe.push(id, name(id, false), 100 + id as u32, 1);
         }
@@ -660,13 +648,13 @@ mod tests {
 
     #[test]
     fn records_with_equal_entries_are_each_found_once() {
-        let mut stripe = Stripe { first: 0.5, ..Stripe::default() };
-        let mut random = Random(5);
+        let mut stripe = ModelStripe { first: 0.5, ..ModelStripe::default() };
+        let mut random = Random::new(5);
         for id in 0..20_000 {
             // With only eight identities, nearly every entry matches several records.
             stripe.push(id, name(id % 8, false), 100, 1);
-            if random.below(3) == 0 {
-                let gone = random.below(id + 1);
+            if random.below_u64(3) == 0 {
+                let gone = random.below_u64(id + 1);
                 if stripe.records.contains_key(&gone) {
                     stripe.remove(gone);
                 }
@@ -685,8 +673,8 @@ mod tests {
     #[test]
     fn stale_entries_stay_few_when_nothing_is_ever_evicted() {
         for order in 0..3 {
-            let mut stripe = Stripe { first: 0.5, ..Stripe::default() };
-            let mut random = Random(order);
+            let mut stripe = ModelStripe { first: 0.5, ..ModelStripe::default() };
+            let mut random = Random::new(order);
             let mut alive = VecDeque::new();
             let mut most = 0.0f64;
             // One record that is never removed blocks the tail.
@@ -702,8 +690,8 @@ mod tests {
                 if alive.len() > 2_000 {
                     let gone = match order {
                         0 => alive.pop_front(),
-                        1 => alive.swap_remove_back(random.below(2_000) as usize),
-                        _ => alive.swap_remove_back(random.below(20) as usize + 1),
+                        1 => alive.swap_remove_back(random.below(2_000)),
+                        _ => alive.swap_remove_back(random.below(20) + 1),
                     };
                     stripe.remove(gone.unwrap());
                 }
@@ -725,7 +713,7 @@ mod tests {
 
     #[test]
     fn a_sweep_examines_few_entries_and_keeps_the_order() {
-        let mut stripe = Stripe { first: 0.5, ..Stripe::default() };
+        let mut stripe = ModelStripe { first: 0.5, ..ModelStripe::default() };
         for id in 0..10_000 {
             stripe.push(id, name(id, false), 100, 1);
         }
@@ -735,7 +723,7 @@ mod tests {
         }
         for _ in 0..800 {
             let mut looks = 0;
-            let Stripe { queues, records, by_entry, .. } = &mut stripe;
+            let ModelStripe { queues, records, by_entry, .. } = &mut stripe;
             queues.sweep(|entry, old, new| {
                 looks += 1;
                 let id = by_entry.get(&entry).and_then(|ids| ids.iter().find(|id| records[id].position == old));

@@ -79,7 +79,7 @@ struct Record {
 }
 
 #[derive(Default)]
-struct Stripe {
+struct ReplayStripe {
     bytes: u64,
     queues: Queues,
     ghost: Ghost,
@@ -87,10 +87,10 @@ struct Stripe {
     by_entry: HashMap<QueueEntry, Vec<u32>>,
 }
 
-struct Node {
+struct ReplayNode {
     limit: u64,
     used: u64,
-    stripes: Vec<Stripe>,
+    stripes: Vec<ReplayStripe>,
     duel: Option<Duel>,
     load_times: LoadTimes,
     victim: Victim,
@@ -149,11 +149,11 @@ fn read_trace(path: &str, copies: u32, meta_kv: bool) -> Trace {
     Trace { requests, payload }
 }
 
-impl Node {
-    fn new(limit: u64, stripes: usize, victim: Victim, duel: bool) -> Node {
+impl ReplayNode {
+    fn new(limit: u64, stripes: usize, victim: Victim, duel: bool) -> ReplayNode {
         let duel = duel.then(|| Duel::new(limit));
-        let stripes = (0..stripes).map(|_| Stripe::default()).collect();
-        Node {
+        let stripes = (0..stripes).map(|_| ReplayStripe::default()).collect();
+        ReplayNode {
             limit,
             used: 0,
             stripes,
@@ -248,7 +248,7 @@ impl Node {
     }
 }
 
-impl Stripe {
+impl ReplayStripe {
     fn push(&mut self, key: u32, bytes: u32, f: u8, cost: LoadCost, wide: bool) {
         let name = name_of(key, wide);
         let position = self.queues.push(name, cost.scale(bytes), f);
@@ -256,7 +256,7 @@ impl Stripe {
         self.bytes += u64::from(bytes);
         self.records.insert(key, Record { position, bytes, cost, f, p: 0 });
         self.by_entry.entry(name.into()).or_default().push(key);
-        let Stripe { queues, records, by_entry, .. } = self;
+        let ReplayStripe { queues, records, by_entry, .. } = self;
         queues.sweep(|entry, old, new| {
             let key = by_entry.get(&entry).and_then(|keys| keys.iter().find(|key| records[key].position == old));
             key.and_then(|key| records.get_mut(key)).map(|record| record.position = new).is_some()
@@ -264,7 +264,7 @@ impl Stripe {
     }
 
     fn lowest(&mut self, first: f32, looks: &mut u64) -> Option<(u32, QueuedRecord, f64)> {
-        let Stripe { queues, records, by_entry, .. } = self;
+        let ReplayStripe { queues, records, by_entry, .. } = self;
         let candidate = queues.pop_lowest(first, |entry, position| {
             *looks += 1;
             let &key = by_entry.get(&entry)?.iter().find(|key| records[key].position == position)?;
@@ -288,7 +288,7 @@ impl Stripe {
 }
 
 fn run(trace: &Trace, limit: u64, overhead: u32, stripes: usize, victim: Victim, duel: bool) {
-    let mut node = Node::new(limit, stripes, victim, duel);
+    let mut node = ReplayNode::new(limit, stripes, victim, duel);
     let started = Instant::now();
     let (mut hits, mut hit_bytes, mut all_bytes) = (0u64, 0u64, 0u64);
     for &(key, size) in &trace.requests {
@@ -340,7 +340,7 @@ fn replay_a_trace() {
 #[test]
 fn striped_eviction_keeps_the_working_set_and_the_limit() {
     for victim in [Victim::Own, Victim::LowestAge(2)] {
-        let mut node = Node::new(1 << 20, 16, victim, true);
+        let mut node = ReplayNode::new(1 << 20, 16, victim, true);
         let mut hits = 0;
         for i in 0..200_000u64 {
             // Half of the requests are for a working set that fits, the rest are a scan.

@@ -19,7 +19,7 @@ const HASH_LEFT_OUT: u32 = HASH - 6 - QueueEntry::NARROW as u32;
 /// The size of the ghost relative to the records.
 const GHOST: f64 = 0.9;
 
-/// See the head of this file.
+/// See the module documentation.
 pub struct ShadowCache {
     first: f32,
     capacity: u64,

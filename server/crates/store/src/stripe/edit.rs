@@ -32,7 +32,7 @@ impl Stripe {
     /// collection is empty.
     pub(crate) fn close(&mut self, db: usize, opened: OpenedCollection, is_changed: bool, context: AccessContext) {
         let block = self.arena.at(opened.found);
-        // SAFETY: the edit is over, so this is the one reference.
+        // SAFETY: the edit is over, so this is the only reference.
         let is_spent = expiry::is_empty_at(unsafe { record::object(block).as_ref() }, context.expiry_now_ms());
         let bytes = record::heap_bytes(block);
         let place = self.key_place_of(opened.found);

@@ -219,7 +219,7 @@ impl Stripe {
     #[cold]
     fn plan_at(&self, at: NonNull<u8>) -> Option<ExpiryPlan> {
         if record::cache_meta(at).is_guard_filter() {
-            // A guard may have a name under the prefix, but it is none of the prefix's keys.
+            // A guard may have a name under the prefix, but it is not one of the prefix's keys.
             return None;
         }
         let key = record::key(at);

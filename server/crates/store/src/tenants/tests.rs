@@ -120,7 +120,7 @@ fn run(store: &Store, step: &TenantStep) {
 }
 
 /// The keys and bytes of each tenant, from a look at all keys.
-fn looked_at(store: &Store, choice: usize) -> BTreeMap<&'static [u8], (u64, u64)> {
+fn usage_by_scan(store: &Store, choice: usize) -> BTreeMap<&'static [u8], (u64, u64)> {
     let prefixes = CHOICES[choice].iter().map(|(prefix, ..)| prefix.as_bytes());
     let mut all = BTreeMap::new();
     for db in 0..DATABASES {
@@ -159,7 +159,7 @@ proptest! {
         sweep(&store);
         let held: BTreeMap<_, _> = store.tenant_usage().into_iter().filter(|(_, held)| held.keys > 0).collect();
         let held: BTreeMap<_, _> = held.iter().map(|(prefix, held)| (&**prefix, (held.keys, held.bytes))).collect();
-        prop_assert_eq!(&held, &looked_at(&store, choice));
+        prop_assert_eq!(&held, &usage_by_scan(&store, choice));
         for (prefix, keys_max, bytes_max) in CHOICES[choice] {
             let (keys, bytes) = held.get(prefix.as_bytes()).copied().unwrap_or_default();
             prop_assert!(*keys_max == 0 || keys <= *keys_max, "{keys} keys of '{prefix}'");

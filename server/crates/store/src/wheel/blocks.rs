@@ -7,7 +7,7 @@
 /// Payload of a block, which takes 128 bytes.
 const BLOCK_LEN: usize = 120;
 
-/// See the head of this file.
+/// See the module documentation.
 #[derive(Default)]
 pub struct Blocks {
     first: Option<Box<Block>>,
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_come_back_and_are_counted_by_the_block() {
+    fn bytes_round_trip_and_are_counted_by_the_block() {
         for (len, memory) in [(0, 0), (1, 128), (120, 128), (121, 256), (100_000, 834 * 128)] {
             let bytes: Vec<u8> = (0..len).map(|at| (at * 7 % 251) as u8).collect();
             let blocks = Blocks::of(&bytes);

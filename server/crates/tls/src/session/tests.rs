@@ -56,7 +56,7 @@ fn receive(session: &mut TlsSession, bytes: &[u8], room: usize) -> Result<(Vec<u
 }
 
 /// Completes the handshake, with the messages cut into pieces of this size.
-fn shake_hands(client: &mut TlsSession, server: &mut TlsSession, piece: usize) {
+fn complete_handshake(client: &mut TlsSession, server: &mut TlsSession, piece: usize) {
     let (_, mut for_server) = receive(client, &[], 1).unwrap();
     let mut for_client = Vec::new();
     while !(for_server.is_empty() && for_client.is_empty()) {
@@ -77,7 +77,7 @@ fn bytes_arrive_unchanged_however_they_are_cut() {
         let mut random = Random::new(seed);
         for _ in 0..20 {
             let (mut client, mut server) = pair(&config);
-            shake_hands(&mut client, &mut server, 1 + random.below(3000));
+            complete_handshake(&mut client, &mut server, 1 + random.below(3000));
             assert_eq!(server.peer_certificate().unwrap().common_name.as_deref(), Some("node"));
             for _ in 0..5 {
                 let text: Vec<u8> = (0..random.below(70_000)).map(|at| at as u8).collect();
@@ -138,7 +138,7 @@ fn the_handshake_is_complete_before_the_first_plaintext() {
 #[test]
 fn nothing_is_sent_after_both_sides_have_closed() {
     let (mut client, mut server) = pair(&config("closed", &[]));
-    shake_hands(&mut client, &mut server, 1000);
+    complete_handshake(&mut client, &mut server, 1000);
     let mut out = Vec::new();
     client.close(&mut out);
     receive(&mut server, &out, 1).unwrap();

@@ -166,7 +166,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn kind(text: &str) -> BitfieldType {
-        BitfieldType::parse(text.as_bytes()).expect("it is a kind")
+        BitfieldType::parse(text.as_bytes()).expect("it is a valid type")
     }
 
     #[test]

@@ -19,7 +19,7 @@ fn add(bloom: &mut Bloom, item: ItemHashes) -> bool {
 }
 
 /// The share of false positives among items that were not added.
-fn wrong_share(bloom: &Bloom, others: u64) -> f64 {
+fn false_positive_rate(bloom: &Bloom, others: u64) -> f64 {
     let wrong =
         (0..others).filter(|number| bloom.contains(ItemHashes::of(format!("other:{number}").as_bytes()))).count();
     wrong as f64 / others as f64
@@ -68,7 +68,7 @@ fn the_error_rate_holds_at_capacity() {
             (0..capacity).for_each(|number| _ = add(&mut bloom, hashes(number)));
             assert!((0..capacity).all(|number| bloom.contains(hashes(number))));
             assert_eq!(bloom.layers().len(), 1);
-            let wrong = wrong_share(&bloom, 50_000);
+            let wrong = false_positive_rate(&bloom, 50_000);
             assert!(wrong <= rate + chance(rate, 50_000), "{capacity} {rate} {expansion:?}: {wrong}");
         }
     }
@@ -90,7 +90,7 @@ fn independent_hashes_keep_low_error_rates_in_small_filters() {
         let mut bloom = Bloom::reserve(20, rate, Some(2)).unwrap().with_hash_scheme(scheme);
         (0..20).for_each(|number| _ = add(&mut bloom, hashes(number)));
         assert!((0..20).all(|number| bloom.contains(hashes(number))));
-        wrong_share(&bloom, OTHERS)
+        false_positive_rate(&bloom, OTHERS)
     };
     assert!(wrong(1e-3, HashScheme::Independent) <= 1e-3 + chance(1e-3, OTHERS));
     assert_eq!(wrong(1e-9, HashScheme::Independent), 0.0);
@@ -107,7 +107,7 @@ fn the_error_rate_holds_while_a_filter_grows() {
         assert!((0..6000).all(|number| bloom.contains(hashes(number))));
         assert!(bloom.layers().len() > 2);
         assert!(bloom.layers().windows(2).all(|two| two[1].params.error_rate == two[0].params.error_rate / 2.0));
-        let wrong = wrong_share(&bloom, 50_000);
+        let wrong = false_positive_rate(&bloom, 50_000);
         assert!(wrong <= rate + chance(rate, 50_000), "{expansion}: {wrong}");
     }
 }
@@ -147,7 +147,7 @@ fn layers_from_outside_are_validated() {
     let large = LayerParams { bits: LAYER_BYTES_MAX * 8, ..valid };
     let refused = (0..100).position(|_| many.push_layer(large, 0).is_err());
     assert_eq!(refused, Some((BYTES_MAX / LAYER_BYTES_MAX) as usize));
-    assert!(many.bytes() < 8 << 20, "what is merely announced takes little: {}", many.bytes());
+    assert!(many.bytes() < 8 << 20, "unused capacity takes little memory: {}", many.bytes());
 }
 
 #[test]

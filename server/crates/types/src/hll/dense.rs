@@ -1,7 +1,7 @@
 //! Dense registers: six bits each, four in three bytes, from the low bits on.
 
 use super::REGISTERS;
-use super::estimate::Histogram;
+use super::estimate::RegisterHistogram;
 
 /// Bytes of all registers.
 pub(super) const BYTES: usize = REGISTERS * 6 / 8;
@@ -30,15 +30,15 @@ pub(super) fn get(bytes: &[u8], register: usize) -> u8 {
     (word >> (register % 4 * 6) & MASK) as u8
 }
 
-pub(super) fn histogram(bytes: &[u8]) -> Histogram {
+pub(super) fn histogram(bytes: &[u8]) -> RegisterHistogram {
     // Four histograms, so that equal values in succession do not wait for each other's increments.
-    let mut four: [Histogram; 4] = Default::default();
+    let mut four: [RegisterHistogram; 4] = Default::default();
     for counts in bytes.as_chunks().0.iter().map(unpack) {
         for (histogram, count) in four.iter_mut().zip(counts) {
             histogram.add(count, 1);
         }
     }
-    let mut sum = Histogram::default();
+    let mut sum = RegisterHistogram::default();
     four.iter().for_each(|histogram| sum.add_all(histogram));
     sum
 }

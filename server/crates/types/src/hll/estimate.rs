@@ -6,21 +6,21 @@ use super::{COUNT_BITS, REGISTERS};
 const COUNTS: usize = 64;
 
 /// The number of registers for each value.
-pub(super) struct Histogram([u32; COUNTS]);
+pub(super) struct RegisterHistogram([u32; COUNTS]);
 
-impl Default for Histogram {
-    fn default() -> Histogram {
-        Histogram([0; COUNTS])
+impl Default for RegisterHistogram {
+    fn default() -> RegisterHistogram {
+        RegisterHistogram([0; COUNTS])
     }
 }
 
-impl Histogram {
+impl RegisterHistogram {
     /// Adds registers with a value below 64.
     pub(super) fn add(&mut self, count: u8, registers: usize) {
         self.0[usize::from(count)] += registers as u32;
     }
 
-    pub(super) fn add_all(&mut self, other: &Histogram) {
+    pub(super) fn add_all(&mut self, other: &RegisterHistogram) {
         for (own, other) in self.0.iter_mut().zip(other.0) {
             *own += other;
         }
@@ -28,7 +28,7 @@ impl Histogram {
 }
 
 /// The estimated number of distinct elements.
-pub(super) fn of(histogram: &Histogram) -> u64 {
+pub(super) fn of(histogram: &RegisterHistogram) -> u64 {
     /// 0.5 / ln 2, the limit of the factor for many registers.
     const ALPHA: f64 = 0.721_347_520_444_481_7;
     let registers = REGISTERS as f64;

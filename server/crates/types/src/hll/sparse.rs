@@ -3,7 +3,7 @@
 //! The same registers can be encoded in several ways. Runs are split, joined and converted to the dense encoding
 //! exactly where Redis does so. The same commands therefore produce the same bytes.
 
-use super::estimate::Histogram;
+use super::estimate::RegisterHistogram;
 use super::{Error, HEADER, REGISTERS};
 use std::fmt::Write as _;
 
@@ -200,8 +200,8 @@ fn join(counter: &mut Vec<u8>, from: usize) {
 /// # Errors
 ///
 /// [`Error::Corrupt`] if the runs do not cover exactly all registers.
-pub(super) fn histogram(bytes: &[u8]) -> Result<Histogram, Error> {
-    let mut histogram = Histogram::default();
+pub(super) fn histogram(bytes: &[u8]) -> Result<RegisterHistogram, Error> {
+    let mut histogram = RegisterHistogram::default();
     let mut registers = 0;
     for run in runs(bytes) {
         registers += run.registers;
@@ -238,7 +238,7 @@ pub(super) fn decode(bytes: &[u8]) -> String {
             RegisterRunKind::LongZero => write!(text, "{separator}Z:{registers}"),
             RegisterRunKind::Value(count) => write!(text, "{separator}v:{count},{registers}"),
         }
-        .expect("a String takes every write");
+        .expect("writing to a `String` cannot fail");
     }
     text
 }

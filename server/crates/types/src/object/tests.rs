@@ -16,7 +16,7 @@ const STEPS: usize = if cfg!(miri) { 300 } else { 4000 };
 /// The complete content of an object, in its order.
 fn content(object: &Object) -> String {
     let mut out = format!("{} {} ", object.encoding(), object.len());
-    let mut show = |line: std::fmt::Arguments<'_>| out.write_fmt(line).expect("a string takes all");
+    let mut show = |line: std::fmt::Arguments<'_>| out.write_fmt(line).expect("writing to a `String` cannot fail");
     match object {
         Object::Hash(hash) => hash.iter(0).for_each(|entry| show(format_args!("{entry:?} "))),
         Object::List(list) => list.iter().for_each(|element| show(format_args!("{element:?} "))),

@@ -287,8 +287,9 @@ impl<V: Clone> IdMapChunk<V> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::Random;
+    use super::super::testing::seeds;
     use super::*;
+    use larder_testing::Random;
     use std::collections::BTreeMap;
 
     fn check(map: &IdMap<u32>, model: &BTreeMap<StreamId, u32>) {
@@ -311,14 +312,14 @@ mod tests {
 
     #[test]
     fn random_changes_agree_with_a_b_tree() {
-        for seed in Random::seeds(12) {
+        for seed in seeds(12) {
             let mut random = Random::new(seed);
             let (mut map, mut model) = (IdMap::default(), BTreeMap::new());
-            let span = [40, 1000, 100_000][random.below(3) as usize];
+            let span = [40, 1000, 100_000][random.below(3)];
             for step in 0..4000 {
-                let id = StreamId::new(random.below(span), random.below(2));
+                let id = StreamId::new(random.below_u64(span), random.below_u64(2));
                 // Phases of growing and shrinking alternate.
-                match random.below(10) + if step / 800 % 2 == 0 { 0 } else { 4 } {
+                match random.below_u64(10) + if step / 800 % 2 == 0 { 0 } else { 4 } {
                     0..=6 => assert_eq!(map.insert(id, step), model.insert(id, step)),
                     7 | 8 => assert_eq!(map.remove(id), model.remove(&id)),
                     _ => {
@@ -332,7 +333,7 @@ mod tests {
                     check(&map, &model);
                 }
             }
-            let limit = random.below(4000) as u32;
+            let limit = random.below_u64(4000) as u32;
             map.retain(|_, &value| value % 3 == 0 || value > limit);
             model.retain(|_, value| *value % 3 == 0 || *value > limit);
             check(&map, &model);

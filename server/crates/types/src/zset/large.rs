@@ -141,11 +141,11 @@ impl LargeZSet {
     }
 
     /// The members with these ranks, which must exist.
-    pub(super) fn range(&self, ranks: Range<usize>) -> Iter<'_> {
-        Iter { tree: &self.tree, ranks, front: &[], back: &[] }
+    pub(super) fn range(&self, ranks: Range<usize>) -> LargeIter<'_> {
+        LargeIter { tree: &self.tree, ranks, front: &[], back: &[] }
     }
 
-    /// Shows the members of one bucket and returns the next cursor, which is 0 at the end.
+    /// Visits the members of one bucket and returns the next cursor, which is 0 at the end.
     pub(super) fn scan(&self, cursor: u64, mut show: impl FnMut(&[u8], f64)) -> u64 {
         self.table.scan(cursor, |element| show(element.member(), element.score()))
     }
@@ -179,7 +179,7 @@ impl Clone for LargeZSet {
 /// Iterates over a range from both ends. It searches the tree once for each leaf, and steps through a slice within the
 /// leaf.
 #[derive(Clone)]
-pub(super) struct Iter<'a> {
+pub(super) struct LargeIter<'a> {
     tree: &'a RankTree,
     /// The remaining ranks.
     ranks: Range<usize>,
@@ -189,7 +189,7 @@ pub(super) struct Iter<'a> {
     back: &'a [RankTreeEntry],
 }
 
-impl<'a> Iterator for Iter<'a> {
+impl<'a> Iterator for LargeIter<'a> {
     type Item = (&'a [u8], f64);
 
     fn next(&mut self) -> Option<(&'a [u8], f64)> {
@@ -214,7 +214,7 @@ impl<'a> Iterator for Iter<'a> {
     }
 }
 
-impl<'a> DoubleEndedIterator for Iter<'a> {
+impl<'a> DoubleEndedIterator for LargeIter<'a> {
     fn next_back(&mut self) -> Option<(&'a [u8], f64)> {
         let rank = self.ranks.next_back()?;
         if self.back.is_empty() {
@@ -227,4 +227,4 @@ impl<'a> DoubleEndedIterator for Iter<'a> {
     }
 }
 
-impl ExactSizeIterator for Iter<'_> {}
+impl ExactSizeIterator for LargeIter<'_> {}

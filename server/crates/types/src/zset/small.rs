@@ -155,8 +155,8 @@ impl SmallZSet {
     }
 
     /// The members with these ranks, which must exist.
-    pub(super) fn range(&self, ranks: Range<usize>) -> Iter<'_> {
-        Iter { at: self.offset(ranks.start), small: self, len: ranks.len(), starts: Vec::new() }
+    pub(super) fn range(&self, ranks: Range<usize>) -> SmallIter<'_> {
+        SmallIter { at: self.offset(ranks.start), small: self, len: ranks.len(), starts: Vec::new() }
     }
 
     /// The rank and the entry of a member.
@@ -349,7 +349,7 @@ fn unpack(bytes: &[u8], at: usize, length: usize) -> i64 {
 
 /// Iterates over a range from both ends. The first call from the back lists the offsets of all remaining entries.
 #[derive(Clone)]
-pub(super) struct Iter<'a> {
+pub(super) struct SmallIter<'a> {
     small: &'a SmallZSet,
     /// The offset of the next entry from the front.
     at: usize,
@@ -359,7 +359,7 @@ pub(super) struct Iter<'a> {
     starts: Vec<usize>,
 }
 
-impl<'a> Iterator for Iter<'a> {
+impl<'a> Iterator for SmallIter<'a> {
     type Item = (Member<'a>, f64);
 
     fn next(&mut self) -> Option<(Member<'a>, f64)> {
@@ -374,7 +374,7 @@ impl<'a> Iterator for Iter<'a> {
     }
 }
 
-impl<'a> DoubleEndedIterator for Iter<'a> {
+impl<'a> DoubleEndedIterator for SmallIter<'a> {
     fn next_back(&mut self) -> Option<(Member<'a>, f64)> {
         if self.starts.is_empty() {
             self.starts = self.small.entries_from(self.at).take(self.len).map(|entry| entry.start).collect();

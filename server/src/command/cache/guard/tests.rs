@@ -201,8 +201,8 @@ fn a_guard_can_be_created_inspected_and_deleted() {
     client
         .check("CACHE.GUARD ADD g p:1", "-ERR the guard has no filter for slot 5156: CACHE.GUARD RESERVE creates them");
     assert!(run(&mut client, "CACHE.GUARD LOAD g some").starts_with("-ERR the guard has no filter for slot"));
-    for (line, fault) in [
-        ("CACHE.GUARD RESERVE g{a} 0.01 1", "-ERR the name of a guard has neither blanks nor braces"),
+    for (line, error) in [
+        ("CACHE.GUARD RESERVE g{a} 0.01 1", "-ERR the name of a guard must be ASCII, without spaces or braces"),
         ("CACHE.GUARD RESERVE g 1 1", "-ERR the error rate of a guard is a number from 1e-12 to below 1"),
         ("CACHE.GUARD RESERVE g 1e-13 1", "-ERR the error rate of a guard is a number from 1e-12 to below 1"),
         ("CACHE.GUARD RESERVE g nan 1", "-ERR the error rate of a guard is a number from 1e-12 to below 1"),
@@ -210,7 +210,7 @@ fn a_guard_can_be_created_inspected_and_deleted() {
         ("CACHE.GUARD RESERVE g 0.1 9223372036854775807", "-ERR a filter of this capacity and error rate would take"),
     ] {
         let reply = run(&mut client, line);
-        assert!(reply.starts_with(fault), "{line}: {reply}");
+        assert!(reply.starts_with(error), "{line}: {reply}");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::command::string::{self, ExpiryOption, SetMode};
+use crate::operations;
 use larder_base::cache_meta::CacheMeta;
 use larder_store::WriteTime;
 use larder_types::hash::ExpiryUpdate;
@@ -20,7 +21,7 @@ pub fn finish_load(
 ) {
     let polled_ms = if load.is_polled.load(Relaxed) { POLLED_KEEP_MS } else { 0 };
     let keep_ms = match &result {
-        _ if !load.is_current(cx.engine) => 0,
+        _ if !operations::loads::is_current(cx.engine, load) => 0,
         // The origin has not been asked, so the key needs no rest.
         Err(error) if error.kind == FailureKind::BreakerOpen => polled_ms,
         Err(_) => polled_ms.max(millis(loads::rule_of(cx, key).policy.back_off)),
@@ -30,7 +31,7 @@ pub fn finish_load(
     if keep_ms > 0 {
         loads::take_lease(cx, key, load);
     }
-    cx.engine.end_origin_load(load, result, keep_ms);
+    operations::loads::end_origin_load(cx.engine, load, result, keep_ms);
 }
 
 /// Returns whether readers will find the result in the store, also those that ask again a moment later.

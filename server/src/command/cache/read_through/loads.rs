@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::command::string;
+use crate::operations::loads;
 use larder_config::rules::LoadLease;
 use larder_config::rules::early_refresh::should_refresh_early;
 
@@ -57,19 +58,29 @@ fn current(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<Arc<OriginLoad>> {
         engine.read_through.find(engine.key_watchers.lease_token(key.place.stripe(), cx.store.db(), key.bytes)?)?;
     // A value is only kept for other nodes, which cannot wait for it.
     let is_for_others = matches!(load.result(), Some(Ok(_))) && !cx.session.is_forwarder;
-    (!is_for_others && !load.is_obsolete(engine.clock.steady_ms()) && load.is_current(engine)).then_some(load)
+    (!is_for_others && !load.is_obsolete(engine.clock.steady_ms()) && loads::is_current(engine, &load)).then_some(load)
 }
 
 /// `None` if the origin cannot have the key.
-type Started = Result<Option<Arc<OriginLoad>>, LoadError>;
+type StartResult = Result<Option<Arc<OriginLoad>>, LoadError>;
 
 /// The current load of a key, or a new one.
-pub(super) fn join(cx: &mut Ctx<'_>, key: Key<'_>, source: &Arc<Source>, requests: &mut Vec<LoadRequest>) -> Started {
+pub(super) fn join(
+    cx: &mut Ctx<'_>,
+    key: Key<'_>,
+    source: &Arc<Source>,
+    requests: &mut Vec<LoadRequest>,
+) -> StartResult {
     current(cx, key).map_or_else(|| start(cx, key, source, requests), |load| Ok(Some(load)))
 }
 
 /// Begins a load. An earlier one of the key becomes outdated.
-pub(super) fn start(cx: &mut Ctx<'_>, key: Key<'_>, source: &Arc<Source>, requests: &mut Vec<LoadRequest>) -> Started {
+pub(super) fn start(
+    cx: &mut Ctx<'_>,
+    key: Key<'_>,
+    source: &Arc<Source>,
+    requests: &mut Vec<LoadRequest>,
+) -> StartResult {
     let Some(tags) = source.tags_of(key.bytes) else { return Ok(None) };
     let mut request = LoadRequest::new(source, key.bytes, cx.engine.recent_invalidations.next_token())?;
     request.old_value = (Answer::Stale.entry(&cx.store, key))

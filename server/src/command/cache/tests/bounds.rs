@@ -2,6 +2,7 @@
 
 use super::{RuleTest, waits};
 use crate::command::testing::TestClient;
+use crate::pipeline::maintenance;
 use std::collections::BTreeSet;
 
 /// A counter of a rule.
@@ -28,7 +29,7 @@ fn concurrent_loads_are_limited() {
     three.check("GET hot:3", "$-1");
     four.check("GET hot:4", "");
     // So does the next one when a connection with a lease ends.
-    test.client.node.disconnect(two.session);
+    maintenance::disconnect(&test.client.node, two.session);
     four.check("GET hot:4", "$-1");
     assert!(test.client.run("CACHE.GET hot:5").contains("$4\r\nwait"));
     // A load whose time is over no longer counts.
@@ -95,7 +96,7 @@ fn negative_entries_do_not_count_as_entries_of_a_rule() {
 fn the_request_rate_of_a_rule_is_limited() {
     let mut test = RuleTest::new("max-rate 10/s");
     (0..5).for_each(|_| test.client.check("MGET hot:1 cold hot:2", "*3 $-1 $-1 $-1"));
-    let refusal = "-RATELIMIT the rule for 'hot:' takes 10 keys a second on this node; ask again in 100 ms";
+    let refusal = "-RATELIMIT the rule for 'hot:' allows 10 keys per second on this node; retry in 100 ms";
     test.client.check("SET hot:1 v", refusal);
     test.client.check("GET cold", "$-1");
     test.pass(100);
@@ -124,7 +125,7 @@ fn the_connections_of_a_rule_are_limited() {
     test.client.check("GET hot:1", "$1 v");
     one.check("GET hot:1", refusal);
     // A connection that ends frees its place.
-    test.client.node.disconnect(two.session);
+    maintenance::disconnect(&test.client.node, two.session);
     one.check("GET hot:1", "$1 v");
     assert_eq!([count(&mut test.client, "hot:", "connections"), count(&mut test.client, "hot:", "refused")], [2, 2]);
 }

@@ -178,5 +178,5 @@ fn a_value_that_a_client_has_waited_for_is_tracked() {
     assert!(reader.run("GET hot:1").starts_with("$1\r\nv\r\n"));
     reader.session.client.take_inbox();
     test.client.check("SET hot:1 w", "+OK");
-    assert!(reader.session.client.take_inbox().is_some(), "it hears of the change");
+    assert!(reader.session.client.take_inbox().is_some(), "it is notified of the change");
 }

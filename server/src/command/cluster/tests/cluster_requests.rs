@@ -3,6 +3,7 @@
 use super::*;
 use crate::engine::cluster::{ClusterRequest, ClusterRequestError};
 use crate::pipeline::dispatch::BatchEnd;
+use crate::pipeline::maintenance;
 use std::sync::{Arc, Mutex};
 
 /// The submitted requests with their numbers.
@@ -58,7 +59,7 @@ fn requests_time_out() {
     // Connections that have ended leave no request behind, and the number of requests is limited.
     let mut left = client.connect();
     left.check("CLUSTER CHANGE replicas 2", "");
-    client.node.disconnect(left.session);
+    maintenance::disconnect(&client.node, left.session);
     let mut waiting: Vec<TestClient> = (0..256).map(|_| client.connect()).collect();
     waiting.iter_mut().for_each(|client| client.check("CLUSTER CHANGE replicas 2", ""));
     client.check("CLUSTER CHANGE replicas 2", NO_LEADER);

@@ -1,6 +1,7 @@
 //! Maintenance notifications: see `maintenance`.
 
 use super::*;
+use crate::operations::notifications;
 use larder_config::Routing;
 
 /// A connection that has turned notifications on. The clock is stopped at the start of a window.
@@ -24,7 +25,7 @@ fn epoch(client: &TestClient) -> u64 {
 /// The messages sent after this time.
 fn messages(client: &TestClient, later_ms: u64) -> String {
     client.clock.stop_at(client.node.clock.now_ms() + later_ms);
-    client.node.notify_slot_moves(&client.node.cluster.view());
+    notifications::announce_slot_moves(&client.node, &client.node.cluster.view());
     inbox(client)
 }
 
@@ -86,7 +87,7 @@ fn the_forward_port_sends_the_messages_of_a_single_server() {
     let mut other = client.connect();
     other.run("HELLO 3");
     other.check("CLIENT MAINT_NOTIFICATIONS ON MOVING-ENDPOINT-TYPE none", "+OK");
-    assert_eq!(client.node.notify_departure(), 2);
+    assert_eq!(notifications::announce_departure(&client.node), 2);
     assert_eq!(inbox(&client), format!(">4 $6 MOVING :{} :30 $13 10.0.0.2:7002", epoch(&client)));
     assert_eq!(inbox(&other), format!(">4 $6 MOVING :{} :30 _", epoch(&client)));
 }
@@ -95,9 +96,9 @@ fn the_forward_port_sends_the_messages_of_a_single_server() {
 fn forwarded_clients_are_asked_to_move_and_cluster_clients_are_not() {
     let mut client = listening();
     client.node.cluster.set_routing(Routing::Auto, 0, Duration::from_secs(5));
-    assert_eq!(client.node.notify_departure(), 0);
+    assert_eq!(notifications::announce_departure(&client.node), 0);
     client.run("GET foo");
-    assert_eq!(client.node.notify_departure(), 1);
+    assert_eq!(notifications::announce_departure(&client.node), 1);
     inbox(&client);
     // It still gets messages about migrations, as it may be a cluster client with an outdated topology.
     begin_move(&client, 1, 1);
@@ -106,7 +107,7 @@ fn forwarded_clients_are_asked_to_move_and_cluster_clients_are_not() {
     knowing.run("HELLO 3");
     knowing.check("CLIENT MAINT_NOTIFICATIONS ON", "+OK");
     knowing.run("CLUSTER SLOTS");
-    assert_eq!(client.node.notify_departure(), 1);
+    assert_eq!(notifications::announce_departure(&client.node), 1);
     assert_eq!(inbox(&knowing), "");
 }
 
@@ -114,8 +115,8 @@ fn forwarded_clients_are_asked_to_move_and_cluster_clients_are_not() {
 fn a_failover_is_announced() {
     let mut client = listening();
     let shard_epoch = client.node.cluster.view().own_shard().unwrap().epoch;
-    client.node.notify_handover(shard_epoch);
-    client.node.notify_handover(shard_epoch);
+    notifications::announce_handover(&client.node, shard_epoch);
+    notifications::announce_handover(&client.node, shard_epoch);
     assert_eq!(inbox(&client), format!(">3 $12 FAILING_OVER :{shard_epoch} :2"));
     demoted(&client);
     assert_eq!(inbox(&client), format!(">2 $11 FAILED_OVER :{}", epoch(&client)));

@@ -2,12 +2,13 @@
 
 use super::*;
 use crate::engine::cluster::{Health, PeerStatus};
+use crate::operations::roles;
 
 const UNKNOWN: &str = "-ERR Unknown node x";
 
-fn heard(client: &TestClient, number: u8, health: Health, offset: u64) {
-    let heard = PeerStatus { health, offset, last_heard_ms: 1_700_000_000_000 };
-    client.node.cluster.set_peers([(id(number), heard)].into());
+fn set_peer(client: &TestClient, number: u8, health: Health, offset: u64) {
+    let status = PeerStatus { health, offset, last_seen_ms: 1_700_000_000_000 };
+    client.node.cluster.set_peers([(id(number), status)].into());
 }
 
 #[test]
@@ -34,12 +35,12 @@ fn slots_are_listed_as_ranges_with_their_nodes() {
     client.check("CLUSTER SLOTS", expected.trim_end());
     // Replicas that are unreachable or not up to date are left out; a primary is listed in any case.
     for health in [Health::Failed, Health::Loading] {
-        heard(&client, 4, health, 0);
+        set_peer(&client, 4, health, 0);
         assert!(client.run("CLUSTER SLOTS").contains("*3\r\n:8192\r\n:16383\r\n"), "{health:?}");
     }
-    heard(&client, 3, Health::Failed, 0);
+    set_peer(&client, 3, Health::Failed, 0);
     client.check("CLUSTER SLOTS", expected.trim_end());
-    heard(&client, 4, Health::Suspected, 0);
+    set_peer(&client, 4, Health::Suspected, 0);
     client.check("CLUSTER SLOTS", expected.trim_end());
     client.move_slot(5, 2);
     let slots = client.run("CLUSTER SLOTS");
@@ -54,7 +55,7 @@ fn shards_are_listed_with_their_nodes() {
     let mut client = TestClient::in_cluster();
     client.change(&[TopologyChange::Detach { shard: ShardId(1), node: id(2) }]);
     client.move_slot(5, 2);
-    heard(&client, 4, Health::Failed, 77);
+    set_peer(&client, 4, Health::Failed, 77);
     client.run("HELLO 3");
     let member = |number: u8, role: &str, offset: u64, health: &str| {
         let head = format!("$2 id $40 {} $4 port :{}", id(number), 7000 + u16::from(number));
@@ -84,7 +85,7 @@ fn shards_are_listed_with_their_nodes() {
 #[test]
 fn nodes_are_listed_one_a_line() {
     let mut client = TestClient::in_cluster();
-    heard(&client, 3, Health::Failed, 0);
+    set_peer(&client, 3, Health::Failed, 0);
     let node = |number: u8| format!("{} 10.0.0.{number}:700{number}@1700{number}", id(number));
     let text = [
         format!("{} myself,master - 0 0 7 connected 0-8191", node(1)),
@@ -97,7 +98,7 @@ fn nodes_are_listed_one_a_line() {
         + "\n";
     let reply = client.run("CLUSTER NODES");
     assert_eq!(reply, format!("${}\r\n{text}\r\n", text.len()));
-    heard(&client, 3, Health::Suspected, 0);
+    set_peer(&client, 3, Health::Suspected, 0);
     assert!(client.run("CLUSTER NODES").contains(" master,fail? - "));
     client.check(&format!("CLUSTER COUNT-FAILURE-REPORTS {}", id(3)), ":1");
     client.check(&format!("CLUSTER COUNT-FAILURE-REPORTS {}", id(2)), ":0");
@@ -122,7 +123,7 @@ fn the_state_has_named_fields() {
         Some("cluster_state:fail"),
         "there is no report about the other shard yet"
     );
-    heard(&client, 3, Health::Online, 1);
+    set_peer(&client, 3, Health::Online, 1);
     let field = |client: &mut TestClient, name: &str| {
         let reply = client.run("CLUSTER INFO");
         let line = reply.lines().find_map(|line| line.strip_prefix(&format!("{name}:")).map(str::to_owned));
@@ -133,18 +134,18 @@ fn the_state_has_named_fields() {
                 cluster_stats_messages_sent:0 cluster_stats_messages_received:0 \
                 total_cluster_links_buffer_limit_exceeded:0";
     client.check("CLUSTER INFO", &format!("${} {text}", text.len() + 13));
-    heard(&client, 3, Health::Suspected, 1);
+    set_peer(&client, 3, Health::Suspected, 1);
     assert_eq!(
         ["state", "slots_pfail", "slots_ok"].map(|name| field(&mut client, &format!("cluster_{name}"))),
         ["ok", "8192", "8192"]
     );
-    heard(&client, 3, Health::Failed, 1);
+    set_peer(&client, 3, Health::Failed, 1);
     assert_eq!(
         ["state", "slots_fail", "slots_ok"].map(|name| field(&mut client, &format!("cluster_{name}"))),
         ["fail", "8192", "8192"]
     );
     let [well, failed] =
-        [Health::Online, Health::Failed].map(|health| PeerStatus { health, offset: 1, last_heard_ms: 1 });
+        [Health::Online, Health::Failed].map(|health| PeerStatus { health, offset: 1, last_seen_ms: 1 });
     client.node.cluster.set_peers([(id(3), well), (id(4), failed)].into());
     assert_eq!(field(&mut client, "cluster_state"), "ok");
     client.node.cluster.set_lease(7, Duration::ZERO);
@@ -163,7 +164,7 @@ fn a_node_knows_its_id() {
     assert!(hello.contains("$4\r\nmode\r\n$7\r\ncluster\r\n$4\r\nrole\r\n$6\r\nmaster\r\n"), "{hello}");
     let info = client.run("INFO");
     assert!(info.contains("\r\nredis_mode:cluster\r\n") && info.contains("# Cluster\r\ncluster_enabled:1\r\n"));
-    client.node.barrier.run_exclusive(|| client.node.set_upstream(Some(("h".into(), 1))));
+    client.node.barrier.run_exclusive(|| roles::set_upstream(&client.node, Some(("h".into(), 1))));
     assert!(client.run("HELLO").contains("$4\r\nrole\r\n$7\r\nreplica\r\n"));
     let links = client.run("CLUSTER LINKS");
     let first = format!("*8\r\n*12\r\n$9\r\ndirection\r\n$2\r\nto\r\n$4\r\nnode\r\n$40\r\n{}\r\n", id(2));
@@ -244,7 +245,7 @@ fn the_topology_is_available_as_json() {
         TopologyChange::BeginMove { slots: SlotRanges::checked(&[(1, 2), (7, 7)]).unwrap(), to: ShardId(2) },
         TopologyChange::SetLeaving { node: id(2), is_leaving: true },
     ]);
-    heard(&client, 3, Health::Failed, 9);
+    set_peer(&client, 3, Health::Failed, 9);
     let reply = client.run("CLUSTER TOPOLOGY");
     let (_, json) = reply.trim_end().split_once("\r\n").unwrap();
     let own = client.node.cluster.incarnation();

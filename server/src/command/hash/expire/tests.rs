@@ -296,7 +296,7 @@ fn invalid_arguments_are_rejected() {
     let positive = "-ERR Number of fields must be a positive integer";
     let negative = "-ERR invalid expire time, must be >= 0";
     let no_integer = "-ERR value is not an integer or out of range";
-    for (line, fault) in [
+    for (line, error) in [
         ("HEXPIRE s x FIELDS 1 a", WRONG_TYPE),
         ("HEXPIRE h x FIELDS 1 a", no_integer),
         ("HEXPIRE none x FIELDS 1 a", no_integer),
@@ -327,7 +327,7 @@ fn invalid_arguments_are_rejected() {
         ("HPERSIST h FIELDS 0 a", positive),
         ("HPERSIST h FIELDS 2 a", MISMATCH),
     ] {
-        client.check(line, fault);
+        client.check(line, error);
     }
     client.check("HPEXPIREAT h 70368744177663 FIELDS 1 a", "*1 :1");
     client.check("HPEXPIRETIME h FIELDS 1 a", "*1 :70368744177663");

@@ -84,7 +84,7 @@ fn invalid_arguments_are_rejected() {
     let arity = "-ERR wrong number of arguments for 'hsetex' command";
     let one_time = "-ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified";
     let one_condition = "-ERR Only one of FXX or FNX arguments can be specified";
-    for (line, fault) in [
+    for (line, error) in [
         ("HGETDEL s FOO 1 a", WRONG_TYPE),
         ("HGETDEL h FOO 1 a", MISSING),
         ("HGETDEL h FIELDS 0 a", POSITIVE),
@@ -121,7 +121,7 @@ fn invalid_arguments_are_rejected() {
         ("HSETEX h FNX FOO 1 PX", "-ERR unknown argument: FOO"),
         ("HSETEX h FIELDS 1 a", arity),
     ] {
-        client.check(line, fault);
+        client.check(line, error);
     }
     client.check("HGETALL h", "*2 $1 a $1 1");
 }

@@ -78,7 +78,7 @@ fn invalid_arguments_are_rejected() {
     let mut client = TestClient::new();
     client.check("ZADD x 1 a", ":1");
     client.check("SET s 1", "+OK");
-    for (line, fault) in [
+    for (line, error) in [
         ("ZUNION 0 x", "at least 1 input key is needed for 'zunion' command"),
         ("ZUNION -1 x", "at least 1 input key is needed for 'zunion' command"),
         ("ZUNION x x", "value is not an integer or out of range"),
@@ -86,12 +86,12 @@ fn invalid_arguments_are_rejected() {
         ("ZUNION 9223372036854775807 x", "syntax error"),
         ("ZUNION 1", "wrong number of arguments for 'zunion' command"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     for line in ["ZUNION 1 s FOO", "ZUNION 2 x s"] {
         client.check(line, WRONG_TYPE);
     }
-    for (line, fault) in [
+    for (line, error) in [
         ("ZUNION 1 x FOO", "syntax error"),
         ("ZUNION 1 x WEIGHTS", "syntax error"),
         ("ZUNION 1 x WEIGHTS x", "weight value is not a float"),
@@ -105,10 +105,10 @@ fn invalid_arguments_are_rejected() {
         ("ZUNIONSTORE d 2 x", "syntax error"),
         ("ZUNIONSTORE d 1 x WITHSCORES", "syntax error"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("ZUNIONSTORE d 1 s", WRONG_TYPE);
-    for (line, fault) in [
+    for (line, error) in [
         ("ZUNIONSTORE d 1", "wrong number of arguments for 'zunionstore' command"),
         ("ZINTER 0 x", "at least 1 input key is needed for 'zinter' command"),
         ("ZINTERSTORE d 0 x", "at least 1 input key is needed for 'zinterstore' command"),
@@ -116,10 +116,10 @@ fn invalid_arguments_are_rejected() {
         ("ZDIFF 1 x WEIGHTS 1", "syntax error"),
         ("ZDIFF 1 x AGGREGATE MIN", "syntax error"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("ZDIFF 1 s", WRONG_TYPE);
-    for (line, fault) in [
+    for (line, error) in [
         ("ZDIFFSTORE d 0 x", "at least 1 input key is needed for 'zdiffstore' command"),
         ("ZDIFFSTORE d 1 x WITHSCORES", "syntax error"),
         ("ZINTERCARD 0 x", "at least 1 input key is needed for 'zintercard' command"),
@@ -130,7 +130,7 @@ fn invalid_arguments_are_rejected() {
         ("ZINTERCARD 1 x LIMIT x", "LIMIT can't be negative"),
         ("ZINTERCARD 1 x WITHSCORES", "syntax error"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("ZINTERCARD 1 s", WRONG_TYPE);
     client.check("EXISTS d", ":0");

@@ -79,22 +79,22 @@ fn infinities_are_valid_scores_but_nan_is_not() {
     client.check("ZADD z INCR -inf a", "-ERR resulting score is not a number (NaN)");
     client.check("ZADD z GT INCR -inf a", "-ERR resulting score is not a number (NaN)");
     client.check("ZADD z NX INCR -inf a", "$-1");
-    for (line, fault) in [
+    for (line, error) in [
         ("ZADD z XX LT INCR -inf a", "resulting score is not a number (NaN)"),
         ("ZINCRBY z nx a", "syntax error"),
         ("ZINCRBY z -inf a", "resulting score is not a number (NaN)"),
         ("ZINCRBY z inf b", "resulting score is not a number (NaN)"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("ZINCRBY z inf a", "$3 inf");
     client.check("ZINCRBY z 5 b", "$4 -inf");
-    for (line, fault) in [
+    for (line, error) in [
         ("ZADD z nan e", "value is not a valid float"),
         ("ZADD z INCR nan a", "value is not a valid float"),
         ("ZINCRBY z nan a", "value is not a valid float"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("ZMSCORE z a b e", "*3 $3 inf $4 -inf $-1");
     client.check("ZADD z 1e308 big", ":1");
@@ -107,7 +107,7 @@ fn infinities_are_valid_scores_but_nan_is_not() {
 fn zadd_rejects_invalid_arguments_before_any_change() {
     let mut client = TestClient::new();
     client.check("SET s 1", "+OK");
-    for (line, fault) in [
+    for (line, error) in [
         ("ZADD z 1", "wrong number of arguments for 'zadd' command"),
         ("ZADD z", "wrong number of arguments for 'zadd' command"),
         ("ZADD z CH NX", "syntax error"),
@@ -132,7 +132,7 @@ fn zadd_rejects_invalid_arguments_before_any_change() {
         ("ZINCRBY z 1", "wrong number of arguments for 'zincrby' command"),
         ("ZINCRBY z 1 a b", "wrong number of arguments for 'zincrby' command"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("EXISTS z", ":0");
     client.check("ZADD s 1 a", WRONG_TYPE);
@@ -172,12 +172,12 @@ fn a_set_is_deleted_with_its_last_member() {
     for line in ["ZREM s a", "ZCARD s", "ZSCORE s a", "ZMSCORE s a", "ZRANK s a", "ZREVRANK s a"] {
         client.check(line, WRONG_TYPE);
     }
-    for (line, fault) in [
+    for (line, error) in [
         ("ZCARD", "wrong number of arguments for 'zcard' command"),
         ("ZSCORE z", "wrong number of arguments for 'zscore' command"),
         ("ZMSCORE z", "wrong number of arguments for 'zmscore' command"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
 }
 

@@ -33,18 +33,18 @@ fn invalid_arguments_are_rejected() {
     let mut client = TestClient::new();
     client.check("ZADD z 1 a", ":1");
     client.check("SET s 1", "+OK");
-    for (line, fault) in [
+    for (line, error) in [
         ("ZPOPMIN z x", "value is out of range, must be positive"),
         ("ZPOPMIN z -1", "value is out of range, must be positive"),
         ("ZPOPMIN z 1 2", "syntax error"),
         ("ZPOPMIN z 99999999999999999999", "value is out of range, must be positive"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     for line in ["ZPOPMIN s", "ZPOPMIN s 0"] {
         client.check(line, WRONG_TYPE);
     }
-    for (line, fault) in [
+    for (line, error) in [
         ("ZPOPMAX s x", "value is out of range, must be positive"),
         ("ZPOPMAX", "wrong number of arguments for 'zpopmax' command"),
         ("ZMPOP 0 z MIN", "numkeys should be greater than 0"),
@@ -61,12 +61,12 @@ fn invalid_arguments_are_rejected() {
         ("ZMPOP 1 z MIN COUNT 1 COUNT 1", "syntax error"),
         ("ZMPOP 1 z MIN COUNT 1 MIN", "syntax error"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     for line in ["ZMPOP 2 none s MIN", "ZMPOP 2 s z MIN"] {
         client.check(line, WRONG_TYPE);
     }
-    for (line, fault) in [
+    for (line, error) in [
         ("BZPOPMIN z 1e400", "timeout is out of range"),
         ("BZPOPMIN z -1e400", "timeout is negative"),
         ("BZPOPMIN z 1e5000", "timeout is not a float or out of range"),
@@ -76,12 +76,12 @@ fn invalid_arguments_are_rejected() {
         ("BZPOPMAX z -0.5", "timeout is negative"),
         ("BZPOPMIN z", "wrong number of arguments for 'bzpopmin' command"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     for line in ["BZPOPMIN s 1", "BZPOPMIN none s z 1"] {
         client.check(line, WRONG_TYPE);
     }
-    for (line, fault) in [
+    for (line, error) in [
         ("BZMPOP 1 1 z", "wrong number of arguments for 'bzmpop' command"),
         ("BZMPOP x 0 z MIN", "numkeys should be greater than 0"),
         ("BZMPOP x 1 z MIN", "timeout is not a float or out of range"),
@@ -89,7 +89,7 @@ fn invalid_arguments_are_rejected() {
         ("BZMPOP -1 1 z MIN", "timeout is negative"),
         ("BZMPOP 1 1 z MIN COUNT 0", "count should be greater than 0"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("BZMPOP 1 1 s MIN", WRONG_TYPE);
     client.check("ZCARD z", ":1");

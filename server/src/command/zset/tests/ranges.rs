@@ -99,17 +99,17 @@ fn invalid_arguments_are_rejected() {
     let mut client = TestClient::new();
     client.check("ZADD z 1 a", ":1");
     client.check("SET s 1", "+OK");
-    for (line, fault) in [
+    for (line, error) in [
         ("ZRANGE z x 1", "value is not an integer or out of range"),
         ("ZRANGE z 0 1.5", "value is not an integer or out of range"),
         ("ZRANGE z 0", "wrong number of arguments for 'zrange' command"),
         ("ZRANGE z 0 1 FOO", "syntax error"),
         ("ZRANGE z 0 1 LIMIT 0 1", "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("ZRANGE z 0 1 LIMIT 0 -1", "*1 $1 a");
-    for (line, fault) in [
+    for (line, error) in [
         ("ZRANGE z 0 1 LIMIT 0", "syntax error"),
         ("ZRANGE z 0 1 BYSCORE LIMIT x 1", "value is not an integer or out of range"),
         ("ZRANGE z 0 1 BYSCORE LIMIT 0 x", "value is not an integer or out of range"),
@@ -143,7 +143,7 @@ fn invalid_arguments_are_rejected() {
         ("ZLEXCOUNT z [a", "wrong number of arguments for 'zlexcount' command"),
         ("ZRANGE s x 1", "value is not an integer or out of range"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     for line in [
         "ZRANGE s 0 1",
@@ -183,12 +183,12 @@ fn ranges_are_removed() {
     client.check("ZREMRANGEBYSCORE s 0 1", WRONG_TYPE);
     client.check("ZREMRANGEBYLEX s x +", "-ERR min or max not valid string range item");
     client.check("ZREMRANGEBYLEX s - +", WRONG_TYPE);
-    for (line, fault) in [
+    for (line, error) in [
         ("ZREMRANGEBYRANK z 0", "wrong number of arguments for 'zremrangebyrank' command"),
         ("ZREMRANGEBYSCORE z 0", "wrong number of arguments for 'zremrangebyscore' command"),
         ("ZREMRANGEBYLEX z -", "wrong number of arguments for 'zremrangebylex' command"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
 }
 
@@ -212,7 +212,7 @@ fn a_stored_range_overwrites_the_destination() {
     client.check("ZRANGESTORE d none 0 -1", ":0");
     client.check("EXISTS d", ":0");
     client.check("ZRANGESTORE d z 5 9", ":0");
-    for (line, fault) in [
+    for (line, error) in [
         ("ZRANGESTORE d z 0 -1 WITHSCORES", "syntax error"),
         (
             "ZRANGESTORE d z 0 -1 LIMIT 0 1",
@@ -221,7 +221,7 @@ fn a_stored_range_overwrites_the_destination() {
         ("ZRANGESTORE d z x 1", "value is not an integer or out of range"),
         ("ZRANGESTORE d z 0", "wrong number of arguments for 'zrangestore' command"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("SET s 1", "+OK");
     client.check("ZRANGESTORE d s 0 1", WRONG_TYPE);

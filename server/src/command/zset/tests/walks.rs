@@ -18,7 +18,7 @@ fn zrandmember_returns_members() {
     client.check("ZRANDMEMBER none", "$-1");
     client.check("ZRANDMEMBER none 3", "*0");
     client.check("ZRANDMEMBER none -3 WITHSCORES", "*0");
-    for (line, fault) in [
+    for (line, error) in [
         ("ZRANDMEMBER none x", "value is not an integer or out of range"),
         ("ZRANDMEMBER z 1 FOO", "syntax error"),
         ("ZRANDMEMBER z 1 WITHSCORES x", "syntax error"),
@@ -27,7 +27,7 @@ fn zrandmember_returns_members() {
             "value is out of range, value must between -9223372036854775807 and 9223372036854775807",
         ),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     client.check("ZRANDMEMBER none -9223372036854775807", "*0");
     client.check("ZRANDMEMBER none 9223372036854775807 WITHSCORES", "-ERR value is out of range");
@@ -56,7 +56,7 @@ fn a_scan_accepts_a_pattern_and_a_count() {
     client.check("ZSCAN z 0 match x* count 100", "*2 $1 0 *0");
     client.check("ZSCAN none 0", "*2 $1 0 *0");
     client.check("ZSCAN none 0 FOO", "*2 $1 0 *0");
-    for (line, fault) in [
+    for (line, error) in [
         ("ZSCAN z 0 FOO", "syntax error"),
         ("ZSCAN z 0 MATCH", "syntax error"),
         ("ZSCAN z 0 COUNT 0", "syntax error"),
@@ -65,7 +65,7 @@ fn a_scan_accepts_a_pattern_and_a_count() {
         ("ZSCAN none x", "invalid cursor"),
         ("ZSCAN s x", "invalid cursor"),
     ] {
-        client.check(line, &format!("-ERR {fault}"));
+        client.check(line, &format!("-ERR {error}"));
     }
     for line in ["ZSCAN s 0", "ZSCAN s 0 FOO"] {
         client.check(line, WRONG_TYPE);

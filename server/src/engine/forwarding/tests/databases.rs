@@ -1,7 +1,7 @@
 //! Forwarded commands run in the database of their connection. `foo` and `h` are on node 3.
 
 use super::*;
-use crate::engine::forwarding::RemoteLease;
+use crate::engine::peer_reply::RemoteLease;
 
 fn databases(sent: &[OutgoingRequest]) -> Vec<Option<usize>> {
     sent.iter().map(|one| one.db).collect()

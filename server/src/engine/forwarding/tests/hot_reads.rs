@@ -1,6 +1,7 @@
 //! Reads of hot keys of another node, under a rule with `hot-copies`. `foo` (slot 12182) is on node 3.
 
 use super::*;
+use crate::operations::{roles, rules};
 use larder_cluster::id::ShardId;
 use larder_cluster::topology::TopologyChange;
 use larder_config::rules::RulePolicy;
@@ -18,7 +19,7 @@ fn with_rule(fields: &str) -> TestClient {
 fn set_rule(client: &TestClient, fields: &str) {
     let policy = |_: Option<&RulePolicy>| RulePolicy::parse(fields.split(' ')).map(Some);
     assert_eq!(client.node.rules.update(b"", policy), Ok(true));
-    client.node.rules_changed();
+    rules::apply(&client.node);
 }
 
 /// Reads `foo` until the node asks for a copy, and returns that request.
@@ -232,7 +233,7 @@ fn on_replica() -> TestClient {
         TopologyChange::SetInSync { shard, epoch, node: id(2), data_epoch, is_in: true },
         TopologyChange::Promote { shard, epoch, node: id(2), forced: false },
     ]);
-    client.node.barrier.run_exclusive(|| client.node.set_upstream(Some(("h".into(), 1))));
+    client.node.barrier.run_exclusive(|| roles::set_upstream(&client.node, Some(("h".into(), 1))));
     let replication = &client.node.replication;
     let position = ("a".repeat(40), 700, Default::default());
     replication.start_stream_at(replication.goal().generation, position, 0).unwrap();

@@ -2,6 +2,7 @@
 
 use crate::command::testing::{TestClient, id};
 use crate::engine::replication::{QuorumRule, ReplicaInfo, ReplicaPhase};
+use crate::operations::roles;
 use larder_cluster::id::Id;
 use larder_cluster::repl::history::Ancestry;
 use larder_store::hash::STRIPES;
@@ -34,7 +35,10 @@ impl Shard {
         let node = node.map(|node| (node, 1));
         let replica_info = ReplicaInfo { client, host: "h".into(), port: 1, never_acks: false, node };
         let shared = &self.writer.node;
-        let number = shared.barrier.run_exclusive(|| shared.attach_for_full_resync(replica_info)).number;
+        let number = shared
+            .barrier
+            .run_exclusive(|| shared.replication.attach_for_full_resync(&shared.store, replica_info))
+            .number;
         shared.replication.set_phase(number, ReplicaPhase::Online);
         number
     }
@@ -48,9 +52,13 @@ impl Shard {
     }
 
     /// Sets the other candidates for promotion, and that there are too few replicas for writes at `quorum`.
-    fn set_heirs(&self, heirs: &[Id]) {
-        let heirs = BTreeSet::from_iter(heirs.iter().copied());
-        self.writer.node.replication.set_quorum(QuorumRule::Nobody, QuorumRule::All(heirs), QuorumRule::Nobody);
+    fn set_heirs(&self, candidates: &[Id]) {
+        let candidates = BTreeSet::from_iter(candidates.iter().copied());
+        self.writer.node.replication.set_quorum(
+            QuorumRule::Unreachable,
+            QuorumRule::All(candidates),
+            QuorumRule::Unreachable,
+        );
     }
 
     /// Runs a line at `quorum`. Returns whether its reply is held.
@@ -192,7 +200,7 @@ fn the_reply_of_a_blocked_command_is_held() {
     shard.reader.check("XREAD BLOCK 0 STREAMS s 1-1", "");
     shard.writer.run("XADD s 1-2 f v");
     let node = &shard.writer.node;
-    node.barrier.run_exclusive(|| node.set_upstream(Some(("h".into(), 1))));
+    node.barrier.run_exclusive(|| roles::set_upstream(node, Some(("h".into(), 1))));
     shard.reader.run("XREAD BLOCK 0 STREAMS s 1-1");
     let hold = shard.reader.session.held_replies.front().expect("a reply is held");
     assert!(node.replication.is_superseded(hold));
@@ -220,7 +228,7 @@ fn the_only_candidate_needs_no_acknowledgement() {
     assert!(shard.is_held("GET k"));
     shard.set_heirs(&[id(2)]);
     assert!(shard.is_due());
-    shard.writer.node.replication.set_quorum(QuorumRule::Nobody, QuorumRule::Nobody, QuorumRule::Nobody);
+    shard.writer.node.replication.set_quorum(QuorumRule::Unreachable, QuorumRule::Unreachable, QuorumRule::Unreachable);
     shard.writer.check("SET k z", "+OK");
     shard.acknowledge();
     assert!(shard.is_held("GET k"), "a node without its lease knows no candidates");
@@ -230,7 +238,7 @@ fn the_only_candidate_needs_no_acknowledgement() {
 fn promoted(is_shared: bool) -> Shard {
     let mut shard = Shard::alone();
     let node = shard.writer.node.clone();
-    node.barrier.run_exclusive(|| node.set_upstream(Some(("h".into(), 1))));
+    node.barrier.run_exclusive(|| roles::set_upstream(&node, Some(("h".into(), 1))));
     let replication = &node.replication;
     let generation = replication.goal().generation;
     if is_shared {
@@ -244,7 +252,7 @@ fn promoted(is_shared: bool) -> Shard {
     let is_known = replication.is_synced_with_upstream();
     assert_eq!(is_known, is_shared);
     node.barrier.run_exclusive(|| {
-        node.set_upstream(None);
+        roles::set_upstream(&node, None);
         if is_known {
             replication.set_former_primary(id(1));
         }
@@ -262,12 +270,12 @@ fn a_promoted_replica_holds_reads_until_the_others_have_its_data() {
     shard.set_heirs(&[id(1)]);
     assert!(shard.is_held("GET a") && !shard.is_held("GET k"));
 
-    for (is_shared, heirs) in [(true, &[id(1), id(3)][..]), (false, &[id(1)])] {
+    for (is_shared, candidates) in [(true, &[id(1), id(3)][..]), (false, &[id(1)])] {
         let mut shard = promoted(is_shared);
-        shard.set_heirs(heirs);
+        shard.set_heirs(candidates);
         assert!(shard.is_held("GET k") && shard.is_held("GET any"), "{is_shared}");
         assert!(!shard.is_due());
-        shard.replica = shard.enter(Some(*heirs.last().expect("there are some")));
+        shard.replica = shard.enter(Some(*candidates.last().expect("there are some")));
         shard.acknowledge();
         assert!(shard.is_due());
     }
@@ -279,8 +287,8 @@ fn held_replies_are_outdated_after_a_demotion() {
     shard.writer.check("SET k v", "+OK");
     assert!(shard.is_held("GET k"));
     let node = shard.writer.node.clone();
-    node.barrier.run_exclusive(|| node.set_upstream(Some(("h".into(), 1))));
-    node.barrier.run_exclusive(|| node.set_upstream(None));
+    node.barrier.run_exclusive(|| roles::set_upstream(&node, Some(("h".into(), 1))));
+    node.barrier.run_exclusive(|| roles::set_upstream(&node, None));
     shard.replica = shard.enter(None);
     shard.writer.check("SET k w", "+OK");
     shard.acknowledge();
@@ -315,7 +323,7 @@ fn bytes_in_flight_are_kept_for_a_reconnecting_node() {
         if has_left {
             node.replication.detach(link);
         }
-        // The next write trims what nobody needs.
+        // The next write trims the bytes that are no longer needed.
         more(&mut shard);
         let client = shard.writer.connect().session.client.clone();
         let replica_info =

@@ -2,6 +2,7 @@
 
 use crate::command::testing::{Random, TestClient};
 use crate::net::connection::{Connection, NextAction, WorkerScratch};
+use crate::pipeline::maintenance;
 use larder_cluster::repl::command_encoding::push_command;
 
 const START: u64 = 1_700_000_000_000;
@@ -211,7 +212,7 @@ fn the_next_caller_gets_the_lease_of_a_connection_that_closes() {
     let mut holder = shared.other.connect();
     holder.check("GET hot:1", "$-1");
     shared.check(&["GET hot:1"; 3], "");
-    shared.other.node.disconnect(holder.session);
+    maintenance::disconnect(&shared.other.node, holder.session);
     shared.other.check("PING", "+PONG");
     assert_eq!(shared.sent(), "$-1");
     shared.check(&["SET hot:1 v"], "$1 v $1 v +OK");
@@ -250,7 +251,8 @@ fn the_reads_and_the_write_wait_for_replicas() {
         never_acks: false,
         node: None,
     };
-    let replica = engine.barrier.run_exclusive(|| engine.attach_for_full_resync(replica_info)).number;
+    let replica =
+        engine.barrier.run_exclusive(|| engine.replication.attach_for_full_resync(&engine.store, replica_info)).number;
     engine.replication.set_phase(replica, crate::engine::replication::ReplicaPhase::Online);
     shared.check(&["CLIENT DURABILITY quorum"], "+OK");
     shared.check(&["GET hot:1"; 3], "$-1");

@@ -7,7 +7,7 @@
 //! Other work, such as closing a connection, waits for the connection's task.
 
 use super::{ServedConnection, catch_panic};
-use crate::engine::BarrierPass;
+use crate::engine::barrier::BarrierPass;
 use crate::net::connection::{NextAction, WorkerScratch};
 use crate::net::io_batch::IoBatch;
 use crate::net::round::{READ_BYTES, ReadBuffers};

@@ -159,7 +159,7 @@ fn a_closed_gate_stops_the_next_command_of_a_batch() {
         ),
         (
             &["SET a 1", "CACHE.RULE SET a max-rate 1", "GET a", "GET a"],
-            "+OK +OK $1 1 -RATELIMIT the rule for 'a' takes 1 keys a second on this node; ask again in 1000 ms",
+            "+OK +OK $1 1 -RATELIMIT the rule for 'a' allows 1 keys per second on this node; retry in 1000 ms",
         ),
         (&["SET a 1", "SELECT 1", "GET a"], "+OK +OK $-1"),
         (&["SET a 1", "REPLICAOF h 1", "SET a 2"], "+OK +OK -READONLY You can't write against a read only replica."),

@@ -26,7 +26,7 @@ pub struct NetworkFaults {
     pub cut: BTreeSet<(u64, u64)>,
 }
 
-pub struct Host {
+pub struct SimulatedMember {
     pub consensus: Consensus,
     journal: Journal<SimulatedDisk>,
     machine: Machine,
@@ -63,7 +63,7 @@ impl Machine {
 pub struct Network {
     pub now: u64,
     pub random: Random,
-    pub hosts: BTreeMap<u64, Host>,
+    pub hosts: BTreeMap<u64, SimulatedMember>,
     /// The disks of nodes that are down.
     pub down: BTreeMap<u64, SimulatedDisk>,
     pub faults: NetworkFaults,
@@ -71,7 +71,7 @@ pub struct Network {
     in_flight: BTreeMap<(u64, u64), (u64, u64, Vec<u8>)>,
     sent: u64,
     pub tickets: u64,
-    // What must remain true.
+    // The state for checking invariants.
     leaders: BTreeMap<u64, u64>,
     log: BTreeMap<u64, (u64, EntryPayload)>,
     sums: BTreeMap<u64, u64>,
@@ -134,7 +134,7 @@ impl Network {
     ) {
         let options = ConsensusOptions { member: MemberId(member), incarnation: self.random.next() };
         let consensus = Consensus::new(options, recovered).unwrap();
-        let host = Host { consensus, journal, machine: Machine::default(), compacted: 0, pace: 1 };
+        let host = SimulatedMember { consensus, journal, machine: Machine::default(), compacted: 0, pace: 1 };
         self.hosts.insert(member, host);
         self.run_steps(member);
     }
@@ -156,7 +156,8 @@ impl Network {
     }
 
     pub fn leader(&self) -> Option<u64> {
-        let leads = |host: &Host| host.consensus.status().role == RaftRole::Leader && !host.consensus.is_stalled();
+        let leads =
+            |host: &SimulatedMember| host.consensus.status().role == RaftRole::Leader && !host.consensus.is_stalled();
         let leaders = self.hosts.iter().filter(|(_, host)| leads(host));
         leaders.max_by_key(|(_, host)| host.consensus.status().term).map(|(member, _)| *member)
     }

@@ -56,16 +56,16 @@ fn saves() -> Vec<JournalWrite> {
 
 /// The expected content of a journal.
 #[derive(Clone, Debug, PartialEq)]
-struct Content {
+struct JournalContent {
     snapshot: Option<Snapshot>,
     entries: Vec<Entry>,
     hard_state: HardState,
 }
 
-impl Content {
-    fn of(recovered: &RecoveredLog) -> Content {
+impl JournalContent {
+    fn of(recovered: &RecoveredLog) -> JournalContent {
         let RecoveredLog { snapshot, entries, hard_state, .. } = recovered;
-        Content { snapshot: snapshot.clone(), entries: entries.clone(), hard_state: hard_state.clone() }
+        JournalContent { snapshot: snapshot.clone(), entries: entries.clone(), hard_state: hard_state.clone() }
     }
 
     fn save(&mut self, durable: &JournalWrite) {
@@ -83,7 +83,7 @@ impl Content {
     }
 
     /// The content if the snapshot was written, but the log that belongs to it was not.
-    fn with_snapshot_alone(mut self, snapshot: &Snapshot) -> Content {
+    fn with_snapshot_alone(mut self, snapshot: &Snapshot) -> JournalContent {
         let meta = snapshot.get_metadata();
         let agrees = self.entries.iter().any(|entry| (entry.index, entry.term) == (meta.index, meta.term));
         self.entries.retain(|entry| agrees && entry.index > meta.index);
@@ -102,9 +102,9 @@ fn open(disk: SimulatedDisk) -> (Journal<SimulatedDisk>, RecoveredLog) {
 }
 
 /// A journal after all saves.
-fn filled_journal() -> (SimulatedDisk, Content) {
+fn filled_journal() -> (SimulatedDisk, JournalContent) {
     let (mut journal, recovered) = Journal::create(SimulatedDisk::default(), IDENTITY, found()).unwrap();
-    let mut content = Content::of(&recovered);
+    let mut content = JournalContent::of(&recovered);
     for durable in &saves() {
         journal.save(durable).unwrap();
         content.save(durable);
@@ -113,9 +113,9 @@ fn filled_journal() -> (SimulatedDisk, Content) {
 }
 
 /// Saves until the power fails. Returns the disk, the acknowledged content, and the interrupted save.
-fn live(power: usize) -> Option<(SimulatedDisk, Content, Option<JournalWrite>)> {
+fn live(power: usize) -> Option<(SimulatedDisk, JournalContent, Option<JournalWrite>)> {
     let (mut journal, recovered) = Journal::create(SimulatedDisk::with_power(power), IDENTITY, found()).ok()?;
-    let mut content = Content::of(&recovered);
+    let mut content = JournalContent::of(&recovered);
     for durable in saves() {
         if journal.save(&durable).is_err() {
             return Some((journal.into_disk(), content, Some(durable)));
@@ -135,7 +135,7 @@ fn a_crash_at_any_byte_loses_no_acknowledged_data() {
         for kind in 0..4 {
             let disk = if kind == 0 { disk.clone().kill() } else { disk.clone().crash(&mut random) };
             let (mut journal, recovered) = open(disk);
-            let found = Content::of(&recovered);
+            let found = JournalContent::of(&recovered);
             torn += usize::from(recovered.torn.is_some());
             let mut allowed = vec![content.clone()];
             if let Some(durable) = &under_way {
@@ -198,7 +198,7 @@ fn a_flipped_bit_is_reported_and_no_file_is_changed() {
             }
         }
     }
-    assert_eq!(Content::of(&open(disk).1), content);
+    assert_eq!(JournalContent::of(&open(disk).1), content);
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn a_full_disk_is_reported_and_loses_no_data() {
                 // If another process opens the journal now, it finds the acknowledged data.
                 let mut disk = journal.disk().clone().crash(&mut random);
                 disk.room = None;
-                let found = Content::of(&open(disk).1);
+                let found = JournalContent::of(&open(disk).1);
                 let alone = durable.snapshot.iter().map(|snapshot| content.clone().with_snapshot_alone(snapshot));
                 assert!(alone.chain([content.clone()]).any(|allowed| allowed == found), "{spare}: {found:?}");
                 journal.disk().room = None;
@@ -290,6 +290,6 @@ fn a_full_disk_is_reported_and_loses_no_data() {
             }
             content.save(durable);
         }
-        assert_eq!(Content::of(&open(journal.into_disk()).1), content);
+        assert_eq!(JournalContent::of(&open(journal.into_disk()).1), content);
     }
 }

@@ -39,7 +39,7 @@ impl Disk for Unsynced {
     }
 }
 
-struct Trio {
+struct ThreeNodes {
     nodes: BTreeMap<MemberId, (Consensus, Journal<Box<dyn Disk>>)>,
     committed: usize,
 }
@@ -74,8 +74,8 @@ impl Disk for Box<dyn Disk> {
     }
 }
 
-impl Trio {
-    fn new(mut disk: impl FnMut(u64) -> Box<dyn Disk>) -> Trio {
+impl ThreeNodes {
+    fn new(mut disk: impl FnMut(u64) -> Box<dyn Disk>) -> ThreeNodes {
         let voters: BTreeSet<MemberId> = (1..=3).map(MemberId).collect();
         let node = |member: MemberId| {
             let identity = JournalOwner { cluster: Id::new([1; 20]), node: Id::new([member.0 as u8; 20]), member };
@@ -85,7 +85,7 @@ impl Trio {
             (member, (consensus, journal))
         };
         let nodes = voters.clone().into_iter().map(node).collect();
-        Trio { nodes, committed: 0 }
+        ThreeNodes { nodes, committed: 0 }
     }
 
     /// Runs until no node has anything left to do.
@@ -111,7 +111,7 @@ impl Trio {
     }
 
     fn measure(&mut self, proposals: usize, at_once: usize) -> f64 {
-        let leads = |trio: &Trio| {
+        let leads = |trio: &ThreeNodes| {
             let mut nodes = trio.nodes.iter();
             nodes.find(|(_, (consensus, _))| consensus.status().role == RaftRole::Leader).map(|(member, _)| *member)
         };
@@ -144,7 +144,7 @@ fn commits_per_second() {
     for (is_synced, at_once, proposals) in
         [(false, 1, 20_000), (false, 64, 192_000), (true, 1, 300), (true, 64, 19_200)]
     {
-        let mut trio = Trio::new(|member| {
+        let mut trio = ThreeNodes::new(|member| {
             let folder = LockedFolder::open(&root.join(format!("{is_synced}-{at_once}-{member}"))).unwrap();
             if is_synced { Box::new(folder) } else { Box::new(Unsynced(folder)) }
         });

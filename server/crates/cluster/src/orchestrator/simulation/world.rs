@@ -42,7 +42,7 @@ pub(super) struct World {
     stale: Option<(Id, Orchestrator, Duration)>,
     /// When the next election may succeed.
     election: Duration,
-    nodes: BTreeMap<Id, Node>,
+    nodes: BTreeMap<Id, SimulatedNode>,
     /// When each node last reported.
     last_reports: BTreeMap<Id, Duration>,
     /// The writes that were acknowledged at `quorum`.
@@ -81,7 +81,7 @@ impl fmt::Display for SimulationStats {
     }
 }
 
-struct Node {
+struct SimulatedNode {
     is_alive: bool,
     /// Nodes can only reach nodes of the same group.
     group: u8,
@@ -104,7 +104,7 @@ struct Node {
     reports_at: u64,
 }
 
-impl Node {
+impl SimulatedNode {
     /// The position of the node in the stream of its shard.
     fn offset(&self) -> Option<u64> {
         (!self.is_loading).then_some(self.writes.len() as u64)
@@ -144,7 +144,7 @@ impl World {
         world
     }
 
-    fn node(&mut self, id: Id) -> &mut Node {
+    fn node(&mut self, id: Id) -> &mut SimulatedNode {
         self.nodes.get_mut(&id).expect("the node exists")
     }
 
@@ -183,7 +183,7 @@ impl World {
         let address = address.unwrap_or(NodeEndpoint { host: "10.0.0.1".into(), port, bus_port: 10_000 + port });
         let zone = ["a", "b", "c"][self.random.below(3)].to_owned();
         let facts = NodeFacts { address, incarnation: 1, is_witness, weight: 100, zone, client_ports: None };
-        let node = Node {
+        let node = SimulatedNode {
             is_alive: true,
             group: 0,
             facts,
@@ -204,7 +204,7 @@ impl World {
 
     fn reaches(&self, one: Id, other: Id) -> bool {
         let (one, other) = (self.nodes.get(&one), self.nodes.get(&other));
-        let up = |node: Option<&Node>| node.is_some_and(|node| node.is_alive);
+        let up = |node: Option<&SimulatedNode>| node.is_some_and(|node| node.is_alive);
         up(one) && up(other) && one.map(|node| node.group) == other.map(|node| node.group)
     }
 
@@ -604,7 +604,7 @@ impl World {
 
     /// Checks that no slot has two nodes that would accept a write.
     fn check_owners(&self) {
-        let holders: Vec<(Id, ShardId, &Node)> = self
+        let holders: Vec<(Id, ShardId, &SimulatedNode)> = self
             .nodes
             .iter()
             .filter(|(_, node)| node.is_alive)
@@ -617,7 +617,7 @@ impl World {
             }
         }
         // Nodes with the same topology agree about the slots.
-        let mut views: BTreeMap<*const Topology, BTreeMap<ShardId, (Id, &Node)>> = BTreeMap::new();
+        let mut views: BTreeMap<*const Topology, BTreeMap<ShardId, (Id, &SimulatedNode)>> = BTreeMap::new();
         for (id, shard, node) in holders {
             views.entry(Arc::as_ptr(&node.view)).or_default().insert(shard, (id, node));
         }
@@ -790,7 +790,7 @@ impl World {
         let Some(shard) = self.truth.shard(id) else { return };
         let acknowledged = self.acknowledged.get(&id).map_or(&[][..], |writes| writes);
         // A restarted node only counts once the topology has its new incarnation.
-        let is_known = |id: &Id, node: &Node| {
+        let is_known = |id: &Id, node: &SimulatedNode| {
             self.truth.node(*id).is_some_and(|known| known.facts.incarnation == node.facts.incarnation)
         };
         let is_whole = |id: &Id| {
@@ -877,7 +877,7 @@ impl World {
 
     /// Whether every slot has a node that accepts writes.
     pub fn serves_all(&self) -> bool {
-        let holds = |(id, node): (&Id, &Node)| {
+        let holds = |(id, node): (&Id, &SimulatedNode)| {
             let held = node.lease.writable_shard(self.now, &node.view, *id).map(|(shard, _)| shard);
             held.filter(|_| node.is_alive)
         };

@@ -1,6 +1,6 @@
 //! Errors in RDB files, with their position.
 
-use super::super::{LoadError, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX};
+use super::super::{RdbValueError, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX};
 use larder_base::quote::push_quoted;
 use std::fmt;
 
@@ -14,12 +14,12 @@ pub struct FileError {
     pub offset: u64,
     /// The item's key, if the item is an entry and the key is complete.
     pub key: Option<Vec<u8>>,
-    pub problem: Problem,
+    pub problem: FileProblem,
 }
 
 /// A problem with an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Problem {
+pub enum FileProblem {
     /// The file is empty.
     Empty,
     /// The file does not begin like an RDB file.
@@ -33,7 +33,7 @@ pub enum Problem {
     /// The item does not exist or is not supported in this version.
     UnknownOpcode(u8),
     /// The item or its value cannot be read.
-    Value(LoadError),
+    Value(RdbValueError),
     /// The bytes were changed after they were written.
     Checksum { found: u64, computed: u64 },
     /// The file ends too early.
@@ -43,57 +43,57 @@ pub enum Problem {
 /// The type of module values from before the release of Redis 4.0.
 const MODULE: u8 = 6;
 
-impl Problem {
+impl FileProblem {
     /// Whether the file may be intact, but has something that this version of Larder does not know.
     pub fn is_unknown(&self) -> bool {
         matches!(
             self,
-            Problem::UnknownVersion { .. }
-                | Problem::Compressed
-                | Problem::Command
-                | Problem::UnknownOpcode(_)
-                | Problem::Value(LoadError::UnknownType(_))
+            FileProblem::UnknownVersion { .. }
+                | FileProblem::Compressed
+                | FileProblem::Command
+                | FileProblem::UnknownOpcode(_)
+                | FileProblem::Value(RdbValueError::UnknownType(_))
         )
     }
 
     /// What an operator can do. One or more sentences.
     pub fn advice(&self) -> &'static str {
         match self {
-            Problem::Empty => "Nothing was written. The server may have run out of disk space. Use another copy.",
-            Problem::BadMagic => {
+            FileProblem::Empty => "Nothing was written. The server may have run out of disk space. Use another copy.",
+            FileProblem::BadMagic => {
                 "Is this the right file? An append-only file without an RDB preamble, for example, is not one."
             }
-            Problem::UnknownVersion { .. } => {
+            FileProblem::UnknownVersion { .. } => {
                 "With the setting `rdb-version-check relaxed`, Larder loads it unless it has unknown parts; `larder rdb \
                  check FILE` tells. A Valkey also sends older formats to older replicas: make one its replica, and take \
                  the file there with `redis-cli --rdb`."
             }
-            Problem::Compressed => {
+            FileProblem::Compressed => {
                 "Set `rdbcompression yes` on the server that has written it, and save the data again."
             }
-            Problem::Command => "Save the data again on the server that has it, with BGSAVE, and use the new file.",
-            Problem::UnknownOpcode(_) | Problem::Value(LoadError::UnknownType(_)) => {
+            FileProblem::Command => "Save the data again on the server that has it, with BGSAVE, and use the new file.",
+            FileProblem::UnknownOpcode(_) | FileProblem::Value(RdbValueError::UnknownType(_)) => {
                 "A newer server has written it, or the bytes before it are damaged. Delete such keys on the original \
                  server and save again."
             }
-            Problem::Value(_) | Problem::Checksum { .. } => {
+            FileProblem::Value(_) | FileProblem::Checksum { .. } => {
                 "The file was damaged after it was written. Copy it again from its source, or use an older one."
             }
-            Problem::Truncated { .. } => {
+            FileProblem::Truncated { .. } => {
                 "It was not written or copied completely. Check whether a disk is full, then copy or save it again."
             }
         }
     }
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for FileProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Problem::Empty => f.write_str("the file is empty"),
-            Problem::BadMagic => {
+            FileProblem::Empty => f.write_str("the file is empty"),
+            FileProblem::BadMagic => {
                 f.write_str("this is not an RDB file: it begins with neither REDIS nor VALKEY and a version")
             }
-            Problem::UnknownVersion { version, is_valkey } => {
+            FileProblem::UnknownVersion { version, is_valkey } => {
                 let server = if *is_valkey { "Valkey" } else { "Redis" };
                 write!(
                     f,
@@ -101,17 +101,17 @@ impl fmt::Display for Problem {
                      {VERSION_VALKEY} to {VERSION_VALKEY_MAX} of Valkey"
                 )
             }
-            Problem::Compressed => f.write_str("the file is compressed as a whole (rdbcompression lz4 of Valkey)"),
-            Problem::Command => f.write_str("a command, as Valkey writes them during a full resync of its replica"),
-            Problem::UnknownOpcode(opcode) => write!(f, "an item with the unknown opcode {opcode}"),
-            Problem::Value(LoadError::UnknownType(MODULE)) => {
+            FileProblem::Compressed => f.write_str("the file is compressed as a whole (rdbcompression lz4 of Valkey)"),
+            FileProblem::Command => f.write_str("a command, as Valkey writes them during a full resync of its replica"),
+            FileProblem::UnknownOpcode(opcode) => write!(f, "an item with the unknown opcode {opcode}"),
+            FileProblem::Value(RdbValueError::UnknownType(MODULE)) => {
                 f.write_str("a value of a module in the format of a release candidate of Redis 4.0")
             }
-            Problem::Value(error) => error.fmt(f),
-            Problem::Checksum { found, computed } => {
+            FileProblem::Value(error) => error.fmt(f),
+            FileProblem::Checksum { found, computed } => {
                 write!(f, "the checksum is {found:016x}, but the bytes before it have {computed:016x}")
             }
-            Problem::Truncated { .. } => f.write_str("the file is truncated"),
+            FileProblem::Truncated { .. } => f.write_str("the file is truncated"),
         }
     }
 }
@@ -119,13 +119,16 @@ impl fmt::Display for Problem {
 impl fmt::Display for FileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.problem {
-            Problem::Empty | Problem::BadMagic | Problem::Compressed | Problem::UnknownVersion { .. } => {
+            FileProblem::Empty
+            | FileProblem::BadMagic
+            | FileProblem::Compressed
+            | FileProblem::UnknownVersion { .. } => {
                 return self.problem.fmt(f);
             }
-            Problem::Truncated { end } if end == self.offset => {
+            FileProblem::Truncated { end } if end == self.offset => {
                 write!(f, "the file ends at byte {end}, where another item or the end marker is missing")?;
             }
-            Problem::Truncated { end } => {
+            FileProblem::Truncated { end } => {
                 write!(f, "the file ends at byte {end}, inside the item that begins at byte {}", self.offset)?;
             }
             problem => write!(f, "at byte {}: {problem}", self.offset)?,

@@ -375,7 +375,7 @@ fn a_file_truncated_anywhere_is_rejected() {
     for end in 1..file.len() {
         let (_, read) = read_in(&file[..end], usize::MAX);
         let error = read.expect_err("it is cut short");
-        assert_eq!(error.problem, Problem::Truncated { end: end as u64 }, "{error}");
+        assert_eq!(error.problem, FileProblem::Truncated { end: end as u64 }, "{error}");
     }
     assert_eq!(refused(&file[..20]), "the file ends at byte 20, inside the item that begins at byte 9");
     let entry = file.windows(8).position(|bytes| bytes == b"greeting").expect("it is there");

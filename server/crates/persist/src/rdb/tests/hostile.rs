@@ -32,7 +32,7 @@ fn damage(body: &mut Vec<u8>, random: &mut Random) {
 
 /// Runs the operations of commands on a value. They must not panic, whatever the payload contained.
 fn use_up(object: &mut Object, limits: &RdbLimits) {
-    assert!(!object.should_delete_key(), "it has elements, or is of those that stay without");
+    assert!(!object.should_delete_key(), "it has elements, or its type may be empty");
     match object {
         Object::Hash(hash) => {
             hash.set(b"a field", b"v", ExpiryUpdate::Clear, &limits.hash);
@@ -118,7 +118,7 @@ fn damaged_values_are_rejected_or_usable() {
             }
         }
     }
-    assert!(loaded.iter().all(|&count| count > 1000), "taken and refused: {loaded:?}");
+    assert!(loaded.iter().all(|&count| count > 1000), "accepted and rejected: {loaded:?}");
 }
 
 /// As [`describe`], without the encoding, which may change when the elements are in another order.

@@ -169,12 +169,12 @@ fn empty_collections_have_their_own_error() {
         value_type::ZSET_2,
         value_type::LIST_QUICKLIST,
     ] {
-        refuse_for(&[kind, 0], LoadError::Empty);
+        refuse_for(&[kind, 0], RdbValueError::Empty);
     }
-    refuse_for(&[value_type::LIST_QUICKLIST_2, 0], LoadError::Empty);
-    refuse_for(&[value_type::HASH_METADATA_EARLY, 0], LoadError::Empty);
+    refuse_for(&[value_type::LIST_QUICKLIST_2, 0], RdbValueError::Empty);
+    refuse_for(&[value_type::HASH_METADATA_EARLY, 0], RdbValueError::Empty);
     for kind in [value_type::LIST_ZIPLIST, value_type::ZSET_ZIPLIST, value_type::HASH_ZIPLIST] {
-        refuse_for(&wrapped(kind, &ziplist_of(&[])), LoadError::Empty);
+        refuse_for(&wrapped(kind, &ziplist_of(&[])), RdbValueError::Empty);
     }
     for kind in [
         value_type::SET_LISTPACK,
@@ -182,12 +182,12 @@ fn empty_collections_have_their_own_error() {
         value_type::HASH_LISTPACK,
         value_type::HASH_LISTPACK_EX_EARLY,
     ] {
-        refuse_for(&wrapped(kind, &listpack_of(&[])), LoadError::Empty);
+        refuse_for(&wrapped(kind, &listpack_of(&[])), RdbValueError::Empty);
     }
-    refuse_for(&wrapped(value_type::HASH_ZIPMAP, b"\x00\xff"), LoadError::Empty);
+    refuse_for(&wrapped(value_type::HASH_ZIPMAP, b"\x00\xff"), RdbValueError::Empty);
     let mut pieces = vec![value_type::LIST_QUICKLIST_2, 1, 2];
     push_string(&mut pieces, &listpack_of(&[]), false);
-    refuse_for(&pieces, LoadError::Empty);
+    refuse_for(&pieces, RdbValueError::Empty);
     refuse(&[value_type::SET, 0]);
 }
 

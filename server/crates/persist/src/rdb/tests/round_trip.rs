@@ -203,11 +203,11 @@ fn values_of_all_types_round_trip_through_a_file_in_pieces() {
         let mut reader = FileReader::new(limits());
         let (mut rest, mut seen) = (&file[..], Vec::new());
         let end = loop {
-            match reader.next().expect("the file is sound") {
+            match reader.next().expect("the file is valid") {
                 RdbEvent::Entry(entry) => seen.push(describe(&entry.value)),
                 RdbEvent::End(checksum) => break checksum,
                 _ => {
-                    assert!(!rest.is_empty(), "all is there, and it needs more: seed {seed}");
+                    assert!(!rest.is_empty(), "the file is complete, but the parser needs more bytes: seed {seed}");
                     let (piece, later) = rest.split_at(rest.len().min(1 + random.below(1000)));
                     reader.feed(piece);
                     rest = later;

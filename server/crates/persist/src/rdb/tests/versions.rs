@@ -122,7 +122,7 @@ fn values_of_all_types_round_trip_through_a_file_of_each_version() {
             reader.feed(&file);
             let mut seen = 0;
             loop {
-                match reader.next().expect("the file is sound") {
+                match reader.next().expect("the file is valid") {
                     RdbEvent::Entry(entry) => {
                         let number: usize = str::from_utf8(&entry.key).unwrap().parse().unwrap();
                         let RandomEntry { value, expiry } = &drawn[number];
@@ -134,7 +134,7 @@ fn values_of_all_types_round_trip_through_a_file_of_each_version() {
                         seen += 1;
                     }
                     RdbEvent::End(checksum) => break assert_eq!(checksum, Checksum::Valid),
-                    RdbEvent::NeedMore => panic!("all is there, and it needs more: seed {seed}"),
+                    RdbEvent::NeedMore => panic!("the file is complete, but the parser needs more bytes: seed {seed}"),
                     _ => {}
                 }
             }
@@ -163,7 +163,7 @@ fn is_newer_than_10(kind: u8) -> bool {
 #[test]
 fn redis_7_0_loads_a_file_in_version_10() {
     let Some(program) = redis_server() else {
-        return eprintln!("skipped: there is no redis-server to load it; `apt-get install redis-server` brings one");
+        return eprintln!("skipped: there is no redis-server to load it; run `apt-get install redis-server`");
     };
     let mut drawn = drawn(7, 800);
     drawn.extend(large().map(|object| RandomEntry { value: RdbValue::Object(object), expiry: None }));

@@ -217,7 +217,7 @@ impl Decoder<'_> {
                     return Token::Text;
                 }
                 b'\\' => {}
-                _ => return self.wrong(end, "unexpected end of string"),
+                _ => return self.invalid_token(end, "unexpected end of string"),
             }
             let letter = match self.text.get(end + 1) {
                 Some(&letter @ (b'"' | b'\\' | b'/')) => letter,
@@ -228,20 +228,20 @@ impl Decoder<'_> {
                 Some(b't') => b'\t',
                 Some(b'u') => {
                     let Some((letter, len)) = unicode(&self.text[end..]) else {
-                        return self.wrong(end, "invalid unicode escape code");
+                        return self.invalid_token(end, "invalid unicode escape code");
                     };
                     self.scratch.extend(letter.encode_utf8(&mut [0; 4]).as_bytes());
                     start = end + len;
                     continue;
                 }
-                _ => return self.wrong(end, "invalid escape code"),
+                _ => return self.invalid_token(end, "invalid escape code"),
             };
             self.scratch.push(letter);
             start = end + 2;
         }
     }
 
-    fn wrong(&mut self, at: usize, why: &'static str) -> Token {
+    fn invalid_token(&mut self, at: usize, why: &'static str) -> Token {
         self.begin = at;
         Token::Wrong(why)
     }

@@ -139,9 +139,9 @@ fn results_match_luas_own_functions() {
         )
         .into_function()
         .expect("it is Lua");
-    let theirs: Function = all.call(()).expect("it answers a function");
+    let theirs: Function = all.call(()).expect("it returns a function");
     open(&lua).expect("there is memory");
-    let ours: Function = all.call(()).expect("it answers a function");
+    let ours: Function = all.call(()).expect("it returns a function");
     for seed in 0..20_000 {
         let mut random = Random::new(seed);
         let text: String =

@@ -8,7 +8,7 @@
 //! The traces have no load times. So each key gets one from a [`LoadTimeDistribution`], always the same one. Traces
 //! without sizes get those of [`super::META_KV`].
 
-use super::{KEY, Node, Trace, Victim, mix, read_trace, setting};
+use super::{KEY, ReplayNode, Trace, Victim, mix, read_trace, setting};
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 
@@ -97,16 +97,16 @@ const STRIPES: usize = 16;
 
 /// The savings of LRU, of the policy without load times, and of the policy with each distribution.
 fn compare(trace: &Trace, limit: u64) -> [Savings; 2 + DISTRIBUTIONS.len()] {
-    let node = || Node::new(limit, STRIPES, Victim::LowestAge(2), true);
+    let node = || ReplayNode::new(limit, STRIPES, Victim::LowestAge(2), true);
     let mut lru = LruCache::default();
-    let mut unaware = node();
+    let mut without_load_times = node();
     let with = DISTRIBUTIONS.map(|distribution| {
         let mut node = node();
         measure(trace, |key, bytes| node.get_or_set(key, bytes, Some(distribution.load_ms(key))))
     });
     let lru = measure(trace, |key, bytes| lru.get_or_set(key, bytes, limit));
-    let unaware = measure(trace, |key, bytes| unaware.get_or_set(key, bytes, None));
-    [lru, unaware, with[0], with[1], with[2]]
+    let without_load_times = measure(trace, |key, bytes| without_load_times.get_or_set(key, bytes, None));
+    [lru, without_load_times, with[0], with[1], with[2]]
 }
 
 #[test]
@@ -120,13 +120,13 @@ fn compare_saved_time() {
         for share in setting("LARDER_SHARES").as_deref().unwrap_or("10").split(',') {
             let limit = trace.payload as f64 * share.parse::<f64>().expect("LARDER_SHARES are percentages") / 100.0;
             let found = compare(&trace, limit as u64);
-            let [lru, unaware, ..] = found;
+            let [lru, without_load_times, ..] = found;
             let percent = |part: u64, all: u64| format!(" {:.1} |", 100.0 * part as f64 / all as f64);
             times += &format!("| {name}, {share} % |");
             ratios += &format!("| {name}, {share} % |");
             for (number, with) in found[2..].iter().enumerate() {
-                let saved =
-                    [lru, unaware, *with].map(|savings| percent(savings.saved_ms[number], all.saved_ms[number]));
+                let saved = [lru, without_load_times, *with]
+                    .map(|savings| percent(savings.saved_ms[number], all.saved_ms[number]));
                 times += &saved.concat();
             }
             ratios += &found.map(|savings| percent(savings.hits, all.hits)).concat();
@@ -141,7 +141,7 @@ fn compare_saved_time() {
 /// The memory for half of the popular keys of [`mixed_trace`].
 const MIXED_LIMIT: u64 = 400_000;
 
-/// Half of the requests are for keys that are popular alike, the rest are for keys that nobody reads again.
+/// Half of the requests are for equally popular keys, the rest are for keys that are never read again.
 fn mixed_trace() -> Trace {
     let key =
         |number: u64| if number.is_multiple_of(2) { (mix(number) % 6_000) as u32 } else { 1_000_000 + number as u32 };
@@ -152,16 +152,16 @@ fn mixed_trace() -> Trace {
 #[test]
 fn equal_load_times_change_no_decision() {
     let trace = mixed_trace();
-    let node = || Node::new(MIXED_LIMIT, 16, Victim::LowestAge(2), true);
-    let (mut unaware, mut aware) = (node(), node());
+    let node = || ReplayNode::new(MIXED_LIMIT, 16, Victim::LowestAge(2), true);
+    let (mut without_load_times, mut aware) = (node(), node());
     for &(key, bytes) in &trace.requests {
-        assert_eq!(unaware.get_or_set(key, bytes, None), aware.get_or_set(key, bytes, Some(30 + key % 20)));
+        assert_eq!(without_load_times.get_or_set(key, bytes, None), aware.get_or_set(key, bytes, Some(30 + key % 20)));
     }
 }
 
 #[test]
 fn a_wrong_load_time_keeps_an_unused_key_for_16_turnovers() {
-    let mut node = Node::new(100_000, 1, Victim::Own, false);
+    let mut node = ReplayNode::new(100_000, 1, Victim::Own, false);
     (0..1_000).for_each(|key| _ = node.get_or_set(key, 100, Some(10)));
     node.get_or_set(1_000, 100, Some(60_000));
     let turnovers = (2..).take_while(|turnover| {
@@ -174,9 +174,9 @@ fn a_wrong_load_time_keeps_an_unused_key_for_16_turnovers() {
 
 #[test]
 fn load_times_in_eviction_save_load_time() {
-    let [lru, unaware, _, log_normal, bimodal] = compare(&mixed_trace(), MIXED_LIMIT);
+    let [lru, without_load_times, _, log_normal, bimodal] = compare(&mixed_trace(), MIXED_LIMIT);
     for (number, aware) in [(1, log_normal), (2, bimodal)] {
-        let saved = [lru, unaware, aware].map(|savings| savings.saved_ms[number]);
+        let saved = [lru, without_load_times, aware].map(|savings| savings.saved_ms[number]);
         assert!(saved[2] > saved[1] + saved[1] / 10 && saved[1] > saved[0], "{number}: {saved:?}");
     }
 }

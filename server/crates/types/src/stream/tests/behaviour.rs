@@ -56,7 +56,7 @@ fn entries_round_trip() {
         &[(b"temp", b"1"), (b"hum", b"2"), (b"wind", b"3")],
     ];
     for pairs in entries {
-        append(&mut stream, NewId::Auto, pairs).expect("ids are made");
+        append(&mut stream, NewId::Auto, pairs).expect("ids are generated");
     }
     for (entry, pairs) in stream.log().range(StreamId::MIN, StreamId::MAX).zip(entries) {
         assert_eq!(entry.len(), pairs.len());
@@ -490,24 +490,24 @@ fn nodes_from_a_file_must_follow_one_another() {
 
 #[test]
 fn damaged_nodes_are_rejected_or_readable() {
-    for seed in Random::seeds(300) {
+    for seed in seeds(300) {
         let mut random = Random::new(seed);
         let mut stream = Stream::new();
-        for at in 0..1 + random.below(12) {
+        for at in 0..1 + random.below_u64(12) {
             let pairs: &[(&[u8], &[u8])] = &[(b"field", b"value"), (b"n", b"123456"), (b"field", b"5")];
-            let pairs = &pairs[..random.below(4) as usize];
+            let pairs = &pairs[..random.below(4)];
             append(&mut stream, NewId::Given(StreamId::new(9 + at * 1000, at)), pairs).expect("ids grow");
         }
         let mut listpack = Vec::new();
         let master = stream.log().listpacks().next_into(&mut listpack).expect("there are entries");
         for _ in 0..50 {
             let mut damaged = listpack.clone();
-            for _ in 0..1 + random.below(3) {
-                let at = random.below(damaged.len() as u64) as usize;
+            for _ in 0..1 + random.below_u64(3) {
+                let at = random.below(damaged.len());
                 damaged[at] = random.next() as u8;
             }
             if random.once_in(4) {
-                damaged.truncate(random.below(damaged.len() as u64) as usize);
+                damaged.truncate(random.below(damaged.len()));
             }
             let mut log = EntryLog::default();
             if log.load_listpack(master, &damaged).is_ok() {

@@ -36,11 +36,11 @@ struct Pair {
 
 #[test]
 fn random_operations_agree_with_plain_maps() {
-    for seed in Random::seeds(60) {
+    for seed in seeds(60) {
         let mut random = Random::new(seed);
-        let entries_max = [100, 100, 3, 1, 0][random.below(5) as usize];
-        let bytes_max = [4096, 300, 0][random.below(3) as usize];
-        let gap = [1, 3, 200, 1 << 40][random.below(4) as usize];
+        let entries_max = [100, 100, 3, 1, 0][random.below(5)];
+        let bytes_max = [4096, 300, 0][random.below(3)];
+        let gap = [1, 3, 200, 1 << 40][random.below(4)];
         let mut pair = Pair {
             stream: Stream::new(),
             model: Model::default(),
@@ -61,8 +61,8 @@ fn random_operations_agree_with_plain_maps() {
 
 impl Pair {
     fn step(&mut self) {
-        self.now += self.random.below(3) as i64;
-        match self.random.below(24) {
+        self.now += self.random.below_u64(3) as i64;
+        match self.random.below_u64(24) {
             0..=7 => self.append(),
             8 | 9 => self.delete(),
             10 => self.trim(),
@@ -80,7 +80,7 @@ impl Pair {
     /// An ID close to existing ones. In a third of the cases it exists.
     fn some_id(&mut self) -> StreamId {
         let last = self.model.last_id;
-        let id = StreamId::new(self.random.below(last.ms.saturating_add(2)), self.random.below(3));
+        let id = StreamId::new(self.random.below_u64(last.ms.saturating_add(2)), self.random.below_u64(3));
         match self.random.once_in(3) {
             true => self.model.entries.range(id..).next().map_or(last, |(&id, _)| id),
             false => id,
@@ -88,14 +88,14 @@ impl Pair {
     }
 
     fn some_texts(&mut self) -> Texts {
-        let count = self.random.below(4);
+        let count = self.random.below_u64(4);
         let own_fields = self.random.once_in(4);
         (0..count)
             .map(|at| {
-                let field = if own_fields { self.random.below(50) } else { at };
-                let value = match self.random.below(3) {
-                    0 => (self.random.next() as i64 >> self.random.below(64)).to_string().into_bytes(),
-                    _ => lookalikes::word(self.random.below(lookalikes::COUNT as u64) as usize),
+                let field = if own_fields { self.random.below_u64(50) } else { at };
+                let value = match self.random.below_u64(3) {
+                    0 => (self.random.next() as i64 >> self.random.below_u64(64)).to_string().into_bytes(),
+                    _ => lookalikes::word(self.random.below(lookalikes::COUNT)),
                 };
                 (lookalikes::word(field as usize), value)
             })
@@ -104,10 +104,10 @@ impl Pair {
 
     fn append(&mut self) {
         let last = self.model.last_id;
-        let id = match self.random.below(4) {
+        let id = match self.random.below_u64(4) {
             0 => NewId::AutoSeq(last.ms),
             1 => NewId::Given(self.some_id()),
-            _ => NewId::Given(StreamId::new(last.ms + self.random.below(2 * self.gap), self.random.below(3))),
+            _ => NewId::Given(StreamId::new(last.ms + self.random.below_u64(2 * self.gap), self.random.below_u64(3))),
         };
         let expected = match id {
             NewId::Given(id) => id,
@@ -136,10 +136,10 @@ impl Pair {
 
     fn trim(&mut self) {
         let is_approximate = self.random.once_in(2);
-        let limit = (is_approximate && self.random.once_in(2)).then(|| self.random.below(200));
+        let limit = (is_approximate && self.random.once_in(2)).then(|| self.random.below_u64(200));
         let length = self.model.entries.len() as u64;
         let to = match self.random.once_in(2) {
-            true => TrimStrategy::Length(length.saturating_sub(self.random.below(60))),
+            true => TrimStrategy::Length(length.saturating_sub(self.random.below_u64(60))),
             false => TrimStrategy::MinId(self.some_id()),
         };
         let allowed = match to {
@@ -172,17 +172,17 @@ impl Pair {
     }
 
     fn group_name(&mut self) -> Vec<u8> {
-        [&b"a1b2c3d4"[..], b"user:a1b2c3d4"][self.random.below(2) as usize].to_vec()
+        [&b"a1b2c3d4"[..], b"user:a1b2c3d4"][self.random.below(2)].to_vec()
     }
 
     fn consumer_name(&mut self) -> Vec<u8> {
-        [&b"a1b2c3d4"[..], b"user:a1b2c3d4", b"a1b2c3d4:user", b"a1b2c3d"][self.random.below(4) as usize].to_vec()
+        [&b"a1b2c3d4"[..], b"user:a1b2c3d4", b"a1b2c3d4:user", b"a1b2c3d"][self.random.below(4)].to_vec()
     }
 
     fn change_group(&mut self) {
         let (name, id) = (self.group_name(), self.some_id());
         let is_there = self.model.groups.contains_key(&name);
-        match self.random.below(6) {
+        match self.random.below_u64(6) {
             0 => {
                 let destroyed = self.stream.destroy_group(&name);
                 assert_eq!(destroyed.is_some(), self.model.groups.remove(&name).is_some());
@@ -227,7 +227,7 @@ impl Pair {
     }
 
     fn read_new(&mut self) {
-        let (count, no_ack) = (self.random.below(8) as usize, self.random.once_in(6));
+        let (count, no_ack) = (self.random.below(8), self.random.once_in(6));
         self.with_consumer(|group, consumer, model, name, entries, now| {
             let mut found = Vec::new();
             let delivered = group.read_new(consumer, count, no_ack, now, |entry| found.push((entry.id, texts(&entry))));
@@ -245,7 +245,7 @@ impl Pair {
     }
 
     fn read_again(&mut self) {
-        let (start, count) = (self.some_id(), self.random.below(8) as usize);
+        let (start, count) = (self.some_id(), self.random.below(8));
         self.with_consumer(|group, consumer, model, name, entries, now| {
             let mut found = Vec::new();
             group.read_pending(consumer, start, count, now, |id, entry| found.push((id, entry.is_some())));
@@ -272,9 +272,9 @@ impl Pair {
     fn claim(&mut self) {
         let id = self.some_id();
         let claim = ClaimOptions {
-            idle_min_ms: self.random.below(3) as i64 * 20,
-            time_ms: self.random.once_in(3).then(|| self.random.below(100) as i64 - 10),
-            count: self.random.once_in(3).then(|| self.random.below(9)),
+            idle_min_ms: self.random.below_u64(3) as i64 * 20,
+            time_ms: self.random.once_in(3).then(|| self.random.below_u64(100) as i64 - 10),
+            count: self.random.once_in(3).then(|| self.random.below_u64(9)),
             is_delivery: self.random.once_in(2),
             is_forced: self.random.once_in(2),
         };
@@ -302,8 +302,8 @@ impl Pair {
     fn auto_claim(&mut self) {
         let claim = AutoClaimOptions {
             start: self.some_id(),
-            idle_min_ms: self.random.below(3) as i64 * 20,
-            count: 1 + self.random.below(4),
+            idle_min_ms: self.random.below_u64(3) as i64 * 20,
+            count: 1 + self.random.below_u64(4),
             is_delivery: self.random.once_in(2),
         };
         self.with_consumer(|group, consumer, model, name, entries, now| {

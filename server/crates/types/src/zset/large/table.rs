@@ -97,7 +97,7 @@ impl MemberTable {
         Some(element)
     }
 
-    /// Shows all members whose hashes share the low bits of `cursor` and returns the next cursor, which is 0 at the
+    /// Visits all members whose hashes share the low bits of `cursor` and returns the next cursor, which is 0 at the
     /// end.
     pub(super) fn scan<'a>(&'a self, cursor: u64, mut show: impl FnMut(&'a OwnedMember)) -> u64 {
         let index = self.index(cursor);

@@ -1,0 +1,65 @@
+//! Exports the spans of a node to an OpenTelemetry collector, as OTLP over HTTP.
+//!
+//! The rest of the server creates spans with the macros of `tracing`. They cost nothing without an [`Exporter`]. These fields
+//! have a special meaning:
+//!
+//! | Field | Meaning |
+//! |---|---|
+//! | `otel.name`, `otel.kind` | the span's name if it is not a constant, and `server` or `client` |
+//! | `otel.status_description` | the operation has failed, for this reason. An error in the log has the same effect |
+//! | `elapsed_ns` | the operation began this long before the span was created |
+
+#[cfg(feature = "otel")]
+mod collector;
+#[cfg(not(feature = "otel"))]
+mod disabled;
+#[cfg(feature = "otel")]
+mod exporter;
+
+#[cfg(not(feature = "otel"))]
+pub use disabled::{Exporter, traceparent};
+#[cfg(feature = "otel")]
+pub use exporter::{Exporter, traceparent};
+
+use std::fmt;
+use tracing_subscriber::{Layer, Registry};
+
+/// The part of a subscriber that passes spans to an [`Exporter`].
+pub type SpanLayer = Box<dyn Layer<Registry> + Send + Sync>;
+
+/// Why spans cannot be exported.
+#[derive(Debug)]
+pub enum ExportError {
+    /// The program was built without the feature `otel`.
+    NotBuiltIn,
+    /// The endpoint is no URL with `http` or `https`, or has a query.
+    InvalidUrl,
+    /// The URL has a user or password.
+    CredentialsInUrl,
+    /// The endpoint needs TLS, and the system trusts no certificate authority.
+    NoAuthorities,
+    /// One of the `OTEL_*` variables has an unsupported value.
+    Environment(Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl fmt::Display for ExportError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ExportError::NotBuiltIn => f.write_str(
+                "this program was built without OpenTelemetry. Use a package, or build with --features otel",
+            ),
+            ExportError::InvalidUrl => {
+                f.write_str("expected the URL of a collector's OTLP/HTTP port, such as http://localhost:4318")
+            }
+            ExportError::CredentialsInUrl => {
+                f.write_str("the URL has a user or password. Put credentials in OTEL_EXPORTER_OTLP_HEADERS")
+            }
+            ExportError::NoAuthorities => {
+                f.write_str("the system trusts no certificate authority. Set SSL_CERT_FILE to a PEM file that has one")
+            }
+            ExportError::Environment(error) => write!(f, "{error}. Check the OTEL_EXPORTER_OTLP_* variables"),
+        }
+    }
+}
+
+impl std::error::Error for ExportError {}

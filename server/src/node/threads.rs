@@ -1,0 +1,205 @@
+//! The threads of a node. All their runtimes are created before the first thread starts, so a node that lacks
+//! descriptors for one of them does not start at all.
+
+use super::accept;
+use super::connector::Connector;
+use super::fault_injection::SlotMoveBreakpoint;
+use super::listeners::ClientListener;
+use crate::engine::{Engine, warm};
+use crate::net::bus::{BusError, BusOptions};
+use crate::net::worker::load_board::LoadBoard;
+use crate::net::worker::{self, ConnectionHandoff, WorkerChannels};
+use crate::net::{admin, bus, feed, follow, slot_mover};
+use crate::operations;
+use crate::pipeline::preload;
+use crate::pipeline::read_through::origin_host;
+use std::io;
+use std::net::TcpListener;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::{Notify, watch};
+
+/// The name of the threads on which runtimes resolve host names.
+const LOOKUP_THREAD: &str = "larder-lookup";
+
+/// What the threads of a node serve, and what stops them.
+pub(super) struct ThreadInputs {
+    pub listeners: Vec<ClientListener>,
+    pub admin_listeners: Vec<TcpListener>,
+    pub bus: Option<BusOptions>,
+    pub breakpoint: Arc<SlotMoveBreakpoint>,
+    pub stop: Arc<Notify>,
+    pub admin_stop: Arc<Notify>,
+}
+
+/// Only the bus can fail. That stops the node.
+pub(super) type ThreadResult = Result<(), BusError>;
+
+type ThreadBody = Box<dyn FnOnce(&Arc<Engine>) -> ThreadResult + Send>;
+
+/// The names and bodies of threads that have not started yet.
+#[derive(Default)]
+pub(super) struct ThreadPlan(Vec<(String, ThreadBody)>);
+
+impl ThreadPlan {
+    /// Prepares all threads except the one that loads the snapshot.
+    ///
+    /// # Errors
+    ///
+    /// If the system has no resources for a runtime.
+    pub(super) fn new(engine: &Arc<Engine>, inputs: ThreadInputs) -> io::Result<(ThreadPlan, Connector)> {
+        let ThreadInputs { listeners, admin_listeners, bus, breakpoint, stop, admin_stop } = inputs;
+        let mut plan = ThreadPlan::default();
+        let (hand_over, handoffs) = unbounded_channel();
+        plan.add_replication(engine, handoffs)?;
+        if let Some(options) = bus {
+            plan.add_cluster(engine, options, breakpoint)?;
+        }
+        if engine.warm.is_on() {
+            plan.add("larder-warm", |engine| {
+                preload::run(engine, Path::new(warm::FILE));
+                operations::warm::write_periodically(engine);
+            });
+        }
+        if engine.read_through.origins().is_some() {
+            plan.add_with_runtime("larder-origin", run_origins)?;
+        }
+        let workers = plan.add_workers(engine, &hand_over)?;
+        let connector = Connector::new(engine, &workers);
+        plan.add_with_runtime("larder-accept", move |runtime, engine| {
+            accept::run(runtime, engine, listeners, workers, &stop);
+        })?;
+        if !admin_listeners.is_empty() {
+            let (runtime, connector) = (PendingRuntime::new("larder-monitor")?, connector.clone());
+            let connect = Box::new(move || connector.connect());
+            plan.add("larder-admin", move |engine| {
+                admin::run(runtime.take(), engine, admin_listeners, connect, &admin_stop);
+            });
+        }
+        Ok((plan, connector))
+    }
+
+    pub(super) fn start(self, engine: &Arc<Engine>) -> Vec<JoinHandle<ThreadResult>> {
+        let start = |(name, run): (String, ThreadBody)| {
+            let engine = engine.clone();
+            let thread = std::thread::Builder::new().name(name).spawn(move || run(&engine));
+            thread.expect("a thread can be started when the node starts")
+        };
+        self.0.into_iter().map(start).collect()
+    }
+
+    /// Adds the threads that follow the primary and serve replicas, whose connections arrive as `handoffs`.
+    fn add_replication(&mut self, engine: &Engine, handoffs: UnboundedReceiver<ConnectionHandoff>) -> io::Result<()> {
+        let (feed, follow) = (watch::channel(0u64), watch::channel(0u64));
+        let wake_hook = |sender: watch::Sender<u64>| Box::new(move || sender.send_modify(|count| *count += 1));
+        engine.replication.set_wake_hooks(wake_hook(feed.0), wake_hook(follow.0));
+        self.add_with_runtime("larder-follow", move |runtime, engine| follow::run(runtime, engine, follow.1))?;
+        self.add_with_runtime("larder-feed", move |runtime, engine| {
+            feed::run(runtime, engine.clone(), handoffs, &feed.1)
+        })
+    }
+
+    /// Adds the threads that run the control plane and move slots.
+    fn add_cluster(
+        &mut self,
+        engine: &Engine,
+        options: BusOptions,
+        breakpoint: Arc<SlotMoveBreakpoint>,
+    ) -> io::Result<()> {
+        engine.cluster.set_secret(&options.secret);
+        let runtime = PendingRuntime::new(LOOKUP_THREAD)?;
+        self.add_fallible("larder-bus", move |engine| {
+            bus::run(runtime.take(), engine, options).inspect_err(|why| {
+                tracing::error!("this node can no longer take part in its cluster: {why}");
+                engine.stop();
+            })
+        });
+        self.add("larder-move", move |engine| {
+            slot_mover::run(engine, &|step, target| breakpoint.pass(engine, step, target));
+        });
+        Ok(())
+    }
+
+    /// Adds the workers. Returns the channels that pass connections to them.
+    fn add_workers(
+        &mut self,
+        engine: &Engine,
+        feed: &UnboundedSender<ConnectionHandoff>,
+    ) -> io::Result<Vec<UnboundedSender<ConnectionHandoff>>> {
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..engine.workers).map(|_| unbounded_channel()).unzip();
+        let board = Arc::new(LoadBoard::new(engine.workers));
+        let all: Arc<[_]> = senders.iter().map(UnboundedSender::downgrade).collect();
+        for (number, receiver) in receivers.into_iter().enumerate() {
+            let channels = WorkerChannels { board: board.clone(), workers: all.clone(), feed: feed.clone() };
+            self.add_with_runtime(&format!("larder-{number}"), move |runtime, engine| {
+                worker::run(runtime, number, engine.clone(), receiver, channels);
+            })?;
+        }
+        Ok(senders)
+    }
+
+    fn add(&mut self, name: &str, run: impl FnOnce(&Arc<Engine>) + Send + 'static) {
+        self.add_fallible(name, move |engine| {
+            run(engine);
+            Ok(())
+        });
+    }
+
+    fn add_fallible(&mut self, name: &str, run: impl FnOnce(&Arc<Engine>) -> ThreadResult + Send + 'static) {
+        self.0.push((name.to_owned(), Box::new(run)));
+    }
+
+    fn add_with_runtime(
+        &mut self,
+        name: &str,
+        run: impl FnOnce(Runtime, &Arc<Engine>) + Send + 'static,
+    ) -> io::Result<()> {
+        let runtime = PendingRuntime::new(LOOKUP_THREAD)?;
+        self.add(name, move |engine| run(runtime.take(), engine));
+        Ok(())
+    }
+}
+
+fn run_origins(runtime: Runtime, engine: &Arc<Engine>) {
+    if let Some(origins) = engine.read_through.origins() {
+        origins.run(runtime, &origin_host(engine));
+    }
+}
+
+/// A runtime whose thread has not started. Unlike a [`Runtime`], it is safe to drop in async code, where an
+/// embedding program may call `Node::start`.
+struct PendingRuntime(Option<Runtime>);
+
+impl PendingRuntime {
+    /// `pool_name` names the threads that the runtime starts for blocking work.
+    fn new(pool_name: &str) -> io::Result<PendingRuntime> {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.enable_io().enable_time().thread_name(pool_name).build().map(|runtime| PendingRuntime(Some(runtime)))
+    }
+
+    fn take(mut self) -> Runtime {
+        self.0.take().expect("only this method and `drop` take it")
+    }
+}
+
+impl Drop for PendingRuntime {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unused_runtime_may_be_dropped_in_async_code() {
+        let caller = PendingRuntime::new("caller").unwrap().take();
+        caller.block_on(async { drop(PendingRuntime::new("node").unwrap()) });
+    }
+}
