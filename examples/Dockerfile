@@ -1,9 +1,9 @@
-# An image that takes the place of Redis's or Valkey's: docker build --tag larder --file examples/Dockerfile .
+# A drop-in replacement for the Redis or Valkey image: docker build --tag larder --file examples/Dockerfile .
 
 FROM rust:1-bookworm AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --features sql
+RUN cargo build --release --locked --features sql,otel
 
 FROM debian:bookworm-slim
 # Health checks call redis-cli.

@@ -3,7 +3,7 @@
     pip install redis
     python3 examples/copy-keys.py redis://:SECRET@old.example:6379 redis://:SECRET@new.example:6379
 
-Use it where a server does not let others replicate from it, as most managed services, and for clusters. Each side is a Redis, a Valkey or a
+Use it where a server does not let others replicate from it, as with most managed services, and for clusters. Each side is a Redis, a Valkey or a
 Larder, or a node of a cluster. rediss:// connects with TLS. Keys that exist on the target are replaced.
 
 Stop writes first: a key that changes after it has been copied keeps its old value on the target.
@@ -20,7 +20,7 @@ NO_EXPIRY, EXPIRED = -1, -2
 
 
 def connect(url, database=0):
-    """A client for all keys of a database. RedisCluster knows only database 0; any node of Larder takes the keys of the others."""
+    """A client for all keys of a database. RedisCluster knows only database 0; any Larder node forwards keys of other nodes."""
     client = redis.Redis.from_url(url, db=database)
     return redis.RedisCluster.from_url(url) if database == 0 and is_cluster(client) else client
 

@@ -1,4 +1,4 @@
-# A node with a volume, for clients that connect to larder:6379. The secret has the password: the one of the Redis that it replaces will do.
+# A node with a volume, for clients that connect to larder:6379. The password comes from the secret of the Redis that it replaces.
 apiVersion: v1
 kind: Service
 metadata:
@@ -32,7 +32,7 @@ spec:
             - name: LARDER_REQUIREPASS
               valueFrom: &password
                 secretKeyRef:
-                  name: cache-redis    # as the chart of Redis calls it
+                  name: cache-redis    # the name that the Redis Helm chart uses
                   key: redis-password
             - name: LARDER_MASTERAUTH  # to replicate from that Redis
               valueFrom: *password

@@ -18,18 +18,18 @@ struct Product {
 
 /// The database, with the number of queries.
 struct Shop {
-    rows: Mutex<Connection>,
+    db: Mutex<Connection>,
     queries: AtomicU64,
 }
 
 impl Shop {
     fn open() -> rusqlite::Result<Arc<Self>> {
-        let rows = Connection::open_in_memory()?;
-        rows.execute_batch(
+        let db = Connection::open_in_memory()?;
+        db.execute_batch(
             "CREATE TABLE product (id INTEGER PRIMARY KEY, name TEXT, cents INTEGER);
              INSERT INTO product VALUES (7, 'honey', 499);",
         )?;
-        Ok(Arc::new(Self { rows: Mutex::new(rows), queries: AtomicU64::new(0) }))
+        Ok(Arc::new(Self { db: Mutex::new(db), queries: AtomicU64::new(0) }))
     }
 
     /// A slow query, like a join of large tables. SQLite blocks its thread, so this runs on a separate one.
@@ -40,9 +40,9 @@ impl Shop {
         let found = tokio::task::spawn_blocking(move || {
             self.queries.fetch_add(1, Relaxed);
             std::thread::sleep(Duration::from_millis(100));
-            let rows = self.rows.lock().expect("no query panics");
+            let db = self.db.lock().expect("no query panics");
             let product = |row: &rusqlite::Row<'_>| Ok(Json(Product { name: row.get(0)?, cents: row.get(1)? }));
-            rows.query_row("SELECT name, cents FROM product WHERE id = ?", [id], product).optional()
+            db.query_row("SELECT name, cents FROM product WHERE id = ?", [id], product).optional()
         });
         Ok(Loaded::from(found.await??).tags(["products"]))
     }
@@ -69,7 +69,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     println!("1000 visitors saw {seen:?} within {:?}; queries: {}", start.elapsed(), shop.queries.load(Relaxed));
 
-    shop.rows.lock().expect("no query panics").execute("UPDATE product SET cents = 549 WHERE id = 7", [])?;
+    shop.db.lock().expect("no query panics").execute("UPDATE product SET cents = 549 WHERE id = 7", [])?;
     // `products.invalidate("products")` would remove all values with this tag.
     products.remove(7).await?;
     let changed = products

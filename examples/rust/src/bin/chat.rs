@@ -8,32 +8,32 @@ use larder_client::Event;
 use larder_client::commands::{ChannelCommands, ListCommands};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-const KEPT: i64 = 20;
+const HISTORY_LINES: i64 = 20;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let mut words = std::env::args().skip(1);
-    let (Some(room), Some(name)) = (words.next(), words.next()) else {
+    let mut args = std::env::args().skip(1);
+    let (Some(room), Some(name)) = (args.next(), args.next()) else {
         return Err("usage: chat ROOM NAME".into());
     };
     let client = larder_examples::connect().await?;
-    let (channel, past) = (format!("example:chat:{room}"), format!("example:chat:{room}:past"));
+    let (channel, history) = (format!("example:chat:{room}"), format!("example:chat:{room}:past"));
     let mut messages = client.subscribe(&channel).await?;
-    for line in client.lrange::<String>(&past, 0, -1).await? {
+    for line in client.lrange::<String>(&history, 0, -1).await? {
         println!("{line}");
     }
-    let mut typed = BufReader::new(tokio::io::stdin()).lines();
+    let mut input = BufReader::new(tokio::io::stdin()).lines();
     loop {
         tokio::select! {
             event = messages.next() => match event {
                 Event::Message { payload, .. } => println!("{}", String::from_utf8_lossy(&payload)),
                 Event::Gap => println!("(the connection was lost, and messages may be missing here)"),
             },
-            line = typed.next_line() => {
+            line = input.next_line() => {
                 let Some(line) = line? else { return Ok(()) };
                 let line = format!("{name}: {line}");
-                client.rpush(&past, &line).await?;
-                client.ltrim(&past, -KEPT, -1).await?;
+                client.rpush(&history, &line).await?;
+                client.ltrim(&history, -HISTORY_LINES, -1).await?;
                 client.publish(&channel, &line).await?;
             }
         }

@@ -14,10 +14,10 @@ use larder_client::commands::StringCommands;
 use larder_client::{Client, Error, Json};
 use uuid::Uuid;
 
-const SECONDS: u64 = 30 * 60;
+const TTL_SECONDS: u64 = 30 * 60;
 
 #[derive(Default, serde::Serialize, serde::Deserialize)]
-struct Session {
+struct SessionData {
     visits: u64,
 }
 
@@ -31,16 +31,16 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-async fn visit(State(client): State<Client>, headers: HeaderMap) -> Result<impl IntoResponse, Failure> {
+async fn visit(State(client): State<Client>, headers: HeaderMap) -> Result<impl IntoResponse, AppError> {
     // Random ids cannot be guessed. An id that is not a UUID is replaced.
     let known = cookie(&headers).and_then(|id| Uuid::parse_str(id).ok());
     let id = known.unwrap_or_else(Uuid::new_v4);
     let key = format!("session:{id}");
-    let found: Option<Json<Session>> = client.get(&key).await?;
+    let found: Option<Json<SessionData>> = client.get(&key).await?;
     let Json(mut session) = found.unwrap_or_default();
     session.visits += 1;
-    client.set::<()>(&key, Json(&session)).arg(("EX", SECONDS)).await?;
-    let cookie = format!("session={id}; HttpOnly; SameSite=Lax; Max-Age={SECONDS}");
+    client.set::<()>(&key, Json(&session)).arg(("EX", TTL_SECONDS)).await?;
+    let cookie = format!("session={id}; HttpOnly; SameSite=Lax; Max-Age={TTL_SECONDS}");
     Ok((AppendHeaders([(SET_COOKIE, cookie)]), format!("This is visit number {}.\n", session.visits)))
 }
 
@@ -50,15 +50,15 @@ fn cookie(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Sessions exist only in the cache, so an error there fails the request.
-struct Failure(Error);
+struct AppError(Error);
 
-impl From<Error> for Failure {
+impl From<Error> for AppError {
     fn from(error: Error) -> Self {
         Self(error)
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for AppError {
     fn into_response(self) -> Response {
         eprintln!("{}", self.0);
         (StatusCode::SERVICE_UNAVAILABLE, "Please try again in a moment.\n").into_response()
