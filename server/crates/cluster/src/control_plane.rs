@@ -79,6 +79,8 @@ pub struct ControlPlane<D> {
     hand_over_to: Option<Id>,
     /// The leader's latest answer to what the cluster would lose if this node stopped. Cleared when it is read.
     stop_impact: Option<StopImpact>,
+    /// Whether this node is about to stop.
+    is_stopping: bool,
     /// The time of the last tick.
     last_tick: Duration,
     /// The offset of this node in the stream of its shard; `None` while it is loading data.
@@ -163,6 +165,7 @@ impl<D: Disk> ControlPlane<D> {
             health: HealthSummary::default(),
             hand_over_to: None,
             stop_impact: None,
+            is_stopping: false,
             last_tick: Duration::ZERO,
             offset: None,
             ticks: 0,
@@ -263,18 +266,26 @@ impl<D: Disk> ControlPlane<D> {
     /// Tells the leader that this node is about to stop, and asks what the cluster would lose with it. Returns the
     /// answer to an earlier call, if there is a new one.
     pub fn prepare_stop(&mut self, now: Duration) -> Option<StopImpact> {
-        let incarnation = self.me.facts.incarnation;
+        self.is_stopping = true;
+        let stop_impact = self.announce_stop(now);
         if self.is_leader() {
-            let stop_impact = self.stop_impact_of(now, (self.me.node, incarnation));
             if stop_impact.is_some_and(|stop_impact| !stop_impact.should_wait()) {
-                self.transfer_leadership();
+                // That saves the others the election timeout.
+                self.transfer_leadership(&BTreeSet::new());
             }
             return stop_impact;
         }
-        if let Some(leader) = self.leader() {
-            self.out.messages.push((leader, Message::PrepareStop { incarnation }));
-        }
         self.stop_impact.take()
+    }
+
+    /// Tells the leader that this node is about to stop. Returns the answer if this node is the leader.
+    fn announce_stop(&mut self, now: Duration) -> Option<StopImpact> {
+        let incarnation = self.me.facts.incarnation;
+        if self.is_leader() {
+            return self.stop_impact_of(now, (self.me.node, incarnation));
+        }
+        self.out.messages.push((self.leader()?, Message::PrepareStop { incarnation }));
+        None
     }
 
     /// Whether this node and the reachable others are a majority of the voters.
@@ -373,6 +384,10 @@ impl<D: Disk> ControlPlane<D> {
     /// Sends a report to the leader. Besides the periodic reports, a newly promoted node
     /// calls this to get its lease sooner.
     pub fn report(&mut self, now: Duration) {
+        if self.is_stopping {
+            // A new leader that only got the report would count on the vote of this node, and let the next one stop.
+            self.announce_stop(now);
+        }
         let report = NodeReport {
             node: self.me.node,
             incarnation: self.me.facts.incarnation,

@@ -97,27 +97,30 @@ impl<D: Disk> ControlPlane<D> {
         })
     }
 
-    /// What the cluster would lose if a node stopped now. `None` if this node is not a confirmed leader, or does not
-    /// know yet which nodes are alive.
+    /// What the cluster would lose if a node stopped now. `None` if this node is not a confirmed leader, or cannot
+    /// tell yet.
     pub(super) fn stop_impact_of(&mut self, now: Duration, node: (Id, u64)) -> Option<StopImpact> {
         let members = self.member_numbers();
         let orchestrator = self.leader_state.as_mut()?.orchestrator.as_mut()?;
         orchestrator.prepare_stop(now, &self.topology, &members, node)
     }
 
-    /// Transfers leadership to another voter before this node stops. That saves the others the election timeout.
-    pub(super) fn transfer_leadership(&mut self) {
+    /// Transfers leadership to a voter that stays up and is not `excluded`. Returns whether there is one.
+    ///
+    /// Raft rejects proposals during a transfer, so repeated attempts with a dead voter would block the log.
+    pub(super) fn transfer_leadership(&mut self, excluded: &BTreeSet<u64>) -> bool {
         let Some(orchestrator) = self.leader_state.as_ref().and_then(|leader| leader.orchestrator.as_ref()) else {
-            return;
+            return false;
         };
         let stays_up = |voter: &MemberId| {
             let node = self.topology.node_by_number(voter.0);
             node.is_some_and(|(id, _)| id != self.me.node && orchestrator.stays_up(self.last_tick, &self.topology, id))
         };
-        if let Some(successor) = self.consensus.members().voters.into_iter().find(stays_up) {
-            // On failure the next call tries again, as long as the node runs.
-            let _ = self.consensus.transfer_leadership(successor);
-        }
+        let mut candidates = self.consensus.members().voters.into_iter().filter(|voter| !excluded.contains(&voter.0));
+        let Some(successor) = candidates.find(stays_up) else { return false };
+        // On failure the next call tries again.
+        let _ = self.consensus.transfer_leadership(successor);
+        true
     }
 
     fn member_numbers(&self) -> orchestrator::MemberNumbers {
@@ -188,19 +191,11 @@ impl<D: Disk> ControlPlane<D> {
 
     fn change_voters(&mut self, change: &VoterChange) {
         let own = self.me.number;
-        if change.demote.contains(&own) {
-            // The leader cannot demote itself. It transfers its leadership, and its successor makes the change.
-            let successor = self.consensus.members().voters.into_iter().find(|voter| !change.demote.contains(&voter.0));
-            if let Some(successor) = successor {
-                // On failure the orchestrator proposes the change again.
-                let _ = self.consensus.transfer_leadership(successor);
-                return;
-            }
-            if change.promote.is_empty() {
-                return;
-            }
+        // The leader cannot demote itself. It transfers its leadership, and its successor makes the change.
+        if change.demote.contains(&own) && (self.transfer_leadership(&change.demote) || change.promote.is_empty()) {
+            return;
         }
-        // The only voter first needs a successor.
+        // If no voter can succeed it, it first promotes some.
         let demote = change.demote.iter().copied().filter(|number| *number != own).collect();
         let change = &VoterChange { demote, ..change.clone() };
         let each = |numbers: &BTreeSet<u64>, of: fn(MemberId) -> MemberChange| {

@@ -28,6 +28,10 @@ struct ControlPlaneHost {
     last_tick: Duration,
     /// Until then the node does not run, and messages wait for it.
     paused_until: Duration,
+    /// Whether the node keeps announcing that it is about to stop.
+    is_stopping: bool,
+    /// Whether the leader has told it that it need not wait.
+    may_stop: bool,
 }
 
 struct ControlPlaneCluster {
@@ -108,8 +112,9 @@ impl ControlPlaneCluster {
         let control =
             ControlPlane::new(me, OrchestratorSettings::default(), journal(owner)).expect("the journal is valid");
         let clock_drift = self.random.below(60) as i64 - 30;
-        let (last_tick, paused_until) = Default::default();
-        let host = ControlPlaneHost { control, clock_drift, began: self.now, last_tick, paused_until };
+        let (last_tick, paused_until, is_stopping, may_stop) = Default::default();
+        let host =
+            ControlPlaneHost { control, clock_drift, began: self.now, last_tick, paused_until, is_stopping, may_stop };
         self.hosts.insert(node, host);
     }
 
@@ -144,6 +149,10 @@ impl ControlPlaneCluster {
 
     fn is_paused(&self, node: u8) -> bool {
         self.hosts.get(&node).is_some_and(|host| self.now < host.paused_until)
+    }
+
+    fn leader(&self) -> Option<u8> {
+        self.hosts.iter().find(|(_, host)| host.control.is_leader()).map(|(node, _)| *node)
     }
 
     /// The primary and the epoch of each shard.
@@ -216,7 +225,17 @@ impl ControlPlaneCluster {
         if is_due {
             host.last_tick = now;
             host.control.tick(now, Some(0));
-            proposed_changes.into_iter().for_each(|change| host.control.submit(now, 0, ControlRequest::Change(change)));
+            // A node may exit before it asks again, and still report until then.
+            if host.is_stopping && !host.may_stop {
+                host.may_stop = host.control.prepare_stop(now).is_some_and(|impact| !impact.should_wait());
+            }
+            for change in proposed_changes {
+                // As the bus does when a primary hands over its shard.
+                if let TopologyChange::Promote { epoch, .. } = change {
+                    host.control.relinquish_lease(epoch);
+                }
+                host.control.submit(now, 0, ControlRequest::Change(change));
+            }
         }
         let before = host.control.topology.clone();
         let number = host.control.me.number;
@@ -475,6 +494,75 @@ fn nodes_that_come_back_empty_take_over_their_former_votes() {
             one.control.topology().nodes().len() == 7 && votes(world).len() == 5
         });
         world.run_for(Duration::from_secs(5));
+    }
+}
+
+/// Creates five voters and kills two, among them the one with the lowest number. Also returns the next leader.
+fn three_of_five_voters(seed: u64) -> (ControlPlaneCluster, u8) {
+    let mut world = ControlPlaneCluster::create(random_from(seed), 1);
+    (2..=5).for_each(|node| world.join(node));
+    world.run_until("five nodes vote", |world| {
+        world.is_at_rest(5, 1) && world.hosts.values().all(|host| host.control.members().voters.len() == 5)
+    });
+    (1..=2).for_each(|node| world.crash(node));
+    world.run_until("there is a new leader", |world| world.leader().is_some());
+    world.run_for(Duration::from_secs(3));
+    let leader = world.leader().expect("it stays");
+    (world, leader)
+}
+
+/// Lets two nodes join, and expects the leader to lose its vote.
+#[track_caller]
+fn expect_replacement_of_the_leader(world: &mut ControlPlaneCluster, leader: u8) {
+    let number = MemberId(world.hosts[&leader].control.me.number);
+    (6..=7).for_each(|node| world.join(node));
+    world.run_for(Duration::from_secs(15));
+    assert!(world.joining.is_empty(), "nodes {:?} have not joined", world.joining);
+    let voters = world.hosts[&leader].control.members().voters;
+    assert!(!voters.contains(&number), "{number:?} is still one of {voters:?}");
+}
+
+#[test]
+fn a_stopping_leader_does_not_hand_over_to_a_dead_voter() {
+    for seed in seeds(3) {
+        let (mut world, leader) = three_of_five_voters(seed);
+        // The majority depends on the leader, so it waits for a replacement.
+        world.hosts.get_mut(&leader).expect("it runs").is_stopping = true;
+        expect_replacement_of_the_leader(&mut world, leader);
+    }
+}
+
+#[test]
+fn a_drained_leader_does_not_hand_over_to_a_dead_voter() {
+    for seed in seeds(3) {
+        let (mut world, leader) = three_of_five_voters(seed);
+        let now = world.clock(&world.hosts[&leader]);
+        let drain = ControlRequest::Change(TopologyChange::SetLeaving { node: id(leader), is_leaving: true });
+        world.hosts.get_mut(&leader).expect("it runs").control.submit(now, 1, drain);
+        world.run_for(Duration::from_secs(1));
+        expect_replacement_of_the_leader(&mut world, leader);
+    }
+}
+
+#[test]
+fn stops_in_quick_succession_keep_a_majority_of_the_voters() {
+    // With this seed, a node asks while the voters change.
+    for seed in [703_978_270].into_iter().chain(seeds(larder_testing::runs(8))) {
+        let mut world = ControlPlaneCluster::with_six_nodes(random_from(seed));
+        let mut nodes: Vec<u8> = (1..=6).collect();
+        // In this order, each stopping leader hands over to the node that stops next.
+        nodes.sort_by_key(|node| world.hosts[node].control.me.number);
+        for node in nodes {
+            world.hosts.get_mut(&node).expect("it runs").is_stopping = true;
+            let until = world.now + Duration::from_secs(30);
+            world.run_until("it may stop", |world| world.hosts[&node].may_stop || world.now > until);
+            assert!(world.hosts[&node].may_stop, "node {node} is still waiting");
+            let exit_delay = world.random.below(400) as u64;
+            world.run_for(Duration::from_millis(exit_delay));
+            world.crash(node);
+            world.join(10 + node);
+        }
+        world.run_until("all nodes are replaced", |world| world.is_at_rest(6, 1));
     }
 }
 

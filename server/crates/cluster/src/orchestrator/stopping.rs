@@ -26,7 +26,8 @@ impl StopImpact {
 
 impl Orchestrator {
     /// Records that this incarnation of a node is about to stop, and returns what would be lost with it. Returns
-    /// `None` if the leader does not know yet which nodes are alive. The node repeats the request until it stops.
+    /// `None` if the leader does not know yet which nodes are alive, or while the voters change. The node repeats the
+    /// request until it stops.
     pub fn prepare_stop(
         &mut self,
         now: Duration,
@@ -38,6 +39,10 @@ impl Orchestrator {
             return Some(StopImpact::default());
         };
         self.stopping.insert(id, incarnation);
+        if members.is_changing {
+            // Until the change is complete, the log also needs a majority of the former voters.
+            return None;
+        }
         let view = OrchestratorView { orchestrator: self, topology, now };
         let is_known = |id: &Id| self.reports.contains_key(id);
         let has_had_time = now.saturating_sub(self.leader_since) > self.settings.silence_max;
