@@ -118,9 +118,19 @@ impl AccessContext {
     }
 }
 
+/// The steps from `then` to `now` on a clock that wraps around at `mask`.
+///
+/// A worker reads the time once for a batch, so another worker may have stored a later one. Up to a minute ahead counts
+/// as 0 steps. Otherwise the key that was used last would look like the oldest.
+pub(crate) fn steps_since(then: u64, now: u64, mask: u64, step_ms: u64) -> u64 {
+    const AHEAD_MS_MAX: u64 = 60_000;
+    let is_ahead = then.wrapping_sub(now) & mask <= AHEAD_MS_MAX.div_ceil(step_ms);
+    if is_ahead { 0 } else { now.wrapping_sub(then) & mask }
+}
+
 /// The time of the last access, in steps of 100 ms, modulo nine days.
 pub mod lru {
-    use super::PolicyBits;
+    use super::{PolicyBits, steps_since};
 
     const STEP_MS: u64 = 100;
     const MASK: u32 = (1 << 23) - 1;
@@ -136,13 +146,13 @@ pub mod lru {
 
     /// Milliseconds since the last access.
     pub fn idle_ms(policy: PolicyBits, ms: u64) -> u64 {
-        u64::from(now(ms).0.wrapping_sub(policy.0) & MASK) * STEP_MS
+        steps_since(policy.0.into(), now(ms).0.into(), MASK.into(), STEP_MS) * STEP_MS
     }
 }
 
 /// Redis's LFU counter: 8 bits of Morris's approximate counter, and 15 bits for the minute of its last decay.
 pub mod lfu {
-    use super::{AccessContext, PolicyBits};
+    use super::{AccessContext, PolicyBits, steps_since};
     use std::cell::Cell;
 
     /// The initial count, so that new keys are not evicted first.
@@ -166,7 +176,7 @@ pub mod lfu {
     pub fn decayed(policy: PolicyBits, context: AccessContext) -> (u8, PolicyBits) {
         let counter = policy.0 as u8;
         let then = u64::from(policy.0 >> 8);
-        let elapsed = (context.now_ms / 60_000).wrapping_sub(then) & MINUTES_MASK;
+        let elapsed = steps_since(then, context.now_ms / 60_000, MINUTES_MASK, 60_000);
         let periods = match context.lfu_decay_minutes {
             0 => 0,
             minutes => elapsed / u64::from(minutes),

@@ -15,7 +15,7 @@ use super::load_times::{LoadTimes, RecentMisses};
 use super::long_string::LongString;
 use super::pages::Pool;
 use super::pieces;
-use super::policy::{PolicyFamily, lfu, lru};
+use super::policy::{PolicyFamily, lfu, lru, steps_since};
 use super::prefix_stats::KeyStats;
 use super::record::{self, ValueRef};
 use super::table::{self, SlotTable, TablePosition};
@@ -214,7 +214,7 @@ impl<'a> CacheEntry<'a> {
         if context.eviction.family() == PolicyFamily::Lru {
             return lru::idle_ms(header.policy(), context.now_ms);
         }
-        u64::from(context.clock().wrapping_sub(header.clock()) & 0xFFF) * CLOCK_STEP_MS
+        steps_since(header.clock().into(), context.clock().into(), 0xFFF, CLOCK_STEP_MS) * CLOCK_STEP_MS
     }
 
     /// Whether the entry was read since it was written, as far as the eviction policy in force can tell.

@@ -228,6 +228,25 @@ mod tests {
         }
     }
 
+    /// A worker reads the time once for a batch, so another one may have used a key at a later time.
+    #[test]
+    fn a_key_that_was_used_after_the_start_of_the_batch_is_not_idle() {
+        // All access clocks take a step at this time.
+        const STEP_MS: u64 = 1_800_000_000_000;
+        for eviction in Eviction::ALL {
+            let mut client = client(eviction);
+            client.clock.stop_at(STEP_MS);
+            client.check("SET k v", "+OK");
+            for earlier_ms in [1, 5_000, 59_000] {
+                client.clock.stop_at(STEP_MS - earlier_ms);
+                match eviction {
+                    Eviction::AllkeysLfu | Eviction::VolatileLfu => client.check("OBJECT FREQ k", ":5"),
+                    _ => client.check("OBJECT IDLETIME k", ":0"),
+                }
+            }
+        }
+    }
+
     #[test]
     fn small_integers_have_the_reference_count_of_redis() {
         let mut client = TestClient::new();
