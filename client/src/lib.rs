@@ -103,5 +103,5 @@ pub type Refusal = ErrorReply;
 
 /// Runs the examples in the user documentation.
 #[cfg(all(doctest, feature = "async"))]
-#[doc = include_str!("../../docs/client.md")]
+#[doc = include_str!("../../docs/guides/rust-client.md")]
 struct UserGuide;

@@ -1,4 +1,4 @@
-"""moves.py BIN SERVER: moves data from a Redis or Valkey to Larder and back, in each way of docs/moving-from-redis.md.
+"""moves.py BIN SERVER: moves data from a Redis or Valkey to Larder and back, in each way of docs/guides/moving-from-redis.md.
 
 SERVER is the program of the other server. The data has all types that it shares with Larder, in several databases, with expiry times,
 consumer groups and functions. It is compared after each step.

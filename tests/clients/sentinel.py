@@ -18,7 +18,7 @@ from redis.sentinel import Sentinel
 BIN, REDIS_SERVER = (str(Path(argument).absolute()) for argument in sys.argv[1:])
 NODES, SENTINELS, QUORUM = 3, 3, 2
 PASSWORD = "secret"
-# docs/replication.md recommends 5000 and 60000.
+# docs/operate/replication.md recommends 5000 and 60000.
 DOWN_AFTER_MS, FAILOVER_TIMEOUT_MS = 1000, 6000
 
 CONFIG = """

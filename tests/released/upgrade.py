@@ -3,7 +3,7 @@
 Fails if the client raises an error, or if an acknowledged write, a TTL, a tag or a rule is missing on any node afterwards. The nodes save
 no snapshots, so all data has to travel between the two versions.
 
-  replicas-first    the order of docs/upgrading.md (default)
+  replicas-first    the order of docs/operate/upgrading.md (default)
   primaries-first   old replicas take over first, and new nodes follow them
   rollback          three new nodes become primaries, and then get the old binary back
   grow              a shard of two new nodes joins while the primaries are old, and takes slots from them

@@ -17,7 +17,7 @@ pub(super) fn command() -> Command {
                 .action(ArgAction::Append)
                 .value_delimiter(',')
                 .help("Only types with this in their name; may be repeated"),
-            flag("markdown").conflicts_with("json").help("Print the table in the format of docs/memory.md"),
+            flag("markdown").conflicts_with("json").help("Print the table in the format of docs/reference/memory.md"),
             json(),
         ])
 }

@@ -1,4 +1,4 @@
-//! Generates `docs/commands.md` from the rows, or checks that it is up to date.
+//! Generates `docs/reference/commands.md` from the rows, or checks that it is up to date.
 
 use super::{notation, table};
 use crate::engine::command_info::CommandInfo;
@@ -69,7 +69,7 @@ fn is_callable(info: &CommandInfo) -> bool {
 
 #[test]
 fn the_command_reference_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/commands.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/commands.md");
     let page = page();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -77,5 +77,5 @@ fn the_command_reference_is_up_to_date() {
         return;
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == page, "docs/commands.md is out of date; run `UPDATE_DOCS=1 cargo test`");
+    assert!(written == page, "docs/reference/commands.md is out of date; run `UPDATE_DOCS=1 cargo test`");
 }

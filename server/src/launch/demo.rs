@@ -210,7 +210,7 @@ fn as_table(rows: &[RoundResult], colours: bool) -> String {
         let _ = writeln!(text, "{queries:>8}  {per_expiry:>12.1}  {gets:>8}  {longest:>11}  {connections:>11}  {rule}");
     }
     text.push_str(
-        "\nNext: redis-cli CACHE.RULE SET your-prefix: lease on stale-while-revalidate 10s; docs/rules.md has all fields.\n",
+        "\nNext: redis-cli CACHE.RULE SET your-prefix: lease on stale-while-revalidate 10s; docs/reference/rules.md has all fields.\n",
     );
     text
 }

@@ -117,7 +117,7 @@ fn a_restore_fails_if_the_keys_do_not_fit() {
 fn the_documented_permissions_suffice() {
     let mut node = filled_node();
     let file = node.folder().join("backup.rdb");
-    let users = include_str!("../../../docs/backups.md").lines().filter(|line| line.starts_with("ACL SETUSER"));
+    let users = include_str!("../../../docs/operate/backups.md").lines().filter(|line| line.starts_with("ACL SETUSER"));
     users.for_each(|user| node.check(user, "OK"));
     node.check("CONFIG SET requirepass other", "OK");
     fails(larder("backup", node.address(), &file), "needs a login");

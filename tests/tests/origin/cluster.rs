@@ -92,7 +92,7 @@ fn notifications_reach_the_readers_of_all_nodes() {
     }
     check("SELECT 1", "MGET other product:7", r#"["mine", nil]"#);
     check("SELECT 1", "CACHE.QUERY cheaper 5", "*[]*");
-    let trigger = include_str!("../../../docs/read-through.md").split("```").find_map(|part| part.strip_prefix("sql"));
+    let trigger = include_str!("../../../docs/guides/read-through.md").split("```").find_map(|part| part.strip_prefix("sql"));
     shop.execute(trigger.expect("the page has a trigger"));
     check("INSERT INTO products VALUES (7, 'salt', 1)", "GET product:7", "salt");
     check("SELECT 1", "CACHE.QUERY cheaper 5", "*:7}]*");

@@ -1,4 +1,4 @@
-//! The output of `larder config explain`, and the page `docs/configuration.md`.
+//! The output of `larder config explain`, and the page `docs/reference/configuration.md`.
 
 use super::checked::SettingValues;
 use super::kind::SettingKind;
@@ -203,7 +203,7 @@ fn json_object(id: SettingId, values: &SettingValues, raw: &RawConfig) -> String
     format!("{{{}}}", fields.join(","))
 }
 
-/// The page `docs/configuration.md`.
+/// The page `docs/reference/configuration.md`.
 pub fn page() -> String {
     let mut out = String::from(PAGE_HEAD);
     for table in tables() {
@@ -349,7 +349,7 @@ mod tests {
 
     #[test]
     fn the_page_is_up_to_date() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/configuration.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/configuration.md");
         if std::env::var_os("UPDATE_DOCS").is_some() {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(&path, page()).unwrap();
@@ -357,7 +357,7 @@ mod tests {
         let written = std::fs::read_to_string(&path).unwrap_or_default();
         assert!(
             written == page(),
-            "docs/configuration.md is out of date: run UPDATE_DOCS=1 cargo test -p larder-config"
+            "docs/reference/configuration.md is out of date: run UPDATE_DOCS=1 cargo test -p larder-config"
         );
     }
 }

@@ -2,7 +2,7 @@
 //! ([`checked`]), and finally kept where a running node can read and change them ([`live`]).
 //!
 //! Flags override environment variables, which override the configuration file, which overrides the defaults. Flags,
-//! variables, `--help`, `CONFIG GET` and `docs/configuration.md` are generated from the rows in [`table`].
+//! variables, `--help`, `CONFIG GET` and `docs/reference/configuration.md` are generated from the rows in [`table`].
 
 mod backup_flags;
 pub mod checked;

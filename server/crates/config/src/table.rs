@@ -1,5 +1,5 @@
 //! The settings, with one row for each. Flags, environment variables, configuration files, `CONFIG GET`, `--help`,
-//! `docs/configuration.md`, the fields of [`Config`] and the methods of [`LiveSettings`] follow from
+//! `docs/reference/configuration.md`, the fields of [`Config`] and the methods of [`LiveSettings`] follow from
 //! the rows.
 
 use super::checked::SettingValues;
@@ -58,7 +58,7 @@ pub fn find(name: &str) -> Option<SettingId> {
 const SHUTDOWN: SettingKind =
     SettingKind::Choices { default: "default", choices: &["default", "save", "nosave", "now", "force"] };
 
-// The documentation of a setting is its comment. It appears in `--help` and `docs/configuration.md`, too.
+// The documentation of a setting is its comment. It appears in `--help` and `docs/reference/configuration.md`, too.
 settings! {
     // Listening.
     /// The addresses to listen on. By default these are all addresses, and `protected-mode` rejects other machines
@@ -67,10 +67,10 @@ settings! {
     /// The TCP port to listen on. 0 means none, which requires `tls-port` or `unixsocket`.
     port: u16 = network("port", SettingKind::Port { default: 6379 }).restart(),
     /// The TCP port for memcached clients; 0 means none. They share the keys of database 0 with Redis clients. See
-    /// docs/memcached.md.
+    /// docs/guides/memcached.md.
     memcached_port: u16 = network("memcached-port", whole(0, 0, 65535)).restart(),
     /// The TCP port for monitoring over HTTP; 0 means none. It has a dashboard, metrics for Prometheus and health checks. See
-    /// docs/monitoring.md.
+    /// docs/operate/monitoring.md.
     admin_port: u16 = network("admin-port", whole(0, 0, 65535)).restart(),
     /// The length of the queue of connections that wait to be accepted. The kernel's net.core.somaxconn limits it, too.
     tcp_backlog: u32 = network("tcp-backlog", whole(511, 0, INT)).restart(),
@@ -86,7 +86,7 @@ settings! {
 
     // TLS.
     /// The TCP port for clients with TLS; 0 means none. With `port` 0, clients cannot connect without TLS. See
-    /// docs/security.md.
+    /// docs/operate/security.md.
     tls_port: u16 = tls("tls-port", whole(0, 0, 65535)).restart(),
     /// The node's certificate: a PEM file that also has the intermediate certificates, if there are any. The files of
     /// these settings are read again when they change.
@@ -140,7 +140,7 @@ settings! {
     /// Serve /metrics and /health on admin-port without the password.
     metrics_without_password: bool = security("metrics-without-password", switch(false)),
     /// A user and the rules for what it may do, one per line, such as user alice on >secret ~app:* +@all. See
-    /// docs/security.md.
+    /// docs/operate/security.md.
     user: Vec<UserLine> = security("user", SettingKind::Users).secret().unlisted().restart(),
     /// A file with users, in place of user lines. ACL LOAD reads it again, and ACL SAVE writes it.
     aclfile: Option<PathBuf> = security("aclfile", text("")).restart(),
@@ -181,9 +181,9 @@ settings! {
 
     // Cache rules.
     /// Cache rules for key prefixes: PREFIX FIELD VALUE [FIELD VALUE ...], with one rule per line. In TOML, each rule
-    /// is a table [[rule]] with prefix = "..." and the fields. See docs/rules.md. CACHE.RULE changes rules at run time.
+    /// is a table [[rule]] with prefix = "..." and the fields. See docs/reference/rules.md. CACHE.RULE changes rules at run time.
     rule: Vec<RuleLine> = row("rules", "rule", SettingKind::Rules).restart(),
-    /// A file that names databases and HTTP servers from which the node loads missing keys. See docs/read-through.md.
+    /// A file that names databases and HTTP servers from which the node loads missing keys. See docs/guides/read-through.md.
     origins: Option<PathBuf> = row("rules", "origins", text("")).restart(),
 
     // Snapshots.
@@ -216,7 +216,7 @@ settings! {
 
     // Append-only files.
     /// Record every write in an append-only file, so that a crash loses less than a snapshot would. The node then loads
-    /// this file instead of the snapshot. See docs/persistence.md. Nodes of a cluster do not support it.
+    /// this file instead of the snapshot. See docs/operate/persistence.md. Nodes of a cluster do not support it.
     appendonly: bool = persistence("appendonly", switch(false)),
     /// When writes reach the disk: about once a second (`everysec`), before the client gets its reply (`always`), or
     /// when the system decides (`no`).
@@ -234,7 +234,7 @@ settings! {
     aof_load_truncated: bool = persistence("aof-load-truncated", switch(true)),
 
     // Warm restarts.
-    /// Save a list of the hottest keys to hot.rdb in `dir`, and load it when the node starts. See docs/warm.md.
+    /// Save a list of the hottest keys to hot.rdb in `dir`, and load it when the node starts. See docs/operate/warm.md.
     warm: bool = persistence("warm", switch(false)).restart(),
     /// Serve clients while the hottest keys are loading. Keys that are not loaded yet count as missing. Otherwise
     /// clients get LOADING, as while a snapshot is loading. Nodes of a cluster always serve.
@@ -296,7 +296,7 @@ settings! {
     /// Valkey mean `text`.
     log_format: LogFormat = watch("log-format", choice("text", LogFormat::NAMES)).restart(),
     /// The URL of an OpenTelemetry collector that takes OTLP over HTTP, such as http://localhost:4318; empty means no traces.
-    /// See docs/traces.md.
+    /// See docs/operate/traces.md.
     otlp_endpoint: String = watch("otlp-endpoint", text("")).restart(),
     /// The minimum duration of commands in the slow log; 0 logs all commands, -1 none.
     slowlog_log_slower_than: Option<Duration> =
