@@ -12,7 +12,7 @@ mod node;
 mod words;
 
 use larder::internals::{Engine, SnapshotReceiver, StreamApplier, key_changes, roles};
-use larder_cluster::repl::handshake::{HandshakeAction, HandshakeOptions, SyncHandshake};
+use larder_replication::handshake::{HandshakeAction, HandshakeOptions, SyncHandshake};
 use larder_persist::rdb::push_string;
 use larder_wire::resp::encode_request;
 use libfuzzer_sys::arbitrary::{Result, Unstructured};

@@ -5,7 +5,7 @@
 
 #![no_main]
 
-use larder_config::Run;
+use larder_config::NodeConfig;
 use larder_testing::certificates::Authority;
 use larder_tls::context::TlsContext;
 use larder_tls::session::{TlsError, TlsSession};
@@ -28,7 +28,7 @@ fn context(protocol: &str) -> TlsContext {
     let files = authority.issue("node", 30);
     let text = |path: &std::path::Path| path.to_str().expect("temporary folders have plain names").to_owned();
     let (certificate, key, authority) = (text(&files.certificate), text(&files.key), text(&authority.certificate));
-    let run = Run::embedded([
+    let run = NodeConfig::embedded([
         ("tls-port", "6380"),
         ("tls-replication", "yes"),
         ("tls-protocols", protocol),

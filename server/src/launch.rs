@@ -1,40 +1,31 @@
 //! From the command line to a running node: settings, log, banner and signals.
 
 mod arguments;
-mod backup;
-mod cluster;
-mod connect;
 #[cfg(unix)]
 mod daemon;
 mod demo;
 mod error;
-mod health;
 mod log;
-mod parent_death;
 mod pid_file;
 mod service_manager;
-mod signals;
 mod telemetry;
-mod top;
-mod up;
 
-use crate::engine::Engine;
-use crate::engine::cache::RULES_FILE;
 use crate::node::Node;
-use crate::operations::{departure, saving};
-use crate::progress::ProgressBar;
 #[cfg(unix)]
 use daemon::Detached;
 use error::LaunchError;
 use larder_base::allocator;
 use larder_base::files::FileIoError;
 use larder_base::number::Digits;
-use larder_config::{Config, Invocation, NamedVariants, RdbAction, RdbCommand, Run};
-use larder_persist::inspect;
+use larder_cli::signals::Signals;
+use larder_cli::{backup, cluster, health, rdb, top, up};
+use larder_config::{Config, Invocation, NamedVariants, NodeConfig};
+use larder_engine::Engine;
+use larder_engine::cache::RULES_FILE;
+use larder_operations::{departure, saving};
 use log::LogWriter;
 use pid_file::PidFile;
 use service_manager::{LOADING_INTERVAL, ServiceManager};
-use signals::Signals;
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
@@ -62,7 +53,7 @@ pub fn run(args: impl Iterator<Item = OsString>, env: impl Iterator<Item = (OsSt
             let _ = io::stdout().write_all(printed.text(io::stdout().is_terminal()).as_bytes());
             ExitCode::SUCCESS
         }
-        Ok(Invocation::Rdb(job)) => inspect_rdb(&job),
+        Ok(Invocation::Rdb(job)) => rdb::run(&job).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Demo { json }) => demo::flood(json).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Up(folder)) => up::run(Path::new(&folder)).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Cluster(job, config)) => cluster::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
@@ -92,21 +83,7 @@ fn fail_with_time_limit(text: String) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Checks or summarizes an RDB file, with a progress bar.
-fn inspect_rdb(job: &RdbCommand) -> ExitCode {
-    let look = match job.action {
-        RdbAction::Check => inspect::check,
-        RdbAction::Stats => inspect::stats,
-    };
-    let mut bar = ProgressBar::on_terminal();
-    let found = look(Path::new(&job.file), job.json, &mut |done, all| bar.show(done, all));
-    drop(bar);
-    // The reader may close the pipe early, as `head` does.
-    let _ = io::stdout().write_all(found.text.as_bytes());
-    found.error.map_or(ExitCode::SUCCESS, fail)
-}
-
-fn serve(mut run: Run) -> Result<ExitCode, LaunchError> {
+fn serve(mut run: NodeConfig) -> Result<ExitCode, LaunchError> {
     allocator::set_purge_delay_for(run.config.maxmemory.0);
     for path in [&mut run.config.load, &mut run.config.pidfile, &mut run.config.origins].into_iter().flatten() {
         // The path is relative to the current directory, which changes below.
@@ -143,7 +120,7 @@ fn serve(mut run: Run) -> Result<ExitCode, LaunchError> {
 
 /// Calls `release_caller`, which a daemon has, when clients can connect.
 fn serve_logged(
-    mut run: Run,
+    mut run: NodeConfig,
     log: &LogWriter,
     mut release_caller: Option<Box<dyn FnOnce()>>,
 ) -> Result<ExitCode, LaunchError> {
@@ -168,7 +145,7 @@ fn serve_logged(
     let signals = Signals::listen().map_err(LaunchError::system("cannot handle signals"))?;
     let node = Node::start_with_rules(run, Some(Path::new(RULES_FILE)))?;
     handle_signals(signals, &node, log.clone(), service_manager)?;
-    let loading = &node.shared().loading;
+    let loading = &node.engine().loading;
     if !loading.wait_for_startup(Duration::ZERO) {
         // Clients get an error until the data is loaded, and the caller of a daemon need not wait for that.
         release_caller.take().into_iter().for_each(|release| release());
@@ -177,15 +154,15 @@ fn serve_logged(
             service_manager.notify_loading();
         }
     }
-    if !node.shared().is_stopping() {
+    if !node.engine().is_stopping() {
         banner.show(&node, log);
         service_manager.notify_ready();
     }
     release_caller.into_iter().for_each(|release| release());
     if node.awaited().is_some() {
-        log_when_joined(node.shared());
+        log_when_joined(node.engine());
     }
-    let ended = node.wait();
+    let ended = node.join();
     drop(pid_file);
     if let (Err(error), true) = (&ended, is_daemon) {
         // Its standard error is closed.
@@ -224,7 +201,7 @@ impl Banner {
 
     fn show(&self, node: &Node, log: &LogWriter) {
         let addresses: Vec<String> = node.addresses().iter().map(ToString::to_string).collect();
-        let (addresses, workers) = (addresses.join(" and "), node.shared().workers);
+        let (addresses, workers) = (addresses.join(" and "), node.engine().workers);
         let memory = memory_text(self.memory_max);
         let version = env!("CARGO_PKG_VERSION");
         let awaited = node.awaited();
@@ -238,7 +215,7 @@ impl Banner {
         if !io::stdout().is_terminal() {
             return;
         }
-        let port = node.shared().port;
+        let port = node.engine().port;
         let policy = self.policy;
         let state = match awaited {
             None => format!("is ready on {addresses}"),
@@ -282,7 +259,7 @@ fn handle_signals(
     log: LogWriter,
     service_manager: ServiceManager,
 ) -> Result<(), LaunchError> {
-    let engine = node.shared().clone();
+    let engine = node.engine().clone();
     let is_leaving = Arc::new(AtomicBool::new(false));
     let mut waiting = move || -> io::Result<()> {
         loop {

@@ -1,38 +1,42 @@
-//! Larder as a library: [`Node::start`] runs a node inside another program. `ARCHITECTURE.md` maps the modules.
+//! Larder as a library: [`Node::start`] runs a cache node inside another program.
+//!
+#![doc = include_str!("../../docs/guides/embedding.md")]
 
-mod command;
-mod engine;
+#[doc(hidden)]
 pub mod launch;
 mod monitoring;
 mod net;
+#[doc(hidden)]
 pub mod node;
-mod observe;
-mod operations;
-mod pipeline;
-mod progress;
-mod request;
 
+#[doc(inline)]
+pub use larder_config::{ConfigErrors, NodeConfig};
+#[doc(inline)]
+pub use node::{Connector, Node, StartError, StopError};
+
+// Programs that were written for earlier versions use these names.
+#[doc(hidden)]
 pub use larder_config as config;
-pub use larder_config::Run;
-pub use node::Node;
+#[doc(hidden)]
+pub use larder_config::NodeConfig as Run;
 
 /// What the benchmarks and fuzz targets of this repository call. It may change in any version.
 #[doc(hidden)]
 pub mod internals {
-    pub use crate::command::table::{self, CATALOG};
-    pub use crate::engine::acl::{User, parse_users};
-    pub use crate::engine::clients::Client;
-    pub use crate::engine::clock::SystemClock;
-    pub use crate::engine::row::{Arg, ArgType};
-    pub use crate::engine::session::Session;
-    pub use crate::engine::{Engine, EngineParts};
     pub use crate::net::connection::{Connection, NextAction, WorkerScratch};
     pub use crate::net::follow::StreamApplier;
     pub use crate::net::parser::{Parsed, Parser, RequestLimits};
-    pub use crate::operations::full_resync::SnapshotReceiver;
-    pub use crate::operations::{key_changes, roles, settings};
-    pub use crate::pipeline::dispatch::{Batch, BatchEnd};
-    pub use crate::pipeline::maintenance;
-    pub use crate::request::reply::Reply;
-    pub use crate::request::words::{OwnedWords, RequestWords, Span};
+    pub use larder_commands::table::{self, CATALOG};
+    pub use larder_engine::acl::{User, parse_users};
+    pub use larder_engine::clients::Client;
+    pub use larder_engine::clock::SystemClock;
+    pub use larder_engine::row::{Arg, ArgType};
+    pub use larder_engine::session::Session;
+    pub use larder_engine::{Engine, EngineParts};
+    pub use larder_operations::full_resync::SnapshotReceiver;
+    pub use larder_operations::{key_changes, roles, settings};
+    pub use larder_pipeline::dispatch::{Batch, BatchEnd};
+    pub use larder_pipeline::maintenance;
+    pub use larder_request::reply::Reply;
+    pub use larder_request::words::{OwnedWords, RequestWords, Span};
 }

@@ -18,10 +18,10 @@ pub use health::{HealthProblem, health_json, live_problems, ready_problems};
 pub use history::{History, SAMPLE_INTERVAL};
 pub use rule_form::{RuleForm, rule_fields};
 
-use crate::engine::Engine;
 pub use exposition::CONTENT_TYPE;
 use exposition::Exposition;
 use info_fields::InfoFields;
+use larder_engine::Engine;
 
 /// All metrics in Prometheus' text format.
 pub fn metrics(engine: &Engine) -> String {

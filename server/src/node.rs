@@ -3,31 +3,31 @@
 mod accept;
 mod admission;
 mod connector;
+mod error;
 mod fault_injection;
 mod listeners;
 mod membership;
 mod restore;
 mod threads;
 
-use crate::command::table::{self, RenameError};
-use crate::engine::aof::AofError;
-use crate::engine::clock::SystemClock;
-use crate::engine::saving::SaveError;
-use crate::engine::tls::NodeTls;
-use crate::engine::{Engine, EngineParts, warm};
-use crate::net::bus::BusError;
-use crate::net::descriptors::{Reserve, TooFewDescriptors};
+use crate::net::descriptors::Reserve;
 use crate::net::migrate;
-use crate::observe::process;
-use crate::operations::users::{self, UserSetupError};
-use crate::operations::{self, aof, key_changes, roles, rules, saving, settings};
-use crate::pipeline::preload;
 pub use connector::Connector;
+#[doc(hidden)]
+pub use error::StartError as CannotStart;
+pub use error::{StartError, StopError};
 use fault_injection::SlotMoveBreakpoint;
-use larder_config::{Config, LiveSettings, NamedVariants, Run};
-use larder_origin::{OriginFileError, Origins};
+use larder_commands::table;
+use larder_config::{Config, LiveSettings, NamedVariants, NodeConfig};
+use larder_engine::clock::SystemClock;
+use larder_engine::tls::NodeTls;
+use larder_engine::{Engine, EngineParts, warm};
+use larder_observe::process;
+use larder_operations::users;
+use larder_operations::{aof, key_changes, roles, rules, saving, settings};
+use larder_origin::Origins;
+use larder_pipeline::preload;
 use larder_store::{Eviction, Store};
-use larder_tls::error::TlsConfigError;
 use listeners::{ClientListeners, OpenListenersError};
 use membership::{Membership, MembershipError};
 use restore::RestoreError;
@@ -36,79 +36,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
-use std::{fmt, io};
 use threads::{ThreadInputs, ThreadPlan, ThreadResult};
 use tokio::sync::Notify;
 
-/// Why a node cannot start. The text says what to do.
-#[derive(Debug)]
-pub enum CannotStart {
-    /// An address is in use or not permitted.
-    Listen(OpenListenersError),
-    /// The limit of open files is too low.
-    Descriptors(TooFewDescriptors),
-    /// The node cannot take part in its cluster.
-    Cluster(String),
-    /// The certificates cannot be used.
-    Tls(TlsConfigError),
-    /// Commands cannot get the names of `rename-command`.
-    Rename(RenameError),
-    /// The users of the configuration are not valid.
-    Users(UserSetupError),
-    /// The file of origins is not valid.
-    Origins(OriginFileError),
-    /// The system has no resources for the runtime of a thread.
-    Runtime(io::Error),
-}
-
-impl fmt::Display for CannotStart {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            CannotStart::Listen(error) => error.fmt(f),
-            CannotStart::Descriptors(error) => error.fmt(f),
-            CannotStart::Cluster(why) => f.write_str(why),
-            CannotStart::Tls(error) => error.fmt(f),
-            CannotStart::Rename(error) => error.fmt(f),
-            CannotStart::Origins(error) => error.fmt(f),
-            CannotStart::Users(error) => error.fmt(f),
-            CannotStart::Runtime(error) => write!(
-                f,
-                "cannot create the event loops of the node: {error}. Raise the limit of open files (ulimit -n, or \
-                 LimitNOFILE of the service), or start fewer workers with --workers"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for CannotStart {}
-
-fn cannot_join(error: MembershipError) -> CannotStart {
-    CannotStart::Cluster(error.to_string())
-}
-
-/// Why a node has stopped by itself, or without its data being complete, in memory or on disk.
-#[derive(Debug)]
-enum StopError {
-    Restore(RestoreError),
-    RestorePanicked,
-    Save(SaveError),
-    Aof(AofError),
-    Bus(BusError),
-}
-
-impl fmt::Display for StopError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            StopError::Restore(error) => error.fmt(f),
-            StopError::RestorePanicked => f.write_str("loading panicked; please report this with the lines above"),
-            StopError::Save(error) => error.fmt(f),
-            StopError::Aof(error) => write!(f, "the last writes are not in the append-only file: {error}"),
-            StopError::Bus(error) => write!(f, "the node stopped because it cannot take part in its cluster: {error}"),
-        }
-    }
-}
-
-/// A running node. Dropping it stops it.
+/// A running node, with threads of its own. Dropping it stops it and waits for that.
 pub struct Node {
     engine: Arc<Engine>,
     addresses: Vec<SocketAddr>,
@@ -121,33 +52,34 @@ pub struct Node {
 }
 
 impl Node {
-    /// Opens the sockets and starts all threads.
+    /// Opens the sockets and starts all threads. If there is saved data, the node loads it in the background, and
+    /// answers `LOADING` until that is done.
     ///
     /// # Errors
     ///
-    /// [`CannotStart`], in which case nothing is running.
-    pub fn start(run: Run) -> Result<Node, CannotStart> {
-        Node::start_with_rules(run, None)
+    /// [`StartError`], in which case nothing is running.
+    pub fn start(config: NodeConfig) -> Result<Node, StartError> {
+        Node::start_with_rules(config, None)
     }
 
     /// Like [`Node::start`]. Rules that commands change are saved in a file, if there is one, and restored from it.
-    pub(crate) fn start_with_rules(run: Run, rules_file: Option<&Path>) -> Result<Node, CannotStart> {
-        let Run { mut config, raw, machine, .. } = run;
+    pub(crate) fn start_with_rules(run: NodeConfig, rules_file: Option<&Path>) -> Result<Node, StartError> {
+        let NodeConfig { mut config, raw, machine, .. } = run;
         let bytes_before = process::anonymous_bytes();
-        table::rename(&config.rename_command).map_err(CannotStart::Rename)?;
-        let origins = config.origins.as_deref().map(Origins::read).transpose().map_err(CannotStart::Origins)?;
+        table::rename(&config.rename_command).map_err(StartError::Rename)?;
+        let origins = config.origins.as_deref().map(Origins::read).transpose().map_err(StartError::Origins)?;
         let reserve = Reserve::new(config.workers.into(), config.is_clustered()).with_admin_port(config.admin_port > 0);
-        config.maxclients = reserve.fit_clients(config.maxclients).map_err(CannotStart::Descriptors)?;
+        config.maxclients = reserve.fit_clients(config.maxclients).map_err(StartError::Descriptors)?;
         let tls = NodeTls::default();
-        tls.load(&config).map_err(CannotStart::Tls)?;
+        tls.load(&config).map_err(StartError::Tls)?;
         // This port comes first, so that it is open once clients can connect.
         let admin_listeners = match config.admin_port {
             0 => Vec::new(),
             port => listeners::open_port(&config, port, "admin-port")
-                .map_err(|error| CannotStart::Listen(OpenListenersError::Tcp(error)))?,
+                .map_err(|error| StartError::Listen(OpenListenersError::Tcp(error)))?,
         };
         let ClientListeners { listeners, addresses, port } =
-            ClientListeners::open(&config).map_err(CannotStart::Listen)?;
+            ClientListeners::open(&config).map_err(StartError::Listen)?;
         let membership = match config.is_clustered() {
             true => Some(Membership::prepare(&config, port).map_err(cannot_join)?),
             false => None,
@@ -175,7 +107,7 @@ impl Node {
         engine.migrations.set_runner(Arc::new(migrate::run));
         origins.into_iter().for_each(|origins| rules::set_origins(&engine, origins));
         configure_engine(&engine, &config, rules_file);
-        users::load(&engine).map_err(CannotStart::Users)?;
+        users::load(&engine).map_err(StartError::Users)?;
         let may_load = membership.as_ref().is_none_or(|membership| membership.may_load_data(&config));
         let awaited = membership.as_ref().and_then(|membership| membership.awaited(&config));
         let incarnation = engine.cluster.incarnation();
@@ -186,7 +118,7 @@ impl Node {
         let startup_bytes = process::anonymous_bytes().saturating_sub(bytes_before + engine.store.used_bytes());
         engine.startup_bytes.store(startup_bytes, Relaxed);
         let inputs = ThreadInputs { listeners, admin_listeners, bus, breakpoint, stop: stop.clone(), admin_stop };
-        let (plan, connector) = ThreadPlan::new(&engine, inputs).map_err(CannotStart::Runtime)?;
+        let (plan, connector) = ThreadPlan::new(&engine, inputs).map_err(StartError::Runtime)?;
         let loader = restore::start(&engine, &config, may_load);
         if !engine.loading.is_on() {
             engine.loading.end_startup();
@@ -208,10 +140,10 @@ impl Node {
     /// Returns a connector for clients in the same process, such as those of the `larder-client` crate:
     ///
     /// ```
-    /// use larder::{Node, Run};
+    /// use larder::{Node, NodeConfig};
     /// use std::io::{BufRead, BufReader, Write};
     ///
-    /// let node = Node::start(Run::embedded([("maxmemory", "64mb")])?)?;
+    /// let node = Node::start(NodeConfig::embedded([("maxmemory", "64mb")])?)?;
     /// // With the client: Options::new("embedded", 0).through(move |_| connector.connect())
     /// let mut stream = BufReader::new(node.connector().connect()?);
     /// stream.get_mut().write_all(b"PING\r\n")?;
@@ -224,8 +156,13 @@ impl Node {
         self.connector.clone()
     }
 
-    pub fn shared(&self) -> &Arc<Engine> {
+    pub(crate) fn engine(&self) -> &Arc<Engine> {
         &self.engine
+    }
+
+    #[doc(hidden)]
+    pub fn shared(&self) -> &Arc<Engine> {
+        self.engine()
     }
 
     /// Asks the node to stop. Connections finish the requests that they have read, and send the replies.
@@ -239,12 +176,18 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Why the initial snapshot could not be loaded, the final one could not be saved, or the cluster bus failed.
-    pub fn wait(mut self) -> Result<(), String> {
+    /// If the saved data could not be loaded, the last writes could not be saved, or the cluster bus failed.
+    pub fn join(mut self) -> Result<(), StopError> {
+        self.join_threads()
+    }
+
+    /// [`Node::join`], with the error as text.
+    #[doc(hidden)]
+    pub fn wait(self) -> Result<(), String> {
         self.join().map_err(|error| error.to_string())
     }
 
-    fn join(&mut self) -> Result<(), StopError> {
+    fn join_threads(&mut self) -> Result<(), StopError> {
         let mut bus_result = Ok(());
         for thread in self.threads.drain(..) {
             // The panic hook has already logged a panic.
@@ -254,7 +197,7 @@ impl Node {
             None | Some(Ok(Ok(()))) => {
                 let logged = aof::end(&self.engine);
                 let saved = saving::save_last(&self.engine);
-                operations::warm::write_last_list(&self.engine);
+                larder_operations::warm::write_last_list(&self.engine);
                 logged.map_err(StopError::Aof).and(saved.map_err(StopError::Save))
             }
             Some(Ok(Err(error))) => {
@@ -272,9 +215,13 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         self.stop();
-        // Callers that need the result use `wait`.
-        let _ = self.join();
+        // Callers that need the result use `join`.
+        let _ = self.join_threads();
     }
+}
+
+fn cannot_join(error: MembershipError) -> StartError {
+    StartError::Cluster(error.to_string())
 }
 
 fn store_options(config: &Config) -> larder_store::StoreOptions {

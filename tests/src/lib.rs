@@ -17,12 +17,11 @@ pub mod chain;
 mod client;
 pub mod cluster;
 pub mod concurrency;
-#[cfg(all(unix, feature = "full"))]
+#[cfg(unix)]
 pub mod database;
 pub mod digest;
 mod fault_proxy;
 pub mod http;
-#[cfg(feature = "full")]
 pub mod https;
 mod launch;
 pub mod load;
@@ -31,6 +30,7 @@ mod namespace;
 mod node;
 mod pattern;
 mod process;
+pub mod programs;
 pub mod random;
 mod render;
 pub mod resource_limits;

@@ -7,7 +7,7 @@
 
 use super::error::LaunchError;
 use crate::node::Node;
-use crate::progress::ProgressBar;
+use larder_base::progress::ProgressBar;
 use larder_config::Invocation;
 use larder_wire::connection::{Connection, Error};
 use larder_wire::resp::encode_request;

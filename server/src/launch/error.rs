@@ -1,18 +1,15 @@
 //! Why the program ends with an error. The texts say what to do.
 
-use crate::node::CannotStart;
+use crate::node::{StartError, StopError};
 use larder_base::files::FileIoError;
 use larder_config::ConfigErrors;
 use larder_traces::ExportError;
 use larder_wire::connection;
-use std::path::PathBuf;
 use std::{fmt, io};
 
 #[derive(Debug)]
 pub enum LaunchError {
     Config(ConfigErrors),
-    /// The file is valid, but it does not run a node.
-    NotANode(PathBuf),
     File(FileIoError),
     DataDir(FileIoError),
     LogFile(FileIoError),
@@ -24,18 +21,8 @@ pub enum LaunchError {
         operation: &'static str,
         error: io::Error,
     },
-    Start(CannotStart),
-    /// The text of [`Node::wait`](crate::node::Node::wait).
-    Stopped(String),
-    /// The folder for `larder up` has no configuration files.
-    EmptyFolder(PathBuf),
-    /// A child process could not be started with this file.
-    Spawn {
-        file: PathBuf,
-        error: io::Error,
-    },
-    /// Names of child processes that ended with an error.
-    FailedNodes(Vec<String>),
+    Start(StartError),
+    Stopped(StopError),
     /// The node of the demo does not answer.
     DemoConnection(connection::Error),
     DemoPanicked,
@@ -52,7 +39,6 @@ impl fmt::Display for LaunchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             LaunchError::Config(errors) => errors.fmt(f),
-            LaunchError::NotANode(file) => write!(f, "{} is not the configuration of a node", file.display()),
             LaunchError::File(error) => error.fmt(f),
             LaunchError::DataDir(error) => write!(f, "{error}. Create it, or choose another with --data-dir"),
             LaunchError::LogFile(error) => write!(f, "{error}. Choose another with --logfile"),
@@ -60,14 +46,7 @@ impl fmt::Display for LaunchError {
             LaunchError::Traces(error) => write!(f, "cannot send traces to otlp-endpoint: {error}"),
             LaunchError::System { operation, error } => write!(f, "{operation}: {error}"),
             LaunchError::Start(error) => error.fmt(f),
-            LaunchError::Stopped(reason) => f.write_str(reason),
-            LaunchError::EmptyFolder(folder) => write!(
-                f,
-                "the folder {} has no .toml files; cluster-configs/six is an example of such a folder",
-                folder.display()
-            ),
-            LaunchError::Spawn { file, error } => write!(f, "{} cannot be started: {error}", file.display()),
-            LaunchError::FailedNodes(names) => write!(f, "these nodes failed: {}", names.join(", ")),
+            LaunchError::Stopped(error) => error.fmt(f),
             LaunchError::DemoConnection(error) => write!(f, "the node of the demo does not answer: {error}"),
             LaunchError::DemoPanicked => f.write_str("a client panicked"),
         }
@@ -82,8 +61,8 @@ impl From<ConfigErrors> for LaunchError {
     }
 }
 
-impl From<CannotStart> for LaunchError {
-    fn from(error: CannotStart) -> LaunchError {
+impl From<StartError> for LaunchError {
+    fn from(error: StartError) -> LaunchError {
         LaunchError::Start(error)
     }
 }

@@ -4,12 +4,12 @@ use super::health::{health_json, ready_problems};
 use super::history::{History, SAMPLE_INTERVAL};
 use super::info_fields::InfoFields;
 use super::larder_metrics::largest_prefixes;
-use crate::command::cache::{rule_counters, top_report};
-use crate::command::cluster::topology_json;
-use crate::engine::Engine;
-use crate::engine::top_report::{KeyRow, PrefixRow, TopRows, TopView, hit_percent};
 use crate::monitoring::key_usage::{printable, survey};
-use crate::observe::slowlog::SlowLogEntry;
+use larder_commands::cache::{rule_counters, top_report};
+use larder_commands::cluster::topology_json;
+use larder_engine::Engine;
+use larder_engine::top_report::{KeyRow, PrefixRow, TopRows, TopView, hit_percent};
+use larder_observe::slowlog::SlowLogEntry;
 use serde_json::{Map, Value, json};
 
 /// The files of the page. It requests nothing else but the data below.

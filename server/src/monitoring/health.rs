@@ -1,7 +1,7 @@
 //! Whether the node is alive, and whether it should get traffic.
 
-use crate::engine::Engine;
-use crate::engine::replication::{LinkState, Upstream};
+use larder_engine::Engine;
+use larder_engine::replication::{LinkState, Upstream};
 use larder_wire::slot::SLOTS;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The recent past of the node, so that the dashboard shows what happened before it was opened.
 
-use crate::engine::Engine;
-use crate::observe::histogram::Distribution;
+use larder_engine::Engine;
+use larder_observe::histogram::Distribution;
 use std::collections::VecDeque;
 use std::time::Duration;
 

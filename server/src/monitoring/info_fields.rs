@@ -1,8 +1,8 @@
 //! The fields of `INFO` and `CLUSTER INFO` by name.
 
-use crate::command::cluster::cluster_info_text;
-use crate::command::server::info::info_text;
-use crate::engine::Engine;
+use larder_commands::cluster::cluster_info_text;
+use larder_commands::server::info::info_text;
+use larder_engine::Engine;
 use std::collections::HashMap;
 
 /// The sections that metrics are made of. Those with a row per command are read from the engine directly.

@@ -1,7 +1,7 @@
 //! What the metrics and the dashboard show of keys: the survey of prefixes and large keys, and names as text.
 
-use crate::engine::Engine;
-use crate::engine::usage_survey::FinishedSurvey;
+use larder_engine::Engine;
+use larder_engine::usage_survey::FinishedSurvey;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -4,11 +4,11 @@ use super::exposition::Exposition;
 use super::exposition::MetricType::{self, Counter, Gauge};
 use super::health::ready_problems;
 use super::info_fields::InfoFields;
-use crate::command::cache::{rule_counters, top_report};
-use crate::engine::Engine;
-use crate::engine::cluster::{ClusterView, Health, PeerStatuses};
-use crate::engine::top_report::{PrefixRow, TopRows, TopView};
 use crate::monitoring::key_usage::{printable, survey};
+use larder_commands::cache::{rule_counters, top_report};
+use larder_engine::Engine;
+use larder_engine::cluster::{ClusterView, Health, PeerStatuses};
+use larder_engine::top_report::{PrefixRow, TopRows, TopView};
 use larder_store::KeyStats;
 use larder_wire::slot::SLOTS;
 

@@ -2,7 +2,7 @@
 
 use super::exposition::Exposition;
 use super::exposition::MetricType::{Counter, Gauge};
-use crate::engine::Engine;
+use larder_engine::Engine;
 
 pub fn write(engine: &Engine, out: &mut Exposition) {
     let origins = engine.read_through.all_origins();

@@ -4,9 +4,9 @@
 use super::exposition::Exposition;
 use super::exposition::MetricType::{self, Counter, Gauge, Histogram, Summary};
 use super::info_fields::InfoFields;
-use crate::command::table;
-use crate::engine::Engine;
-use crate::engine::command_info::CommandInfo;
+use larder_commands::table;
+use larder_engine::Engine;
+use larder_engine::command_info::CommandInfo;
 use larder_store::DATABASES;
 
 /// Calls, microseconds, rejections and failures of a command.
@@ -356,7 +356,7 @@ fn primary(fields: &InfoFields, out: &mut Exposition) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::testing::TestClient;
+    use larder_pipeline::testing::TestClient;
     use std::collections::BTreeSet;
 
     #[test]

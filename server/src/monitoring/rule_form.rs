@@ -1,9 +1,9 @@
 //! The dashboard's form for a rule: what the rule would do, and the commands that set it.
 
-use crate::engine::Engine;
 use crate::monitoring::key_usage::printable;
-use larder_config::rules::rule_set::check_prefix;
-use larder_config::rules::{RULE_FIELDS, RuleError, RulePolicy};
+use larder_engine::Engine;
+use larder_rules::rule_set::check_prefix;
+use larder_rules::{RULE_FIELDS, RuleError, RulePolicy};
 use serde_json::{Value, json};
 use std::fmt;
 

@@ -4,7 +4,7 @@ use super::descriptors;
 use super::transport::Transport;
 #[cfg(unix)]
 use super::unix_socket::{SocketFile, UnixSocket};
-use crate::engine::endpoint::Endpoint;
+use larder_engine::endpoint::Endpoint;
 use std::fs::File;
 use std::future::poll_fn;
 use std::io;

@@ -9,8 +9,6 @@ mod rule_changes;
 
 use super::acceptor::{Acceptor, ListeningSocket};
 use super::transport::Transport;
-use crate::engine::Engine;
-use crate::engine::endpoint::Endpoint;
 use crate::monitoring::{self, HealthProblem, History, PAGE, SAMPLE_INTERVAL, SCRIPT, STYLE};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
@@ -19,6 +17,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use larder_engine::Engine;
+use larder_engine::endpoint::Endpoint;
 use open_connections::{Activity, OpenConnections};
 use rule_changes::{FormAction, LocalConnect};
 use std::convert::Infallible;

@@ -7,19 +7,19 @@ mod held_replies;
 mod lease_waits;
 
 use super::parser::{self, Parsed, Parser, ProtocolError, RequestLimits};
-use crate::command::table;
-use crate::engine::Engine;
-use crate::engine::barrier::BarrierPass;
-use crate::engine::clients::{BufferSizes, unauthenticated};
-use crate::engine::command_info::CommandInfo;
-use crate::engine::context::Wait;
-use crate::engine::row::{Flags, LockScope};
-use crate::engine::session::Session;
-use crate::engine::tuning::INPUT_MAX;
-use crate::pipeline::dispatch::{Batch, BatchEnd, OUTPUT_PAUSE, RequestRange};
-use crate::request::reply::{Reply, SendProgress};
-use crate::request::words::{LONG_REQUEST_MIN, Span, with_request};
 use larder_base::quote;
+use larder_commands::table;
+use larder_engine::Engine;
+use larder_engine::barrier::BarrierPass;
+use larder_engine::clients::{BufferSizes, unauthenticated};
+use larder_engine::command_info::CommandInfo;
+use larder_engine::context::Wait;
+use larder_engine::row::{Flags, LockScope};
+use larder_engine::session::Session;
+use larder_engine::tuning::INPUT_MAX;
+use larder_pipeline::dispatch::{Batch, BatchEnd, OUTPUT_PAUSE, RequestRange};
+use larder_request::reply::{Reply, SendProgress};
+use larder_request::words::{LONG_REQUEST_MIN, Span, with_request};
 use lease_waits::WaitingReads;
 use std::fmt;
 use std::io::IoSlice;
@@ -618,7 +618,7 @@ impl Connection {
     fn starts_new_part_of_stream(&self, input: &[u8], start: usize) -> bool {
         let word = |span: &Span| &input[start + span.start as usize..][..span.len as usize];
         let is_first = |found: &CommandInfo| {
-            found.row.scope == LockScope::Exclusive || found.row.flags.has(Flags::STARTS_TRANSACTION)
+            found.row.scope == LockScope::Exclusive || found.row.flags.contains(Flags::STARTS_TRANSACTION)
         };
         self.parser.words().first().and_then(|span| table::find(word(span))).is_some_and(is_first)
     }

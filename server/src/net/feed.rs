@@ -5,17 +5,17 @@
 use super::connection::{Connection, StreamClosed, WorkerScratch};
 use super::transport::Transport;
 use super::worker::ConnectionHandoff;
-use crate::engine::Engine;
-use crate::engine::clients::Client;
-use crate::engine::ids::random_id;
-use crate::engine::replication::{
+use larder_engine::Engine;
+use larder_engine::clients::Client;
+use larder_engine::ids::random_id;
+use larder_engine::replication::{
     AttachedReplica, ReplicaDropped, ReplicaHandshake, ReplicaInfo, ReplicaPhase, SyncRequest,
 };
-use crate::observe::spans;
-use crate::operations::failover;
-use crate::operations::snapshot::{self, SnapshotContent};
-use crate::pipeline::maintenance;
-use crate::request::error_reply::ErrorReply;
+use larder_observe::spans;
+use larder_operations::failover;
+use larder_operations::snapshot::{self, SnapshotContent};
+use larder_pipeline::maintenance;
+use larder_request::error_reply::ErrorReply;
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::fs::File;

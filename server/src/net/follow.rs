@@ -6,21 +6,21 @@ mod retry_delay;
 
 use super::connection::{Connection, StreamClosed, WorkerScratch};
 use super::transport::Transport;
-use crate::command::replication::NOT_PRIMARY;
-use crate::engine::Engine;
-use crate::engine::clients::Client;
-use crate::engine::cluster::Cluster;
-use crate::engine::replication::{LinkState, ReplicationGoal, Superseded};
-use crate::engine::session::Session;
-use crate::observe::spans;
-use crate::operations::failover;
-use crate::operations::full_resync::{SnapshotReceiveError, SnapshotReceiver};
 use larder_base::allocator::MemoryReclaimer;
-use larder_cluster::repl::command_encoding::push_command;
-use larder_cluster::repl::handshake::{
+use larder_commands::replication::NOT_PRIMARY;
+use larder_engine::Engine;
+use larder_engine::clients::Client;
+use larder_engine::cluster::Cluster;
+use larder_engine::replication::{LinkState, ReplicationGoal, Superseded};
+use larder_engine::session::Session;
+use larder_observe::spans;
+use larder_operations::failover;
+use larder_operations::full_resync::{SnapshotReceiveError, SnapshotReceiver};
+use larder_replication::command_encoding::push_command;
+use larder_replication::handshake::{
     HandshakeAction, HandshakeError, HandshakeOptions, SnapshotFraming, SyncHandshake,
 };
-use larder_cluster::repl::history::Ancestry;
+use larder_replication::history::Ancestry;
 use larder_tls::context::ClientConfig;
 use retry_delay::RetryDelay;
 use std::net::SocketAddr;
@@ -595,10 +595,10 @@ impl Drop for StreamApplier<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::testing::TestClient;
-    use crate::engine::replication::ReplicaInfo;
-    use crate::operations::roles;
-    use larder_cluster::repl::command_encoding::push_command;
+    use larder_engine::replication::ReplicaInfo;
+    use larder_operations::roles;
+    use larder_pipeline::testing::TestClient;
+    use larder_replication::command_encoding::push_command;
     use std::collections::HashMap;
     use std::sync::atomic::Ordering::Relaxed;
     use std::sync::atomic::{AtomicBool, AtomicUsize};

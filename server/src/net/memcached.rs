@@ -6,7 +6,7 @@
 mod replies;
 mod requests;
 
-use crate::engine::endpoint::Endpoint;
+use larder_engine::endpoint::Endpoint;
 use replies::ReplyTranslator;
 use requests::RequestTranslator;
 use std::cell::RefCell;

@@ -7,9 +7,9 @@
 //! [`FastParser`] parses most pipelined requests with a fraction of the instructions, and leaves the others to
 //! [`Parser`].
 
-use crate::request::words::Span;
 pub use fast::FastParser;
 use larder_base::number::{parse_count, parse_length};
+use larder_request::words::Span;
 use memchr::memchr;
 
 mod fast;
@@ -280,7 +280,7 @@ fn short_header(request: &[u8], at: usize, mark: u8) -> Option<(usize, usize)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::testing::lookalikes;
+    use larder_testing::lookalikes;
     use larder_wire::resp;
     use proptest::prelude::*;
 

@@ -9,9 +9,9 @@
 
 mod pipeline;
 
-use crate::engine::Engine;
-use crate::engine::peer_reply::{OutgoingRequest, PeerConnectionOptions, PeerResult};
 use larder_cluster::id::Id;
+use larder_engine::Engine;
+use larder_engine::peer_reply::{OutgoingRequest, PeerConnectionOptions, PeerResult};
 use pipeline::RequestPipeline;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};

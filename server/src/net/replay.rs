@@ -1,9 +1,9 @@
 //! Runs recorded commands: those of an append-only file.
 
 use super::connection::{Connection, StreamClosed, WorkerScratch};
-use crate::engine::Engine;
-use crate::engine::clients::Client;
-use crate::engine::session::Session;
+use larder_engine::Engine;
+use larder_engine::clients::Client;
+use larder_engine::session::Session;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::ControlFlow;
 use std::sync::Arc;

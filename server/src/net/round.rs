@@ -1,6 +1,6 @@
 //! The read buffers of a worker, and the constants of its rounds.
 //!
-//! The keys of a pipeline are prefetched, which hides memory latency (see [`crate::pipeline::dispatch`]). If
+//! The keys of a pipeline are prefetched, which hides memory latency (see [`larder_pipeline::dispatch`]). If
 //! each connection has only one or a few requests in flight, there is little to prefetch. But then many
 //! connections become readable at the same time.
 //!

@@ -19,22 +19,22 @@ mod copy_tracker;
 mod target_connection;
 
 use super::parser::{Parsed, Parser, RequestLimits};
-use crate::engine::Engine;
-use crate::engine::clients::Client;
-use crate::engine::cluster::{ClusterRequest, ClusterView, SlotState};
-use crate::engine::command_info::CommandInfo;
-use crate::engine::replication::ReplicaInfo;
-use crate::engine::row::Flags;
-use crate::observe::process;
-use crate::observe::spans;
-use crate::operations::{slot_keys, users};
-use crate::pipeline::gate;
-use crate::request::words::RequestWords;
 use copy_tracker::{CopyTracker, DbKey, ReplayDecision};
 use larder_base::number::parse_i64;
 use larder_cluster::bus::ProofPurpose;
 use larder_cluster::id::ShardId;
 use larder_cluster::topology::TopologyChange;
+use larder_engine::Engine;
+use larder_engine::clients::Client;
+use larder_engine::cluster::{ClusterRequest, ClusterView, SlotState};
+use larder_engine::command_info::CommandInfo;
+use larder_engine::replication::ReplicaInfo;
+use larder_engine::row::Flags;
+use larder_observe::process;
+use larder_observe::spans;
+use larder_operations::{slot_keys, users};
+use larder_pipeline::gate;
+use larder_request::words::RequestWords;
 use larder_wire::slot::{self, SLOTS, Slot};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -592,7 +592,7 @@ enum AffectedKeys {
 
 fn affected_keys(command: &StreamCommand<'_>, is_moving: &[bool; SLOTS as usize]) -> AffectedKeys {
     let StreamCommand { words, db, .. } = *command;
-    let Some(found) = command.info.filter(|found| found.row.flags.has(Flags::WRITE)) else {
+    let Some(found) = command.info.filter(|found| found.row.flags.contains(Flags::WRITE)) else {
         return AffectedKeys::Keys { moving: Vec::new(), has_others: false };
     };
     if ["FLUSHALL", "FLUSHDB", "SWAPDB"].contains(&found.row.name) {
@@ -702,7 +702,7 @@ impl<'a> StreamCursor<'a> {
                 self.consumed = end;
                 let words = RequestWords { buffer: &self.buffer[from..end], spans: self.parser.words() };
                 let info = gate::find(words).ok();
-                if info.is_some_and(|info| info.row.flags.has(Flags::SELECTS_DATABASE)) {
+                if info.is_some_and(|info| info.row.flags.contains(Flags::SELECTS_DATABASE)) {
                     let db = words.iter().nth(1).and_then(parse_i64).and_then(|db| usize::try_from(db).ok());
                     self.db = db.ok_or(MoveError::InvalidStream)?;
                 }
@@ -727,8 +727,8 @@ impl Drop for StreamCursor<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::testing::TestClient;
-    use crate::request::words::OwnedWords;
+    use larder_pipeline::testing::TestClient;
+    use larder_request::words::OwnedWords;
 
     #[test]
     fn keys_outside_the_moving_slots_are_noted() {

@@ -2,11 +2,11 @@
 //!
 //! Everything behind the socket treats such a connection like any other.
 
-use crate::command::acl;
-use crate::engine::Engine;
-use crate::engine::acl::{DenialContext, DenialReason, DeniedCall};
-use crate::engine::clients::Client;
+use larder_commands::acl;
 use larder_config::choices::TlsUserField;
+use larder_engine::Engine;
+use larder_engine::acl::{DenialContext, DenialReason, DeniedCall};
+use larder_engine::clients::Client;
 use larder_tls::blocking;
 use larder_tls::context::ClientConfig;
 use larder_tls::session::{TlsError, TlsSession};

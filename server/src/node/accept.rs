@@ -2,10 +2,10 @@
 
 use super::admission::admit;
 use super::listeners::ClientListener;
-use crate::engine::Engine;
 use crate::net::acceptor::Acceptor;
 use crate::net::listen::{ClientProtocol, ConnectionRefusal};
 use crate::net::worker::ConnectionHandoff;
+use larder_engine::Engine;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

@@ -1,9 +1,5 @@
 //! Admits a new connection, and assigns it to a worker.
 
-use crate::engine::Engine;
-use crate::engine::clients::Client;
-use crate::engine::endpoint::Endpoint;
-use crate::engine::session::Session;
 use crate::net::connection::Connection;
 use crate::net::descriptors;
 use crate::net::listen::{ClientProtocol, ConnectionRefusal};
@@ -11,6 +7,10 @@ use crate::net::memcached::Translation;
 use crate::net::tls::{AcceptedClient, TlsConnection};
 use crate::net::transport::DetachedTransport;
 use crate::net::worker::ConnectionHandoff;
+use larder_engine::Engine;
+use larder_engine::clients::Client;
+use larder_engine::endpoint::Endpoint;
+use larder_engine::session::Session;
 use larder_tls::session::TlsSession;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

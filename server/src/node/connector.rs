@@ -1,11 +1,11 @@
 //! Connections to a node that is embedded in the same process.
 
-use crate::engine::Engine;
-use crate::engine::endpoint::Endpoint;
 use crate::net::listen::ClientProtocol;
 use crate::net::transport::DetachedTransport;
 use crate::net::worker::ConnectionHandoff;
 use crate::node::admission::{assign_to_worker, refusal};
+use larder_engine::Engine;
+use larder_engine::endpoint::Endpoint;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Fault injection for tests: `DEBUG MOVE-STOP` pauses slot moves after a step, so that a test can interrupt them
 //! there.
 
-use crate::engine::Engine;
 use crate::net::slot_mover::SlotMoveStep;
-use crate::request::error_reply::ErrorReply;
+use larder_engine::Engine;
+use larder_request::error_reply::ErrorReply;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -60,9 +60,9 @@ impl SlotMoveBreakpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::testing::TestClient;
     use crate::node::Node;
-    use larder_config::Run;
+    use larder_config::NodeConfig;
+    use larder_pipeline::testing::TestClient;
     use std::io::{BufRead, BufReader, Write};
     use std::sync::atomic::AtomicBool;
     use std::sync::atomic::Ordering::SeqCst;
@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn debug_selects_steps_by_name() {
         let settings = [("maxmemory", "64mb"), ("enable-debug-command", "yes")];
-        let node = Node::start(Run::embedded(settings).unwrap()).unwrap();
+        let node = Node::start(NodeConfig::embedded(settings).unwrap()).unwrap();
         let mut stream = BufReader::new(node.connector().connect().unwrap());
         let names = "cleared, copied, confirmed, held, brought, asked, handed-over, or off";
         let unknown = format!("-ERR 'x' is not a step of a slot move: {names}");

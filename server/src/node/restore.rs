@@ -3,15 +3,15 @@
 mod append_only;
 mod source;
 
-use crate::engine::aof::AofError;
-use crate::engine::saving::file_locks::FileInUse;
-use crate::engine::{Engine, saving};
-use crate::observe::spans;
-use crate::operations::aof::{self, AofStart};
-use crate::operations::loading::{self, LoadSummary, SnapshotLoadError};
 use append_only::AofLoadError;
 use larder_base::files::{self, FileIoError};
 use larder_config::Config;
+use larder_engine::aof::AofError;
+use larder_engine::saving::file_locks::FileInUse;
+use larder_engine::{Engine, saving};
+use larder_observe::spans;
+use larder_operations::aof::{self, AofStart};
+use larder_operations::loading::{self, LoadSummary, SnapshotLoadError};
 use source::DataSource;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

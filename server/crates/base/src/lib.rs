@@ -23,6 +23,7 @@ pub mod memory;
 pub mod murmur;
 pub mod number;
 pub mod prefix_match;
+pub mod progress;
 pub mod quote;
 pub mod secret;
 pub mod ticks;

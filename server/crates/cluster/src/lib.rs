@@ -1,5 +1,5 @@
-//! The control plane of a cluster and the replication stream, without sockets and keys. The modules are state
-//! machines: an event and the time go in, actions come out. `command` and `net` drive them.
+//! The control plane of a cluster, without sockets and keys. The modules are state machines: an event and the time go
+//! in, actions come out. The crate `commands` and the server's `net` drive them.
 
 pub mod bus;
 pub mod clock;
@@ -14,6 +14,5 @@ pub mod meeting;
 pub mod orchestrator;
 pub mod placement;
 pub mod primary_lease;
-pub mod repl;
 pub mod slot_ranges;
 pub mod topology;

@@ -9,7 +9,7 @@ pub use super::table::Config;
 use super::table::{self, Effect, Setting, SettingId};
 use super::typed::Typed;
 use super::value::{BindAddress, SettingValue};
-use crate::rules::rule_set::check_prefix;
+use larder_rules::rule_set::check_prefix;
 
 /// The values of all settings, in the order of the table.
 #[derive(Clone, Debug, PartialEq)]

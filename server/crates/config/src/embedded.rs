@@ -1,9 +1,9 @@
 //! The configuration of a node that is embedded in another program.
 
 use crate::raw::ConfigError;
-use crate::{BindAddress, ConfigErrors, Invocation, Run, table};
+use crate::{BindAddress, ConfigErrors, Invocation, NodeConfig, table};
 
-impl Run {
+impl NodeConfig {
     /// Builds the configuration of an embedded node from the names and values of settings, as in a `redis.conf`.
     ///
     /// By default the node has one worker, does not listen on any port, and saves no snapshots. With `port` but without
@@ -12,7 +12,7 @@ impl Run {
     /// # Errors
     ///
     /// [`ConfigErrors`], with all errors.
-    pub fn embedded<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Run, ConfigErrors> {
+    pub fn embedded<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<NodeConfig, ConfigErrors> {
         let flags = settings.into_iter().flat_map(|(name, value)| [format!("--{name}"), value.to_owned()]);
         let args = std::iter::once("larder".to_owned()).chain(flags).map(Into::into);
         let mut run = match crate::read(args, std::iter::empty())? {

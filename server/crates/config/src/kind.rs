@@ -6,7 +6,7 @@ use super::value::{
     BindAddress, CommandRename, FileMode, KeyspaceEvents, OutputLimit, OutputLimits, RuleLine, SavePoint, SettingValue,
     UserLine,
 };
-use crate::rules::{self, RuleError};
+use larder_rules::RuleError;
 use std::fmt;
 
 /// The unit of an integer setting.
@@ -197,7 +197,7 @@ impl SettingKind {
             SettingKind::Renames => "pairs of COMMAND NEW-NAME, where \"\" disables the command".to_owned(),
             SettingKind::Users => "NAME RULE [RULE ...], as for ACL SETUSER".to_owned(),
             SettingKind::Rules => {
-                format!("PREFIX FIELD VALUE [FIELD VALUE ...]; fields are {}", rules::policy::names())
+                format!("PREFIX FIELD VALUE [FIELD VALUE ...]; fields are {}", larder_rules::policy::names())
             }
             SettingKind::Events => format!("letters of A{}", KeyspaceEvents::LETTERS),
             SettingKind::Percentiles { .. } => "numbers from 0 to 100".to_owned(),

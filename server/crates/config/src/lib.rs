@@ -25,7 +25,6 @@ mod redis_conf;
 pub mod rewrite;
 mod row;
 mod rows_macro;
-pub mod rules;
 mod spelling;
 mod suggest;
 pub mod table;
@@ -44,6 +43,8 @@ pub use explain::StyledText;
 use flags::CliAction;
 pub use flags::{ClusterAction, ClusterCommand, HealthCommand, RdbAction, RdbCommand, TopCommand};
 pub use larder_base::memory::{self, Bytes};
+#[doc(hidden)]
+pub use larder_rules as rules;
 pub use live::LiveSettings;
 pub use machine::HostResources;
 use raw::{ConfigError, ErrorSubject, ParsedSource, RawSetting, SettingSource};
@@ -61,7 +62,7 @@ pub use value::{
 #[derive(Debug)]
 pub enum Invocation {
     /// Run a node.
-    Run(Box<Run>),
+    Run(Box<NodeConfig>),
     /// Print a text and exit with status 0.
     Print(StyledText),
     /// Inspect an RDB file.
@@ -80,18 +81,25 @@ pub enum Invocation {
     Up(OsString),
 }
 
-/// Everything needed to start a node.
+/// The validated settings of a node. [`NodeConfig::embedded`] creates them.
 #[derive(Debug)]
-pub struct Run {
+pub struct NodeConfig {
     /// The validated settings.
+    #[doc(hidden)]
     pub config: Config,
     /// The settings as the user wrote them, and the configuration file, for [`LiveSettings::new`].
+    #[doc(hidden)]
     pub raw: RawConfig,
     /// The machine that percentages and defaults refer to.
+    #[doc(hidden)]
     pub machine: HostResources,
     /// Messages to log once: settings without effect, and ignored variables.
+    #[doc(hidden)]
     pub notices: Vec<String>,
 }
+
+#[doc(hidden)]
+pub use NodeConfig as Run;
 
 /// All errors in a configuration. Displayed with one line per error.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -189,7 +197,7 @@ pub fn read_on_host(
         return Ok(Invocation::Backup(command, Box::new(Config::new(values))));
     }
     notices.extend(checked::notices(&raw, &values, &machine));
-    Ok(Invocation::Run(Box::new(Run { config: Config::new(values), raw, machine, notices })))
+    Ok(Invocation::Run(Box::new(NodeConfig { config: Config::new(values), raw, machine, notices })))
 }
 
 /// Reads a configuration file. The path `-` means a `redis.conf` from standard input.
@@ -271,7 +279,7 @@ mod tests {
         read_on_host(MACHINE, args, env.iter().map(|(name, value)| (name.into(), value.into())))
     }
 
-    fn run(args: &[&str], env: &[(&str, &str)]) -> Run {
+    fn run(args: &[&str], env: &[(&str, &str)]) -> NodeConfig {
         match start(args, env) {
             Ok(Invocation::Run(run)) => *run,
             other => panic!("{args:?}: {other:?}"),
@@ -407,7 +415,7 @@ mod tests {
         assert_eq!(binds(&["--requirepass", "x"]), "* -::*");
         assert_eq!(binds(&["--cluster-enabled", "yes"]), "127.0.0.1 -::1");
         assert_eq!(binds(&["--join", "10.0.0.1:7000", "--bind", "10.0.0.2"]), "10.0.0.2");
-        let embedded = |settings: &[(&str, &str)]| Run::embedded(settings.iter().copied()).unwrap().config.bind;
+        let embedded = |settings: &[(&str, &str)]| NodeConfig::embedded(settings.iter().copied()).unwrap().config.bind;
         assert_eq!(embedded(&[("port", "7000")]), BindAddress::LOOPBACK);
         assert_eq!(embedded(&[]), []);
     }

@@ -2,8 +2,8 @@
 
 use super::memory::{self, Bytes};
 use super::{kind, quoting};
-use crate::rules::rule_set::check_prefix;
-use crate::rules::{RuleError, RulePolicy};
+use larder_rules::rule_set::check_prefix;
+use larder_rules::{RuleError, RulePolicy};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

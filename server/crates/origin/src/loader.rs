@@ -5,7 +5,7 @@ use crate::config::{self, OriginFile, OriginFileError};
 use crate::error::{FailureKind, LoadError};
 use crate::origin::{Backend, Origin};
 use crate::source::Source;
-use larder_config::rules::RulePolicy;
+use larder_rules::RulePolicy;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::Path;

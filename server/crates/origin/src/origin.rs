@@ -2,8 +2,8 @@
 
 use crate::error::{FailureKind, LoadError};
 use crate::http::HttpOrigin;
-use larder_config::rules::circuit_breaker::CircuitBreaker;
-use larder_config::rules::rate_limiter::RateLimiter;
+use larder_rules::circuit_breaker::CircuitBreaker;
+use larder_rules::rate_limiter::RateLimiter;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};

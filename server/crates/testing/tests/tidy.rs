@@ -1,8 +1,7 @@
-//! Reads the sources and checks the rules of `ARCHITECTURE.md`: layers use only the layers below them, their modules form no
-//! cycles, few modules name a third-party crate, only the outer layers wait, and nothing unfinished is committed.
+//! Reads the sources and checks the rules of `ARCHITECTURE.md` that Cargo cannot: modules form no cycles, few modules name a
+//! third-party crate, only the outer layers wait, and nothing unfinished is committed.
 //!
-//! It compares words, not types: comments and literals are blanked, and the rest is searched for paths. Cargo checks the
-//! order of the crates under `server/crates/`.
+//! It compares words, not types: comments and literals are blanked, and the rest is searched for paths.
 
 mod tidy {
     pub mod imports;
@@ -11,45 +10,55 @@ mod tidy {
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::fs;
 use tidy::imports;
-use tidy::source::{Source, packages, read, root, sources, words};
+use tidy::source::{Source, packages, read, sources, words};
 
-/// The layers inside the package `larder`, and the layers that each may use.
-///
-/// Modules that are not listed stand beside `main` and connect the layers; they may use everything.
-const LAYERS: &[(&str, &[&str])] = &[
-    ("observe", &[]),
-    ("request", &[]),
-    ("engine", &["observe", "request"]),
-    ("operations", &["observe", "request", "engine"]),
-    ("command", &["observe", "request", "engine", "operations"]),
-    ("pipeline", &["observe", "request", "engine", "operations", "command"]),
-    ("monitoring", &["observe", "request", "engine", "operations", "command"]),
-    ("net", &["observe", "request", "engine", "operations", "command", "pipeline", "monitoring"]),
-    ("node", &["observe", "request", "engine", "operations", "command", "pipeline", "net"]),
-    ("launch", &["request", "engine", "operations", "command", "node", "progress"]),
+/// The crates and modules that make up a node. The children of each form no cycle.
+const LAYERS: &[&str] = &[
+    "server/observe",
+    "server/request",
+    "server/engine",
+    "server/operations",
+    "server/commands",
+    "server/pipeline",
+    "server/cli",
+    "server/monitoring",
+    "server/net",
+    "server/node",
+    "server/launch",
 ];
 
 /// Imports that close a cycle and cannot be avoided: the importing module, the imported one, and the reason. A layer's
 /// name stands for all its modules.
 const INHERENT_CYCLES: &[(&str, &str, &str)] = &[
-    ("engine/row", "engine/context", "a row points to its handler, whose context has the parts that keep rows"),
-    ("command", "command/table", "the table lists all commands, and some look up others: COMMAND, HELP, INFO, ACL"),
-    ("command/cache", "command/string", "GET and SET apply the cache rules, and the cache commands store strings"),
-    ("pipeline/blocking", "pipeline/dispatch", "a command runs the blocked commands that it has served"),
-    ("pipeline/scripting", "pipeline/dispatch", "EVAL is a command that runs commands"),
-    ("pipeline/transaction", "pipeline/dispatch", "EXEC is a command that runs commands"),
+    (
+        "server/engine/row",
+        "server/engine/context",
+        "a row points to its handler, whose context has the parts that keep rows",
+    ),
+    (
+        "server/commands",
+        "server/commands/table",
+        "the table lists all commands, and some look up others: COMMAND, HELP, INFO, ACL",
+    ),
+    (
+        "server/commands/cache",
+        "server/commands/string",
+        "GET and SET apply the cache rules, and the cache commands store strings",
+    ),
+    ("server/pipeline/blocking", "server/pipeline/dispatch", "a command runs the blocked commands that it has served"),
+    ("server/pipeline/scripting", "server/pipeline/dispatch", "EVAL is a command that runs commands"),
+    ("server/pipeline/transaction", "server/pipeline/dispatch", "EXEC is a command that runs commands"),
 ];
 
 /// The only file with methods of `Engine`.
-const ENGINE: &str = "server/src/engine.rs";
+const ENGINE: &str = "server/crates/engine/src/lib.rs";
 
 /// Layers and crates that may await. Functions of all others return without waiting.
-const AWAITING: &[&str] = &["net", "node", "launch", "origin", "traces"];
+const AWAITING: &[&str] = &["net", "node", "launch", "cli", "origin", "traces"];
 
 /// The file that reads the system's clock for the node.
-const CLOCK: &str = "server/src/engine/clock.rs";
+const CLOCK: &str = "server/crates/engine/src/clock.rs";
 
 /// Lines of a file without its unit tests. A longer one has more than one idea.
 const LINES_MAX: usize = 800;
@@ -58,30 +67,17 @@ const LINES_MAX: usize = 800;
 const LISTS: &[&str] = &["server/crates/config/src/table.rs"];
 
 #[test]
-fn layers_use_only_the_layers_below_them() {
-    let mut found = Findings::default();
-    // Tests may use any layer.
-    for source in sources().iter().filter(|source| source.layer().is_some() && !source.is_test()) {
-        let own = source.layer().expect("just seen");
-        let Some((_, allowed)) = LAYERS.iter().find(|(layer, _)| *layer == own) else { continue };
-        let own_lines = source.lines_without_tests();
-        for (line, used) in source.layers_used().into_iter().filter(|(line, _)| *line <= own_lines) {
-            if used != own && !allowed.contains(&used.as_str()) {
-                let allowed = if allowed.is_empty() { "no other layer".to_owned() } else { allowed.join(", ") };
-                found.add(source, line, format!("`{own}` uses `{used}`; it may use: {allowed}"));
-            }
-        }
-    }
-    found.report("What must travel up is a closure or a channel that `node` hands in (LAYERS in this file).");
-}
-
-#[test]
 fn the_modules_of_a_layer_form_no_cycle() {
     let mut found = Findings::default();
     let mut unused = INHERENT_CYCLES.to_vec();
-    for (layer, _) in LAYERS {
-        let files: Vec<&Source> =
-            sources().iter().filter(|source| source.layer() == Some(layer) && !source.is_test()).collect();
+    // The modules of the package `larder` are layers, too.
+    for layer in LAYERS.iter().chain(&["server"]) {
+        let is_inside = |source: &&Source| match *layer {
+            "server" => source.file.starts_with("server/src/"),
+            _ => source.is_in(layer),
+        };
+        let files: Vec<&Source> = sources().iter().filter(is_inside).filter(|source| !source.is_test()).collect();
+        assert!(!files.is_empty(), "{layer} has no sources");
         let all = imports::between_siblings(layer, &files);
         let mut first_uses = BTreeMap::new();
         for import in &all {
@@ -106,7 +102,7 @@ fn the_modules_of_a_layer_form_no_cycle() {
 #[test]
 fn the_engine_has_its_methods_in_one_file() {
     let mut found = Findings::default();
-    for source in sources().iter().filter(|source| source.file.starts_with("server/src/") && source.file != ENGINE) {
+    for source in sources().iter().filter(|source| source.is_in("server/engine") && source.file != ENGINE) {
         for (line, text) in source.code_lines() {
             if text.trim_start().starts_with("impl") && (text.ends_with(" Engine {") || text.ends_with("::Engine {")) {
                 found.add(source, line, "`impl Engine`".into());
@@ -117,31 +113,17 @@ fn the_engine_has_its_methods_in_one_file() {
 }
 
 #[test]
-fn every_folder_of_the_server_is_a_layer() {
-    let folders = fs::read_dir(root().join("server/src")).expect("the sources are there").flatten();
-    let mut unknown: Vec<String> = folders
-        .filter(|entry| entry.path().is_dir())
-        .map(|entry| entry.file_name().to_string_lossy().into_owned())
-        .filter(|name| !LAYERS.iter().any(|(layer, _)| layer == name))
-        .collect();
-    unknown.sort();
-    assert!(unknown.is_empty(), "these layers have no row in LAYERS: {unknown:?}");
-}
-
-#[test]
 fn third_party_crates_are_named_by_the_listed_modules_alone() {
     let mut found = Findings::default();
     let sources = sources();
     for dependency in dependencies(&mut found) {
         let Users::At(users) = &dependency.users else { continue };
-        let is_inside =
-            |source: &Source, user: &str| source.module == user || source.module.starts_with(&format!("{user}/"));
         let mut used = vec![false; users.len()];
         let mut is_named = false;
         for source in sources.iter().filter(|source| source.code.contains(&dependency.name)) {
             for line in source.naming(&dependency.name) {
                 is_named = true;
-                match users.iter().position(|user| is_inside(source, user)) {
+                match users.iter().position(|user| source.is_in(user)) {
                     Some(user) => used[user] = true,
                     None => found.add(
                         source,
@@ -180,6 +162,27 @@ fn dependencies_are_declared_in_the_workspace() {
 }
 
 #[test]
+fn packages_use_their_dependencies() {
+    let mut found = Findings::default();
+    for package in packages() {
+        let file = format!("{package}/Cargo.toml");
+        let manifest = read(&file);
+        let is_own = |source: &&Source| source.file.starts_with(&format!("{package}/src/"));
+        let own: Vec<&Source> = sources().iter().filter(is_own).collect();
+        let is_for_build = |table: &str| table == "dependencies" || table.ends_with(".dependencies");
+        for (line, text) in dependency_lines(&manifest, is_for_build) {
+            let name = text.split([' ', '.']).next().unwrap_or_default().replace('-', "_");
+            let is_named = |source: &&Source| source.code.contains(&name) && source.naming(&name).next().is_some();
+            // The package of the tests builds the server's `main.rs`, and has what all its programs need.
+            if package != "tests" && !own.iter().any(is_named) {
+                found.add_at(&file, line, format!("no source names `{name}`"));
+            }
+        }
+    }
+    found.report("Remove the dependency.");
+}
+
+#[test]
 fn only_the_outer_layers_wait() {
     let mut found = Findings::default();
     for source in sources().iter().filter(|source| source.file.starts_with("server/")) {
@@ -198,7 +201,7 @@ fn only_the_outer_layers_wait() {
 #[test]
 fn the_clock_of_the_node_is_handed_in() {
     let mut found = Findings::default();
-    let is_of_node = |source: &&Source| source.file.starts_with("server/src/") && source.file != CLOCK;
+    let is_of_node = |source: &&Source| LAYERS.iter().any(|layer| source.is_in(layer)) && source.file != CLOCK;
     for source in sources().iter().filter(is_of_node) {
         for line in source.lines_with_word("SystemTime") {
             found.add(source, line, "`SystemTime`".into());
@@ -322,14 +325,6 @@ fn examples(text: &str) -> Vec<String> {
         }
     }
     lines
-}
-
-impl Source {
-    /// The layer that the file belongs to.
-    fn layer(&self) -> Option<&str> {
-        let is_listed = |layer: &&str| LAYERS.iter().any(|(name, _)| name == layer);
-        Some(self.top()).filter(|_| self.file.starts_with("server/src/")).filter(is_listed)
-    }
 }
 
 // --- what is found

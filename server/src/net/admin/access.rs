@@ -1,15 +1,15 @@
 //! Access control for `admin-port`.
 
 use super::{HttpResponse, text_reply};
-use crate::engine::Engine;
-use crate::engine::acl::User;
-use crate::engine::clients::DEFAULT_USER;
-use crate::engine::endpoint::Endpoint;
-use crate::request::words::OwnedWords;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
+use larder_engine::Engine;
+use larder_engine::acl::User;
+use larder_engine::clients::DEFAULT_USER;
+use larder_engine::endpoint::Endpoint;
+use larder_request::words::OwnedWords;
 use std::net::IpAddr;
 
 /// The commands whose data metrics and health checks show.
@@ -127,8 +127,8 @@ fn login(value: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::testing::TestClient;
-    use crate::operations::settings;
+    use larder_operations::settings;
+    use larder_pipeline::testing::TestClient;
 
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
         pairs.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect()

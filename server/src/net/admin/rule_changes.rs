@@ -5,14 +5,14 @@
 //! one never permits a change.
 
 use super::{AdminServer, HttpResponse, JSON, READ_MAX, locked_reply, reply, text_reply};
-use crate::engine::Engine;
-use crate::engine::acl::User;
 use crate::monitoring::RuleForm;
-use crate::request::words::OwnedWords;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Request, StatusCode};
+use larder_engine::Engine;
+use larder_engine::acl::User;
+use larder_request::words::OwnedWords;
 use larder_wire::resp::encode_request;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;

@@ -2,9 +2,6 @@
 
 use super::link::{LinkCloseReason, LinkDirection};
 use super::{Bus, BusError, BusLink, DialTarget, MembershipState, random};
-use crate::engine::cluster::ClusterRequest;
-use crate::operations::shard_role::ShardRole;
-use crate::operations::topology;
 use larder_cluster::bus::{ChangeOutcome, Message, PeerIdentity};
 use larder_cluster::consensus::MemberId;
 use larder_cluster::control_plane::ControlRequest;
@@ -14,6 +11,9 @@ use larder_cluster::joining::JoinAttempt;
 use larder_cluster::meeting::{Invitation, MeetingStep, Meetings, OwnPosition};
 use larder_cluster::slot_ranges::SlotRanges;
 use larder_cluster::topology::TopologyChange;
+use larder_engine::cluster::ClusterRequest;
+use larder_operations::shard_role::ShardRole;
+use larder_operations::topology;
 use std::time::Duration;
 
 /// How long a node that leaves its cluster waits until the others can do without its vote.

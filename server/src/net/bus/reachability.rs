@@ -2,9 +2,9 @@
 
 use super::link::{LinkCloseReason, LinkDirection};
 use super::{Bus, DialTarget, MembershipState, WARN_INTERVAL};
-use crate::engine::cluster::{Health, PeerStatus, PeerStatuses};
 use larder_cluster::id::Id;
 use larder_cluster::topology::Topology;
+use larder_engine::cluster::{Health, PeerStatus, PeerStatuses};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Members ignore a link on which the other end has not named their cluster, so no such link may stay open.
 
 use super::*;
-use crate::command::testing::{TestClient, facts, id};
+use larder_pipeline::testing::{TestClient, facts, id};
 
 /// The bus of node 1, which founds a cluster at its first tick. Dropping it removes its folder.
 struct Founder {

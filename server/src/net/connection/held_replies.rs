@@ -1,9 +1,9 @@
 //! Replies that are inserted or released later: those of other nodes, and those that wait for replicas.
 
 use super::Connection;
-use crate::engine::Engine;
-use crate::engine::forwarding::ForwardOutcome;
-use crate::engine::replication::{AckWaiter, AcksNeeded, HeldReply};
+use larder_engine::Engine;
+use larder_engine::forwarding::ForwardOutcome;
+use larder_engine::replication::{AckWaiter, AcksNeeded, HeldReply};
 
 impl Connection {
     /// Whether a reply is held, or still owed by another node.

@@ -12,16 +12,16 @@
 mod origin_waits;
 
 use super::{Connection, NextAction, Parsed, RequestLimits, WorkerScratch};
-use crate::engine::Engine;
-use crate::engine::barrier::BarrierPass;
-use crate::engine::blocking::{BlockedCommand, BlockedOn};
-use crate::engine::replication::HeldReply;
-use crate::engine::session::Sharing;
-use crate::operations::blocked_commands;
-use crate::pipeline::blocking::may_overtake_reads;
-use crate::pipeline::dispatch::BatchEnd;
-use crate::request::reply::Reply;
-use crate::request::words::RequestWords;
+use larder_engine::Engine;
+use larder_engine::barrier::BarrierPass;
+use larder_engine::blocking::{BlockedCommand, BlockedOn};
+use larder_engine::replication::HeldReply;
+use larder_engine::session::Sharing;
+use larder_operations::blocked_commands;
+use larder_pipeline::blocking::may_overtake_reads;
+use larder_pipeline::dispatch::BatchEnd;
+use larder_request::reply::Reply;
+use larder_request::words::RequestWords;
 use std::ops::Range;
 
 /// A read that waits, and its repeats. They are the first unprocessed requests of the input.

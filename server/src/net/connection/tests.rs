@@ -1,10 +1,11 @@
 //! Tests of held replies, and of requests that run in rounds.
 
 use super::{Connection, NextAction, WorkerScratch};
-use crate::command::testing::{Random, TestClient};
-use crate::engine::replication::{QuorumRule, ReplicaInfo, ReplicaPhase};
-use crate::operations::roles;
-use larder_cluster::repl::command_encoding::push_command;
+use larder_engine::replication::{QuorumRule, ReplicaInfo, ReplicaPhase};
+use larder_operations::roles;
+use larder_pipeline::testing::TestClient;
+use larder_replication::command_encoding::push_command;
+use larder_testing::Random;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! Finds lost writes: commands at the end of the node's own stream that its new primary never received.
 
-use crate::engine::Engine;
-use crate::engine::replication::{LostTail, LostWrites};
 use crate::net::parser::{Parsed, Parser, RequestLimits};
-use crate::pipeline::gate;
-use crate::request::words::RequestWords;
+use larder_engine::Engine;
+use larder_engine::replication::{LostTail, LostWrites};
+use larder_pipeline::gate;
+use larder_request::words::RequestWords;
 use std::path::Path;
 
 /// Reports the lost writes: those after the offset `shared`, the last that the new primary also has.
@@ -55,9 +55,9 @@ fn read(tail: &LostTail) -> (LostWrites, bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::testing::TestClient;
-    use crate::operations::roles;
-    use larder_cluster::repl::history::Ancestry;
+    use larder_operations::roles;
+    use larder_pipeline::testing::TestClient;
+    use larder_replication::history::Ancestry;
     use std::path::PathBuf;
 
     /// Creates a former primary that ran these commands, and now follows another node. The new primary has the

@@ -1,7 +1,7 @@
 //! How long a replica waits before it connects to its primary again.
 
 use super::LinkError;
-use crate::operations::full_resync::SnapshotReceiveError;
+use larder_operations::full_resync::SnapshotReceiveError;
 use std::time::Duration;
 
 /// The usual delay. It is shorter in a cluster, where writes may wait for the replica.
@@ -15,7 +15,7 @@ const DELAY_MAX: Duration = Duration::from_secs(600);
 /// the last, and costs the primary as much as any other.
 #[derive(Default)]
 pub struct RetryDelay {
-    /// The upstream, as in [`crate::engine::replication::ReplicationGoal`].
+    /// The upstream, as in [`larder_engine::replication::ReplicationGoal`].
     generation: u64,
     /// Snapshots in a row from it that could not be loaded.
     rejected: u32,

@@ -4,11 +4,11 @@
 //! What a client can make this keep is one command line.
 
 use super::ReplyForm;
-use crate::command::memcached::VERSION_LINE;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use larder_base::number::push_integer;
-use larder_cluster::repl::command_encoding::{push_bulk, push_command};
+use larder_commands::memcached::VERSION_LINE;
+use larder_replication::command_encoding::{push_bulk, push_command};
 use memchr::memchr;
 use std::collections::VecDeque;
 use std::fmt;

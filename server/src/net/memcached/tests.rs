@@ -1,9 +1,10 @@
 //! Sessions of memcached clients on a node without sockets.
 
 use super::*;
-use crate::command::testing::{Random, TestClient};
 use crate::net::connection::{Connection, NextAction, WorkerScratch};
+use larder_pipeline::testing::TestClient;
 use larder_store::StoreOptions;
+use larder_testing::Random;
 
 /// A client on `memcached-port`, and one on `port`.
 struct MemcachedClient {

@@ -4,7 +4,7 @@
 //! headers that it has seen last, and compares the next request with them instead of parsing numbers.
 
 use super::short_header;
-use crate::request::words::Span;
+use larder_request::words::Span;
 
 /// A parser for complete requests whose headers have one to three digits.
 #[derive(Default)]

@@ -1,12 +1,12 @@
 //! The pipeline of requests and replies on one connection.
 
 use super::{IdleConnections, PeerConnection};
-use crate::engine::Engine;
-use crate::engine::peer_reply::{OutgoingRequest, PeerResult, ReplyHandle, is_refusal};
 use crate::net::transport::Transport;
-use crate::operations::users;
 use larder_cluster::bus::ProofPurpose;
-use larder_cluster::repl::command_encoding::{push_command, push_select};
+use larder_engine::Engine;
+use larder_engine::peer_reply::{OutgoingRequest, PeerResult, ReplyHandle, is_refusal};
+use larder_operations::users;
+use larder_replication::command_encoding::{push_command, push_select};
 use larder_wire::resp::{Limits, Malformed, Scan};
 use std::collections::VecDeque;
 use std::rc::Rc;

@@ -1,8 +1,8 @@
 //! The connection to the new owner of slots. Commands are pipelined, and their replies are checked later.
 
-use crate::engine::cluster::NOT_IMPORTING;
 use crate::net::tls::open_blocking;
-use larder_cluster::repl::command_encoding::{push_command, push_select};
+use larder_engine::cluster::NOT_IMPORTING;
+use larder_replication::command_encoding::{push_command, push_select};
 use larder_tls::context::ClientConfig;
 use larder_wire::connection::{Connection, Error, Options};
 use larder_wire::resp::Reply;

@@ -3,7 +3,7 @@
 
 use super::Worker;
 use crate::net::balance::{ConnectionMove, WorkerLoad, next_move};
-use crate::observe::process::SchedulerStats;
+use larder_observe::process::SchedulerStats;
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};

@@ -2,15 +2,15 @@
 //! served together.
 
 use super::{ConnectionHandoff, Worker};
-use crate::engine::barrier::BarrierPass;
-use crate::engine::clients::{Client, unauthenticated};
 use crate::net::connection::{Connection, NextAction, PreparedRequests, WorkerScratch};
 use crate::net::io_batch::IoBatch;
 use crate::net::round::{MEMBERS_MAX, READ_BYTES, ReadBuffers, SLOT_BYTES};
 use crate::net::transport::Transport;
-use crate::operations::transactions;
-use crate::pipeline::maintenance;
 use larder_base::ticks::Ticks;
+use larder_engine::barrier::BarrierPass;
+use larder_engine::clients::{Client, unauthenticated};
+use larder_operations::transactions;
+use larder_pipeline::maintenance;
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};

@@ -1,13 +1,13 @@
 //! Loads append-only files: the base, then the commands since.
 
 use super::source::AofFiles;
-use crate::command::table;
-use crate::engine::Engine;
-use crate::engine::row::Flags;
 use crate::net::replay::CommandReplay;
-use crate::operations::aof::AofStart;
-use crate::operations::loading::{SnapshotLoadError, SnapshotLoader};
+use larder_commands::table;
 use larder_config::Config;
+use larder_engine::Engine;
+use larder_engine::row::Flags;
+use larder_operations::aof::AofStart;
+use larder_operations::loading::{SnapshotLoadError, SnapshotLoader};
 use larder_persist::aof::command_reader::{AofFormatError, CommandReader};
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -253,9 +253,9 @@ impl<'a> AofLoader<'a> {
         let mut commands = Vec::new();
         while let Some(command) = reader.next_command().map_err(AofLoadProblem::Format)? {
             if let Some(info) = table::find(command.name).or_else(|| table::find_renamed(command.name)) {
-                if info.row.flags.has(Flags::STARTS_TRANSACTION) {
+                if info.row.flags.contains(Flags::STARTS_TRANSACTION) {
                     *transaction = Some(command.offset);
-                } else if info.row.flags.has(Flags::ENDS_TRANSACTION) {
+                } else if info.row.flags.contains(Flags::ENDS_TRANSACTION) {
                     *transaction = None;
                 }
                 commands.extend_from_slice(command.bytes);

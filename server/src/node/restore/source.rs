@@ -1,8 +1,8 @@
 //! Chooses what a node loads at the start: append-only files, a snapshot, or nothing.
 
 use super::RestoreError;
-use crate::engine::aof::AofFolder;
 use larder_config::Config;
+use larder_engine::aof::AofFolder;
 use larder_persist::aof::manifest::Manifest;
 use larder_persist::rdb::RdbLimits;
 use larder_persist::rdb::file::{FileReader, RdbEvent};

@@ -1,7 +1,7 @@
 //! Takes typed fields out of a TOML table. Errors have the line of their field.
 
 use super::{OriginFileError, OriginFileProblem};
-use larder_config::rules::duration_text;
+use larder_rules::duration_text;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

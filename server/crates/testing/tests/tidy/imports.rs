@@ -7,25 +7,27 @@ use std::collections::BTreeSet;
 pub struct Import<'a> {
     pub source: &'a Source,
     pub line: usize,
-    /// Such as `engine/clients`, or `engine` for the root.
+    /// Such as `server/engine/clients`, or `server/engine` for the root.
     pub from: String,
     pub to: String,
 }
 
 /// The imports between the top-level modules of a layer, given all its files.
 pub fn between_siblings<'a>(layer: &str, files: &[&'a Source]) -> Vec<Import<'a>> {
-    let module_of = |source: &'a Source| source.module.split('/').skip(1).collect::<Vec<_>>();
-    let children: BTreeSet<&str> = files.iter().filter_map(|source| module_of(source).get(1).copied()).collect();
-    let sibling = |path: &[&str]| match path {
-        [first, child, ..] if *first == layer && children.contains(child) => Some(format!("{layer}/{child}")),
-        [first, ..] if *first == layer => Some(layer.to_owned()),
-        _ => None,
+    let root: Vec<&str> = layer.split('/').collect();
+    let module_of = |source: &'a Source| source.module.split('/').collect::<Vec<_>>();
+    let children: BTreeSet<&str> =
+        files.iter().filter_map(|source| module_of(source).get(root.len()).copied()).collect();
+    let sibling = |path: &[&str]| match path.strip_prefix(&root[..])? {
+        [child, ..] if children.contains(child) => Some(format!("{layer}/{child}")),
+        _ => Some(layer.to_owned()),
     };
     let mut imports = Vec::new();
     for &source in files {
         let module = module_of(source);
         let from = sibling(&module).expect("the file is in the layer");
-        for (line, path) in paths(&source.code, &module) {
+        let crate_depth = if source.file.starts_with("server/crates/") { 2 } else { 1 };
+        for (line, path) in paths(&source.code, &module, crate_depth) {
             if let Some(to) = sibling(&path).filter(|to| *to != from) {
                 imports.push(Import { source, line, from: from.clone(), to });
             }
@@ -66,10 +68,11 @@ fn tokens(code: &str) -> Vec<Token<'_>> {
     all
 }
 
-/// The paths in the code of a module, from the crate's root and with their lines. Unit tests are left out.
+/// The paths in the code of a module, with their lines. Unit tests are left out. `crate` stands for the first
+/// `crate_depth` parts of the module.
 ///
 /// A path that starts with neither `crate` nor `super` counts as one into the module itself.
-fn paths<'a>(code: &'a str, module: &[&'a str]) -> Vec<(usize, Vec<&'a str>)> {
+fn paths<'a>(code: &'a str, module: &[&'a str], crate_depth: usize) -> Vec<(usize, Vec<&'a str>)> {
     let tokens = tokens(code);
     let (mut rest, mut all) = (&tokens[..], Vec::new());
     // For each open brace, the inline module that it belongs to.
@@ -85,7 +88,7 @@ fn paths<'a>(code: &'a str, module: &[&'a str]) -> Vec<(usize, Vec<&'a str>)> {
             ("}", _) => _ = open.pop(),
             (_, [(_, "::"), ..]) if !open.contains(&Some("tests")) => {
                 let here = module.iter().copied().chain(open.iter().flatten().copied()).collect();
-                all.extend(read_path(&mut rest, here).into_iter().map(|path| (*line, path)));
+                all.extend(read_path(&mut rest, here, crate_depth).into_iter().map(|path| (*line, path)));
                 continue;
             }
             _ => {}
@@ -96,11 +99,11 @@ fn paths<'a>(code: &'a str, module: &[&'a str]) -> Vec<(usize, Vec<&'a str>)> {
 }
 
 /// Takes a path from the front of the tokens. One with a group in braces stands for several.
-fn read_path<'a>(rest: &mut &[Token<'a>], mut path: Vec<&'a str>) -> Vec<Vec<&'a str>> {
+fn read_path<'a>(rest: &mut &[Token<'a>], mut path: Vec<&'a str>, crate_depth: usize) -> Vec<Vec<&'a str>> {
     while let Some(&(_, token)) = rest.split_off_first() {
         match token {
-            "{" => return read_group(rest, &path),
-            "crate" => path.clear(),
+            "{" => return read_group(rest, &path, crate_depth),
+            "crate" => path.truncate(crate_depth),
             "super" => _ = path.pop(),
             "self" => {}
             name => path.push(name),
@@ -112,7 +115,7 @@ fn read_path<'a>(rest: &mut &[Token<'a>], mut path: Vec<&'a str>) -> Vec<Vec<&'a
 }
 
 /// Takes the paths up to the closing brace of a group.
-fn read_group<'a>(rest: &mut &[Token<'a>], prefix: &[&'a str]) -> Vec<Vec<&'a str>> {
+fn read_group<'a>(rest: &mut &[Token<'a>], prefix: &[&'a str], crate_depth: usize) -> Vec<Vec<&'a str>> {
     let mut all = Vec::new();
     loop {
         match *rest {
@@ -122,16 +125,16 @@ fn read_group<'a>(rest: &mut &[Token<'a>], prefix: &[&'a str]) -> Vec<Vec<&'a st
                 return all;
             }
             [(_, ","), after @ ..] | [(_, "as"), _, after @ ..] => *rest = after,
-            _ => all.extend(read_path(rest, prefix.to_vec())),
+            _ => all.extend(read_path(rest, prefix.to_vec(), crate_depth)),
         }
     }
 }
 
 #[test]
 fn paths_start_at_the_root_of_the_crate() {
-    let found = |code| paths(code, &["engine", "acl"]).iter().map(|(_, path)| path.join("::")).collect::<Vec<_>>();
+    let found = |code| paths(code, &["engine", "acl"], 1).iter().map(|(_, path)| path.join("::")).collect::<Vec<_>>();
     assert_eq!(
-        found("use crate::engine::{self, a::{B, C as D},\n e};"),
+        found("use crate::{self, a::{B, C as D},\n e};"),
         ["engine", "engine::a::B", "engine::a::C", "engine::e"]
     );
     assert_eq!(found("fn f() { super::row::g(user::H) }"), ["engine::row::g", "engine::acl::user::H"]);

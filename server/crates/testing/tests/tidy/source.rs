@@ -30,6 +30,11 @@ impl Source {
         self.module.split('/').nth(1).unwrap_or_default()
     }
 
+    /// Whether the file is this module, or one inside it.
+    pub fn is_in(&self, module: &str) -> bool {
+        self.module.strip_prefix(module).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+
     /// Numbered from 1.
     pub fn code_lines(&self) -> impl Iterator<Item = (usize, &str)> {
         self.code.lines().enumerate().map(|(index, line)| (index + 1, line))
@@ -58,25 +63,6 @@ impl Source {
         self.code_lines().filter(move |(_, line)| names(line)).map(|(line, _)| line)
     }
 
-    /// The layers that paths lead to, by `crate::` or by enough `super::`.
-    pub fn layers_used(&self) -> Vec<(usize, String)> {
-        let mut used = Vec::new();
-        let mut inline = Vec::new();
-        for (number, line) in self.code_lines() {
-            let indent = line.len() - line.trim_start().len();
-            if inline.last() == Some(&indent) && line.trim() == "}" {
-                inline.pop();
-            }
-            let depth = self.module.matches('/').count() + inline.len();
-            used.extend(layers_in(line, depth).map(|layer| (number, layer)));
-            let is_module = words(line).any(|(_, word)| word == "mod") && line.ends_with('{');
-            if is_module {
-                inline.push(indent);
-            }
-        }
-        used
-    }
-
     /// Whether the file holds nothing but tests.
     pub fn is_test(&self) -> bool {
         self.file.split('/').any(|part| ["tests", "tests.rs", "testing.rs", "simulation"].contains(&part))
@@ -86,24 +72,6 @@ impl Source {
         let tests = "\n#[cfg(test)]\nmod tests {";
         self.code.find(tests).map_or(self.code.as_str(), |at| &self.code[..at]).lines().count()
     }
-}
-
-/// The layers named in a line of a module that lies so deep in its crate.
-fn layers_in(line: &str, depth: usize) -> impl Iterator<Item = String> {
-    words(line).filter_map(move |(at, word)| {
-        let path = &line[at..];
-        let supers = path.split("::").take_while(|part| *part == "super").count();
-        let is_first = !line[..at].ends_with("::");
-        let rest = match word {
-            "crate" if is_first => path.strip_prefix("crate::")?,
-            "super" if is_first && supers >= depth => &path[supers * "super::".len()..],
-            _ => return None,
-        };
-        // A group of layers in one `use` would hide them from a reader too.
-        let layer =
-            if rest.starts_with('{') { Some("a group of layers in braces") } else { words(rest).next().map(|w| w.1) };
-        layer.map(str::to_owned)
-    })
 }
 
 /// The words of a line of code, with their places.
@@ -244,17 +212,6 @@ fn comments_and_literals_are_blanked() {
     ] {
         assert_eq!(blanked(text), code, "{text}");
     }
-}
-
-#[test]
-fn layers_are_found_in_paths() {
-    let layers = |line: &str, depth| layers_in(line, depth).collect::<Vec<_>>();
-    assert_eq!(layers("use crate::observe::latency;", 2), ["observe"]);
-    assert_eq!(layers("let x = crate::store::Key { place: crate::net::y() };", 2), ["store", "net"]);
-    assert_eq!(layers("use super::super::store::Key;", 2), ["store"]);
-    assert_eq!(layers("use super::words::Words;", 2), [""; 0]);
-    assert_eq!(layers("pub(crate) fn f() {}", 2), [""; 0]);
-    assert_eq!(layers("use crate::{base, net};", 2), ["a group of layers in braces"]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::context::TlsContext;
-use larder_config::{Config, Run};
+use larder_config::{Config, NodeConfig};
 use larder_testing::Random;
 use larder_testing::certificates::Authority;
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ fn config(name: &str, more: &[(&str, &str)]) -> Config {
         ("tls-key-file", &key),
         ("tls-ca-cert-file", &authority),
     ];
-    Run::embedded(settings.into_iter().chain(more.iter().copied())).unwrap().config
+    NodeConfig::embedded(settings.into_iter().chain(more.iter().copied())).unwrap().config
 }
 
 /// Both ends of a connection.

@@ -5,7 +5,7 @@
 //! in this way: a later one may have been sent after an invalidation.
 
 use super::{BarrierPass, Connection, Engine, NextAction, Parsed, RequestLimits, RequestWords, WorkerScratch};
-use crate::pipeline::read_through::load_ahead;
+use larder_pipeline::read_through::load_ahead;
 
 /// The number of joined loads from which on a connection looks no further ahead.
 const JOINED_MAX: usize = 1024;

@@ -1,9 +1,10 @@
 //! Callers that share one connection, under a rule with leases.
 
-use crate::command::testing::{Random, TestClient};
 use crate::net::connection::{Connection, NextAction, WorkerScratch};
-use crate::pipeline::maintenance;
-use larder_cluster::repl::command_encoding::push_command;
+use larder_pipeline::maintenance;
+use larder_pipeline::testing::TestClient;
+use larder_replication::command_encoding::push_command;
+use larder_testing::Random;
 
 const START: u64 = 1_700_000_000_000;
 
@@ -172,7 +173,7 @@ fn callers_wait_for_the_rules_time_together() {
             .clients
             .all()
             .iter()
-            .any(|client| client.unblock(crate::engine::clients::UnblockReason::TimedOut))
+            .any(|client| client.unblock(larder_engine::clients::UnblockReason::TimedOut))
     );
     assert_eq!(shared.sent(), "$-1");
 }
@@ -244,7 +245,7 @@ fn a_long_value_may_arrive_in_pieces() {
 fn the_reads_and_the_write_wait_for_replicas() {
     let mut shared = SharedConnection::new("lease on");
     let engine = shared.other.node.clone();
-    let replica_info = crate::engine::replication::ReplicaInfo {
+    let replica_info = larder_engine::replication::ReplicaInfo {
         client: shared.other.connect().session.client.clone(),
         host: "h".into(),
         port: 1,
@@ -253,7 +254,7 @@ fn the_reads_and_the_write_wait_for_replicas() {
     };
     let replica =
         engine.barrier.run_exclusive(|| engine.replication.attach_for_full_resync(&engine.store, replica_info)).number;
-    engine.replication.set_phase(replica, crate::engine::replication::ReplicaPhase::Online);
+    engine.replication.set_phase(replica, larder_engine::replication::ReplicaPhase::Online);
     shared.check(&["CLIENT DURABILITY quorum"], "+OK");
     shared.check(&["GET hot:1"; 3], "$-1");
     shared.check(&["SET hot:1 v"], "");

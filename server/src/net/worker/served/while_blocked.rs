@@ -7,12 +7,12 @@
 //! Other work, such as closing a connection, waits for the connection's task.
 
 use super::{ServedConnection, catch_panic};
-use crate::engine::barrier::BarrierPass;
 use crate::net::connection::{NextAction, WorkerScratch};
 use crate::net::io_batch::IoBatch;
 use crate::net::round::{READ_BYTES, ReadBuffers};
 use crate::net::worker::Worker;
 use larder_base::while_blocked::{self, ServeWhileBlocked};
+use larder_engine::barrier::BarrierPass;
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};

@@ -1,0 +1,56 @@
+//! The terminal's side of `larder backup` and `larder restore`: progress, and the result.
+
+use super::connect;
+use larder_backup::{BackupError, Location, Nodes, Progress, Summary};
+use larder_base::json::json_string;
+use larder_base::memory;
+use larder_base::progress::ProgressBar;
+use larder_config::{BackupAction, BackupCommand, Config};
+use std::io::{self, Write};
+use std::time::Instant;
+
+/// Runs either command.
+///
+/// # Errors
+///
+/// [`BackupError`], which says what to do.
+pub fn run(job: &BackupCommand, config: &Config) -> Result<(), BackupError> {
+    let started = Instant::now();
+    let location = Location::parse(&job.location, &|name| std::env::var(name).ok())?;
+    let open = |at: &str| Ok(connect::open(at, &job.connect, config)?);
+    let mut nodes = Nodes::open(&connect::address(job.at.as_deref(), &job.connect, config), &open)?;
+    let mut bar = ProgressBar::on_terminal();
+    let mut show = |progress| match progress {
+        Progress::Saving { done, all } => bar.count(done, all, "keys saved"),
+        Progress::Checking { done, all } => bar.count(done >> 20, all >> 20, "MiB checked"),
+        Progress::Restoring { done, all } => bar.count(done, all, "keys restored"),
+    };
+    let summary = match job.action {
+        BackupAction::Backup => larder_backup::backup(&mut nodes, location, &mut show)?,
+        BackupAction::Restore { force } => larder_backup::restore(&mut nodes, location, force, &mut show)?,
+    };
+    drop(bar);
+    // The work is done, even if this cannot be printed.
+    let _ = print(job, &summary, started.elapsed().as_secs_f64());
+    Ok(())
+}
+
+fn print(job: &BackupCommand, summary: &Summary, seconds: f64) -> io::Result<()> {
+    let Summary { keys, libraries, rules, shards, bytes, expired, warnings } = summary;
+    let mut out = io::stdout();
+    if job.json {
+        let warnings = warnings.iter().map(|warning| json_string(warning)).collect::<Vec<_>>().join(",");
+        return writeln!(
+            out,
+            "{{\"keys\":{keys},\"expired\":{expired},\"libraries\":{libraries},\"rules\":{rules},\"shards\":{shards},\
+             \"bytes\":{bytes},\"seconds\":{seconds:.3},\"warnings\":[{warnings}]}}"
+        );
+    }
+    let verb = if job.action == BackupAction::Backup { "Saved" } else { "Restored" };
+    writeln!(out, "{verb} {} ({}) in {seconds:.1} s", job.location.display(), memory::rounded(*bytes))?;
+    writeln!(out, "keys: {keys}, function libraries: {libraries}, rules: {rules}, shards: {shards}")?;
+    if *expired > 0 {
+        writeln!(out, "keys that have expired since the backup: {expired}")?;
+    }
+    warnings.iter().try_for_each(|warning| writeln!(io::stderr(), "warning: {warning}"))
+}

@@ -1,0 +1,545 @@
+//! `larder cluster`: shows and changes a cluster through any of its nodes, with commands that any client may
+//! use.
+
+mod details;
+
+use super::connect::{self, ConnectError};
+use details::{TopologyDetails, find_obstacle};
+use larder_base::progress::ProgressBar;
+use larder_config::{ClusterAction, ClusterCommand, Config, ConnectOptions};
+use larder_wire::connection::{self, Connection};
+use larder_wire::resp::Reply;
+use std::fmt;
+use std::io::{self, IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+/// How often to query the cluster while waiting for a change.
+const CHECK_EVERY: Duration = Duration::from_millis(200);
+
+/// Time without progress after which the reason is shown.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
+
+/// A node, from a line of `CLUSTER NODES`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct NodeStatus {
+    id: String,
+    address: String,
+    is_primary: bool,
+    is_up: bool,
+    /// The id of its primary, if it is a replica.
+    follows: Option<String>,
+    /// Ranges of slots, both ends included.
+    slots: Vec<(u16, u16)>,
+    /// The number of slots that are moving away.
+    leaving: usize,
+}
+
+impl NodeStatus {
+    fn slot_count(&self) -> u64 {
+        self.slots.iter().map(|(first, last)| u64::from(last - first) + 1).sum()
+    }
+
+    fn role(&self) -> &'static str {
+        match (self.is_primary, self.slots.is_empty()) {
+            (false, _) => "replica",
+            (true, false) => "primary",
+            (true, true) => "no slots",
+        }
+    }
+}
+
+/// Why a subcommand of `larder cluster` failed.
+#[derive(Debug)]
+pub enum AdminError {
+    Connect(ConnectError),
+    Connection(connection::Error),
+    /// The error reply to a command.
+    Refused(String),
+    /// The error reply of a node that needs a password.
+    NoPassword(String),
+    /// The error reply of a node without cluster support.
+    Standalone(String),
+    UnexpectedReply,
+    /// The reply to `CLUSTER NODES` cannot be parsed.
+    UnknownFormat,
+    NoNode(String),
+    SeveralNodes {
+        name: String,
+        ids: Vec<String>,
+    },
+    /// Why the node cannot give up its data.
+    CannotDrain(String),
+    /// The node cannot be removed, since it is a primary with these slots, or a replica without any.
+    HoldsData {
+        address: String,
+        slots: u64,
+    },
+    SlotsNotServed,
+    /// A failover takes too long.
+    NotPrimaryYet,
+    /// The terminal cannot be used.
+    Terminal(io::Error),
+}
+
+impl fmt::Display for AdminError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            AdminError::Connect(error) => error.fmt(f),
+            AdminError::Connection(error) => error.fmt(f),
+            AdminError::Refused(text) => f.write_str(without_code(text)),
+            AdminError::NoPassword(text) => write!(f, "{text}. Set the password with --requirepass"),
+            AdminError::Standalone(text) => {
+                let text = without_code(text);
+                write!(f, "{text}. That node is not in a cluster; choose another with --at HOST:PORT")
+            }
+            AdminError::UnexpectedReply => f.write_str("the node sent an unexpected reply"),
+            AdminError::UnknownFormat => f.write_str("the node sent an unknown format of CLUSTER NODES"),
+            AdminError::NoNode(name) => write!(f, "the cluster has no node {name}; see larder cluster status"),
+            AdminError::SeveralNodes { name, ids } => write!(f, "several nodes match {name}: {}", ids.join(", ")),
+            AdminError::CannotDrain(reason) => f.write_str(reason),
+            AdminError::HoldsData { address, slots } => {
+                match slots {
+                    0 => write!(f, "{address} is still a replica")?,
+                    _ => write!(f, "{address} still holds {slots} slots")?,
+                }
+                write!(f, ". Drain it first: larder cluster drain {address} (--cancel stops that). ")?;
+                write!(f, "If the node is lost: larder cluster remove {address} --force")
+            }
+            AdminError::SlotsNotServed => f.write_str(
+                "the cluster does not serve all slots. Start its missing nodes; if one is lost: larder cluster remove NODE --force",
+            ),
+            AdminError::Terminal(error) => write!(f, "cannot use the terminal: {error}"),
+            AdminError::NotPrimaryYet => f.write_str(
+                "the node is not the primary of its shard yet: see larder cluster status, and the node's log",
+            ),
+        }
+    }
+}
+
+impl std::error::Error for AdminError {}
+
+/// An error reply without the general code `ERR`.
+fn without_code(text: &str) -> &str {
+    text.strip_prefix("ERR ").unwrap_or(text)
+}
+
+/// A connection to one node.
+pub struct AdminConnection(Connection);
+
+/// Runs a subcommand of `larder cluster`.
+///
+/// # Errors
+///
+/// [`AdminError`], which says what to do.
+pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
+    let at = connect::address(job.at.as_deref(), &job.connect, config);
+    if job.action == ClusterAction::Add {
+        print(&format!(
+            "Start the node with the address of a member, its own folder and port, and the cluster's secret:\n\n  \
+                      larder --join {at} --port 7007 --dir data/7007 --cluster-secret ...\n\nIt becomes a replica where one is missing. Others become \
+                      further replicas until there are enough for a shard of\ntheir own; then slots move to it. See how that goes: larder \
+                      cluster rebalance --at {at}\n"
+        ));
+        return Ok(());
+    }
+    let mut cluster = AdminConnection::open(&at, &job.connect, config)?;
+    match &job.action {
+        ClusterAction::Status => cluster.print_status(job.json)?,
+        ClusterAction::Slots => print(&slots(&cluster.nodes()?)),
+        ClusterAction::Add => {}
+        ClusterAction::Drain { node, cancel: true } => {
+            cluster.change("stay", node, &[])?;
+            print("The node is no longer being drained.\n");
+        }
+        ClusterAction::Drain { node, .. } => cluster.drain(node)?,
+        ClusterAction::Remove { node, force } => {
+            cluster.remove(node, *force)?;
+            print(
+                "The node is removed from the cluster. Stop it, and empty its data directory before you use it again.\n",
+            );
+        }
+        ClusterAction::Rebalance => cluster.rebalance()?,
+        ClusterAction::Failover { node, force } => cluster.fail_over(node, *force)?,
+        ClusterAction::Replicas { count } => {
+            cluster.call(&["CLUSTER", "CHANGE", "replicas", &count.to_string()])?;
+            print(&format!("Each shard gets {count} replicas, if there are enough nodes.\n"));
+        }
+    }
+    Ok(())
+}
+
+/// Prints text. The reader may close the pipe early, as `head` does.
+fn print(text: &str) {
+    let _ = io::stdout().write_all(text.as_bytes());
+}
+
+impl AdminConnection {
+    /// Connects and logs in.
+    ///
+    /// # Errors
+    ///
+    /// If no node answers, or if it refuses the password.
+    pub fn open(at: &str, options: &ConnectOptions, config: &Config) -> Result<AdminConnection, AdminError> {
+        connect::open(at, options, config).map(AdminConnection).map_err(AdminError::Connect)
+    }
+
+    /// Sets how long to wait for replies.
+    ///
+    /// # Errors
+    ///
+    /// If the socket refuses it.
+    pub fn set_timeout(&mut self, timeout: Duration) -> Result<(), AdminError> {
+        self.0.set_read_timeout(Some(timeout)).map_err(AdminError::Connection)
+    }
+
+    /// Sends a command.
+    ///
+    /// # Errors
+    ///
+    /// If the connection fails, or the reply is an error.
+    pub fn reply(&mut self, words: &[&str]) -> Result<Reply, AdminError> {
+        match self.0.call(words).map_err(AdminError::Connection)? {
+            Reply::Error(text) => {
+                let text = String::from_utf8_lossy(&text).into_owned();
+                Err(match text.split(' ').next() {
+                    Some("NOAUTH") => AdminError::NoPassword(text),
+                    _ => AdminError::Refused(text),
+                })
+            }
+            reply => Ok(reply),
+        }
+    }
+
+    /// Sends a command, and returns the reply as text.
+    fn call(&mut self, words: &[&str]) -> Result<String, AdminError> {
+        let reply = self.reply(words).map_err(|error| match error {
+            AdminError::Refused(text) if text.starts_with("ERR ") && self.is_standalone() => {
+                AdminError::Standalone(text)
+            }
+            other => other,
+        })?;
+        match (reply.as_int(), reply.as_bytes()) {
+            (Some(number), _) => Ok(number.to_string()),
+            (None, Some(bytes)) => Ok(String::from_utf8_lossy(bytes).into_owned()),
+            (None, None) => Err(AdminError::UnexpectedReply),
+        }
+    }
+
+    /// Whether the node runs without cluster support.
+    fn is_standalone(&mut self) -> bool {
+        let info = self.0.call(&["INFO", "cluster"]);
+        info.is_ok_and(|info| {
+            let text = String::from_utf8_lossy(info.as_bytes().unwrap_or_default());
+            text.lines().any(|line| line == "cluster_enabled:0")
+        })
+    }
+
+    fn nodes(&mut self) -> Result<Vec<NodeStatus>, AdminError> {
+        let text = self.call(&["CLUSTER", "NODES"])?;
+        let nodes: Option<Vec<NodeStatus>> = text.lines().map(parse_node).collect();
+        nodes.ok_or(AdminError::UnknownFormat)
+    }
+
+    /// Finds the node with this name: an id prefix, an address or a port.
+    fn named(&mut self, name: &str) -> Result<NodeStatus, AdminError> {
+        let nodes = self.nodes()?;
+        let is_it = |node: &&NodeStatus| {
+            node.id.starts_with(name) || node.address == name || node.address.ends_with(&format!(":{name}"))
+        };
+        let found: Vec<&NodeStatus> = nodes.iter().filter(is_it).collect();
+        match found[..] {
+            [node] => Ok(node.clone()),
+            [] => Err(AdminError::NoNode(name.to_owned())),
+            _ => Err(AdminError::SeveralNodes {
+                name: name.to_owned(),
+                ids: found.iter().map(|node| node.id.clone()).collect(),
+            }),
+        }
+    }
+
+    fn change(&mut self, verb: &str, node: &str, more: &[&str]) -> Result<(), AdminError> {
+        let id = self.named(node)?.id;
+        let words: Vec<&str> = ["CLUSTER", "CHANGE", verb, &id].into_iter().chain(more.iter().copied()).collect();
+        self.call(&words).map(drop)
+    }
+
+    fn remove(&mut self, name: &str, force: bool) -> Result<(), AdminError> {
+        let node = self.named(name)?;
+        // The leader decides. What this node knows may be out of date, so it only explains a refusal.
+        self.change("forget", &node.id, if force { &["force"] } else { &[] }).map_err(|error| match error {
+            AdminError::Refused(_) if !force && (node.slot_count() > 0 || !node.is_primary) => {
+                AdminError::HoldsData { slots: node.slot_count(), address: node.address }
+            }
+            other => other,
+        })
+    }
+
+    fn print_status(&mut self, json: bool) -> Result<(), AdminError> {
+        let info = self.call(&["CLUSTER", "INFO"])?;
+        let is_ok = info.lines().any(|line| line == "cluster_state:ok");
+        print(&if json { self.call(&["CLUSTER", "TOPOLOGY"])? + "\n" } else { self.status(&info, is_ok)? });
+        if is_ok { Ok(()) } else { Err(AdminError::SlotsNotServed) }
+    }
+
+    fn status(&mut self, info: &str, is_ok: bool) -> Result<String, AdminError> {
+        let nodes = self.nodes()?;
+        let fact = |name: &str| {
+            info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or("?").trim().to_owned()
+        };
+        let moving: usize = nodes.iter().map(|node| node.leaving).sum();
+        let details = self.details()?;
+        let mut text = table(&nodes, &details, io::stdout().is_terminal());
+        let state = if is_ok { "all slots are served" } else { "some slots are not served" };
+        text.push_str(&format!("\n{state}, epoch {}", fact("cluster_current_epoch")));
+        if moving > 0 {
+            text.push_str(&format!(", {moving} slots are moving"));
+        }
+        if details.manual_slots > 0 {
+            text.push_str(&format!(
+                "\n{} slots were placed by hand and stay until: larder cluster rebalance",
+                details.manual_slots
+            ));
+        }
+        text.push_str(&format!("\n{}\n", source(&nodes, &details, &self.call(&["CLUSTER", "MYID"])?)));
+        Ok(text)
+    }
+
+    fn details(&mut self) -> Result<TopologyDetails, AdminError> {
+        Ok(TopologyDetails::of(&self.call(&["CLUSTER", "TOPOLOGY"])?))
+    }
+
+    /// Waits until `left` returns 0 for the current nodes, with a progress bar. `left` is the remaining number
+    /// of slots.
+    fn watch(&mut self, mut left: impl FnMut(&[NodeStatus]) -> u64) -> Result<(), AdminError> {
+        let mut bar = ProgressBar::on_terminal();
+        let mut most = 0;
+        loop {
+            let nodes = self.nodes()?;
+            let now = left(&nodes);
+            most = most.max(now);
+            if now == 0 {
+                return Ok(());
+            }
+            bar.count(most - now, most, "slots");
+            std::thread::sleep(CHECK_EVERY);
+        }
+    }
+
+    fn drain(&mut self, node: &str) -> Result<(), AdminError> {
+        let id = self.named(node)?.id;
+        self.call(&["CLUSTER", "CHANGE", "leave", &id])?;
+        let mut bar = ProgressBar::on_terminal();
+        let (mut most, mut last, mut since, mut last_shown) = (0, 0, Instant::now(), String::new());
+        loop {
+            let nodes = self.nodes()?;
+            let Some(node) = nodes.iter().find(|node| node.id == id) else { break };
+            let left = node.slot_count() + u64::from(!node.is_primary);
+            if left == 0 {
+                break;
+            }
+            most = most.max(left);
+            bar.count(most - left, most, "slots");
+            if left != last {
+                (last, since) = (left, Instant::now());
+            } else if since.elapsed() > EXPLAIN_AFTER {
+                let why = find_obstacle(&nodes, &self.details()?, node);
+                let text = format!("{} still holds data: {}", node.address, why.text);
+                if why.is_permanent {
+                    return Err(AdminError::CannotDrain(text));
+                }
+                if last_shown != text {
+                    eprintln!("\n{text}");
+                    last_shown = text;
+                }
+            }
+            std::thread::sleep(CHECK_EVERY);
+        }
+        drop(bar);
+        print(&format!(
+            "The node holds no data any more. To remove it from the cluster: larder cluster remove {}\n",
+            &id[..8]
+        ));
+        Ok(())
+    }
+
+    fn rebalance(&mut self) -> Result<(), AdminError> {
+        if self.details()?.has_manual {
+            self.call(&["CLUSTER", "CHANGE", "rebalance"])?;
+        }
+        let mut still = 0;
+        self.watch(|nodes| {
+            let moving: usize = nodes.iter().map(|node| node.leaving).sum();
+            let is_even = is_even(nodes);
+            // There is a short pause between two batches of moves.
+            still = if moving == 0 { still + 1 } else { 0 };
+            if is_even || still >= 10 { 0 } else { (moving as u64).max(missing(nodes)).max(1) }
+        })?;
+        let (nodes, details) = (self.nodes()?, self.details()?);
+        print(&table(&nodes, &details, io::stdout().is_terminal()));
+        Ok(())
+    }
+
+    fn fail_over(&mut self, node: &str, force: bool) -> Result<(), AdminError> {
+        let wanted = self.named(node)?;
+        let verb: &[&str] = if force { &["force"] } else { &[] };
+        let words: Vec<&str> =
+            ["CLUSTER", "CHANGE", "failover", &wanted.id].into_iter().chain(verb.iter().copied()).collect();
+        self.call(&words)?;
+        for _ in 0..75 {
+            if self.nodes()?.iter().any(|node| node.id == wanted.id && node.is_primary) {
+                print("The node is now the primary of its shard.\n");
+                return Ok(());
+            }
+            std::thread::sleep(CHECK_EVERY);
+        }
+        Err(AdminError::NotPrimaryYet)
+    }
+}
+
+/// Parses a line of `CLUSTER NODES`.
+fn parse_node(line: &str) -> Option<NodeStatus> {
+    let words: Vec<&str> = line.split(' ').collect();
+    let (id, address, flags, primary) = (words.first()?, words.get(1)?, words.get(2)?, words.get(3)?);
+    let has = |flag: &str| flags.split(',').any(|word| word == flag);
+    let (moving, held): (Vec<&str>, Vec<&str>) = words.iter().skip(8).partition(|word| word.starts_with('['));
+    let run = |word: &&str| {
+        let (first, last) = word.split_once('-').unwrap_or((word, word));
+        Some((first.parse().ok()?, last.parse().ok()?))
+    };
+    Some(NodeStatus {
+        id: (*id).to_owned(),
+        address: address.split('@').next()?.to_owned(),
+        is_primary: has("master"),
+        is_up: !has("fail") && !has("fail?"),
+        follows: Some((*primary).to_owned()).filter(|primary| primary != "-"),
+        slots: held.iter().map(run).collect::<Option<_>>()?,
+        leaving: moving.iter().filter(|word| word.contains("->-")).count(),
+    })
+}
+
+/// Says where the information about reachable nodes comes from.
+fn source(nodes: &[NodeStatus], details: &TopologyDetails, queried_node: &str) -> String {
+    let address = |id: &str| nodes.iter().find(|node| node.id == id).map_or(id.to_owned(), |node| node.address.clone());
+    match &details.leader {
+        Some(leader) => format!("states are those known to the cluster's leader, {}", address(leader)),
+        None => format!(
+            "the cluster has no leader, so it changes nothing and serves no writes; states are what {} can reach itself",
+            address(queried_node)
+        ),
+    }
+}
+
+/// A table of the primaries, each followed by its replicas.
+fn table(nodes: &[NodeStatus], details: &TopologyDetails, is_coloured: bool) -> String {
+    let mut rows: Vec<&NodeStatus> = Vec::new();
+    let mut primaries: Vec<&NodeStatus> = nodes.iter().filter(|node| node.is_primary).collect();
+    primaries.sort_by_key(|node| (node.slots.is_empty(), node.address.clone()));
+    for primary in primaries {
+        rows.push(primary);
+        let mut replicas: Vec<&NodeStatus> =
+            nodes.iter().filter(|node| node.follows.as_deref() == Some(&primary.id)).collect();
+        replicas.sort_by(|a, b| a.address.cmp(&b.address));
+        rows.extend(replicas);
+    }
+    let wide = rows.iter().map(|node| node.address.len()).max().unwrap_or(0).max(7);
+    let mut text = format!("{:8}  {:wide$}  {:10}  {:>5}  {:>6}  state\n", "id", "address", "role", "slots", "moving");
+    for node in rows {
+        let role = if node.is_primary { node.role().to_owned() } else { format!("  {}", node.role()) };
+        let number = |count: u64| if count == 0 { "-".to_owned() } else { count.to_string() };
+        let (held, moving) = (number(node.slot_count()), number(node.leaving as u64));
+        let state = details.state(node);
+        let line = format!(
+            "{:8}  {:wide$}  {role:10}  {held:>5}  {moving:>6}  {state}",
+            &node.id[..8.min(node.id.len())],
+            node.address
+        );
+        match is_coloured && !node.is_up {
+            true => text.push_str(&format!("\x1b[31m{line}\x1b[0m\n")),
+            false => text.push_str(&format!("{line}\n")),
+        }
+    }
+    text
+}
+
+fn slots(nodes: &[NodeStatus]) -> String {
+    let mut runs: Vec<(u16, u16, &NodeStatus)> =
+        nodes.iter().flat_map(|node| node.slots.iter().map(move |(first, last)| (*first, *last, node))).collect();
+    runs.sort_by_key(|(first, ..)| *first);
+    let line = |(first, last, node): &(u16, u16, &NodeStatus)| {
+        format!("{first:>5} - {last:>5}  {}  {}\n", &node.id[..8], node.address)
+    };
+    let mut text: String = runs.iter().map(line).collect();
+    let moving = nodes.iter().filter(|node| node.leaving > 0);
+    moving.for_each(|node| text.push_str(&format!("{} slots are moving away from {}\n", node.leaving, node.address)));
+    text
+}
+
+/// Whether all primaries with slots have the same number, give or take one. This is never so if nodes have
+/// different weights.
+fn is_even(nodes: &[NodeStatus]) -> bool {
+    let held: Vec<u64> = nodes.iter().map(NodeStatus::slot_count).filter(|held| *held > 0).collect();
+    let newcomers = nodes.iter().any(|node| {
+        node.is_primary && node.slots.is_empty() && nodes.iter().any(|it| it.follows.as_deref() == Some(&node.id))
+    });
+    !newcomers && held.iter().max().zip(held.iter().min()).is_some_and(|(most, least)| most - least <= 1)
+}
+
+/// The number of slots that shards lack to reach the average.
+fn missing(nodes: &[NodeStatus]) -> u64 {
+    let held: Vec<u64> = nodes.iter().map(NodeStatus::slot_count).filter(|held| *held > 0).collect();
+    let fair = held.iter().sum::<u64>() / (held.len() as u64).max(1);
+    held.iter().map(|held| fair.saturating_sub(*held)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODES: &str = "\
+aaaaaaaaaaaaaaaa 127.0.0.1:7002@17002 master - 0 5 3 connected 8192-16383
+bbbbbbbbbbbbbbbb 127.0.0.1:7001@17001 myself,master - 0 0 2 connected 0-8190 8191 [8191->-aaaaaaaaaaaaaaaa]
+cccccccccccccccc cache-3:7003@17003,cache-3 slave,fail bbbbbbbbbbbbbbbb 0 5 2 disconnected
+dddddddddddddddd 127.0.0.1:7004@17004 master - 0 5 0 connected";
+
+    fn nodes() -> Vec<NodeStatus> {
+        NODES.lines().map(|line| parse_node(line).expect(line)).collect()
+    }
+
+    #[test]
+    fn replicas_are_listed_below_their_primaries() {
+        let expected = "\
+id        address         role        slots  moving  state
+bbbbbbbb  127.0.0.1:7001  primary      8192       1  up
+cccccccc  cache-3:7003      replica       -       -  unreachable
+aaaaaaaa  127.0.0.1:7002  primary      8192       -  up
+dddddddd  127.0.0.1:7004  no slots        -       -  up
+";
+        assert_eq!(table(&nodes(), &TopologyDetails::default(), false), expected);
+        assert!(table(&nodes(), &TopologyDetails::default(), true).contains("\x1b[31mcccccccc"));
+    }
+
+    #[test]
+    fn slot_ranges_are_sorted() {
+        let text = slots(&nodes());
+        let firsts: Vec<&str> = text.lines().map(|line| line.split_whitespace().next().unwrap()).collect();
+        assert_eq!(firsts, ["0", "8191", "8192", "1"], "{text}");
+        assert!(text.ends_with("1 slots are moving away from 127.0.0.1:7001\n"));
+    }
+
+    #[test]
+    fn a_difference_of_one_slot_counts_as_even() {
+        let mut nodes = nodes();
+        assert!(is_even(&nodes));
+        nodes[0].slots = vec![(8193, 16383)];
+        nodes[1].slots = vec![(0, 8192)];
+        assert!(!is_even(&nodes));
+        assert_eq!(missing(&nodes), 1);
+    }
+
+    #[test]
+    fn invalid_lines_are_rejected() {
+        for wrong in ["", "a", "a b c", "a b:1@2 master - 0 0 0 connected x-y"] {
+            assert_eq!(parse_node(wrong), None, "{wrong}");
+        }
+    }
+}

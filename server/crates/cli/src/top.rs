@@ -1,0 +1,56 @@
+//! `larder top`: what fills a node or a cluster, and how it is used. A live view in a terminal, one table in a pipe.
+
+mod live;
+mod screen;
+mod table;
+
+use super::cluster::{AdminConnection, AdminError};
+use super::connect;
+use larder_config::{Config, TopCommand};
+use larder_engine::top_report::{TopReport, TopView};
+use std::io::{self, IsTerminal, Write};
+use std::time::Duration;
+use table::Table;
+
+/// Rows that the live view asks for, so that it can sort them by any column.
+const ROWS: &str = "200";
+
+/// Rows of a table in a pipe, and of each list in JSON.
+const PRINTED_ROWS: &str = "20";
+
+/// How long to wait for a report. The first one may take a while on a node with very many keys.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Runs `larder top`.
+///
+/// # Errors
+///
+/// [`AdminError`], which says what to do.
+pub fn run(job: &TopCommand, config: &Config) -> Result<(), AdminError> {
+    let at = connect::address(job.at.as_deref(), &job.connect, config);
+    let mut node = AdminConnection::open(&at, &job.connect, config)?;
+    node.set_timeout(TIMEOUT)?;
+    if !job.json && io::stdout().is_terminal() && io::stdin().is_terminal() {
+        return live::run(node, &at);
+    }
+    let text = if job.json {
+        let reports = TopView::ALL.map(|view| report(&mut node, view, PRINTED_ROWS));
+        let [prefixes, keys, big] = reports;
+        table::json(&[prefixes?, keys?, big?])
+    } else {
+        let report = report(&mut node, TopView::Prefixes, PRINTED_ROWS)?;
+        table::header(&at, &report.totals, None).join("\n")
+            + "\n\n"
+            + &Table::of(&report).lines(None, None).join("\n")
+            + "\n"
+    };
+    // The reader may close the pipe early, as `head` does.
+    let _ = io::stdout().write_all(text.as_bytes());
+    Ok(())
+}
+
+/// Asks a node for a report.
+fn report(node: &mut AdminConnection, view: TopView, rows: &str) -> Result<TopReport, AdminError> {
+    let reply = node.reply(&["CACHE.TOP", view.name(), "COUNT", rows])?;
+    TopReport::read(&reply).ok_or(AdminError::UnexpectedReply)
+}

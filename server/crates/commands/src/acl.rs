@@ -1,0 +1,467 @@
+//! `ACL`: users and their permissions. `engine/acl` has the rules themselves.
+
+use super::help::HELP;
+use super::*;
+use crate::cluster::set_user;
+use larder_engine::acl::{Denial, DenialContext, DenialReason, DeniedCall, Selector, User, UserError};
+use larder_engine::clients::{Client, DEFAULT_USER};
+use larder_engine::command_info::CommandInfo;
+use larder_engine::row::{CATEGORIES, FanOut, Secrets};
+use larder_operations::users;
+use larder_request::reply::Reply;
+use larder_request::words::{OwnedWords, RequestWords, lower};
+
+#[cfg(test)]
+mod tests;
+
+pub const COMMANDS: &[Command] = &[ACL];
+
+const ACL: Command = Command {
+    name: "ACL",
+    summary: "Manages users and their permissions.",
+    complexity: "Depends on subcommand.",
+    since: "6.0.0",
+    group: CommandGroup::Server,
+    subcommands: &[
+        CAT,
+        DELUSER,
+        DRYRUN,
+        GENPASS,
+        GETUSER,
+        Command { group: CommandGroup::Server, since: "6.0.0", ..HELP },
+        LIST,
+        LOAD,
+        LOG,
+        SAVE,
+        SETUSER,
+        USERS,
+        WHOAMI,
+    ],
+    ..COMMAND
+};
+
+/// Subcommands for everybody.
+const OPEN: Command = Command {
+    since: "6.0.0",
+    group: CommandGroup::Server,
+    flags: Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE),
+    ..COMMAND
+};
+
+/// Subcommands for administrators.
+const ADMIN: Command = Command { flags: OPEN.flags.union(Flags::ADMIN), ..OPEN };
+
+/// Subcommands that change users. They hold the barrier, so that no command with the old permissions runs after their
+/// reply. A cluster shares the change itself.
+const CHANGE: Command = Command {
+    scope: LockScope::Exclusive,
+    tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
+    fan_out: Some(FanOut::Single),
+    ..ADMIN
+};
+
+const CAT: Command = Command {
+    name: "CAT",
+    run: cat,
+    summary: "Returns the command categories, or the commands of one.",
+    args: &[text("category").optional()],
+    ..OPEN
+};
+
+fn cat(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    if args.len() > 1 {
+        return Err(ErrorReply::subcommand_syntax("ACL", args.words().get(1)));
+    }
+    let Some(word) = args.peek() else {
+        cx.reply.array(CATEGORIES.len());
+        CATEGORIES.iter().for_each(|category| cx.reply.text(&category[1..]));
+        return REPLIED;
+    };
+    let category = format!("@{}", lower(word));
+    if !CATEGORIES.contains(&category.as_str()) {
+        return Err(quoting("ERR Unknown category '", word, "'"));
+    }
+    // As in Redis, a container stands for its subcommands.
+    let is_listed = |info: &&CommandInfo| info.subcommands.is_empty() && info.row.is_in_category(&category);
+    let commands: Vec<&CommandInfo> = table::all_with_subcommands().filter(is_listed).collect();
+    cx.reply.array(commands.len());
+    commands.iter().for_each(|info| cx.reply.text(&info.name));
+    REPLIED
+}
+
+const DELUSER: Command = Command {
+    name: "DELUSER",
+    run: deluser,
+    summary: "Deletes users, and closes their connections.",
+    complexity: "O(N) for N connections",
+    args: &[text("username").many()],
+    ..CHANGE
+};
+
+fn deluser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let names: Vec<&[u8]> = args.rest().collect();
+    if names.contains(&DEFAULT_USER) {
+        return Err(ErrorReply::text("ERR The 'default' user cannot be removed"));
+    }
+    if cx.engine.cluster.is_on() {
+        return deluser_in_cluster(cx, &names);
+    }
+    let (deleted, is_own) = users::delete(cx.engine, &names, cx.session.client.id);
+    cx.reply.count(deleted);
+    Ok(if is_own { Done::Close } else { Done::Replied })
+}
+
+/// Deletes one user on all nodes. Each is a change of its own in the cluster's log.
+fn deluser_in_cluster(cx: &mut Ctx<'_>, names: &[&[u8]]) -> Outcome {
+    let &[name] = names else {
+        return Err(ErrorReply::text("ERR in a cluster, ACL DELUSER deletes one user at a time"));
+    };
+    if cx.engine.users.get(name).is_none() && cx.session.cluster_request.is_none() {
+        cx.reply.int(0);
+        return REPLIED;
+    }
+    set_user(cx, name, b"", |reply| reply.int(1))
+}
+
+const DRYRUN: Command = Command {
+    name: "DRYRUN",
+    run: dryrun,
+    summary: "Says whether a user may run a command, without running it.",
+    since: "7.0.0",
+    args: &[text("username"), text("command"), text("arg").many().optional()],
+    ..ADMIN
+};
+
+fn dryrun(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let name = args.word()?;
+    let Some(user) = cx.engine.users.get(name) else {
+        return Err(quoting("ERR User '", name, "' not found"));
+    };
+    let kept = OwnedWords::of(args.rest().collect::<Vec<_>>().into_iter());
+    let words = kept.words();
+    let info = table::find(words.get(0)).and_then(|info| match info.subcommands.is_empty() || words.len() < 2 {
+        true => Some(info),
+        false => info.subcommand(words.get(1)),
+    });
+    let info = info.ok_or_else(|| quoting("ERR Command '", words.get(0), "' not found"))?;
+    if !info.accepts_word_count(words.len()) {
+        return Err(ErrorReply::Arity(info.name.as_str().into()));
+    }
+    let Err(denial) = user.check(info, words, cx.session.db) else {
+        cx.reply.ok();
+        return REPLIED;
+    };
+    let user = String::from_utf8_lossy(name);
+    let (head, object, tail) = match denial {
+        Denial::Command => ("run the '", info.name.as_bytes(), "' command"),
+        Denial::Key(at) => ("access the '", words.get(at), "' key"),
+        Denial::Channel(at) => ("access the '", words.get(at), "' channel"),
+        Denial::Database(at) => ("access database ", at.map_or(info.name.as_bytes(), |at| words.get(at)), ""),
+    };
+    let head = format!("User {user} has no permissions to {head}");
+    cx.reply.bulk(&[head.as_bytes(), object, tail.as_bytes()].concat());
+    REPLIED
+}
+
+const GENPASS: Command = Command {
+    name: "GENPASS",
+    run: genpass,
+    summary: "Returns a random password of 256 bits, or of another length, in hexadecimal digits.",
+    args: &[int("bits").optional()],
+    ..OPEN
+};
+
+const PASSWORD_BITS: i64 = 256;
+const PASSWORD_BITS_MAX: i64 = 4096;
+
+fn genpass(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    if args.len() > 1 {
+        return Err(ErrorReply::subcommand_syntax("ACL", args.words().get(1)));
+    }
+    let bits = if args.is_empty() { PASSWORD_BITS } else { args.int()? };
+    if !(1..=PASSWORD_BITS_MAX).contains(&bits) {
+        return Err(ErrorReply::text(
+            "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096",
+        ));
+    }
+    let digits = (bits as usize).div_ceil(4);
+    let mut random = vec![0; digits.div_ceil(2)];
+    getrandom::getrandom(&mut random)
+        .map_err(|error| ErrorReply::owned(format!("ERR the system has no random numbers: {error}")))?;
+    let mut password: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+    password.truncate(digits);
+    cx.reply.text(&password);
+    REPLIED
+}
+
+const GETUSER: Command = Command {
+    name: "GETUSER",
+    run: getuser,
+    summary: "Returns the rules of a user.",
+    complexity: "O(N) for N rules",
+    args: &[text("username")],
+    ..ADMIN
+};
+
+fn getuser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let Some(user) = cx.engine.users.get(args.word()?) else {
+        cx.reply.null_array();
+        return REPLIED;
+    };
+    let reply = &mut *cx.reply;
+    let (root, others) =
+        user.selectors.split_first().expect("a user has the selector of the rules without parentheses");
+    let limited = cx.engine.users.limited(&user.name);
+    reply.map(6 + usize::from(root.databases_text().is_some()) + 2 * usize::from(limited.is_some()));
+    reply.text("flags");
+    let flags = user.flags();
+    reply.set(flags.len());
+    flags.iter().for_each(|flag| reply.text(flag));
+    reply.text("passwords");
+    reply.array(user.passwords.len());
+    user.passwords.iter().for_each(|hash| reply.text(&hash.text()));
+    write_selector(reply, root);
+    reply.text("selectors");
+    reply.array(others.len());
+    for selector in others {
+        reply.map(3 + usize::from(selector.databases_text().is_some()));
+        write_selector(reply, selector);
+    }
+    if let Some(limited) = limited {
+        reply.text("limits");
+        reply.text(&limited.limits.rules().join(" "));
+        reply.text("usage");
+        let counters = limited.usage.counters();
+        reply.map(counters.len());
+        for (name, value) in counters {
+            reply.text(name);
+            reply.int(value as i64);
+        }
+    }
+    REPLIED
+}
+
+/// Databases are only shown if some are denied, as Redis has no such rules.
+fn write_selector(reply: &mut Reply, selector: &Selector) {
+    reply.text("commands");
+    reply.text(&selector.commands_text());
+    reply.text("keys");
+    reply.bulk(&selector.keys_text());
+    reply.text("channels");
+    reply.bulk(&selector.channels_text());
+    if let Some(databases) = selector.databases_text() {
+        reply.text("databases");
+        reply.text(&databases);
+    }
+}
+
+const LIST: Command = Command {
+    name: "LIST",
+    run: list,
+    summary: "Returns all users with their rules, as in a configuration file.",
+    complexity: "O(N) for N users",
+    ..ADMIN
+};
+
+fn list(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
+    let users = cx.engine.users.all();
+    cx.reply.array(users.len());
+    users.iter().for_each(|user| cx.reply.bulk(&[b"user ", &*user.name, b" ", &user.text()].concat()));
+    REPLIED
+}
+
+const USERS: Command = Command {
+    name: "USERS",
+    run: users,
+    summary: "Returns the names of all users.",
+    complexity: "O(N) for N users",
+    ..ADMIN
+};
+
+fn users(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
+    let users = cx.engine.users.all();
+    cx.reply.array(users.len());
+    users.iter().for_each(|user| cx.reply.bulk(&user.name));
+    REPLIED
+}
+
+const LOAD: Command = Command {
+    name: "LOAD",
+    run: load,
+    summary: "Replaces all users by those in the aclfile.",
+    complexity: "O(N) for N users",
+    scope: LockScope::Exclusive,
+    ..ADMIN
+};
+
+const NO_FILE: ErrorReply = ErrorReply::text(
+    "ERR This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL SETUSER \
+     command and then issue a CONFIG REWRITE (assuming you have a Redis configuration file set) in order to store users \
+     in the Redis configuration.",
+);
+
+fn load(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
+    let path = users::file_path(cx.engine).ok_or(NO_FILE)?;
+    users::reload(cx.engine, path).map_err(|error| ErrorReply::owned(format!("ERR {error}")))?;
+    cx.reply.ok();
+    REPLIED
+}
+
+const SAVE: Command = Command {
+    name: "SAVE",
+    run: save,
+    summary: "Writes all users to the aclfile.",
+    complexity: "O(N) for N users",
+    tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
+    fan_out: Some(FanOut::Single),
+    ..ADMIN
+};
+
+fn save(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
+    let path = users::file_path(cx.engine).ok_or(NO_FILE)?;
+    users::save(cx.engine, path).map_err(|error| {
+        tracing::warn!(%error, "ACL SAVE cannot write {}", path.display());
+        ErrorReply::text(
+            "ERR There was an error trying to save the ACLs. Please check the server logs for more information",
+        )
+    })?;
+    cx.reply.ok();
+    REPLIED
+}
+
+const LOG: Command = Command {
+    name: "LOG",
+    run: log,
+    summary: "Returns the latest denied commands and failed logins, or deletes them.",
+    complexity: "O(N) for N entries",
+    args: &[one_of("operation", &[int("count"), token("reset", "RESET")]).optional()],
+    ..ADMIN
+};
+
+const LOG_ENTRIES: usize = 10;
+
+fn log(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    if args.len() > 1 {
+        return Err(ErrorReply::subcommand_syntax("ACL", args.words().get(1)));
+    }
+    if args.take("RESET") {
+        cx.engine.users.log.clear();
+        cx.reply.ok();
+        return REPLIED;
+    }
+    let count = if args.is_empty() { LOG_ENTRIES } else { usize::try_from(args.int()?).unwrap_or(0) };
+    let entries = cx.engine.users.log.latest(count);
+    let now_ms = cx.now_ms();
+    let reply = &mut *cx.reply;
+    reply.array(entries.len());
+    for entry in entries {
+        reply.map(10);
+        reply.text("count");
+        reply.int(entry.count as i64);
+        reply.text("reason");
+        reply.text(entry.call.reason.name());
+        reply.text("context");
+        reply.text(entry.call.context.name());
+        reply.text("object");
+        reply.bulk(&entry.call.object);
+        reply.text("username");
+        reply.bulk(&entry.call.user);
+        reply.text("age-seconds");
+        reply.double(now_ms.saturating_sub(entry.updated_ms) as f64 / 1000.0);
+        reply.text("client-info");
+        reply.text(&entry.client);
+        reply.text("entry-id");
+        reply.int(entry.id as i64);
+        reply.text("timestamp-created");
+        reply.int(entry.created_ms as i64);
+        reply.text("timestamp-last-updated");
+        reply.int(entry.updated_ms as i64);
+    }
+    REPLIED
+}
+
+const SETUSER: Command = Command {
+    name: "SETUSER",
+    run: setuser,
+    summary: "Creates a user, or changes the rules of one.",
+    complexity: "O(N) for N rules",
+    args: &[text("username"), text("rule").many().optional()],
+    secrets: Secrets::All,
+    ..CHANGE
+};
+
+fn setuser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let (engine, name) = (cx.engine, args.word()?);
+    let permits_all_channels = users::permits_channels_by_default(engine);
+    let mut user = match engine.users.get(name) {
+        Some(user) => User::clone(&user),
+        None => User::new(name, &engine.users.commands, permits_all_channels).map_err(|error| refusal(&error))?,
+    };
+    let rules: Vec<&[u8]> = args.rest().collect();
+    user.apply_all(&rules, &engine.users.commands, permits_all_channels).map_err(|error| refusal(&error))?;
+    if engine.cluster.is_on() {
+        return set_user(cx, name, &user.text(), Reply::ok);
+    }
+    users::set(engine, user);
+    cx.reply.ok();
+    REPLIED
+}
+
+fn refusal(error: &UserError) -> ErrorReply {
+    match error {
+        UserError::Rule { rule, error } => quoting("ERR Error in ACL SETUSER modifier '", rule, &format!("': {error}")),
+        error => ErrorReply::owned(format!("ERR {error}")),
+    }
+}
+
+const WHOAMI: Command =
+    Command { name: "WHOAMI", run: whoami, summary: "Returns the name of the connection's user.", ..OPEN };
+
+fn whoami(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
+    cx.reply.bulk(&cx.session.client.names().user);
+    REPLIED
+}
+
+/// An error that repeats a word of the client.
+fn quoting(head: &str, word: &[u8], tail: &str) -> ErrorReply {
+    ErrorReply::Bytes([head.as_bytes(), word, tail.as_bytes()].concat())
+}
+
+/// Records a call that a user may not make.
+pub fn record_denial(
+    engine: &Engine,
+    client: &Client,
+    (user, denial): (&[u8], Denial),
+    context: DenialContext,
+    (info, words): (&CommandInfo, RequestWords<'_>),
+) {
+    let (reason, object) = match denial {
+        Denial::Command => (DenialReason::Command, info.name.as_bytes()),
+        Denial::Key(at) => (DenialReason::Key, words.get(at)),
+        Denial::Channel(at) => (DenialReason::Channel, words.get(at)),
+        Denial::Database(at) => (DenialReason::Database, at.map_or(info.name.as_bytes(), |at| words.get(at))),
+    };
+    record(engine, client, DeniedCall { reason, context, object: object.to_vec(), user: user.to_vec() });
+}
+
+/// Records a login with a wrong name or password.
+pub fn record_failed_login(cx: &Ctx<'_>, user: &[u8]) {
+    let context = if cx.session.in_transaction { DenialContext::Transaction } else { DenialContext::TopLevel };
+    let object = cx.words.get(0).to_vec();
+    record(
+        cx.engine,
+        &cx.session.client,
+        DeniedCall { reason: DenialReason::Auth, context, object, user: user.to_vec() },
+    );
+}
+
+/// The maximum bytes of a key, a channel or a name in an entry.
+const SHOWN_MAX: usize = 1024;
+
+/// Adds an entry to `ACL LOG`.
+pub fn record(engine: &Engine, client: &Client, mut call: DeniedCall) {
+    call.object.truncate(SHOWN_MAX);
+    call.user.truncate(SHOWN_MAX);
+    let len_max = usize::try_from(engine.settings.acllog_max_len()).unwrap_or(usize::MAX);
+    engine.users.log.add(call, client::list::line_of(engine, client), engine.clock.now_ms(), len_max);
+}

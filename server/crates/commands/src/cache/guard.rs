@@ -1,0 +1,535 @@
+//! Guards: Bloom filters of the keys that exist in the database behind the cache. A GET for any other key is answered
+//! at once, without a load.
+//!
+//! A guard has one Bloom filter for each slot. The filter is an ordinary key in that slot, named `name:{tag}` with a
+//! hash tag of the slot. So the lock that a command holds for its key also covers the filter, and slot moves, snapshots
+//! and replication need no special case. A slot whose filter is missing or full denies no key. The store hides filters
+//! from clients that list or count keys.
+//!
+//! Keys written under the rule are added to the filter. That addition precedes the write in the replication stream and
+//! names the filter, so replicas need not know the rule.
+//!
+//! Filters are created, counted and deleted stripe by stripe, and lists are loaded name by name. After
+//! [`STEP_TIME_MAX`] the command yields and is run again.
+
+use super::*;
+use crate::string;
+use larder_base::digest;
+use larder_base::number::{Digits, parse_f64, parse_i64};
+use larder_engine::cache::{SLOT_TAGS, TAG_MAX};
+use larder_engine::cluster::ClusterView;
+use larder_engine::command_info::CommandInfo;
+use larder_operations::key_events::EmitEvents;
+use larder_operations::recording::Replicate;
+use larder_persist::rdb;
+use larder_rules::check_guard;
+use larder_store::hash::{KeyPlace, SLOTS_PER_STRIPE, STRIPES};
+use larder_store::{CacheEntry, Key, LockedKeys};
+use larder_types::bloom::{Bloom, BloomError, EXPANSION_DEFAULT, HashScheme, ItemHashes};
+use larder_types::element::Element;
+use larder_types::object::{CollectionType, Object};
+use larder_wire::slot::{self, SLOTS};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+/// How long a command runs before it yields to others.
+const STEP_TIME_MAX: Duration = Duration::from_micros(500);
+
+/// Names that are loaded from a list between two checks of the clock.
+const NAMES_PER_STEP: usize = 64;
+
+pub const GUARD: Command = Command {
+    name: "CACHE.GUARD",
+    summary: "Manages guards, which tell rules which keys exist.",
+    complexity: "Depends on subcommand.",
+    subcommands: &[
+        Command {
+            name: "ADD",
+            run: add,
+            summary: "Adds keys to a guard. Returns how many were new.",
+            complexity: "O(N) for N keys",
+            args: &[text("guard"), key("key", KeyAccess::Update).many()],
+            flags: Flags::WRITE.union(Flags::DENYOOM),
+            spec_flags: KeySpecFlags::Flags(&["RW", "insert"]),
+            ..CACHE
+        },
+        Command {
+            name: "DEL",
+            run: del,
+            summary: "Deletes the filters of a guard in the slots of this node. Returns how many there were.",
+            complexity: "O(N) for N slots of the node",
+            args: &[text("guard")],
+            flags: GUARD_WRITE_FLAGS,
+            ..CACHE
+        },
+        Command { run: |cx, args| (HELP.run)(cx, args), group: CommandGroup::Cache, since: CACHE.since, ..HELP },
+        Command {
+            name: "INFO",
+            run: info,
+            summary: "Returns the size and capacity of a guard in the slots of this node.",
+            complexity: "O(N) for N slots of the node",
+            args: &[text("guard")],
+            flags: READ_FLAGS.union(Flags::NO_MULTI),
+            ..CACHE
+        },
+        Command {
+            name: "LIST",
+            run: list,
+            summary: "Returns the names of the guards on this node.",
+            complexity: "O(N) for N keys in one slot",
+            flags: READ_FLAGS.union(Flags::NO_MULTI),
+            ..CACHE
+        },
+        Command {
+            name: "LOAD",
+            run: load,
+            summary: "Adds the keys that a list or a set names to a guard. Returns how many were new.",
+            complexity: "O(N) for N names",
+            args: &[text("guard"), key("key", KeyAccess::Read)],
+            flags: GUARD_WRITE_FLAGS.union(Flags::DENYOOM),
+            ..CACHE
+        },
+        Command {
+            name: "RESERVE",
+            run: reserve,
+            summary: "Creates a guard for a number of keys, with this rate of false positives.",
+            complexity: "O(N) for N slots of the node",
+            args: &[text("guard"), double("error-rate"), int("capacity")],
+            flags: GUARD_WRITE_FLAGS.union(Flags::DENYOOM),
+            ..CACHE
+        },
+    ],
+    ..CACHE
+};
+
+/// These commands yield between steps, which a transaction cannot do.
+const GUARD_WRITE_FLAGS: Flags = Flags::WRITE.union(Flags::ADMIN).union(Flags::NO_MULTI);
+
+/// The length of the longest filter name.
+const NAME_MAX: usize = larder_rules::GUARD_MAX + 3 + TAG_MAX;
+
+/// A buffer for the name of a filter.
+pub struct FilterName([u8; NAME_MAX]);
+
+impl FilterName {
+    fn new() -> FilterName {
+        FilterName([0; NAME_MAX])
+    }
+
+    /// Writes the name of a guard's filter for a slot.
+    fn write(&mut self, guard: &[u8], slot: u16) -> &[u8] {
+        let tag = &SLOT_TAGS[usize::from(slot)];
+        let tag = &tag[..tag.iter().position(|letter| *letter == 0).unwrap_or(TAG_MAX)];
+        let mut len = 0;
+        for part in [guard, b":{", tag, b"}"] {
+            self.0[len..len + part.len()].copy_from_slice(part);
+            len += part.len();
+        }
+        &self.0[..len]
+    }
+}
+
+/// Whether the rule's guard says that the key does not exist.
+#[inline]
+pub fn denies(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule) -> bool {
+    rule.policy.guard.as_ref().is_some_and(|guard| is_unknown(cx, key, guard.as_bytes(), rule))
+}
+
+#[cold]
+fn is_unknown(cx: &mut Ctx<'_>, key: Key<'_>, guard: &[u8], rule: &Rule) -> bool {
+    // A replica's filter may lag behind its primary's.
+    if cx.engine.store.is_replica() {
+        return false;
+    }
+    let mut name = FilterName::new();
+    let filter = cx.engine.store.key(name.write(guard, key.place.slot));
+    // The lookup counts as an access, so eviction treats the filter as being as hot as the keys that it denies.
+    let filter = cx.store.access(filter).and_then(CacheEntry::object).and_then(Bloom::of);
+    let is_unknown = filter.is_some_and(|filter| filter.has_room() && !filter.contains(ItemHashes::of(key.bytes)));
+    if is_unknown {
+        rule.counts.guarded.fetch_add(1, Relaxed);
+    }
+    is_unknown
+}
+
+/// Whether the rule's guard can tell anything about a key here. `true` if that cannot be found out now.
+pub fn exists_for(cx: &Ctx<'_>, key: &[u8], rule: &Rule) -> bool {
+    let (Some(guard), key) = (&rule.policy.guard, cx.engine.store.key(key)) else { return true };
+    // A transaction must not lock more stripes than it has.
+    if !cx.store.holds_nothing() || !ServedSlots::new(cx.engine).contains(key.place.slot) {
+        return true;
+    }
+    let mut name = FilterName::new();
+    let filter = cx.engine.store.key(name.write(guard.as_bytes(), key.place.slot));
+    let keys = cx.engine.store.lock_one(filter.place.stripe(), cx.session.db, cx.store.context());
+    bloom_of(&keys, filter).is_some()
+}
+
+/// Adds the keys that a command has written to their guards, so that no later GET is denied.
+///
+/// Call it only if the command has changed something, while its stripes are still locked, and before the command is
+/// replicated.
+#[cold]
+pub fn add_written_keys(cx: &mut Ctx<'_>, found: &'static CommandInfo, places: &[KeyPlace]) {
+    cx.store.select_db(cx.session.db);
+    let words = cx.words;
+    if found.row.specs.is_empty() {
+        found.lock_keys.positions(words.len()).zip(places).for_each(|(at, place)| {
+            add_written_key(cx, Key { bytes: words.get(at), place: *place });
+        });
+    } else {
+        for at in found.key_positions(words) {
+            add_written_key(cx, cx.engine.store.key(words.get(at)));
+        }
+    }
+}
+
+fn add_written_key(cx: &mut Ctx<'_>, key: Key<'_>) {
+    let Some(rule) = cx.engine.rules.find(key.bytes) else { return };
+    let Some(guard) = rule.policy.guard.as_ref().filter(|_| cx.store.holds(key.place.stripe())) else { return };
+    // GET reads only strings, and a negative entry stands for a key that does not exist.
+    let absent = rule.policy.absent_value.as_deref();
+    let is_real = |entry: &CacheEntry<'_>| {
+        entry.object().is_none() && !absent.is_some_and(|absent| string::value_equals(entry.value(), absent))
+    };
+    if cx.store.entry(key).filter(is_real).is_some() {
+        let mut name = FilterName::new();
+        let filter = cx.engine.store.key(name.write(guard.as_bytes(), key.place.slot));
+        // A full filter denies nothing, so the error can be ignored.
+        let _ = add_to_filter(cx.engine, cx.session, &mut cx.store, filter, &[key.bytes]);
+    }
+}
+
+/// Adds keys to the filter of their slot. Returns how many were new, or `None` if there is no filter. The caller holds
+/// the filter's stripe.
+///
+/// # Errors
+///
+/// If the filter is full.
+fn add_to_filter(
+    node: &Engine,
+    session: &Session,
+    keys: &mut LockedKeys<'_>,
+    filter: Key<'_>,
+    names: &[&[u8]],
+) -> Result<Option<usize>, BloomError> {
+    let Ok(Some(bloom)) = keys.peek_collection::<Bloom>(filter) else { return Ok(None) };
+    if names.iter().all(|name| bloom.contains(ItemHashes::of(name))) {
+        return Ok(Some(0));
+    }
+    let Ok(Some(mut bloom)) = keys.open::<Bloom>(filter) else { return Ok(None) };
+    let mut new = Vec::new();
+    let mut result = Ok(());
+    for name in names {
+        let hashes = ItemHashes::of(name);
+        if !bloom.contains(hashes) {
+            result = bloom.add(hashes);
+            if result.is_err() {
+                break;
+            }
+            new.push(*name);
+        }
+    }
+    drop(bloom);
+    // Clients with client-side caching may have cached that the key does not exist.
+    for key in new.iter().map(|name| node.store.key(name)) {
+        if keys.entry(key).is_none() {
+            keys.report_missing_as_removed(key);
+        }
+    }
+    if !new.is_empty() && node.replication.records_writes() && !session.is_primary {
+        let head: [&[u8]; 4] = [b"BF.INSERT", filter.bytes, b"NOCREATE", b"ITEMS"];
+        node.replication.record_extra(&node.store, &session.client, session.db, filter, &[&head[..], &new].concat());
+    }
+    result.map(|()| Some(new.len()))
+}
+
+/// Parses the name of a guard.
+fn guard_name<'a>(args: &mut Args<'a>) -> Result<&'a [u8], ErrorReply> {
+    let name = args.word()?;
+    check_guard(name).map_err(|error| ErrorReply::owned(format!("ERR {error}")))?;
+    Ok(name)
+}
+
+fn no_filter(slot: u16) -> ErrorReply {
+    ErrorReply::owned(format!("ERR the guard has no filter for slot {slot}: CACHE.GUARD RESERVE creates them"))
+}
+
+fn add(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let guard = guard_name(args)?;
+    let mut keys = Vec::with_capacity(args.len());
+    while !args.is_empty() {
+        keys.push(args.key()?);
+    }
+    keys.sort_by_key(|key| key.place.slot);
+    let groups = || keys.chunk_by(|one, other| one.place.slot == other.place.slot);
+    let mut name = FilterName::new();
+    for slot in groups().map(|group| group[0].place.slot) {
+        let filter = cx.engine.store.key(name.write(guard, slot));
+        cx.store.peek_collection::<Bloom>(filter)?.ok_or_else(|| no_filter(slot))?;
+    }
+    let mut new = 0;
+    for group in groups() {
+        let filter = cx.engine.store.key(name.write(guard, group[0].place.slot));
+        let names: Vec<&[u8]> = group.iter().map(|key| key.bytes).collect();
+        new += add_to_filter(cx.engine, cx.session, &mut cx.store, filter, &names)?.unwrap_or(0);
+    }
+    // The filters have already been replicated by name.
+    cx.replicate_nothing();
+    cx.reply.count(new);
+    REPLIED
+}
+
+/// After a pause longer than this a command starts over.
+const PAUSE_MAX_MS: u64 = 5_000;
+
+fn resume_scan(cx: &mut Ctx<'_>) -> Box<GuardScan> {
+    let command_digest = digest::of_parts(cx.words.iter());
+    let scan = cx.session.guard_scan.take();
+    scan.filter(|scan| {
+        scan.command_digest == command_digest && cx.engine.clock.steady_ms() - scan.paused_ms < PAUSE_MAX_MS
+    })
+    .unwrap_or_else(|| Box::new(GuardScan { command_digest, ..GuardScan::default() }))
+}
+
+fn pause_scan(mut scan: Box<GuardScan>, cx: &mut Ctx<'_>) -> Outcome {
+    scan.paused_ms = cx.engine.clock.steady_ms();
+    let again = scan.paused_ms + 1;
+    cx.session.guard_scan = Some(scan);
+    Ok(Done::Wait(Wait::RetryAt(again)))
+}
+
+/// Calls `visit` for the guard's filter of each slot that this node serves, in the stripes from `scan.position` up
+/// to `to`.
+///
+/// The filter need not exist; its stripe is locked. Returns whether all stripes have been visited.
+fn visit_filters(
+    scan: &mut GuardScan,
+    cx: &Ctx<'_>,
+    guard: &[u8],
+    to: usize,
+    mut visit: impl FnMut(&mut GuardScan, &mut LockedKeys<'_>, Key<'_>) -> Result<(), ErrorReply>,
+) -> Result<bool, ErrorReply> {
+    let (since, mut name) = (Instant::now(), FilterName::new());
+    let serves = ServedSlots::new(cx.engine);
+    while (scan.position as usize) < to {
+        let stripe = scan.position as usize % STRIPES;
+        let mut keys = cx.engine.store.lock_one(stripe, cx.session.db, cx.store.context());
+        for slot in (stripe * SLOTS_PER_STRIPE..(stripe + 1) * SLOTS_PER_STRIPE).map(|slot| slot as u16) {
+            if serves.contains(slot) {
+                let filter = cx.engine.store.key(name.write(guard, slot));
+                visit(scan, &mut keys, filter)?;
+            }
+        }
+        drop(keys);
+        scan.position += 1;
+        if since.elapsed() > STEP_TIME_MAX {
+            break;
+        }
+    }
+    Ok(scan.position as usize >= to)
+}
+
+/// The slots that the node serves: all of them outside a cluster.
+struct ServedSlots(Option<Arc<ClusterView>>);
+
+impl ServedSlots {
+    fn new(node: &Engine) -> ServedSlots {
+        ServedSlots(node.cluster.is_on().then(|| node.cluster.view()))
+    }
+
+    fn contains(&self, slot: u16) -> bool {
+        self.0.as_ref().is_none_or(|view| view.is_in_own_shard(slot))
+    }
+}
+
+fn bloom_of<'k>(keys: &'k LockedKeys<'_>, filter: Key<'_>) -> Option<&'k Bloom> {
+    keys.peek_collection::<Bloom>(filter).ok().flatten()
+}
+
+/// Replicates a change to a filter, whose stripe is locked.
+fn replicate_filter_change(cx: &Ctx<'_>, filter: Key<'_>, words: &[&[u8]]) {
+    if cx.is_recorded() {
+        let Ctx { engine: node, session, .. } = cx;
+        node.replication.record_extra(&node.store, &session.client, session.db, filter, words);
+    }
+}
+
+/// The lowest error rate. At this rate each key takes at least 7.4 bytes, and a miss for a known key checks 41 bits.
+const ERROR_RATE_MIN: f64 = 1e-12;
+
+fn reserve(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let (guard, error_rate, capacity) = (guard_name(args)?, args.word()?, args.word()?);
+    let error_rate = parse_f64(error_rate).filter(|rate| (ERROR_RATE_MIN..1.0).contains(rate));
+    let error_rate = error_rate
+        .ok_or(ErrorReply::text("ERR the error rate of a guard is a number from 1e-12 to below 1, such as 0.000001"))?;
+    let capacity = parse_i64(capacity).filter(|capacity| *capacity > 0);
+    let capacity =
+        capacity_per_slot(capacity.ok_or(ErrorReply::text("ERR the capacity of a guard is a number of keys"))? as u64);
+    // Each slot's filter is small, and still has to keep the error rate.
+    let empty =
+        Bloom::reserve(capacity, error_rate, Some(EXPANSION_DEFAULT))?.with_hash_scheme(HashScheme::Independent);
+    let shape = rdb::scandump_header(&empty);
+    let mut scan = resume_scan(cx);
+    // Check for existing filters before creating any: an empty filter beside full ones would deny keys that exist.
+    let is_new = visit_filters(&mut scan, cx, guard, STRIPES, |_, keys, filter| match keys.entry(filter) {
+        None => Ok(()),
+        Some(_) => {
+            Err(ErrorReply::text("ERR a guard with this name exists, at least in part; CACHE.GUARD DEL deletes it"))
+        }
+    })?;
+    let is_made = is_new
+        && visit_filters(&mut scan, cx, guard, 2 * STRIPES, |_, keys, filter| {
+            if keys.entry(filter).is_none() {
+                keys.put_object(filter, empty.clone().into_object(), None);
+                replicate_filter_change(cx, filter, &[b"BF.LOADCHUNK", filter.bytes, b"1", &shape]);
+            }
+            Ok(())
+        })?;
+    if !is_made {
+        return pause_scan(scan, cx);
+    }
+    cx.reply.ok();
+    REPLIED
+}
+
+/// The capacity of one slot's filter. Keys spread unevenly over the slots; with this reserve one filter in 30,000 has
+/// to grow.
+fn capacity_per_slot(capacity: u64) -> u64 {
+    let mean = capacity as f64 / f64::from(SLOTS);
+    (mean + 4.0 * mean.sqrt()).ceil() as u64
+}
+
+fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let guard = guard_name(args)?;
+    let mut scan = resume_scan(cx);
+    let is_done = visit_filters(&mut scan, cx, guard, STRIPES, |scan, keys, filter| {
+        if bloom_of(keys, filter).is_some() && keys.remove(filter) {
+            replicate_filter_change(cx, filter, &[b"DEL", filter.bytes]);
+            cx.event(EventClass::Generic, "del", filter.bytes);
+            scan.filters += 1;
+        }
+        Ok(())
+    })?;
+    if !is_done {
+        return pause_scan(scan, cx);
+    }
+    cx.reply.int(scan.filters as i64);
+    REPLIED
+}
+
+fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let guard = guard_name(args)?;
+    let mut scan = resume_scan(cx);
+    let is_done = visit_filters(&mut scan, cx, guard, STRIPES, |scan, keys, filter| {
+        if let Some(bloom) = bloom_of(keys, filter) {
+            scan.filters += 1;
+            scan.items += bloom.len();
+            scan.capacity += bloom.capacity();
+            scan.bytes += keys.entry(filter).map_or(0, |entry| u64::from(entry.footprint()));
+            scan.error_rate = bloom.error_rate();
+        }
+        Ok(())
+    })?;
+    if !is_done {
+        return pause_scan(scan, cx);
+    }
+    if scan.filters == 0 {
+        return Err(ErrorReply::text("ERR there is no guard with this name: CACHE.GUARD RESERVE creates one"));
+    }
+    let facts = [("filters", scan.filters), ("items", scan.items), ("capacity", scan.capacity), ("bytes", scan.bytes)];
+    cx.reply.map(facts.len() + 1);
+    for (name, fact) in facts {
+        cx.reply.text(name);
+        cx.reply.int(fact as i64);
+    }
+    cx.reply.text("error-rate");
+    cx.reply.double(scan.error_rate);
+    REPLIED
+}
+
+fn list(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
+    let serves = ServedSlots::new(cx.engine);
+    // A guard has a filter in each slot, so one slot tells all.
+    let slot = (0..SLOTS).find(|slot| serves.contains(*slot));
+    let filters = slot.map(|slot| cx.engine.store.guard_filters_in_slot(cx.session.db, slot, cx.store.context()));
+    let filters = filters.unwrap_or_default();
+    cx.reply.array(filters.len());
+    for filter in filters {
+        let end = filter.windows(2).rposition(|pair| pair == b":{").unwrap_or(filter.len());
+        cx.reply.bulk(&filter[..end]);
+    }
+    REPLIED
+}
+
+fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let (guard, key) = (guard_name(args)?, args.key()?);
+    if cx.session.is_forwarder {
+        return Err(ErrorReply::text(
+            "ERR CACHE.GUARD LOAD is not forwarded, as it takes long: send it to the node that has the list",
+        ));
+    }
+    let mut scan = resume_scan(cx);
+    if scan.list.is_none() {
+        let entry = cx.store.get(key).ok_or(ErrorReply::NoSuchKey)?;
+        scan.list = Some(match entry.object() {
+            Some(object @ (Object::List(_) | Object::Set(_))) => object.clone(),
+            _ => return Err(ErrorReply::WrongType),
+        });
+    }
+    // Release the list's stripe, as the filters' stripes are locked one at a time. Nothing is left to replicate for the
+    // list.
+    cx.store = cx.engine.store.lock_none(cx.session.db, cx.store.context());
+    cx.replicate_nothing();
+    let since = Instant::now();
+    let mut is_done = false;
+    while !is_done && since.elapsed() <= STEP_TIME_MAX {
+        is_done = load_batch(cx, guard, &mut scan)?;
+    }
+    if !is_done {
+        return pause_scan(scan, cx);
+    }
+    cx.reply.int(scan.items as i64);
+    REPLIED
+}
+
+/// Loads the next names of a list. Returns whether that was the last of them.
+fn load_batch(cx: &Ctx<'_>, guard: &[u8], scan: &mut GuardScan) -> Result<bool, ErrorReply> {
+    let serves = ServedSlots::new(cx.engine);
+    let (at, mut new, mut result) = (scan.position, 0, Ok(()));
+    let mut one = |element: Element<'_>| {
+        if result.is_ok() {
+            match load_name(cx, guard, &serves, element.text(&mut Digits::new())) {
+                Ok(is_new) => new += u64::from(is_new),
+                Err(error) => result = Err(error),
+            }
+        }
+    };
+    let next = match &scan.list {
+        Some(Object::List(list)) => {
+            list.iter_from(at as usize).take(NAMES_PER_STEP).for_each(&mut one);
+            Some(at + NAMES_PER_STEP as u64).filter(|at| *at < list.len() as u64)
+        }
+        Some(Object::Set(set)) => Some(set.scan(at, NAMES_PER_STEP, &mut one)).filter(|cursor| *cursor != 0),
+        _ => None,
+    };
+    scan.items += new;
+    scan.position = next.unwrap_or(0);
+    result.map(|()| next.is_none())
+}
+
+/// Adds a key to the guard if this node serves its slot. Returns whether the key was new.
+fn load_name(cx: &Ctx<'_>, guard: &[u8], serves: &ServedSlots, key: &[u8]) -> Result<bool, ErrorReply> {
+    let slot = slot::of(key).number();
+    if !serves.contains(slot) {
+        return Ok(false);
+    }
+    let mut name = FilterName::new();
+    let filter = cx.engine.store.key(name.write(guard, slot));
+    let mut keys = cx.engine.store.lock_one(filter.place.stripe(), cx.session.db, cx.store.context());
+    let new = add_to_filter(cx.engine, cx.session, &mut keys, filter, &[key])?.ok_or_else(|| no_filter(slot))?;
+    Ok(new > 0)
+}
+
+#[cfg(test)]
+mod tests;

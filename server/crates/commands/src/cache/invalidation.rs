@@ -1,0 +1,240 @@
+//! Invalidating groups of keys, by tag or by prefix.
+//!
+//! The time for either does not depend on the number of keys (`store/stripe/invalidation`). In a cluster an invalidation has
+//! reached all shards when it is answered (`engine/forwarding`).
+
+use super::lease_commands::EXPIRATION;
+use super::*;
+use crate::string::{self, ExpiryOption, SetMode};
+use larder_base::cache_meta::CacheMeta;
+use larder_engine::cache::InvalidationTarget;
+use larder_operations::recording::Replicate;
+use larder_persist::rdb::file_write::{TAG_LEN_MAX, TAGS_MAX};
+use larder_store::{ExpiryPlan, Key};
+use std::time::Duration;
+
+pub const SET: Command = Command {
+    name: "CACHE.SET",
+    run: set,
+    summary: "Sets a key with tags.",
+    complexity: "O(N) for N tags",
+    args: &[key("key", KeyAccess::Update), text("value"), EXPIRATION, RETENTION, TAGS],
+    flags: Flags::WRITE.union(Flags::DENYOOM),
+    ..CACHE
+};
+
+pub const TAG: Command = Command {
+    name: "CACHE.TAG",
+    run: tag,
+    summary: "Adds tags to an existing key. Returns how many were new.",
+    complexity: "O(N) for N tags",
+    args: &[key("key", KeyAccess::Update), text("tag").many()],
+    flags: Flags::WRITE.union(Flags::DENYOOM),
+    ..CACHE
+};
+
+pub const TAGS_OF: Command = Command {
+    name: "CACHE.TAGS",
+    run: tags_of,
+    summary: "Returns the tags of a key.",
+    complexity: "O(N) for N tags",
+    args: &[key("key", KeyAccess::Read)],
+    flags: Flags::READONLY,
+    ..CACHE
+};
+
+pub const INVALIDATE: Command = Command {
+    name: "CACHE.INVALIDATE",
+    run: invalidate,
+    summary: "Invalidates all keys with a tag: removes them, or with SOFT makes them stale. Returns their number.",
+    complexity: "O(1) for each tag",
+    args: &[text("tag").many(), token("soft", "SOFT").optional()],
+    tips: &["request_policy:all_shards", "response_policy:agg_sum"],
+    ..INVALIDATION
+};
+
+pub const CLEAR: Command = Command {
+    name: "CACHE.CLEAR",
+    run: clear,
+    summary: "Invalidates all keys with a prefix: removes them, or with SOFT makes them stale.",
+    complexity: "O(1)",
+    args: &[text("prefix"), token("soft", "SOFT").optional()],
+    tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
+    ..INVALIDATION
+};
+
+const INVALIDATION: Command = Command {
+    flags: Flags::WRITE.union(Flags::KEYSPACE).union(Flags::DANGEROUS).union(Flags::NO_MULTI),
+    scope: LockScope::Exclusive,
+    ..CACHE
+};
+
+pub const TAGS: Arg = block("tags", &[int("count"), text("tag").many()]).after("TAGS").optional();
+
+/// How long a value may be served stale after its TTL, or that it is a negative entry.
+pub const RETENTION: Arg =
+    one_of("kind", &[int("milliseconds").after("STALE"), token("negative", "NEGATIVE")]).optional();
+
+/// The options of `CACHE.SET` and `CACHE.FILL`: TTL, stale time or negative entry, and tags.
+pub struct EntryOptions<'a> {
+    pub lifetime: ExpiryOption<'a>,
+    pub tags: Vec<&'a [u8]>,
+    meta: Option<CacheMeta>,
+}
+
+impl<'a> EntryOptions<'a> {
+    /// Parses the options, which may come in any order.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorReply::Syntax`], or a description of the invalid tag.
+    pub fn take(args: &mut Args<'a>) -> Result<EntryOptions<'a>, ErrorReply> {
+        let mut options = EntryOptions { lifetime: ExpiryOption::Unspecified, tags: Vec::new(), meta: None };
+        while !args.is_empty() {
+            if options.meta.is_none() && args.take("NEGATIVE") {
+                options.meta = Some(CacheMeta::negative());
+            } else if options.meta.is_none() && args.take("STALE") {
+                let stale_ms = u64::try_from(args.int()?).ok().filter(|ms| *ms > 0);
+                let stale_ms = stale_ms
+                    .ok_or(ErrorReply::text("ERR STALE must be followed by a positive number of milliseconds"))?;
+                options.meta = Some(CacheMeta::new(stale_ms, 0));
+            } else if options.tags.is_empty() && args.take("TAGS") {
+                let count = usize::try_from(args.int()?).ok().filter(|count| (1..=args.len()).contains(count));
+                let count =
+                    count.ok_or(ErrorReply::text("ERR TAGS must be followed by the number of tags and the tags"))?;
+                options.tags = (0..count).map(|_| args.word()).collect::<Result<_, _>>()?;
+                check_tags(&options.tags)?;
+            } else if let ExpiryOption::Unspecified = options.lifetime {
+                options.lifetime = ExpiryOption::parse_required(args)?;
+            } else {
+                return Err(ErrorReply::Syntax);
+            }
+        }
+        if options.meta.is_some() && matches!(options.lifetime, ExpiryOption::Unspecified) {
+            return Err(ErrorReply::text("ERR STALE and NEGATIVE require an expiry: EX, PX, EXAT or PXAT"));
+        }
+        Ok(options)
+    }
+
+    /// Writes the key under its rule, then adds the tags.
+    pub fn write(self, cx: &mut Ctx<'_>, key: Key<'_>, value: &[u8], until: Option<u64>) {
+        string::set_with_rule(cx, key, value, (until, None), self.lifetime, SetMode::Cached);
+        // A rule's own setting takes precedence.
+        if let Some(meta) = self.meta
+            && cx.store.entry(key).is_some_and(|entry| entry.cache_meta() == CacheMeta::default())
+        {
+            cx.store.set_cache_meta(key, meta);
+        }
+        add_tags(cx, key, &self.tags);
+    }
+}
+
+fn check_tags(tags: &[&[u8]]) -> Result<(), ErrorReply> {
+    match tags.iter().find(|tag| tag.is_empty() || tag.len() > TAG_LEN_MAX) {
+        Some(_) => Err(ErrorReply::owned(format!("ERR a tag has 1 to {TAG_LEN_MAX} bytes"))),
+        None if tags.len() > TAGS_MAX => Err(ErrorReply::owned(format!("ERR a key has at most {TAGS_MAX} tags"))),
+        None => Ok(()),
+    }
+}
+
+/// Adds tags to a key and replicates them. Returns how many were new, or `None` if the key does not exist.
+pub(super) fn add_tags(cx: &mut Ctx<'_>, key: Key<'_>, tags: &[&[u8]]) -> Option<usize> {
+    let new = if tags.is_empty() { None } else { cx.store.tag(key, tags.iter().copied()) };
+    if new.is_some_and(|new| new > 0) {
+        cx.replicate_to_larder(key, &[&[&b"CACHE.TAG"[..], key.bytes], tags].concat());
+    }
+    new
+}
+
+fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let (key, value) = (args.key()?, args.word()?);
+    let options = EntryOptions::take(args)?;
+    let until = options.lifetime.deadline(cx.now_ms(), cx.command)?;
+    options.write(cx, key, value, until);
+    cx.reply.ok();
+    REPLIED
+}
+
+fn tag(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let key = args.key()?;
+    let tags: Vec<&[u8]> = args.rest().collect();
+    check_tags(&tags)?;
+    let existing = cx.store.tags(key);
+    let new = tags.iter().filter(|tag| !existing.iter().any(|existing| **existing == ***tag)).count();
+    if existing.len() + new > TAGS_MAX {
+        return Err(ErrorReply::owned(format!(
+            "ERR a key has at most {TAGS_MAX} tags, and this one has {} already",
+            existing.len()
+        )));
+    }
+    let new = add_tags(cx, key, &tags).unwrap_or(0);
+    cx.reply.count(new);
+    REPLIED
+}
+
+fn tags_of(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let mut tags = cx.store.tags(args.key()?);
+    tags.sort_unstable();
+    cx.reply.set(tags.len());
+    tags.iter().for_each(|tag| cx.reply.bulk(tag));
+    REPLIED
+}
+
+fn invalidate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let mut tags: Vec<&[u8]> = args.rest().collect();
+    let is_soft = tags.len() > 1 && tags.last().is_some_and(|last| last.eq_ignore_ascii_case(b"SOFT"));
+    tags.truncate(tags.len() - usize::from(is_soft));
+    let plan = expiry_plan(cx, is_soft);
+    cx.engine.hot_reads.forget_all();
+    let mut count = 0;
+    for tag in tags {
+        cx.engine.recent_invalidations.record(InvalidationTarget::Tag(tag.into()));
+        count += cx.engine.store.invalidate_tag(cx.session.db, tag, plan);
+    }
+    reply_epoch(cx);
+    cx.reply.count(count);
+    REPLIED
+}
+
+/// For a forwarding node, adds the topology epoch to the reply, or 0 while slots are being handed over. The node
+/// repeats the command until all shards answer with the same epoch.
+fn reply_epoch(cx: &mut Ctx<'_>) {
+    if cx.session.is_forwarder {
+        let cluster = &cx.engine.cluster;
+        let epoch = if cluster.has_frozen_slots() { 0 } else { cluster.view().topology.epoch() };
+        cx.reply.array(2);
+        cx.reply.int(epoch as i64);
+    }
+}
+
+fn clear(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let prefix = args.word()?;
+    let plan = expiry_plan(cx, args.take("SOFT"));
+    args.expect_end()?;
+    check_prefix(prefix).map_err(|error| ErrorReply::owned(format!("ERR {error}")))?;
+    cx.engine.recent_invalidations.record(InvalidationTarget::Prefix(prefix.into()));
+    cx.engine.hot_reads.forget_all();
+    cx.engine.store.invalidate_prefix(cx.session.db, prefix, plan, cx.store.context());
+    reply_epoch(cx);
+    cx.reply.ok();
+    REPLIED
+}
+
+/// How long stale entries without a TTL are kept if rules only have a soft TTL, and so no limit.
+const OPEN_STALE_TIME: Duration = Duration::from_secs(86_400);
+
+/// How to treat invalidated entries. Those that no rule may serve stale are removed.
+fn expiry_plan(cx: &Ctx<'_>, is_soft: bool) -> ExpiryPlan {
+    let rules = cx.engine.rules.all();
+    let keeping = || rules.iter().map(|rule| &rule.policy).filter(|policy| policy.lease);
+    let longest = keeping().map(RulePolicy::stale_time_max).max().unwrap_or_default();
+    let is_open = keeping().any(|policy| policy.soft_ttl.is_some());
+    let keep = if longest.is_zero() && is_open { OPEN_STALE_TIME } else { longest };
+    match is_soft && !keep.is_zero() {
+        true => ExpiryPlan::Stale { at_ms: cx.now_ms(), keep_ms: keep.as_millis() as u64 },
+        false => ExpiryPlan::Gone,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,375 @@
+//! Reads under a rule: misses, leases, stale values and early refresh.
+
+use super::{BlockedOn, BlockingWait, Ctx, ErrorReply, Outcome, Reply, freshness, guard, read_through};
+use crate::string;
+use larder_base::cache_meta::CacheMeta;
+use larder_engine::cache::Rules;
+use larder_engine::context::REPLIED;
+use larder_engine::peer_reply::{GRANTED, LEASED};
+use larder_engine::session::Sharing;
+use larder_operations::blocked_commands::BlockOnKeys;
+use larder_operations::key_events::EmitEvents;
+use larder_operations::loads::{self, admit_next_load};
+use larder_rules::early_refresh::{is_too_early_to_refresh, should_refresh_early};
+use larder_rules::{LeaseDecision, LeaseRequest, Rule, RulePolicy, lease_wait};
+use larder_store::{CacheEntry, Key};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// How long a `GET` waits for a lease that its own connection holds, to find out whether callers share the connection.
+const SHARING_TEST_MS: u64 = 20;
+
+/// Replies with the value of a key on a node that has rules.
+pub fn get(cx: &mut Ctx<'_>, key: Key<'_>) -> Outcome {
+    let now = cx.now_ms();
+    let early = match string::read(&mut cx.store, key)? {
+        Some(entry) => {
+            let (meta, until) = (entry.cache_meta(), freshness::fresh_until(&cx.engine.rules, entry, now));
+            if needs_no_refresh(meta, until, now) {
+                cx.reply.value(entry.value());
+                count_hit(cx, key, meta.is_negative());
+                return REPLIED;
+            }
+            (until > now).then_some((meta.cost_ms(), until))
+        }
+        None => None,
+    };
+    get_by_rule(cx, key, early)
+}
+
+/// Whether the value is fresh, and too far from becoming stale for an early refresh.
+#[inline]
+fn needs_no_refresh(meta: CacheMeta, until: u64, now: u64) -> bool {
+    until > now && !meta.has_cost() || is_too_early_to_refresh(until.saturating_sub(now), meta.cost_ms())
+}
+
+/// Whether a string can be returned without looking at the rules, and counts as a hit.
+#[inline]
+pub fn is_plain_hit(rules: &Rules, entry: CacheEntry<'_>, now: u64) -> bool {
+    let meta = entry.cache_meta();
+    !meta.is_negative() && needs_no_refresh(meta, freshness::fresh_until_with(entry, rules.soft_ttl_min_ms(), now), now)
+}
+
+/// Replies for a key that is missing, or that may be refreshed early. `early` is how long the value took to load and
+/// when it expires.
+#[inline(never)]
+fn get_by_rule(cx: &mut Ctx<'_>, key: Key<'_>, early: Option<(u64, u64)>) -> Outcome {
+    if let Some(source) = read_through::source_of(cx, key) {
+        return read_through::get(cx, key, source);
+    }
+    let now = cx.now_ms();
+    let rule = cx.engine.rules.find(key.bytes);
+    if let (None, Some(rule)) = (early, &rule)
+        && guard::denies(cx, key, rule)
+    {
+        match &rule.policy.absent_value {
+            Some(absent) => cx.reply.bulk(absent),
+            None => reply_nil(cx, key),
+        }
+        return REPLIED;
+    }
+    let rule = rule.filter(|rule| rule.policy.lease);
+    let is_due = early.is_none_or(|(cost, until)| {
+        let beta = rule.as_ref().map_or(0.0, |rule| rule.policy.early_refresh);
+        beta > 0.0 && should_refresh_early(until.saturating_sub(now), cost, beta, random_fraction())
+    });
+    match rule {
+        Some(rule) if is_due && may_take_lease(cx) => get_or_lease(cx, key, &rule, early.is_some()),
+        Some(_) if early.is_none() && cx.store.entry(key).is_none() => {
+            reply_without_lease(cx, key);
+            REPLIED
+        }
+        _ => {
+            reply_value(cx, key, ValueAge::Fresh);
+            if early.is_some() || cx.store.entry(key).is_some() {
+                larder_engine::cache::count_hit(&cx.engine.rules, key, cx.now_ms());
+            } else {
+                count_miss(cx, key);
+            }
+            REPLIED
+        }
+    }
+}
+
+/// Replies for a missing key where a client neither gets a lease nor waits: with the stale value while another client
+/// loads the key, or with nil.
+pub fn reply_without_lease(cx: &mut Ctx<'_>, key: Key<'_>) {
+    let may_be_stale = !cx.session.is_primary && !cx.engine.store.is_replica();
+    match cx.engine.rules.find(key.bytes).filter(|rule| rule.policy.lease && may_be_stale) {
+        Some(rule) => match request_lease(cx, key, &rule, LeaseLookup::WITHOUT_LEASE).verdict {
+            LeaseDecision::Stale => reply_value(cx, key, ValueAge::Stale),
+            _ => reply_nil(cx, key),
+        },
+        None => {
+            count_miss(cx, key);
+            reply_nil(cx, key);
+        }
+    }
+}
+
+#[inline]
+fn count_hit(cx: &Ctx<'_>, key: Key<'_>, is_negative: bool) {
+    larder_engine::cache::count_hit(&cx.engine.rules, key, cx.now_ms());
+    if is_negative {
+        cx.engine.rules.with_rule(key.bytes, |rule| rule.counts.negative.fetch_add(1, Relaxed));
+    }
+}
+
+fn count_miss(cx: &Ctx<'_>, key: Key<'_>) {
+    cx.engine.rules.with_rule(key.bytes, |rule| rule.counts.misses.fetch_add(1, Relaxed));
+}
+
+/// Counts a hit of a command that never grants leases. `found` is the key's cache state.
+#[inline]
+pub fn count_read(cx: &Ctx<'_>, key: Key<'_>, found: CacheMeta) {
+    if cx.engine.rules.has_any() {
+        count_hit(cx, key, found.is_negative());
+    }
+}
+
+/// Whether the connection may be granted a lease or wait for one. Transactions, subscribers, replicas and the stream of
+/// a primary may not.
+pub(super) fn may_take_lease(cx: &Ctx<'_>) -> bool {
+    let session = &cx.session;
+    !session.in_transaction && !session.is_primary && !session.is_subscriber() && !cx.engine.store.is_replica()
+}
+
+/// How a client requests the lease of a key.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LeaseLookup {
+    /// The value exists, and may be refreshed before it expires.
+    pub is_refresh: bool,
+    pub may_wait: bool,
+    /// Whether the client may get the lease.
+    pub may_load: bool,
+    /// The lease is tied to its token, not to the connection, which many clients may share.
+    pub by_token: bool,
+    /// How long the load may take, if not as long as the rule says.
+    pub load_ms_max: Option<u64>,
+}
+
+impl LeaseLookup {
+    /// The request of a client that neither gets a lease nor waits.
+    const WITHOUT_LEASE: LeaseLookup =
+        LeaseLookup { is_refresh: false, may_wait: false, may_load: false, by_token: false, load_ms_max: None };
+}
+
+/// The outcome of a lease request.
+pub(super) struct LookupOutcome {
+    pub verdict: LeaseDecision,
+    /// The token of the lease, if it was granted.
+    pub token: u64,
+    /// Whether the stale value, if there is one, may be served during the load.
+    pub has_stale: bool,
+}
+
+/// Requests the lease of a key under its rule, and counts the outcome.
+pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup: LeaseLookup) -> LookupOutcome {
+    let (policy, counts, steady, is_fresh) =
+        (&rule.policy, &rule.counts, cx.engine.clock.steady_ms(), lookup.is_refresh);
+    let token = cx.engine.recent_invalidations.next_token();
+    let mut terms = lease_terms(cx, key, policy, lookup);
+    terms.token = token;
+    let starts = |limit| counts.loads.try_start(token, steady + terms.lease_ms, limit, steady);
+    // With an open circuit breaker, clients that can be served stale get no lease.
+    let is_held_back = terms.has_stale_if_error && policy.circuit_breaker.is_some() && counts.breaker.is_open(steady);
+    // While another client tries to load the key, the others are served stale, too.
+    terms.has_stale |= is_held_back;
+    terms.is_busy = is_held_back || lookup.may_load && !policy.origin_concurrency.is_none_or(starts);
+    let (stripe, db, client_id) = (key.place.stripe(), cx.store.db(), cx.session.client.id);
+    let (verdict, has_lapsed) = cx.engine.key_watchers.request_lease(stripe, db, key.bytes, client_id, steady, &terms);
+    if has_lapsed {
+        counts.expired.fetch_add(1, Relaxed);
+        record_failed_load(rule, steady);
+    }
+    if policy.origin_concurrency.is_some() && lookup.may_load && !terms.is_busy && verdict != LeaseDecision::Granted {
+        // The load that was reserved above does not take place.
+        counts.loads.finish(token);
+        admit_next_load(cx.engine, rule);
+    }
+    let outcome = LookupOutcome { verdict, token, has_stale: terms.has_stale };
+    let count = match verdict {
+        LeaseDecision::Granted => {
+            cx.store.report_changes(key);
+            cx.session.client.add_lease(stripe, db, key.bytes);
+            if let Some(limit) = policy.circuit_breaker {
+                counts.breaker.record_attempt(limit, terms.back_off_ms, steady);
+            }
+            if is_fresh {
+                counts.early_refreshes.fetch_add(1, Relaxed);
+            }
+            &counts.leases_granted
+        }
+        LeaseDecision::Stale if is_fresh => return outcome,
+        LeaseDecision::Stale => &counts.stale,
+        // The forwarding node repeats the request, so it is not counted.
+        LeaseDecision::Wait(_) | LeaseDecision::WaitForOtherLoad(_) if cx.session.is_forwarder => return outcome,
+        LeaseDecision::Wait(_) => &counts.waits,
+        LeaseDecision::WaitForOtherLoad(_) => {
+            counts.waits.fetch_add(1, Relaxed);
+            &counts.waits_for_others
+        }
+        LeaseDecision::Nil => &counts.misses,
+    };
+    count.fetch_add(1, Relaxed);
+    outcome
+}
+
+/// Requests the lease of a key for a client that handles leases itself. Returns its token, or `None` if another client
+/// loads the key. `exists` tells whether there is a fresh value, and `load_ms_max` how long the load may take, if not as
+/// long as the key's rule says.
+pub fn request_load(cx: &mut Ctx<'_>, key: Key<'_>, exists: bool, load_ms_max: Option<u64>) -> Option<u64> {
+    if !may_take_lease(cx) {
+        return None;
+    }
+    let rule = cx.engine.rules.find(key.bytes).filter(|rule| rule.policy.lease);
+    let rule = rule.unwrap_or_else(|| cx.engine.rules.default_lease_rule());
+    let lookup = LeaseLookup { is_refresh: exists, may_wait: false, may_load: true, by_token: true, load_ms_max };
+    let LookupOutcome { verdict, token, .. } = request_lease(cx, key, &rule, lookup);
+    (verdict == LeaseDecision::Granted).then_some(token)
+}
+
+/// Whether a token is that of the key's lease, and nothing has invalidated the value since it was granted.
+pub fn may_fill(cx: &Ctx<'_>, key: Key<'_>, token: u64) -> bool {
+    cx.engine.key_watchers.is_lease(key.place.stripe(), cx.store.db(), key.bytes, token)
+        && !cx.engine.recent_invalidations.may_be_invalid(token, key.bytes, &[])
+}
+
+/// Reports a failed load to the circuit breaker.
+fn record_failed_load(rule: &Rule, steady: u64) {
+    if let Some(limit) = rule.policy.circuit_breaker {
+        rule.counts.breaker.record_failure(limit, rule.policy.back_off.as_millis() as u64, steady);
+    }
+}
+
+/// What the rule allows for this request. The caller fills in the token.
+fn lease_terms(cx: &Ctx<'_>, key: Key<'_>, policy: &RulePolicy, lookup: LeaseLookup) -> LeaseRequest {
+    let stale_for = freshness::stale_for_ms(cx, key, policy);
+    let wait_ms = if lookup.may_wait { lease_wait(policy).as_millis() as u64 } else { 0 };
+    let own_wait_ms = match cx.session.sharing {
+        _ if lookup.by_token || cx.session.is_forwarder => u64::MAX,
+        Sharing::Shared => u64::MAX,
+        Sharing::Unknown => SHARING_TEST_MS,
+        Sharing::Exclusive => 0,
+    };
+    let within = |span: Duration| lookup.is_refresh || stale_for.is_some_and(|age| policy.is_within(span, age));
+    LeaseRequest {
+        token: 0,
+        lease_ms: lookup.load_ms_max.unwrap_or(policy.lease_time.as_millis() as u64),
+        back_off_ms: policy.back_off.as_millis() as u64,
+        wait_ms,
+        own_wait_ms: own_wait_ms.min(wait_ms),
+        has_stale: within(policy.stale_while_revalidate),
+        has_stale_if_error: within(policy.stale_time_max()),
+        may_load: lookup.may_load,
+        is_busy: false,
+    }
+}
+
+/// Whether a stale value may be served when the key cannot be loaded.
+pub(super) fn has_stale_if_error(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule) -> bool {
+    lease_terms(cx, key, &rule.policy, LeaseLookup::WITHOUT_LEASE).has_stale_if_error
+}
+
+/// Ends the lease with this token, as its holder could not load the key. Returns whether the lease was valid.
+pub(super) fn fail_lease(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule, token: u64) -> bool {
+    let terms = lease_terms(cx, key, &rule.policy, LeaseLookup::WITHOUT_LEASE);
+    let has_ended = cx.engine.key_watchers.fail_lease(
+        key.place.stripe(),
+        cx.store.db(),
+        key.bytes,
+        token,
+        cx.engine.clock.steady_ms(),
+        &terms,
+    );
+    if has_ended {
+        record_failed_load(rule, cx.engine.clock.steady_ms());
+        loads::end(cx.engine, key.bytes, token);
+    }
+    has_ended
+}
+
+/// Requests the lease of a key, and replies according to the outcome.
+#[cold]
+fn get_or_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, is_fresh: bool) -> Outcome {
+    // A forwarding node decides itself whether its client may wait.
+    let session = &cx.session;
+    let may_wait = session.is_forwarder
+        || session.may_await_lease && session.may_wait_for(key.place.hash) && is_last_or_repeated(cx, key);
+    if session.leased_in_read == key.place.hash {
+        // One caller does not need the same key twice at once, so these are several callers.
+        cx.session.sharing = Sharing::Shared;
+    }
+    let lookup = LeaseLookup { is_refresh: is_fresh, may_wait, may_load: true, by_token: false, load_ms_max: None };
+    let LookupOutcome { verdict, token, .. } = request_lease(cx, key, rule, lookup);
+    match verdict {
+        LeaseDecision::Stale if !is_fresh => reply_value(cx, key, ValueAge::Stale),
+        LeaseDecision::Stale => reply_value(cx, key, ValueAge::Fresh),
+        LeaseDecision::Wait(for_ms) | LeaseDecision::WaitForOtherLoad(for_ms) if cx.session.is_forwarder => {
+            return Err(ErrorReply::owned(format!("{LEASED} {for_ms}")));
+        }
+        verdict @ (LeaseDecision::Wait(for_ms) | LeaseDecision::WaitForOtherLoad(for_ms)) => {
+            if verdict == LeaseDecision::WaitForOtherLoad(for_ms) {
+                rule.counts.loads.enqueue((key.place.stripe(), cx.store.db(), key.bytes.into()));
+            }
+            let nothing = |reply: &mut Reply| reply.null();
+            let (keys, blocked_on, for_ms, words) = (&[key][..], BlockedOn::Value, Some(for_ms), None);
+            return cx.block_on_keys(BlockingWait {
+                retry_ms: None,
+                keys,
+                blocked_on,
+                timeout_ms: for_ms,
+                timeout_reply: nothing,
+                words,
+            });
+        }
+        LeaseDecision::Granted if cx.session.is_forwarder => {
+            cx.event_miss(key);
+            cx.reply.error(&ErrorReply::owned(format!("{GRANTED} {token}")));
+        }
+        LeaseDecision::Granted => {
+            cx.session.note_lease(key.place.hash);
+            reply_nil(cx, key);
+        }
+        LeaseDecision::Nil => reply_nil(cx, key),
+    }
+    REPLIED
+}
+
+/// Whether nothing has arrived behind the request, or something that probably names the same key. A wait then is worth
+/// its cost. The connection looks closely at what has arrived, and ends the wait if it would delay anything else.
+fn is_last_or_repeated(cx: &Ctx<'_>, key: Key<'_>) -> bool {
+    /// The bytes before the first key in a request with a short name.
+    const HEADERS_MAX: usize = 40;
+    let behind = cx.words.behind();
+    behind.is_empty() || (0..HEADERS_MAX.min(behind.len())).any(|at| behind[at..].starts_with(key.bytes))
+}
+
+/// Which value of a key to reply with.
+enum ValueAge {
+    Fresh,
+    /// One whose soft TTL or TTL is over.
+    Stale,
+}
+
+/// Replies with a value of the key, or nil.
+fn reply_value(cx: &mut Ctx<'_>, key: Key<'_>, age: ValueAge) {
+    let found = match age {
+        ValueAge::Fresh => cx.store.entry(key),
+        ValueAge::Stale => cx.store.entry(key).or_else(|| cx.store.stale_entry(key)),
+    };
+    match found {
+        Some(entry) if entry.object().is_none() => cx.reply.value(entry.value()),
+        _ => reply_nil(cx, key),
+    }
+}
+
+fn reply_nil(cx: &mut Ctx<'_>, key: Key<'_>) {
+    cx.event_miss(key);
+    cx.reply.null();
+}
+
+/// A random number between 0 and 1, both excluded.
+pub fn random_fraction() -> f64 {
+    (larder_store::random() >> 11 | 1) as f64 / (1u64 << 53) as f64
+}

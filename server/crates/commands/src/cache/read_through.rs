@@ -1,0 +1,311 @@
+//! Reads of keys that have an origin. A read that finds no usable value joins the load of its key, and runs again when
+//! that has ended. See `docs/internals/read-through.md`.
+
+mod fill;
+mod loads;
+
+use super::*;
+pub use fill::finish_load;
+use larder_engine::cache::{OriginLoad, count_hit};
+use larder_engine::cluster::{AccessNeeded, CachedView};
+use larder_operations::recording::Replicate;
+use larder_operations::soft_expiry;
+use larder_origin::{FailureKind, LoadError, LoadRequest, Loaded, Source, Value};
+use larder_store::{CacheEntry, Key, LockedKeys};
+use larder_types::hash::Hash;
+use larder_types::object::CollectionType;
+use loads::{KeyState, Lookup};
+pub use loads::{load_ahead, preload, reload_if_cached};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// How much longer than the origin's timeout a read waits, in case the thread of the origins is held up.
+const TIMEOUT_MARGIN_MS: u64 = 1000;
+
+pub const QUERY: Command = Command {
+    name: "CACHE.QUERY",
+    run: query,
+    summary: "Returns the result of a named query from the file of origins, and caches it under its name and arguments.",
+    args: &[key("name", KeyAccess::Read), text("argument").many().optional()],
+    flags: Flags::READONLY.union(Flags::READS_THROUGH),
+    ..CACHE
+};
+
+pub const REFRESH: Command = Command {
+    name: "CACHE.REFRESH",
+    run: refresh,
+    summary: "Loads a key from its origin in the background. The old value is served meanwhile.",
+    args: &[key("key", KeyAccess::Update)],
+    flags: Flags::WRITE.union(Flags::FAST),
+    ..CACHE
+};
+
+/// Where the reply for a key comes from.
+enum Answer {
+    Fresh,
+    Stale,
+    Absent,
+    /// From a load whose result is not in the store.
+    Loaded(Arc<OriginLoad>),
+}
+
+/// Why there is no answer.
+enum NoAnswer {
+    /// Not before the load ends, or this time in `Clock::steady_ms`.
+    Pending(Arc<OriginLoad>, u64),
+    Failed(ErrorReply),
+}
+
+impl From<LoadError> for NoAnswer {
+    fn from(error: LoadError) -> NoAnswer {
+        NoAnswer::Failed(error_reply(&error))
+    }
+}
+
+fn error_reply(error: &LoadError) -> ErrorReply {
+    ErrorReply::owned(format!("ORIGIN {error}"))
+}
+
+impl Answer {
+    fn entry<'a>(&self, store: &'a LockedKeys<'_>, key: Key<'_>) -> Option<CacheEntry<'a>> {
+        matches!(self, Answer::Fresh | Answer::Stale).then(|| store.entry(key).or_else(|| store.stale_entry(key)))?
+    }
+
+    fn loaded(&self) -> Option<&Value> {
+        let Answer::Loaded(load) = self else { return None };
+        load.result()?.as_ref().ok()?.value.as_ref()
+    }
+}
+
+/// The source of a key, if the session reads through.
+#[inline]
+pub fn source_of<'a>(cx: &Ctx<'a>, key: Key<'_>) -> Option<&'a Arc<Source>> {
+    cx.engine.read_through.source_of(cx.session.db, key.bytes).filter(|_| !cx.session.is_primary)
+}
+
+/// Replies with a string. The caller has counted the access.
+pub fn get(cx: &mut Ctx<'_>, key: Key<'_>, source: &Arc<Source>) -> Outcome {
+    match with_requests(cx, |cx, requests| answer(cx, key, source, requests)) {
+        Ok(answer) => reply_string(cx, key, &answer),
+        Err(reason) => wait_or_fail(cx, reason),
+    }
+}
+
+/// `MGET` on a node with origins. All missing keys are loaded at the same time.
+pub fn get_many(cx: &mut Ctx<'_>, args: &mut Args<'_>, reply_other: fn(&mut Ctx<'_>, Key<'_>)) -> Outcome {
+    let keys = (0..args.len()).map(|_| args.key()).collect::<Result<Vec<_>, _>>()?;
+    let mut answers: Vec<_> = with_requests(cx, |cx, requests| {
+        keys.iter().map(|key| source_of(cx, *key).map(|source| answer(cx, *key, source, requests))).collect()
+    });
+    // Loads end about in order, so waiting for the last one wakes the connection least often.
+    let failed = answers.iter().position(|answer| matches!(answer, Some(Err(NoAnswer::Failed(_)))));
+    if let Some(at) = failed.or_else(|| answers.iter().rposition(|answer| matches!(answer, Some(Err(_)))))
+        && let Some(Err(reason)) = answers.swap_remove(at)
+    {
+        return wait_or_fail(cx, reason);
+    }
+    cx.reply.array(keys.len());
+    for (key, answer) in keys.into_iter().zip(answers) {
+        let Some(Ok(answer)) = answer else {
+            reply_other(cx, key);
+            continue;
+        };
+        cx.store.get(key);
+        if reply_string(cx, key, &answer).is_err() {
+            cx.reply.null();
+        }
+    }
+    REPLIED
+}
+
+/// Reads a hash, through to its origin if it has one, and replies from it.
+#[inline]
+pub fn read_hash(cx: &mut Ctx<'_>, key: Key<'_>, mut reply: impl FnMut(&mut Reply, Option<&Hash>)) -> Outcome {
+    if let Some(source) = source_of(cx, key) {
+        return read_hash_through(cx, key, source, &mut reply);
+    }
+    reply(cx.reply, cx.store.read::<Hash>(key)?);
+    REPLIED
+}
+
+#[inline(never)]
+fn read_hash_through(
+    cx: &mut Ctx<'_>,
+    key: Key<'_>,
+    source: &Arc<Source>,
+    reply: &mut dyn FnMut(&mut Reply, Option<&Hash>),
+) -> Outcome {
+    cx.store.read::<Hash>(key)?;
+    let answer = match with_requests(cx, |cx, requests| answer(cx, key, source, requests)) {
+        Ok(answer) => answer,
+        Err(reason) => return wait_or_fail(cx, reason),
+    };
+    match (answer.entry(&cx.store, key), answer.loaded()) {
+        (Some(entry), _) => reply(cx.reply, Some(entry.object().and_then(Hash::of).ok_or(ErrorReply::WrongType)?)),
+        (None, Some(Value::Hash(fields))) => {
+            let mut hash = Hash::empty();
+            fill::set_fields(cx.engine, &mut hash, fields);
+            reply(cx.reply, Some(&hash));
+        }
+        (None, Some(Value::String(_))) => return Err(ErrorReply::WrongType),
+        (None, None) => reply(cx.reply, None),
+    }
+    note_reply(cx, key, &answer);
+    REPLIED
+}
+
+fn query(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let (name, engine) = (args.key()?.bytes, cx.engine);
+    let source = engine.read_through.origins().and_then(|origins| origins.named_query(name));
+    let source = source.filter(|source| source.db == cx.session.db).ok_or(ErrorReply::text(
+        "ERR this database has no query of that name; the file of origins defines them as [query.NAME]",
+    ))?;
+    let Some(key) = source.key_of(&args.rest().collect::<Vec<_>>()) else {
+        return Err(ErrorReply::owned(format!(
+            "ERR the query takes {} arguments of the types that it declares, with less than 2 KB in all",
+            source.part_count()
+        )));
+    };
+    // The name is the hash tag of the key, so its stripe is locked.
+    let key = engine.store.key(&key);
+    cx.store.get(key);
+    get(cx, key, source)
+}
+
+fn refresh(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let key = args.key()?;
+    let source =
+        source_of(cx, key).ok_or(ErrorReply::text("ERR no pattern in the file of origins matches this key"))?;
+    cx.replicate_nothing();
+    with_requests(cx, |cx, requests| loads::start(cx, key, source, requests)).map_err(|error| error_reply(&error))?;
+    cx.reply.ok();
+    REPLIED
+}
+
+/// Passes the loads that `run` begins to the origins.
+fn with_requests<R>(cx: &mut Ctx<'_>, run: impl FnOnce(&mut Ctx<'_>, &mut Vec<LoadRequest>) -> R) -> R {
+    let mut requests = Vec::new();
+    let result = run(cx, &mut requests);
+    if let Some(origins) = cx.engine.read_through.origins() {
+        origins.load(requests);
+    }
+    result
+}
+
+/// Decides what a read gets, and begins the load that is due.
+fn answer(
+    cx: &mut Ctx<'_>,
+    key: Key<'_>,
+    source: &Arc<Source>,
+    requests: &mut Vec<LoadRequest>,
+) -> Result<Answer, NoAnswer> {
+    let Lookup { state, rule } = loads::look_up(cx, key, source);
+    let is_replica = cx.engine.store.is_replica();
+    let (while_loading, if_error) = match state {
+        KeyState::Fresh { is_due } => {
+            let before = requests.len();
+            if is_due && !is_replica && loads::join(cx, key, source, requests).is_ok() && requests.len() > before {
+                rule.counts.early_refreshes.fetch_add(1, Relaxed);
+            }
+            return Ok(Answer::Fresh);
+        }
+        KeyState::Absent => return Ok(Answer::Absent),
+        KeyState::Missing { while_loading, if_error } => (while_loading, if_error),
+    };
+    if is_replica {
+        return if cx.store.entry(key).is_some() {
+            Ok(Answer::Stale)
+        } else {
+            Err(NoAnswer::Failed(refusal_of_replica(cx, key)))
+        };
+    }
+    let load =
+        match joined(cx, key).cloned().map_or_else(|| loads::join(cx, key, source, requests), |load| Ok(Some(load))) {
+            Ok(Some(load)) => load,
+            Ok(None) => {
+                source.origin.count_invalid_key();
+                return Ok(Answer::Absent);
+            }
+            Err(_) if if_error => return Ok(Answer::Stale),
+            Err(error) => return Err(error.into()),
+        };
+    let hard_ms = source.origin.timeout().as_millis() as u64 + TIMEOUT_MARGIN_MS;
+    let soft_ms = hard_ms.min(source.origin.soft_timeout().as_millis() as u64);
+    let until_ms = load.started_ms + if if_error { soft_ms } else { hard_ms };
+    let is_late = until_ms <= cx.engine.clock.steady_ms();
+    match load.result() {
+        Some(Ok(_)) => Ok(Answer::Loaded(load)),
+        Some(Err(_)) if if_error => Ok(Answer::Stale),
+        Some(Err(error)) => Err(error.clone().into()),
+        None if while_loading || if_error && (is_late || cx.session.in_transaction) => Ok(Answer::Stale),
+        None if is_late => Err(LoadError::from(FailureKind::Timeout).into()),
+        None => {
+            loads::expect_result(cx, &load, &rule);
+            Err(NoAnswer::Pending(load, until_ms))
+        }
+    }
+}
+
+/// The load of a key that the connection has waited for.
+fn joined<'a>(cx: &'a Ctx<'_>, key: Key<'_>) -> Option<&'a Arc<OriginLoad>> {
+    cx.session.joined_loads.as_ref()?.by_key.get(key.bytes)
+}
+
+/// Nil would tell the client that the origin lacks the key.
+fn refusal_of_replica(cx: &Ctx<'_>, key: Key<'_>) -> ErrorReply {
+    let mut view = CachedView::default();
+    let access = view.current(&cx.engine.cluster);
+    let needed = AccessNeeded { allows_replica: false, uses_tls: cx.session.client.uses_tls() };
+    let moved = access.and_then(|it| it.admit_each([key.place.slot], needed).err());
+    moved.unwrap_or(ErrorReply::text("ORIGIN replica: the key is not cached, and only the primary loads it"))
+}
+
+fn wait_or_fail(cx: &mut Ctx<'_>, reason: NoAnswer) -> Outcome {
+    match reason {
+        NoAnswer::Failed(error) => {
+            // Other keys of the command may have joined loads, which later requests must not use.
+            cx.session.joined_loads.take_if(|joined| !joined.has_waited);
+            Err(error)
+        }
+        NoAnswer::Pending(..) if cx.session.in_transaction => Err(ErrorReply::text(
+            "ORIGIN loading: transactions and scripts cannot wait for a load; read the key before them",
+        )),
+        // A connection between nodes must not wait. After this error, the other node asks again.
+        NoAnswer::Pending(..) if !cx.session.is_of_client() => {
+            Err(ErrorReply::text("TRYAGAIN The key is being loaded from its origin"))
+        }
+        NoAnswer::Pending(load, until_ms) => {
+            load.waiters.lock().insert(cx.session.client.id, cx.session.client.clone());
+            let joined = cx.session.joined_loads.get_or_insert_default();
+            (joined.awaited, joined.has_waited) = (Some(load), true);
+            Ok(Done::Wait(Wait::Until(until_ms)))
+        }
+    }
+}
+
+fn reply_string(cx: &mut Ctx<'_>, key: Key<'_>, answer: &Answer) -> Outcome {
+    match (answer.entry(&cx.store, key), answer.loaded()) {
+        (Some(entry), _) if entry.object().is_none() => cx.reply.value(entry.value()),
+        (None, Some(Value::String(bytes))) => cx.reply.bulk(bytes),
+        (None, None) => cx.reply.null(),
+        _ => return Err(ErrorReply::WrongType),
+    }
+    note_reply(cx, key, answer);
+    REPLIED
+}
+
+/// Counts a reply, and keeps client-side caches from holding on to one that is not fresh in the store.
+fn note_reply(cx: &Ctx<'_>, key: Key<'_>, answer: &Answer) {
+    let (engine, now) = (cx.engine, cx.now_ms());
+    match answer {
+        Answer::Fresh => count_hit(&engine.rules, key, now),
+        Answer::Stale => _ = engine.rules.with_rule(key.bytes, |rule| rule.counts.stale.fetch_add(1, Relaxed)),
+        Answer::Absent => {
+            count_hit(&engine.rules, key, now);
+            engine.rules.with_rule(key.bytes, |rule| rule.counts.negative.fetch_add(1, Relaxed));
+        }
+        Answer::Loaded(_) if cx.session.tracking.is_some() => {
+            soft_expiry::invalidate_when_stale(engine, key.bytes, now, now)
+        }
+        Answer::Loaded(_) => {}
+    }
+}

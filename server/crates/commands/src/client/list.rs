@@ -1,0 +1,189 @@
+//! `CLIENT LIST` and `CLIENT INFO`: one line of fields for each connection.
+
+use super::{OTHER_CONNECTIONS, OWN_CONNECTION, error_quoting};
+use crate::*;
+use larder_base::number::parse_i64;
+use larder_engine::clients::Client;
+use std::mem::size_of;
+use std::sync::atomic::Ordering::Relaxed;
+
+pub const INFO: Command = Command {
+    name: "INFO",
+    run: info,
+    summary: "Returns information about the connection.",
+    since: "6.2.0",
+    tips: &["nondeterministic_output"],
+    ..OWN_CONNECTION
+};
+
+pub const LIST: Command = Command {
+    name: "LIST",
+    run: list,
+    summary: "Returns information about all connections, or some of them.",
+    complexity: "O(N) for N connections",
+    since: "2.4.0",
+    args: &[
+        one_of("client-type", KINDS).after("TYPE").optional().since("5.0.0"),
+        int("client-id").after("ID").many().optional().since("6.2.0"),
+    ],
+    tips: &["nondeterministic_output"],
+    ..OTHER_CONNECTIONS
+};
+
+/// The client types that can be listed.
+const KINDS: &[Arg] =
+    &[token("normal", "NORMAL"), token("master", "MASTER"), token("replica", "REPLICA"), token("pubsub", "PUBSUB")];
+
+/// The type of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientType {
+    Normal,
+    Primary,
+    Replica,
+    Subscriber,
+}
+
+impl ClientType {
+    /// Parses the name of a client type.
+    pub fn parse(name: &[u8]) -> Result<ClientType, ErrorReply> {
+        match name.to_ascii_lowercase().as_slice() {
+            b"normal" => Ok(ClientType::Normal),
+            b"master" => Ok(ClientType::Primary),
+            b"slave" | b"replica" => Ok(ClientType::Replica),
+            b"pubsub" => Ok(ClientType::Subscriber),
+            _ => Err(error_quoting(b"ERR Unknown client type '", name, b"'")),
+        }
+    }
+
+    /// The type of a client. As in Redis, one in `MONITOR` mode is a normal client.
+    pub fn of(client: &Client) -> ClientType {
+        match client {
+            _ if client.is_primary.load(Relaxed) => ClientType::Primary,
+            _ if client.is_replica.load(Relaxed) => ClientType::Replica,
+            _ if client.subscribed.is_any() => ClientType::Subscriber,
+            _ => ClientType::Normal,
+        }
+    }
+}
+
+fn info(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
+    let mut lines = String::new();
+    push_line(&mut lines, cx.engine, cx.session.client.id, &cx.session.client);
+    cx.reply.verbatim(&lines);
+    REPLIED
+}
+
+fn list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let clients = if args.is_empty() {
+        cx.engine.clients.all()
+    } else if args.len() == 2 && args.take("TYPE") {
+        let kind = ClientType::parse(args.word()?)?;
+        cx.engine.clients.all().into_iter().filter(|client| ClientType::of(client) == kind).collect()
+    } else if args.len() > 1 && args.take("ID") {
+        let ids: Result<Vec<i64>, ErrorReply> = args.rest().map(|word| parse_i64(word).ok_or(INVALID_ID)).collect();
+        let known = |id: i64| u64::try_from(id).ok().and_then(|id| cx.engine.clients.get(id));
+        ids?.into_iter().filter_map(known).collect()
+    } else {
+        return Err(ErrorReply::Syntax);
+    };
+    let mut lines = String::new();
+    for client in clients.iter().filter(|client| !client.is_killed()) {
+        push_line(&mut lines, cx.engine, cx.session.client.id, client);
+    }
+    cx.reply.verbatim(&lines);
+    REPLIED
+}
+
+const INVALID_ID: ErrorReply = ErrorReply::text("ERR Invalid client ID");
+
+/// Writes a line with all fields of Redis 7.2 in their order.
+///
+/// Fields for features that Larder does not have show the values of an idle connection in Redis. `argv-mem` is 0
+/// because arguments are read from the query buffer in place. `oll` and `omem` are 0 because replies are in one buffer,
+/// never in a list.
+///
+/// `active_client` is the one whose command is running.
+fn push_line(lines: &mut String, engine: &Engine, active_client: u64, client: &Client) {
+    let now_ms = engine.clock.now_ms();
+    let idle_ms = if client.id == active_client { 0 } else { now_ms.saturating_sub(client.active_ms.load(Relaxed)) };
+    let names = client.names();
+    let input = client.input_bytes.load(Relaxed);
+    let output = client.output_bytes.load(Relaxed);
+    let buffers = client.buffer_bytes.load(Relaxed);
+    let reply_buffer = client.reply_buffer_bytes.load(Relaxed);
+    let fields = [
+        ("id", client.id.to_string()),
+        ("addr", client.address.to_string()),
+        ("laddr", client.local.to_string()),
+        ("fd", client.descriptor.to_string()),
+        ("name", text_of(&names.name)),
+        ("age", (now_ms.saturating_sub(client.connected_ms) / 1000).to_string()),
+        ("idle", (idle_ms / 1000).to_string()),
+        ("flags", flags(client, client.is_blocked() || engine.clients.is_held_by_pause(client))),
+        ("db", client.db.load(Relaxed).to_string()),
+        ("sub", client.subscribed.channels.load(Relaxed).to_string()),
+        ("psub", client.subscribed.patterns.load(Relaxed).to_string()),
+        ("ssub", client.subscribed.shard_channels.load(Relaxed).to_string()),
+        ("multi", client.queued.load(Relaxed).to_string()),
+        // As in Redis 7.4.
+        ("watch", client.watching.load(Relaxed).to_string()),
+        ("qbuf", input.to_string()),
+        ("qbuf-free", buffers.saturating_sub(reply_buffer).saturating_sub(input).to_string()),
+        ("argv-mem", "0".into()),
+        ("multi-mem", "0".into()),
+        ("rbs", reply_buffer.to_string()),
+        ("rbp", client.reply_buffer_peak.load(Relaxed).to_string()),
+        ("obl", output.to_string()),
+        ("oll", "0".into()),
+        ("omem", "0".into()),
+        ("tot-mem", (buffers + (size_of::<Client>() + size_of::<Session>()) as u64).to_string()),
+        ("events", if output > 0 { "rw" } else { "r" }.into()),
+        ("cmd", client.last_command().map_or_else(|| "NULL".into(), |found| found.name.clone())),
+        ("user", text_of(&names.user)),
+        ("redir", if client.tracked.is_on() { client.tracked.redirect().to_string() } else { "-1".into() }),
+        ("resp", client.protocol.load(Relaxed).to_string()),
+        ("lib-name", text_of(&names.library)),
+        ("lib-ver", text_of(&names.library_version)),
+        // As in Redis 8.
+        ("io-thread", client.worker().to_string()),
+    ];
+    let shown: Vec<String> = fields.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    lines.push_str(&shown.join(" "));
+    lines.push('\n');
+}
+
+/// The line of the client whose command is running, without a line end.
+pub fn line_of(engine: &Engine, client: &Client) -> String {
+    let mut line = String::new();
+    push_line(&mut line, engine, client.id, client);
+    line.pop();
+    line
+}
+
+/// Names are printable ASCII, except for those of some users.
+fn text_of(name: &[u8]) -> String {
+    String::from_utf8_lossy(name).into_owned()
+}
+
+/// One letter for each active mode, or `N` for none.
+fn flags(client: &Client, is_blocked: bool) -> String {
+    let modes = [
+        (client.is_primary.load(Relaxed), 'M'),
+        (client.is_replica.load(Relaxed), 'S'),
+        (client.monitor.load(Relaxed), 'O'),
+        (client.subscribed.is_any(), 'P'),
+        (client.queued.load(Relaxed) >= 0, 'x'),
+        (is_blocked, 'b'),
+        (client.tracked.is_on(), 't'),
+        (client.tracked.is_broken(), 'R'),
+        (client.tracked.is_broadcast(), 'B'),
+        (client.is_watch_broken(), 'd'),
+        (client.is_killed(), 'A'),
+        (client.address.is_unix(), 'U'),
+        (client.reads_replica.load(Relaxed), 'r'),
+        (client.no_evict.load(Relaxed), 'e'),
+        (client.no_touch.load(Relaxed), 'T'),
+    ];
+    let letters: String = modes.iter().filter(|(on, _)| *on).map(|(_, letter)| letter).collect();
+    if letters.is_empty() { "N".into() } else { letters }
+}

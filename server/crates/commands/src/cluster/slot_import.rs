@@ -1,0 +1,42 @@
+//! `CLUSTER IMPORT` and `CLUSTER CLEARSLOTS`, by which the old owner migrates slots to this node.
+
+use super::{Args, Ctx, ErrorReply, Outcome, REPLIED, peer, view};
+use larder_cluster::bus::ProofPurpose;
+use larder_config::Durability;
+use larder_engine::cluster::{KeySlots, SlotAccess};
+use larder_operations::slot_keys;
+use larder_wire::slot::SLOTS;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// `CLUSTER IMPORT node-id proof`: the connection transfers slots. Its writes are answered once a quorum has them.
+pub fn import(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let refusal = ErrorReply::text("ERR only nodes of the cluster can migrate slots; use 'larder cluster rebalance'");
+    let is_peer = peer::is_authenticated(cx, args, ProofPurpose::Import)?;
+    if !is_peer {
+        return Err(refusal);
+    }
+    cx.session.is_slot_import = true;
+    cx.session.log_in_node();
+    cx.session.durability = Some(Durability::Quorum);
+    cx.reply.ok();
+    REPLIED
+}
+
+/// `CLUSTER CLEARSLOTS slot [slot ...]`: deletes what an earlier migration attempt has left behind.
+pub fn clear(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let view = view(cx)?;
+    if !cx.session.is_slot_import {
+        return Err(ErrorReply::text("ERR CLUSTER CLEARSLOTS requires CLUSTER IMPORT on the same connection"));
+    }
+    let stand = SlotAccess { leads: cx.engine.cluster.holds_lease(&view), view: &view };
+    while !args.is_empty() {
+        let slot =
+            u16::try_from(args.int()?).ok().filter(|slot| *slot < SLOTS).ok_or(ErrorReply::text("ERR Invalid slot"))?;
+        stand.admit_import(Some(KeySlots { first: slot, crosses: false }))?;
+        while slot_keys::delete_some_in_slot(cx.engine, slot) {}
+    }
+    // Hold the reply until the replicas have deleted the keys, too.
+    cx.session.client.last_write_offset.store(cx.engine.replication.offset(), Relaxed);
+    cx.reply.ok();
+    REPLIED
+}

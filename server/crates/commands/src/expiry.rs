@@ -1,0 +1,115 @@
+//! Converts the expiry in a command to milliseconds since 1970.
+//!
+//! `SET`, `GETEX` and related commands require a positive time. The `EXPIRE` family accepts one in the past and deletes
+//! the key. Both refuse times that overflow, with the same error.
+
+use super::table;
+use larder_engine::row::Command;
+use larder_request::error_reply::ErrorReply;
+use larder_store::record::EXPIRY_MAX;
+
+/// The unit of a time in a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimeUnit {
+    Seconds,
+    Millis,
+}
+
+/// The expiry for a command that requires a positive number, in milliseconds since 1970.
+///
+/// A relative time counts from `base_ms`; with `None` the time is absolute. An absolute time may be in the past: see
+/// [`has_passed`]. Times beyond [`EXPIRY_MAX`] are reduced to it.
+///
+/// # Errors
+///
+/// [`ErrorReply::InvalidExpire`] with the name of `command`, if the number is not positive or too large for its unit.
+pub fn deadline(value: i64, unit: TimeUnit, base_ms: Option<u64>, command: &Command) -> Result<u64, ErrorReply> {
+    match millis(value, unit, base_ms) {
+        Some(ms) if value > 0 => Ok((ms as u64).min(EXPIRY_MAX)),
+        _ => Err(invalid(command)),
+    }
+}
+
+/// Like [`deadline`], for commands that accept any number. A time before 1970 becomes 0, which has always passed.
+///
+/// # Errors
+///
+/// [`ErrorReply::InvalidExpire`] with the name of `command`, if the number does not fit its unit.
+pub fn deadline_or_past(
+    value: i64,
+    unit: TimeUnit,
+    base_ms: Option<u64>,
+    command: &Command,
+) -> Result<u64, ErrorReply> {
+    let ms = millis(value, unit, base_ms).ok_or_else(|| invalid(command))?;
+    Ok((ms.max(0) as u64).min(EXPIRY_MAX))
+}
+
+/// Whether this time has been reached.
+pub fn has_passed(deadline: u64, now_ms: u64) -> bool {
+    deadline <= now_ms
+}
+
+/// Returns `None` if the time does not fit a signed 64-bit number, as in Redis.
+fn millis(value: i64, unit: TimeUnit, base_ms: Option<u64>) -> Option<i64> {
+    let ms = match unit {
+        TimeUnit::Seconds => value.checked_mul(1000)?,
+        TimeUnit::Millis => value,
+    };
+    ms.checked_add_unsigned(base_ms.unwrap_or(0))
+}
+
+fn invalid(command: &Command) -> ErrorReply {
+    ErrorReply::InvalidExpire(table::full_name(command).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use larder_engine::row::COMMAND;
+
+    const NOW: u64 = 1_700_000_000_000;
+    const SETEX: Command = Command { name: "SETEX", ..COMMAND };
+
+    fn refused() -> ErrorReply {
+        ErrorReply::InvalidExpire("setex".into())
+    }
+
+    #[test]
+    fn relative_times_count_from_now() {
+        assert_eq!(deadline(10, TimeUnit::Seconds, Some(NOW), &SETEX), Ok(NOW + 10_000));
+        assert_eq!(deadline(10, TimeUnit::Millis, Some(NOW), &SETEX), Ok(NOW + 10));
+        assert_eq!(deadline_or_past(-10, TimeUnit::Seconds, Some(NOW), &SETEX), Ok(NOW - 10_000));
+    }
+
+    #[test]
+    fn absolute_times_may_have_passed() {
+        assert_eq!(deadline(10, TimeUnit::Seconds, None, &SETEX), Ok(10_000));
+        assert_eq!(deadline_or_past(-10, TimeUnit::Millis, None, &SETEX), Ok(0));
+        assert!(has_passed(10_000, NOW) && has_passed(NOW, NOW) && !has_passed(NOW + 1, NOW));
+    }
+
+    #[test]
+    fn only_the_expire_family_accepts_times_that_are_not_positive() {
+        for value in [0, -1, i64::MIN / 1000] {
+            assert_eq!(deadline(value, TimeUnit::Seconds, Some(NOW), &SETEX), Err(refused()), "{value}");
+            assert!(deadline_or_past(value, TimeUnit::Seconds, Some(NOW), &SETEX).is_ok(), "{value}");
+        }
+    }
+
+    #[test]
+    fn overflow_is_refused_and_the_far_future_is_not() {
+        let over = [
+            (i64::MAX / 1000 + 1, TimeUnit::Seconds, None),
+            (i64::MIN / 1000 - 1, TimeUnit::Seconds, None),
+            (i64::MAX, TimeUnit::Millis, Some(NOW)),
+            (i64::MAX / 1000, TimeUnit::Seconds, Some(NOW)),
+        ];
+        for (value, unit, base) in over {
+            assert_eq!(deadline(value, unit, base, &SETEX), Err(refused()), "{value}");
+            assert_eq!(deadline_or_past(value, unit, base, &SETEX), Err(refused()), "{value}");
+        }
+        assert_eq!(deadline(i64::MAX, TimeUnit::Millis, None, &SETEX), Ok(EXPIRY_MAX));
+        assert_eq!(deadline_or_past(i64::MIN, TimeUnit::Millis, Some(NOW), &SETEX), Ok(0));
+    }
+}

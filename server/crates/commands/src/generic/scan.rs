@@ -1,0 +1,186 @@
+//! Finding keys: `SCAN`, `KEYS` and `RANDOMKEY`.
+
+use crate::key_type::type_name;
+use crate::scan::{self as shared, ScanOptions};
+use crate::*;
+use larder_base::glob;
+use larder_engine::row::{FanOut, ReplyMerge};
+
+pub const SCAN: Command = Command {
+    name: "SCAN",
+    run: scan,
+    summary: "Iterates over the keys of the database.",
+    complexity: "O(1) for each call, O(N) for a complete iteration over N keys",
+    since: "2.8.0",
+    args: &[
+        int("cursor"),
+        pattern("pattern").after("MATCH").optional(),
+        int("count").after("COUNT").optional(),
+        text("type").after("TYPE").optional().since("6.0.0"),
+    ],
+    flags: Flags::READONLY,
+    tips: &["nondeterministic_output", "request_policy:special", "response_policy:special"],
+    fan_out: Some(FanOut::Scan),
+    databases: DatabaseArgs::Selected,
+    ..super::GENERIC
+};
+
+fn scan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let cursor = shared::read_cursor(args)?;
+    let (mut step, mut wanted) = (ScanOptions::new(), None);
+    while !args.is_empty() {
+        if step.parse_next(args)? {
+            continue;
+        }
+        if !args.take("TYPE") {
+            return Err(ErrorReply::Syntax);
+        }
+        wanted = Some(args.word()?);
+    }
+    let Ctx { engine: node, reply, session, store, .. } = cx;
+    let start = reply.out.len();
+    let mut found = 0;
+    let next = node.store.scan(session.db, cursor, step.count, store.context(), |entry| {
+        let is_wanted = wanted.is_none_or(|name| type_name(entry).as_bytes().eq_ignore_ascii_case(name));
+        if is_wanted && step.matches(entry.key()) {
+            found += 1;
+            reply.bulk(entry.key());
+        }
+    });
+    shared::write_scan_header(reply, start, next, found);
+    REPLIED
+}
+
+pub const KEYS: Command = Command {
+    name: "KEYS",
+    run: keys,
+    summary: "Returns all keys of the database that match a pattern.",
+    complexity: "O(N) for N keys in the database",
+    args: &[pattern("pattern")],
+    flags: Flags::READONLY.union(Flags::DANGEROUS),
+    tips: &["request_policy:all_shards", "nondeterministic_output_order"],
+    scope: LockScope::Exclusive,
+    fan_out: Some(FanOut::AllShards(ReplyMerge::Concat)),
+    databases: DatabaseArgs::Selected,
+    ..super::GENERIC
+};
+
+fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    // `*` also matches the empty key, unlike the pattern matcher.
+    let pattern = Some(args.word()?).filter(|pattern| *pattern != b"*");
+    let Ctx { engine: node, reply, session, store, .. } = cx;
+    let start = reply.out.len();
+    let mut found = 0;
+    node.store.each_entry(session.db, store.context(), |entry| {
+        if pattern.is_none_or(|pattern| glob::matches(pattern, entry.key(), false)) {
+            found += 1;
+            reply.bulk(entry.key());
+        }
+    });
+    reply.insert_at(start, |reply| reply.array(found));
+    REPLIED
+}
+
+pub const RANDOMKEY: Command = Command {
+    name: "RANDOMKEY",
+    run: random_key,
+    summary: "Returns a random key.",
+    flags: Flags::READONLY,
+    tips: &["request_policy:all_shards", "response_policy:special", "nondeterministic_output"],
+    fan_out: Some(FanOut::AllShards(ReplyMerge::FirstNonNull)),
+    databases: DatabaseArgs::Selected,
+    ..super::GENERIC
+};
+
+fn random_key(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
+    match cx.engine.store.random_key(cx.session.db, cx.store.context()) {
+        Some(key) => cx.reply.bulk(&key),
+        None => cx.reply.null(),
+    }
+    REPLIED
+}
+
+#[cfg(test)]
+mod tests {
+    use larder_pipeline::testing::TestClient;
+    use std::collections::BTreeSet;
+
+    /// The cursor and the keys of a reply.
+    fn parts(reply: &str) -> (String, Vec<String>) {
+        let mut words = reply.split("\r\n").filter(|line| !line.starts_with(['*', '$'])).map(str::to_owned);
+        let cursor = words.next().unwrap();
+        (cursor, words.filter(|word| !word.is_empty()).collect())
+    }
+
+    fn walk(client: &mut TestClient, options: &str) -> BTreeSet<String> {
+        let mut cursor = "0".to_owned();
+        let mut all = BTreeSet::new();
+        loop {
+            let (next, keys) = parts(&client.run(&format!("SCAN {cursor} {options}")));
+            all.extend(keys);
+            if next == "0" {
+                return all;
+            }
+            cursor = next;
+        }
+    }
+
+    #[test]
+    fn a_scan_returns_every_key_of_the_database() {
+        let mut client = TestClient::new();
+        client.session.select(1);
+        client.check("SET elsewhere v", "+OK");
+        client.session.select(0);
+        client.check("SCAN 0", "*2 $1 0 *0");
+        (0..1000).for_each(|n| client.check(&format!("SET k{n} v"), "+OK"));
+        let all: BTreeSet<String> = (0..1000).map(|n| format!("k{n}")).collect();
+        for options in ["", "COUNT 1", "COUNT 5000", "MATCH *", "TYPE string", "MATCH k* TYPE STRING COUNT 7"] {
+            assert_eq!(walk(&mut client, options), all, "{options}");
+        }
+        assert_eq!(walk(&mut client, "MATCH k99?").len(), 10);
+        assert_eq!(walk(&mut client, "TYPE hash").len(), 0);
+        assert_eq!(walk(&mut client, "TYPE nosuch").len(), 0);
+        client.check("SCAN 0 COUNT 1000 MATCH k7", "*2 $1 0 *1 $2 k7");
+    }
+
+    #[test]
+    fn invalid_cursors_and_options_are_rejected() {
+        let mut client = TestClient::new();
+        for (line, error) in [
+            ("SCAN abc", "invalid cursor"),
+            ("SCAN 99999999999999999999", "invalid cursor"),
+            ("SCAN 0 COUNT 0", "syntax error"),
+            ("SCAN 0 COUNT -5", "syntax error"),
+            ("SCAN 0 COUNT abc", "value is not an integer or out of range"),
+            ("SCAN 0 MATCH", "syntax error"),
+            ("SCAN 0 FOO bar", "syntax error"),
+            ("SCAN", "wrong number of arguments for 'scan' command"),
+            ("KEYS", "wrong number of arguments for 'keys' command"),
+            ("RANDOMKEY x", "wrong number of arguments for 'randomkey' command"),
+        ] {
+            client.check(line, &format!("-ERR {error}"));
+        }
+    }
+
+    #[test]
+    fn keys_are_listed_by_pattern() {
+        let mut client = TestClient::new();
+        client.check("KEYS *", "*0");
+        for key in ["one", "two", "\"\""] {
+            client.check(&format!("SET {key} v"), "+OK");
+        }
+        client.check("KEYS t*", "*1 $3 two");
+        client.check("KEYS [^x]n?", "*1 $3 one");
+        assert!(client.run("KEYS *").starts_with("*3\r\n"), "a single star also matches the empty key");
+        assert!(client.run("KEYS **").starts_with("*2\r\n"));
+        client.check("KEYS x*", "*0");
+    }
+
+    #[test]
+    fn randomkey_returns_an_existing_key() {
+        let mut client = TestClient::new();
+        client.check("RANDOMKEY", "$-1");
+        client.check("SET only v", "+OK");
+        client.check("RANDOMKEY", "$4 only");
+    }
+}

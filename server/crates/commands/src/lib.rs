@@ -1,0 +1,50 @@
+//! Commands. Each one is a row and a function.
+
+pub mod acl;
+mod bitmap;
+mod bloom;
+pub mod cache;
+mod client;
+pub mod cluster;
+mod connection;
+mod expiry;
+#[cfg(test)]
+mod facts;
+mod generic;
+mod geo;
+mod hash;
+mod help;
+mod hyperloglog;
+mod introspect;
+mod key_type;
+mod list;
+pub mod memcached;
+mod notation;
+#[cfg(test)]
+mod page;
+mod pubsub;
+pub mod replication;
+mod scan;
+pub mod scripting;
+pub mod server;
+mod sets;
+mod sort;
+mod stream;
+mod string;
+pub mod table;
+mod transaction;
+mod zset;
+
+use larder_engine::Engine;
+use larder_engine::blocking::{BlockedOn, BlockingWait};
+use larder_engine::context::{Ctx, Done, FastCall, Outcome, REPLIED, Wait};
+use larder_engine::keyspace_events::EventClass;
+use larder_engine::row::{
+    Arg, COMMAND, ChannelArgs, Command, CommandGroup, DatabaseArgs, Deprecated, Flags, KeyAccess, KeySpecFlags,
+    LockScope, block, double, int, key, one_of, pattern, text, token, unix_time,
+};
+use larder_engine::session::Session;
+use larder_request::error_reply::ErrorReply;
+use larder_request::key_spec::{BeginSearch, FindKeys, KeySpec};
+use larder_request::reply::Reply;
+use larder_request::words::Args;

@@ -1,0 +1,186 @@
+//! Publish and subscribe: messages to the current subscribers.
+//!
+//! A message is encoded once and copied into the inbox of each subscriber, whose worker sends it
+//! ([`Client::push`](larder_engine::clients::Client::push)). Only its first byte depends on the protocol version. The
+//! registry in `engine::pubsub` maps channels to subscribers. The subscriptions of a connection are in its session.
+//!
+//! Locks are taken in the order stripe, registry, inbox. Handlers publish keyspace events while they hold stripes, so
+//! this module must never lock a stripe.
+
+mod introspection;
+#[cfg(test)]
+mod tests;
+
+use super::*;
+use larder_engine::session::SubscriptionKind;
+use larder_operations::publishing::{ChannelKind, count_receivers, publish};
+use larder_operations::recording::Replicate;
+
+pub const COMMANDS: &[Command] = &[
+    PSUBSCRIBE,
+    PUBLISH,
+    introspection::PUBSUB,
+    PUNSUBSCRIBE,
+    SPUBLISH,
+    SSUBSCRIBE,
+    SUBSCRIBE,
+    SUNSUBSCRIBE,
+    UNSUBSCRIBE,
+];
+
+const PUBSUB: Command = Command {
+    since: "2.0.0",
+    group: CommandGroup::PubSub,
+    flags: Flags::PUBSUB.union(Flags::LOADING).union(Flags::STALE),
+    ..COMMAND
+};
+
+/// Commands that change subscriptions. They reply with one message for each name.
+const SUBSCRIBES: Command = Command {
+    flags: PUBSUB.flags.union(Flags::NOSCRIPT).union(Flags::WHILE_SUBSCRIBED).union(Flags::ANSWERS_BY_MESSAGES),
+    ..PUBSUB
+};
+
+const SHARD_CHANNEL: Arg = key("shardchannel", KeyAccess::Channel);
+
+const SUBSCRIBE: Command = Command {
+    name: "SUBSCRIBE",
+    run: |cx, args| subscribe(cx, args, SubscriptionKind::Channel),
+    summary: "Subscribes to channels.",
+    complexity: "O(N) for N channels",
+    args: &[text("channel").many()],
+    channels: ChannelArgs::All,
+    ..SUBSCRIBES
+};
+
+const PSUBSCRIBE: Command = Command {
+    name: "PSUBSCRIBE",
+    run: |cx, args| subscribe(cx, args, SubscriptionKind::Pattern),
+    summary: "Subscribes to channels that match patterns.",
+    complexity: "O(N) for N patterns",
+    args: &[block("pattern", &[pattern("pattern")]).many()],
+    channels: ChannelArgs::AllPatterns,
+    ..SUBSCRIBES
+};
+
+const SSUBSCRIBE: Command = Command {
+    name: "SSUBSCRIBE",
+    run: |cx, args| subscribe(cx, args, SubscriptionKind::ShardChannel),
+    summary: "Subscribes to shard channels.",
+    complexity: "O(N) for N shard channels",
+    since: "7.0.0",
+    args: &[SHARD_CHANNEL.many()],
+    channels: ChannelArgs::All,
+    ..SUBSCRIBES
+};
+
+fn subscribe(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: SubscriptionKind) -> Outcome {
+    for name in args.rest() {
+        let count = cx.session.subscribe(cx.engine, kind, name);
+        confirm(cx, kind.subscribed(), Some(name), count);
+    }
+    REPLIED
+}
+
+const UNSUBSCRIBE: Command = Command {
+    name: "UNSUBSCRIBE",
+    run: |cx, args| unsubscribe(cx, args, SubscriptionKind::Channel),
+    summary: "Unsubscribes from channels, or from all of them.",
+    complexity: "O(N log M) for N channels with M subscribers each",
+    args: &[text("channel").many().optional()],
+    ..SUBSCRIBES
+};
+
+const PUNSUBSCRIBE: Command = Command {
+    name: "PUNSUBSCRIBE",
+    run: |cx, args| unsubscribe(cx, args, SubscriptionKind::Pattern),
+    summary: "Unsubscribes from patterns, or from all of them.",
+    complexity: "O(N log M) for N patterns and M patterns of all connections",
+    args: &[pattern("pattern").many().optional()],
+    ..SUBSCRIBES
+};
+
+const SUNSUBSCRIBE: Command = Command {
+    name: "SUNSUBSCRIBE",
+    run: |cx, args| unsubscribe(cx, args, SubscriptionKind::ShardChannel),
+    summary: "Unsubscribes from shard channels, or from all of them.",
+    complexity: "O(N log M) for N shard channels with M subscribers each",
+    since: "7.0.0",
+    args: &[SHARD_CHANNEL.many().optional()],
+    ..SUBSCRIBES
+};
+
+fn unsubscribe(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: SubscriptionKind) -> Outcome {
+    let ended: Vec<(Vec<u8>, usize)> = if args.is_empty() {
+        let all = cx.session.subscribed_to(kind);
+        all.iter().map(|name| (name.to_vec(), cx.session.unsubscribe(cx.engine, kind, name))).collect()
+    } else {
+        args.rest().map(|name| (name.to_vec(), cx.session.unsubscribe(cx.engine, kind, name))).collect()
+    };
+    take_messages(cx);
+    for (name, count) in &ended {
+        confirm(cx, kind.unsubscribed(), Some(name), *count);
+    }
+    if ended.is_empty() {
+        let count = cx.session.subscription_count(kind);
+        confirm(cx, kind.unsubscribed(), None, count);
+    }
+    REPLIED
+}
+
+/// Puts pending messages before the reply, so that none follows the confirmation of an unsubscription.
+pub fn take_messages(cx: &mut Ctx<'_>) {
+    if let Some(messages) = cx.session.client.take_inbox() {
+        cx.reply.insert_before_reply(&messages);
+    }
+}
+
+/// Confirms a change, with the current number of subscriptions.
+fn confirm(cx: &mut Ctx<'_>, kind: &str, name: Option<&[u8]>, count: usize) {
+    let reply = &mut *cx.reply;
+    reply.push(3);
+    reply.text(kind);
+    match name {
+        Some(name) => reply.bulk(name),
+        None => reply.null(),
+    }
+    reply.count(count);
+}
+
+const PUBLISH: Command = Command {
+    name: "PUBLISH",
+    run: |cx, args| send(cx, args, ChannelKind::Regular),
+    summary: "Publishes a message to a channel, and returns the number of receivers.",
+    complexity: "O(N+M) for N subscribers of the channel and M patterns of all connections",
+    args: &[text("channel"), text("message")],
+    channels: ChannelArgs::First,
+    flags: PUBSUB.flags.union(Flags::FAST).union(Flags::MAY_REPLICATE),
+    ..PUBSUB
+};
+
+const SPUBLISH: Command = Command {
+    name: "SPUBLISH",
+    run: |cx, args| send(cx, args, ChannelKind::Shard),
+    summary: "Publishes a message to a shard channel, and returns the number of receivers.",
+    complexity: "O(N) for N subscribers of the shard channel",
+    since: "7.0.0",
+    args: &[SHARD_CHANNEL, text("message")],
+    ..PUBLISH
+};
+
+fn send(cx: &mut Ctx<'_>, args: &mut Args<'_>, audience: ChannelKind) -> Outcome {
+    let (channel, message) = (args.word()?, args.word()?);
+    let is_of_cluster = cx.engine.cluster.is_on() && audience == ChannelKind::Regular && !cx.session.is_forwarder;
+    if is_of_cluster && !cx.session.is_primary {
+        cx.session.broadcast(cx.engine, &[b"PUBLISH", channel, message]);
+    }
+    if is_of_cluster && cx.engine.store.is_replica() && !cx.session.is_primary {
+        // The message was just sent to the primary, and comes back through the replication stream.
+        cx.reply.count(count_receivers(cx.engine, channel));
+        return REPLIED;
+    }
+    let receivers = publish(cx.engine, audience, channel, message);
+    cx.replicate_as_is();
+    cx.reply.count(receivers);
+    REPLIED
+}

@@ -1,0 +1,213 @@
+//! Commands on the server as a whole: databases, clock, monitoring. The submodules have statistics, settings,
+//! persistence and debugging.
+
+use super::*;
+use larder_base::number::parse_i64;
+use larder_operations::databases;
+use larder_store::DATABASES;
+use std::sync::atomic::Ordering::Relaxed;
+
+mod config;
+mod debug;
+mod debug_protocol;
+mod digest;
+mod hotkeys;
+pub mod info;
+mod info_counters;
+mod info_text;
+mod latency;
+mod lolwut;
+mod memory;
+mod memory_usage;
+mod modules;
+mod persistence;
+mod reload;
+mod settings;
+mod slowlog;
+#[cfg(test)]
+mod tests;
+
+pub const COMMANDS: &[Command] = &[
+    persistence::BGREWRITEAOF,
+    persistence::BGSAVE,
+    config::CONFIG,
+    DBSIZE,
+    debug::DEBUG,
+    FLUSHALL,
+    FLUSHDB,
+    hotkeys::HOTKEYS,
+    info::INFO,
+    persistence::LASTSAVE,
+    latency::LATENCY,
+    lolwut::LOLWUT,
+    memory::MEMORY,
+    modules::MODULE,
+    MONITOR,
+    persistence::SAVE,
+    persistence::SHUTDOWN,
+    slowlog::SLOWLOG,
+    SWAPDB,
+    TIME,
+];
+
+/// What the commands of this group have in common.
+const SERVER: Command = Command { group: CommandGroup::Server, ..COMMAND };
+
+/// Flags of commands that inspect or change the node. They run in any state of its data.
+const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
+
+/// The `HELP` subcommand of a command with subcommands.
+const HELP: Command = Command {
+    name: "HELP",
+    summary: "Returns help about the subcommands.",
+    since: "5.0.0",
+    flags: Flags::LOADING.union(Flags::STALE).union(Flags::LOCKS_NOTHING),
+    ..SERVER
+};
+
+/// Replies to `HELP` with a heading, a text for each subcommand, and HELP itself.
+fn help(cx: &mut Ctx<'_>, container: &str, lines: &[&str]) -> Outcome {
+    cx.reply.array(lines.len() + 3);
+    cx.reply.simple(&format!("{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));
+    lines.iter().for_each(|line| cx.reply.simple(line));
+    cx.reply.simple("HELP");
+    cx.reply.simple("    Prints this help.");
+    REPLIED
+}
+
+// --- databases
+
+const ALL_SHARDS: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
+
+const ASYNC_OR_SYNC: Arg =
+    one_of("flush-type", &[token("async", "ASYNC").since("4.0.0"), token("sync", "SYNC").since("6.2.0")]).optional();
+
+const DBSIZE: Command = Command {
+    name: "DBSIZE",
+    run: dbsize,
+    summary: "Returns the number of keys in the selected database.",
+    flags: Flags::READONLY.union(Flags::FAST).union(Flags::KEYSPACE),
+    tips: &["request_policy:all_shards", "response_policy:agg_sum"],
+    databases: DatabaseArgs::Selected,
+    ..SERVER
+};
+
+fn dbsize(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
+    // Invalidated keys do not count, so they are removed first.
+    cx.engine.store.sweep_all(cx.store.context());
+    let keys = cx.engine.store.keys(cx.session.db);
+    cx.reply.count(keys);
+    REPLIED
+}
+
+const FLUSHDB: Command = Command {
+    name: "FLUSHDB",
+    run: flushdb,
+    summary: "Deletes all keys of the selected database.",
+    complexity: "O(N) where N is the number of keys in the selected database",
+    args: &[ASYNC_OR_SYNC],
+    flags: Flags::WRITE.union(Flags::KEYSPACE).union(Flags::DANGEROUS),
+    tips: ALL_SHARDS,
+    scope: LockScope::Exclusive,
+    databases: DatabaseArgs::Selected,
+    ..SERVER
+};
+
+fn flushdb(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    flush_mode(args)?;
+    databases::flush(cx.engine, Some(cx.session.db));
+    cx.reply.ok();
+    REPLIED
+}
+
+const FLUSHALL: Command = Command {
+    name: "FLUSHALL",
+    run: flushall,
+    summary: "Deletes all keys of all databases.",
+    complexity: "O(N) where N is the number of keys in all databases",
+    databases: DatabaseArgs::All,
+    ..FLUSHDB
+};
+
+fn flushall(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    flush_mode(args)?;
+    databases::flush(cx.engine, None);
+    cx.reply.ok();
+    REPLIED
+}
+
+/// `ASYNC` and `SYNC` have the same effect. The keys are gone when the reply is sent, and another thread frees their
+/// memory.
+fn flush_mode(args: &mut Args<'_>) -> Result<(), ErrorReply> {
+    let _ = args.take("ASYNC") || args.take("SYNC");
+    args.expect_end()
+}
+
+const SWAPDB: Command = Command {
+    name: "SWAPDB",
+    run: swapdb,
+    summary: "Swaps two databases.",
+    complexity: "O(N) where N is the count of clients watching or blocking on keys from both databases.",
+    since: "4.0.0",
+    args: &[int("index1"), int("index2")],
+    databases: DatabaseArgs::Numbered(&[1, 2]),
+    flags: Flags::WRITE.union(Flags::FAST).union(Flags::KEYSPACE).union(Flags::DANGEROUS),
+    scope: LockScope::Exclusive,
+    ..SERVER
+};
+
+fn swapdb(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    if cx.engine.cluster.is_on() {
+        return Err(ErrorReply::text("ERR SWAPDB is not allowed in cluster mode"));
+    }
+    let one = database(args.word()?, "ERR invalid first DB index")?;
+    let other = database(args.word()?, "ERR invalid second DB index")?;
+    let in_range = |db: i64| usize::try_from(db).ok().filter(|&db| db < DATABASES).ok_or(ErrorReply::DbIndex);
+    databases::swap(cx.engine, in_range(one)?, in_range(other)?);
+    cx.reply.ok();
+    REPLIED
+}
+
+/// Parses a 32-bit integer. Redis reports an invalid number before an index that is out of range.
+fn database(word: &[u8], refusal: &'static str) -> Result<i64, ErrorReply> {
+    parse_i64(word).filter(|&n| i32::try_from(n).is_ok()).ok_or(ErrorReply::text(refusal))
+}
+
+// --- clock
+
+const TIME: Command = Command {
+    name: "TIME",
+    run: time,
+    summary: "Returns the server's time: Unix seconds, and microseconds of the current second.",
+    since: "2.6.0",
+    flags: Flags::LOADING.union(Flags::STALE).union(Flags::FAST),
+    tips: &["nondeterministic_output"],
+    ..SERVER
+};
+
+fn time(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
+    let now = cx.engine.clock.now();
+    cx.reply.array(2);
+    cx.reply.bulk_int(now.as_secs() as i64);
+    cx.reply.bulk_int(i64::from(now.subsec_micros()));
+    REPLIED
+}
+
+// --- monitoring
+
+const MONITOR: Command = Command {
+    name: "MONITOR",
+    run: monitor,
+    summary: "Streams every command that the server runs, until the connection closes or is reset.",
+    flags: ADMIN,
+    ..SERVER
+};
+
+fn monitor(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
+    if cx.session.in_transaction {
+        return Err(ErrorReply::text("ERR MONITOR isn't allowed for DENY BLOCKING client"));
+    }
+    cx.session.start_monitor(cx.engine);
+    cx.reply.ok();
+    REPLIED
+}

@@ -1,0 +1,340 @@
+//! `INFO`: statistics about the node. Names and order of the fields are those of Redis, since monitoring tools depend
+//! on them.
+//!
+//! `info_counters.rs` has the sections with counters.
+
+use super::info_text::{InfoText, human};
+use super::memory_usage::MemoryUsage;
+use super::{info_counters, *};
+use larder_base::version::REDIS_VERSION;
+use larder_engine::clients::Client;
+use larder_engine::replication;
+use larder_observe::process::{self, CpuScope};
+use larder_store::Totals;
+use std::cell::OnceCell;
+
+pub const INFO: Command = Command {
+    name: "INFO",
+    run: info,
+    summary: "Returns information and statistics about the server.",
+    args: &[text("section").optional().many()],
+    flags: Flags::LOADING.union(Flags::STALE).union(Flags::DANGEROUS),
+    tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
+    ..SERVER
+};
+
+fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let requested: Vec<&[u8]> = args.rest().collect();
+    cx.session.has_read_info |= requested.is_empty();
+    let text = info_text(cx.engine, cx.now_ms(), &requested);
+    cx.reply.verbatim(&text);
+    REPLIED
+}
+
+/// The requested sections of `INFO`, or the default ones.
+pub fn info_text(engine: &Engine, now_ms: u64, requested: &[&[u8]]) -> String {
+    let source = InfoSource::new(engine, now_ms);
+    let mut fields = InfoText::default();
+    SECTIONS
+        .iter()
+        .filter(|section| section.is_requested(requested))
+        .for_each(|section| (section.write)(&source, &mut fields));
+    fields.text
+}
+
+/// The data for the sections. Totals over all stripes are computed once, and only if a section needs them.
+pub struct InfoSource<'a> {
+    pub engine: &'a Engine,
+    pub now_ms: u64,
+    totals: OnceCell<Totals>,
+}
+
+impl<'a> InfoSource<'a> {
+    pub fn new(engine: &'a Engine, now_ms: u64) -> InfoSource<'a> {
+        InfoSource { engine, now_ms, totals: OnceCell::new() }
+    }
+
+    pub fn totals(&self) -> &Totals {
+        self.totals.get_or_init(|| self.engine.store.totals())
+    }
+}
+
+struct InfoSection {
+    name: &'static str,
+    /// Whether the section is included by default.
+    is_default: bool,
+    write: fn(&InfoSource<'_>, &mut InfoText),
+}
+
+impl InfoSection {
+    fn is_requested(&self, requested: &[&[u8]]) -> bool {
+        let matches = |word: &&[u8]| {
+            let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+            is(self.name) || is("all") || is("everything") || self.is_default && is("default")
+        };
+        requested.iter().any(matches) || requested.is_empty() && self.is_default
+    }
+}
+
+const fn default_section(name: &'static str, write: fn(&InfoSource<'_>, &mut InfoText)) -> InfoSection {
+    InfoSection { name, is_default: true, write }
+}
+
+const fn extra_section(name: &'static str, write: fn(&InfoSource<'_>, &mut InfoText)) -> InfoSection {
+    InfoSection { name, is_default: false, write }
+}
+
+const SECTIONS: [InfoSection; 17] = [
+    default_section("server", server),
+    default_section("clients", clients),
+    default_section("memory", memory),
+    default_section("persistence", info_counters::persistence),
+    default_section("stats", info_counters::stats),
+    default_section("replication", write_replication),
+    default_section("cpu", cpu),
+    default_section("modules", |_, fields| fields.section("Modules")),
+    extra_section("commandstats", info_counters::commands),
+    default_section("errorstats", info_counters::errors),
+    extra_section("latencystats", info_counters::latencies),
+    default_section("cluster", cluster),
+    default_section("keyspace", keyspace),
+    default_section("rules", rules),
+    default_section("origins", origins),
+    default_section("tls", tls),
+    default_section("warm", warm),
+];
+
+fn server(source: &InfoSource<'_>, fields: &mut InfoText) {
+    let engine = source.engine;
+    let uptime_s = engine.started.elapsed().as_secs();
+    let hz = settings::text(engine, "hz");
+    fields.section("Server");
+    fields.put("redis_version", REDIS_VERSION);
+    fields.put("larder_version", env!("CARGO_PKG_VERSION"));
+    fields.put_all(&[("redis_git_sha1", "00000000"), ("redis_git_dirty", "0"), ("redis_build_id", "0")]);
+    fields.put("redis_mode", engine.cluster.mode());
+    fields.put("os", process::os_description());
+    fields.put("arch_bits", usize::BITS);
+    fields.put("monotonic_clock", "POSIX clock_gettime");
+    fields.put("multiplexing_api", if cfg!(target_os = "linux") { "epoll" } else { "kqueue" });
+    fields.put_all(&[("atomicvar_api", "rust-std"), ("gcc_version", "0.0.0")]);
+    fields.put("process_id", std::process::id());
+    fields.put("process_supervised", "no");
+    fields.put("run_id", &engine.run_id);
+    fields.put("tcp_port", engine.port);
+    fields.put("server_time_usec", source.now_ms * 1000);
+    fields.put("uptime_in_seconds", uptime_s);
+    fields.put("uptime_in_days", uptime_s / 86_400);
+    fields.put("hz", &hz);
+    fields.put("configured_hz", &hz);
+    // Redis stores the LRU clock in 24 bits of seconds.
+    fields.put("lru_clock", (source.now_ms / 1000) & 0xFF_FFFF);
+    let executable = std::env::current_exe().unwrap_or_default();
+    fields.put("executable", executable.display());
+    fields.put("config_file", settings::file(engine));
+    fields.put("io_threads_active", u8::from(engine.workers > 1));
+    let binds = settings::text(engine, "bind");
+    let binds: Vec<String> = binds.split_whitespace().map(|address| format!("bind={address}")).collect();
+    let binds = binds.join(",");
+    if engine.plain_port() > 0 {
+        fields.put("listener0", format_args!("name=tcp,{binds},port={}", engine.port));
+    }
+    let unix_socket = settings::text(engine, "unixsocket");
+    if !unix_socket.is_empty() {
+        fields.put("listener1", format_args!("name=unix,bind={unix_socket}"));
+    }
+    if engine.settings.tls_port() > 0 {
+        fields.put("listener2", format_args!("name=tls,{binds},port={}", engine.settings.tls_port()));
+    }
+    fields.put("larder_workers", engine.workers);
+    match engine.io_uring.get() {
+        Some(Some(why)) => fields.put("larder_io_uring", format_args!("no, {why}")),
+        Some(None) => fields.put("larder_io_uring", "yes"),
+        None => {}
+    }
+}
+
+/// The certificates, as Valkey reports them. Without TLS, there is no such section.
+fn tls(source: &InfoSource<'_>, fields: &mut InfoText) {
+    let context = source.engine.tls.context();
+    if context.server.is_none() {
+        return;
+    }
+    fields.section("TLS");
+    let now_s = source.now_ms / 1000;
+    let certificates =
+        [("server", &context.server_certificate), ("client", &context.client_certificate), ("ca", &context.authority)];
+    for (name, facts) in certificates {
+        let serial = facts.as_ref().map_or("none", |facts| &facts.serial);
+        let left_s = facts.as_ref().map_or(0, |facts| facts.expires.as_secs().saturating_sub(now_s));
+        fields.put(&format!("tls_{name}_cert_serial"), serial);
+        fields.put(&format!("tls_{name}_cert_expires_in_seconds"), left_s);
+    }
+}
+
+fn origins(source: &InfoSource<'_>, fields: &mut InfoText) {
+    let origins = source.engine.read_through.all_origins();
+    if !origins.is_empty() {
+        fields.section("Origins");
+    }
+    for origin in origins {
+        let stats: Vec<String> = origin.stats().iter().map(|(name, count)| format!("{name}={count}")).collect();
+        fields.put(&format!("larder_origin_{}", origin.name), stats.join(","));
+    }
+}
+
+/// Totals over all rules. `CACHE.STATS` has the numbers of each rule.
+fn rules(source: &InfoSource<'_>, fields: &mut InfoText) {
+    let rules = source.engine.rules.all();
+    fields.section("Rules");
+    fields.put("larder_rules", rules.len());
+    let usage = source.engine.store.tenant_usage();
+    let sums = rules.iter().map(|rule| cache::rule_counters(rule, &usage)).reduce(|mut sums, counts| {
+        sums.iter_mut().zip(counts).for_each(|((_, sum), (_, count))| *sum += count);
+        sums
+    });
+    for (name, sum) in sums.into_iter().flatten() {
+        fields.put(&format!("larder_rules_{name}"), sum);
+    }
+}
+
+/// The progress of loading the hottest keys after a start, and the state of their list.
+fn warm(source: &InfoSource<'_>, fields: &mut InfoText) {
+    fields.section("Warm");
+    for (name, value) in source.engine.warm.info_fields() {
+        fields.put(&format!("larder_warm_{}", name.replace('-', "_")), value);
+    }
+}
+
+fn clients(source: &InfoSource<'_>, fields: &mut InfoText) {
+    let all = source.engine.clients.all();
+    let most = |bytes: fn(&Client) -> u64| all.iter().map(|client| bytes(client)).max();
+    let is_blocked = |client: &Client| client.is_blocked() || source.engine.clients.is_held_by_pause(client);
+    fields.section("Clients");
+    fields.put("connected_clients", all.len());
+    fields.put("cluster_connections", 0);
+    fields.put("maxclients", settings::text(source.engine, "maxclients"));
+    let input_bytes = most(|client| client.input_bytes.load(Relaxed));
+    let output_bytes = most(|client| client.output_bytes.load(Relaxed));
+    fields.put("client_recent_max_input_buffer", input_bytes.unwrap_or(0));
+    fields.put("client_recent_max_output_buffer", output_bytes.unwrap_or(0));
+    fields.put("blocked_clients", all.iter().filter(|client| is_blocked(client)).count());
+    fields.put("tracking_clients", all.iter().filter(|client| client.tracked.is_on()).count());
+    fields.put("pubsub_clients", source.engine.pubsub.clients());
+    fields.put("clients_in_timeout_table", all.iter().filter(|client| client.is_blocked_with_timeout()).count());
+    let (waited_for, of_groups) = source.engine.key_watchers.blocking_key_counts();
+    fields.put("total_blocking_keys", waited_for);
+    fields.put("total_blocking_keys_on_nokey", of_groups);
+    fields.put("larder_monitor_clients", source.engine.monitors.load(Relaxed));
+}
+
+fn memory(source: &InfoSource<'_>, fields: &mut InfoText) {
+    let usage = MemoryUsage::of(source.engine, source.totals());
+    fields.section("Memory");
+    memory_used(&usage, fields);
+    memory_of_scripts(source, fields);
+    let memory_max = source.engine.store.memory_max();
+    fields.put_bytes("maxmemory", memory_max);
+    fields.put("maxmemory_policy", source.engine.store.eviction().name());
+    memory_ratios(&usage, fields);
+    fields.put_all(&[
+        ("mem_not_counted_for_evict", "0"),
+        ("mem_replication_backlog", "0"),
+        ("mem_total_replication_buffers", "0"),
+        ("mem_clients_slaves", "0"),
+    ]);
+    fields.put("mem_clients_normal", usage.clients);
+    fields.put_all(&[
+        ("mem_cluster_links", "0"),
+        ("mem_aof_buffer", "0"),
+        ("mem_allocator", "mimalloc"),
+        ("active_defrag_running", "0"),
+        ("lazyfree_pending_objects", "0"),
+    ]);
+    fields.put("lazyfreed_objects", source.engine.store.lazily_freed());
+    fields.put("larder_arena_live_bytes", usage.live);
+    fields.put("larder_arena_hole_bytes", usage.holes);
+    fields.put("larder_index_bytes", usage.index);
+    fields.put("larder_hot_copies", source.engine.hot_reads.copy_usage().0);
+    fields.put("larder_hot_copies_bytes", usage.hot_copies);
+}
+
+fn memory_used(usage: &MemoryUsage, fields: &mut InfoText) {
+    fields.put_bytes("used_memory", usage.used);
+    fields.put_bytes("used_memory_rss", usage.resident_with_files());
+    fields.put_bytes("used_memory_peak", usage.peak);
+    fields.put("used_memory_peak_perc", format_args!("{:.2}%", usage.peak_percent()));
+    fields.put("used_memory_overhead", usage.overhead());
+    fields.put("used_memory_startup", usage.startup);
+    fields.put("used_memory_dataset", usage.dataset());
+    fields.put("used_memory_dataset_perc", format_args!("{:.2}%", usage.dataset_percent()));
+    fields.put("allocator_allocated", usage.allocated());
+    fields.put("allocator_active", usage.used);
+    fields.put("allocator_resident", usage.resident);
+    fields.put_bytes("total_system_memory", process::total_memory_bytes());
+}
+
+fn memory_of_scripts(source: &InfoSource<'_>, fields: &mut InfoText) {
+    let interpreters = source.engine.scripts.interpreter_bytes();
+    let (scripts, texts) = source.engine.scripts.size();
+    let libraries = source.engine.functions.libraries();
+    let codes = libraries.code_bytes();
+    fields.put("used_memory_lua", interpreters);
+    fields.put("used_memory_vm_eval", interpreters);
+    fields.put("used_memory_lua_human", human(interpreters));
+    fields.put("used_memory_scripts_eval", texts);
+    fields.put("number_of_cached_scripts", scripts);
+    fields.put("number_of_functions", libraries.function_count());
+    fields.put("number_of_libraries", libraries.iter().len());
+    // Scripts and functions share the interpreters.
+    fields.put("used_memory_vm_functions", 0);
+    fields.put("used_memory_vm_total", interpreters);
+    fields.put("used_memory_vm_total_human", human(interpreters));
+    fields.put("used_memory_functions", codes);
+    fields.put_bytes("used_memory_scripts", (texts + codes) as u64);
+}
+
+fn memory_ratios(usage: &MemoryUsage, fields: &mut InfoText) {
+    fields.put("allocator_frag_ratio", format_args!("{:.2}", usage.hole_ratio()));
+    fields.put("allocator_frag_bytes", usage.holes);
+    fields.put("allocator_rss_ratio", format_args!("{:.2}", usage.resident_ratio()));
+    fields.put("allocator_rss_bytes", usage.resident_excess());
+    fields.put("rss_overhead_ratio", format_args!("{:.2}", usage.file_ratio()));
+    fields.put("rss_overhead_bytes", usage.files);
+    fields.put("mem_fragmentation_ratio", format_args!("{:.2}", usage.resident_ratio()));
+    fields.put("mem_fragmentation_bytes", usage.resident_excess());
+}
+
+fn write_replication(source: &InfoSource<'_>, fields: &mut InfoText) {
+    fields.section("Replication");
+    replication::fill_info(&source.engine.replication, &source.engine.settings, &mut |name, value| {
+        fields.put(name, value)
+    });
+}
+
+fn cpu(_: &InfoSource<'_>, fields: &mut InfoText) {
+    fields.section("CPU");
+    // In Redis, the "main thread" runs the commands. Here that is the worker that replies.
+    for (whose, suffix) in
+        [(CpuScope::Process, ""), (CpuScope::Children, "_children"), (CpuScope::Thread, "_main_thread")]
+    {
+        let cpu = process::cpu(whose);
+        fields.put(&format!("used_cpu_sys{suffix}"), format_args!("{:.6}", cpu.system.as_secs_f64()));
+        fields.put(&format!("used_cpu_user{suffix}"), format_args!("{:.6}", cpu.user.as_secs_f64()));
+    }
+}
+
+fn cluster(source: &InfoSource<'_>, fields: &mut InfoText) {
+    fields.section("Cluster");
+    fields.put("cluster_enabled", u8::from(source.engine.cluster.is_on()));
+}
+
+fn keyspace(source: &InfoSource<'_>, fields: &mut InfoText) {
+    fields.section("Keyspace");
+    let totals = source.totals();
+    for db in (0..DATABASES).filter(|&db| totals.keys[db] > 0) {
+        let (keys, expires) = (totals.keys[db], totals.expiring[db]);
+        let avg_ttl = if expires > 0 { source.engine.store.mean_ttl_ms(db, source.now_ms) } else { 0 };
+        fields.put(&format!("db{db}"), format_args!("keys={keys},expires={expires},avg_ttl={avg_ttl}"));
+    }
+}

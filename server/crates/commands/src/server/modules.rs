@@ -1,0 +1,54 @@
+//! `MODULE`. Larder has no modules, but tools ask for them.
+
+use super::*;
+use crate::help;
+
+pub(super) const MODULE: Command = Command {
+    name: "MODULE",
+    summary: "Lists loaded modules, of which there are none.",
+    complexity: "Depends on subcommand.",
+    since: "4.0.0",
+    subcommands: &[
+        Command { group: CommandGroup::Server, ..help::HELP },
+        Command {
+            name: "LIST",
+            run: list,
+            summary: "Returns an empty list.",
+            complexity: "O(N) where N is the number of loaded modules.",
+            since: "4.0.0",
+            flags: Flags::ADMIN.union(Flags::NOSCRIPT),
+            tips: &["nondeterministic_output_order"],
+            ..SERVER
+        },
+        Command { name: "LOAD", args: &[text("path"), text("arg").optional().many()], ..REFUSED },
+        Command {
+            name: "LOADEX",
+            since: "7.0.0",
+            args: &[
+                text("path"),
+                block("configs", &[text("name"), text("value")]).after("CONFIG").optional().many_tokens(),
+                text("args").after("ARGS").optional().many(),
+            ],
+            ..REFUSED
+        },
+        Command { name: "UNLOAD", args: &[text("name")], ..REFUSED },
+    ],
+    ..SERVER
+};
+
+const REFUSED: Command = Command {
+    run: refuse,
+    summary: "Returns an error, since Larder has no modules.",
+    since: "4.0.0",
+    flags: Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::NO_ASYNC_LOADING),
+    ..SERVER
+};
+
+fn list(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
+    cx.reply.array(0);
+    REPLIED
+}
+
+fn refuse(_: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
+    Err(ErrorReply::text("ERR MODULE command not allowed. Larder has no modules."))
+}

@@ -1,0 +1,164 @@
+//! Access to settings for the commands of this group.
+
+use super::*;
+use larder_base::glob;
+use larder_config::live::{SettingChange, SettingRejection};
+use larder_config::value::SettingValue;
+use larder_config::{Config, table};
+use larder_engine::aof::AofFolder;
+use larder_engine::saving::file_locks::PreparedLocks;
+use larder_operations::{aof, rules, settings, users};
+use std::path::{Path, PathBuf};
+
+/// The value of a setting as `CONFIG GET` returns it. Empty if there is no such setting.
+pub fn text(engine: &Engine, name: &str) -> String {
+    let is_same = |one: &[u8], other: &[u8]| one == other;
+    let found = engine.settings.get(&[name.as_bytes()], is_same).into_iter().next();
+    found.map(|(_, value)| value).unwrap_or_default()
+}
+
+/// The path of the configuration file, or an empty string without one.
+pub fn file(engine: &Engine) -> String {
+    engine.settings.file().map(|path| path.display().to_string()).unwrap_or_default()
+}
+
+/// Whether a setting with the values `yes`, `no` and `local` permits something to this connection.
+pub fn allows(engine: &Engine, name: &str, session: &Session) -> bool {
+    match text(engine, name).as_str() {
+        "yes" => true,
+        "local" => is_local(session),
+        _ => false,
+    }
+}
+
+/// Whether the client runs on the same machine.
+fn is_local(session: &Session) -> bool {
+    session.client.address.is_local()
+}
+
+/// The settings whose names match any of the patterns, and their values.
+pub fn matching(engine: &Engine, patterns: &[&[u8]]) -> Vec<(&'static str, String)> {
+    engine.settings.get(patterns, |pattern, name| glob::matches(pattern, name, true))
+}
+
+/// Changes several settings, or none if one is invalid. `words` alternates between names and values.
+pub fn set(engine: &Engine, session: &Session, words: &[&[u8]]) -> Result<(), ErrorReply> {
+    let mut limits_output = false;
+    let config = engine.settings.config();
+    let notices = engine.settings.set(words, is_local(session), &mut |steps| {
+        limits_output = steps.iter().any(|step| step.name == "client-output-buffer-limit");
+        let files = lock_files(engine, config.clone(), steps)?;
+        apply_tls_settings(engine, &config, steps)?;
+        // The working directory changes last, since the other steps can fail and change nothing that shows.
+        let (last, first): (Vec<_>, Vec<_>) = steps.iter().partition(|step| step.id.row().name == "dir");
+        first.into_iter().chain(last).try_for_each(|step| apply_to_system(engine, &config, step))?;
+        if let Some((snapshot, files)) = files {
+            engine.saves.file_locks.commit(files);
+            if let Some(snapshot) = snapshot {
+                engine.saves.file_locks.set_known(&snapshot);
+            }
+        }
+        Ok(())
+    });
+    let notices = notices.map_err(|error| ErrorReply::owned(error.to_string()))?;
+    notices.iter().for_each(|notice| tracing::warn!("{notice}"));
+    if let Ok(folder) = std::env::current_dir()
+        && words.iter().step_by(2).any(|name| table::find(&String::from_utf8_lossy(name)) == table::find("dir"))
+    {
+        // A relative path would refer to another folder after a restart.
+        engine.settings.record_working_dir(&folder);
+    }
+    settings::apply(engine);
+    aof::apply_settings(engine);
+    if limits_output {
+        // Clients that have sent nothing since may already exceed the new limit.
+        engine.clients.all().iter().for_each(|client| client.wake());
+    }
+    Ok(())
+}
+
+/// Reads the certificates again if one of their settings changes. The settings have to fit together, so all changes are
+/// applied at once.
+fn apply_tls_settings(engine: &Engine, config: &Config, steps: &[SettingChange]) -> Result<(), SettingRejection> {
+    let Some(first) = steps.iter().find(|step| step.id.row().table == "tls") else { return Ok(()) };
+    let mut values = config.values();
+    steps.iter().for_each(|step| values.set(step.id, step.value.clone()));
+    let changed = Config::new(values);
+    if changed.tls_replication && !changed.tls_cluster && engine.cluster.is_on() {
+        let why = "in a cluster, this needs tls-cluster yes";
+        return Err(SettingRejection { name: first.name, why: why.to_owned() });
+    }
+    engine.tls.load(&changed).map_err(|error| {
+        let changed = steps.iter().find(|step| step.id.row().name == error.setting).unwrap_or(first);
+        SettingRejection { name: changed.name, why: format!("Unable to update TLS configuration. {error}") }
+    })
+}
+
+/// Locks the files that the node will write with the new settings. Also returns the name of the snapshot if it changes,
+/// since setting it explicitly permits overwriting an existing file.
+fn lock_files(
+    engine: &Engine,
+    mut config: Config,
+    steps: &[SettingChange],
+) -> Result<Option<(Option<PathBuf>, PreparedLocks)>, SettingRejection> {
+    let mut folder = Path::new(".");
+    let (mut cause, mut is_other_file) = (None, false);
+    for step in steps {
+        match (step.id.row().name, &step.value) {
+            ("dir", SettingValue::Text(dir)) => (folder, is_other_file) = (Path::new(dir), true),
+            ("dbfilename", SettingValue::Text(name)) => (config.dbfilename, is_other_file) = (name.clone(), true),
+            ("save", SettingValue::SavePoints(points)) => config.save = points.clone(),
+            ("appendonly", SettingValue::Switch(is_on)) => config.appendonly = *is_on,
+            _ => continue,
+        }
+        cause = Some(step.name);
+    }
+    // A missing folder is reported later, when the node changes to it.
+    let Some(name) = cause.filter(|_| folder.is_dir()) else { return Ok(None) };
+    let files = engine.saves.file_locks.prepare(folder, &config);
+    let files = files.map_err(|taken| SettingRejection { name, why: taken.to_string() })?;
+    Ok(Some((is_other_file.then(|| config.dbfilename.into()), files)))
+}
+
+/// Makes the system calls that a setting requires before it takes effect.
+fn apply_to_system(engine: &Engine, config: &Config, step: &SettingChange) -> Result<(), SettingRejection> {
+    match (step.id.row().name, &step.value) {
+        ("maxclients", &SettingValue::Whole(clients)) => {
+            let clients = u64::try_from(clients).unwrap_or(0);
+            let possible = engine.reserve_clients(clients);
+            let why = || {
+                format!(
+                    "The operating system is not able to handle the specified number of clients, try with {possible}"
+                )
+            };
+            if possible < clients { Err(SettingRejection { name: step.name, why: why() }) } else { Ok(()) }
+        }
+        ("dbfilename", SettingValue::Text(file)) if file.contains(std::path::is_separator) => {
+            Err(SettingRejection { name: step.name, why: "dbfilename can't be a path, just a filename".to_owned() })
+        }
+        ("appendonly", SettingValue::Switch(true)) if !engine.cluster.is_on() => {
+            let folder = AofFolder::create(config).map(drop);
+            folder.map_err(|error| SettingRejection { name: step.name, why: error.to_string() })
+        }
+        // File names are relative to the working directory.
+        ("dir", SettingValue::Text(folder)) => std::env::set_current_dir(folder)
+            .map_err(|error| SettingRejection { name: step.name, why: system_text(&error) }),
+        _ => Ok(()),
+    }
+}
+
+/// The text of a system error without its number.
+fn system_text(error: &std::io::Error) -> String {
+    let text = error.to_string();
+    text.split(" (os error").next().unwrap_or_default().to_owned()
+}
+
+/// Writes the settings to the configuration file.
+pub fn rewrite(engine: &Engine) -> Result<(), ErrorReply> {
+    let users = users::config_lines(engine)
+        .map_err(|error| ErrorReply::owned(format!("ERR Rewriting config file: {error}")))?;
+    engine.settings.record_users(users);
+    engine.settings.rewrite().map_err(|error| ErrorReply::owned(error.to_string()))?;
+    rules::note_config_written(engine);
+    Ok(())
+}

@@ -1,0 +1,274 @@
+//! Users and their permissions.
+//!
+//! A session has an `Arc` of its user, and compares one number per batch to notice changes. Commands of a user with any
+//! restriction pass a gate (`pipeline/permissions.rs`). For all others, that gate is open.
+
+mod acl_log;
+mod command_rules;
+mod limits;
+mod patterns;
+mod quota;
+mod selector;
+mod user;
+pub mod user_file;
+
+use super::command_info::CommandInfo;
+use crate::clients::DEFAULT_USER;
+pub use acl_log::{AclLog, DenialContext, DenialReason, DeniedCall};
+use larder_config::UserLine;
+use limits::UserLimits;
+use parking_lot::{Mutex, RwLock};
+pub use quota::{UserQuota, UserUsage};
+pub use selector::Selector;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
+pub use user::User;
+pub use user_file::{UserFileError, parse_users};
+
+/// How the engine finds commands, whose table is in a higher layer.
+#[derive(Clone, Copy)]
+pub struct CommandCatalog {
+    /// All commands, without subcommands.
+    pub all: fn() -> &'static [CommandInfo],
+    /// Finds a command by its name before `rename-command`.
+    pub find: fn(&[u8]) -> Option<&'static CommandInfo>,
+    /// The number of rows, including subcommands.
+    pub count: fn() -> usize,
+}
+
+impl CommandCatalog {
+    /// Finds a row by its full name, such as `get` or `client|kill`.
+    pub fn find_by_full_name(&self, name: &[u8]) -> Option<&'static CommandInfo> {
+        match name.iter().position(|&byte| byte == b'|') {
+            None => (self.find)(name),
+            Some(bar) => (self.find)(&name[..bar])?.subcommand(&name[bar + 1..]),
+        }
+    }
+}
+
+/// Whether a word has a space or a zero byte. As in Redis, names, patterns and arguments in rules have none.
+fn has_spaces(word: &[u8]) -> bool {
+    word.iter().any(|byte| matches!(byte, 0 | b' ' | 0x09..=0x0d))
+}
+
+/// Why a rule is not valid. The texts are those of Redis.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RuleError {
+    Syntax,
+    UnknownCommand,
+    FirstArgOfSubcommand,
+    KeysAfterAll,
+    ChannelsAfterAll,
+    PasswordHash,
+    NoSuchPassword,
+    DatabaseRange,
+    /// Redis has no such rules.
+    Limit,
+}
+
+impl fmt::Display for RuleError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            RuleError::Syntax => "Syntax error",
+            RuleError::UnknownCommand => "Unknown command or category name in ACL",
+            RuleError::FirstArgOfSubcommand => "Allowing first-arg of a subcommand is not supported",
+            RuleError::KeysAfterAll => {
+                "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. \
+                 Try 'resetkeys' to start with an empty list of patterns"
+            }
+            RuleError::ChannelsAfterAll => {
+                "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
+                 effect. Try 'resetchannels' to start with an empty list of channels"
+            }
+            RuleError::PasswordHash => {
+                "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
+            }
+            RuleError::NoSuchPassword => "The password you are trying to remove from the user does not exist",
+            RuleError::DatabaseRange => "The provided database ID is out of range",
+            RuleError::Limit => {
+                "Limits are written as max-connections=100, max-rate=1000/s, max-bandwidth=10mb/s or \
+                 max-reply-memory=64mb"
+            }
+        })
+    }
+}
+
+/// Why a user cannot be created or changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UserError {
+    SpaceInName,
+    NameLength,
+    /// This selector has no closing parenthesis.
+    OpenSelector(Vec<u8>),
+    Rule {
+        rule: Vec<u8>,
+        error: RuleError,
+    },
+    TooLong,
+}
+
+impl UserError {
+    /// The rule for error texts. Passwords are hidden.
+    fn shown(rule: &[u8]) -> String {
+        let is_mark = |at: &usize| matches!(rule[..=*at], [b'>' | b'<'] | [.., b' ' | b'(', b'>' | b'<']);
+        match (0..rule.len()).find(is_mark) {
+            Some(at) => format!("{}(redacted)", String::from_utf8_lossy(&rule[..=at])),
+            None => String::from_utf8_lossy(rule).into_owned(),
+        }
+    }
+}
+
+impl fmt::Display for UserError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            UserError::SpaceInName => f.write_str("Usernames can't contain spaces or null characters"),
+            UserError::NameLength => f.write_str("Usernames must have 1 to 512 bytes"),
+            UserError::OpenSelector(start) => {
+                write!(f, "Unmatched parenthesis in acl selector starting at '{}'.", UserError::shown(start))
+            }
+            UserError::Rule { rule, error } => write!(f, "'{}': {error}", UserError::shown(rule)),
+            UserError::TooLong => f.write_str("The rules of a user can have at most 64 KiB"),
+        }
+    }
+}
+
+impl std::error::Error for UserError {}
+
+/// Why a call is not permitted. Later variants come closer to a permitted call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Denial {
+    Command,
+    /// A database, given by the position of its number if the call has one.
+    Database(Option<usize>),
+    /// The position of the key.
+    Key(usize),
+    /// The position of the channel.
+    Channel(usize),
+}
+
+/// The limits of a user, and how much of them is used.
+#[derive(Clone, Default)]
+pub struct LimitedUser {
+    pub limits: UserLimits,
+    pub usage: Arc<UserUsage>,
+}
+
+/// All users of a node.
+pub struct Users {
+    pub commands: CommandCatalog,
+    all: RwLock<BTreeMap<Box<[u8]>, Arc<User>>>,
+    /// The users that have limits.
+    limited: RwLock<BTreeMap<Box<[u8]>, LimitedUser>>,
+    /// Increases with every change. Sessions compare it.
+    generation: AtomicU64,
+    /// Whether connections have to log in before anything else: the user `default` needs a password, or is off.
+    needs_login: AtomicBool,
+    /// Whether any user has restrictions.
+    has_restricted: AtomicBool,
+    /// The last `requirepass` that was applied. An unchanged one leaves the passwords of `default` alone.
+    pub requirepass: Mutex<String>,
+    pub log: AclLog,
+    pub file: OnceLock<std::path::PathBuf>,
+}
+
+impl Users {
+    /// Only the user `default`, to whom everything is permitted.
+    pub fn new(commands: CommandCatalog) -> Users {
+        let user = User::unrestricted(&commands);
+        Users {
+            commands,
+            all: RwLock::new(BTreeMap::from([(user.name.clone(), Arc::new(user))])),
+            limited: RwLock::default(),
+            generation: AtomicU64::new(0),
+            needs_login: AtomicBool::new(false),
+            has_restricted: AtomicBool::new(false),
+            requirepass: Mutex::default(),
+            log: AclLog::default(),
+            file: OnceLock::new(),
+        }
+    }
+
+    /// A counter that increases with every change.
+    #[inline]
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Acquire)
+    }
+
+    /// Whether connections have to log in before anything else.
+    #[inline]
+    pub fn need_login(&self) -> bool {
+        self.needs_login.load(Relaxed)
+    }
+
+    /// Whether any user has restrictions.
+    pub fn are_any_restricted(&self) -> bool {
+        self.has_restricted.load(Relaxed)
+    }
+
+    pub fn get(&self, name: &[u8]) -> Option<Arc<User>> {
+        self.all.read().get(name).cloned()
+    }
+
+    /// `None` if there is no such user with limits.
+    pub fn limited(&self, name: &[u8]) -> Option<LimitedUser> {
+        self.limited.read().get(name).cloned()
+    }
+
+    /// All users, sorted by name.
+    pub fn all(&self) -> Vec<Arc<User>> {
+        self.all.read().values().cloned().collect()
+    }
+
+    /// The user `default`.
+    pub fn default_user(&self) -> Arc<User> {
+        self.get(DEFAULT_USER).expect("nothing removes this user")
+    }
+
+    /// Finds the user that a client logs in as. `None` if the name or the password is wrong, or the user is off.
+    pub fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Arc<User>> {
+        match self.get(name) {
+            Some(user) => user.accepts(password).then_some(user),
+            None => {
+                // An unknown name takes as long as a wrong password.
+                std::hint::black_box(user::PasswordHash::of(password));
+                None
+            }
+        }
+    }
+
+    /// Changes the table of users, and updates what follows from it.
+    pub fn update<R>(&self, change: impl FnOnce(&mut BTreeMap<Box<[u8]>, Arc<User>>) -> R) -> R {
+        let mut all = self.all.write();
+        let result = change(&mut all);
+        let default = &all[DEFAULT_USER];
+        self.needs_login.store(!default.is_on || !default.needs_no_password, Relaxed);
+        self.has_restricted.store(all.values().any(|user| !user.is_unrestricted()), Relaxed);
+        let mut limited = self.limited.write();
+        limited.retain(|name, _| all.get(name).is_some_and(|user| user.limits.is_any()));
+        for user in all.values().filter(|user| user.limits.is_any()) {
+            let known = limited.entry(user.name.clone()).or_default();
+            if std::mem::replace(&mut known.limits, user.limits) != user.limits {
+                known.usage.reset_rates();
+            }
+        }
+        self.generation.fetch_add(1, Release);
+        result
+    }
+
+    pub fn parse_line(&self, line: &UserLine, permits_all_channels: bool) -> Result<User, UserError> {
+        let rules: Vec<&[u8]> = line.rules.iter().map(String::as_bytes).collect();
+        let mut user = User::new(line.name.as_bytes(), &self.commands, permits_all_channels)?;
+        user.apply_all(&rules, &self.commands, permits_all_channels)?;
+        Ok(user)
+    }
+
+    /// The user `default` as `requirepass` alone makes it.
+    pub fn default_by_password(&self, password: &str) -> User {
+        let mut user = User::unrestricted(&self.commands);
+        user.set_password(password.as_bytes());
+        user
+    }
+}

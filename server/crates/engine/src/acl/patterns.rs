@@ -1,0 +1,99 @@
+//! Patterns for keys and channels.
+
+use crate::access_args::KeyPermissions;
+use larder_base::glob;
+
+/// A glob pattern. The common forms are compared without the general algorithm.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pattern {
+    text: Box<[u8]>,
+    form: PatternForm,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PatternForm {
+    /// No special byte.
+    Exact,
+    /// A star at the end is the only special byte.
+    Prefix,
+    Glob,
+}
+
+impl Pattern {
+    pub fn new(text: &[u8]) -> Pattern {
+        let is_plain = |part: &[u8]| !part.iter().any(|byte| b"*?[\\".contains(byte));
+        let form = match text {
+            text if is_plain(text) => PatternForm::Exact,
+            [prefix @ .., b'*'] if is_plain(prefix) => PatternForm::Prefix,
+            _ => PatternForm::Glob,
+        };
+        Pattern { text: text.into(), form }
+    }
+
+    pub fn text(&self) -> &[u8] {
+        &self.text
+    }
+
+    #[inline]
+    pub fn matches(&self, name: &[u8]) -> bool {
+        match self.form {
+            PatternForm::Exact => self.text.len() == name.len() && starts_with(name, &self.text),
+            // As in Redis, a star does not match the empty string.
+            PatternForm::Prefix => !name.is_empty() && starts_with(name, &self.text[..self.text.len() - 1]),
+            PatternForm::Glob => glob::matches(&self.text, name, false),
+        }
+    }
+}
+
+/// Like `starts_with` of slices, but rejects most names without a call of `memcmp`. The patterns of a user tend to differ
+/// near their ends, as `shop:cart:*` and `shop:page:*` do.
+#[inline]
+fn starts_with(name: &[u8], prefix: &[u8]) -> bool {
+    name.get(..prefix.len()).is_some_and(|head| head.last_chunk::<4>() == prefix.last_chunk::<4>() && head == prefix)
+}
+
+/// A pattern for keys, with what it permits: `~a*`, `%R~a*` or `%W~a*`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyPattern {
+    pub pattern: Pattern,
+    pub permissions: KeyPermissions,
+}
+
+impl KeyPattern {
+    #[inline]
+    pub fn permits(&self, key: &[u8], needed: KeyPermissions) -> bool {
+        self.permissions.include(needed) && self.pattern.matches(key)
+    }
+
+    /// The rule, as in `ACL LIST`.
+    pub fn rule(&self) -> Vec<u8> {
+        let head: &[u8] = match self.permissions {
+            KeyPermissions::READ => b"%R~",
+            KeyPermissions::WRITE => b"%W~",
+            _ => b"~",
+        };
+        [head, self.pattern.text()].concat()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use larder_testing::Random;
+
+    #[test]
+    fn common_forms_match_like_globs() {
+        let mut random = Random::new(7);
+        let mut text = |letters: &[u8]| -> Vec<u8> {
+            (0..random.below(5)).map(|_| letters[random.below(letters.len())]).collect()
+        };
+        for _ in 0..20_000 {
+            let (pattern, name) = (text(b"aab*?[]\\"), text(b"aab*"));
+            let expected = glob::matches(&pattern, &name, false);
+            assert_eq!(Pattern::new(&pattern).matches(&name), expected, "{pattern:?} {name:?}");
+            let [pattern, name] = [pattern, name].map(|end| [text(b"aaab"), b"aaa".to_vec(), end].concat());
+            let expected = glob::matches(&pattern, &name, false);
+            assert_eq!(Pattern::new(&pattern).matches(&name), expected, "{pattern:?} {name:?}");
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! The state of the append-only file (AOF). `operations::aof` writes and rewrites the file.
+
+mod files;
+
+use super::replication::AofPosition;
+pub use files::AofFolder;
+use larder_base::files::FileIoError;
+use larder_persist::aof::manifest::{Manifest, ManifestFile};
+use parking_lot::{Condvar, Mutex};
+use std::fmt;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+/// How long to wait after a failure before the next automatic attempt.
+const FAILURE_PAUSE: Duration = Duration::from_secs(5);
+
+/// The append-only file of a node.
+#[derive(Default)]
+pub struct AppendOnlyFile {
+    pub state: Mutex<AofState>,
+    /// Notified when the writer has started a file, or has ended.
+    pub file_started: Condvar,
+}
+
+#[derive(Default)]
+pub struct AofState {
+    /// `None` while there is no append-only file.
+    pub folder: Option<AofFolder>,
+    /// The files on disk that restore the data.
+    pub manifest: Manifest,
+    /// What the writer appends to.
+    pub current: Option<StartedFile>,
+    /// Where the writer has to start another file.
+    pub next: Option<StartedFile>,
+    /// The epoch of the stream whose files are in the manifest.
+    pub committed_epoch: u64,
+    /// Whether files that a rewrite replaces are kept, because not all of their data was loaded.
+    pub keeps_replaced: bool,
+    /// Whether the files on disk are this node's own, also after the log was turned off.
+    pub are_known: bool,
+    pub sizes: AofSizes,
+    pub rewrite: RewriteStatus,
+    /// Why the disk refused data, if it does at present.
+    pub failed: Option<String>,
+    /// Whether the writer should write what is left, and end.
+    pub is_ending: bool,
+    pub writer: Option<JoinHandle<Result<(), AofError>>>,
+}
+
+/// A file that continues the stream from a position.
+#[derive(Clone, Debug)]
+pub struct StartedFile {
+    pub file: ManifestFile,
+    pub position: AofPosition,
+    /// Whether it continues the files before it. If not, it counts only together with the next base.
+    pub is_continuous: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AofSizes {
+    /// The present size of all files.
+    pub current: u64,
+    /// That of the last base, or of all files when they were loaded.
+    pub base: u64,
+}
+
+/// Why the append-only file is incomplete.
+#[derive(Debug)]
+pub enum AofError {
+    File(FileIoError),
+    Thread(std::io::Error),
+    /// A base cannot be written now, because the node's data was replaced meanwhile or the node is stopping.
+    Interrupted,
+    Panicked,
+}
+
+impl fmt::Display for AofError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            AofError::File(error) => error.fmt(f),
+            AofError::Thread(error) => write!(f, "no thread could be started: {error}"),
+            AofError::Interrupted => f.write_str("it was interrupted"),
+            AofError::Panicked => f.write_str("a panic occurred; please report this with the lines above"),
+        }
+    }
+}
+
+impl std::error::Error for AofError {}
+
+impl From<FileIoError> for AofError {
+    fn from(error: FileIoError) -> AofError {
+        AofError::File(error)
+    }
+}
+
+/// The state of the append-only file, for `INFO`.
+#[derive(Clone, Debug)]
+pub struct AofStatus {
+    pub is_on: bool,
+    pub failed: Option<String>,
+    pub current_bytes: u64,
+    pub base_bytes: u64,
+    pub rewrite: RewriteStatus,
+}
+
+impl AofStatus {
+    /// The reason why the disk refuses data, without the path.
+    pub fn failed_text(&self) -> &str {
+        self.failed.as_deref().unwrap_or("unknown error")
+    }
+}
+
+impl AofState {
+    /// Whether the files on disk have all data up to what the writer still has to append.
+    pub fn is_complete(&self) -> bool {
+        self.current.as_ref().is_some_and(|file| file.position.epoch == self.committed_epoch)
+    }
+}
+
+impl AppendOnlyFile {
+    pub fn status(&self) -> AofStatus {
+        let state = self.state.lock();
+        AofStatus {
+            is_on: state.folder.is_some(),
+            failed: state.failed.clone(),
+            current_bytes: state.sizes.current,
+            base_bytes: state.sizes.base,
+            rewrite: state.rewrite.clone(),
+        }
+    }
+
+    /// Whether there is an append-only file.
+    pub fn is_on(&self) -> bool {
+        self.state.lock().folder.is_some()
+    }
+}
+
+/// The present and the last rewrite.
+#[derive(Clone, Debug, Default)]
+pub struct RewriteStatus {
+    /// When the present one started.
+    pub running: Option<Instant>,
+    /// Whether it waits for a snapshot that is being written.
+    pub is_waiting: bool,
+    pub took: Option<Duration>,
+    pub count: u64,
+    /// Failures since the last success.
+    pub failures: u64,
+    pub failed_at: Option<Instant>,
+}
+
+impl RewriteStatus {
+    pub fn has_failed_lately(&self) -> bool {
+        self.failed_at.is_some_and(|at| at.elapsed() < FAILURE_PAUSE)
+    }
+}

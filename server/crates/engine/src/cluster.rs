@@ -1,0 +1,19 @@
+//! The node's view of its cluster: the topology, the health of the other nodes, and migrating slots.
+
+mod departure;
+pub mod maintenance;
+mod manual;
+mod peer;
+mod peer_status;
+mod requests;
+mod slot_access;
+mod slot_import;
+mod view;
+
+pub use departure::ANSWER_MAX;
+pub use manual::SlotMark;
+pub use peer_status::{Health, PeerStatus, PeerStatuses};
+pub use requests::{ClusterRequest, ClusterRequestError, RequestTicket};
+pub use slot_access::{AccessNeeded, CachedView, KeySlots, SlotAccess};
+pub use slot_import::NOT_IMPORTING;
+pub use view::{Cluster, ClusterView, SlotRange, SlotState};

@@ -1,0 +1,61 @@
+//! What a stopping node knows about the effect of its stop on the cluster. `operations::departure` waits for it.
+
+use super::view::Cluster;
+use larder_cluster::orchestrator::StopImpact;
+use parking_lot::Mutex;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// How long to wait for the cluster's leader to say what would be lost, if there is none and no majority to elect one.
+/// Its answer is valid for as long.
+pub const ANSWER_MAX: Duration = Duration::from_secs(3);
+
+/// Whether the node is stopping, and the leader's answer with its time on [`Cluster::now`].
+#[derive(Default)]
+pub(super) struct DepartureState {
+    is_on: AtomicBool,
+    /// Whether there is a leader, or enough voters are reachable to elect one.
+    is_answer_expected: AtomicBool,
+    departure: Mutex<Option<(Duration, StopImpact)>>,
+}
+
+impl Cluster {
+    /// Whether the node is stopping, and should hand its shard over.
+    pub fn is_leaving(&self) -> bool {
+        self.leaving.is_on.load(Relaxed)
+    }
+
+    /// Sets what the cluster would lose if the node stopped now.
+    pub fn set_departure(&self, departure: StopImpact) {
+        *self.leaving.departure.lock() = Some((self.now(), departure));
+    }
+
+    /// Sets whether the cluster has a leader, or can elect one, so that an answer will come.
+    pub fn set_departure_expected(&self, is_expected: bool) {
+        self.leaving.is_answer_expected.store(is_expected, Relaxed);
+    }
+
+    /// What the cluster would lose, if the leader has answered recently.
+    pub fn departure(&self) -> Option<StopImpact> {
+        let (at, departure) = (*self.leaving.departure.lock())?;
+        (self.now().saturating_sub(at) <= ANSWER_MAX).then_some(departure)
+    }
+
+    /// Whether the node is a primary whose shard has another candidate for promotion.
+    pub fn has_candidates(&self) -> bool {
+        let view = self.view();
+        let leads = view.is_primary && (self.holds_lease(&view) || self.is_between_leases());
+        leads && view.own_shard().is_some_and(|shard| shard.in_sync.len() > 1)
+    }
+
+    /// Marks the node as stopping.
+    pub fn set_leaving(&self) {
+        self.leaving.is_on.store(true, Relaxed);
+    }
+
+    /// See [`Cluster::set_departure_expected`].
+    pub fn is_departure_expected(&self) -> bool {
+        self.leaving.is_answer_expected.load(Relaxed)
+    }
+}

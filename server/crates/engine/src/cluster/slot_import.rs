@@ -1,0 +1,90 @@
+//! Slot migration: which commands of the old owner this node accepts (`CLUSTER IMPORT`, `CLUSTER CLEARSLOTS`), and
+//! which commands of clients the old owner holds during the handover.
+//!
+//! The old owner copies keys with `RESTORE` and repeats later writes to them. For this node and its replicas these are
+//! ordinary commands. They are accepted only for slots that are being imported, and only from authenticated nodes of
+//! the cluster.
+
+use super::slot_access::{KeySlots, SlotAccess};
+use super::view::{Cluster, SlotState};
+use larder_request::error_reply::ErrorReply;
+use larder_wire::slot::{SLOTS, Slot};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+
+/// The error for commands on slots that are not being imported.
+pub const NOT_IMPORTING: &str = "ERR the slot is not being imported, or this node is not the primary of its shard";
+
+/// The state of slot migrations beyond the topology.
+#[derive(Default)]
+pub struct SlotMoves {
+    /// Slots of this node whose writes are held, as bits.
+    frozen: SlotBits,
+    /// How many slots these are.
+    frozen_count: AtomicUsize,
+    /// Whether their reads are held, too.
+    holds_reads_back: AtomicBool,
+}
+
+struct SlotBits([AtomicU64; SLOTS as usize / 64]);
+
+impl Default for SlotBits {
+    fn default() -> SlotBits {
+        SlotBits(std::array::from_fn(|_| AtomicU64::new(0)))
+    }
+}
+
+impl Cluster {
+    /// Whether writes to a slot are held.
+    #[inline]
+    pub fn is_frozen(&self, slot: u16) -> bool {
+        self.slot_moves.frozen.0[usize::from(slot) / 64].load(Relaxed) >> (slot % 64) & 1 == 1
+    }
+
+    /// Whether writes to any slot are held. Then commands on the whole keyspace, such as `FLUSHALL`, are held as well,
+    /// so that they run entirely before or after the handover.
+    #[inline]
+    pub fn has_frozen_slots(&self) -> bool {
+        self.slot_moves.frozen_count.load(Relaxed) > 0
+    }
+
+    /// Whether reads of these slots are held, too. The new owner may already know that it owns them, and accept writes.
+    pub fn are_reads_held(&self) -> bool {
+        self.slot_moves.holds_reads_back.load(Relaxed)
+    }
+
+    /// Sets whether reads of these slots are held.
+    pub fn set_reads_held(&self, is_on: bool) {
+        self.slot_moves.holds_reads_back.store(is_on, Relaxed);
+    }
+
+    /// Starts or stops holding writes to some slots. After a call under the barrier no write is in progress.
+    pub fn freeze(&self, slots: impl Iterator<Item = Slot>, is_on: bool) {
+        for slot in slots {
+            let (word, bit) = (&self.slot_moves.frozen.0[slot.index() / 64], 1 << (slot.index() % 64));
+            let was_on = match is_on {
+                true => word.fetch_or(bit, Relaxed) & bit > 0,
+                false => word.fetch_and(!bit, Relaxed) & bit > 0,
+            };
+            match (was_on, is_on) {
+                (false, true) => self.slot_moves.frozen_count.fetch_add(1, Relaxed),
+                (true, false) => self.slot_moves.frozen_count.fetch_sub(1, Relaxed),
+                _ => 0,
+            };
+        }
+    }
+}
+
+impl SlotAccess<'_> {
+    /// Checks whether a command of the old owner can be accepted: the slot is being imported, and this node is the
+    /// primary.
+    ///
+    /// # Errors
+    ///
+    /// A refusal, after which the old owner starts over.
+    pub fn admit_import(&self, slots: Option<KeySlots>) -> Result<(), ErrorReply> {
+        let Some(slots) = slots else { return Ok(()) };
+        let is_importing = self.leads && !slots.crosses && self.view.slot_state(slots.first) == SlotState::Importing;
+        if is_importing { Ok(()) } else { Err(ErrorReply::text(NOT_IMPORTING)) }
+    }
+}

@@ -1,0 +1,318 @@
+//! Forwarding: a node runs commands on other nodes for its clients, so that a client can ask any node for any key.
+//!
+//! The node sends a command to the nodes that have its keys and merges their replies. Clients that are known to support
+//! clusters get `MOVED` instead, so that they learn the topology. The setting `routing` can choose one behaviour for
+//! all clients. A command without keys runs on the node that the client is connected to. With `routing forward`, and
+//! always on `forward-port`, it applies to the whole cluster.
+//!
+//! A connection gets its replies in the order of its requests, and its commands on one key run in that order, too. For
+//! this, commands for one node share a connection. If a node refuses some, they are sent again in order before any new
+//! command. A command without keys waits for the replies to all earlier ones. Commands on keys of different nodes may
+//! run in any order, like those of different connections.
+//!
+//! This module has no sockets. The connection's worker [takes](Forwarding::take_outgoing) the requests to send, and its
+//! connections to other nodes (`net`) put the results into the `ReplyHandle`s.
+
+mod fan_out;
+mod first_ready;
+mod request;
+
+use super::clients::{Client, UnblockReason};
+use crate::cluster::ClusterView;
+use crate::peer_reply::{OutgoingRequest, RemoteLease};
+pub use fan_out::ClusterCursor;
+pub use first_ready::FirstReady;
+use larder_cluster::id::Id;
+use larder_request::reply::Reply;
+pub use request::{DedicatedConnection, ForwardOutcome, ForwardPlan, ForwardedRequest};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// The interval in milliseconds at which refused commands are sent again while the topology stays the same.
+pub const RETRY_MS: u64 = 20;
+
+/// The maximum number of pending commands of one connection, and their maximum size in bytes.
+const PENDING_MAX: usize = 4096;
+const PENDING_BYTES_MAX: usize = 32 << 20;
+
+/// The maximum number of leases on other nodes to remember for a connection. Older ones end by timeout.
+const LEASES_MAX: usize = 64;
+
+/// The forwarded commands of a connection.
+#[derive(Default)]
+pub struct Forwarding {
+    /// Pending commands, oldest first.
+    pending: VecDeque<ForwardedRequest>,
+    /// Bytes of the pending commands.
+    bytes: usize,
+    outgoing: Vec<OutgoingRequest>,
+    /// The version of the topology by which they were sent.
+    version: u64,
+    /// The number of dedicated connections so far.
+    dedicated_count: u64,
+    /// The node on which the client watches keys, and the number of the dedicated connection for that.
+    watching: Option<(Id, u64)>,
+    /// Leases that the client got from other nodes. It may have set some of these keys since.
+    leases: VecDeque<RemoteLease>,
+    /// The database that a finished transaction has selected for the commands after it.
+    selected_db: Option<usize>,
+    /// Whether the next command waits for all pending ones.
+    is_awaited: bool,
+    /// Whether some commands must be sent again before any new one.
+    has_refused: bool,
+    /// The number of reads that waited for a lease when one of them last asked again. All are of one key.
+    lease_waits: usize,
+    /// Whether a pending command also runs on this node, through a connection to itself.
+    includes_self: bool,
+    /// When refused commands are sent again, in `Clock::steady_ms`.
+    retry_at_ms: u64,
+    /// Whether another node may have written for this connection.
+    pub has_written: bool,
+    /// The number of pending writes, and of reads that wait for a copy of a hot key.
+    writes: usize,
+    copy_waits: usize,
+}
+
+impl Forwarding {
+    /// Whether no command is pending.
+    pub fn is_idle(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// The output offset for the oldest pending reply.
+    #[inline]
+    pub fn first_at(&self) -> Option<usize> {
+        self.pending.front().map(|forwarded| forwarded.output_offset)
+    }
+
+    /// Whether the next command waits for the pending ones.
+    pub fn is_awaited(&self) -> bool {
+        self.is_awaited && !self.is_idle()
+    }
+
+    /// Whether a write is pending. Copies of hot keys may lack it.
+    pub fn has_pending_writes(&self) -> bool {
+        self.writes > 0
+    }
+
+    /// Whether a new command must wait for the pending ones. That is so for a command without keys, since its order
+    /// relative to all others matters. It is also so while a command must be sent again, uses a dedicated connection, or
+    /// selects a database.
+    /// After a change of the topology, another node may have had the key before. A write must not overtake reads that wait
+    /// for a copy, since these have not been sent.
+    pub fn must_wait(&mut self, has_keys: bool, is_write: bool, view: &ClusterView) -> bool {
+        let is_in_order = has_keys
+            && !(is_write && self.copy_waits > 0)
+            && self.version == view.version
+            && self.pending.len() < PENDING_MAX
+            && self.bytes < PENDING_BYTES_MAX
+            && !self.has_refused
+            && self.pending.back().is_none_or(|last| last.dedicated.is_none() && last.selected_db.is_none());
+        self.is_awaited = !self.is_idle() && !is_in_order;
+        self.is_awaited
+    }
+
+    /// Whether a command for this node must wait for the pending ones, because one of them also runs here through a
+    /// connection.
+    pub fn must_wait_here(&mut self) -> bool {
+        self.is_awaited = self.includes_self && !self.is_idle();
+        self.is_awaited
+    }
+
+    /// Forwards a command. `is_shared` says whether several callers use the connection.
+    ///
+    /// # Errors
+    ///
+    /// If no shard serves one of its slots.
+    pub fn send(
+        &mut self,
+        mut forwarded: ForwardedRequest,
+        view: &ClusterView,
+        client: &Arc<Client>,
+        is_shared: bool,
+    ) -> Result<(), larder_request::error_reply::ErrorReply> {
+        forwarded.split(view)?;
+        // The wait of a command for another key has been ended, and then this one must not wait, either.
+        forwarded.may_wait &= self.pending.back().is_none_or(|last| last.may_wait);
+        // A client that has the lease must load the value, unless others share its connection.
+        let has_lease = |lease: &RemoteLease| lease.db == forwarded.db && forwarded.key() == Some(&lease.key);
+        forwarded.may_wait &= is_shared || !self.leases.iter().any(has_lease);
+        if self.lease_waits > 0 {
+            // It may load the key for which others wait.
+            self.retry_at_ms = 0;
+        }
+        self.includes_self &= !self.is_idle();
+        self.includes_self |= forwarded.send(view, client, &mut self.outgoing);
+        self.version = view.version;
+        self.bytes += forwarded.bytes();
+        self.writes += usize::from(forwarded.write.is_some());
+        self.copy_waits += usize::from(forwarded.awaits_copy());
+        self.pending.push_back(forwarded);
+        Ok(())
+    }
+
+    /// Sends a request without waiting for its reply.
+    pub fn send_without_reply(&mut self, outgoing: OutgoingRequest) {
+        self.outgoing.push(outgoing);
+    }
+
+    /// Takes the requests to send.
+    pub fn take_outgoing(&mut self) -> Vec<OutgoingRequest> {
+        std::mem::take(&mut self.outgoing)
+    }
+
+    pub fn has_outgoing(&self) -> bool {
+        !self.outgoing.is_empty()
+    }
+
+    /// Reserves numbers for dedicated connections and returns the first.
+    pub fn reserve_connections(&mut self, count: u64) -> u64 {
+        self.dedicated_count += count;
+        self.dedicated_count - count
+    }
+
+    /// The node on which the client watches keys, and the number of the connection for that.
+    pub fn watching(&self) -> Option<(Id, u64)> {
+        self.watching
+    }
+
+    pub fn set_watching(&mut self, node: Id, connection: u64) {
+        self.watching = Some((node, connection));
+    }
+
+    /// Takes the leases that the client got, because its connection has closed. Leases that are granted later are released
+    /// when their reply arrives (`ReplyHandle::lease_release`).
+    pub fn take_leases(&mut self) -> Vec<RemoteLease> {
+        self.pending.iter_mut().for_each(|forwarded| forwarded.collect_replies(0));
+        let just_granted = self.pending.iter().filter_map(ForwardedRequest::lease);
+        std::mem::take(&mut self.leases).into_iter().chain(just_granted).collect()
+    }
+
+    /// Notes that the client has sent another request. Reads that wait for a lease must not delay it, unless it
+    /// `concerns` their key: a write may load it, and a read waits as well.
+    pub fn note_request(&mut self, concerns: impl FnOnce(&[u8]) -> bool) {
+        // If the last command may not wait, none may.
+        let last = self.pending.back().filter(|last| last.may_wait);
+        if last.is_some_and(|last| !last.key().is_some_and(concerns)) {
+            self.pending.iter_mut().for_each(ForwardedRequest::stop_lease_wait);
+        }
+    }
+
+    /// Ends watching. Returns where the client watched keys.
+    pub fn stop_watching(&mut self) -> Option<(Id, u64)> {
+        self.watching.take()
+    }
+
+    /// Collects results. Once nothing else is pending, it sends refused commands again. Returns when to call this again
+    /// if no result arrives, in `Clock::steady_ms`.
+    pub fn poll(&mut self, view: &ClusterView, client: &Arc<Client>, now_ms: u64) -> Option<u64> {
+        if client.is_unblocked() {
+            self.cancel_wait(client);
+        }
+        for forwarded in &mut self.pending {
+            forwarded.collect_replies(now_ms);
+            forwarded.restart_if_outdated(view);
+            if forwarded.continue_wait(view, now_ms) {
+                self.includes_self |= forwarded.send_again(view, client, now_ms, &mut self.outgoing);
+            }
+        }
+        self.pending.iter_mut().for_each(|forwarded| forwarded.expire(now_ms));
+        if self.copy_waits > 0 {
+            self.copy_waits = self.pending.iter().filter(|forwarded| forwarded.awaits_copy()).count();
+        }
+        self.has_refused = self.has_refused();
+        let lease_waits = self.pending.iter().filter(|forwarded| forwarded.awaits_lease()).count();
+        if !self.has_refused && lease_waits == 0 {
+            self.lease_waits = 0;
+            return None;
+        }
+        if self.pending.iter().any(ForwardedRequest::is_pending) {
+            return None;
+        }
+        // One of the reads that wait asks for all. Once it has its reply, the others ask at once.
+        let may_all_ask = lease_waits < self.lease_waits;
+        if self.version == view.version && now_ms < self.retry_at_ms && !may_all_ask {
+            return Some(self.retry_at_ms);
+        }
+        self.version = view.version;
+        self.retry_at_ms = now_ms + RETRY_MS;
+        self.lease_waits = lease_waits;
+        let mut has_asked = false;
+        for forwarded in self.pending.iter_mut().filter(|forwarded| forwarded.is_due()) {
+            if !forwarded.awaits_lease() || may_all_ask || !std::mem::replace(&mut has_asked, true) {
+                self.includes_self |= forwarded.send_again(view, client, now_ms, &mut self.outgoing);
+            }
+        }
+        self.copy_waits = 0;
+        self.has_refused = self.has_refused();
+        self.has_refused.then_some(self.retry_at_ms)
+    }
+
+    /// Whether some commands must be sent again before any new one. Reads that wait for a lease need not: the new one may
+    /// be the write that they wait for.
+    fn has_refused(&self) -> bool {
+        self.pending.iter().any(|forwarded| forwarded.is_due() && !forwarded.awaits_lease())
+    }
+
+    /// Ends the wait of a blocking command on another node, after `CLIENT UNBLOCK` or a change of this node's role.
+    fn cancel_wait(&mut self, client: &Client) {
+        let error = client.take_unblocked().and_then(UnblockReason::error);
+        for forwarded in &mut self.pending {
+            let Some(reply_bytes) = forwarded.cancel_reply else { continue };
+            let mut reply = Reply::default();
+            match &error {
+                Some(error) => reply.error(error),
+                None => reply.out.extend_from_slice(reply_bytes),
+            }
+            forwarded.cancel(&reply.out);
+        }
+    }
+
+    /// Takes the oldest command if its reply is complete. Returns the output offset for the reply, and the result.
+    ///
+    /// If the command has waited for a lease, `waited` gets the key and the milliseconds.
+    pub fn take_finished(
+        &mut self,
+        view: &ClusterView,
+        client: &Client,
+        now_ms: u64,
+        waited: impl FnOnce(&[u8], u64),
+    ) -> Option<(usize, ForwardOutcome)> {
+        let front = self.pending.front()?;
+        let shards = if front.counts_shards() { request::shards(view).len() } else { 0 };
+        let outcome = front.outcome(shards)?;
+        let forwarded = self.pending.pop_front()?;
+        self.bytes -= forwarded.bytes();
+        self.writes -= usize::from(forwarded.write.is_some());
+        if let Some((key, millis)) = forwarded.waited(now_ms) {
+            waited(key, millis);
+        }
+        if let Some(lease) = forwarded.lease() {
+            self.leases.truncate(LEASES_MAX - 1);
+            self.leases.push_front(lease);
+        }
+        if forwarded.cancel_reply.is_some() {
+            client.take_unblocked();
+        }
+        // A transaction that has run replies with an array.
+        if matches!(&outcome, ForwardOutcome::Reply(reply) if reply.starts_with(b"*") && !reply.starts_with(b"*-")) {
+            self.selected_db = forwarded.selected_db.or(self.selected_db);
+        }
+        let outcome = match outcome {
+            ForwardOutcome::Reply(_) if forwarded.is_silent => ForwardOutcome::Reply(Vec::new()),
+            outcome => outcome,
+        };
+        Some((forwarded.output_offset, outcome))
+    }
+
+    /// Takes the database that a finished transaction has selected, if there is one.
+    pub fn take_selected_db(&mut self) -> Option<usize> {
+        self.selected_db.take()
+    }
+
+    /// Adjusts output offsets from `from` on after the output before them has grown by `by` bytes.
+    pub fn shift(&mut self, from: usize, by: isize) {
+        let behind = self.pending.iter_mut().filter(|forwarded| forwarded.output_offset >= from);
+        behind.for_each(|forwarded| forwarded.output_offset = forwarded.output_offset.saturating_add_signed(by));
+    }
+}

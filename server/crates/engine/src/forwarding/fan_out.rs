@@ -1,0 +1,207 @@
+//! Merges the replies of a command that runs on several nodes, as a cluster-aware client would.
+
+use crate::row::ReplyMerge;
+use crate::top_report;
+use larder_base::number::{parse_i64, push_integer};
+use larder_wire::resp::{Limits, Scan};
+
+/// The reply of a node, and the indexes of its keys among the command's keys.
+pub struct NodeReply<'a> {
+    pub keys: &'a [u32],
+    pub reply: &'a [u8],
+}
+
+impl ReplyMerge {
+    /// Merges the nodes' replies. If one is an error, the first error is the result.
+    pub fn merge(self, replies: &[NodeReply<'_>]) -> Vec<u8> {
+        if let Some(error) = replies.iter().find(|reply| reply.reply.starts_with(b"-")) {
+            return error.reply.to_vec();
+        }
+        let merged = match self {
+            ReplyMerge::Elements => elements(replies),
+            ReplyMerge::Concat => concat(replies),
+            ReplyMerge::Sum => numbers(replies, |a, b| a.saturating_add(b)),
+            ReplyMerge::Min => numbers(replies, i64::min),
+            ReplyMerge::AllOk => replies.first().map(|reply| reply.reply.to_vec()),
+            ReplyMerge::Top => top_report::merge_replies(replies.iter().map(|reply| reply.reply)),
+            ReplyMerge::FirstNonNull => {
+                let is_null = |reply: &&NodeReply<'_>| reply.reply == b"_\r\n" || reply.reply == b"$-1\r\n";
+                replies.iter().find(|reply| !is_null(reply)).or(replies.first()).map(|reply| reply.reply.to_vec())
+            }
+        };
+        merged.unwrap_or_else(|| UNEXPECTED_REPLY.to_vec())
+    }
+}
+
+const UNEXPECTED_REPLY: &[u8] =
+    b"-ERR unexpected reply from another node of the cluster; does it run another version?\r\n";
+
+fn numbers(replies: &[NodeReply<'_>], add: impl Fn(i64, i64) -> i64) -> Option<Vec<u8>> {
+    let number = |reply: &NodeReply<'_>| parse_i64(reply.reply.strip_prefix(b":")?.strip_suffix(b"\r\n")?);
+    let numbers: Option<Vec<i64>> = replies.iter().map(number).collect();
+    let mut reply = b":".to_vec();
+    push_integer(&mut reply, numbers?.into_iter().reduce(add)?);
+    reply.extend_from_slice(b"\r\n");
+    Some(reply)
+}
+
+/// The length of an encoded array, and its elements.
+fn array(reply: &[u8]) -> Option<(usize, &[u8])> {
+    let end = reply.iter().position(|&byte| byte == b'\r')?;
+    let len = parse_i64(reply[..end].strip_prefix(b"*")?)?;
+    Some((usize::try_from(len).ok()?, reply.get(end + 2..)?))
+}
+
+/// The encoded length of the first value.
+fn element_len(bytes: &[u8]) -> Option<usize> {
+    Scan::new(Limits::DEFAULT).advance(bytes).ok()?
+}
+
+fn concat(replies: &[NodeReply<'_>]) -> Option<Vec<u8>> {
+    let arrays: Option<Vec<(usize, &[u8])>> = replies.iter().map(|reply| array(reply.reply)).collect();
+    let arrays = arrays?;
+    let mut reply = head(arrays.iter().map(|(len, _)| len).sum());
+    arrays.iter().for_each(|(_, elements)| reply.extend_from_slice(elements));
+    Some(reply)
+}
+
+fn elements(replies: &[NodeReply<'_>]) -> Option<Vec<u8>> {
+    let mut found: Vec<(u32, &[u8])> = Vec::new();
+    for reply in replies {
+        let (len, mut rest) = array(reply.reply)?;
+        if len != reply.keys.len() {
+            return None;
+        }
+        for key in reply.keys {
+            let (element, behind) = rest.split_at_checked(element_len(rest)?)?;
+            found.push((*key, element));
+            rest = behind;
+        }
+    }
+    found.sort_unstable_by_key(|(key, _)| *key);
+    let mut reply = head(found.len());
+    found.iter().for_each(|(_, element)| reply.extend_from_slice(element));
+    Some(reply)
+}
+
+fn head(len: usize) -> Vec<u8> {
+    let mut reply = b"*".to_vec();
+    push_integer(&mut reply, len);
+    reply.extend_from_slice(b"\r\n");
+    reply
+}
+
+/// The cursor of a `SCAN` over all shards. The upper bits are the index of the shard, in the order of shard numbers.
+/// The lower bits are the node's own cursor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClusterCursor {
+    pub shard: usize,
+    pub inner: u64,
+}
+
+/// The number of bits in a node's own cursor: a slot and a position among its keys.
+const INNER_BITS: u32 = 52;
+
+impl ClusterCursor {
+    pub fn parse(word: &[u8]) -> Option<ClusterCursor> {
+        let cursor = larder_base::number::parse_cursor(word)?;
+        Some(ClusterCursor { shard: (cursor >> INNER_BITS) as usize, inner: cursor & ((1 << INNER_BITS) - 1) })
+    }
+
+    pub fn number(self) -> u64 {
+        (self.shard as u64) << INNER_BITS | self.inner
+    }
+
+    /// Replaces the cursor in a node's reply, so that it continues over all shards.
+    pub fn advance(self, reply: &[u8], shards: usize) -> Vec<u8> {
+        if reply.starts_with(b"-") {
+            return reply.to_vec();
+        }
+        let changed = || {
+            let (2, rest) = array(reply)? else { return None };
+            let (cursor, keys) = rest.split_at_checked(element_len(rest)?)?;
+            let digits = cursor.strip_suffix(b"\r\n")?;
+            let digits = &digits[digits.iter().rposition(|&byte| byte == b'\n')? + 1..];
+            let next = match larder_base::number::parse_cursor(digits)? {
+                0 if self.shard + 1 < shards => ClusterCursor { shard: self.shard + 1, inner: 0 }.number(),
+                0 => 0,
+                inner => ClusterCursor { inner, ..self }.number(),
+            };
+            let mut text = Vec::new();
+            push_integer(&mut text, next);
+            let mut reply = head(2);
+            larder_replication::command_encoding::push_bulk(&mut reply, &text);
+            reply.extend_from_slice(keys);
+            Some(reply)
+        };
+        changed().unwrap_or_else(|| UNEXPECTED_REPLY.to_vec())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn merged(gather: ReplyMerge, replies: &[(&[u32], &str)]) -> String {
+        let replies: Vec<(&[u32], String)> =
+            replies.iter().map(|(keys, text)| (*keys, text.replace(' ', "\r\n") + "\r\n")).collect();
+        let replies: Vec<NodeReply<'_>> =
+            replies.iter().map(|(keys, reply)| NodeReply { keys, reply: reply.as_bytes() }).collect();
+        String::from_utf8(gather.merge(&replies)).unwrap().trim_end().replace("\r\n", " ")
+    }
+
+    #[test]
+    fn replies_are_merged() {
+        let (one, other): (&[u32], &[u32]) = (&[0, 3], &[1, 2]);
+        assert_eq!(
+            merged(ReplyMerge::Elements, &[(one, "*2 $1 a $-1"), (other, "*2 *1 :7 $0 ")]),
+            "*4 $1 a *1 :7 $0  $-1"
+        );
+        assert_eq!(merged(ReplyMerge::Sum, &[(one, ":2"), (other, ":40")]), ":42");
+        assert_eq!(merged(ReplyMerge::Min, &[(one, ":2"), (other, ":1")]), ":1");
+        assert_eq!(merged(ReplyMerge::AllOk, &[(one, "+OK"), (other, "+OK")]), "+OK");
+        assert_eq!(
+            merged(ReplyMerge::Concat, &[(one, "*1 $1 a"), (other, "*0"), (one, "*2 $1 b $1 c")]),
+            "*3 $1 a $1 b $1 c"
+        );
+        assert_eq!(merged(ReplyMerge::FirstNonNull, &[(one, "$-1"), (other, "$1 k")]), "$1 k");
+        assert_eq!(merged(ReplyMerge::FirstNonNull, &[(one, "_"), (other, "_")]), "_");
+        for gather in
+            [ReplyMerge::Elements, ReplyMerge::Sum, ReplyMerge::AllOk, ReplyMerge::Concat, ReplyMerge::FirstNonNull]
+        {
+            assert_eq!(merged(gather, &[(one, "*0"), (other, "-OOM no"), (one, "-ERR x")]), "-OOM no", "{gather:?}");
+        }
+    }
+
+    #[test]
+    fn unexpected_replies_are_errors() {
+        let unexpected = String::from_utf8(UNEXPECTED_REPLY.to_vec()).unwrap();
+        for (gather, text) in [
+            (ReplyMerge::Elements, "*2 $1 a $-1"),
+            (ReplyMerge::Elements, "*3 :1 :2"),
+            (ReplyMerge::Sum, "+OK"),
+            (ReplyMerge::Concat, ":1"),
+        ] {
+            assert_eq!(merged(gather, &[(&[0, 1, 2], text)]), unexpected.trim_end(), "{gather:?} {text}");
+        }
+    }
+
+    #[test]
+    fn a_cursor_visits_all_shards() {
+        let first = ClusterCursor::parse(b"0").unwrap();
+        assert_eq!(first, ClusterCursor { shard: 0, inner: 0 });
+        let shown = |cursor: ClusterCursor, reply: &str, shards| {
+            String::from_utf8(cursor.advance(reply.replace(' ', "\r\n").as_bytes(), shards))
+                .unwrap()
+                .replace("\r\n", " ")
+        };
+        assert_eq!(shown(first, "*2 $2 77 *1 $1 a ", 2), "*2 $2 77 *1 $1 a ");
+        let second = 1u64 << INNER_BITS;
+        assert_eq!(shown(first, "*2 $1 0 *1 $1 a ", 2), format!("*2 $16 {second} *1 $1 a "));
+        let cursor = ClusterCursor::parse(second.to_string().as_bytes()).unwrap();
+        assert_eq!(cursor, ClusterCursor { shard: 1, inner: 0 });
+        assert_eq!(shown(cursor, "*2 $1 0 *0 ", 2), "*2 $1 0 *0 ");
+        assert_eq!(shown(cursor, "-ERR x ", 2), "-ERR x ");
+        assert_eq!(ClusterCursor::parse(b"x"), None);
+    }
+}

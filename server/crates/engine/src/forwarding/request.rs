@@ -1,0 +1,604 @@
+//! A forwarded command: its requests to other nodes, and how their results become the reply.
+
+use super::fan_out::{ClusterCursor, NodeReply};
+use super::first_ready::{FirstReady, NextRequests, encoded_error};
+use crate::clients::{Client, RemoteWait};
+use crate::cluster::ClusterView;
+use crate::hot_reads::{CopyFetch, ForwardedWrite};
+use crate::peer_reply::{
+    OutgoingRequest, PeerConnectionOptions, PeerResult, RemoteLease, ReplyHandle, first_key, granted, leased_ms,
+};
+use crate::row::ReplyMerge;
+use larder_cluster::id::{Id, ShardId};
+use larder_replication::command_encoding::push_command;
+use larder_request::error_reply::ErrorReply;
+use larder_request::words::OwnedWords;
+use larder_wire::slot;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// How to forward a command.
+pub enum ForwardPlan {
+    /// Send the request unchanged to the node that serves the slot, and also the other slots.
+    Slot { slot: u16, other_slots: Vec<u16>, request: Arc<[u8]>, commands: usize },
+    /// Send each node its own keys. From word `first` on, each group of `step` words starts with a key.
+    Keys { words: OwnedWords, first: usize, step: usize, gather: ReplyMerge },
+    /// Send the same request to all shards.
+    All { request: Arc<[u8]>, gather: ReplyMerge },
+    /// Send the request to one shard. The cursor has its index.
+    Scan { request: Arc<[u8]>, cursor: ClusterCursor },
+    /// Wait until one of several nodes has data.
+    FirstReady(FirstReady),
+}
+
+/// Dedicated connections, one for each node that gets a request. They are numbered from `number` on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DedicatedConnection {
+    pub number: u64,
+    /// Whether to close the connection after the reply.
+    pub is_last: bool,
+    /// The reply if the connection no longer exists, for a command that depends on an earlier one on it.
+    pub reply_if_closed: Option<&'static [u8]>,
+}
+
+/// What a part of a forwarded command applies to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum PartTarget {
+    Slot(u16),
+    /// Keys of one shard, by their index among the command's keys.
+    Keys(Vec<u32>),
+    Shard(ShardId),
+}
+
+struct ForwardedPart {
+    target: PartTarget,
+    state: PartState,
+}
+
+enum PartState {
+    /// To be sent, with the error of the previous attempt.
+    Due(Vec<u8>),
+    Sent(Arc<ReplyHandle>),
+    Done(Vec<u8>),
+}
+
+/// The result of a forwarded command.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ForwardOutcome {
+    Reply(Vec<u8>),
+    /// The connection to the other node broke, so whether the command ran is unknown.
+    Lost,
+}
+
+pub struct ForwardedRequest {
+    /// The output offset for its reply.
+    pub output_offset: usize,
+    /// The database in which it runs.
+    pub db: usize,
+    /// The database that a transaction selects for the commands after it.
+    pub selected_db: Option<usize>,
+    /// Whether the client wants no reply.
+    pub is_silent: bool,
+    pub dedicated: Option<DedicatedConnection>,
+    pub options: PeerConnectionOptions,
+    /// Whether it may be sent again if it is unknown whether it ran.
+    pub is_repeatable: bool,
+    /// Whether all shards must run the command in the same topology epoch. Each result then includes its epoch, and the
+    /// command is repeated until all match. Otherwise it could miss data that moves between shards.
+    pub needs_one_epoch: bool,
+    /// The expected epoch, and the epochs in the results.
+    epoch: u64,
+    epochs: Vec<u64>,
+    /// The replies of earlier rounds.
+    earlier: Vec<Vec<u8>>,
+    /// The reply if a blocking command is cancelled.
+    pub cancel_reply: Option<&'static [u8]>,
+    /// For a blocking command, what changes of its user are checked against.
+    pub remote_wait: Option<Arc<RemoteWait>>,
+    /// The deadline in `Clock::steady_ms` for sending it again, the time limit from which it follows, and when it was last
+    /// sent.
+    until_ms: u64,
+    timeout_ms: u64,
+    sent_ms: u64,
+    /// Whether a read may wait for a lease, because the client has sent nothing after it but reads and writes of the same
+    /// key. The wait began and ends at the times below.
+    pub may_wait: bool,
+    waits_until_ms: Option<u64>,
+    waits_since_ms: Option<u64>,
+    /// The token of the key's lease, if the client got it.
+    granted: Option<u64>,
+    /// Set for a command that may write.
+    pub write: Option<ForwardedWrite>,
+    /// Where a read gets its first result, instead of sending a request.
+    copy_fetch: Option<Arc<CopyFetch>>,
+    /// Whether it has not been sent, because of that.
+    is_unsent: bool,
+    plan: ForwardPlan,
+    parts: Vec<ForwardedPart>,
+    is_lost: bool,
+}
+
+impl ForwardedRequest {
+    pub fn new(
+        at: usize,
+        plan: ForwardPlan,
+        options: PeerConnectionOptions,
+        now_ms: u64,
+        timeout_ms: u64,
+    ) -> ForwardedRequest {
+        let (is_silent, is_repeatable, is_lost) = (false, false, false);
+        let (dedicated, cancel_reply, parts) = (None, None, Vec::new());
+        let (may_wait, waits_until_ms, waits_since_ms, granted) = (false, None, None, None);
+        let (needs_one_epoch, epoch, epochs, earlier) = (false, 0, Vec::new(), Vec::new());
+        ForwardedRequest {
+            output_offset: at,
+            db: 0,
+            selected_db: None,
+            is_silent,
+            dedicated,
+            options,
+            is_repeatable,
+            needs_one_epoch,
+            epoch,
+            epochs,
+            earlier,
+            cancel_reply,
+            remote_wait: None,
+            until_ms: now_ms + timeout_ms,
+            timeout_ms,
+            sent_ms: now_ms,
+            may_wait,
+            waits_until_ms,
+            waits_since_ms,
+            granted,
+            write: None,
+            copy_fetch: None,
+            is_unsent: false,
+            plan,
+            parts,
+            is_lost,
+        }
+    }
+
+    /// Lets a read wait for a fetch of its key. It is only sent if there is no value to copy.
+    pub fn await_copy(&mut self, fetch: Arc<CopyFetch>) {
+        self.copy_fetch = Some(fetch);
+        self.is_unsent = true;
+    }
+
+    /// Whether it waits for a copy, and has to be sent if there is none.
+    pub fn awaits_copy(&self) -> bool {
+        self.is_unsent && self.parts.iter().any(|part| !matches!(part.state, PartState::Done(_)))
+    }
+
+    /// Bytes of the request.
+    pub fn bytes(&self) -> usize {
+        match &self.plan {
+            ForwardPlan::Slot { request, .. }
+            | ForwardPlan::All { request, .. }
+            | ForwardPlan::Scan { request, .. } => request.len(),
+            ForwardPlan::Keys { words, .. } => words.words().byte_len(),
+            ForwardPlan::FirstReady(wait) => wait.byte_len(),
+        }
+    }
+
+    /// Splits the command into parts for the nodes that have to run it.
+    ///
+    /// # Errors
+    ///
+    /// If no shard serves one of its slots.
+    pub fn split(&mut self, view: &ClusterView) -> Result<(), ErrorReply> {
+        let targets = match &self.plan {
+            ForwardPlan::Slot { slot, .. } => vec![PartTarget::Slot(*slot)],
+            ForwardPlan::Keys { words, first, step, .. } => {
+                let keys = (words.words().len() - first) / step;
+                self.split_keys(&(0..keys as u32).collect::<Vec<u32>>(), view)?
+            }
+            ForwardPlan::All { .. } => shards(view).into_iter().map(PartTarget::Shard).collect(),
+            ForwardPlan::Scan { cursor, .. } => {
+                shards(view).get(cursor.shard).copied().map(PartTarget::Shard).into_iter().collect()
+            }
+            ForwardPlan::FirstReady(_) => vec![PartTarget::Keys(self.begin_wait(view)?)],
+        };
+        if targets.is_empty() {
+            return Err(ErrorReply::SlotUnserved);
+        }
+        self.parts =
+            targets.into_iter().map(|target| ForwardedPart { target, state: PartState::Due(Vec::new()) }).collect();
+        self.epoch = view.topology.epoch();
+        Ok(())
+    }
+
+    /// Starts a command that waits for data on several nodes, and returns the keys of its first request.
+    fn begin_wait(&mut self, view: &ClusterView) -> Result<Vec<u32>, ErrorReply> {
+        if let ForwardPlan::FirstReady(wait) = &mut self.plan { wait.begin(view) } else { Ok(Vec::new()) }
+    }
+
+    fn split_keys(&self, keys: &[u32], view: &ClusterView) -> Result<Vec<PartTarget>, ErrorReply> {
+        let ForwardPlan::Keys { words, first, step, .. } = &self.plan else { return Ok(Vec::new()) };
+        let mut by_shard: BTreeMap<ShardId, Vec<u32>> = BTreeMap::new();
+        for key in keys {
+            let slot = slot::of(words.words().get(first + *key as usize * step));
+            by_shard.entry(view.topology.owner(slot).ok_or(ErrorReply::SlotUnserved)?).or_default().push(*key);
+        }
+        Ok(by_shard.into_values().map(PartTarget::Keys).collect())
+    }
+
+    /// The node that runs a part.
+    ///
+    /// # Errors
+    ///
+    /// If there is none at the moment, or the keys of a command for one node are no longer on one.
+    fn target_node(&self, target: &PartTarget, view: &ClusterView) -> Result<Id, ErrorReply> {
+        let slot = match (target, &self.plan) {
+            (PartTarget::Shard(shard), _) => {
+                return view.topology.shard(*shard).map(|shard| shard.primary).ok_or(ErrorReply::SlotUnserved);
+            }
+            (PartTarget::Slot(slot), ForwardPlan::Slot { other_slots, .. }) if !other_slots.is_empty() => {
+                return view.common_primary(other_slots.iter().copied().chain([*slot]));
+            }
+            (PartTarget::Slot(slot), _) => Some(*slot),
+            (PartTarget::Keys(keys), plan) => keys.first().and_then(|key| match plan {
+                ForwardPlan::Keys { words, first, step, .. } => {
+                    Some(slot::of(words.words().get(first + *key as usize * step)).number())
+                }
+                ForwardPlan::FirstReady(wait) => Some(slot::of(wait.key(*key)).number()),
+                _ => None,
+            }),
+        };
+        slot.and_then(|slot| view.primary_id_of(slot)).ok_or(ErrorReply::SlotUnserved)
+    }
+
+    fn request(&self, target: &PartTarget) -> (Arc<[u8]>, usize) {
+        match (&self.plan, target) {
+            (ForwardPlan::Slot { request, commands, .. }, _) => (request.clone(), *commands),
+            (ForwardPlan::All { request, .. } | ForwardPlan::Scan { request, .. }, _) => (request.clone(), 1),
+            (ForwardPlan::Keys { words, first, step, .. }, PartTarget::Keys(keys)) => {
+                let words = words.words();
+                let mut chosen: Vec<&[u8]> = (0..*first).map(|at| words.get(at)).collect();
+                for key in keys {
+                    let from = first + *key as usize * step;
+                    chosen.extend((from..from + step).map(|at| words.get(at)));
+                }
+                let mut request = Vec::new();
+                push_command(&mut request, chosen.into_iter());
+                (request.into(), 1)
+            }
+            (ForwardPlan::FirstReady(wait), PartTarget::Keys(keys)) => wait.request(keys),
+            (ForwardPlan::Keys { .. } | ForwardPlan::FirstReady(_), _) => (Arc::default(), 0),
+        }
+    }
+
+    /// Sends the parts that are due again. Returns whether one of them goes to this node itself.
+    pub fn send_again(
+        &mut self,
+        view: &ClusterView,
+        client: &Arc<Client>,
+        now_ms: u64,
+        outgoing: &mut Vec<OutgoingRequest>,
+    ) -> bool {
+        self.sent_ms = now_ms;
+        self.send(view, client, outgoing)
+    }
+
+    /// Sends the parts that are due. Returns whether one of them goes to this node itself.
+    pub fn send(&mut self, view: &ClusterView, client: &Arc<Client>, outgoing: &mut Vec<OutgoingRequest>) -> bool {
+        if let ForwardPlan::FirstReady(wait) = &self.plan {
+            self.is_repeatable = wait.is_repeatable();
+        }
+        let mut includes_self = false;
+        let mut parts = Vec::with_capacity(self.parts.len());
+        for part in std::mem::take(&mut self.parts) {
+            let PartState::Due(reason) = part.state else {
+                parts.push(part);
+                continue;
+            };
+            // The keys of one node may have moved to several nodes.
+            let targets = match &part.target {
+                PartTarget::Keys(keys) if matches!(self.plan, ForwardPlan::Keys { .. }) => {
+                    self.split_keys(keys, view).unwrap_or_else(|_| vec![part.target.clone()])
+                }
+                _ => vec![part.target],
+            };
+            for target in targets {
+                let to = match self.target_node(&target, view) {
+                    Ok(to) => to,
+                    Err(error) => {
+                        let is_final = matches!(error, ErrorReply::CrossNode);
+                        let state = if is_final {
+                            PartState::Done(encoded_error(&error))
+                        } else {
+                            PartState::Due(reason.clone())
+                        };
+                        parts.push(ForwardedPart { target, state });
+                        continue;
+                    }
+                };
+                let (request, commands) = self.request(&target);
+                let handle = ReplyHandle::new(client.clone(), request.clone());
+                if let Some(fetch) = self.copy_fetch.take() {
+                    parts.push(ForwardedPart { target, state: PartState::Sent(handle.clone()) });
+                    fetch.pass_result_to(handle);
+                    continue;
+                }
+                self.is_unsent = false;
+                includes_self |= to == view.me;
+                outgoing.push(OutgoingRequest {
+                    to,
+                    options: self.options.clone(),
+                    db: Some(self.db),
+                    selects_db: self.selected_db.is_some(),
+                    dedicated: self.dedicated.map(|dedicated| (client.id, dedicated.number + parts.len() as u64)),
+                    is_last: self.dedicated.is_some_and(|dedicated| dedicated.is_last),
+                    must_exist: self.dedicated.is_some_and(|dedicated| dedicated.reply_if_closed.is_some()),
+                    request,
+                    commands,
+                    reply_handle: Some(handle.clone()),
+                });
+                parts.push(ForwardedPart { target, state: PartState::Sent(handle) });
+            }
+        }
+        self.parts = parts;
+        includes_self
+    }
+
+    /// Collects the results that have arrived.
+    pub fn collect_replies(&mut self, now_ms: u64) {
+        let (is_repeatable, dedicated) = (self.is_repeatable, self.dedicated);
+        let null = self.null();
+        let mut is_refused = false;
+        for part in &mut self.parts {
+            let PartState::Sent(handle) = &part.state else { continue };
+            part.state = match handle.take() {
+                None => continue,
+                Some(PeerResult::Reply(reply)) if self.needs_one_epoch => {
+                    let (epoch, reply) = with_epoch(&reply);
+                    self.epochs.push(epoch);
+                    PartState::Done(reply.to_vec())
+                }
+                Some(PeerResult::Reply(reply)) => match granted(&reply) {
+                    None => PartState::Done(reply),
+                    lease => {
+                        self.granted = lease;
+                        PartState::Done(null.to_vec())
+                    }
+                },
+                Some(PeerResult::NotRun(reason)) if let Some(millis) = leased_ms(&reason) => {
+                    let until_ms = *self.waits_until_ms.get_or_insert_with(|| {
+                        // A request that may not wait adds no waiting time.
+                        self.waits_since_ms = Some(now_ms).filter(|_| self.may_wait);
+                        now_ms + millis
+                    });
+                    if self.may_wait && now_ms < until_ms {
+                        PartState::Due(reason)
+                    } else {
+                        PartState::Done(null.to_vec())
+                    }
+                }
+                Some(PeerResult::Unknown) if !is_repeatable => {
+                    self.is_lost = true;
+                    PartState::Done(Vec::new())
+                }
+                Some(result) => match (dedicated.and_then(|dedicated| dedicated.reply_if_closed), result) {
+                    (Some(reply), _) => PartState::Done(reply.to_vec()),
+                    (None, result) => {
+                        is_refused = true;
+                        PartState::Due(if let PeerResult::NotRun(reason) = result { reason } else { Vec::new() })
+                    }
+                },
+            };
+        }
+        // A node that has accepted a blocking command may refuse it at any later time.
+        if is_refused && self.cancel_reply.is_some() && now_ms.saturating_sub(self.sent_ms) > ACCEPTED_MS {
+            self.until_ms = now_ms + self.timeout_ms;
+        }
+    }
+
+    /// Continues a command that waits for data on several nodes. Returns whether it must send requests at once.
+    pub fn continue_wait(&mut self, view: &ClusterView, now_ms: u64) -> bool {
+        let ForwardPlan::FirstReady(wait) = &mut self.plan else { return false };
+        if self.is_lost || wait.is_finished() {
+            return false;
+        }
+        let refusal = self.parts.iter_mut().find_map(|part| match &mut part.state {
+            PartState::Due(reason) => Some(std::mem::take(reason)),
+            _ => None,
+        });
+        if let Some(reason) = refusal {
+            // The topology may have changed, so it starts over after a delay. Without keys, the part remains due.
+            let first = wait.begin(view).unwrap_or_default();
+            self.replace_parts(vec![(first, PartState::Due(reason))]);
+            return false;
+        }
+        let replies = self.parts.iter().map(|part| match &part.state {
+            PartState::Done(reply) => Some(&reply[..]),
+            _ => None,
+        });
+        match wait.advance(&replies.collect::<Vec<_>>(), self.cancel_reply.unwrap_or_default(), view, now_ms) {
+            NextRequests::None => false,
+            NextRequests::Ask(keys) => {
+                self.replace_parts(keys.into_iter().map(|keys| (keys, PartState::Due(Vec::new()))).collect());
+                true
+            }
+            NextRequests::Finish(reply) => {
+                self.replace_parts(vec![(Vec::new(), PartState::Done(reply))]);
+                false
+            }
+        }
+    }
+
+    /// Replaces the parts of a wait, and abandons the results that are still to come.
+    fn replace_parts(&mut self, parts: Vec<(Vec<u32>, PartState)>) {
+        self.abandon_results();
+        self.parts =
+            parts.into_iter().map(|(keys, state)| ForwardedPart { target: PartTarget::Keys(keys), state }).collect();
+    }
+
+    fn abandon_results(&self) {
+        for part in &self.parts {
+            if let PartState::Sent(handle) = &part.state {
+                handle.abandon();
+            }
+        }
+    }
+
+    /// The lease that the client got.
+    pub fn lease(&self) -> Option<RemoteLease> {
+        let token = self.granted?;
+        Some(RemoteLease { db: self.db, key: self.key()?.into(), token })
+    }
+
+    /// The key of a read that has waited for a lease, and the milliseconds.
+    pub fn waited(&self, now_ms: u64) -> Option<(&[u8], u64)> {
+        let since_ms = self.waits_since_ms?;
+        Some((self.key()?, now_ms.saturating_sub(since_ms)))
+    }
+
+    /// The key of a command that reads or writes one key.
+    pub fn key(&self) -> Option<&[u8]> {
+        if let ForwardPlan::Slot { request, .. } = &self.plan { first_key(request) } else { None }
+    }
+
+    /// Whether it is to be sent again because another client was loading its key.
+    pub fn awaits_lease(&self) -> bool {
+        self.parts.iter().any(|part| matches!(&part.state, PartState::Due(reason) if leased_ms(reason).is_some()))
+    }
+
+    /// Ends waiting for a lease, because the client has sent more requests.
+    pub fn stop_lease_wait(&mut self) {
+        self.may_wait = false;
+        self.waits_until_ms = self.waits_until_ms.map(|_| 0);
+    }
+
+    /// The reply of a `GET` that finds nothing.
+    fn null(&self) -> &'static [u8] {
+        if self.options.protocol == 3 { b"_\r\n" } else { b"$-1\r\n" }
+    }
+
+    /// Gives up parts that are past their deadline.
+    pub fn expire(&mut self, now_ms: u64) {
+        if self.waits_until_ms.is_some_and(|until_ms| now_ms >= until_ms) {
+            let null = self.null();
+            for part in &mut self.parts {
+                if matches!(&part.state, PartState::Due(reason) if leased_ms(reason).is_some()) {
+                    part.state = PartState::Done(null.to_vec());
+                }
+            }
+        }
+        if now_ms < self.until_ms {
+            return;
+        }
+        for part in &mut self.parts {
+            // Waiting for a lease has its own deadline.
+            if let PartState::Due(reason) = &mut part.state
+                && leased_ms(reason).is_none()
+            {
+                let reason = std::mem::take(reason);
+                // A redirection from another node is useless to the client.
+                let is_reason = !reason.is_empty() && !reason.starts_with(b"-MOVED ") && !reason.starts_with(b"-ASK ");
+                part.state = PartState::Done(if is_reason { reason } else { UNREACHED.to_vec() });
+                if let ForwardPlan::FirstReady(wait) = &mut self.plan {
+                    wait.end();
+                }
+            }
+        }
+    }
+
+    /// Ends the command with this reply.
+    pub fn cancel(&mut self, reply: &[u8]) {
+        if let ForwardPlan::FirstReady(wait) = &mut self.plan
+            && !wait.cancel(reply)
+        {
+            return;
+        }
+        self.abandon_results();
+        self.parts.iter_mut().for_each(|part| part.state = PartState::Done(reply.to_vec()));
+    }
+
+    /// Repeats the command if all shards have replied, but not all in the expected epoch.
+    pub fn restart_if_outdated(&mut self, view: &ClusterView) {
+        let is_good = |part: &ForwardedPart| matches!(&part.state, PartState::Done(reply) if !reply.starts_with(b"-"));
+        let is_over = !self.needs_one_epoch || self.epochs.iter().all(|epoch| *epoch == self.epoch);
+        if is_over || self.is_lost || !self.parts.iter().all(is_good) {
+            return;
+        }
+        self.epochs.clear();
+        for part in std::mem::take(&mut self.parts) {
+            if let PartState::Done(reply) = part.state {
+                self.earlier.push(reply);
+            }
+        }
+        // If no shard has slots any more, no node is left to ask.
+        let _ = self.split(view);
+        self.parts.iter_mut().for_each(|part| part.state = PartState::Due(CHANGING.to_vec()));
+    }
+
+    /// Whether a part must be sent.
+    pub fn is_due(&self) -> bool {
+        self.parts.iter().any(|part| matches!(part.state, PartState::Due(_)))
+    }
+
+    /// Whether a result is still to come.
+    pub fn is_pending(&self) -> bool {
+        self.parts.iter().any(|part| matches!(part.state, PartState::Sent(_)))
+    }
+
+    /// Whether the reply depends on the number of shards.
+    pub fn counts_shards(&self) -> bool {
+        matches!(self.plan, ForwardPlan::Scan { .. })
+    }
+
+    /// The result, once all parts are done. `shards` is the number of shards.
+    pub fn outcome(&self, shards: usize) -> Option<ForwardOutcome> {
+        if self.is_lost {
+            return Some(ForwardOutcome::Lost);
+        }
+        let mut replies = Vec::with_capacity(self.parts.len());
+        for part in &self.parts {
+            let PartState::Done(reply) = &part.state else { return None };
+            let keys = if let PartTarget::Keys(keys) = &part.target { &keys[..] } else { &[] };
+            replies.push(NodeReply { keys, reply });
+        }
+        replies.extend(self.earlier.iter().map(|reply| NodeReply { keys: &[], reply }));
+        let [first, ..] = &replies[..] else { return Some(ForwardOutcome::Reply(UNREACHED.to_vec())) };
+        Some(ForwardOutcome::Reply(match &self.plan {
+            ForwardPlan::FirstReady(wait) if !wait.is_finished() => return None,
+            ForwardPlan::Slot { .. } | ForwardPlan::FirstReady(_) => first.reply.to_vec(),
+            ForwardPlan::Keys { gather, .. } | ForwardPlan::All { gather, .. } => gather.merge(&replies),
+            ForwardPlan::Scan { cursor, .. } => cursor.advance(first.reply, shards),
+        }))
+    }
+}
+
+/// Splits a result of two elements into the topology epoch and the reply. Any other result has the unknown epoch 0.
+fn with_epoch(handle: &[u8]) -> (u64, &[u8]) {
+    let split = || {
+        let rest = handle.strip_prefix(b"*2\r\n:")?;
+        let end = rest.iter().position(|byte| *byte == b'\r')?;
+        Some((std::str::from_utf8(&rest[..end]).ok()?.parse().ok()?, rest.get(end + 2..)?))
+    };
+    split().unwrap_or((0, handle))
+}
+
+/// Abandons the results that are still to come.
+impl Drop for ForwardedRequest {
+    fn drop(&mut self) {
+        self.abandon_results();
+    }
+}
+
+/// How long after sending a blocking command a refusal means that the node had accepted it before. A connection that
+/// cannot be opened fails earlier.
+const ACCEPTED_MS: u64 = 3000;
+
+const CHANGING: &[u8] = b"-TRYAGAIN The cluster topology kept changing while the command ran\r\n";
+
+const UNREACHED: &[u8] = b"-CLUSTERDOWN The node that serves the slot cannot be reached\r\n";
+
+/// The shards that have slots, in ascending order.
+pub fn shards(view: &ClusterView) -> Vec<ShardId> {
+    let mut shards: Vec<ShardId> = view.slot_ranges().iter().map(|run| run.shard).collect();
+    shards.sort_unstable();
+    shards.dedup();
+    shards
+}

@@ -1,0 +1,270 @@
+//! The function libraries of a node.
+//!
+//! Changes come from commands that hold the barrier, or while the node loads its data. So there is never more than one
+//! at a time.
+
+use larder_persist::rdb::{self, RestoreError};
+use larder_request::error_reply::ErrorReply;
+use larder_script::library::Library;
+use parking_lot::RwLock;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The last version of any registry in the process. In tests, the nodes of a process share threads.
+static LAST_VERSION: AtomicU64 = AtomicU64::new(1);
+
+/// The libraries, and a version that differs after each change.
+#[derive(Default)]
+pub struct FunctionRegistry {
+    libraries: RwLock<Arc<Libraries>>,
+    version: AtomicU64,
+    /// The number of changes since the start, which make a snapshot due like changes to keys.
+    changes: AtomicU64,
+}
+
+#[derive(Clone, Default)]
+pub struct Libraries {
+    by_name: BTreeMap<Box<[u8]>, Arc<Library>>,
+    /// The libraries of all functions with their indexes. The names are in lower case.
+    functions: HashMap<Vec<u8>, (Arc<Library>, usize)>,
+}
+
+/// What `FUNCTION RESTORE` does with existing libraries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestorePolicy {
+    /// Deletes all of them.
+    Flush,
+    /// Fails if one has the name of a restored library.
+    Append,
+    /// Replaces those with the same name.
+    Replace,
+}
+
+impl FunctionRegistry {
+    /// The current libraries.
+    pub fn libraries(&self) -> Arc<Libraries> {
+        self.libraries.read().clone()
+    }
+
+    #[inline]
+    pub fn version(&self) -> u64 {
+        self.version.load(Relaxed)
+    }
+
+    pub fn changes(&self) -> u64 {
+        self.changes.load(Relaxed)
+    }
+
+    fn set(&self, libraries: Libraries) {
+        *self.libraries.write() = Arc::new(libraries);
+        self.version.store(LAST_VERSION.fetch_add(1, Relaxed), Relaxed);
+        self.changes.fetch_add(1, Relaxed);
+    }
+
+    /// Loads a library and returns it.
+    ///
+    /// # Errors
+    ///
+    /// Redis's error for an invalid library, or if a library or function of this name exists.
+    pub fn load(&self, code: &[u8], replaces: bool) -> Result<Arc<Library>, ErrorReply> {
+        let library = Library::read(code).map_err(ErrorReply::Bytes)?;
+        let mut libraries = Libraries::clone(&self.libraries());
+        if !replaces && libraries.by_name.contains_key(&library.name) {
+            return Err(ErrorReply::Bytes([b"ERR Library '", &*library.name, b"' already exists"].concat()));
+        }
+        let library = Arc::new(library.load(&mut log).map_err(ErrorReply::Bytes)?);
+        libraries.add(library.clone())?;
+        self.set(libraries);
+        Ok(library)
+    }
+
+    /// Keeps a library that came with the data, or from the primary. If it cannot be loaded here, it stays in snapshots
+    /// and for replicas, but has no functions.
+    pub fn keep(&self, code: &[u8]) {
+        let Err(error) = self.load(code, true) else { return };
+        let name = library_name(code).unwrap_or(b"unnamed");
+        tracing::warn!(
+            library = %String::from_utf8_lossy(name),
+            "a library of functions cannot be used here: {error}. It is kept for snapshots and replicas"
+        );
+        let mut libraries = Libraries::clone(&self.libraries());
+        libraries.remove(name);
+        libraries.by_name.insert(name.into(), Arc::new(Library::unusable(name, code)));
+        self.set(libraries);
+    }
+
+    /// Deletes a library. Returns false if there is none of this name.
+    pub fn delete(&self, name: &[u8]) -> bool {
+        let mut libraries = Libraries::clone(&self.libraries());
+        let is_deleted = libraries.remove(name);
+        if is_deleted {
+            self.set(libraries);
+        }
+        is_deleted
+    }
+
+    /// Deletes all libraries.
+    pub fn clear(&self) {
+        self.set(Libraries::default());
+    }
+
+    /// Loads all libraries of a `FUNCTION DUMP`, or none.
+    ///
+    /// # Errors
+    ///
+    /// Redis's error for an invalid payload, an invalid library, or a name that exists.
+    pub fn restore(&self, payload: &[u8], policy: RestorePolicy) -> Result<(), ErrorReply> {
+        let codes = read_dump(payload)?;
+        let mut libraries = match policy {
+            RestorePolicy::Flush => Libraries::default(),
+            RestorePolicy::Append | RestorePolicy::Replace => Libraries::clone(&self.libraries()),
+        };
+        for code in codes {
+            let library = Library::read(&code).map_err(ErrorReply::Bytes)?;
+            if policy != RestorePolicy::Replace && libraries.by_name.contains_key(&library.name) {
+                return Err(ErrorReply::Bytes([b"ERR Library ", &*library.name, b" already exists"].concat()));
+            }
+            libraries.add(Arc::new(library.load(&mut log).map_err(ErrorReply::Bytes)?))?;
+        }
+        self.set(libraries);
+        Ok(())
+    }
+
+    /// Like [`FunctionRegistry::restore`], for a payload that the primary has restored. Libraries that cannot be loaded
+    /// here are [kept](FunctionRegistry::keep).
+    ///
+    /// # Errors
+    ///
+    /// Redis's error for an invalid payload.
+    pub fn keep_restored(&self, payload: &[u8], policy: RestorePolicy) -> Result<(), ErrorReply> {
+        let codes = read_dump(payload)?;
+        if policy == RestorePolicy::Flush {
+            self.clear();
+        }
+        codes.iter().for_each(|code| self.keep(code));
+        Ok(())
+    }
+}
+
+fn read_dump(payload: &[u8]) -> Result<Vec<Vec<u8>>, ErrorReply> {
+    rdb::restore_libraries(payload).map_err(|error| match error {
+        RestoreError::Footer => ErrorReply::text("ERR DUMP payload version or checksum are wrong"),
+        RestoreError::Format => ErrorReply::text("ERR given type is not a function"),
+    })
+}
+
+impl Libraries {
+    /// All libraries, in the order of their names.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Library>> {
+        self.by_name.values()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.by_name.is_empty()
+    }
+
+    /// The number of functions.
+    pub fn function_count(&self) -> usize {
+        self.iter().map(|library| library.functions.len()).sum()
+    }
+
+    /// Bytes of source code.
+    pub fn code_bytes(&self) -> usize {
+        self.iter().map(|library| library.code.len()).sum()
+    }
+
+    /// Finds a function by its name in any case: its library, and its index there.
+    pub fn find(&self, function: &[u8]) -> Option<&(Arc<Library>, usize)> {
+        self.functions.get(&function.to_ascii_lowercase())
+    }
+
+    /// The payload of `FUNCTION DUMP`.
+    pub fn dump(&self) -> Vec<u8> {
+        rdb::dump_libraries(self.iter().map(|library| &*library.code))
+    }
+
+    /// Adds a library in place of one with the same name.
+    fn add(&mut self, library: Arc<Library>) -> Result<(), ErrorReply> {
+        self.remove(&library.name);
+        for (index, function) in library.functions.iter().enumerate() {
+            let name = function.name.to_ascii_lowercase();
+            match self.functions.get(&name) {
+                None => drop(self.functions.insert(name, (library.clone(), index))),
+                // Of two functions whose names differ only in case, the first one can be called.
+                Some((other, _)) if Arc::ptr_eq(other, &library) => {}
+                Some(_) => {
+                    return Err(ErrorReply::Bytes([b"ERR Function ", &*function.name, b" already exists"].concat()));
+                }
+            }
+        }
+        self.by_name.insert(library.name.clone(), library);
+        Ok(())
+    }
+
+    fn remove(&mut self, name: &[u8]) -> bool {
+        let Some(removed) = self.by_name.remove(name) else { return false };
+        self.functions.retain(|_, (library, _)| !Arc::ptr_eq(library, &removed));
+        true
+    }
+}
+
+/// Writes what a script logs with `redis.log`.
+pub fn log(level: u8, text: &[u8]) {
+    let text = String::from_utf8_lossy(text);
+    match level {
+        0 => tracing::debug!(from = "script", "{text}"),
+        1 | 2 => tracing::info!(from = "script", "{text}"),
+        _ => tracing::warn!(from = "script", "{text}"),
+    }
+}
+
+/// The name of a library that may be invalid, from its first line: `#!lua name=lib`.
+fn library_name(code: &[u8]) -> Option<&[u8]> {
+    let line = code.strip_prefix(b"#!")?.split(|&byte| byte == b'\n').next()?;
+    line.split(u8::is_ascii_whitespace).find_map(|word| word.strip_prefix(b"name="))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const USABLE: &[u8] = b"#!lua name=lib\nredis.register_function('f', function() end)";
+    const UNKNOWN_ENGINE: &[u8] = b"#!js name=other\nredis.registerFunction('g', () => 1)";
+
+    fn names(registry: &FunctionRegistry) -> Vec<String> {
+        registry.libraries().iter().map(|library| String::from_utf8_lossy(&library.name).into_owned()).collect()
+    }
+
+    #[test]
+    fn libraries_that_cannot_be_loaded_are_kept_for_others() {
+        let registry = FunctionRegistry::default();
+        registry.keep(USABLE);
+        registry.keep(UNKNOWN_ENGINE);
+        registry.keep(UNKNOWN_ENGINE);
+        assert_eq!(names(&registry), ["lib", "other"]);
+        assert_eq!(registry.libraries().function_count(), 1);
+        let payload = registry.libraries().dump();
+
+        let replica = FunctionRegistry::default();
+        assert!(replica.restore(&payload, RestorePolicy::Append).is_err());
+        assert!(replica.libraries().is_empty(), "a client's payload is restored as a whole or not at all");
+        assert_eq!(replica.keep_restored(&payload, RestorePolicy::Flush), Ok(()));
+        assert_eq!(replica.libraries().dump(), payload);
+        assert!(replica.delete(b"other"));
+        assert_eq!(names(&replica), ["lib"]);
+    }
+
+    #[test]
+    fn a_library_that_cannot_replace_another_changes_nothing() {
+        let registry = FunctionRegistry::default();
+        registry.load(USABLE, false).unwrap();
+        registry.load(b"#!lua name=second\nredis.register_function('g', function() end)", false).unwrap();
+        let version = registry.version();
+        let clash = b"#!lua name=second\nredis.register_function('F', function() end)";
+        assert_eq!(registry.load(clash, true).unwrap_err().to_string(), "ERR Function F already exists");
+        assert_eq!(registry.version(), version);
+        assert!(registry.libraries().find(b"G").is_some());
+    }
+}

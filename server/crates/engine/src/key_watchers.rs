@@ -1,0 +1,630 @@
+//! Clients that watch keys or wait for them: transactions, client-side caches, blocking commands and leases.
+//!
+//! Each stripe of the store has its own [`StripeWatchers`]. Clients are added under the stripe's lock, and may be
+//! removed without it. While there are any, the stripe records its changes ([`larder_store::KeyChange`]) and reports
+//! them to its listener (`operations::key_changes`) under its lock. So no change after a client's registration is missed.
+//!
+//! Each thread collects the keys that its commands have made ready for blocked commands. After the current command,
+//! dispatch serves them (`blocking`).
+
+use super::blocking::{BlockedCommand, BlockedOn};
+use super::clients::Client;
+use larder_base::while_blocked;
+use larder_rules::{LeaseDecision, LeaseRequest, LoadLease};
+use larder_store::{ChangeKind, Store};
+use parking_lot::Mutex;
+use std::cell::{Cell, RefCell};
+use std::collections::hash_map::{Entry, HashMap};
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+
+/// A key with the physical number of its database, which `SWAPDB` does not change.
+type PhysicalKey = (usize, Box<[u8]>);
+
+/// A key that is no longer tracked, and the clients that have read it.
+pub type UntrackedKey = (Box<[u8]>, Readers);
+
+/// The clients that watch or wait for keys, for all stripes.
+pub struct KeyWatchers {
+    parts: Box<[Mutex<StripeWatchers>]>,
+    /// The number of blocking commands so far. It defines the order in which they are served.
+    arrivals: AtomicU64,
+    /// The number of tracked keys, and the number of pairs of a tracked key and a client.
+    tracked_keys: AtomicUsize,
+    tracked_items: AtomicUsize,
+    /// Stripes with leases that have ended or may time out, and stripes that could not be checked when a client left.
+    ended: AtomicStripeSet,
+}
+
+/// The maximum number of leases in a stripe, at about 100 bytes each plus the key. Beyond it, clients load values
+/// without a lease.
+const LEASES_MAX: usize = 512;
+
+/// An atomic set of stripes.
+struct AtomicStripeSet(Box<[AtomicU64]>);
+
+impl AtomicStripeSet {
+    fn note(&self, stripe: usize) {
+        self.0[stripe / 64].fetch_or(1 << (stripe % 64), Relaxed);
+    }
+
+    /// Removes and returns all stripes.
+    fn take(&self) -> Vec<usize> {
+        let of = |(at, word): (usize, &AtomicU64)| {
+            let bits = if word.load(Relaxed) == 0 { 0 } else { word.swap(0, Relaxed) };
+            (0..64).filter(move |bit| bits >> bit & 1 == 1).map(move |bit| at * 64 + bit)
+        };
+        self.0.iter().enumerate().flat_map(of).collect()
+    }
+}
+
+/// The clients that watch or wait for the keys of one stripe.
+#[derive(Default)]
+struct StripeWatchers {
+    /// Clients by id.
+    watchers: HashMap<PhysicalKey, BTreeMap<u64, Arc<Client>>>,
+    waiting: HashMap<PhysicalKey, WaitQueues>,
+    /// The clients that have read a key, in any database.
+    readers: HashMap<Box<[u8]>, Readers>,
+    /// The leases of keys that are missing or stale.
+    leases: HashMap<PhysicalKey, LoadLease>,
+}
+
+/// The commands that wait for a key, by the type of value they need and in order of arrival.
+#[derive(Default)]
+struct WaitQueues {
+    lists: VecDeque<Waiter>,
+    zsets: VecDeque<Waiter>,
+    streams: VecDeque<Waiter>,
+    values: VecDeque<Waiter>,
+    /// The number of commands in `streams` that also need a reply when the key is deleted.
+    groups: usize,
+}
+
+#[derive(Clone)]
+struct Waiter {
+    arrival: u64,
+    blocked: Arc<BlockedCommand>,
+}
+
+impl WaitQueues {
+    fn of(&self, blocked_on: BlockedOn) -> &VecDeque<Waiter> {
+        match blocked_on {
+            BlockedOn::List => &self.lists,
+            BlockedOn::ZSet => &self.zsets,
+            BlockedOn::Stream | BlockedOn::Group => &self.streams,
+            BlockedOn::Value => &self.values,
+        }
+    }
+
+    fn of_mut(&mut self, blocked_on: BlockedOn) -> &mut VecDeque<Waiter> {
+        match blocked_on {
+            BlockedOn::List => &mut self.lists,
+            BlockedOn::ZSet => &mut self.zsets,
+            BlockedOn::Stream | BlockedOn::Group => &mut self.streams,
+            BlockedOn::Value => &mut self.values,
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        [&self.lists, &self.zsets, &self.streams, &self.values].iter().all(|queue| queue.is_empty())
+    }
+
+    fn join(&mut self, blocked: &Arc<BlockedCommand>) {
+        let queue = self.of_mut(blocked.blocked_on);
+        // A command may name a key twice.
+        if queue.back().is_none_or(|last| last.arrival != blocked.arrival) {
+            queue.push_back(Waiter { arrival: blocked.arrival, blocked: blocked.clone() });
+            self.groups += usize::from(blocked.blocked_on == BlockedOn::Group);
+        }
+    }
+
+    fn leave(&mut self, blocked: &BlockedCommand) {
+        let queue = self.of_mut(blocked.blocked_on);
+        if let Ok(at) = queue.binary_search_by_key(&blocked.arrival, |waiter| waiter.arrival) {
+            queue.remove(at);
+            self.groups -= usize::from(blocked.blocked_on == BlockedOn::Group);
+        }
+    }
+}
+
+/// The ids of clients that have read a key, in ascending order.
+type Readers = Vec<u64>;
+
+/// The number of readers from which on disconnected ones are removed.
+const READERS_UNCHECKED: usize = 16;
+
+/// A key that has changed and that blocked commands wait for.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ReadyKey {
+    pub stripe: usize,
+    pub db: usize,
+    pub key: Box<[u8]>,
+}
+
+/// Keys in the order in which they became ready, each once.
+#[derive(Default)]
+struct ReadyKeys {
+    queue: VecDeque<ReadyKey>,
+    known: HashSet<ReadyKey>,
+}
+
+thread_local! {
+    /// The keys that commands of this thread have made ready.
+    static READY: RefCell<ReadyKeys> = RefCell::default();
+    /// The number of these keys, or at least 1 after [`request_follow_up`]. It is checked after every command.
+    static READY_LEN: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Takes the next key that a command of this thread has made ready.
+pub fn take_ready() -> Option<ReadyKey> {
+    READY.with_borrow_mut(|ready| {
+        let next = ready.queue.pop_front();
+        READY_LEN.set(ready.queue.len());
+        next.inspect(|next| _ = ready.known.remove(next))
+    })
+}
+
+/// Makes [`has_ready_keys`] return true until [`take_ready`] is called, although no key is ready.
+pub fn request_follow_up() {
+    READY_LEN.set(READY_LEN.get().max(1));
+}
+
+/// Whether a command of this thread has made a key ready, or has other work to do after it.
+#[inline]
+pub fn has_ready_keys() -> bool {
+    READY_LEN.get() > 0
+}
+
+/// Marks a key as ready, so that this thread serves its waiters after the current command.
+pub fn mark_ready(stripe: usize, db: usize, key: &[u8]) {
+    let key = ReadyKey { stripe, db, key: key.into() };
+    READY.with_borrow_mut(|ready| {
+        if ready.known.insert(key.clone()) {
+            ready.queue.push_back(key);
+            READY_LEN.set(ready.queue.len());
+        }
+    });
+}
+
+impl StripeWatchers {
+    fn is_empty(&self) -> bool {
+        self.watchers.is_empty() && self.waiting.is_empty() && self.readers.is_empty() && self.leases.is_empty()
+    }
+}
+
+impl KeyWatchers {
+    pub fn new(stripes: usize) -> KeyWatchers {
+        KeyWatchers {
+            parts: (0..stripes).map(|_| Mutex::default()).collect(),
+            arrivals: AtomicU64::new(0),
+            tracked_keys: AtomicUsize::new(0),
+            tracked_items: AtomicUsize::new(0),
+            ended: AtomicStripeSet((0..stripes.div_ceil(64)).map(|_| AtomicU64::new(0)).collect()),
+        }
+    }
+
+    /// The arrival number of the next blocking command.
+    pub fn next_arrival(&self) -> u64 {
+        self.arrivals.fetch_add(1, Relaxed)
+    }
+
+    /// Registers a client for the next change of a key. Returns whether it was not registered before. The caller holds
+    /// the stripe and makes it report changes.
+    pub fn watch(&self, stripe: usize, db: usize, key: &[u8], client: &Arc<Client>) -> bool {
+        let mut part = self.parts[stripe].lock();
+        let watchers = part.watchers.entry((db, key.into())).or_default();
+        watchers.insert(client.id, client.clone()).is_none()
+    }
+
+    /// Ends [`KeyWatchers::watch`]. The caller holds no stripe.
+    pub fn unwatch(&self, store: &Store, stripe: usize, db: usize, key: &[u8], client: &Client) {
+        let is_empty = {
+            let mut part = self.parts[stripe].lock();
+            if let Entry::Occupied(mut entry) = part.watchers.entry((db, key.into())) {
+                entry.get_mut().remove(&client.id);
+                if entry.get().is_empty() {
+                    entry.remove();
+                }
+            }
+            part.is_empty()
+        };
+        self.stop_unused_reports(store, stripe, is_empty);
+    }
+
+    /// Adds a command to the queue of a key. The caller holds the stripe and makes it report changes.
+    pub fn add_waiter(&self, stripe: usize, db: usize, key: &[u8], blocked: &Arc<BlockedCommand>) {
+        self.parts[stripe].lock().waiting.entry((db, key.into())).or_default().join(blocked);
+    }
+
+    /// Whether a command waits for the key to hold such a value. Unless the caller holds the stripe, the answer may be
+    /// outdated.
+    pub fn has_waiters(&self, stripe: usize, db: usize, key: &[u8], blocked_on: BlockedOn) -> bool {
+        let part = self.parts[stripe].lock();
+        !part.waiting.is_empty()
+            && part.waiting.get(&(db, key.into())).is_some_and(|queue| !queue.of(blocked_on).is_empty())
+    }
+
+    /// The number of keys that commands wait for, and how many of these have waiters that need a reply when the key is
+    /// deleted.
+    pub fn blocking_key_counts(&self) -> (usize, usize) {
+        self.parts.iter().fold((0, 0), |(all, groups), part| {
+            let part = part.lock();
+            let with_group = part.waiting.values().filter(|queue| queue.groups > 0).count();
+            (all + part.waiting.len(), groups + with_group)
+        })
+    }
+
+    /// Removes a command from the queue of a key. The caller holds no stripe.
+    pub fn remove_waiter(&self, store: &Store, stripe: usize, db: usize, key: &[u8], blocked: &BlockedCommand) {
+        let is_empty = {
+            let mut part = self.parts[stripe].lock();
+            if let Entry::Occupied(mut entry) = part.waiting.entry((db, key.into())) {
+                entry.get_mut().leave(blocked);
+                if entry.get().is_empty() {
+                    entry.remove();
+                }
+            }
+            part.is_empty()
+        };
+        self.stop_unused_reports(store, stripe, is_empty);
+    }
+
+    /// Stops the change reports of a stripe if no client needs them.
+    fn stop_unused_reports(&self, store: &Store, stripe: usize, is_empty: bool) {
+        if is_empty && while_blocked::must_give_up() {
+            // A long script may hold the stripe, so it is checked later.
+            self.ended.note(stripe);
+        } else if is_empty {
+            // A client may have registered since. The check runs under the stripe's lock, which keeps others out.
+            store.report_stripe_changes(stripe, || !self.parts[stripe].lock().is_empty());
+        }
+    }
+
+    /// Tracks that a client has read a key. The caller holds the stripe and makes it report changes.
+    ///
+    /// Beyond `keys_max` keys, another key of the stripe is dropped. It is returned with its readers, which need an
+    /// invalidation message. If the stripe has no other key, [`KeyWatchers::trim_tracked`] drops one later.
+    ///
+    /// A key may never change while clients come and go. So whenever its number of readers has doubled, those for which
+    /// `is_there` returns false are removed.
+    pub fn track_read(
+        &self,
+        stripe: usize,
+        key: &[u8],
+        client: u64,
+        keys_max: usize,
+        is_there: impl Fn(u64) -> bool,
+    ) -> Option<UntrackedKey> {
+        let mut part = self.parts[stripe].lock();
+        if let Some(readers) = part.readers.get_mut(key) {
+            let Err(mut at) = readers.binary_search(&client) else { return None };
+            if readers.len() == readers.capacity() && readers.len() >= READERS_UNCHECKED {
+                let before = readers.len();
+                readers.retain(|reader| is_there(*reader));
+                self.tracked_items.fetch_sub(before - readers.len(), Relaxed);
+                at = readers.partition_point(|reader| *reader < client);
+            }
+            readers.insert(at, client);
+            self.tracked_items.fetch_add(1, Relaxed);
+            return None;
+        }
+        let is_full = keys_max > 0 && self.tracked_keys.load(Relaxed) >= keys_max;
+        let untracked = if is_full { self.drop_one(&mut part) } else { None };
+        part.readers.insert(key.into(), vec![client]);
+        self.tracked_keys.fetch_add(1, Relaxed);
+        self.tracked_items.fetch_add(1, Relaxed);
+        untracked
+    }
+
+    /// Stops tracking one key of a stripe, whichever comes first.
+    fn drop_one(&self, part: &mut StripeWatchers) -> Option<UntrackedKey> {
+        let key = part.readers.keys().next()?.clone();
+        let untracked = part.readers.remove_entry(&key);
+        self.count_dropped(untracked.iter().map(|(_, readers)| readers));
+        untracked
+    }
+
+    /// Stops tracking keys while there are more than `keys_max`, but drops at most `most` of them. Returns these with
+    /// their readers, which need an invalidation message.
+    pub fn trim_tracked(&self, keys_max: usize, most: usize) -> Vec<UntrackedKey> {
+        let mut untracked = Vec::new();
+        if keys_max == 0 || self.tracked_keys() <= keys_max {
+            return untracked;
+        }
+        for part in &self.parts {
+            let mut part = part.lock();
+            while untracked.len() < most && self.tracked_keys() > keys_max {
+                let Some(one) = self.drop_one(&mut part) else { break };
+                untracked.push(one);
+            }
+        }
+        untracked
+    }
+
+    fn count_dropped<'a>(&self, readers: impl Iterator<Item = &'a Readers>) {
+        for readers in readers {
+            self.tracked_keys.fetch_sub(1, Relaxed);
+            self.tracked_items.fetch_sub(readers.len(), Relaxed);
+        }
+    }
+
+    /// Stops tracking all keys.
+    pub fn clear_tracked(&self) {
+        for part in &self.parts {
+            let readers = std::mem::take(&mut part.lock().readers);
+            self.count_dropped(readers.values());
+        }
+    }
+
+    /// The number of tracked keys.
+    pub fn tracked_keys(&self) -> usize {
+        self.tracked_keys.load(Relaxed)
+    }
+
+    /// The number of pairs of a tracked key and a client.
+    pub fn tracked_items(&self) -> usize {
+        self.tracked_items.load(Relaxed)
+    }
+
+    /// Handles a change to a key. Returns the clients that have read it, and the token of its lease if it was being
+    /// loaded. The caller holds the stripe.
+    pub fn changed(&self, stripe: usize, db: usize, key: &[u8], kind: ChangeKind) -> (Readers, Option<u64>) {
+        let mut part = self.parts[stripe].lock();
+        if part.is_empty() {
+            return (Vec::new(), None);
+        }
+        let name = (db, key.into());
+        let ends_lease = matches!(kind, ChangeKind::Written | ChangeKind::Removed | ChangeKind::RemovedMissing);
+        let lease = if ends_lease { part.leases.remove(&name) } else { None };
+        let (is_loaded, token) = (lease.is_some(), lease.and_then(|lease| lease.token()));
+        if is_loaded {
+            self.ended.note(stripe);
+        }
+        if !matches!(kind, ChangeKind::GroupDestroyed | ChangeKind::RemovedMissing)
+            && let Some(clients) = part.watchers.get(&name)
+        {
+            clients.values().for_each(|client| client.break_watch());
+        }
+        if let Some(queue) = part.waiting.get(&name)
+            && (kind == ChangeKind::Written || queue.groups > 0 && kind != ChangeKind::RemovedMissing || is_loaded)
+        {
+            mark_ready(stripe, db, key);
+        }
+        if matches!(kind, ChangeKind::GroupDestroyed | ChangeKind::RemovedMissing) {
+            return (Vec::new(), token);
+        }
+        let readers = part.readers.remove(key);
+        self.count_dropped(readers.iter());
+        (readers.unwrap_or_default(), token)
+    }
+
+    /// Requests the lease of a key. Also returns whether an earlier load turns out to have failed. The caller holds the
+    /// stripe, and makes it report changes if the lease is granted.
+    pub fn request_lease(
+        &self,
+        stripe: usize,
+        db: usize,
+        key: &[u8],
+        client: u64,
+        now_ms: u64,
+        request: &LeaseRequest,
+    ) -> (LeaseDecision, bool) {
+        let mut part = self.parts[stripe].lock();
+        if let Some(lease) = part.leases.get_mut(&(db, key.into()) as &PhysicalKey) {
+            let failed_before = lease.failed_loads();
+            let decision = lease.request(client, now_ms, request);
+            return (decision, lease.failed_loads() > failed_before);
+        }
+        if request.is_busy {
+            return (request.decide_when_busy(), false);
+        }
+        if !request.may_load {
+            return (LeaseDecision::Nil, false);
+        }
+        if part.leases.len() >= LEASES_MAX {
+            part.leases.retain(|_, lease| !lease.is_timed_out(now_ms));
+            if part.leases.len() >= LEASES_MAX {
+                return (LeaseDecision::Nil, false);
+            }
+        }
+        part.leases.insert((db, key.into()), LoadLease::granted(client, now_ms, request));
+        // The client may never set the key.
+        self.ended.note(stripe);
+        (LeaseDecision::Granted, false)
+    }
+
+    /// Gives a key a lease in place of any other. The caller holds the stripe and makes it report changes.
+    pub fn replace_lease(&self, stripe: usize, db: usize, key: &[u8], lease: LoadLease) {
+        self.parts[stripe].lock().leases.insert((db, key.into()), lease);
+        self.ended.note(stripe);
+    }
+
+    /// Removes the lease of a key if it has this token.
+    pub fn remove_lease(&self, stripe: usize, db: usize, key: &[u8], token: u64) {
+        if let Entry::Occupied(lease) = self.parts[stripe].lock().leases.entry((db, key.into()))
+            && lease.get().is_held_with(token)
+        {
+            lease.remove();
+        }
+    }
+
+    /// The token of a key's lease, if it is held. The caller holds the stripe.
+    pub fn lease_token(&self, stripe: usize, db: usize, key: &[u8]) -> Option<u64> {
+        self.parts[stripe].lock().leases.get(&(db, key.into()) as &PhysicalKey)?.token()
+    }
+
+    /// The time since the lease of a key was granted, if a client holds it. The caller holds the stripe.
+    pub fn lease_age_ms(&self, stripe: usize, db: usize, key: &[u8], now_ms: u64) -> Option<u64> {
+        self.parts[stripe].lock().leases.get(&(db, key.into()) as &PhysicalKey)?.load_time_ms(now_ms)
+    }
+
+    /// Whether this is the token of the key's lease. The caller holds the stripe.
+    pub fn is_lease(&self, stripe: usize, db: usize, key: &[u8], token: u64) -> bool {
+        self.parts[stripe]
+            .lock()
+            .leases
+            .get(&(db, key.into()) as &PhysicalKey)
+            .is_some_and(|lease| lease.is_held_with(token))
+    }
+
+    /// Releases the lease of a closed connection, if it holds it. The next client that asks gets the lease, and waiting
+    /// clients come first. Returns the lease's token.
+    pub fn release_lease(&self, stripe: usize, db: usize, key: &[u8], client: u64) -> Option<u64> {
+        let mut part = self.parts[stripe].lock();
+        let name: PhysicalKey = (db, key.into());
+        let lease = part.leases.get_mut(&name)?;
+        let token = lease.token();
+        let was_holder = lease.connection_closed(client);
+        if was_holder && part.waiting.contains_key(&name) {
+            mark_ready(stripe, db, key);
+        }
+        token.filter(|_| was_holder)
+    }
+
+    /// Ends the lease with this token after a failed load, as if it had timed out. Returns whether the key had this
+    /// lease. The caller holds the stripe.
+    pub fn fail_lease(
+        &self,
+        stripe: usize,
+        db: usize,
+        key: &[u8],
+        token: u64,
+        now_ms: u64,
+        request: &LeaseRequest,
+    ) -> bool {
+        let mut part = self.parts[stripe].lock();
+        let name: PhysicalKey = (db, key.into());
+        let has_ended = part.leases.get_mut(&name).is_some_and(|lease| lease.fail(token, now_ms, request));
+        if has_ended && part.waiting.contains_key(&name) {
+            mark_ready(stripe, db, key);
+        }
+        has_ended
+    }
+
+    /// Revokes the lease of a key, as deleting the key would. Returns its token if a client held it. The caller holds the
+    /// stripe.
+    pub fn revoke_lease(&self, stripe: usize, db: usize, key: &[u8]) -> Option<u64> {
+        self.changed(stripe, db, key, ChangeKind::RemovedMissing).1
+    }
+
+    /// Revokes the leases of all keys for which `concerns` returns true. Their data has been replaced, so the values
+    /// that clients are loading may be wrong. Waiting clients ask again. The caller holds the barrier.
+    pub fn revoke_leases(&self, concerns: impl Fn(usize, &[u8]) -> bool) {
+        for (stripe, part) in self.parts.iter().enumerate() {
+            let mut part = part.lock();
+            let before = part.leases.len();
+            part.leases.retain(|(db, key), _| !concerns(*db, key));
+            if part.leases.len() < before {
+                self.ended.note(stripe);
+            }
+            let waits =
+                |((db, key), queue): &(&PhysicalKey, &WaitQueues)| concerns(*db, key) && !queue.values.is_empty();
+            part.waiting.iter().filter(waits).for_each(|((db, key), _)| mark_ready(stripe, *db, key));
+        }
+    }
+
+    /// Removes ended leases, and stops unused change reports. The caller holds no stripe.
+    pub fn remove_ended_leases(&self, store: &Store, now_ms: u64) {
+        for stripe in self.ended.take() {
+            let (is_empty, has_leases) = {
+                let mut part = self.parts[stripe].lock();
+                part.leases.retain(|_, lease| !lease.is_obsolete(now_ms));
+                (part.is_empty(), !part.leases.is_empty())
+            };
+            self.stop_unused_reports(store, stripe, is_empty);
+            if has_leases {
+                self.ended.note(stripe);
+            }
+        }
+    }
+
+    /// The first command that waits for such a value and arrived after `after`.
+    pub fn next_waiter(
+        &self,
+        ready: &ReadyKey,
+        blocked_on: BlockedOn,
+        after: Option<u64>,
+    ) -> Option<Arc<BlockedCommand>> {
+        let part = self.parts[ready.stripe].lock();
+        let queue = part.waiting.get(&(ready.db, ready.key.clone()))?.of(blocked_on);
+        let from = after.map_or(0, |after| queue.partition_point(|waiter| waiter.arrival <= after));
+        Some(queue.get(from)?.blocked.clone())
+    }
+
+    /// Breaks the watches on changed keys and marks these keys as ready, after databases were emptied or swapped. The
+    /// caller holds the barrier.
+    ///
+    /// `changed` returns whether a key of a database may have changed.
+    pub fn mark_changed(&self, changed: impl Fn(usize, &[u8]) -> bool) {
+        for (stripe, part) in self.parts.iter().enumerate() {
+            // `changed` may lock the stripe, and stripes are locked before their watchers.
+            let names: Vec<PhysicalKey> = {
+                let part = part.lock();
+                part.watchers.keys().chain(part.waiting.keys()).cloned().collect()
+            };
+            for (db, key) in names.into_iter().filter(|(db, key)| changed(*db, key)) {
+                mark_ready(stripe, db, &key);
+                if let Some(clients) = part.lock().watchers.get(&(db, key)) {
+                    clients.values().for_each(|client| client.break_watch());
+                }
+            }
+        }
+    }
+
+    /// All blocked commands, each once.
+    pub fn all_blocked(&self) -> Vec<Arc<BlockedCommand>> {
+        let mut all = BTreeMap::new();
+        for part in &self.parts {
+            let part = part.lock();
+            let queues =
+                part.waiting.values().flat_map(|queue| [&queue.lists, &queue.zsets, &queue.streams, &queue.values]);
+            all.extend(queues.flatten().map(|waiter| (waiter.arrival, waiter.blocked.clone())));
+        }
+        all.into_values().collect()
+    }
+
+    /// Breaks the watches on all keys for which `concerns` returns true. The caller holds the barrier.
+    pub fn break_watches(&self, concerns: &impl Fn(&[u8]) -> bool) {
+        for part in &self.parts {
+            let part = part.lock();
+            let watchers = part.watchers.iter().filter(|((_, key), _)| concerns(key));
+            watchers.flat_map(|(_, clients)| clients.values()).for_each(|client| client.break_watch());
+        }
+    }
+
+    /// Stops tracking a key. Returns it with its readers, which need an invalidation message.
+    pub fn untrack(&self, stripe: usize, key: &[u8]) -> Option<UntrackedKey> {
+        let untracked = self.parts[stripe].lock().readers.remove_entry(key);
+        self.count_dropped(untracked.iter().map(|(_, readers)| readers));
+        untracked
+    }
+
+    /// Stops tracking all keys for which `concerns` returns true. Returns them with their readers, which need an
+    /// invalidation message.
+    pub fn untrack_keys(&self, concerns: &impl Fn(&[u8]) -> bool) -> Vec<UntrackedKey> {
+        let mut untracked = Vec::new();
+        for part in &self.parts {
+            untracked.extend(part.lock().readers.extract_if(|key, _| concerns(key)));
+        }
+        self.count_dropped(untracked.iter().map(|(_, readers)| readers));
+        untracked
+    }
+
+    /// Swaps the watchers and waiters of two databases. `SWAPDB` swaps the data, but clients go on using the same
+    /// database number. The caller holds the barrier.
+    pub fn swap_databases(&self, one: usize, other: usize) {
+        let swapped = |db: usize| match db {
+            db if db == one => other,
+            db if db == other => one,
+            db => db,
+        };
+        for part in &self.parts {
+            let mut part = part.lock();
+            part.watchers = part.watchers.drain().map(|((db, key), clients)| ((swapped(db), key), clients)).collect();
+            part.waiting = part.waiting.drain().map(|((db, key), queues)| ((swapped(db), key), queues)).collect();
+        }
+    }
+}

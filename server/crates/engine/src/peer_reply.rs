@@ -1,0 +1,245 @@
+//! Requests to other nodes, and the handles for their results.
+
+use crate::clients::Client;
+use larder_cluster::id::Id;
+use larder_config::{Durability, NamedVariants};
+use larder_replication::command_encoding::push_command;
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+/// Options of a connection to another node. Requests with the same options share a connection, which keeps their order.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PeerConnectionOptions {
+    /// 2 or 3.
+    pub protocol: u8,
+    /// The durability that the client has chosen.
+    pub durability: Option<Durability>,
+    /// Whether the client has sent `CLIENT NO-TOUCH ON`.
+    pub is_quiet: bool,
+    /// The user whose permissions the other node has to check.
+    pub user: Option<Arc<[u8]>>,
+}
+
+impl PeerConnectionOptions {
+    /// The name of the durability that the client has chosen.
+    pub fn durability_name(&self) -> Option<&'static str> {
+        self.durability.map(NamedVariants::name)
+    }
+}
+
+/// A request to another node.
+pub struct OutgoingRequest {
+    pub to: Id,
+    pub options: PeerConnectionOptions,
+    /// The database in which the request runs. `None` if it does not matter.
+    pub db: Option<usize>,
+    /// Whether the request itself may select another database.
+    pub selects_db: bool,
+    /// A dedicated connection for a command that blocks or watches keys there, given by the client's id and a number.
+    /// `None` uses a shared connection.
+    pub dedicated: Option<(u64, u64)>,
+    /// Whether to close the dedicated connection after the reply, and whether it must already exist.
+    pub is_last: bool,
+    pub must_exist: bool,
+    /// The encoded commands.
+    pub request: Arc<[u8]>,
+    /// The number of commands. The last reply is the result, unless an earlier one says that another node serves the
+    /// keys.
+    pub commands: usize,
+    /// `None` ignores the reply.
+    pub reply_handle: Option<Arc<ReplyHandle>>,
+}
+
+impl OutgoingRequest {
+    /// A single command whose reply is ignored, and which does not depend on the database.
+    pub fn without_reply(to: Id, request: Arc<[u8]>) -> OutgoingRequest {
+        let options = PeerConnectionOptions { protocol: 2, durability: None, is_quiet: false, user: None };
+        OutgoingRequest {
+            to,
+            options,
+            db: None,
+            selects_db: false,
+            dedicated: None,
+            is_last: false,
+            must_exist: false,
+            request,
+            commands: 1,
+            reply_handle: None,
+        }
+    }
+
+    /// A single command in a database, whose result the node itself needs.
+    pub fn of_node(to: Id, db: usize, request: Arc<[u8]>, receiver: Arc<dyn NodeRequest>) -> OutgoingRequest {
+        let receiver = ResultReceiver::Node(receiver);
+        let reply_handle = Arc::new(ReplyHandle { receiver, request: request.clone(), state: Mutex::default() });
+        OutgoingRequest {
+            db: Some(db),
+            reply_handle: Some(reply_handle),
+            ..OutgoingRequest::without_reply(to, request)
+        }
+    }
+}
+
+/// The result of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PeerResult {
+    /// The encoded reply.
+    Reply(Vec<u8>),
+    /// The command did not run: the node was unreachable or does not serve the keys. Contains the error.
+    NotRun(Vec<u8>),
+    /// The request was sent, but whether it ran is unknown.
+    Unknown,
+}
+
+/// Where the result of a request goes: to a client, whose connection is then woken, or to the node itself.
+pub struct ReplyHandle {
+    receiver: ResultReceiver,
+    request: Arc<[u8]>,
+    state: Mutex<ReplyHandleState>,
+}
+
+enum ResultReceiver {
+    Client(Arc<Client>),
+    Node(Arc<dyn NodeRequest>),
+}
+
+/// A request that the node has sent for itself.
+pub trait NodeRequest: Send + Sync {
+    /// Takes the result. Called once, even if the request is dropped without having been sent.
+    fn complete(&self, result: PeerResult);
+}
+
+#[derive(Default)]
+struct ReplyHandleState {
+    result: Option<PeerResult>,
+    is_complete: bool,
+    /// Whether the result is no longer needed.
+    is_abandoned: bool,
+}
+
+impl ReplyHandle {
+    /// Creates the handle for a client's request.
+    pub fn new(client: Arc<Client>, request: Arc<[u8]>) -> Arc<ReplyHandle> {
+        Arc::new(ReplyHandle { receiver: ResultReceiver::Client(client), request, state: Mutex::default() })
+    }
+
+    /// The command that releases a lease if it was granted after the client had left.
+    pub fn lease_release(&self, result: &PeerResult) -> Option<Vec<u8>> {
+        let PeerResult::Reply(reply) = result else { return None };
+        let token = granted(reply).filter(|_| self.is_abandoned())?;
+        Some(release_lease_request(first_key(&self.request)?, token))
+    }
+
+    /// Stores the result. Only the first one counts.
+    pub fn complete(&self, result: PeerResult) {
+        let mut state = self.state.lock();
+        if state.is_complete {
+            return;
+        }
+        state.is_complete = true;
+        match &self.receiver {
+            ResultReceiver::Client(client) => {
+                state.result = Some(result);
+                drop(state);
+                client.wake();
+            }
+            ResultReceiver::Node(request) => {
+                drop(state);
+                request.complete(result);
+            }
+        }
+    }
+
+    /// Takes the result.
+    pub fn take(&self) -> Option<PeerResult> {
+        self.state.lock().result.take()
+    }
+
+    /// Marks the result as no longer needed.
+    pub fn abandon(&self) {
+        self.state.lock().is_abandoned = true;
+    }
+
+    /// Whether the result is no longer needed.
+    pub fn is_abandoned(&self) -> bool {
+        self.state.lock().is_abandoned
+    }
+}
+
+impl Drop for ReplyHandle {
+    fn drop(&mut self) {
+        if matches!(self.receiver, ResultReceiver::Node(_)) {
+            self.complete(PeerResult::NotRun(Vec::new()));
+        }
+    }
+}
+
+/// The error code for a forwarded read that would have to wait for a lease, followed by the maximum wait in
+/// milliseconds. The forwarding node asks again later, since waiting would block the shared connection.
+pub const LEASED: &str = "LEASED";
+
+/// The error code for a forwarded read that gets the lease, followed by the lease token. The forwarding node replies
+/// nil to its client, and releases the lease if the client leaves.
+pub const GRANTED: &str = "GRANTED";
+
+/// The lease token in a reply that grants a lease.
+pub fn granted(reply: &[u8]) -> Option<u64> {
+    number(reply.strip_prefix(b"-GRANTED ")?)
+}
+
+/// A lease that a client got from another node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemoteLease {
+    pub db: usize,
+    pub key: Box<[u8]>,
+    pub token: u64,
+}
+
+/// Encodes a command for the wire.
+pub fn encode_request<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) -> Arc<[u8]> {
+    let mut request = Vec::new();
+    push_command(&mut request, words);
+    request.into()
+}
+
+/// The command that releases the lease of a key.
+pub fn release_lease_request(key: &[u8], token: u64) -> Vec<u8> {
+    let mut request = Vec::new();
+    push_command(&mut request, [&b"CACHE.FAIL"[..], key, token.to_string().as_bytes()].into_iter());
+    request
+}
+
+/// The first argument of an encoded command, which is the key of all that read or write one key. It follows the fourth
+/// line end in `*2 $3 GET $LENGTH KEY`.
+pub fn first_key(request: &[u8]) -> Option<&[u8]> {
+    let mut ends = request.windows(2).enumerate().filter(|(_, pair)| pair == b"\r\n").map(|(at, _)| at + 2);
+    let (header, start) = (ends.nth(2)?, ends.next()?);
+    let len = number(request[header..start].strip_prefix(b"$")?)? as usize;
+    request[start..].get(..len)
+}
+
+/// Whether a reply says that the command did not run. The node does not serve the keys, is not ready, or another client
+/// is loading the value.
+pub fn is_refusal(reply: &[u8]) -> bool {
+    [
+        &b"-MOVED "[..],
+        b"-ASK ",
+        b"-TRYAGAIN ",
+        b"-CLUSTERDOWN ",
+        b"-LOADING ",
+        b"-MASTERDOWN ",
+        b"-READONLY ",
+        b"-LEASED ",
+    ]
+    .iter()
+    .any(|start| reply.starts_with(start))
+}
+
+/// The maximum wait in milliseconds in a reply that asks to wait for a lease.
+pub fn leased_ms(reply: &[u8]) -> Option<u64> {
+    number(reply.strip_prefix(b"-LEASED ")?)
+}
+
+fn number(text: &[u8]) -> Option<u64> {
+    std::str::from_utf8(text.trim_ascii_end()).ok()?.parse().ok()
+}

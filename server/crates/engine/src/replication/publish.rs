@@ -1,0 +1,287 @@
+//! Recording writes in the replication stream.
+//!
+//! Commands are recorded after they ran, while their stripes are still locked. So the stream agrees with the order of
+//! changes to every key. A command is recorded with its own words, unless its handler calls `Ctx::replicate`. The
+//! recorded form must have the same effect whenever and wherever it runs.
+//!
+//! Commands that changed nothing are skipped. The store's listener records expired and evicted keys as deletions. A
+//! transaction is collected and recorded as a whole.
+
+use super::Replication;
+use crate::clients::Client;
+use larder_base::number::Digits;
+use larder_replication::command_encoding;
+use larder_request::words::RequestWords;
+use larder_store::{ChangeKind, Key, KeyChange, LockedKeys, Store, StripeSet};
+use std::cell::RefCell;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// What this thread collects for the stream.
+#[derive(Default)]
+struct Recorder {
+    /// The commands to record in place of the running one, and their number.
+    out: Vec<u8>,
+    commands: usize,
+    /// A command that follows them, outside their transaction.
+    addition: Vec<u8>,
+    /// Whether the handler has chosen what to record, which may be nothing.
+    is_chosen: bool,
+    /// Whether a command that is recorded is running.
+    is_running: bool,
+    /// Keys evicted during the command: stripe, database, key.
+    evicted: Vec<(usize, usize, Box<[u8]>)>,
+    transaction: Option<PendingTransaction>,
+}
+
+/// The transaction collected so far.
+struct PendingTransaction {
+    /// The stripes that stay locked until it ends.
+    held: StripeSet,
+    bytes: Vec<u8>,
+    commands: usize,
+    /// The databases of the first and the last command.
+    databases: Option<(usize, usize)>,
+}
+
+thread_local! {
+    static RECORDER: RefCell<Recorder> = RefCell::default();
+}
+
+impl PendingTransaction {
+    fn add(&mut self, db: usize, bytes: &[u8], commands: usize) {
+        match &mut self.databases {
+            None => self.databases = Some((db, db)),
+            Some((_, last)) if *last != db => {
+                command_encoding::push_select(&mut self.bytes, db);
+                *last = db;
+            }
+            Some(_) => {}
+        }
+        self.bytes.extend_from_slice(bytes);
+        self.commands += commands;
+    }
+}
+
+/// Starts to record a command.
+pub fn begin_recording() {
+    RECORDER.with_borrow_mut(|recorder| {
+        recorder.out.clear();
+        recorder.addition.clear();
+        recorder.evicted.clear();
+        (recorder.commands, recorder.is_chosen, recorder.is_running) = (0, false, true);
+    });
+}
+
+/// Ends [`begin_recording`]. Returns the bytes to append to the stream, unless there are none or a transaction collects
+/// them.
+#[inline]
+pub fn end_recording(db: usize, words: RequestWords<'_>, is_changed: bool) -> Option<Vec<u8>> {
+    RECORDER.with_borrow_mut(|recorder| {
+        recorder.is_running = false;
+        if !recorder.is_chosen && is_changed {
+            command_encoding::push_command(&mut recorder.out, words.iter());
+            recorder.commands = 1;
+        }
+        let bytes = std::mem::take(&mut recorder.out);
+        let addition = std::mem::take(&mut recorder.addition);
+        match &mut recorder.transaction {
+            _ if recorder.commands == 0 && addition.is_empty() => None,
+            Some(transaction) => {
+                transaction.add(db, &bytes, recorder.commands);
+                if !addition.is_empty() {
+                    transaction.add(db, &addition, 1);
+                }
+                None
+            }
+            None => {
+                let mut bytes = wrap_in_transaction(bytes, recorder.commands);
+                bytes.extend_from_slice(&addition);
+                Some(bytes)
+            }
+        }
+    })
+}
+
+/// The keys that were evicted during the last command, each after its stripe and database.
+#[inline]
+pub fn take_evicted() -> Vec<(usize, usize, Box<[u8]>)> {
+    RECORDER.with_borrow_mut(|recorder| std::mem::take(&mut recorder.evicted))
+}
+
+/// Records these words in place of the running command. Several calls add up.
+#[cold]
+pub fn record<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) {
+    RECORDER.with_borrow_mut(|recorder| {
+        recorder.is_chosen = true;
+        recorder.commands += 1;
+        command_encoding::push_command(&mut recorder.out, words);
+    });
+}
+
+/// Records a command after those of [`record`], outside their transaction.
+pub fn record_addition(words: &[&[u8]]) {
+    RECORDER.with_borrow_mut(|recorder| {
+        command_encoding::push_command(&mut recorder.addition, words.iter().copied());
+    });
+}
+
+/// Records nothing in place of the running command.
+pub fn record_nothing() {
+    RECORDER.with_borrow_mut(|recorder| recorder.is_chosen = true);
+}
+
+/// Wraps several commands in a transaction, so that a replica never stops between them.
+fn wrap_in_transaction(bytes: Vec<u8>, commands: usize) -> Vec<u8> {
+    if commands < 2 {
+        return bytes;
+    }
+    let mut out = Vec::with_capacity(bytes.len() + 32);
+    command_encoding::push_command(&mut out, [&b"MULTI"[..]].into_iter());
+    out.extend_from_slice(&bytes);
+    command_encoding::push_command(&mut out, [&b"EXEC"[..]].into_iter());
+    out
+}
+
+/// A transaction whose commands are collected until [`TransactionRecorder::end`].
+pub struct TransactionRecorder<'a> {
+    replication: &'a Replication,
+    store: &'a Store,
+    is_on: bool,
+}
+
+impl<'a> TransactionRecorder<'a> {
+    /// Starts a transaction. `held` are the stripes that stay locked until its end; all of them if the caller holds the
+    /// barrier.
+    pub fn begin(replication: &'a Replication, store: &'a Store, held: StripeSet) -> TransactionRecorder<'a> {
+        let is_on = replication.records_writes();
+        if is_on {
+            let collected = PendingTransaction { held, bytes: Vec::new(), commands: 0, databases: None };
+            RECORDER.with_borrow_mut(|recorder| recorder.transaction = Some(collected));
+        }
+        TransactionRecorder { replication, store, is_on }
+    }
+
+    /// Records the transaction while its stripes are still locked. Returns the offset after it, if there was anything
+    /// to record.
+    pub fn end(mut self) -> Option<u64> {
+        self.flush()
+    }
+
+    fn flush(&mut self) -> Option<u64> {
+        if !std::mem::take(&mut self.is_on) {
+            return None;
+        }
+        let collected = RECORDER.with_borrow_mut(|recorder| recorder.transaction.take())?;
+        let databases = collected.databases?;
+        let offset = self.replication.append(databases, wrap_in_transaction(collected.bytes, collected.commands));
+        if collected.held == StripeSet::ALL {
+            self.replication.raise_floor(offset);
+        } else {
+            collected.held.iter().for_each(|stripe| self.store.set_replication_offset(stripe, offset));
+        }
+        Some(offset)
+    }
+}
+
+impl Drop for TransactionRecorder<'_> {
+    fn drop(&mut self) {
+        // If a handler panics, the changes of the commands before it remain, so record them.
+        self.flush();
+    }
+}
+
+impl Replication {
+    /// Records a key or fields that the store has removed on its own. The caller holds the stripe.
+    pub fn record_removal(&self, store: &Store, stripe: usize, db: usize, change: &KeyChange) {
+        match change.kind {
+            ChangeKind::MadeStale { at_ms } if self.records_writes() => {
+                self.record_past_expiry(store, stripe, db, &change.key, at_ms)
+            }
+            ChangeKind::Expired | ChangeKind::Evicted | ChangeKind::Invalidated | ChangeKind::FieldsExpired { .. }
+                if self.records_writes() =>
+            {
+                if change.kind == ChangeKind::Evicted {
+                    RECORDER.with_borrow_mut(|recorder| {
+                        if recorder.is_running {
+                            recorder.evicted.push((stripe, db, change.key.clone()));
+                        }
+                    });
+                }
+                self.record_deletion(store, stripe, db, &change.key, &change.fields);
+            }
+            _ => {}
+        }
+    }
+
+    /// Records the deletion of a key outside any command. The caller holds its stripe.
+    pub fn record_delete(&self, store: &Store, db: usize, key: Key<'_>) {
+        if self.records_writes() {
+            let mut bytes = Vec::with_capacity(key.bytes.len() + 32);
+            command_encoding::push_command(&mut bytes, [&b"DEL"[..], key.bytes].into_iter());
+            store.set_replication_offset(key.place.stripe(), self.append((db, db), bytes));
+        }
+    }
+
+    /// Records a further command about a key, ahead of the running one. The caller holds the key's stripe.
+    pub fn record_extra(&self, store: &Store, client: &Client, db: usize, key: Key<'_>, words: &[&[u8]]) {
+        let mut bytes = Vec::with_capacity(words.iter().map(|word| word.len() + 16).sum());
+        command_encoding::push_command(&mut bytes, words.iter().copied());
+        let offset = self.append((db, db), bytes);
+        store.set_replication_offset(key.place.stripe(), offset);
+        client.last_write_offset.store(offset, Relaxed);
+    }
+
+    /// Records the value of a key that was loaded outside any command, as a `RESTORE`. The caller holds its stripe.
+    pub fn record_restore(&self, keys: &LockedKeys<'_>, store: &Store, db: usize, key: Key<'_>, payload: &[u8]) {
+        let Some(entry) = keys.entry(key) else { return };
+        let mut digits = Digits::new();
+        let expiry = digits.format(entry.expiry().unwrap_or(0)).as_bytes();
+        let mut bytes = Vec::with_capacity(key.bytes.len() + payload.len() + 64);
+        command_encoding::push_command(
+            &mut bytes,
+            [&b"RESTORE"[..], key.bytes, expiry, payload, b"ABSTTL"].into_iter(),
+        );
+        if let Some(date) = entry.write_time() {
+            let date = digits.format(date.unix_ms(keys.context().now_ms)).as_bytes();
+            command_encoding::push_command(&mut bytes, [&b"CACHE.WRITTEN"[..], key.bytes, date].into_iter());
+        }
+        store.set_replication_offset(key.place.stripe(), self.append((db, db), bytes));
+    }
+
+    /// Records the deletion of a key, or of some of its fields.
+    pub fn record_deletion(&self, store: &Store, stripe: usize, db: usize, key: &[u8], fields: &[Box<[u8]>]) {
+        let mut bytes = Vec::with_capacity(key.len() + 32);
+        match fields {
+            [] => command_encoding::push_command(&mut bytes, [&b"DEL"[..], key].into_iter()),
+            fields => {
+                let mut words = vec![&b"HDEL"[..], key];
+                words.extend(fields.iter().map(|field| &field[..]));
+                command_encoding::push_command(&mut bytes, words.into_iter());
+            }
+        }
+        self.record_unsolicited(store, stripe, db, bytes);
+    }
+
+    /// Records that a key expired at a time that has passed.
+    fn record_past_expiry(&self, store: &Store, stripe: usize, db: usize, key: &[u8], at_ms: u64) {
+        let mut bytes = Vec::with_capacity(key.len() + 64);
+        let mut at = Digits::new();
+        command_encoding::push_command(&mut bytes, [&b"PEXPIREAT"[..], key, at.format(at_ms).as_bytes()].into_iter());
+        self.record_unsolicited(store, stripe, db, bytes);
+    }
+
+    /// Records something that no command has done. The caller holds the stripe.
+    fn record_unsolicited(&self, store: &Store, stripe: usize, db: usize, bytes: Vec<u8>) {
+        let bytes = RECORDER.with_borrow_mut(|recorder| match &mut recorder.transaction {
+            // If the transaction does not hold the stripe, another command may write the key before it ends.
+            Some(transaction) if transaction.held.contains(stripe) => {
+                transaction.add(db, &bytes, 1);
+                None
+            }
+            _ => Some(bytes),
+        });
+        if let Some(bytes) = bytes {
+            store.set_replication_offset(stripe, self.append((db, db), bytes));
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! The status of snapshots on disk. `operations::saving` writes them.
+
+pub mod file;
+pub mod file_locks;
+mod schedule;
+
+use crate::clock::Clock;
+use file_locks::{FileInUse, FileLocks};
+use larder_base::files::FileIoError;
+use parking_lot::Mutex;
+use schedule::SnapshotSchedule;
+pub use schedule::TEMPORARY_END;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU8, AtomicU64};
+use std::time::{Duration, Instant};
+use std::{fmt, io};
+
+/// Writes snapshots, and keeps their status.
+pub struct SnapshotSaver {
+    clock: Arc<dyn Clock>,
+    state: Mutex<SaveState>,
+    /// The progress of the current snapshot, in thousandths of all keys.
+    progress: AtomicU64,
+    /// What cannot be written at present.
+    pub problems: DiskProblems,
+    /// Locks on the files that the node writes.
+    pub file_locks: FileLocks,
+    pub schedule: SnapshotSchedule,
+}
+
+struct SaveState {
+    /// When the current snapshot started.
+    running: Option<Instant>,
+    /// Whether another one is to follow.
+    is_scheduled: bool,
+    failed: Option<String>,
+    /// When the last attempt started.
+    tried: Option<Instant>,
+    took: Option<Duration>,
+    count: u64,
+    last_s: u64,
+    /// The change count when the last successful snapshot started.
+    changes: u64,
+}
+
+/// A kind of file that cannot be written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskProblem {
+    Snapshot = 1,
+    AppendOnlyFile = 2,
+}
+
+/// The kinds of file that cannot be written at present.
+#[derive(Debug, Default)]
+pub struct DiskProblems(AtomicU8);
+
+impl DiskProblems {
+    pub fn set(&self, problem: DiskProblem, is_there: bool) {
+        match is_there {
+            true => self.0.fetch_or(problem as u8, Relaxed),
+            false => self.0.fetch_and(!(problem as u8), Relaxed),
+        };
+    }
+
+    pub fn has(&self, problem: DiskProblem) -> bool {
+        self.0.load(Relaxed) & problem as u8 != 0
+    }
+
+    #[inline]
+    pub fn are_any(&self) -> bool {
+        self.0.load(Relaxed) != 0
+    }
+}
+
+/// The status of snapshots.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SaveStatus {
+    /// How long the current snapshot has been running.
+    pub running: Option<Duration>,
+    /// Its progress, from 0 to 1.
+    pub progress: f64,
+    /// Why the last one failed, if it did.
+    pub failed: Option<String>,
+    /// How long the last one took.
+    pub took: Option<Duration>,
+    /// Snapshots written since the start.
+    pub count: u64,
+    /// When the last one was written, or the node started, in seconds since 1970.
+    pub last_s: u64,
+    /// Changes to keys since then.
+    pub changes: u64,
+}
+
+/// Another snapshot is being written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SaveInProgress;
+
+/// Why a snapshot was not written. The previous one is unchanged.
+#[derive(Debug)]
+pub enum SaveError {
+    /// Another node writes the file.
+    InUse(FileInUse),
+    File(FileIoError),
+    /// The thread for a snapshot in the background could not be started.
+    Thread(io::Error),
+    Panicked,
+}
+
+impl fmt::Display for SaveError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SaveError::InUse(error) => error.fmt(f),
+            SaveError::File(error) => error.fmt(f),
+            SaveError::Thread(error) => write!(f, "no thread could be started: {error}"),
+            SaveError::Panicked => {
+                f.write_str("a panic occurred while writing it; please report this with the lines above")
+            }
+        }
+    }
+}
+
+impl std::error::Error for SaveError {}
+
+impl SnapshotSaver {
+    pub fn new(clock: Arc<dyn Clock>) -> SnapshotSaver {
+        let state = SaveState {
+            running: None,
+            is_scheduled: false,
+            failed: None,
+            tried: None,
+            took: None,
+            count: 0,
+            last_s: clock.now_ms() / 1000,
+            changes: 0,
+        };
+        SnapshotSaver {
+            clock,
+            state: Mutex::new(state),
+            progress: AtomicU64::new(0),
+            problems: DiskProblems::default(),
+            file_locks: FileLocks::default(),
+            schedule: SnapshotSchedule::default(),
+        }
+    }
+
+    /// The status, given the change count of the store.
+    pub fn status(&self, changes: u64) -> SaveStatus {
+        let state = self.state.lock();
+        SaveStatus {
+            running: state.running.map(|started| started.elapsed()),
+            progress: self.progress.load(Relaxed) as f64 / 1000.0,
+            failed: state.failed.clone(),
+            took: state.took,
+            count: state.count,
+            last_s: state.last_s,
+            changes: changes.saturating_sub(state.changes),
+        }
+    }
+
+    /// Whether a snapshot is being written.
+    pub fn is_running(&self) -> bool {
+        self.state.lock().running.is_some()
+    }
+
+    /// When the last attempt started.
+    pub fn last_attempt(&self) -> Option<Instant> {
+        self.state.lock().tried
+    }
+
+    /// Records the progress of the current snapshot, from 0 to 1.
+    pub fn set_progress(&self, progress: f64) {
+        self.progress.store((progress * 1000.0) as u64, Relaxed);
+    }
+
+    /// Schedules another snapshot after the current one.
+    pub fn schedule(&self) {
+        self.state.lock().is_scheduled = true;
+    }
+
+    /// Marks the data up to this change count as saved, after it was loaded.
+    pub fn loaded(&self, changes: u64) {
+        self.state.lock().changes = changes;
+    }
+
+    pub fn begin(&self) -> Result<(), SaveInProgress> {
+        let mut state = self.state.lock();
+        if state.running.is_some() {
+            return Err(SaveInProgress);
+        }
+        self.progress.store(0, Relaxed);
+        (state.running, state.tried) = (Some(Instant::now()), Some(Instant::now()));
+        Ok(())
+    }
+
+    /// Records the result, which has the change count at the start of the snapshot. Returns whether another one is
+    /// scheduled.
+    pub fn end(&self, result: &Result<u64, SaveError>) -> bool {
+        let mut state = self.state.lock();
+        self.problems.set(DiskProblem::Snapshot, result.is_err());
+        state.took = state.running.take().map(|started| started.elapsed());
+        match result {
+            Ok(changes) => {
+                state.count += 1;
+                state.failed = None;
+                state.last_s = self.clock.now_ms() / 1000;
+                state.changes = *changes;
+            }
+            Err(error) => state.failed = Some(error.to_string()),
+        }
+        std::mem::take(&mut state.is_scheduled)
+    }
+}
+
+/// The id of the process that wrote a temporary file with this name; `None` for other files. Redis's temporary
+/// snapshots match, too.
+pub fn writer_of_temporary(name: &str) -> Option<u32> {
+    let rest = name.strip_prefix("temp-")?;
+    let ends = ["-hot.rdb", TEMPORARY_END, ".primary.rdb", ".rdb", ".lost-writes"];
+    ends.iter().find_map(|end| rest.strip_suffix(end)?.parse().ok())
+}

@@ -1,0 +1,71 @@
+//! Whether a connection's commands for other nodes are forwarded or redirected.
+
+use super::Session;
+use crate::Engine;
+use crate::forwarding::Forwarding;
+use crate::peer_reply::{OutgoingRequest, RemoteLease, encode_request, release_lease_request};
+use larder_config::Routing;
+use larder_request::error_reply::ErrorReply;
+use larder_wire::slot;
+
+impl Session {
+    /// The routing of the connection's commands. It depends on the port of the connection.
+    fn routing(&self, engine: &Engine) -> Routing {
+        match self.is_of_client() {
+            true if self.is_memcached => Routing::Forward,
+            true => engine.cluster.routing(self.client.local.port()),
+            false => Routing::Redirect,
+        }
+    }
+
+    /// Whether commands without keys, such as `FLUSHALL` and `DBSIZE`, apply to the whole cluster instead of this node.
+    pub fn applies_to_cluster(&self, engine: &Engine) -> bool {
+        self.routing(engine) == Routing::Forward
+    }
+
+    /// Whether the client gets the redirection error, instead of having its command forwarded.
+    ///
+    /// With [`Routing::Auto`], only connections of known cluster clients get `MOVED`, so that these learn the new
+    /// topology. All other commands behave the same on every connection.
+    pub fn is_redirected(&self, engine: &Engine, error: &ErrorReply) -> bool {
+        match self.routing(engine) {
+            Routing::Redirect => true,
+            // Invalidation messages must come from the node that has the key.
+            _ if self.tracking.is_some() => true,
+            Routing::Forward => false,
+            Routing::Auto => self.is_cluster_client && !matches!(error, ErrorReply::CrossSlot),
+        }
+    }
+
+    /// Whether the connection's commands may have keys in several slots of one node, unlike in Redis Cluster.
+    pub fn may_cross_slots(&self, engine: &Engine) -> bool {
+        self.is_forwarder || !self.is_redirected(engine, &ErrorReply::CrossSlot)
+    }
+
+    /// The connection's forwarded commands.
+    pub fn forwarding(&mut self) -> &mut Forwarding {
+        self.forwarding.get_or_insert_default()
+    }
+
+    /// Sends a pub/sub message to all other nodes. Primaries pass it on to their replicas.
+    pub fn broadcast(&mut self, engine: &Engine, words: &[&[u8]]) {
+        let view = engine.cluster.view();
+        let request = encode_request(words.iter().copied());
+        let alone = view.topology.nodes().iter().filter(|(_, node)| node.shard.is_none()).map(|(id, _)| *id);
+        let primaries = view.topology.shards().values().map(|shard| shard.primary);
+        for to in primaries.chain(alone).filter(|id| *id != view.me) {
+            self.forwarding().send_without_reply(OutgoingRequest::without_reply(to, request.clone()));
+        }
+    }
+
+    /// Releases the connection's leases on other nodes when it closes, so that other clients can get them.
+    pub fn release_remote_leases(&mut self, engine: &Engine) {
+        let Some(forwarding) = &mut self.forwarding else { return };
+        for RemoteLease { db, key, token } in forwarding.take_leases() {
+            if let Some(to) = engine.cluster.view().primary_id_of(slot::of(&key).number()) {
+                let release = OutgoingRequest::without_reply(to, release_lease_request(&key, token).into());
+                forwarding.send_without_reply(OutgoingRequest { db: Some(db), ..release });
+            }
+        }
+    }
+}

@@ -1,0 +1,286 @@
+//! The state of warm starts. `operations::warm` writes the list of the hottest keys, and `pipeline::preload` loads it.
+
+use larder_store::Store;
+use larder_store::hash::KeyPlace;
+use parking_lot::{Condvar, Mutex, RwLock};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
+use std::time::Duration;
+
+/// The name of the list in the data folder.
+pub const FILE: &str = "hot.rdb";
+
+/// Keys that `CACHE.WARM KEYS` can put first.
+pub const PINNED_MAX: usize = 10_000;
+
+/// The client id under which loaded keys are reported as changes. No client has it.
+pub const PRELOAD_CLIENT_ID: u64 = u64::MAX;
+
+/// One mebibyte of bits. After 100,000 changed keys, one in 80 of the others is skipped needlessly.
+const CHANGED_KEYS_BITS: u64 = 1 << 23;
+
+/// What the thread is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum WarmPhase {
+    /// The setting `warm` is off.
+    Off,
+    /// Waiting to load the list until the snapshot is loaded and the node's role is known.
+    Waiting,
+    Loading,
+    /// Writing the list periodically.
+    On,
+}
+
+impl WarmPhase {
+    const ALL: [WarmPhase; 4] = [WarmPhase::Off, WarmPhase::Waiting, WarmPhase::Loading, WarmPhase::On];
+
+    fn name(self) -> &'static str {
+        match self {
+            WarmPhase::Off => "off",
+            WarmPhase::Waiting => "waiting",
+            WarmPhase::Loading => "warming",
+            WarmPhase::On => "on",
+        }
+    }
+}
+
+/// A key, with the logical number of its database.
+type PinnedKey = (usize, Box<[u8]>);
+
+/// The state of warm starts.
+pub struct WarmStart {
+    phase: AtomicU8,
+    /// Whether changes are tracked because a list is to be loaded, and whether clients wait for that.
+    pub is_preloading: AtomicBool,
+    pub holds_clients: AtomicBool,
+    /// Whether loading of the snapshot has finished, and when that was made, in seconds since 1970 or 0.
+    pub is_restored: AtomicBool,
+    pub snapshot_s: AtomicU64,
+    pub changed_keys: RwLock<Option<ChangedKeys>>,
+    pub progress: PreloadProgress,
+    /// How often databases were flushed or swapped. Lists from before such a change are not loaded.
+    pub flushes: AtomicU64,
+    pub last_list: Mutex<ListSummary>,
+    pub pinned: Mutex<Vec<PinnedKey>>,
+    pub requested: Mutex<ListRequests>,
+    wake_up: Condvar,
+    pub has_ended: AtomicBool,
+}
+
+/// Lists that clients have asked for, and how many of these are written or have failed.
+#[derive(Default)]
+pub struct ListRequests {
+    wanted: u64,
+    pub done: u64,
+}
+
+impl WarmStart {
+    pub fn new(is_on: bool) -> WarmStart {
+        WarmStart {
+            phase: AtomicU8::new(if is_on { WarmPhase::On } else { WarmPhase::Off } as u8),
+            is_preloading: AtomicBool::new(false),
+            holds_clients: AtomicBool::new(false),
+            is_restored: AtomicBool::new(false),
+            snapshot_s: AtomicU64::new(0),
+            changed_keys: RwLock::default(),
+            progress: PreloadProgress::default(),
+            flushes: AtomicU64::new(0),
+            last_list: Mutex::default(),
+            pinned: Mutex::default(),
+            requested: Mutex::default(),
+            wake_up: Condvar::new(),
+            has_ended: AtomicBool::new(false),
+        }
+    }
+
+    pub fn phase(&self) -> WarmPhase {
+        WarmPhase::ALL[usize::from(self.phase.load(Relaxed))]
+    }
+
+    pub fn set_phase(&self, phase: WarmPhase) {
+        self.phase.store(phase as u8, Relaxed);
+    }
+
+    /// Whether lists are written and loaded.
+    pub fn is_on(&self) -> bool {
+        self.phase() != WarmPhase::Off
+    }
+
+    /// Whether a list is being loaded, or will be.
+    #[inline]
+    pub fn is_preloading(&self) -> bool {
+        self.is_preloading.load(Relaxed)
+    }
+
+    /// Whether clients have to wait until the list is loaded.
+    pub fn holds_clients(&self) -> bool {
+        self.holds_clients.load(Relaxed)
+    }
+
+    /// Reports that the snapshot is loaded, if there was one, and when it was started, in seconds since 1970.
+    pub fn set_restored(&self, made_s: Option<u64>) {
+        self.snapshot_s.store(made_s.unwrap_or(0), Relaxed);
+        self.is_restored.store(true, Relaxed);
+    }
+
+    /// Records a change to a key, so that its value in the list is not loaded. `db` is the physical number of its
+    /// database. The caller holds the key's stripe.
+    #[inline]
+    pub fn record_change(&self, store: &Store, by: u64, db: usize, key: &[u8]) {
+        if self.is_preloading()
+            && by != PRELOAD_CLIENT_ID
+            && let Some(changed_keys) = &*self.changed_keys.read()
+        {
+            changed_keys.note(db, store.place(key));
+        }
+    }
+
+    /// Records that a database was flushed or swapped.
+    pub fn record_flush(&self) {
+        self.flushes.fetch_add(1, Relaxed);
+    }
+
+    /// Puts keys first in future lists. The oldest of these keys make room if there are too many.
+    pub fn pin(&self, db: usize, keys: impl Iterator<Item = Box<[u8]>>) {
+        let mut pinned = self.pinned.lock();
+        for key in keys {
+            pinned.retain(|other| *other != (db, key.clone()));
+            pinned.push((db, key));
+        }
+        let excess = pinned.len().saturating_sub(PINNED_MAX);
+        pinned.drain(..excess);
+    }
+
+    /// Requests a list. Returns a number for [`WarmStart::is_written`].
+    pub fn request_list(&self) -> u64 {
+        let mut requested = self.requested.lock();
+        requested.wanted += 1;
+        self.wake_up.notify_all();
+        requested.wanted
+    }
+
+    /// Whether the requested list has been written, or has failed.
+    pub fn is_written(&self, number: u64) -> bool {
+        self.requested.lock().done >= number
+    }
+
+    /// The result of the last list.
+    pub fn last_list(&self) -> ListSummary {
+        self.last_list.lock().clone()
+    }
+
+    /// Wakes the thread, as the node is stopping.
+    pub fn wake(&self) {
+        let _requested = self.requested.lock();
+        self.wake_up.notify_all();
+    }
+
+    /// Waits until a list is requested, the node stops, or the time is over. Returns the highest requested number that
+    /// is pending.
+    pub fn wait(&self, time: Duration, is_stopping: impl FnOnce() -> bool) -> Option<u64> {
+        let mut requested = self.requested.lock();
+        // The node is marked as stopping before the thread is woken under this lock.
+        if requested.wanted == requested.done && !is_stopping() {
+            self.wake_up.wait_for(&mut requested, time);
+        }
+        (requested.wanted > requested.done).then_some(requested.wanted)
+    }
+
+    /// The fields that `INFO` and `CACHE.WARM STATUS` show.
+    pub fn info_fields(&self) -> Vec<(&'static str, String)> {
+        let mut fields = vec![("state", self.phase().name().to_owned())];
+        if self.is_on() {
+            fields.extend(self.progress.info_fields());
+            fields.extend(self.last_list().info_fields());
+            fields.push(("pinned", self.pinned.lock().len().to_string()));
+        }
+        fields
+    }
+}
+
+/// The result of the last list.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ListSummary {
+    /// When it was written, in seconds since 1970; 0 if none was.
+    pub at_s: u64,
+    pub keys: u64,
+    /// The size of the file.
+    pub bytes: u64,
+    pub took: Duration,
+    pub cpu: Duration,
+    /// Lists written since the start.
+    pub count: u64,
+    /// Why the last list failed, if it did.
+    pub failed: Option<String>,
+}
+
+impl ListSummary {
+    fn info_fields(&self) -> Vec<(&'static str, String)> {
+        vec![
+            ("lists", self.count.to_string()),
+            ("list-time", self.at_s.to_string()),
+            ("list-keys", self.keys.to_string()),
+            ("list-bytes", self.bytes.to_string()),
+            ("list-ms", self.took.as_millis().to_string()),
+            ("list-cpu-ms", self.cpu.as_millis().to_string()),
+            ("list-status", self.failed.as_ref().map_or("ok", |_| "err").to_owned()),
+        ]
+    }
+}
+
+/// The keys that have changed, as a bitmap of their hashes. Other keys may share a bit and are skipped as well.
+pub struct ChangedKeys(Box<[AtomicU64]>);
+
+impl ChangedKeys {
+    pub fn new() -> ChangedKeys {
+        ChangedKeys((0..CHANGED_KEYS_BITS / 64).map(|_| AtomicU64::new(0)).collect())
+    }
+
+    pub fn note(&self, db: usize, place: KeyPlace) {
+        let (word, bit) = ChangedKeys::at(db, place);
+        self.0[word].fetch_or(bit, Relaxed);
+    }
+
+    pub fn has(&self, db: usize, place: KeyPlace) -> bool {
+        let (word, bit) = ChangedKeys::at(db, place);
+        self.0[word].load(Relaxed) & bit != 0
+    }
+
+    fn at(db: usize, place: KeyPlace) -> (usize, u64) {
+        // An odd factor gives the same key different bits in different databases.
+        let number = place.hash.wrapping_add(0x9E37_79B9_7F4A_7C15_u64.wrapping_mul(db as u64)) % CHANGED_KEYS_BITS;
+        ((number / 64) as usize, 1 << (number % 64))
+    }
+}
+
+/// The progress of loading.
+#[derive(Default)]
+pub struct PreloadProgress {
+    pub keys_total: AtomicU64,
+    pub keys: AtomicU64,
+    pub bytes: AtomicU64,
+    pub loaded: AtomicU64,
+    pub expired: AtomicU64,
+    pub skipped: AtomicU64,
+    pub took_ms: AtomicU64,
+    /// The result, once loading has ended.
+    pub end: Mutex<String>,
+}
+
+impl PreloadProgress {
+    pub fn info_fields(&self) -> Vec<(&'static str, String)> {
+        let number = |number: &AtomicU64| number.load(Relaxed).to_string();
+        let end = self.end.lock().clone();
+        vec![
+            ("preload", if end.is_empty() { "none".to_owned() } else { end }),
+            ("preload-keys-total", number(&self.keys_total)),
+            ("preload-keys", number(&self.keys)),
+            ("preload-bytes", number(&self.bytes)),
+            ("preload-loaded", number(&self.loaded)),
+            ("preload-expired", number(&self.expired)),
+            ("preload-passed-over", number(&self.skipped)),
+            ("preload-ms", number(&self.took_ms)),
+        ]
+    }
+}

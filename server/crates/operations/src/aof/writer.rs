@@ -1,0 +1,231 @@
+//! The thread that appends the replication stream to the append-only file, and syncs it.
+
+use super::RETRY;
+use larder_base::files::FileIoError;
+use larder_config::AppendSync;
+use larder_engine::Engine;
+use larder_engine::aof::{AofError, StartedFile};
+use larder_engine::replication::PendingWrites;
+use larder_replication::command_encoding;
+use std::fs::{File, OpenOptions};
+use std::io::{Seek, SeekFrom, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long to collect writes before the next system call, unless clients wait for the disk.
+const WRITE_PAUSE: Duration = Duration::from_millis(1);
+
+/// How often the file is synced with `appendfsync everysec`.
+const SYNC_EVERY: Duration = Duration::from_secs(1);
+
+/// Bytes after which `appendfsync always` syncs, even if more are waiting.
+const SYNC_BYTES: u64 = 4 << 20;
+
+/// How long the thread sleeps at most, to look at the settings.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
+
+/// The file that is being written.
+struct OpenFile {
+    started: StartedFile,
+    file: File,
+    path: PathBuf,
+    /// Its length up to the last complete write.
+    len: u64,
+    /// The stream offset at that length, and the one up to which it is synced.
+    written: u64,
+    synced: u64,
+    /// The offset that clients know to be synced.
+    announced: Option<u64>,
+    /// When the first write that is not synced was made.
+    unsynced_since: Option<Instant>,
+}
+
+/// Follows the stream until the append-only file ends.
+fn write_stream(engine: &Arc<Engine>) -> Result<(), AofError> {
+    let mut open = None;
+    let mut sleeps = false;
+    loop {
+        let is_ending = engine.aof.state.lock().is_ending;
+        match step(engine, &mut open, sleeps, is_ending) {
+            Ok(WriterStep::Continue) => sleeps = false,
+            Ok(WriterStep::Pause) => {
+                sleeps = false;
+                std::thread::sleep(WRITE_PAUSE);
+            }
+            Ok(WriterStep::Sleep(_)) if is_ending => return Ok(()),
+            // The thread must have announced that it sleeps, so that it is woken.
+            Ok(WriterStep::Sleep(_)) if !sleeps => sleeps = true,
+            Ok(WriterStep::Sleep(time)) => {
+                std::thread::park_timeout(time);
+                sleeps = false;
+            }
+            Err(error) if is_ending => return Err(error),
+            Err(error) => {
+                super::report_failure(engine, &error);
+                std::thread::park_timeout(RETRY);
+            }
+        }
+    }
+}
+
+/// What the thread does next.
+enum WriterStep {
+    Continue,
+    /// Let writes collect.
+    Pause,
+    /// Nothing is left to do until the stream grows, for this time.
+    Sleep(Duration),
+}
+
+fn step(engine: &Engine, open: &mut Option<OpenFile>, sleeps: bool, is_ending: bool) -> Result<WriterStep, AofError> {
+    let Some(pending) = engine.replication.pending_for_aof(sleeps) else { return Ok(WriterStep::Sleep(SLEEP_MAX)) };
+    let next = engine.aof.state.lock().next.clone();
+    if let Some(next) = next.filter(|next| is_reached(next, &pending)) {
+        if let Some(before) = open.as_mut().filter(|before| before.started.position.epoch == next.position.epoch) {
+            before.sync(engine)?;
+        }
+        *open = Some(OpenFile::open(engine, next)?);
+        return Ok(WriterStep::Continue);
+    }
+    let Some(file) = open.as_mut().filter(|open| open.started.position.epoch == pending.epoch && !pending.is_replaced)
+    else {
+        // A rewrite will start another file.
+        return Ok(WriterStep::Sleep(SLEEP_MAX));
+    };
+    let policy = engine.settings.appendfsync();
+    file.write(engine, &pending)?;
+    let is_caught_up = file.written == pending.end;
+    let unsynced = file.unsynced_since.map(|since| since.elapsed());
+    let is_due = match policy {
+        AppendSync::Always => is_caught_up || file.written - file.synced >= SYNC_BYTES,
+        AppendSync::EverySecond => unsynced.is_some_and(|time| time >= SYNC_EVERY),
+        AppendSync::No => false,
+    };
+    if unsynced.is_some() && (is_due || is_ending && is_caught_up) {
+        file.sync(engine)?;
+    }
+    file.announce(engine);
+    super::report_recovery(engine);
+    let has_written = pending.chunk.is_some();
+    Ok(match (has_written, file.unsynced_since) {
+        (true, _) if policy == AppendSync::Always || is_ending || !is_caught_up => WriterStep::Continue,
+        (true, _) => WriterStep::Pause,
+        (false, Some(since)) if policy == AppendSync::EverySecond => {
+            WriterStep::Sleep(SYNC_EVERY.saturating_sub(since.elapsed()))
+        }
+        (false, _) => WriterStep::Sleep(SLEEP_MAX),
+    })
+}
+
+/// Whether the writer has to switch to another file now.
+fn is_reached(next: &StartedFile, pending: &PendingWrites) -> bool {
+    next.position.epoch == pending.epoch && next.position.offset <= pending.offset && !pending.is_replaced
+}
+
+impl OpenFile {
+    /// Opens or creates a file, and adds it to the manifest if it continues the others.
+    fn open(engine: &Engine, started: StartedFile) -> Result<OpenFile, AofError> {
+        let mut state = engine.aof.state.lock();
+        let Some(folder) = state.folder.clone() else { return Err(AofError::Interrupted) };
+        let path = folder.file(&started.file.name);
+        let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
+        let file = file.map_err(FileIoError::new("cannot open", &path))?;
+        let len = file.metadata().map_err(FileIoError::new("cannot read", &path))?.len();
+        let offset = started.position.offset;
+        let mut open = OpenFile {
+            started: started.clone(),
+            file,
+            path,
+            len,
+            written: offset,
+            synced: offset,
+            announced: None,
+            unsynced_since: None,
+        };
+        let mut select = Vec::new();
+        command_encoding::push_select(&mut select, started.position.db);
+        open.append(&select)?;
+        if started.is_continuous && !state.manifest.increments.contains(&started.file) {
+            let mut manifest = state.manifest.clone();
+            manifest.increments.push(started.file.clone());
+            folder.write_manifest(&manifest)?;
+            state.manifest = manifest;
+        }
+        if let Some(abandoned) = state.current.as_ref().filter(|_| !state.is_complete()) {
+            // It belongs to a base that was never completed. If it stays, it is ignored.
+            let _ = std::fs::remove_file(folder.file(&abandoned.file.name));
+        }
+        state.sizes.current += select.len() as u64;
+        (state.current, state.next) = (Some(started), None);
+        drop(state);
+        super::apply_policy(engine);
+        engine.aof.file_started.notify_all();
+        Ok(open)
+    }
+
+    /// Writes the pending part of the stream, up to the point where the next file starts.
+    fn write(&mut self, engine: &Engine, pending: &PendingWrites) -> Result<(), AofError> {
+        let Some(chunk) = &pending.chunk else { return Ok(()) };
+        // The chunk was read before, so a file that starts within it is known by now.
+        let mut state = engine.aof.state.lock();
+        let next = state.next.as_ref().filter(|next| next.position.epoch == pending.epoch);
+        let room = next.map_or(u64::MAX, |next| next.position.offset - pending.offset);
+        let bytes = &chunk.bytes()[..chunk.bytes().len().min(usize::try_from(room).unwrap_or(usize::MAX))];
+        state.sizes.current += bytes.len() as u64;
+        drop(state);
+        if let Err(error) = self.append(bytes) {
+            engine.aof.state.lock().sizes.current -= bytes.len() as u64;
+            return Err(error);
+        }
+        self.written = pending.offset + bytes.len() as u64;
+        engine.replication.aof_written(pending.epoch, self.written);
+        Ok(())
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> Result<(), AofError> {
+        let written = self.file.seek(SeekFrom::Start(self.len)).and_then(|_| self.file.write_all(bytes));
+        if let Err(error) = written {
+            // Without the incomplete end, the file stays valid. If this fails, the next attempt overwrites it.
+            let _ = self.file.set_len(self.len);
+            return Err(FileIoError::new("cannot write", &self.path)(error).into());
+        }
+        self.len += bytes.len() as u64;
+        self.unsynced_since.get_or_insert_with(Instant::now);
+        Ok(())
+    }
+
+    /// Syncs the file.
+    fn sync(&mut self, engine: &Engine) -> Result<(), AofError> {
+        if self.unsynced_since.is_some()
+            && let Err(error) = self.file.sync_data()
+        {
+            // The system may have dropped what it could not write, and would not try again. So the file is no longer
+            // trusted, and starts again with all data.
+            engine.replication.invalidate_aof(self.started.position.epoch);
+            return Err(FileIoError::new("cannot sync", &self.path)(error).into());
+        }
+        (self.synced, self.unsynced_since) = (self.written, None);
+        self.announce(engine);
+        Ok(())
+    }
+
+    /// Wakes the clients that wait for what is synced, unless the base before this file is still missing.
+    fn announce(&mut self, engine: &Engine) {
+        let epoch = self.started.position.epoch;
+        if self.announced != Some(self.synced) && engine.aof.state.lock().committed_epoch == epoch {
+            engine.replication.aof_synced(epoch, self.synced);
+            self.announced = Some(self.synced);
+        }
+    }
+}
+
+pub(super) fn start(engine: &Engine) -> Result<(), AofError> {
+    let Some(owned) = engine.itself() else { return Err(AofError::Interrupted) };
+    let mut state = engine.aof.state.lock();
+    let spawned = std::thread::Builder::new().name("larder-aof".into()).spawn(move || write_stream(&owned));
+    let writer = spawned.map_err(AofError::Thread)?;
+    engine.replication.set_aof_thread(Some(writer.thread().clone()));
+    state.writer = Some(writer);
+    Ok(())
+}

@@ -1,0 +1,105 @@
+//! Stopping a node of a cluster. Other nodes take over first, as far as possible, and the log says what would be lost.
+
+use crate::notifications;
+use larder_cluster::orchestrator::StopImpact;
+use larder_engine::Engine;
+use larder_engine::cluster::ANSWER_MAX;
+use std::time::{Duration, Instant};
+
+/// How long a replica may take to become primary in place of this node.
+const HAND_OVER_MAX: Duration = Duration::from_secs(2);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long a stopping node waits for these clients to disconnect.
+const MOVING_MAX: Duration = Duration::from_secs(2);
+
+/// Lets other nodes take over before this one stops. That takes several seconds, so a thread that runs commands
+/// must not call this.
+pub fn leave_cluster(engine: &Engine) {
+    if !engine.cluster.is_on() {
+        return;
+    }
+    // The handover waits for running scripts.
+    engine.scripts.set_stopping(true);
+    let count = notifications::announce_departure(engine);
+    wait_for_replacement(engine);
+    if count > 0 {
+        wait_for_clients_to_leave(engine);
+    }
+}
+
+/// Waits for a limited time until the clients that were asked to leave have disconnected.
+fn wait_for_clients_to_leave(engine: &Engine) {
+    let until = Instant::now() + MOVING_MAX;
+    while Instant::now() < until
+        && engine.clients.all().iter().any(|client| notifications::is_asked_to_leave(engine, client))
+    {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// Waits until other nodes can replace this one, within limits. A replica gets [`HAND_OVER_MAX`] to take over. If
+/// another node is about to copy data that only this one has, the limit is `shutdown-timeout`.
+fn wait_for_replacement(engine: &Engine) {
+    let (cluster, start) = (&engine.cluster, Instant::now());
+    cluster.set_leaving();
+    if cluster.view().topology.node(cluster.view().me).is_none() {
+        return;
+    }
+    let timeout = engine.settings.shutdown_timeout();
+    let (mut hand_over_until, mut is_logged) = (start + HAND_OVER_MAX, false);
+    loop {
+        let departure = cluster.departure();
+        let must_wait = match departure {
+            // After an election, the new leader has to find out first which nodes are alive.
+            None if cluster.is_departure_expected() => start.elapsed() < timeout.max(ANSWER_MAX),
+            None => start.elapsed() < ANSWER_MAX,
+            Some(departure) if departure.should_wait() && start.elapsed() < timeout => {
+                if !std::mem::replace(&mut is_logged, true) {
+                    tracing::warn!("{}", reason_to_wait(engine, departure, timeout));
+                }
+                hand_over_until = Instant::now() + HAND_OVER_MAX;
+                true
+            }
+            Some(departure) => !departure.is_last_copy && cluster.has_candidates() && Instant::now() < hand_over_until,
+        };
+        if !must_wait {
+            return warn_of_loss(engine, departure.unwrap_or_default());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn reason_to_wait(engine: &Engine, departure: StopImpact, timeout: Duration) -> String {
+    let (keys, seconds) = (engine.store.totals().keys.iter().sum::<usize>(), timeout.as_secs());
+    match departure.is_vote_needed {
+        true => format!(
+            "without this node the cluster would lose its majority of voters, and could not serve: before the node stops, it waits \
+             for up to {seconds} s (shutdown-timeout) until another one votes in its place"
+        ),
+        false => format!(
+            "this node holds the only complete copy of {keys} keys: before it stops, it waits for up to {seconds} s \
+             (shutdown-timeout) until a replica is in sync"
+        ),
+    }
+}
+
+/// Logs what is lost or not served once the node has stopped.
+fn warn_of_loss(engine: &Engine, departure: StopImpact) {
+    let (keys, view) = (engine.store.totals().keys.iter().sum::<usize>(), engine.cluster.view());
+    if departure.is_last_copy && keys > 0 {
+        let slots = view.shard.map_or(0, |shard| view.topology.slots_of(shard).len());
+        tracing::warn!(
+            "this node stops with the only complete copy of {keys} keys in {slots} slots: they are lost unless they are saved \
+             and its data folder is kept. Start it again with the same folder. To replace a node without a loss, wait until \
+             `larder cluster status` shows another copy in sync before you stop it"
+        );
+    }
+    if departure.is_vote_needed && view.topology.nodes().len() > 1 {
+        tracing::warn!(
+            "this node stops although the cluster loses its majority of voters: it serves again once they are back, with \
+             the data folders that they had"
+        );
+    }
+}

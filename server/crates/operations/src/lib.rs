@@ -1,0 +1,33 @@
+//! Work that involves many parts of the engine, one module for each topic.
+//!
+//! The functions take the whole [`Engine`](larder_engine::Engine). Code that needs only a few parts is a method of the
+//! main one, in `larder_engine`.
+
+pub mod aof;
+pub mod blocked_commands;
+pub mod databases;
+pub mod departure;
+pub mod failover;
+pub mod full_resync;
+pub mod key_changes;
+pub mod key_events;
+pub mod loading;
+pub mod loads;
+pub mod notifications;
+pub mod publishing;
+pub mod recording;
+pub mod roles;
+pub mod rules;
+pub mod saving;
+pub mod settings;
+pub mod shard_role;
+pub mod slot_keys;
+pub mod snapshot;
+pub mod soft_expiry;
+pub mod tick;
+pub mod topology;
+pub mod tracking;
+pub mod tracking_broadcast;
+pub mod transactions;
+pub mod users;
+pub mod warm;

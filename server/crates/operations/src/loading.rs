@@ -1,0 +1,345 @@
+//! Loading a snapshot from disk, while clients get the error `LOADING`.
+
+use larder_base::files;
+use larder_engine::Engine;
+use larder_engine::replication::StreamPosition;
+use larder_persist::rdb::file::{FileError, FileReader, RdbEntry, RdbEvent, SkippedItem};
+use larder_persist::rdb::file_write::{AUX_HIDDEN_GUARDS, EntryMetadata};
+use larder_persist::rdb::{LoadFindings, RdbValue, is_version_known};
+use larder_store::pieces::PIECES_MAX;
+use larder_store::{AccessContext, DATABASES, ExpiryMode, Key, LockedKeys, NewValue};
+use std::fmt::{self, Display};
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// Bytes to read at a time.
+const READ_BYTES: usize = 1 << 20;
+
+/// How often to log the progress.
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The result of loading a file.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct LoadSummary {
+    /// Whether expired keys were kept.
+    pub keeps_expired: bool,
+    /// The snapshot's position in the replication stream, if it contains one.
+    pub place: Option<StreamPosition>,
+    /// When the snapshot was started, in seconds since 1970, if it says so.
+    pub made_s: Option<u64>,
+    pub keys: u64,
+    /// Keys that had already expired.
+    pub expired: u64,
+    /// Keys that were left out, as they are empty collections or of a type that Larder does not have.
+    pub skipped: u64,
+    /// Those of a type that Larder does not have.
+    pub unsupported: u64,
+    pub seconds: f64,
+}
+
+/// Why a file was not loaded.
+#[derive(Debug)]
+pub enum SnapshotLoadError {
+    Unreadable(io::Error),
+    Corrupt(FileError),
+    /// The key before this offset occurs twice.
+    DuplicateKey {
+        offset: u64,
+        key: Vec<u8>,
+    },
+    /// The key before this offset belongs to a database that does not exist.
+    NoDatabase {
+        offset: u64,
+        number: u64,
+    },
+}
+
+impl SnapshotLoadError {
+    /// Whether the file may be intact, but has something that this version does not know.
+    pub fn is_unknown(&self) -> bool {
+        matches!(self, SnapshotLoadError::Corrupt(error) if error.problem.is_unknown())
+    }
+
+    /// What an operator can do: sentences, or nothing.
+    pub fn advice(&self) -> &'static str {
+        match self {
+            SnapshotLoadError::Corrupt(error) => error.problem.advice(),
+            SnapshotLoadError::NoDatabase { .. } => {
+                "Move such keys to a lower database on the server that wrote it (MOVE or SWAPDB), and save again."
+            }
+            SnapshotLoadError::Unreadable(_) | SnapshotLoadError::DuplicateKey { .. } => "",
+        }
+    }
+}
+
+impl Display for SnapshotLoadError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SnapshotLoadError::Unreadable(error) => error.fmt(f),
+            SnapshotLoadError::Corrupt(error) => error.fmt(f),
+            SnapshotLoadError::DuplicateKey { offset, key } => {
+                write!(f, "before byte {offset}: the key \"{}\" occurs a second time", key.escape_ascii())
+            }
+            SnapshotLoadError::NoDatabase { offset, number } => {
+                write!(f, "before byte {offset}: a key of database {number}, and there are {DATABASES}")
+            }
+        }
+    }
+}
+
+impl std::error::Error for SnapshotLoadError {}
+
+/// Loads a file, and calls `report_progress` periodically with the progress from 0 to 1 and the number of keys.
+///
+/// # Errors
+///
+/// [`SnapshotLoadError`]. Keys before the error stay in the store, and the second value counts them.
+pub fn load(
+    engine: &Engine,
+    path: &Path,
+    keeps_expired: bool,
+    report_progress: &mut dyn FnMut(f64, u64),
+) -> (Result<(), SnapshotLoadError>, LoadSummary) {
+    let started = Instant::now();
+    let mut loaded = LoadSummary { keeps_expired, ..LoadSummary::default() };
+    let result = load_into(engine, path, &mut loaded, report_progress);
+    loaded.seconds = started.elapsed().as_secs_f64();
+    engine.loading.set_counts(loaded.keys, loaded.expired);
+    engine.saves.loaded(engine.change_count());
+    (result, loaded)
+}
+
+fn load_into(
+    engine: &Engine,
+    path: &Path,
+    loaded: &mut LoadSummary,
+    report_progress: &mut dyn FnMut(f64, u64),
+) -> Result<(), SnapshotLoadError> {
+    let mut file = File::open(path).map_err(SnapshotLoadError::Unreadable)?;
+    let mut loader = SnapshotLoader::new(engine, loaded.keeps_expired);
+    let result = take_file(engine, &mut file, &mut loader, report_progress);
+    (loaded.keys, loaded.expired, loaded.skipped) = (loader.keys, loader.expired, loader.skipped);
+    loaded.unsupported = loader.findings.unsupported_keys();
+    loaded.place = loader.place();
+    loaded.made_s = loader.made_s;
+    result
+}
+
+fn take_file(
+    engine: &Engine,
+    file: &mut File,
+    loader: &mut SnapshotLoader,
+    report_progress: &mut dyn FnMut(f64, u64),
+) -> Result<(), SnapshotLoadError> {
+    let total = file.metadata().map_err(SnapshotLoadError::Unreadable)?.len();
+    engine.loading.expect_bytes(total);
+    let mut buffer = vec![0; READ_BYTES];
+    let mut last_report = Instant::now();
+    while !loader.load_available(engine)? {
+        let read = file.read(&mut buffer).map_err(SnapshotLoadError::Unreadable)?;
+        if read == 0 {
+            return loader.reader.end_of_input().map(drop).map_err(SnapshotLoadError::Corrupt);
+        }
+        loader.reader.feed(&buffer[..read]);
+        let progress = engine.loading.add_bytes(read as u64, loader.keys);
+        engine.loading.set_counts(loader.keys, loader.expired);
+        if last_report.elapsed() > LOG_INTERVAL {
+            last_report = Instant::now();
+            report_progress(progress, loader.keys);
+        }
+    }
+    Ok(())
+}
+
+/// Loads the keys of a snapshot while its bytes arrive.
+pub struct SnapshotLoader {
+    pub reader: FileReader,
+    pub keys: u64,
+    pub expired: u64,
+    pub skipped: u64,
+    /// Whether to keep expired keys, because the primary deletes them or their deletion has to be replicated.
+    keeps_expired: bool,
+    /// When the snapshot was started, in seconds since 1970.
+    made_s: Option<u64>,
+    id: Option<String>,
+    offset: Option<u64>,
+    db: Option<usize>,
+    /// What is known of the next entry.
+    metadata: EntryMetadata,
+    findings: LoadFindings,
+    /// Whether the filters of guards are ordinary keys in the file, as an earlier version wrote it. They stay visible
+    /// until the next start, for scripts that copy them by their names.
+    lists_guards: bool,
+}
+
+impl SnapshotLoader {
+    pub fn new(engine: &Engine, keeps_expired: bool) -> SnapshotLoader {
+        let reader = FileReader::new(engine.limits.of_loaded());
+        let (made_s, id, offset, db, metadata, findings) = Default::default();
+        SnapshotLoader {
+            reader,
+            keys: 0,
+            expired: 0,
+            skipped: 0,
+            keeps_expired,
+            made_s,
+            id,
+            offset,
+            db,
+            metadata,
+            findings,
+            lists_guards: true,
+        }
+    }
+
+    /// The snapshot's position in the replication stream, if it contains one.
+    pub fn place(&self) -> Option<StreamPosition> {
+        Some(StreamPosition { id: self.id.clone()?, offset: self.offset?, db: self.db })
+    }
+
+    /// The number of keys that were left out because Larder does not have their type.
+    pub fn unsupported_keys(&self) -> u64 {
+        self.findings.unsupported_keys()
+    }
+
+    /// The database selected in the stream, if the snapshot says so.
+    pub fn db(&self) -> Option<usize> {
+        self.db
+    }
+
+    /// Loads all complete entries. Returns whether the end was reached; if not, feed more bytes. At the end it logs how
+    /// the loaded data differs from the snapshot.
+    ///
+    /// # Errors
+    ///
+    /// [`SnapshotLoadError`]. Keys before the error stay in the store.
+    pub fn load_available(&mut self, engine: &Engine) -> Result<bool, SnapshotLoadError> {
+        loop {
+            let event = self.reader.next().map_err(SnapshotLoadError::Corrupt)?;
+            self.findings.take(&event);
+            match event {
+                RdbEvent::Entry(entry) => self.insert_entry(engine, entry)?,
+                RdbEvent::Library(source) => engine.functions.keep(&source),
+                step => {
+                    if let Some(is_over) = self.handle_metadata(step) {
+                        if is_over {
+                            self.log_findings();
+                        }
+                        return Ok(is_over);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Like [`SnapshotLoader::load_available`], but only checks the format and loads nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`SnapshotLoadError`]
+    pub fn verify_available(&mut self) -> Result<bool, SnapshotLoadError> {
+        loop {
+            let step = self.reader.next().map_err(SnapshotLoadError::Corrupt)?;
+            if let Some(is_over) = self.handle_metadata(step) {
+                return Ok(is_over);
+            }
+        }
+    }
+
+    /// Handles everything but entries. Returns whether the end was reached if the loop has to stop, or else `None`.
+    fn handle_metadata(&mut self, step: RdbEvent) -> Option<bool> {
+        match step {
+            RdbEvent::Skipped(SkippedItem::Empty { .. } | SkippedItem::Unsupported { .. }) => self.skipped += 1,
+            RdbEvent::Skipped(_) => {}
+            RdbEvent::Aux { name, value } => self.set_metadata(&name, &value),
+            RdbEvent::Entry(_) | RdbEvent::Library(_) | RdbEvent::Database(_) | RdbEvent::Resize { .. } => {}
+            RdbEvent::End(_) => return Some(true),
+            RdbEvent::NeedMore => return Some(false),
+        }
+        None
+    }
+
+    fn log_findings(&self) {
+        if let Some(version) = self.reader.version().filter(|version| !is_version_known(*version)) {
+            tracing::warn!(
+                "the format version {version} of the data is newer than this node knows, but all its parts were known"
+            );
+        }
+        for line in self.findings.lines() {
+            tracing::warn!("the data was not loaded exactly as it is: {line}");
+        }
+    }
+
+    fn set_metadata(&mut self, name: &[u8], value: &[u8]) {
+        let text = String::from_utf8_lossy(value);
+        match name {
+            b"ctime" => self.made_s = text.parse().ok(),
+            b"repl-id" => self.id = Some(text.into_owned()).filter(|id| id.len() == 40),
+            b"repl-offset" => self.offset = text.parse().ok(),
+            b"repl-stream-db" => self.db = text.parse().ok().filter(|db| *db < DATABASES),
+            _ if name == AUX_HIDDEN_GUARDS.as_bytes() => self.lists_guards = false,
+            _ => self.metadata.note(name, value),
+        }
+    }
+
+    fn insert_entry(&mut self, engine: &Engine, entry: RdbEntry) -> Result<(), SnapshotLoadError> {
+        let RdbEntry { database, key, value, expiry_ms, idle_s, frequency, .. } = entry;
+        let metadata = std::mem::take(&mut self.metadata);
+        let number = usize::try_from(database).ok().filter(|number| *number < DATABASES);
+        let Some(number) = number else {
+            return Err(SnapshotLoadError::NoDatabase { offset: self.reader.offset(), number: database });
+        };
+        let now_ms = engine.clock.now_ms();
+        if !self.keeps_expired && expiry_ms.is_some_and(|expiry| expiry <= now_ms) {
+            self.expired += 1;
+            return Ok(());
+        }
+        let place = engine.store.key(&key);
+        // Loading neither hides nor removes expired keys.
+        let context = AccessContext { expiry_mode: ExpiryMode::PrimaryStream, ..engine.store.context(now_ms) };
+        let mut keys = engine.store.lock_one(place.place.stripe(), number, context);
+        if keys.peek(place).is_some() {
+            drop(keys);
+            return Err(SnapshotLoadError::DuplicateKey { offset: self.reader.offset(), key });
+        }
+        insert_value(&mut keys, place, value, expiry_ms);
+        metadata.apply(&mut keys, place);
+        if self.lists_guards {
+            keys.show_guard_filter(place);
+        }
+        restore_usage(&mut keys, place, idle_s, frequency);
+        self.keys += 1;
+        Ok(())
+    }
+}
+
+/// Stores the value of a key from a file.
+pub fn insert_value(keys: &mut LockedKeys<'_>, key: Key<'_>, value: RdbValue, expiry_ms: Option<u64>) {
+    match value {
+        RdbValue::Object(object) => keys.put_object(key, object, expiry_ms),
+        RdbValue::String(text) if text.len() > PIECES_MAX => keys.set(key, NewValue::Heap(text.into()), expiry_ms),
+        RdbValue::String(text) => keys.set(key, NewValue::Set(&text), expiry_ms),
+    }
+}
+
+/// Restores a key's idle time or access frequency, which eviction uses.
+pub fn restore_usage(keys: &mut LockedKeys<'_>, key: Key<'_>, idle_s: Option<u64>, frequency: Option<u8>) {
+    if let Some(idle_s) = idle_s {
+        keys.set_idle(key, idle_s.saturating_mul(1000));
+    }
+    if let Some(frequency) = frequency {
+        keys.set_frequency(key, frequency);
+    }
+}
+
+/// Renames a damaged file to a free name, so that the next snapshot does not replace it. Returns the new path.
+///
+/// # Errors
+///
+/// If it cannot be renamed.
+pub fn rename_damaged(path: &Path, now_ms: u64) -> io::Result<PathBuf> {
+    let renamed = files::backup_path(path, "damaged", now_ms / 1000);
+    fs::rename(path, &renamed).map(|()| renamed)
+}

@@ -1,0 +1,75 @@
+//! Sends maintenance notifications. `engine/cluster/maintenance.rs` describes the messages, and decides which are due.
+
+use larder_cluster::id::Id;
+use larder_cluster::topology::NodeFacts;
+use larder_config::Routing;
+use larder_engine::Engine;
+use larder_engine::clients::Client;
+use larder_engine::cluster::maintenance::{MaintenanceMessage, failing_over, moving};
+use larder_engine::cluster::{ClusterView, Health};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Notifies clients of the effects of a new topology. The caller holds the barrier.
+pub(super) fn announce_topology(engine: &Engine, before: &ClusterView, view: &ClusterView) {
+    let messages = engine.cluster.maintenance.0.lock().update(engine.clock.now_ms(), before, view);
+    messages.iter().for_each(|message| send(engine, message));
+}
+
+/// Notifies clients that the node hands over its shard, of which it has been the primary since this epoch.
+pub fn announce_handover(engine: &Engine, epoch: u64) {
+    if engine.cluster.maintenance.0.lock().failing_over.replace(epoch) != Some(epoch) {
+        send(engine, &failing_over(epoch));
+    }
+}
+
+/// Sends notifications that are due. Called several times a second.
+pub fn announce_slot_moves(engine: &Engine, view: &ClusterView) {
+    if let Some(message) = engine.cluster.maintenance.0.lock().due(engine.clock.now_ms(), view) {
+        send(engine, &message);
+    }
+}
+
+fn send(engine: &Engine, message: &MaintenanceMessage) {
+    for client in engine.clients.all().iter().filter(|client| wants_notifications(client)) {
+        let is_plain = engine.cluster.routing(client.local.port()) == Routing::Forward;
+        let for_cluster_clients = &message.for_cluster_clients[usize::from(client.uses_tls())];
+        push(engine, client, if is_plain { &message.for_plain_clients } else { for_cluster_clients });
+    }
+}
+
+fn push(engine: &Engine, client: &Client, message: &[u8]) {
+    let output_max = engine.tuning.pubsub_output().hard;
+    engine.enforce_output_limit(output_max, client, client.push(message));
+}
+
+/// Asks clients that do not know the cluster to connect to other nodes, as this one is stopping. Returns how many
+/// there are.
+pub fn announce_departure(engine: &Engine) -> usize {
+    let view = engine.cluster.view();
+    let peers = engine.cluster.peers();
+    let is_online = |id: &Id| peers.get(id).is_none_or(|peer| peer.health == Health::Online);
+    let others = view.topology.nodes().iter().filter(|(id, node)| node.shard.is_some() && **id != view.me);
+    let others: Vec<&NodeFacts> = others.filter(|(id, _)| is_online(id)).map(|(_, node)| &node.facts).collect();
+    let clients = engine.clients.all();
+    let plain: Vec<_> = clients.iter().filter(|client| is_asked_to_leave(engine, client)).collect();
+    if others.is_empty() {
+        return 0;
+    }
+    for (at, client) in plain.iter().enumerate() {
+        let other = others[at % others.len()];
+        let address = Some((other.address.host.as_str(), other.client_port(client.uses_tls())))
+            .filter(|_| !client.wants_no_endpoint.load(Relaxed));
+        push(engine, client, &moving(view.topology.epoch(), address));
+    }
+    plain.len()
+}
+
+/// Whether a client reconnects elsewhere when asked to. Cluster clients stay until the topology redirects them.
+pub(super) fn is_asked_to_leave(engine: &Engine, client: &Client) -> bool {
+    let is_plain = || engine.cluster.routing(client.local.port()) == Routing::Forward;
+    wants_notifications(client) && (client.is_forwarded.load(Relaxed) || is_plain())
+}
+
+fn wants_notifications(client: &Client) -> bool {
+    client.maintenance.load(Relaxed) && client.protocol.load(Relaxed) == 3
+}

@@ -1,0 +1,130 @@
+//! Recording a command in the replication stream, and what its handler can record in its place.
+//!
+//! `engine/replication/publish.rs` has the rules, and collects the words.
+
+use larder_base::number::Digits;
+use larder_engine::context::Ctx;
+use larder_engine::replication::{end_recording, record, record_addition, record_nothing, take_evicted};
+use larder_engine::row::{Flags, LockScope};
+use larder_store::Key;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Runs the command in the arguments if the server has it.
+const LARDER_SCRIPT: &[u8] = b"redis.pcall(unpack(ARGV))";
+
+/// Records a command that has run, while its stripes are still locked. `before` is the change count of the stripes when
+/// it started.
+pub fn record_command(cx: &mut Ctx<'_>, before: u64, succeeded: bool) {
+    // Expired and evicted keys were removed before the command changed anything.
+    cx.store.notify_listener();
+    let is_changed = match cx.command.scope {
+        LockScope::Exclusive => succeeded && cx.command.flags.contains(Flags::WRITE),
+        _ => cx.store.changes() != before,
+    };
+    let db = cx.session.db;
+    if let Some(bytes) = end_recording(db, cx.words, is_changed) {
+        let written = cx.engine.replication.append((db, db), bytes);
+        cx.session.client.last_write_offset.store(written, Relaxed);
+        match cx.command.scope {
+            LockScope::Exclusive => cx.engine.replication.raise_floor(written),
+            _ => cx.store.set_replication_offset(written),
+        }
+    }
+    repeat_deletions(cx);
+}
+
+/// Records deletions again for keys that the command wrote and then lost to eviction. The first deletion precedes the
+/// command in the stream.
+fn repeat_deletions(cx: &Ctx<'_>) {
+    let evicted = take_evicted();
+    for (stripe, db, key) in evicted {
+        let of_key = cx.engine.store.key(&key);
+        let is_held = cx.store.holds(stripe);
+        if is_held && db == cx.session.db && cx.store.entry(of_key).is_none() {
+            cx.engine.replication.record_deletion(&cx.engine.store, stripe, db, &key, &[]);
+        }
+    }
+}
+
+/// What a handler calls to choose what replicas and the append-only file get.
+pub trait Replicate {
+    /// Whether the command is recorded. Handlers use it to skip costly work for [`Replicate::replicate`].
+    fn is_recorded(&self) -> bool;
+
+    /// Records these words in place of the command's own. Several calls add up.
+    fn replicate(&self, words: &[&[u8]]);
+
+    /// Records words behind those of [`Replicate::replicate`], for Larder nodes. They are in no transaction, because Redis would
+    /// discard it for a command that it does not have.
+    fn replicate_addition(&self, words: &[&[u8]]);
+
+    /// Like [`Replicate::replicate`], for a command that only Larder has. Outside a cluster, it is recorded as a script, which has
+    /// no effect on other servers. By itself, it would make them discard the transaction around it.
+    ///
+    /// The replicas in a cluster are all Larder nodes. There, commands in scripts are refused while a replica is promoted.
+    fn replicate_to_larder(&self, key: Key<'_>, words: &[&[u8]]);
+
+    /// Like [`Replicate::replicate`], for owned words.
+    fn replicate_all(&self, words: &[Vec<u8>]);
+
+    /// Like [`Replicate::replicate`], for a key that expires at a time in milliseconds since 1970.
+    fn replicate_expiry(&self, key: Key<'_>, at_ms: u64);
+
+    /// Records the command's own words even if no key has changed.
+    fn replicate_as_is(&self);
+
+    /// Records nothing, whatever has changed.
+    fn replicate_nothing(&self);
+}
+
+impl Replicate for Ctx<'_> {
+    #[inline]
+    fn is_recorded(&self) -> bool {
+        self.engine.replication.records_writes() && !self.session.is_primary
+    }
+
+    #[inline]
+    fn replicate(&self, words: &[&[u8]]) {
+        if self.is_recorded() {
+            record(words.iter().copied());
+        }
+    }
+
+    fn replicate_addition(&self, words: &[&[u8]]) {
+        if self.is_recorded() {
+            record_addition(words);
+        }
+    }
+
+    fn replicate_to_larder(&self, key: Key<'_>, words: &[&[u8]]) {
+        if self.engine.cluster.is_on() {
+            self.replicate(words);
+        } else if self.is_recorded() {
+            record([&[&b"EVAL"[..], LARDER_SCRIPT, b"1", key.bytes], words].concat().into_iter());
+        }
+    }
+
+    fn replicate_all(&self, words: &[Vec<u8>]) {
+        if self.is_recorded() {
+            record(words.iter().map(Vec::as_slice));
+        }
+    }
+
+    fn replicate_expiry(&self, key: Key<'_>, at_ms: u64) {
+        if self.is_recorded() {
+            record([b"PEXPIREAT", key.bytes, Digits::new().format(at_ms).as_bytes()].into_iter());
+        }
+    }
+
+    fn replicate_as_is(&self) {
+        if self.is_recorded() {
+            record(self.words.iter());
+        }
+    }
+
+    fn replicate_nothing(&self) {
+        if self.is_recorded() {
+            record_nothing();
+        }
+    }
+}

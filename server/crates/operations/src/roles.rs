@@ -1,0 +1,37 @@
+//! Changes of the node's role: following another primary, and becoming one.
+
+use larder_engine::Engine;
+use larder_engine::clients::UnblockReason;
+use larder_engine::replication::AcksNeeded;
+
+/// Makes the node a replica of `target`, or a primary if it is `None`. Returns whether anything changed. The caller
+/// holds the barrier.
+pub fn set_upstream(engine: &Engine, target: Option<(String, u16)>) -> bool {
+    let Engine { replication, cluster, clients, settings, store, .. } = engine;
+    let Some(waiting) = replication.switch_upstream(target.clone(), cluster.is_on(), clients, settings, store) else {
+        return false;
+    };
+    if target.is_some() && engine.read_through.origins().is_some() {
+        // The new primary does not know them. It would never delete them, and its commands would find empty strings.
+        store.each_stripe(|stripe| stripe.remove_absent_entries());
+    }
+    if target.is_some() {
+        // Only the primary can write these keys now. Commands that wait for other nodes of the cluster are not
+        // affected.
+        waiting.iter().filter(|waiting| matches!(waiting.needed, AcksNeeded::Replicas(_))).for_each(|waiting| {
+            waiting.client.unblock(UnblockReason::Demoted);
+        });
+        engine.key_watchers.all_blocked().iter().for_each(|blocked| {
+            blocked.client().unblock(UnblockReason::Demoted);
+        });
+    }
+    replication.apply_settings(settings, store);
+    replication.wake_follow();
+    replication.wake_feed();
+    true
+}
+
+/// The offset up to which the node has the stream's data; `None` while it is loading.
+pub fn held_offset(engine: &Engine) -> Option<u64> {
+    (!engine.loading.is_on()).then(|| engine.replication.offset())
+}

@@ -1,0 +1,51 @@
+//! Changes of the cache rules: their effects on the store, and the file that keeps them.
+
+use larder_engine::Engine;
+use larder_engine::cache::RULES_FILE;
+use larder_origin::Origins;
+use std::path::Path;
+
+/// Passes changed rules to the store, which counts and limits the memory of their keys.
+pub fn apply(engine: &Engine) {
+    engine.store.set_tenants(&engine.rules.room_limits());
+    engine.hot_reads.forget_all();
+}
+
+/// Applies a change that `CACHE.RULE` has made to the node's own rules, and keeps it for the next start.
+pub fn apply_and_save(engine: &Engine) {
+    apply(engine);
+    engine.settings.record_rules(engine.rules.lines());
+    if let Err(error) = engine.rules.save() {
+        tracing::warn!(%error, "the changed rules apply, but cannot be saved in {RULES_FILE}: a restart will undo them");
+    }
+}
+
+/// Restores the changes of rules that an earlier run has saved. Called before any client connects.
+pub fn restore(engine: &Engine, path: &Path) {
+    match engine.rules.keep_in(path) {
+        Ok(false) => {}
+        Ok(true) => {
+            apply(engine);
+            engine.settings.record_rules(engine.rules.lines());
+        }
+        Err(error) => tracing::warn!(
+            %error, "{} cannot be used: changes of rules will end with this run", path.display()
+        ),
+    }
+}
+
+/// Notes that the configuration file contains the present rules.
+pub fn note_config_written(engine: &Engine) {
+    if engine.settings.takes_rules_from_file() {
+        engine.rules.configuration_written(engine.settings.config().rule);
+        if let Err(error) = engine.rules.save() {
+            tracing::warn!(%error, "{RULES_FILE} cannot be updated");
+        }
+    }
+}
+
+/// Gives the node its origins and their rules. Called once, before any command runs.
+pub fn set_origins(engine: &Engine, origins: Origins) {
+    engine.rules.set_origin_rules(engine.read_through.set_origins(origins).rules().clone());
+    apply(engine);
+}

@@ -1,0 +1,191 @@
+//! Snapshots on disk: on request, at save points, and at shutdown.
+//!
+//! A snapshot is written to a temporary file, synced and renamed. So the file under its final name is always complete.
+//! Only one snapshot is written at a time.
+
+mod schedule;
+#[cfg(test)]
+mod tests;
+
+use crate::snapshot::{self, StartSnapshot, StartedSnapshot, write_snapshot};
+use larder_engine::Engine;
+use larder_engine::saving::{DiskProblem, SaveError, SaveInProgress, file};
+use larder_observe::process;
+use larder_persist::rdb::RdbVersion;
+use larder_request::error_reply::ErrorReply;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// How long save points wait after a failed snapshot.
+const RETRY: Duration = Duration::from_secs(5);
+
+const UNSAVED: ErrorReply = ErrorReply::text(
+    "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. Commands that may \
+     modify the data set are disabled, because this instance is configured to report errors during writes if RDB \
+     snapshotting fails (stop-writes-on-bgsave-error option). Please check the Redis logs for details about the RDB error.",
+);
+
+/// Writes a snapshot to the configured file before returning. The caller holds the barrier, or nothing else runs
+/// any more.
+///
+/// # Errors
+///
+/// [`SaveInProgress`]. The inner error says why writing failed; it is also logged and shown by `INFO`.
+pub fn save(engine: &Engine) -> Result<Result<(), SaveError>, SaveInProgress> {
+    if engine.store.has_snapshot() {
+        return Err(SaveInProgress);
+    }
+    engine.saves.begin()?;
+    Ok(run_save(engine, |begin| begin()).0)
+}
+
+/// Like [`save`], for a caller outside the barrier that is about to stop the node. Other commands continue,
+/// except for long scripts.
+///
+/// # Errors
+///
+/// As for [`save`].
+pub fn save_before_shutdown(engine: &Engine) -> Result<Result<(), SaveError>, SaveInProgress> {
+    engine.saves.begin()?;
+    engine.scripts.set_stopping(true);
+    let saved = run_save(engine, |begin| snapshot::begin_when_free(engine, begin)).0;
+    engine.scripts.set_stopping(engine.is_stopping());
+    Ok(saved)
+}
+
+/// Starts a snapshot in the background.
+///
+/// # Errors
+///
+/// [`SaveInProgress`]
+pub fn save_in_background(engine: &Engine) -> Result<(), SaveInProgress> {
+    let Some(owned) = engine.itself() else { return Ok(()) };
+    engine.saves.begin()?;
+    let spawned = std::thread::Builder::new().name("larder-save".into()).spawn(move || {
+        // With few cores, clients come first.
+        process::lower_thread_priority();
+        while run_save(&owned, |begin| snapshot::begin_when_free(&owned, begin)).1
+            && !owned.is_stopping()
+            && owned.saves.begin().is_ok()
+        {}
+    });
+    if let Err(error) = spawned {
+        engine.saves.end(&Err(SaveError::Thread(error)));
+    }
+    Ok(())
+}
+
+/// Returns the result, and whether another snapshot is scheduled. `exclusively` must run its argument while nothing else
+/// runs.
+fn run_save<'a>(
+    engine: &'a Engine,
+    exclusively: impl FnOnce(StartSnapshot<'a, '_>) -> Option<StartedSnapshot<'a>>,
+) -> (Result<(), SaveError>, bool) {
+    let _span = tracing::info_span!("snapshot save").entered();
+    let path = PathBuf::from(&engine.settings.dbfilename());
+    let started = Instant::now();
+    // A panic must not leave the snapshot marked as running. No other could start, and the node could not stop.
+    let result =
+        catch_unwind(AssertUnwindSafe(|| write_file(engine, &path, exclusively))).unwrap_or(Err(SaveError::Panicked));
+    match &result {
+        Ok(written) => tracing::info!(
+            file = %path.display(), bytes = written.bytes, seconds = started.elapsed().as_secs_f64(), "snapshot written"
+        ),
+        Err(why) => tracing::error!("no snapshot was written: {why}. The previous one is still in place"),
+    }
+    let result = result.map(|written| written.changes);
+    let again = engine.saves.end(&result);
+    (result.map(drop), again)
+}
+
+/// Whether writes are refused because the disk cannot store them.
+#[inline]
+pub fn refuses_writes(engine: &Engine) -> bool {
+    engine.saves.problems.are_any() && write_refusal(engine).is_some()
+}
+
+/// The reply to writes while the disk cannot store them.
+#[cold]
+pub fn write_refusal(engine: &Engine) -> Option<ErrorReply> {
+    let problems = &engine.saves.problems;
+    let wants_snapshots = || engine.settings.stop_writes_on_bgsave_error() && !engine.settings.save().is_empty();
+    if problems.has(DiskProblem::Snapshot) && wants_snapshots() {
+        return Some(UNSAVED);
+    }
+    problems.has(DiskProblem::AppendOnlyFile).then(|| {
+        ErrorReply::owned(format!("MISCONF Errors writing to the AOF file: {}", engine.aof.status().failed_text()))
+    })
+}
+
+/// Whether to write a snapshot at shutdown, according to the values of a setting `shutdown-on-…`.
+pub fn saves_on(engine: &Engine, signal: &[&str]) -> bool {
+    signal.contains(&"save") || !signal.contains(&"nosave") && !engine.settings.save().is_empty()
+}
+
+/// Writes a last snapshot after all connections and workers have ended, if that was requested and there are
+/// changes.
+///
+/// # Errors
+///
+/// Why writing failed.
+pub fn save_last(engine: &Engine) -> Result<(), SaveError> {
+    // A snapshot that is still running may lack the last commands.
+    while engine.saves.is_running() || engine.saves.schedule.is_writing() || engine.store.has_snapshot() {
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    let status = engine.saves.status(engine.change_count());
+    if !engine.saves_last() || engine.loading.is_on() || status.changes == 0 && status.failed.is_none() {
+        return Ok(());
+    }
+    tracing::info!("saving before the node stops");
+    save(engine).unwrap_or(Ok(()))
+}
+
+/// Starts a snapshot if the schedule or a save point asks for one. Called about once a second.
+pub fn save_if_due(engine: &Engine, now_ms: u64) {
+    schedule::save_if_scheduled(engine, now_ms / 1000);
+    let points = engine.settings.save();
+    if points.is_empty() {
+        return;
+    }
+    let status = engine.saves.status(engine.change_count());
+    let tried = engine.saves.last_attempt();
+    if status.running.is_some() || status.failed.is_some() && tried.is_some_and(|tried| tried.elapsed() < RETRY) {
+        return;
+    }
+    let age_s = (now_ms / 1000).saturating_sub(status.last_s);
+    let due = points.iter().find(|point| status.changes >= u64::from(point.changes).max(1) && age_s > point.seconds);
+    if let Some(point) = due {
+        tracing::info!(changes = status.changes, seconds = point.seconds, "a snapshot is due");
+        // If another snapshot was started first, that is enough.
+        let _ = save_in_background(engine);
+    }
+}
+
+/// The result of writing a file.
+struct SavedFile {
+    bytes: u64,
+    /// The change count when the snapshot started.
+    changes: u64,
+}
+
+fn write_file<'a>(
+    engine: &'a Engine,
+    path: &Path,
+    exclusively: impl FnOnce(StartSnapshot<'a, '_>) -> Option<StartedSnapshot<'a>>,
+) -> Result<SavedFile, SaveError> {
+    let temporary = path.with_file_name(format!("temp-{}.rdb", std::process::id()));
+    let sums = engine.settings.rdbchecksum();
+    let file_locks = &engine.saves.file_locks;
+    let _lock = file_locks.lock_once(path).map_err(SaveError::InUse)?;
+    let write = |sink: &mut dyn FnMut(&[u8]) -> io::Result<()>| {
+        write_snapshot(engine, RdbVersion::default(), Vec::new(), exclusively, sink)
+    };
+    let (changes, bytes) =
+        file::replace(path, &temporary, sums, write, || file_locks.back_up_unknown(path, engine.clock.now_ms()))
+            .map_err(SaveError::File)?;
+    file_locks.set_known(path);
+    Ok(SavedFile { bytes, changes })
+}

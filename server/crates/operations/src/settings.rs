@@ -1,0 +1,36 @@
+//! Applies changed settings to the parts that have copies of them.
+
+use crate::users;
+use larder_config::NamedVariants;
+use larder_engine::{ConnectionPolicy, Engine};
+use larder_store::Eviction;
+
+/// Applies changed settings to the parts of the node that have copies of them, such as the store.
+///
+/// The caller holds the barrier, or no worker runs yet: a new eviction policy may rewrite the policy bits of every
+/// record.
+pub fn apply(engine: &Engine) {
+    let live = &engine.settings;
+    engine.tuning.update_slow_nanos();
+    engine.events.set(live.notify_keyspace_events());
+    engine.refresh_change_notes();
+    engine.replication.apply_settings(&engine.settings, &engine.store);
+    engine.cluster.set_routing(live.routing(), live.forward_port(), live.forward_timeout());
+    users::apply_requirepass(engine);
+    engine.set_admission(ConnectionPolicy {
+        clients_max: live.maxclients() as usize,
+        is_protected: live.protected_mode(),
+        needs_login: false,
+        keepalive_s: live.tcp_keepalive().map_or(0, |time| time.as_secs()),
+    });
+    engine.store.set_memory_max(live.maxmemory().0);
+    engine.store.set_evict_by_load_time(live.evict_by_load_time());
+    engine.store.set_samples(live.maxmemory_samples());
+    let decay_minutes = live.lfu_decay_time().map_or(0, |time| time.as_secs() / 60);
+    engine.store.set_lfu(live.lfu_log_factor(), u32::try_from(decay_minutes).unwrap_or(u32::MAX));
+    let policy = live.maxmemory_policy().name();
+    engine.store.set_eviction(
+        Eviction::named(policy).expect("settings and store have the same policies"),
+        engine.clock.now_ms(),
+    );
+}

@@ -1,0 +1,155 @@
+//! A node's role in its shard: its primary, its data, and the replicas that form a quorum.
+
+use crate::{databases, notifications, roles};
+use larder_cluster::id::{Id, ShardId};
+use larder_cluster::in_sync::InSyncTracker;
+use larder_cluster::topology::TopologyChange;
+use larder_engine::Engine;
+use larder_engine::cluster::ClusterView;
+use larder_engine::replication::QuorumRule;
+
+/// The role that the node has taken from the topologies so far.
+#[derive(Debug, Default)]
+pub struct ShardRole {
+    /// The shard whose data the node holds.
+    shard: Option<ShardId>,
+    /// Whether the data that the node started with belongs to the shard it joins first.
+    keeps_data: bool,
+    /// Whether the topology has ever listed the node.
+    is_known: bool,
+    /// The node's primary.
+    primary_id: Option<Id>,
+    in_sync_tracker: InSyncTracker,
+    /// The epoch in which the node hands its shard over, and whether it has already given up that epoch.
+    handing_over: Option<(u64, bool)>,
+}
+
+/// The next step of a handover.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HandoverStep {
+    /// The epoch in which the node accepts no more writes.
+    pub epoch: u64,
+    /// The change to request until it takes effect.
+    pub change: TopologyChange,
+}
+
+impl ShardRole {
+    /// `keeps_data` is set for a node that was a member before, and has its data from then.
+    pub fn new(keeps_data: bool) -> ShardRole {
+        ShardRole { keeps_data, ..ShardRole::default() }
+    }
+
+    /// Takes the role that the topology assigns. The caller holds the barrier.
+    pub fn apply(&mut self, engine: &Engine, view: &ClusterView) {
+        if view.shard != self.shard {
+            let is_own = self.shard.is_none() && std::mem::take(&mut self.keeps_data);
+            self.shard = view.shard;
+            if !is_own {
+                // The data belongs to slots that other shards have now.
+                databases::flush(engine, None);
+            }
+        }
+        if self.handing_over.is_some_and(|(epoch, _)| view.own_shard().map(|shard| shard.epoch) != Some(epoch)) {
+            self.end_hand_over(engine);
+        }
+        let was_known = std::mem::replace(&mut self.is_known, view.topology.node(view.me).is_some());
+        if was_known && !self.is_known {
+            tracing::warn!(
+                "this node was removed from its cluster: stop it; to let it join again, use CLUSTER MEET, or empty its \
+                 data folder"
+            );
+        }
+        let primary = view.own_shard().filter(|_| !view.is_primary).map(|shard| shard.primary);
+        let target = primary.and_then(|id| view.address_of(id)).map(|(host, port)| (host.to_owned(), port));
+        let previous = std::mem::replace(&mut self.primary_id, primary);
+        let former_primary = previous.filter(|_| view.is_primary && engine.replication.is_synced_with_upstream());
+        if roles::set_upstream(engine, target.clone()) {
+            former_primary.into_iter().for_each(|id| engine.replication.set_former_primary(id));
+            match (target, view.shard) {
+                (Some((host, port)), _) => tracing::info!(%host, port, "now a replica of its shard's primary"),
+                (None, Some(shard)) => tracing::info!(%shard, "now the primary of its shard"),
+                (None, None) => tracing::info!("no longer a member of any shard"),
+            }
+        }
+    }
+
+    /// Hands the shard over to a replica, if `to` names one.
+    ///
+    /// Writes are held until the replica has them all. Then the node gives up its epoch, and all commands wait for the
+    /// next one. That epoch promotes the replica, or this node again if the replica is no longer available.
+    pub fn hand_over(&mut self, engine: &Engine, view: &ClusterView, to: Option<Id>) -> Option<HandoverStep> {
+        let shard = view.own_shard().filter(|_| view.is_primary);
+        let (Some(id), Some(shard)) = (view.shard, shard) else {
+            self.end_hand_over(engine);
+            return None;
+        };
+        let epoch = shard.epoch;
+        if self.handing_over.is_some_and(|(of, _)| of != epoch) {
+            self.end_hand_over(engine);
+        }
+        let to = to.filter(|to| shard.in_sync.contains(to) && *to != view.me);
+        let has_given_up = self.handing_over.is_some_and(|(_, has_given_up)| has_given_up);
+        if !has_given_up {
+            let Some(to) = to else {
+                self.end_hand_over(engine);
+                return None;
+            };
+            if self.handing_over.is_none() {
+                self.handing_over = Some((epoch, false));
+                engine.barrier.run_exclusive(|| engine.clients.hold_writes(true));
+                notifications::announce_handover(engine, epoch);
+                tracing::info!(%to, "handing the shard over");
+            }
+            let end = engine.replication.offset();
+            if !engine.replication.cluster_replicas().iter().any(|one| one.node == to && one.acked >= end) {
+                engine.replication.request_acks();
+                return None;
+            }
+            self.handing_over = Some((epoch, true));
+            engine.cluster.set_handing_over(true);
+        }
+        let change = TopologyChange::Promote { shard: id, epoch, node: to.unwrap_or(view.me), forced: false };
+        Some(HandoverStep { epoch, change })
+    }
+
+    /// The replica to promote if this node stops: of those in sync, the one with the highest offset.
+    pub fn next_primary(&self, engine: &Engine, view: &ClusterView) -> Option<Id> {
+        let shard = view.own_shard().filter(|_| view.is_primary)?;
+        let following = engine.replication.cluster_replicas();
+        let fit = following.iter().filter(|one| shard.in_sync.contains(&one.node));
+        fit.max_by_key(|one| one.acked).map(|one| one.node)
+    }
+
+    fn end_hand_over(&mut self, engine: &Engine) {
+        if self.handing_over.take().is_some() {
+            engine.cluster.set_handing_over(false);
+            engine.clients.hold_writes(false);
+        }
+    }
+
+    /// Reviews the replicas if the node is the primary of its shard. Returns the changes to request.
+    pub fn review_replicas(&mut self, engine: &Engine, view: &ClusterView) -> Vec<TopologyChange> {
+        let shard = view.shard.filter(|_| engine.cluster.holds_lease(view));
+        let Some(shard) = shard else {
+            engine.replication.set_quorum(QuorumRule::Unreachable, QuorumRule::Unreachable, QuorumRule::Unreachable);
+            return Vec::new();
+        };
+        let (now, end) = (engine.cluster.now(), engine.replication.offset());
+        let review =
+            self.in_sync_tracker.update(now, &view.topology, shard, end, &engine.replication.cluster_replicas());
+        let all_of = |nodes: Option<_>| nodes.map_or(QuorumRule::Unreachable, QuorumRule::All);
+        let synced = QuorumRule::All(review.in_sync);
+        engine.replication.set_quorum(all_of(review.required_acks), all_of(review.promotable), synced);
+        if review.wants_acks {
+            engine.replication.request_acks();
+        }
+        review.changes
+    }
+}
+
+/// Whether cluster replicas may sync from this node, which requires its lease.
+///
+/// A primary that returns from a crash without its data must not make its replicas drop theirs, too.
+pub fn may_feed_cluster(engine: &Engine) -> bool {
+    engine.cluster.is_on() && engine.cluster.holds_lease(&engine.cluster.view())
+}

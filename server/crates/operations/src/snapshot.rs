@@ -1,0 +1,200 @@
+//! Encodes a snapshot of all data while commands continue: for a file, the append-only file, or a replica.
+
+use larder_engine::Engine;
+use larder_engine::replication::StreamPosition;
+use larder_persist::rdb::RdbVersion;
+use larder_persist::rdb::file_write::{self, AUX_HIDDEN_GUARDS, EntryEncoder, FileChecksum, SnapshotFormat};
+use larder_store::DATABASES;
+use larder_store::hot_keys::HotKey;
+use larder_store::snapshot::Snapshot;
+use std::io;
+use std::time::Duration;
+
+/// Bytes to collect before each write.
+const WRITE_BYTES: usize = 256 * 1024;
+
+/// The limit for captured data that has not been written yet: a part of the store's memory, but at least this many
+/// bytes.
+const PENDING_SHARE: usize = 4;
+
+const PENDING_BYTES_MIN: usize = 64 << 20;
+
+/// How often to check whether another snapshot has ended.
+const BUSY_PAUSE: Duration = Duration::from_millis(20);
+
+/// The function that starts a snapshot.
+pub(super) type StartSnapshot<'a, 'b> = &'b mut dyn FnMut() -> Option<StartedSnapshot<'a>>;
+
+pub(super) struct StartedSnapshot<'a> {
+    pub snapshot: Snapshot<'a>,
+    pub form: SnapshotFormat,
+    /// The change count at that time.
+    pub changes: u64,
+}
+
+/// Writes a file except for its end, with the keys in `first` ahead of all others. Returns the change count when the
+/// snapshot started.
+pub(super) fn write_snapshot<'a>(
+    engine: &'a Engine,
+    version: RdbVersion,
+    first: Vec<HotKey>,
+    exclusively: impl FnOnce(StartSnapshot<'a, '_>) -> Option<StartedSnapshot<'a>>,
+    sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<u64> {
+    let mut out = Vec::with_capacity(2 * WRITE_BYTES);
+    file_write::push_header(&mut out, version, &file_metadata(engine, version));
+    let compress = engine.settings.rdbcompression();
+    let StartedSnapshot { mut snapshot, form, changes } =
+        exclusively(&mut || start_snapshot(engine, version, compress, &mut out)).ok_or_else(busy)?;
+    snapshot.capture_first(first);
+    while let Some(step) = snapshot.next_step() {
+        if snapshot.has_overflowed() {
+            return Err(io::Error::other(
+                "changes arrive faster than the disk can write them; try again when there are fewer",
+            ));
+        }
+        file_write::push_captured(&mut out, &step.captured, form);
+        for item in step.large_records() {
+            file_write::push_item(&mut out, &item, form);
+        }
+        drop(step);
+        if out.len() >= WRITE_BYTES {
+            engine.saves.set_progress(snapshot.progress());
+            sink(&out)?;
+            out.clear();
+        }
+    }
+    sink(&out)?;
+    Ok(changes)
+}
+
+/// Starts a snapshot under the barrier, once there is no other one, such as that of a replica or of the append-only
+/// file.
+pub(super) fn begin_when_free<'a>(engine: &'a Engine, begin: StartSnapshot<'a, '_>) -> Option<StartedSnapshot<'a>> {
+    loop {
+        let started = engine.barrier.run_exclusive(&mut *begin);
+        if started.is_some() {
+            return started;
+        }
+        std::thread::sleep(BUSY_PAUSE);
+    }
+}
+
+fn busy() -> io::Error {
+    io::Error::new(io::ErrorKind::ResourceBusy, "another snapshot is being written, perhaps for a replica")
+}
+
+/// What a snapshot for a replica has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotContent {
+    All,
+    /// Only the function libraries, for `redis-cli --functions-rdb`.
+    Functions,
+}
+
+/// Streams a snapshot of the current data to `sink` while commands continue, with the hottest keys first.
+///
+/// `at_start` is called once under the barrier, at the moment that the snapshot shows.
+///
+/// # Errors
+///
+/// [`io::ErrorKind::ResourceBusy`] if another snapshot is being written; then nothing has started. Otherwise the
+/// error of the sink, or that changes arrive too fast.
+pub fn send(
+    engine: &Engine,
+    version: RdbVersion,
+    content: SnapshotContent,
+    at_start: &mut dyn FnMut(),
+    sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    if content == SnapshotContent::Functions {
+        return send_functions(engine, version, at_start, sink);
+    }
+    if engine.store.has_snapshot() {
+        return Err(busy());
+    }
+    let keys_max = usize::try_from(engine.settings.warm_keys()).unwrap_or(usize::MAX);
+    let hottest =
+        engine.store.hottest(keys_max, engine.settings.warm_memory().0, engine.store.context(engine.clock.now_ms()));
+    let mut sum = FileChecksum::default();
+    let mut summed = |bytes: &[u8]| {
+        sum.add(bytes);
+        sink(bytes)
+    };
+    write_snapshot(
+        engine,
+        version,
+        hottest,
+        |begin| {
+            engine.barrier.run_exclusive(|| {
+                let started = begin();
+                if started.is_some() {
+                    at_start();
+                }
+                started
+            })
+        },
+        &mut summed,
+    )?;
+    sink(&sum.end(true))
+}
+
+fn send_functions(
+    engine: &Engine,
+    version: RdbVersion,
+    at_start: &mut dyn FnMut(),
+    sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut out = Vec::new();
+    file_write::push_header(&mut out, version, &file_metadata(engine, version));
+    engine.barrier.run_exclusive(|| {
+        at_start();
+        push_libraries(engine, &mut out);
+    });
+    let mut sum = FileChecksum::default();
+    sum.add(&out);
+    out.extend_from_slice(&sum.end(true));
+    sink(&out)
+}
+
+fn push_libraries(engine: &Engine, out: &mut Vec<u8>) {
+    engine.functions.libraries().iter().for_each(|library| file_write::push_library(out, &library.code));
+}
+
+/// Starts the snapshot while nothing else runs, and appends the fields and database sizes that precede the keys.
+pub(super) fn start_snapshot<'a>(
+    engine: &'a Engine,
+    version: RdbVersion,
+    compress: bool,
+    out: &mut Vec<u8>,
+) -> Option<StartedSnapshot<'a>> {
+    let numbers = std::array::from_fn(|physical| engine.store.logical(physical) as u8);
+    let (moment, write_times) = (engine.store.context(engine.clock.now_ms()), engine.rules.has_soft_ttls());
+    let form = SnapshotFormat { version, database_numbers: numbers, compress, moment, write_times };
+    let pending_max = (engine.store.used_bytes() as usize / PENDING_SHARE).max(PENDING_BYTES_MIN);
+    let snapshot = engine.store.begin_snapshot(pending_max, || Box::new(EntryEncoder::new(form)))?;
+    if let Some(StreamPosition { id, offset, db }) = engine.replication.position() {
+        let db = db.map(|db| ("repl-stream-db", db.to_string()));
+        let status = [("repl-id", id), ("repl-offset", offset.to_string())];
+        db.into_iter().chain(status).for_each(|(name, value)| file_write::push_aux(out, name, &value));
+    }
+    push_libraries(engine, out);
+    let totals = engine.store.totals();
+    for db in (0..DATABASES).filter(|&db| totals.keys[db] > 0) {
+        file_write::push_resize_hint(out, db as u8, totals.keys[db], totals.expiring[db]);
+    }
+    Some(StartedSnapshot { snapshot, form, changes: engine.change_count() })
+}
+
+/// The header fields that describe the origin of a file.
+pub(super) fn file_metadata(engine: &Engine, version: RdbVersion) -> Vec<(&'static str, String)> {
+    vec![
+        ("redis-ver", larder_base::version::REDIS_VERSION.to_owned()),
+        ("redis-bits", usize::BITS.to_string()),
+        ("ctime", (engine.clock.now_ms() / 1000).to_string()),
+        ("used-mem", engine.store.used_bytes().to_string()),
+        ("aof-base", u8::from(version == RdbVersion::AofBase).to_string()),
+        ("larder-ver", env!("CARGO_PKG_VERSION").to_owned()),
+        (AUX_HIDDEN_GUARDS, "1".to_owned()),
+    ]
+}

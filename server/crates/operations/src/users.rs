@@ -1,0 +1,264 @@
+//! Changes of users, with their effects on connections: those of a deleted user close, and so do subscribers that may no
+//! longer receive what they have subscribed to.
+
+use larder_config::{ChannelDefault, UserLine};
+use larder_engine::Engine;
+use larder_engine::acl::{Selector, User, UserError, UserFileError, user_file};
+use larder_engine::clients::DEFAULT_USER;
+use larder_engine::pubsub::Subscribers;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Why the users of the configuration cannot be used.
+#[derive(Debug)]
+pub enum UserSetupError {
+    /// A `user` line, given by the name in it.
+    Line {
+        name: String,
+        error: UserError,
+    },
+    File {
+        path: String,
+        error: UserFileError,
+    },
+    /// There are both `user` lines and an `aclfile`.
+    TwoSources,
+    /// The rules of the user with this name cannot be written to the configuration.
+    NotText(String),
+}
+
+impl fmt::Display for UserSetupError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            UserSetupError::Line { name, error } => write!(f, "user {name}: {error}"),
+            UserSetupError::File { path, error } => write!(f, "aclfile {path}: {error}"),
+            UserSetupError::NotText(name) => {
+                write!(f, "the rules of user '{name}' are not UTF-8 text, so they need an aclfile")
+            }
+            UserSetupError::TwoSources => {
+                f.write_str("users are in an aclfile or in 'user' lines of the configuration, not in both: move them all to one place")
+            }
+        }
+    }
+}
+
+impl std::error::Error for UserSetupError {}
+
+/// Whether new users and selectors may use all channels.
+pub fn permits_channels_by_default(engine: &Engine) -> bool {
+    engine.settings.acl_pubsub_default() == ChannelDefault::AllChannels
+}
+
+/// Sets the users of the configuration. Called before any client connects, and after `settings::apply`.
+///
+/// # Errors
+///
+/// [`UserSetupError`]
+pub fn load(engine: &Engine) -> Result<(), UserSetupError> {
+    let (lines, file) = (engine.settings.user(), engine.settings.aclfile());
+    let permits_all_channels = permits_channels_by_default(engine);
+    let users = match file {
+        Some(_) if !lines.is_empty() => return Err(UserSetupError::TwoSources),
+        Some(path) => {
+            // The working directory may change later.
+            let path = std::path::absolute(&path).unwrap_or(path);
+            let users = user_file::read(&path, &engine.users.commands, permits_all_channels);
+            let users = users.map_err(|error| UserSetupError::File { path: path.display().to_string(), error })?;
+            let _ = engine.users.file.set(path);
+            users
+        }
+        None => {
+            let parse = |line| {
+                let user = engine.users.parse_line(line, permits_all_channels);
+                user.map_err(|error| UserSetupError::Line { name: line.name.clone(), error })
+            };
+            lines.iter().map(parse).collect::<Result<_, _>>()?
+        }
+    };
+    for user in users.iter().filter(|user| !user.is_on) {
+        let name = String::from_utf8_lossy(&user.name);
+        tracing::info!("user '{name}' is off, as its rules do not contain 'on'");
+    }
+    replace(engine, users);
+    Ok(())
+}
+
+/// The password that nodes of older versions need before the proof of another node. `None` if there is none, or if it is
+/// not that of the user `default`.
+pub fn password_for_nodes(engine: &Engine) -> Option<String> {
+    let (password, default) = (engine.settings.requirepass(), engine.users.default_user());
+    (!password.is_empty() && !default.needs_no_password && default.accepts(password.as_bytes())).then_some(password)
+}
+
+/// The `aclfile`, if there is one.
+pub fn file_path(engine: &Engine) -> Option<&Path> {
+    engine.users.file.get().map(|path| &**path)
+}
+
+/// Reads the `aclfile` again, for `ACL LOAD`.
+///
+/// # Errors
+///
+/// [`UserFileError`]. Nothing has changed then.
+pub fn reload(engine: &Engine, path: &Path) -> Result<(), UserFileError> {
+    let users = user_file::read(path, &engine.users.commands, permits_channels_by_default(engine))?;
+    replace(engine, users);
+    Ok(())
+}
+
+/// Writes all users to the `aclfile`, for `ACL SAVE`.
+///
+/// # Errors
+///
+/// If the file cannot be written.
+pub fn save(engine: &Engine, path: &Path) -> std::io::Result<()> {
+    user_file::write(path, engine.users.all().iter().map(|user| &**user))
+}
+
+/// Applies `requirepass` to the user `default` if the setting has changed.
+pub fn apply_requirepass(engine: &Engine) {
+    let password = engine.settings.requirepass();
+    let mut applied = engine.users.requirepass.lock();
+    if *applied != password {
+        let mut user = User::clone(&engine.users.default_user());
+        user.set_password(password.as_bytes());
+        *applied = password;
+        drop(applied);
+        set(engine, user);
+    }
+}
+
+/// Adds or replaces a user.
+///
+/// Other workers notice before their next batch. Where none of its commands may slip through, the caller holds the
+/// barrier.
+pub fn set(engine: &Engine, user: User) {
+    let user = Arc::new(user);
+    engine.users.update(|all| all.insert(user.name.clone(), user.clone()));
+    close_subscribers_without_permission(engine, &user);
+    close_remote_waits_without_permission(engine, &user);
+}
+
+/// Deletes users and closes their connections, except for this one. Returns how many there were, and whether this
+/// connection belongs to one of them. The user `default` stays.
+pub fn delete(engine: &Engine, names: &[&[u8]], own_client: u64) -> (usize, bool) {
+    let is_deletable = |name: &&&[u8]| **name != DEFAULT_USER;
+    let deleted: BTreeSet<Box<[u8]>> = engine.users.update(|all| {
+        names.iter().filter(is_deletable).filter_map(|name| all.remove(*name)).map(|user| user.name.clone()).collect()
+    });
+    (deleted.len(), close_connections_of(engine, &deleted, own_client))
+}
+
+/// Replaces all users, except for those that the cluster shares. If `default` is not among them, `requirepass` alone
+/// decides about it.
+fn replace(engine: &Engine, users: Vec<User>) {
+    let default = engine.users.default_by_password(&engine.settings.requirepass());
+    let mut all: BTreeMap<Box<[u8]>, Arc<User>> =
+        std::iter::once(default).chain(users).map(|user| (user.name.clone(), Arc::new(user))).collect();
+    for name in engine.cluster.view().topology.users().keys().map(String::as_bytes) {
+        match engine.users.get(name) {
+            Some(user) => _ = all.insert(name.into(), user),
+            None => _ = all.remove(name),
+        }
+    }
+    let before = engine.users.update(|users| std::mem::replace(users, all.clone()));
+    let deleted = before.into_keys().filter(|name| !all.contains_key(name)).collect();
+    close_connections_of(engine, &deleted, 0);
+    all.values().for_each(|user| close_subscribers_without_permission(engine, user));
+    all.values().for_each(|user| close_remote_waits_without_permission(engine, user));
+}
+
+/// Applies users that the cluster has changed. An empty text stands for a deleted user.
+pub fn apply_cluster_users(engine: &Engine, before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) {
+    for (name, rules) in after.iter().filter(|(name, rules)| before.get(*name) != Some(rules)) {
+        if rules.is_empty() {
+            delete(engine, &[name.as_bytes()], 0);
+            continue;
+        }
+        let words: Vec<&[u8]> = rules.as_bytes().split(|&byte| byte == b' ').collect();
+        let Ok(mut user) = User::new(name.as_bytes(), &engine.users.commands, false) else { continue };
+        if let Err(error) = user.apply_all(&words, &engine.users.commands, false) {
+            // A node of a newer version may have set a rule that is unknown here.
+            tracing::error!(
+                "user '{name}' of the cluster has a rule that this version does not know, so it is off here: {error}"
+            );
+            user.is_on = false;
+            user.selectors.truncate(1);
+            user.selectors[0] = Selector::new(&engine.users.commands, false);
+        }
+        set(engine, user);
+    }
+}
+
+/// The `user` lines that `CONFIG REWRITE` writes. Lines whose users have not changed stay as they are. The user
+/// `default` has one only if it differs from what `requirepass` says.
+///
+/// # Errors
+///
+/// If the rules of a user are not text.
+pub fn config_lines(engine: &Engine) -> Result<Vec<UserLine>, UserSetupError> {
+    if file_path(engine).is_some() {
+        return Ok(Vec::new());
+    }
+    let (known, permits_all_channels) = (engine.settings.user(), permits_channels_by_default(engine));
+    let by_password = engine.users.default_by_password(&engine.settings.requirepass());
+    let mut lines = Vec::new();
+    for user in engine.users.all() {
+        let old = known.iter().find(|line| line.name.as_bytes() == &*user.name);
+        let is_same =
+            |line: &&UserLine| engine.users.parse_line(line, permits_all_channels).is_ok_and(|parsed| parsed == *user);
+        if let Some(line) = old.filter(is_same) {
+            lines.push(line.clone());
+        } else if *user != by_password {
+            let text = String::from_utf8([&user.name, &b" "[..], &user.text()].concat());
+            let text = text.map_err(|_| UserSetupError::NotText(String::from_utf8_lossy(&user.name).into_owned()))?;
+            lines.extend(UserLine::parse(&text.split(' ').collect::<Vec<_>>()));
+        }
+    }
+    Ok(lines)
+}
+
+/// Closes the connections of users, except for this one. Returns whether it belongs to one of them.
+fn close_connections_of(engine: &Engine, names: &BTreeSet<Box<[u8]>>, own_client: u64) -> bool {
+    let mut is_own = false;
+    if !names.is_empty() {
+        for client in engine.clients.all().iter().filter(|client| names.contains(&client.names().user)) {
+            if client.id == own_client {
+                is_own = true;
+            } else {
+                client.kill();
+            }
+        }
+    }
+    is_own
+}
+
+/// Closes the connections of a user that have a subscription which the user no longer permits.
+fn close_subscribers_without_permission(engine: &Engine, user: &User) {
+    if user.permits_all_channels() || engine.pubsub.clients() == 0 {
+        return;
+    }
+    let close = |name: &[u8], is_pattern: bool, subscribers: &Subscribers| {
+        if !user.permits_channel(name, is_pattern) {
+            subscribers.iter().filter(|client| client.names().user == user.name).for_each(|client| _ = client.kill());
+        }
+    };
+    engine.pubsub.channels.each(|name, subscribers| close(name, false, subscribers));
+    engine.pubsub.shard_channels.each(|name, subscribers| close(name, false, subscribers));
+    engine.pubsub.patterns.each(|name, subscribers| close(name, true, subscribers));
+}
+
+/// Closes the connections of a user that wait on another node with a call which the user no longer permits.
+fn close_remote_waits_without_permission(engine: &Engine, user: &User) {
+    if !engine.cluster.is_on() || user.is_unrestricted() {
+        return;
+    }
+    for client in engine.clients.all() {
+        let Some(wait) = client.remote_wait.lock().upgrade() else { continue };
+        if client.names().user == user.name && user.check(wait.info, wait.words.words(), wait.db).is_err() {
+            client.kill();
+        }
+    }
+}

@@ -1,0 +1,768 @@
+//! The path of a request: find the command, pass the gates, lock the keys, run the handler, reply.
+//!
+//! Requests run in batches. All keys of a batch are hashed first, and their records are prefetched while earlier
+//! commands run. See `docs/internals/request-path.md`.
+
+use crate::blocking::{concerns_reads, serve_blocked};
+use crate::{gate, scripting, transaction};
+use fast_path::FastRun;
+use gates::{GateState, slot_access};
+use larder_base::ticks::Ticks;
+use larder_base::while_blocked;
+use larder_commands::{cache, table};
+use larder_config::Durability;
+use larder_engine::barrier::BarrierPass;
+use larder_engine::cluster::{CachedView, KeySlots, SlotAccess};
+use larder_engine::command_info::CommandInfo;
+use larder_engine::context::{Ctx, Done, Outcome, Wait};
+use larder_engine::replication::{HeldReply, StreamMark};
+use larder_engine::row::{CommandGroup, Flags, LockScope};
+use larder_engine::session::{ReplyMode, Session};
+use larder_engine::{Engine, key_watchers, replication};
+use larder_operations::{blocked_commands, recording, soft_expiry, tracking};
+use larder_request::error_reply::{BUSY, ErrorReply};
+use larder_request::reply::Reply;
+use larder_request::words::{Args, HashedKeys, RequestWords, Span};
+use larder_store::hash::KeyPlace;
+use larder_store::{
+    AccessContext, ExpiryMode, LockWaitAborted, LockedKeys, PrefetchProgress, PrefetchWindow, StripeSet, event_sampler,
+};
+use larder_wire::slot;
+pub use requests::RequestRange;
+use requests::{BatchRequests, RequestRun};
+use std::any::Any;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering::Relaxed;
+use timing::{BRIEF_MAX, CommandTimer};
+
+mod busy;
+mod fast_path;
+mod gates;
+mod hot_reads;
+mod monitors;
+mod requests;
+pub mod route;
+mod sampling;
+mod slow_commands;
+mod timing;
+mod ungated;
+
+/// The maximum number of requests in a batch. The collections of a batch are all prefetched, and those of a larger one
+/// would evict each other from the CPU cache.
+pub const BATCH_MAX: usize = 128;
+
+/// Bytes of replies after which a batch pauses, so that they can be sent.
+pub const OUTPUT_PAUSE: usize = 256 * 1024;
+
+/// The maximum number of keys to evict before one command while the node is over its memory limit. Memory is freed in
+/// whole segments, so with a lower maximum a node of a few megabytes would stay over its limit for a while.
+pub const EVICTIONS_MAX: usize = 1024;
+
+/// The interval at which a command checks again whether its slot or shard has been handed over.
+pub const HANDOVER_RETRY_MS: u64 = 1;
+
+/// The outcome of a command that must wait until slots have been handed over. It has changed nothing yet.
+pub fn wait_for_handover(engine: &Engine) -> Outcome {
+    Ok(Done::Wait(Wait::RetryAt(engine.clock.steady_ms() + HANDOVER_RETRY_MS)))
+}
+
+/// Blocks of a long string to capture for a snapshot at a time, before a command changes its key. They take a few
+/// hundred microseconds.
+const CAPTURE_BLOCKS: usize = 4;
+
+/// The requests of one read, and those of other connections that run in the same round. Each worker has one batch and
+/// reuses its memory.
+#[derive(Default)]
+pub struct Batch {
+    requests: BatchRequests,
+    /// How far the keys of closed ranges are prefetched.
+    prefetched: PrefetchProgress,
+    /// The command of the last request, if the next request may reuse it without a lookup. Only [`Batch::add_all`] sets
+    /// it.
+    last_info: Option<&'static CommandInfo>,
+    /// Whether the requests come from another node, which knows no renamed commands.
+    is_from_node: bool,
+    seen: CachedView,
+}
+
+/// Whether other commands may have run during this one, so that the topology may have changed.
+fn releases_gate(info: &CommandInfo) -> bool {
+    matches!(info.row.scope, LockScope::Exclusive | LockScope::Transaction | LockScope::Script)
+}
+
+/// How a batch ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BatchEnd {
+    /// All requests have run.
+    Done,
+    /// The connection closes once its output is sent.
+    Close,
+    /// The connection moves to the thread that sends the replication stream.
+    AttachReplica,
+    /// The output must be sent before the requests from this buffer offset on can run.
+    Paused { from: usize },
+    /// The request at this buffer offset waits, and so do those after it.
+    Wait { from: usize, wait: Wait },
+}
+
+impl Batch {
+    /// Removes all requests.
+    pub fn clear(&mut self) {
+        self.requests.clear();
+        self.prefetched = PrefetchProgress::default();
+    }
+
+    /// Starts a range of a connection's requests, and removes the requests that belong to none.
+    pub fn begin_range(&mut self, session: &Session) {
+        self.is_from_node = !session.is_of_client();
+        self.requests.begin();
+    }
+
+    /// Ends the current range of requests and returns it. Requests of other connections can then be added before any
+    /// runs.
+    pub fn end_range(&mut self) -> RequestRange {
+        self.requests.keep()
+    }
+
+    pub fn len(&self) -> usize {
+        self.requests.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.len() >= BATCH_MAX
+    }
+
+    /// Adds a request that starts at offset `start` of `buffer`. The positions of its words are relative to `start`,
+    /// and a line end follows each word.
+    pub fn add(&mut self, buffer: &[u8], engine: &Engine, words: &[Span], start: usize) {
+        let (spans, start) = (self.requests.spans(), start as u32);
+        let from = spans.len();
+        spans.extend(words.iter().map(|span| Span { start: start + span.start, len: span.len }));
+        self.find(buffer, engine, from);
+        self.last_info = None;
+    }
+
+    /// Adds requests while `parse` finds one at the given buffer offset. Returns the offset after the last request.
+    ///
+    /// `parse` appends the words of a request. It returns the request's end, and whether its first word and number of
+    /// words equal those of the request it returned before.
+    #[inline]
+    pub fn add_all(
+        &mut self,
+        buffer: &[u8],
+        engine: &Engine,
+        mut start: usize,
+        mut parse: impl FnMut(usize, &mut Vec<Span>) -> Option<(usize, bool)>,
+    ) -> usize {
+        while !self.is_full() {
+            let spans = self.requests.spans();
+            let from = spans.len();
+            let Some((end, is_similar)) = parse(start, spans) else { break };
+            // `take` leaves `None` behind in case the lookup fails.
+            match self.last_info.take().filter(|_| is_similar) {
+                Some(info) => {
+                    self.requests.push_similar(buffer, engine, from, info);
+                    self.last_info = Some(info);
+                }
+                None => self.last_info = self.find(buffer, engine, from),
+            }
+            start = end;
+        }
+        start
+    }
+
+    /// Adds a request whose words start at `from`. Returns its command if a request with the same first word needs no
+    /// lookup.
+    fn find(&mut self, buffer: &[u8], engine: &Engine, from: usize) -> Option<&'static CommandInfo> {
+        let words = RequestWords { buffer, spans: &self.requests.spans()[from..] };
+        let found = gate::find(words).or_else(|error| {
+            let renamed = if self.is_from_node { table::find_renamed(words.get(0)) } else { None };
+            renamed.ok_or(error)
+        });
+        let refusal = match found {
+            Ok(info) => match gate::arity(info, words.len()) {
+                Ok(()) => {
+                    self.requests.push(buffer, engine, from, info);
+                    return Some(info).filter(|info| info.subcommands.is_empty() && info.depth == 1);
+                }
+                Err(error) => (Some(info), error),
+            },
+            Err(error) => (None, error),
+        };
+        self.requests.refuse(from, refusal.0, refusal.1);
+        None
+    }
+
+    /// Runs the requests of a range, or those added since [`Batch::begin_range`], in order, and writes their replies.
+    pub fn run(
+        &mut self,
+        held: Option<RequestRange>,
+        buffer: &[u8],
+        engine: &Engine,
+        session: &mut Session,
+        reply: &mut Reply,
+        pass: &mut BarrierPass<'_>,
+    ) -> BatchEnd {
+        let end = self.run_requests(held, buffer, engine, session, reply, pass);
+        session.end_batch(&engine.replication, reply);
+        end
+    }
+
+    #[inline(always)]
+    fn run_requests(
+        &mut self,
+        held: Option<RequestRange>,
+        buffer: &[u8],
+        engine: &Engine,
+        session: &mut Session,
+        reply: &mut Reply,
+        pass: &mut BarrierPass<'_>,
+    ) -> BatchEnd {
+        let range = held.unwrap_or_else(|| self.requests.last());
+        let mut own = PrefetchProgress::starting_at(range.places().start);
+        let prefetched = if held.is_some() { &mut self.prefetched } else { &mut own };
+        let (requests, runs, context) = (&self.requests, self.requests.of(range), context_of(engine, session));
+        let mut window = prefetch_keys(engine, session.db, requests, range, prefetched);
+        let output_max = reply.size() + OUTPUT_PAUSE;
+        let mut timer = CommandTimer::new();
+        session.follow_users(engine);
+        let mut gates = GateState::new(slot_access(&mut self.seen, engine, session), engine, session, pass);
+        for (at, run) in runs.iter().enumerate() {
+            let mut number = 0;
+            while number < run.len {
+                let unsampled = event_sampler::requests_to_skip();
+                if gates.are_open && unsampled > 0 {
+                    let end = run.len.min(number + unsampled);
+                    let GateState { slot_access, has_rules, .. } = gates;
+                    let fast_run =
+                        FastRun { requests, run, end, buffer, engine, context, slot_access, has_rules, output_max };
+                    let next = fast_run.run_fast_path(number, session, reply, &mut window, &mut timer);
+                    if next > number {
+                        event_sampler::skip_requests(next - number);
+                        number = next;
+                        continue;
+                    }
+                }
+                let start = requests.start_of(range, run, number);
+                if reply.size() >= output_max {
+                    timer.account(engine, session);
+                    return BatchEnd::Paused { from: start };
+                }
+                let words = RequestWords { buffer, spans: requests.words_of(run, number) };
+                timer.continues = words.byte_len() <= BRIEF_MAX && is_repeated(runs, at, number);
+                let keys = run.places_of(number);
+                window.advance_range(keys.start, keys.end);
+                let mut call = Call { engine, words, places: &requests.places()[keys], context };
+                if let Some(info) = run.info {
+                    call.sample_if_due(info, unsampled, gates.slot_access, session);
+                }
+                let (done, has_passed_gates) = call.run_in_batch(run, &gates, session, reply, pass, &mut timer);
+                if has_passed_gates {
+                    session.follow_users(engine);
+                    let may_have_moved = gates.slot_access.is_some() && run.info.is_some_and(releases_gate);
+                    let known =
+                        if may_have_moved { slot_access(&mut self.seen, engine, session) } else { gates.slot_access };
+                    gates = GateState::new(known, engine, session, pass);
+                }
+                if let Some(end) = BatchEnd::after(done, start) {
+                    timer.account(engine, session);
+                    return end;
+                }
+                number += 1;
+            }
+        }
+        BatchEnd::Done
+    }
+}
+
+impl BatchEnd {
+    /// How the batch ends after the request at this buffer offset, if it does.
+    #[inline]
+    fn after(done: Done, from: usize) -> Option<BatchEnd> {
+        match done {
+            Done::Replied => None,
+            Done::Close => Some(BatchEnd::Close),
+            Done::AttachReplica => Some(BatchEnd::AttachReplica),
+            Done::Wait(wait) => Some(BatchEnd::Wait { from, wait }),
+        }
+    }
+}
+
+/// How the commands of a connection access the store.
+#[inline]
+fn context_of(engine: &Engine, session: &Session) -> AccessContext {
+    let context = AccessContext { client_id: session.client.id, ..engine.store.context(engine.clock.now_ms()) };
+    if session.is_primary { AccessContext { expiry_mode: ExpiryMode::PrimaryStream, ..context } } else { context }
+}
+
+/// Whether the request after this one is for the same command.
+#[inline]
+fn is_repeated(runs: &[RequestRun], at: usize, number: usize) -> bool {
+    let next = if number + 1 < runs[at].len { runs.get(at) } else { runs.get(at + 1) };
+    next.is_some_and(|next| is_same(runs[at].info, next.info))
+}
+
+/// Prepares prefetching for the keys of a range and those after it. If several keys lead to collections, it prefetches
+/// the whole range at once.
+#[inline]
+fn prefetch_keys<'a>(
+    engine: &'a Engine,
+    db: usize,
+    requests: &'a BatchRequests,
+    range: RequestRange,
+    prefetched: &'a mut PrefetchProgress,
+) -> PrefetchWindow<'a> {
+    let places = requests.places();
+    // A single collection has nothing to overlap with, and its record can be prefetched along with keys of other
+    // connections.
+    let is_on_collections = |run: &RequestRun| run.info.is_some_and(|info| info.row.group.is_on_collections());
+    if range.places().len() > 1 && requests.of(range).iter().any(is_on_collections) {
+        engine.store.prefetch_deep(db, &places[range.places()]);
+        return PrefetchWindow::new(&engine.store, db, &[], prefetched);
+    }
+    PrefetchWindow::new(&engine.store, db, places, prefetched)
+}
+
+/// Adds the locations of all keys that a request names.
+#[inline(always)]
+fn place(info: &CommandInfo, words: RequestWords<'_>, engine: &Engine, places: &mut Vec<KeyPlace>) {
+    if info.lock_keys.is_one() {
+        places.push(engine.store.place(words.get(info.lock_keys.first)));
+    } else {
+        place_several(info, words, engine, places);
+    }
+}
+
+#[inline(never)]
+fn place_several(info: &CommandInfo, words: RequestWords<'_>, engine: &Engine, places: &mut Vec<KeyPlace>) {
+    if info.row.specs.is_empty() {
+        places.extend(info.lock_keys.positions(words.len()).map(|at| engine.store.place(words.get(at))));
+    } else {
+        place_by_specs(info, words, engine, places);
+    }
+}
+
+/// Runs part of a command. After a panic, the client gets an error and the log has the command's name.
+pub fn catch_panic(name: &str, run: impl FnOnce() -> Outcome) -> Outcome {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| Err(panic_reply(name, &*panic)))
+}
+
+/// The error reply after a panic, or after giving up on a stripe that a long script holds.
+#[cold]
+fn panic_reply(name: &str, panic: &(dyn Any + Send)) -> ErrorReply {
+    if panic.is::<LockWaitAborted>() {
+        return BUSY;
+    }
+    tracing::error!(command = name, "a command handler panicked; please report this bug with the log lines above");
+    ErrorReply::Internal
+}
+
+/// The locations of keys whose positions depend on other words.
+#[cold]
+fn place_by_specs(info: &CommandInfo, words: RequestWords<'_>, engine: &Engine, places: &mut Vec<KeyPlace>) {
+    if let [spec] = info.row.specs
+        && let Some(positions) = spec.counted_positions(words)
+    {
+        return places.extend(positions.map(|at| engine.store.place(words.get(at))));
+    }
+    let words: Vec<&[u8]> = words.iter().collect();
+    let positions = info.row.specs.iter().flat_map(|spec| spec.possible_positions(&words));
+    places.extend(positions.map(|at| engine.store.place(words[at])));
+}
+
+/// A request with its context.
+#[derive(Clone, Copy)]
+pub struct Call<'a> {
+    pub engine: &'a Engine,
+    pub words: RequestWords<'a>,
+    pub places: &'a [KeyPlace],
+    pub context: AccessContext,
+}
+
+impl Call<'_> {
+    fn run(
+        &self,
+        run: &RequestRun,
+        slot_access: Option<SlotAccess<'_>>,
+        session: &mut Session,
+        reply: &mut Reply,
+        pass: &mut BarrierPass<'_>,
+        timer: &mut CommandTimer,
+    ) -> Done {
+        let start = reply.start_reply();
+        let measured = self.engine.hot_keys.is_active().then(|| (Ticks::now(), reply.size()));
+        if run.info.is_none() && gate::is_http(self.words) {
+            gate::log_http(&session.client.address, self.engine.settings.admin_port());
+            return Done::Close;
+        }
+        // As in Redis, refused commands count as well.
+        session.client.set_last_command(run.info);
+        if let Some(forwarding) = &mut session.forwarding {
+            let info = run.info.filter(|_| run.error.is_none());
+            forwarding.note_request(|key| info.is_some_and(|info| concerns_reads(info, self.words, key)));
+        }
+        let passed = match (run.info, &run.error) {
+            (Some(info), None) => self.pass_gates(info, slot_access, session, reply, pass),
+            (_, Some(error)) => Err(ErrorReply::clone(error)),
+            (None, None) => unreachable!("`Batch::find` sets a command or an error"),
+        }
+        .map_err(|error| transaction::reject(run.info, self.engine, session, error));
+        let done = self.finish(run.info, passed, start, slot_access, session, reply, timer);
+        if let (Some((since, size)), Some(info), Done::Replied, None) = (measured, run.info, &done, &session.queue)
+            && run.error.is_none()
+            && slot_access.is_none_or(|slot_access| self.places.iter().all(|place| slot_access.serves(place.slot)))
+        {
+            let nanos = Ticks::now().nanos_since(since);
+            self.engine.hot_keys.measure(info, self.words, nanos, reply.size().saturating_sub(size));
+        }
+        done
+    }
+
+    /// Completes a command that ran, or that a gate refused (the outer error). Its reply starts at `start`.
+    #[expect(clippy::too_many_arguments, reason = "the whole context of a command is only available here")]
+    fn finish(
+        &self,
+        info: Option<&'static CommandInfo>,
+        passed: Result<Outcome, ErrorReply>,
+        start: usize,
+        slot_access: Option<SlotAccess<'_>>,
+        session: &mut Session,
+        reply: &mut Reply,
+        timer: &mut CommandTimer,
+    ) -> Done {
+        // Commands that became ready during a script are served after the script.
+        if key_watchers::has_ready_keys() && !while_blocked::is_serving() {
+            serve_blocked(self.engine, session.worker, self.context);
+        }
+        if let Ok(Ok(Done::Wait(wait))) = passed {
+            reply.discard_reply();
+            // Serving a blocked command can change the time at which it has to run again.
+            return Done::Wait(match (wait, &session.blocked_command) {
+                (Wait::Until(_), Some(blocked)) => blocked_commands::next_wait(blocked),
+                (wait, _) => wait,
+            });
+        }
+        if let Some(quota) = &mut session.quota {
+            quota.end_command();
+        }
+        if let Ok(Err(error)) | Err(error) = &passed {
+            if session.is_primary {
+                let command = info.map_or("unknown", |info| &info.name);
+                tracing::warn!(command, "a replicated or recorded command has failed: {error}");
+            }
+            reply.discard_reply();
+            reply.error(&self.engine.barrier.explain_busy(error.clone()));
+            self.engine.stats.error(error.code());
+            if let Some(tracking) = session.tracking.as_mut().filter(|_| session.queue.is_none())
+                && !info.is_some_and(|info| info.row.flags.contains(Flags::KEEPS_CACHING))
+            {
+                tracking.caching = None;
+            }
+        }
+        // A queued command counts when `EXEC` runs it.
+        let is_queued = |info: &CommandInfo| session.queue.is_some() && !info.row.flags.contains(Flags::NOT_QUEUED);
+        match (info, &passed) {
+            (Some(info), Ok(outcome)) if !is_queued(info) => {
+                timer.add(info);
+                if outcome.is_err() {
+                    self.engine.stats.worker(session.worker).of(info.stats_index).failed.add(1);
+                }
+                self.time(info, reply.out.len() - start, session, timer);
+            }
+            (info, passed) => {
+                if let (Some(info), Err(_)) = (info, passed) {
+                    self.engine.stats.worker(session.worker).of(info.stats_index).rejected.add(1);
+                }
+                timer.account(self.engine, session);
+            }
+        }
+        suppress_reply(session, reply, info);
+        let durability = session.durability(self.engine);
+        let is_cluster_wide = |info: &CommandInfo| self.engine.cluster.is_on() && route::is_cluster_wide(info);
+        if durability != Durability::Async || passed.is_ok() && info.is_some_and(is_cluster_wide) {
+            self.hold_reply(info.filter(|_| passed.is_ok()), slot_access, durability, session, reply, start);
+        }
+        // Messages that a command sends to its own connection follow the reply.
+        if let Some(sent) = session.client.take_inbox() {
+            reply.out.extend_from_slice(&sent);
+        }
+        passed.flatten().unwrap_or_else(|error| if error.closes_connection() { Done::Close } else { Done::Replied })
+    }
+
+    /// Accounts for the time of a counted command, or defers that to the next one.
+    #[inline]
+    fn time(&self, info: &'static CommandInfo, reply_len: usize, session: &Session, timer: &mut CommandTimer) {
+        if !timer.can_defer(info, self.engine, reply_len) {
+            self.account(info, session, timer);
+        }
+    }
+
+    /// Accounts for the time of all commands since the last call. This is the last of them.
+    fn account(&self, info: &'static CommandInfo, session: &Session, timer: &mut CommandTimer) {
+        let nanos = timer.account(self.engine, session);
+        if nanos >= self.engine.tuning.slow_nanos() {
+            self.record_slow_command(info, session, nanos);
+        }
+    }
+
+    /// Holds back the reply at `start` until the command's writes are durable. With `quorum`, replies to reads also
+    /// wait for the writes that they may show.
+    #[cold]
+    fn hold_reply(
+        &self,
+        run: Option<&'static CommandInfo>,
+        slot_access: Option<SlotAccess<'_>>,
+        durability: Durability,
+        session: &mut Session,
+        reply: &Reply,
+        start: usize,
+    ) {
+        let replication = &self.engine.replication;
+        let written = session.client.last_write_offset.load(Relaxed);
+        let is_read = written == std::mem::replace(&mut session.checked_write_offset, written);
+        let read = session.read_mark.take().filter(|_| durability == Durability::Quorum);
+        let to = reply.out.len();
+        if to == start || session.is_primary {
+            return;
+        }
+        let is_cluster_wide = run.is_some_and(route::is_cluster_wide);
+        let mark = match run {
+            // Everything that the command may have seen precedes the current end of the stream.
+            _ if is_cluster_wide => replication.stream_end_mark(),
+            _ if !is_read => Some(replication.mark(written)),
+            Some(info) if durability == Durability::Quorum && session.queue.is_none() => self.read_mark(info),
+            _ => None,
+        };
+        let Some(mark) = read.map(|read| read.max_with(mark)).or(mark) else { return };
+        // If this node stalled before the read, another primary may have taken over. So the lease must still be valid
+        // after it.
+        let reads_anywhere = || session.client.reads_replica.load(Relaxed);
+        let has_led =
+            |slot_access: SlotAccess<'_>| self.engine.cluster.holds_lease(slot_access.view) || reads_anywhere();
+        let mark = if is_read && !slot_access.is_none_or(has_led) { mark.superseded() } else { mark };
+        let mut hold =
+            HeldReply { from: start, to, mark, durability, is_read, is_cluster_wide, sync_offset: 0, until_ms: 0 };
+        if !replication.may_send(&hold) {
+            hold.until_ms = self.engine.clock.steady_ms() + replication.durability_timeout_ms();
+            session.held_replies.push_back(hold);
+        }
+    }
+
+    /// The stream position that the reply of a command depends on, if any. It is read from the stripes after their
+    /// locks are released. Later writes only delay the reply.
+    pub fn read_mark(&self, info: &CommandInfo) -> Option<StreamMark> {
+        let CommandInfo { row, keys, .. } = info;
+        let replication = &self.engine.replication;
+        let is_keyless = keys.first == 0 && row.specs.is_empty();
+        if row.scope.locks_all_keys(self.words) || is_keyless && row.reveals_keys() {
+            return replication.stream_end_mark();
+        }
+        // `EXEC` reports changes to watched keys.
+        let shows_some = !self.places.is_empty() && row.group != CommandGroup::Transactions;
+        let stripes = self.places.iter().map(|place| place.stripe());
+        if shows_some { replication.last_write_mark(&self.engine.store, stripes) } else { None }
+    }
+
+    /// The slots of the keys or shard channels that a request names.
+    #[inline]
+    pub fn slots(&self, info: &CommandInfo) -> Option<KeySlots> {
+        if info.has_shard_channels {
+            let channels = info.keys.positions(self.words.len());
+            return KeySlots::of(channels.map(|at| slot::of(self.words.get(at)).number()));
+        }
+        KeySlots::of(self.places.iter().map(|place| place.slot))
+    }
+
+    /// Locks what a command needs and runs it. For an exclusive command, the caller holds the barrier.
+    pub fn lock_and_run(&self, info: &'static CommandInfo, session: &mut Session, reply: &mut Reply) -> Outcome {
+        catch_panic(&info.name, || {
+            let mut stripes = StripeSet::NONE;
+            let keys = self.lock(&mut stripes, info.row.scope, session.db, self.context_for(info, session));
+            let Some(keys) = keys else { return Err(BUSY) };
+            self.run_locked(info, keys, session, reply)
+        })
+    }
+
+    /// Lets a snapshot capture a long string before its key changes, as the stripe's lock would be held for a copy.
+    /// Returns whether there is more to capture; other commands get a turn first. The caller holds no stripe.
+    #[cold]
+    pub fn capture_ahead(&self, info: &CommandInfo, session: &mut Session, blocks: usize) -> bool {
+        let store = &self.engine.store;
+        info.row.flags.contains(Flags::RELOCATES_KEY)
+            && store.capture_early(&mut session.snapshot_capture, session.db, store.key(self.words.get(1)), blocks)
+    }
+
+    /// Like [`Call::lock_and_run`], but only if `has_chance` returns true for the locked keys. Otherwise the command
+    /// keeps waiting.
+    pub fn lock_and_run_if(
+        &self,
+        info: &'static CommandInfo,
+        session: &mut Session,
+        reply: &mut Reply,
+        has_chance: impl FnOnce(&LockedKeys<'_>) -> bool,
+    ) -> Outcome {
+        catch_panic(&info.name, || {
+            let mut stripes = StripeSet::NONE;
+            // A blocked client must not get `BUSY` for data that another client has added, so this waits for the locks
+            // without giving up.
+            let keys = while_blocked::without_giving_up(|| {
+                self.lock(&mut stripes, info.row.scope, session.db, self.context_for(info, session))
+            });
+            let Some(keys) = keys else { return Ok(Done::Wait(Wait::Until(u64::MAX))) };
+            if !has_chance(&keys) {
+                return Ok(Done::Wait(Wait::Until(u64::MAX)));
+            }
+            self.run_locked(info, keys, session, reply)
+        })
+    }
+
+    /// Runs a command on locked keys.
+    #[inline]
+    pub fn run_locked(
+        &self,
+        info: &'static CommandInfo,
+        mut keys: LockedKeys<'_>,
+        session: &mut Session,
+        reply: &mut Reply,
+    ) -> Outcome {
+        if session.tracking.is_some() {
+            self.track_reads(info, &mut keys, session);
+        }
+        // For commands with key specs this range is empty, since only the handler knows which word is which key.
+        let placed = HashedKeys { range: info.lock_keys, places: self.places };
+        let mut args = Args::new(self.words, info.depth, placed, &self.engine.store);
+        let (words, engine) = (self.words, self.engine);
+        let is_recorded = engine.replication.records_writes()
+            && info.row.flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE)
+            && info.row.scope != LockScope::Script
+            && !session.is_primary;
+        let is_guarded = info.is_write() && engine.rules.has_guards() && !session.is_primary;
+        let changes = if is_recorded || is_guarded { keys.changes() } else { 0 };
+        let mut cx = Ctx { command: info.row, info, words, store: keys, reply, session, engine };
+        if is_recorded {
+            replication::begin_recording();
+        }
+        let outcome = match info.row.scope {
+            LockScope::Script => scripting::eval(&mut cx),
+            _ => (info.row.run)(&mut cx, &mut args),
+        };
+        if is_guarded && cx.store.changes() != changes {
+            cache::add_written_keys(&mut cx, info, self.places);
+        }
+        if is_recorded {
+            recording::record_command(&mut cx, changes, outcome.is_ok());
+        }
+        // `CLIENT CACHING` applies to one command or one transaction.
+        let Session { tracking, queue, in_transaction, joined_loads, .. } = &mut *cx.session;
+        if let Some(tracking) = tracking
+            && queue.is_none()
+            && !*in_transaction
+            && joined_loads.as_ref().is_none_or(|joined| joined.awaited.is_none())
+            && !info.row.flags.contains(Flags::KEEPS_CACHING)
+        {
+            tracking.caching = None;
+        }
+        outcome
+    }
+
+    /// Tracks the keys that a command reads, for client-side caching. This happens before the read and under the same
+    /// lock, so that no change is missed.
+    #[cold]
+    fn track_reads(&self, info: &'static CommandInfo, keys: &mut LockedKeys<'_>, session: &mut Session) {
+        let Some(tracking) = session.tracking.as_mut().filter(|_| info.row.scope != LockScope::Script) else { return };
+        let client = &session.client;
+        if !client.tracked.is_broadcast() && info.row.flags.contains(Flags::READONLY) && tracking.tracks_reads() {
+            for at in info.key_positions(self.words) {
+                let key = self.engine.store.key(self.words.get(at));
+                tracking::track_read(self.engine, keys, key, client);
+                if self.engine.rules.has_any()
+                    && let Some(stale_at) = cache::stale_at(&self.engine.rules, keys, key, self.context.now_ms)
+                {
+                    soft_expiry::invalidate_when_stale(self.engine, key.bytes, stale_at, self.context.now_ms);
+                }
+            }
+        }
+    }
+
+    /// The locations of all keys that a request names.
+    pub fn places(info: &CommandInfo, words: RequestWords<'_>, engine: &Engine) -> Vec<KeyPlace> {
+        let mut places = Vec::new();
+        Call::add_places(info, words, engine, &mut places);
+        places
+    }
+
+    /// Like [`Call::places`], but appends to a list.
+    #[inline]
+    pub fn add_places(info: &CommandInfo, words: RequestWords<'_>, engine: &Engine, places: &mut Vec<KeyPlace>) {
+        place(info, words, engine, places);
+    }
+
+    /// Whether the node is over its memory limit and eviction cannot help. The caller holds no stripe.
+    pub fn lacks_memory(&self) -> bool {
+        let store = &self.engine.store;
+        store.is_over() && !store.make_some_room(self.context, EVICTIONS_MAX) && !self.has_holes()
+    }
+
+    /// Whether the request fits into free space inside segments. It needs at most one value of its longest word for
+    /// each key.
+    #[cold]
+    fn has_holes(&self) -> bool {
+        let longest = self.words.iter().map(<[u8]>::len).max().unwrap_or(0);
+        self.engine.store.has_holes(self.places, 0, 2 * longest)
+    }
+
+    #[inline]
+    pub fn context_for(&self, info: &CommandInfo, session: &Session) -> AccessContext {
+        let quiet = session.client.no_touch.load(Relaxed) && !info.row.flags.contains(Flags::ALWAYS_TOUCHES);
+        AccessContext { no_touch: quiet, ..self.context }
+    }
+
+    /// Locks the stripes of a command that has changed nothing yet. Returns `None` if a long script holds them.
+    #[inline]
+    fn lock<'a>(
+        &'a self,
+        stripes: &'a mut StripeSet,
+        scope: LockScope,
+        db: usize,
+        context: AccessContext,
+    ) -> Option<LockedKeys<'a>> {
+        let store = &self.engine.store;
+        Some(match self.places {
+            _ if scope.locks_all_keys(self.words) => return store.lock_or_give_up(&StripeSet::ALL, db, context),
+            // The script's commands lock what they need.
+            _ if scope == LockScope::Script => store.lock_none(db, context),
+            [place] => store.lock_one_or_give_up(place.stripe(), db, context),
+            [] => store.lock_none(db, context),
+            several => {
+                several.iter().for_each(|place| stripes.add(place.stripe()));
+                return store.lock_or_give_up(stripes, db, context);
+            }
+        })
+    }
+}
+
+/// Removes a reply that the client has turned off with `CLIENT REPLY`. Push messages stay.
+fn suppress_reply(session: &mut Session, reply: &mut Reply, info: Option<&'static CommandInfo>) {
+    if session.replies == ReplyMode::On {
+        return;
+    }
+    if !info.is_some_and(|info| info.row.flags.contains(Flags::ANSWERS_BY_MESSAGES)) {
+        reply.discard_reply();
+    }
+    session.replies = match session.replies {
+        ReplyMode::SkipNext => ReplyMode::Skip,
+        ReplyMode::Skip => ReplyMode::On,
+        unchanged => unchanged,
+    };
+}
+
+fn is_same(one: Option<&'static CommandInfo>, other: Option<&'static CommandInfo>) -> bool {
+    matches!((one, other), (Some(one), Some(other)) if std::ptr::eq(one, other))
+}
+
+#[cfg(test)]
+mod tests;

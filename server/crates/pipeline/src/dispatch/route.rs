@@ -1,0 +1,499 @@
+//! Decides where a client's command runs, and which clients get `MOVED` instead.
+
+use super::{Call, HANDOVER_RETRY_MS};
+use crate::transaction;
+use larder_cluster::id::Id;
+use larder_engine::clients::RemoteWait;
+use larder_engine::cluster::{AccessNeeded, ClusterView, KeySlots, SlotAccess};
+use larder_engine::command_info::CommandInfo;
+use larder_engine::context::Wait;
+use larder_engine::forwarding::{
+    ClusterCursor, DedicatedConnection, FirstReady, ForwardPlan, ForwardedRequest, RETRY_MS,
+};
+use larder_engine::hot_reads::CopyFetch;
+use larder_engine::peer_reply::{PeerConnectionOptions, encode_request};
+use larder_engine::row::{CommandGroup, FanOut, Flags, LockScope, ReplyMerge};
+use larder_engine::session::{ReplyMode, Session, Sharing};
+use larder_operations::transactions::reset;
+use larder_request::error_reply::ErrorReply;
+use larder_request::reply::Reply;
+use larder_request::words::OwnedWords;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// How long cluster clients wait after a restart until the cluster has registered the node. It takes milliseconds, unless
+/// most nodes are missing.
+const REGISTRATION_AWAITED_MS: u64 = 1500;
+
+/// Where a command runs.
+pub enum CommandRoute {
+    /// On this node.
+    Local,
+    /// Queue it. `EXEC` decides where the transaction runs.
+    Queued,
+    Wait(Wait),
+    Remote(RemoteCommand),
+    /// Reply with this copy of a hot key.
+    Copy(Arc<[u8]>),
+    /// On this replica if it has a fresh value, and otherwise on its primary.
+    ReplicaOr(RemoteCommand),
+}
+
+/// A command to forward.
+pub struct RemoteCommand {
+    plan: ForwardPlan,
+    dedicated: Option<DedicatedConnection>,
+    is_repeatable: bool,
+    /// The reply if a blocking command is cancelled.
+    cancel_reply: Option<&'static [u8]>,
+    /// Whether the command always applies to the whole cluster, so that every node must have run it completely.
+    is_cluster_wide: bool,
+    /// The fetch of a hot key whose result a read waits for.
+    copy_fetch: Option<Arc<CopyFetch>>,
+}
+
+impl RemoteCommand {
+    pub fn new(plan: ForwardPlan, is_repeatable: bool) -> RemoteCommand {
+        RemoteCommand {
+            plan,
+            dedicated: None,
+            is_repeatable,
+            cancel_reply: None,
+            is_cluster_wide: false,
+            copy_fetch: None,
+        }
+    }
+
+    /// A read that waits for a fetch of its key.
+    pub fn awaiting_copy(plan: ForwardPlan, fetch: Arc<CopyFetch>) -> RemoteCommand {
+        RemoteCommand { copy_fetch: Some(fetch), ..RemoteCommand::new(plan, true) }
+    }
+}
+
+impl Call<'_> {
+    /// Decides where a client's command runs.
+    ///
+    /// If no node serves the slot, for example while a cluster starts, the command waits for up to `forward-timeout`.
+    /// Cluster clients get an error at once, since they look for another node themselves. After a restart they wait a
+    /// little, as all other nodes redirect them back to this one. The same holds right after a primary has lost its lease.
+    ///
+    /// # Errors
+    ///
+    /// The redirection for the client, or the reason why no node can run the command.
+    pub fn route(
+        &self,
+        info: &'static CommandInfo,
+        slot_access: SlotAccess<'_>,
+        session: &mut Session,
+    ) -> Result<CommandRoute, ErrorReply> {
+        let route = self.route_now(info, slot_access, session);
+        if matches!(route, Err(ErrorReply::ClusterDown))
+            && session.is_of_client()
+            && self.engine.cluster.has_just_lost_lease(slot_access.view)
+        {
+            return Ok(CommandRoute::Wait(Wait::RetryAt(self.engine.clock.steady_ms() + RETRY_MS)));
+        }
+        let timeout_ms = match &route {
+            Err(ErrorReply::SlotUnserved) if !session.is_redirected(self.engine, &ErrorReply::SlotUnserved) => {
+                self.engine.cluster.forward_timeout_ms()
+            }
+            Err(ErrorReply::SlotUnserved) if slot_access.view.is_outdated && session.is_of_client() => {
+                REGISTRATION_AWAITED_MS
+            }
+            _ => 0,
+        };
+        let now_ms = self.engine.clock.steady_ms();
+        if timeout_ms > 0 && now_ms < *session.slot_wait_until_ms.get_or_insert(now_ms + timeout_ms) {
+            return Ok(CommandRoute::Wait(Wait::RetryAt(now_ms + RETRY_MS)));
+        }
+        session.slot_wait_until_ms = None;
+        route
+    }
+
+    fn route_now(
+        &self,
+        info: &'static CommandInfo,
+        slot_access: SlotAccess<'_>,
+        session: &mut Session,
+    ) -> Result<CommandRoute, ErrorReply> {
+        let is_exec = info.row.scope == LockScope::Transaction;
+        let queue = session.queue.as_ref().filter(|_| is_exec);
+        let flags = queue.map_or(info.row.flags, |queue| queue.flags_with(info.row.flags));
+        let slots = queue.map_or_else(|| self.slots(info), |queue| queue.slots());
+        let needs_dedicated = needs_dedicated(info);
+        if let Some(forwarding) = &mut session.forwarding
+            && (session.queue.is_none() || is_exec)
+            && forwarding.must_wait(slots.is_some() && !needs_dedicated, flags.intersects(WRITES), slot_access.view)
+        {
+            return Ok(CommandRoute::Wait(Wait::Until(u64::MAX)));
+        }
+        if runs_on_all_shards(info) && session.queue.is_none() && !session.is_forwarder && !session.is_slot_import {
+            return self.route_to_all(info, slot_access.view);
+        }
+        if session.is_forwarder && info.fan_out != FanOut::Single && slot_access.view.is_outdated {
+            // This node's role in the shard may have changed without its knowledge.
+            return Err(ErrorReply::SlotUnserved);
+        }
+        let needed = session.access_needed(flags, info.has_shard_channels);
+        let error = match slot_access.admit(slots, needed) {
+            Ok(()) if slots.is_some() => {
+                if session.is_watching_elsewhere() && (is_exec || info.row.flags.contains(Flags::WATCHES)) {
+                    return self.route_watch(info, slot_access, session);
+                }
+                return Ok(local_route(session));
+            }
+            Ok(()) if info.fan_out == FanOut::Single && !is_exec => return Ok(CommandRoute::Local),
+            Ok(()) => None,
+            // The new owner may not know yet that it has the slot.
+            Err(ErrorReply::Moved { .. }) if slots.is_some_and(|slots| self.engine.cluster.is_frozen(slots.first)) => {
+                return Ok(CommandRoute::Wait(Wait::RetryAt(self.engine.clock.steady_ms() + HANDOVER_RETRY_MS)));
+            }
+            Err(error) => Some(error),
+        };
+        if session.is_forwarder && error.is_some() {
+            return slot_access.admit_each(self.each_slot(info, session), needed).map(|()| CommandRoute::Local);
+        }
+        let Some(error) = error else {
+            return match () {
+                () if is_exec && session.is_watching_elsewhere() => self.route_exec(slot_access, session, needed),
+                () if !self.applies_to_all_shards(info, session) => Ok(CommandRoute::Local),
+                () if session.queue.is_none() => self.route_to_all(info, slot_access.view),
+                () if is_wait(info) => Ok(CommandRoute::Local),
+                () => Err(ErrorReply::owned(format!(
+                    "ERR {} applies to all nodes of the cluster here, but a transaction runs on one node; send it outside of MULTI",
+                    info.name
+                ))),
+            };
+        };
+        if session.is_redirected(self.engine, &error) || is_exec && matches!(error, ErrorReply::SlotUnserved) {
+            return Err(error);
+        }
+        if session.queue.is_some() && !is_exec {
+            if slots.is_some_and(|slots| slots.crosses) {
+                slot_access.view.common_primary(self.each_slot(info, session))?;
+            }
+            return Ok(CommandRoute::Queued);
+        }
+        match slots {
+            _ if is_exec => self.route_exec(slot_access, session, needed),
+            Some(slots) => self.route_by_keys(info, slot_access, session, slots, error),
+            None => Err(error),
+        }
+    }
+
+    /// Whether a command without keys applies to all shards.
+    fn applies_to_all_shards(&self, info: &CommandInfo, session: &Session) -> bool {
+        let has_written = || session.forwarding.as_ref().is_some_and(|forwarding| forwarding.has_written);
+        matches!(info.fan_out, FanOut::AllShards(_) | FanOut::Scan)
+            && !runs_on_all_shards(info)
+            && (session.applies_to_cluster(self.engine) || is_wait(info) && has_written())
+    }
+
+    /// The slots of all keys of a command, or of the queued commands.
+    pub fn each_slot(&self, info: &CommandInfo, session: &Session) -> Vec<u16> {
+        match session.queue.as_ref().filter(|_| info.row.scope == LockScope::Transaction) {
+            Some(queue) => transaction::slots_of(queue, self.engine),
+            None if info.has_shard_channels => self.slots(info).iter().map(|slots| slots.first).collect(),
+            None => self.places.iter().map(|place| place.slot).collect(),
+        }
+    }
+
+    /// Forwards a command about all keys to all shards.
+    fn route_to_all(&self, info: &'static CommandInfo, view: &ClusterView) -> Result<CommandRoute, ErrorReply> {
+        if view.slot_ranges().is_empty() {
+            // As in Redis, a primary without slots runs them itself, for example when an operator adds it to a cluster.
+            return if view.is_primary { Ok(CommandRoute::Local) } else { Err(ErrorReply::SlotUnserved) };
+        }
+        let request = encode_request(self.words.iter());
+        let plan = match info.fan_out {
+            FanOut::AllShards(gather) => ForwardPlan::All { request, gather },
+            FanOut::Scan => {
+                let Some(cursor) = ClusterCursor::parse(self.words.get(1)) else { return Ok(CommandRoute::Local) };
+                let inner = cursor.inner.to_string();
+                let mut words: Vec<&[u8]> = self.words.iter().collect();
+                words[1] = inner.as_bytes();
+                ForwardPlan::Scan { request: encode_request(words.into_iter()), cursor }
+            }
+            FanOut::Single | FanOut::Keys(_) | FanOut::FirstReady => return Ok(CommandRoute::Local),
+        };
+        let is_cluster_wide = is_cluster_wide(info);
+        let is_repeatable = is_cluster_wide || !info.row.flags.intersects(WRITES);
+        Ok(CommandRoute::Remote(RemoteCommand {
+            plan,
+            dedicated: None,
+            is_repeatable,
+            cancel_reply: None,
+            is_cluster_wide,
+            copy_fetch: None,
+        }))
+    }
+
+    /// Forwards a command to the nodes that have its keys.
+    fn route_by_keys(
+        &self,
+        info: &'static CommandInfo,
+        slot_access: SlotAccess<'_>,
+        session: &mut Session,
+        slots: KeySlots,
+        error: ErrorReply,
+    ) -> Result<CommandRoute, ErrorReply> {
+        let flags = info.row.flags;
+        // If this node only lacks its lease, it forwards the command to itself until it or another node has the lease.
+        if !matches!(error, ErrorReply::Moved { .. } | ErrorReply::CrossSlot | ErrorReply::ClusterDown) {
+            return Err(error);
+        }
+        if info.has_shard_channels && !flags.contains(Flags::MAY_REPLICATE) {
+            // The node would have to relay messages for as long as the subscription lasts. Clients that support shard
+            // channels also follow redirections.
+            return Err(error);
+        }
+        if info.row.flags.contains(Flags::WATCHES) {
+            return self.route_watch(info, slot_access, session);
+        }
+        let plan = if slots.crosses {
+            let each = self.each_slot(info, session);
+            if slot_access.admit_each(each.iter().copied(), session.access_needed(flags, false)).is_ok() {
+                return Ok(local_route(session));
+            }
+            let plan = match info.fan_out {
+                FanOut::Keys(gather) => self.plan_by_keys(info, gather),
+                FanOut::FirstReady => {
+                    FirstReady::new(info, self.words, self.engine.clock.steady_ms()).map(ForwardPlan::FirstReady)
+                }
+                _ => {
+                    slot_access.view.common_primary(each.iter().copied())?;
+                    Some(slot_plan(each, encode_request(self.words.iter()), 1))
+                }
+            };
+            match plan {
+                Some(plan) => plan,
+                // The arguments are invalid, and the handler reports that before it accesses any key.
+                None => return Ok(CommandRoute::Local),
+            }
+        } else {
+            if matches!(error, ErrorReply::Moved { .. })
+                && let Some(route) = self.route_hot_read(info, slot_access, session, slots.first)
+            {
+                return Ok(route);
+            }
+            self.plan_for_slot(slots.first)
+        };
+        Ok(CommandRoute::Remote(RemoteCommand::new(plan, !flags.intersects(WRITES))))
+    }
+
+    /// Forwards the request unchanged to the node that serves a slot.
+    pub fn plan_for_slot(&self, slot: u16) -> ForwardPlan {
+        ForwardPlan::Slot { slot, other_slots: Vec::new(), request: encode_request(self.words.iter()), commands: 1 }
+    }
+
+    fn plan_by_keys(&self, info: &CommandInfo, gather: ReplyMerge) -> Option<ForwardPlan> {
+        let (first, step) = (info.lock_keys.first, info.lock_keys.step.max(1));
+        let is_whole = (self.words.len() - first).is_multiple_of(step);
+        is_whole.then(|| ForwardPlan::Keys { words: OwnedWords::of(self.words.iter()), first, step, gather })
+    }
+
+    /// Forwards `WATCH` over a dedicated connection, which `EXEC` uses later. All watched keys must be on one node.
+    fn route_watch(
+        &self,
+        info: &'static CommandInfo,
+        slot_access: SlotAccess<'_>,
+        session: &mut Session,
+    ) -> Result<CommandRoute, ErrorReply> {
+        if info.row.scope == LockScope::Transaction {
+            return self.route_exec(slot_access, session, session.access_needed(Flags::WRITE, false));
+        }
+        let slots = self.each_slot(info, session);
+        let node = slot_access.view.common_primary(slots.iter().copied())?;
+        let before = session.forwarding().watching();
+        if before.is_some_and(|(at, _)| at != node) || !session.watched.is_empty() {
+            return Err(ErrorReply::CrossNode);
+        }
+        let number = before.map_or_else(|| session.forwarding().reserve_connections(1), |(_, number)| number);
+        session.forwarding().set_watching(node, number);
+        let reply_if_closed = before.map(|_| &b"+OK\r\n"[..]);
+        let plan = slot_plan(slots, encode_request(self.words.iter()), 1);
+        let dedicated = Some(DedicatedConnection { number, is_last: false, reply_if_closed });
+        Ok(CommandRoute::Remote(RemoteCommand {
+            plan,
+            dedicated,
+            is_repeatable: false,
+            cancel_reply: None,
+            is_cluster_wide: false,
+            copy_fetch: None,
+        }))
+    }
+
+    /// Decides where a transaction runs: on the node that has all its keys.
+    fn route_exec(
+        &self,
+        slot_access: SlotAccess<'_>,
+        session: &mut Session,
+        needed: AccessNeeded,
+    ) -> Result<CommandRoute, ErrorReply> {
+        let watching = session.forwarding.as_ref().and_then(|forwarding| forwarding.watching());
+        let Some(queue) = session.queue.as_ref().filter(|queue| !queue.is_aborted()) else {
+            return Ok(CommandRoute::Local);
+        };
+        let mut slots = transaction::slots_of(queue, self.engine);
+        if watching.is_none() && slot_access.admit_each(slots.iter().copied(), needed).is_ok() {
+            return Ok(local_route(session));
+        }
+        if let (Some((at, _)), true) = (watching, slots.is_empty()) {
+            slots.push(slot_of(slot_access.view, at).ok_or(ErrorReply::SlotUnserved)?);
+        }
+        let node = slot_access.view.common_primary(slots.iter().copied())?;
+        if watching.is_some_and(|(at, _)| at != node) {
+            return Err(ErrorReply::CrossNode);
+        }
+        if !session.watched.is_empty() {
+            // The watched keys are on this node, but the commands' keys are not. Or this node has lost its lease.
+            return Err(if node == slot_access.view.me { ErrorReply::ClusterDown } else { ErrorReply::CrossNode });
+        }
+        self.check_permissions_of_queue(queue, session)?;
+        let (request, commands) = queue.to_request();
+        let plan = slot_plan(slots, request.into(), commands);
+        let is_resp3 = session.client.protocol.load(Relaxed) == 3;
+        let reply_if_closed = Some(if is_resp3 { &b"_\r\n"[..] } else { b"*-1\r\n" });
+        let dedicated = watching.map(|(_, number)| DedicatedConnection { number, is_last: true, reply_if_closed });
+        if watching.is_some() {
+            session.forwarding().stop_watching();
+        }
+        Ok(CommandRoute::Remote(RemoteCommand {
+            plan,
+            dedicated,
+            is_repeatable: false,
+            cancel_reply: None,
+            is_cluster_wide: false,
+            copy_fetch: None,
+        }))
+    }
+
+    /// Forwards a command. Its reply belongs at the current end of the output.
+    ///
+    /// # Errors
+    ///
+    /// If no shard serves one of its slots.
+    pub fn forward(
+        &self,
+        info: &'static CommandInfo,
+        remote: RemoteCommand,
+        slot_access: SlotAccess<'_>,
+        session: &mut Session,
+        reply: &Reply,
+    ) -> Result<(), ErrorReply> {
+        let RemoteCommand { plan, mut dedicated, is_repeatable, mut cancel_reply, is_cluster_wide, copy_fetch } =
+            remote;
+        if info.row.flags.contains(Flags::BLOCKING) && info.row.scope != LockScope::Transaction {
+            // One for each shard that may get a request.
+            let number = session.forwarding().reserve_connections(slot_access.view.topology.shards().len() as u64);
+            dedicated = Some(DedicatedConnection { number, is_last: true, reply_if_closed: None });
+            cancel_reply = Some(cancel_reply_of(info, reply.protocol()));
+        }
+        let options = PeerConnectionOptions {
+            protocol: reply.protocol(),
+            durability: session.durability,
+            is_quiet: session.client.no_touch.load(Relaxed),
+            user: user_to_check(info, session),
+        };
+        let timeout_ms = self.engine.cluster.forward_timeout_ms();
+        let mut forwarded =
+            ForwardedRequest::new(reply.out.len(), plan, options, self.engine.clock.steady_ms(), timeout_ms);
+        (forwarded.dedicated, forwarded.is_repeatable, forwarded.cancel_reply) =
+            (dedicated, is_repeatable, cancel_reply);
+        forwarded.db = session.db;
+        forwarded.remote_wait = cancel_reply.map(|_| RemoteWait::begin(&session.client, info, self.words, session.db));
+        let queue = session.queue.as_ref().filter(|_| info.row.scope == LockScope::Transaction);
+        forwarded.selected_db = queue.and_then(|queue| transaction::selected_db(queue));
+        forwarded.needs_one_epoch = is_cluster_wide;
+        forwarded.may_wait = info.lock_keys.is_one()
+            && self.places.iter().all(|place| session.may_await_lease && session.may_wait_for(place.hash));
+        forwarded.is_silent = matches!(session.replies, ReplyMode::Off | ReplyMode::Skip);
+        forwarded.write = self.forwarded_write(info, session);
+        if let Some(fetch) = copy_fetch {
+            forwarded.await_copy(fetch);
+        }
+        let (client, is_shared) = (session.client.clone(), session.sharing == Sharing::Shared);
+        let forwarding = session.forwarding();
+        forwarding.send(forwarded, slot_access.view, &client, is_shared)?;
+        forwarding.has_written |= may_write(info);
+        if cancel_reply.is_some() {
+            client.block(true);
+        }
+        if !session.is_cluster_client && !runs_on_all_shards(info) {
+            client.is_forwarded.store(true, Relaxed);
+        }
+        self.engine.stats.forwarded.fetch_add(1, Relaxed);
+        if info.row.scope == LockScope::Transaction {
+            reset(self.engine, session);
+        }
+        Ok(())
+    }
+}
+
+/// The user whose permissions the other node has to check again, since a command may do more than its words say.
+fn user_to_check(info: &CommandInfo, session: &Session) -> Option<Arc<[u8]>> {
+    let queue = session.queue.as_ref().filter(|_| info.row.scope == LockScope::Transaction);
+    let flags = queue.map_or(info.row.flags, |queue| queue.flags_with(info.row.flags));
+    (session.is_restricted() && flags.contains(Flags::CHECKS_PERMISSIONS)).then(|| (*session.user.name).into())
+}
+
+/// The route of a command whose keys are all on this node.
+pub fn local_route(session: &mut Session) -> CommandRoute {
+    let waits = session.forwarding.as_mut().is_some_and(|forwarding| forwarding.must_wait_here());
+    if waits { CommandRoute::Wait(Wait::Until(u64::MAX)) } else { CommandRoute::Local }
+}
+
+/// Whether a command always applies to the whole cluster.
+pub fn is_cluster_wide(info: &CommandInfo) -> bool {
+    info.row.group == CommandGroup::Cache && info.is_write() && matches!(info.fan_out, FanOut::AllShards(_))
+}
+
+/// Whether a command always runs on all shards. That includes loading a script, so that it can be called by its digest
+/// on any node.
+fn runs_on_all_shards(info: &CommandInfo) -> bool {
+    is_cluster_wide(info) || info.row.group == CommandGroup::Scripting && matches!(info.fan_out, FanOut::AllShards(_))
+}
+
+/// Whether the command is `WAIT`, which applies to the connection's writes on all nodes.
+fn is_wait(info: &CommandInfo) -> bool {
+    info.fan_out == FanOut::AllShards(ReplyMerge::Min)
+}
+
+/// Whether a command may write, also by running other commands.
+pub fn may_write(info: &CommandInfo) -> bool {
+    info.row.scope == LockScope::Transaction || info.row.flags.intersects(WRITES)
+}
+
+/// Commands that may write must not run twice.
+const WRITES: Flags = Flags::WRITE.union(Flags::RUNS_COMMANDS);
+
+/// Whether a command needs a dedicated connection, because it may block or because later commands depend on it.
+fn needs_dedicated(info: &CommandInfo) -> bool {
+    info.row.flags.contains(Flags::BLOCKING) || info.row.flags.contains(Flags::WATCHES)
+}
+
+/// The reply of a blocking command that is cancelled.
+fn cancel_reply_of(info: &CommandInfo, protocol: u8) -> &'static [u8] {
+    match (info.row.name, protocol) {
+        ("WAIT", _) => b":0\r\n",
+        (_, 3) => b"_\r\n",
+        ("BLMOVE" | "BRPOPLPUSH", _) => b"$-1\r\n",
+        _ => b"*-1\r\n",
+    }
+}
+
+/// The plan for a request with keys in these slots, which one node serves. There is at least one slot.
+fn slot_plan(mut slots: Vec<u16>, request: Arc<[u8]>, commands: usize) -> ForwardPlan {
+    slots.sort_unstable();
+    slots.dedup();
+    let slot = slots.pop().unwrap_or_default();
+    ForwardPlan::Slot { slot, other_slots: slots, request, commands }
+}
+
+/// Any slot that a node serves.
+fn slot_of(view: &ClusterView, node: Id) -> Option<u16> {
+    view.slot_ranges()
+        .iter()
+        .find(|run| view.topology.shard(run.shard).is_some_and(|shard| shard.primary == node))
+        .map(|run| run.first)
+}

@@ -1,0 +1,49 @@
+//! Selects the requests that the statistics of keys and prefixes are made of.
+
+use super::Call;
+use larder_engine::cluster::SlotAccess;
+use larder_engine::command_info::CommandInfo;
+use larder_engine::row::{Flags, LockScope};
+use larder_engine::session::Session;
+use larder_store::event_sampler;
+use larder_wire::slot;
+
+impl Call<'_> {
+    /// Samples the request if no other has to be skipped before. Only requests that may use keys count.
+    #[inline]
+    pub fn sample_if_due(
+        &mut self,
+        info: &CommandInfo,
+        to_skip: usize,
+        slot_access: Option<SlotAccess<'_>>,
+        session: &Session,
+    ) {
+        if self.places.is_empty() && info.row.scope != LockScope::Transaction {
+            return;
+        }
+        match to_skip {
+            0 => self.sample(info, slot_access, session),
+            _ => event_sampler::skip_requests(1),
+        }
+    }
+
+    /// Counts the request for itself and for those that are not sampled.
+    #[cold]
+    fn sample(&mut self, info: &CommandInfo, slot_access: Option<SlotAccess<'_>>, session: &Session) {
+        let weight = event_sampler::sample_request();
+        if session.is_primary {
+            return;
+        }
+        self.context.sample_weight = weight;
+        if info.row.flags.contains(Flags::INSPECTS_KEY) {
+            return;
+        }
+        for at in info.key_positions(self.words) {
+            let key = self.words.get(at);
+            if slot_access.is_none_or(|slot_access| slot_access.serves(slot::of(key).number())) {
+                let activity = &self.engine.store.activity;
+                activity.count_requests(session.db, key, weight.into(), self.context.now_ms);
+            }
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! A worker's background work, and cleanup after a connection closes. Both can make keys ready for blocked commands.
+
+use super::blocking::serve_blocked;
+use larder_engine::session::Session;
+use larder_engine::{Engine, key_watchers};
+use larder_operations::{blocked_commands, loads, tracking, transactions};
+use larder_store::{AccessContext, ExpiryMode};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+
+/// Releases the leases of a closed connection, so that other clients can load these keys. The caller holds no
+/// stripe.
+fn release_leases(engine: &Engine, session: &Session) {
+    for (stripe, db, key) in session.client.take_leases() {
+        if let Some(token) = engine.key_watchers.release_lease(stripe, db, &key, session.client.id) {
+            engine.rules.with_rule(&key, |rule| rule.counts.handed_over.fetch_add(1, Relaxed));
+            loads::end(engine, &key, token);
+        }
+    }
+    if key_watchers::has_ready_keys() {
+        serve_blocked(engine, session.worker, engine.store.context(engine.clock.now_ms()));
+    }
+}
+
+/// Removes a closed connection.
+pub fn disconnect(engine: &Engine, mut session: Session) {
+    // Holding the gate keeps out `SWAPDB`, which would move the queues that the command waits in.
+    let _pass = engine.barrier.enter(session.worker);
+    if let Some(blocked) = session.blocked_command.take() {
+        blocked_commands::cancel(engine, &blocked);
+    }
+    if session.awaited_acks.is_some() || !session.held_replies.is_empty() {
+        engine.replication.cancel_ack_wait(session.client.id);
+    }
+    if let Some(ticket) = session.cluster_request.take() {
+        engine.cluster.forget_request(ticket.number);
+    }
+    transactions::reset(engine, &mut session);
+    release_leases(engine, &session);
+    // Dropping this abandons the replies to forwarded commands.
+    session.forwarding = None;
+    tracking::stop(engine, &session.client);
+    session.leave_pubsub(engine);
+    if session.client.monitor.swap(false, Relaxed) {
+        engine.monitors.fetch_sub(1, Relaxed);
+    }
+    engine.clients.remove(session.client.id);
+}
+
+/// Runs a step of a worker's background work. Like a batch of commands, it enters the worker's gate and uses the
+/// current time and settings.
+pub fn run<R>(engine: &Engine, worker: usize, run: impl FnOnce(AccessContext) -> R) -> R {
+    let _pass = engine.barrier.enter(worker);
+    let began = Instant::now();
+    let mut context = engine.store.context(engine.clock.now_ms());
+    if engine.clients.paused().is_some() {
+        // Nothing expires and nothing is evicted during a pause.
+        context.expiry_mode = ExpiryMode::ReplicaRead;
+    }
+    let result = run(context);
+    // Clients that wait for a consumer group get a reply when its stream expires.
+    if key_watchers::has_ready_keys() {
+        serve_blocked(engine, worker, context);
+    }
+    engine.record_maintenance_time(began.elapsed());
+    engine.replication.wake_feed_if_needed();
+    result
+}

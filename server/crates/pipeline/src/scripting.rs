@@ -1,0 +1,270 @@
+//! Scripts: `EVAL` and its variants, and the `SCRIPT` commands.
+//!
+//! A script is atomic, like a transaction. An analysis of its text ([`ScriptAccess`]) decides whether to lock the
+//! stripes of its keys, all stripes, or the barrier. So most scripts run in parallel on all workers.
+
+mod error_counts;
+mod reply_sink;
+mod script_context;
+mod slots;
+
+use super::dispatch::{Call, catch_panic, wait_for_handover};
+use error_counts::ErrorCounts;
+use larder_base::number::parse_i64;
+use larder_commands::scripting::access;
+use larder_commands::scripting::runner::{ScriptRunner, with_runner};
+use larder_engine::Engine;
+use larder_engine::barrier::BarrierPass;
+use larder_engine::cluster::CachedView;
+use larder_engine::command_info::CommandInfo;
+use larder_engine::context::{Ctx, Done, Outcome};
+use larder_engine::row::{Flags, LockScope};
+use larder_engine::session::Session;
+use larder_request::error_reply::{BUSY, ErrorReply};
+use larder_request::reply::Reply;
+use larder_request::words::RequestWords;
+use larder_script::Script;
+use larder_script::digest::HEX_LEN;
+use larder_script::static_analysis::ScriptAccess;
+use larder_store::{Eviction, StripeSet};
+use reply_sink::ScriptReply;
+use script_context::{ScriptContext, ScriptLimits, ScriptLocks};
+pub use slots::{may_use_other_slots, may_use_undeclared_keys};
+use std::rc::Rc;
+
+/// What a queued script may access. An unknown one does not run, so it accesses nothing beyond its keys.
+pub fn script_access(info: &CommandInfo, words: RequestWords<'_>, engine: &Engine) -> ScriptAccess {
+    with_runner(engine, |runner| runner.find(engine, info, words))
+        .map_or(ScriptAccess::DeclaredKeys, |script| script.access)
+}
+
+/// The flags of a call, which decide whether it may run now. Those of a script follow from its shebang line, if there is
+/// one.
+pub fn call_flags(info: &CommandInfo, words: RequestWords<'_>, engine: &Engine) -> Flags {
+    if info.row.scope != LockScope::Script {
+        return info.row.flags;
+    }
+    let flags = info.row.flags.difference(Flags::STALE);
+    let script = with_runner(engine, |runner| runner.find(engine, info, words));
+    let Some(header) = script.ok().map(|script| script.header).filter(|header| header.is_there) else { return flags };
+    let of_header = [
+        (Flags::WRITE, !header.no_writes),
+        (Flags::DENYOOM, !header.no_writes && !header.allow_oom),
+        (Flags::STALE, header.allow_stale),
+    ];
+    let set = of_header.into_iter().filter(|(_, is_set)| *is_set);
+    set.fold(flags.difference(Flags::MAY_REPLICATE), |all, (flag, _)| all.union(flag))
+}
+
+/// Runs a command that runs a script, with the locks that it needs.
+pub fn run(
+    info: &'static CommandInfo,
+    call: &Call<'_>,
+    session: &mut Session,
+    reply: &mut Reply,
+    pass: &mut BarrierPass<'_>,
+) -> Outcome {
+    // Shown before the commands of the script.
+    call.show_to_monitors(info, session);
+    let outcome = catch_panic(&info.name, || {
+        with_runner(call.engine, |runner| lock_and_run(runner, info, call, session, reply, pass))
+    });
+    if let Some(tracking) = &mut session.tracking {
+        tracking.caching = None;
+    }
+    outcome
+}
+
+/// Finds the script and the numbers of its keys and arguments. If both are wrong, the error is the same as in Redis.
+fn find_with_counts(
+    runner: &mut ScriptRunner,
+    engine: &Engine,
+    info: &CommandInfo,
+    words: RequestWords<'_>,
+) -> Result<(Rc<Script>, ArgCounts), ErrorReply> {
+    let flags = info.row.flags;
+    let counts = ArgCounts::read(words, flags.contains(Flags::BY_FUNCTION));
+    let is_unknown =
+        flags.contains(Flags::BY_FUNCTION) || flags.contains(Flags::BY_DIGEST) && words.get(1).len() != HEX_LEN;
+    if let (Err(error), false) = (&counts, is_unknown) {
+        return Err(error.clone());
+    }
+    let script = runner.find(engine, info, words)?;
+    Ok((script, counts?))
+}
+
+fn lock_and_run(
+    runner: &mut ScriptRunner,
+    info: &'static CommandInfo,
+    call: &Call<'_>,
+    session: &mut Session,
+    reply: &mut Reply,
+    pass: &mut BarrierPass<'_>,
+) -> Outcome {
+    let (script, counts) = find_with_counts(runner, call.engine, info, call.words)?;
+    let limits = ScriptLimits { is_read_only: info.row.flags.contains(Flags::READONLY), is_over: call.lacks_memory() };
+    let mut needed = match script.access {
+        // An argument may name the command to call.
+        ScriptAccess::UnknownCommands if call.words.iter().skip(FIRST_WORD).any(access::names_exclusive_command) => {
+            ScriptAccess::WholeNode
+        }
+        ScriptAccess::UnknownCommands => ScriptAccess::AllKeys,
+        needed => needed,
+    };
+    loop {
+        let start = reply.out.len();
+        let result = if needed == ScriptAccess::WholeNode {
+            let result =
+                pass.run_exclusive(|| run_exclusively(runner, info, call, (&script, counts), limits, session, reply));
+            result.unwrap_or(Ok(Err(BUSY)))
+        } else {
+            let mut stripes = if needed == ScriptAccess::AllKeys { StripeSet::ALL } else { StripeSet::default() };
+            call.places.iter().for_each(|place| stripes.add(place.stripe()));
+            match call.engine.store.lock_or_give_up(&stripes, session.db, call.context) {
+                Some(mut keys) => run_once(
+                    runner,
+                    call,
+                    (&script, counts),
+                    ScriptLocks::Stripes(&mut keys, stripes),
+                    limits,
+                    session,
+                    reply,
+                ),
+                None => Ok(Err(BUSY)),
+            }
+        };
+        match result {
+            Ok(outcome) => return outcome,
+            Err(more) => needed = more,
+        }
+        reply.out.truncate(start);
+    }
+}
+
+/// Runs a script while no other worker runs anything.
+fn run_exclusively(
+    runner: &mut ScriptRunner,
+    info: &'static CommandInfo,
+    call: &Call<'_>,
+    (script, counts): (&Script, ArgCounts),
+    limits: ScriptLimits,
+    session: &mut Session,
+    reply: &mut Reply,
+) -> Result<Outcome, ScriptAccess> {
+    if session.is_former_primary() {
+        return Ok(Ok(Done::Close));
+    }
+    if call.engine.cluster.has_frozen_slots() {
+        return Ok(wait_for_handover(call.engine));
+    }
+    match recheck_slots(info, call, session) {
+        Ok(()) => run_once(runner, call, (script, counts), ScriptLocks::Node, limits, session, reply),
+        Err(error) => Ok(Err(error)),
+    }
+}
+
+/// Runs a script once. The inner error is how it ended. The outer error is the access that it turned out to need,
+/// if it has changed nothing yet and must run again.
+fn run_once(
+    runner: &mut ScriptRunner,
+    call: &Call<'_>,
+    (script, counts): (&Script, ArgCounts),
+    locks: ScriptLocks<'_, '_>,
+    limits: ScriptLimits,
+    session: &mut Session,
+    reply: &mut Reply,
+) -> Result<Outcome, ScriptAccess> {
+    let buffers = std::mem::take(&mut runner.buffers);
+    let errors = ErrorCounts::new(&call.engine.stats);
+    let mut script_cx = match ScriptContext::new(call, script, locks, limits, session, buffers, &errors) {
+        Ok(script_cx) => script_cx,
+        Err(error) => return Ok(Err(error)),
+    };
+    let start = reply.out.len();
+    let word = |index: usize| call.words.get(FIRST_WORD + index);
+    let counts = larder_script::ScriptArguments { key_count: counts.keys, arg_count: counts.args, get: &word };
+    let ended = match runner.interpreter() {
+        Ok(interpreter) => {
+            let mut sink = ScriptReply { reply, errors: &errors };
+            interpreter.run(script, counts, &mut script_cx, &mut sink).map_err(ErrorReply::Bytes)
+        }
+        Err(error) => Err(error),
+    };
+    let (missing, buffers) = script_cx.finish();
+    runner.buffers = buffers;
+    if let Some(interpreter) = &runner.interpreter {
+        call.engine.scripts.note_bytes(session.worker, interpreter.used_bytes());
+        if interpreter.needs_replacement() {
+            runner.interpreter = None;
+        }
+    }
+    if let Some(more) = missing {
+        return Err(more);
+    }
+    errors.finish(ended.as_ref().err());
+    if ended.is_err() {
+        reply.out.truncate(start);
+    }
+    Ok(ended.map(|()| Done::Replied))
+}
+
+/// Taking the barrier released the gate, so the topology may have changed.
+fn recheck_slots(info: &CommandInfo, call: &Call<'_>, session: &Session) -> Result<(), ErrorReply> {
+    let mut seen = CachedView::default();
+    match seen.current(&call.engine.cluster) {
+        Some(slot_access) if !session.is_primary && !session.is_slot_import => {
+            let needed = session.access_needed(info.row.flags, false);
+            slot_access.admit_each(call.places.iter().map(|place| place.slot), needed)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The position of the first key, or of the first argument if there are no keys.
+const FIRST_WORD: usize = 3;
+
+/// The number of keys and of arguments in a command's words.
+#[derive(Clone, Copy)]
+struct ArgCounts {
+    keys: usize,
+    args: usize,
+}
+
+impl ArgCounts {
+    fn read(words: RequestWords<'_>, is_function: bool) -> Result<ArgCounts, ErrorReply> {
+        let rest = words.len() - FIRST_WORD;
+        let keys = parse_i64(words.get(2)).ok_or(match is_function {
+            true => ErrorReply::text("ERR Bad number of keys provided"),
+            false => ErrorReply::NotInteger,
+        })?;
+        if keys > rest as i64 {
+            return Err(ErrorReply::text("ERR Number of keys can't be greater than number of args"));
+        }
+        let keys = usize::try_from(keys).map_err(|_| ErrorReply::text("ERR Number of keys can't be negative"))?;
+        Ok(ArgCounts { keys, args: rest - keys })
+    }
+}
+
+/// Runs a script in a transaction, which already holds the locks.
+pub fn eval(cx: &mut Ctx<'_>) -> Outcome {
+    let engine = cx.engine;
+    with_runner(engine, |runner| {
+        let (script, counts) = find_with_counts(runner, engine, cx.info, cx.words)?;
+        // The stripes are locked, so nothing can be evicted now.
+        let is_over = engine.store.is_over() && engine.store.eviction() == Eviction::NoEviction;
+        let limits = ScriptLimits { is_read_only: cx.info.row.flags.contains(Flags::READONLY), is_over };
+        // Only a cluster still needs to know where the keys are.
+        let places = if engine.cluster.is_on() { Call::places(cx.info, cx.words, engine) } else { Vec::new() };
+        let call = Call { engine, words: cx.words, places: &places, context: cx.store.context() };
+        let locks = if cx.session.holds_barrier {
+            ScriptLocks::Node
+        } else {
+            ScriptLocks::Stripes(&mut cx.store, StripeSet::default())
+        };
+        let result = run_once(runner, &call, (&script, counts), locks, limits, cx.session, cx.reply);
+        result.unwrap_or(Err(ErrorReply::text("ERR Script attempted to access a key that is not among its keys")))
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,443 @@
+//! The context in which a script's commands run: its locks, the gates that apply to it, and its entry in the
+//! replication stream.
+
+use super::error_counts::ErrorCounts;
+use super::slots;
+use crate::dispatch::{Call, catch_panic};
+use crate::gate;
+use larder_base::ticks::Ticks;
+use larder_base::while_blocked;
+use larder_commands::scripting::access;
+use larder_commands::scripting::runner::ScriptBuffers;
+use larder_commands::table;
+use larder_config::Durability;
+use larder_engine::barrier::OverdueScript;
+use larder_engine::cluster::{CachedView, KeySlots};
+use larder_engine::command_info::CommandInfo;
+use larder_engine::context::Outcome;
+use larder_engine::functions;
+use larder_engine::replication::TransactionRecorder;
+use larder_engine::row::{Flags, LockScope};
+use larder_engine::saving::DiskProblem;
+use larder_engine::scripts::{RunningFunction, ScriptKind};
+use larder_engine::session::Session;
+use larder_operations::saving;
+use larder_request::error_reply::ErrorReply;
+use larder_request::words::{RequestWords, Span};
+use larder_script::static_analysis::ScriptAccess;
+use larder_script::{CallPermission, Script, ScriptHost};
+use larder_store::{LockedKeys, StripeSet};
+use std::borrow::Cow;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+/// The maximum size of a buffer that is kept for the next script.
+const KEPT_MAX: usize = 64 << 10;
+
+const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
+
+/// How long a script may delay the node's shutdown, even if it has written.
+const STOPPED_AFTER: Duration = Duration::from_secs(5);
+
+/// Restrictions that are known before a script starts.
+#[derive(Clone, Copy)]
+pub struct ScriptLimits {
+    /// Whether it may not write.
+    pub is_read_only: bool,
+    /// Whether the node is over its memory limit and eviction cannot help.
+    pub is_over: bool,
+}
+
+/// What a script has locked.
+pub enum ScriptLocks<'a, 'k> {
+    /// Some stripes. Its commands may only use these.
+    Stripes(&'a mut LockedKeys<'k>, StripeSet),
+    /// The barrier. Its commands lock what they need.
+    Node,
+}
+
+pub struct ScriptContext<'a, 'k> {
+    call: &'a Call<'a>,
+    script: &'a Script,
+    locks: ScriptLocks<'a, 'k>,
+    session: &'a mut Session,
+    buffers: ScriptBuffers,
+    /// Records its writes for the replication stream. `None` in a transaction, which has its own recorder.
+    recorder: Option<TransactionRecorder<'a>>,
+    limits: ScriptLimits,
+    errors: &'a ErrorCounts<'a>,
+    has_written: bool,
+    /// Whether it was killed before its first write.
+    is_killed: bool,
+    /// The access that it needs beyond its locks, if it has tried to use more.
+    missing_access: Option<ScriptAccess>,
+    /// The slot of the first key that it accessed, in a cluster.
+    slot: Option<u16>,
+    /// Whether it may also access others.
+    may_cross_slots: bool,
+    /// The connection's selected database, and whether the connection was in a transaction.
+    before: (usize, bool),
+    /// When the time limit was first checked.
+    since: Option<Instant>,
+    /// Set once the script exceeds `busy-reply-threshold`.
+    overdue: Option<OverdueScript<'a>>,
+}
+
+impl<'a, 'k> ScriptContext<'a, 'k> {
+    /// Prepares the context of a script.
+    ///
+    /// # Errors
+    ///
+    /// If the flags in the script's first line forbid running it now, or other nodes may have some of its keys.
+    pub fn new(
+        call: &'a Call<'a>,
+        script: &'a Script,
+        locks: ScriptLocks<'a, 'k>,
+        limits: ScriptLimits,
+        session: &'a mut Session,
+        buffers: ScriptBuffers,
+        errors: &'a ErrorCounts<'a>,
+    ) -> Result<ScriptContext<'a, 'k>, ErrorReply> {
+        let engine = call.engine;
+        if script.header.is_there && !session.is_primary {
+            admit(call, script, limits)?;
+        }
+        let may_cross_slots = slots::may_cross(call, script, session)?;
+        let before = (session.db, session.in_transaction);
+        let recorder = (!session.in_transaction).then(|| {
+            let held = match &locks {
+                ScriptLocks::Stripes(_, stripes) => *stripes,
+                ScriptLocks::Node => StripeSet::ALL,
+            };
+            if session.durability(engine) == Durability::Quorum {
+                session.read_mark = engine.replication.last_write_mark(&engine.store, held.iter());
+            }
+            TransactionRecorder::begin(&engine.replication, &engine.store, held)
+        });
+        (session.in_transaction, session.in_script) = (true, true);
+        engine.scripts.begin(session.worker, call.context.now_ms, kind_of(script));
+        let limits = ScriptLimits { is_read_only: limits.is_read_only || script.header.no_writes, ..limits };
+        Ok(ScriptContext {
+            call,
+            script,
+            locks,
+            session,
+            buffers,
+            recorder,
+            limits,
+            errors,
+            has_written: false,
+            is_killed: false,
+            missing_access: None,
+            slot: None,
+            may_cross_slots,
+            before,
+            since: None,
+            overdue: None,
+        })
+    }
+
+    /// Finishes a script. Returns the additional access that it needs if it must run again, and the buffers.
+    pub fn finish(self) -> (Option<ScriptAccess>, ScriptBuffers) {
+        let ScriptContext { session, mut buffers, recorder, before, missing_access, call, since, .. } = self;
+        call.engine.scripts.end(session.worker);
+        if since.is_some() {
+            call.engine.scripts.set_running_function(session.worker, None);
+        }
+        if let Some(offset) = recorder.and_then(TransactionRecorder::end) {
+            session.client.last_write_offset.store(offset, Relaxed);
+        }
+        if session.db != before.0 {
+            session.select(before.0);
+        }
+        (session.in_transaction, session.in_script) = (before.1, false);
+        buffers.words.shrink_to(KEPT_MAX);
+        buffers.reply.out.shrink_to(KEPT_MAX);
+        (missing_access, buffers)
+    }
+
+    /// Shows a function in `FUNCTION STATS` while it runs.
+    fn announce_function(&self) {
+        let Some(name) = self.script.function_name() else { return };
+        let command = self.call.words.iter().map(<[u8]>::to_vec).collect();
+        let running = RunningFunction { name: name.to_vec(), command, began: Instant::now() };
+        self.call.engine.scripts.set_running_function(self.session.worker, Some(running));
+    }
+
+    /// Runs the command whose words have been collected.
+    fn run(&mut self) -> Outcome {
+        let words = RequestWords { buffer: &self.buffers.words, spans: &self.buffers.spans };
+        let Some(info) = find(words) else {
+            return Err(ErrorReply::text("ERR Unknown Redis command called from script"));
+        };
+        if !info.accepts_word_count(words.len()) {
+            return Err(ErrorReply::text("ERR Wrong number of args calling Redis command from script"));
+        }
+        if access::is_forbidden(info) {
+            return Err(ErrorReply::text("ERR This Redis command is not allowed from script"));
+        }
+        let Call { engine, context, .. } = *self.call;
+        let mut places = std::mem::take(&mut self.buffers.places);
+        Call::add_places(info, words, engine, &mut places);
+        let call = Call { engine, words, places: &places, context };
+        let passed = if self.session.is_primary {
+            Ok(())
+        } else {
+            let state = CommandCheck { script: self.script, limits: self.limits, has_written: self.has_written };
+            let permitted = call.check_permissions_in_script(info, self.session);
+            permitted.and_then(|()| state.admit(info, &call)).and_then(|()| match engine.cluster.is_on() {
+                true => admit_slots(info, &call, self.session, self.may_cross_slots, &mut self.slot),
+                false => Ok(()),
+            })
+        };
+        let outcome = match (passed, &mut self.locks) {
+            (Err(error), _) => Err(error),
+            (Ok(()), ScriptLocks::Stripes(keys, _)) if !holds(keys, info, &call) => {
+                let has_keys = !places.is_empty() && info.row.scope != LockScope::Exclusive;
+                self.missing_access = Some(if has_keys { ScriptAccess::AllKeys } else { ScriptAccess::WholeNode });
+                Err(ErrorReply::Internal)
+            }
+            (Ok(()), locks) => {
+                if info.is_write() && !self.has_written {
+                    self.is_killed = engine.scripts.note_write(self.session.worker);
+                    if self.is_killed {
+                        // `SCRIPT KILL` has already reported success, so the script must not write.
+                        return Err(ErrorReply::Internal);
+                    }
+                    self.has_written = true;
+                }
+                let (session, reply) = (&mut *self.session, &mut self.buffers.reply);
+                call.show_to_monitors_as(info, session.db, "lua");
+                let since = Ticks::now();
+                let outcome = match locks {
+                    ScriptLocks::Node => while_blocked::without_giving_up(|| call.lock_and_run(info, session, reply)),
+                    ScriptLocks::Stripes(keys, _) => {
+                        let (db, context) = (session.db, call.context_for(info, session));
+                        let lent = match call.places {
+                            [place] if !info.row.scope.locks_all_keys(words) => {
+                                keys.reborrow_one(place.stripe(), db, context)
+                            }
+                            _ => keys.reborrow(db, context),
+                        };
+                        catch_panic(&info.name, || call.run_locked(info, lent, session, reply))
+                    }
+                };
+                let counters = engine.stats.worker(session.worker);
+                counters.commands.add(1);
+                let counters = counters.of(info.stats_index);
+                counters.calls.add(1);
+                counters.nanos.add(Ticks::now().nanos_since(since));
+                counters.failed.add(u64::from(outcome.is_err()));
+                outcome
+            }
+        };
+        places.clear();
+        self.buffers.places = places;
+        outcome
+    }
+}
+
+impl ScriptHost for ScriptContext<'_, '_> {
+    fn push_arg(&mut self, word: &[u8]) {
+        let ScriptBuffers { words, spans, .. } = &mut self.buffers;
+        spans.push(Span { start: words.len() as u32, len: word.len() as u32 });
+        words.extend_from_slice(word);
+    }
+
+    fn discard_args(&mut self) {
+        self.buffers.words.clear();
+        self.buffers.spans.clear();
+    }
+
+    fn call(&mut self, protocol: u8) -> Result<&[u8], Cow<'static, str>> {
+        self.buffers.reply.out.clear();
+        self.buffers.reply.set_protocol(protocol);
+        self.buffers.reply.start_reply();
+        let outcome = if self.buffers.words.len() > u32::MAX as usize { Err(ErrorReply::TooLong) } else { self.run() };
+        self.discard_args();
+        if self.is_killed {
+            return Err(KILLED.into());
+        }
+        if self.missing_access.is_some() {
+            return match self.has_written {
+                false => Err("ERR the script runs again with more locks".into()),
+                true => {
+                    self.missing_access = None;
+                    Err("ERR Script attempted to access a key that is not among its keys, after it has written".into())
+                }
+            };
+        }
+        let reply = &mut self.buffers.reply;
+        if let Err(error) = outcome {
+            self.errors.add_failed_command(&error);
+            reply.out.clear();
+            reply.error(&error);
+        }
+        Ok(&reply.out)
+    }
+
+    fn check_permission(&mut self) -> CallPermission {
+        let words = RequestWords { buffer: &self.buffers.words, spans: &self.buffers.spans };
+        let permission = match find(words) {
+            None => CallPermission::UnknownCommand,
+            Some(info) if !info.accepts_word_count(words.len()) => CallPermission::WrongArity,
+            Some(info) => {
+                let call = Call { words, places: &[], ..*self.call };
+                if call.is_permitted(info, self.session) { CallPermission::Permitted } else { CallPermission::Denied }
+            }
+        };
+        self.discard_args();
+        permission
+    }
+
+    fn log(&mut self, level: u8, text: &[u8]) {
+        functions::log(level, text);
+    }
+
+    fn stop_reason(&mut self) -> Option<Cow<'static, str>> {
+        let engine = self.call.engine;
+        if self.since.is_none() {
+            self.since = Some(Instant::now());
+            self.announce_function();
+        }
+        let spent = self.since.map_or(Duration::ZERO, |since| since.elapsed());
+        let limit_ms = engine.tuning.script_ms_max();
+        if self.overdue.is_none() && limit_ms > 0 && spent.as_millis() as u64 >= limit_ms {
+            let kind = kind_of(self.script);
+            let kill = if kind == ScriptKind::Function { "FUNCTION KILL" } else { "SCRIPT KILL" };
+            tracing::warn!(
+                script = %String::from_utf8_lossy(&self.script.label()),
+                client = self.session.client.id,
+                "a script has exceeded busy-reply-threshold: clients get BUSY until it ends or {kill} stops it"
+            );
+            self.overdue = Some(engine.barrier.mark_busy(kind));
+        }
+        if self.overdue.is_some() {
+            while_blocked::serve();
+        }
+        // If a snapshot is written at the end, it must not contain half of a script's writes.
+        let may_be_cut = !self.has_written || engine.is_stopping() && !engine.saves_last();
+        let is_long = spent >= STOPPED_AFTER || self.overdue.is_some() && may_be_cut;
+        if is_long && engine.scripts.are_stopping() {
+            return Some("ERR Script stopped because the server is shutting down".into());
+        }
+        (!self.has_written && engine.scripts.is_killed(self.session.worker)).then_some(KILLED.into())
+    }
+}
+
+fn kind_of(script: &Script) -> ScriptKind {
+    if script.function_name().is_some() { ScriptKind::Function } else { ScriptKind::Eval }
+}
+
+/// Finds the command that these words name.
+fn find(words: RequestWords<'_>) -> Option<&'static CommandInfo> {
+    let info = table::find(words.get(0))?;
+    if info.subcommands.is_empty() || words.len() < 2 { Some(info) } else { info.subcommand(words.get(1)) }
+}
+
+/// Whether everything that a command may access is locked.
+fn holds(keys: &LockedKeys<'_>, info: &CommandInfo, call: &Call<'_>) -> bool {
+    let is_all = || StripeSet::ALL.iter().all(|stripe| keys.holds(stripe));
+    match info.row.scope {
+        LockScope::Keys if call.places.is_empty() => !info.row.specs.is_empty() || access::locks_nothing(info),
+        LockScope::Keys => call.places.iter().all(|place| keys.holds(place.stripe())),
+        LockScope::AllKeys => is_all(),
+        scope @ LockScope::AllKeysIfRepeated(_) => match scope.locks_all_keys(call.words) {
+            true => is_all(),
+            false => call.places.iter().all(|place| keys.holds(place.stripe())),
+        },
+        LockScope::Exclusive | LockScope::Transaction | LockScope::Script => false,
+    }
+}
+
+/// Checks the flags in a script's first line against the state of the node.
+fn admit(call: &Call<'_>, script: &Script, limits: ScriptLimits) -> Result<(), ErrorReply> {
+    let (engine, header) = (call.engine, script.header);
+    if header.no_cluster && engine.cluster.is_on() {
+        return Err(ErrorReply::text("ERR Can not run script on cluster, 'no-cluster' flag is set."));
+    }
+    let stale = if header.allow_stale { Flags::STALE } else { Flags::empty() };
+    if engine.replication.check_command(stale).is_err() {
+        return Err(ErrorReply::text(
+            "MASTERDOWN Link with MASTER is down, replica-serve-stale-data is set to 'no' and 'allow-stale' flag is not set \
+             on the script.",
+        ));
+    }
+    if !header.no_writes {
+        if limits.is_read_only {
+            return Err(ErrorReply::text("ERR Can not execute a script with write flag using *_ro command."));
+        }
+        if engine.store.is_replica() && engine.replication.check_command(Flags::WRITE.union(Flags::STALE)).is_err() {
+            return Err(ErrorReply::text("READONLY Can not run script with write flag on readonly replica"));
+        }
+        if saving::refuses_writes(engine) {
+            let configured = match engine.saves.problems.has(DiskProblem::Snapshot) {
+                true => "save RDB snapshots",
+                false => "persist data to AOF",
+            };
+            return Err(ErrorReply::owned(format!(
+                "MISCONF Redis is configured to {configured}, but it's currently unable to persist to disk. Writable \
+                 scripts are blocked. Use 'no-writes' flag for read only scripts."
+            )));
+        }
+        engine.replication.check_command(Flags::WRITE.union(Flags::STALE))?;
+    }
+    if limits.is_over && !header.allow_oom && !header.no_writes {
+        return Err(ErrorReply::text(
+            "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'",
+        ));
+    }
+    Ok(())
+}
+
+/// What decides whether a script's next command may run.
+struct CommandCheck<'a> {
+    script: &'a Script,
+    limits: ScriptLimits,
+    has_written: bool,
+}
+
+impl CommandCheck<'_> {
+    /// Checks a command against the state of the node. Once a script has written, it may finish.
+    fn admit(&self, info: &'static CommandInfo, call: &Call<'_>) -> Result<(), ErrorReply> {
+        let flags = info.row.flags;
+        if self.limits.is_read_only && flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE) {
+            return Err(ErrorReply::text("ERR Write commands are not allowed from read-only scripts."));
+        }
+        if self.has_written {
+            return Ok(());
+        }
+        if self.limits.is_over && flags.contains(Flags::DENYOOM) && !self.script.header.allow_oom {
+            return Err(ErrorReply::OutOfMemory);
+        }
+        if flags.contains(Flags::WRITE) {
+            gate::disk(saving::write_refusal(call.engine), flags)?;
+            call.engine.replication.check_command(flags)?;
+        } else if call.engine.replication.check_command(flags).is_err() {
+            return Err(ErrorReply::text("ERR Can not execute the command on a stale replica"));
+        }
+        Ok(())
+    }
+}
+
+/// Checks that this node serves the keys of a command, and that the script may access them.
+#[cold]
+fn admit_slots(
+    info: &CommandInfo,
+    call: &Call<'_>,
+    session: &Session,
+    may_cross: bool,
+    first: &mut Option<u16>,
+) -> Result<(), ErrorReply> {
+    let Some(slots) = KeySlots::of(call.places.iter().map(|place| place.slot)) else { return Ok(()) };
+    let of_script = *first.get_or_insert(slots.first);
+    if (slots.crosses || of_script != slots.first) && !may_cross {
+        return Err(ErrorReply::text("ERR Script attempted to access keys that do not hash to the same slot"));
+    }
+    let needed = session.access_needed(info.row.flags, info.has_shard_channels);
+    let mut seen = CachedView::default();
+    let Some(slot_access) = seen.current(&call.engine.cluster) else { return Ok(()) };
+    slot_access
+        .admit_each(call.places.iter().map(|place| place.slot), needed)
+        .map_err(|_| ErrorReply::text("ERR Script attempted to access a non local key in a cluster node"))
+}

@@ -1,0 +1,6 @@
+//! Tests of parts of the engine that need commands, or a whole node that runs them.
+
+mod forwarding;
+mod replication;
+mod slot_access;
+mod users;

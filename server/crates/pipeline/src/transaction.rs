@@ -1,0 +1,316 @@
+//! Transactions: queued commands that run as one if no watched key has changed.
+//!
+//! `EXEC` locks the stripes of its commands' keys and of all watched keys, in ascending order, and runs the commands
+//! under these locks. So no client on any worker sees a part of the transaction. If a command's keys are not known
+//! beforehand, or it affects the whole keyspace, `EXEC` takes the barrier instead.
+
+use super::dispatch::{Call, catch_panic, wait_for_handover};
+use super::scripting;
+use larder_base::number::parse_i64;
+use larder_base::ticks::Ticks;
+use larder_config::Durability;
+use larder_engine::Engine;
+use larder_engine::barrier::BarrierPass;
+use larder_engine::cluster::CachedView;
+use larder_engine::command_info::CommandInfo;
+use larder_engine::context::{Done, Outcome, REPLIED};
+use larder_engine::replication::TransactionRecorder;
+use larder_engine::row::{CommandGroup, Flags, LockScope};
+use larder_engine::session::Session;
+use larder_engine::transaction::{QueuedCommand, TransactionQueue};
+use larder_operations::transactions::reset;
+use larder_request::error_reply::{BUSY, ErrorReply};
+use larder_request::reply::Reply;
+use larder_script::static_analysis::ScriptAccess;
+use larder_store::hash::KeyPlace;
+use larder_store::{DATABASES, StripeSet};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The slot of each key of a transaction's commands.
+pub fn slots_of(queue: &TransactionQueue, engine: &Engine) -> Vec<u16> {
+    let each = queue.requests.iter().flat_map(|request| Call::places(request.info, queue.words(request), engine));
+    each.map(|place| place.slot).collect()
+}
+
+/// The database that the queued commands select last, if any does.
+pub fn selected_db(queue: &TransactionQueue) -> Option<usize> {
+    let selects = |request: &&QueuedCommand| request.info.row.flags.contains(Flags::SELECTS_DATABASE);
+    let numbers = queue.requests.iter().rev().filter(selects).map(|request| parse_i64(queue.words(request).get(1)));
+    // An invalid number selects nothing.
+    numbers.filter_map(|number| usize::try_from(number?).ok()).find(|db| *db < DATABASES)
+}
+
+/// Queues a command if its connection is in a transaction. Returns false for commands that control the transaction or
+/// connection; these run at once.
+///
+/// # Errors
+///
+/// If the command is not allowed in a transaction.
+pub fn enqueue(
+    info: &'static CommandInfo,
+    call: &Call<'_>,
+    session: &mut Session,
+    reply: &mut Reply,
+) -> Result<bool, ErrorReply> {
+    let Some(queue) = &mut session.queue else { return Ok(false) };
+    if info.row.flags.contains(Flags::NOT_QUEUED) {
+        return Ok(false);
+    }
+    if info.row.flags.contains(Flags::NO_MULTI) {
+        return Err(ErrorReply::text("ERR Command not allowed inside a transaction"));
+    }
+    queue.add(info, call.words, call.slots(info));
+    session.client.queued.store(queue.requests.len() as i64, Relaxed);
+    reply.simple("QUEUED");
+    Ok(true)
+}
+
+/// Handles a command that a gate refused, and returns the error for its client. The command makes the transaction of
+/// its connection fail.
+///
+/// A refused `EXEC` ends the transaction, and its error includes the reason, even outside a transaction. Redirections
+/// are returned unchanged, since clients act on them.
+pub fn reject(info: Option<&CommandInfo>, engine: &Engine, session: &mut Session, error: ErrorReply) -> ErrorReply {
+    if info.is_some_and(|info| info.row.scope == LockScope::Transaction) {
+        reset(engine, session);
+        if error.is_slot_error() {
+            return error;
+        }
+        return exec_aborted(error, engine);
+    }
+    // Transactions from the primary run as far as possible, since losing all of one would be worse.
+    if let Some(queue) = session.queue.as_mut().filter(|_| !session.is_primary) {
+        queue.abort();
+    }
+    error
+}
+
+/// The error of an `EXEC` that could not run for a reason outside the transaction.
+fn exec_aborted(error: ErrorReply, engine: &Engine) -> ErrorReply {
+    let why = engine.barrier.explain_busy(error).to_string();
+    ErrorReply::owned(format!(
+        "EXECABORT Transaction discarded because of: {}",
+        why.strip_prefix("ERR ").unwrap_or(&why)
+    ))
+}
+
+/// Runs the queued commands.
+pub fn exec(
+    info: &'static CommandInfo,
+    call: &Call<'_>,
+    session: &mut Session,
+    reply: &mut Reply,
+    pass: &mut BarrierPass<'_>,
+) -> Outcome {
+    let Some(queue) = session.queue.take() else {
+        call.show_to_monitors(info, session);
+        return Err(ErrorReply::text("ERR EXEC without MULTI"));
+    };
+    let outcome = if queue.is_aborted {
+        call.show_to_monitors(info, session);
+        Err(ErrorReply::text("EXECABORT Transaction discarded because of previous errors."))
+    } else {
+        session.in_transaction = true;
+        let run = TransactionRun { call, queue: &queue };
+        let ran = catch_panic("exec", || match run.needs_barrier() {
+            true => {
+                let done = pass.run_exclusive(|| match session.is_former_primary() {
+                    true => Ok(Done::Close),
+                    // Slots may have been frozen since the gates.
+                    false if call.engine.cluster.has_frozen_slots() => wait_for_handover(call.engine),
+                    false => {
+                        session.holds_barrier = true;
+                        run.run_with_barrier(session, reply)
+                    }
+                });
+                done.unwrap_or_else(|| Err(exec_aborted(BUSY, call.engine)))
+            }
+            false => run.run_with_locks(session, reply),
+        });
+        (session.in_transaction, session.holds_barrier) = (false, false);
+        if let Ok(Done::Wait(_)) = ran {
+            session.queue = Some(queue);
+            return ran;
+        }
+        // Shown after its commands, so that the output can be replayed.
+        call.show_to_monitors(info, session);
+        ran
+    };
+    reset(call.engine, session);
+    if let Some(tracking) = &mut session.tracking {
+        tracking.caching = None;
+    }
+    outcome
+}
+
+/// Writes the transaction to the replication stream while the stripes are still locked.
+fn finish_recording(recorder: TransactionRecorder<'_>, session: &Session) {
+    if let Some(offset) = recorder.end() {
+        session.client.last_write_offset.store(offset, Relaxed);
+    }
+}
+
+/// A running transaction.
+struct TransactionRun<'a> {
+    call: &'a Call<'a>,
+    queue: &'a TransactionQueue,
+}
+
+impl TransactionRun<'_> {
+    /// Whether the transaction needs the barrier, because a command may access keys that its words do not name.
+    fn needs_barrier(&self) -> bool {
+        self.queue.requests.iter().any(|request| {
+            let row = request.info.row;
+            match row.scope {
+                LockScope::Exclusive => true,
+                LockScope::Script => self.script_access(request) >= ScriptAccess::UnknownCommands,
+                LockScope::AllKeys | LockScope::AllKeysIfRepeated(_) | LockScope::Transaction => false,
+                LockScope::Keys => {
+                    let has_keys = !row.specs.is_empty() || request.info.keys.first != 0;
+                    !has_keys
+                        && !matches!(
+                            row.group,
+                            CommandGroup::Connection | CommandGroup::PubSub | CommandGroup::Transactions
+                        )
+                }
+            }
+        })
+    }
+
+    /// The static analysis of a queued script.
+    fn script_access(&self, request: &QueuedCommand) -> ScriptAccess {
+        scripting::script_access(request.info, self.queue.words(request), self.call.engine)
+    }
+
+    /// Runs the commands while no other worker runs any. Each locks what it needs.
+    fn run_with_barrier(&self, session: &mut Session, reply: &mut Reply) -> Outcome {
+        // Taking the barrier released the gate, so the topology and the users may have changed.
+        session.follow_users(self.call.engine);
+        if let Some(slot_access) = CachedView::default().current(&self.call.engine.cluster)
+            && !session.is_primary
+            && !session.is_slot_import
+        {
+            let needed = session.access_needed(self.queue.flags(), false);
+            slot_access.admit_each(slots_of(self.queue, self.call.engine), needed)?;
+        }
+        if session.durability(self.call.engine) == Durability::Quorum {
+            session.read_mark = self.call.engine.replication.stream_end_mark();
+        }
+        if session.client.is_watch_broken() || self.has_expired_key_unlocked(session) {
+            reply.null_array();
+            return REPLIED;
+        }
+        reply.array(self.queue.requests.len());
+        let recorder =
+            TransactionRecorder::begin(&self.call.engine.replication, &self.call.engine.store, StripeSet::ALL);
+        for request in &self.queue.requests {
+            let words = self.queue.words(request);
+            let places = Call::places(request.info, words, self.call.engine);
+            let call = Call { words, places: &places, ..*self.call };
+            self.complete(request, &call, session, reply, |session, reply| {
+                call.lock_and_run(request.info, session, reply)
+            });
+        }
+        finish_recording(recorder, session);
+        REPLIED
+    }
+
+    /// Runs the commands under the locks of all their keys.
+    fn run_with_locks(&self, session: &mut Session, reply: &mut Reply) -> Outcome {
+        let Call { engine, context, .. } = *self.call;
+        let mut stripes = StripeSet::default();
+        session.watched.iter().for_each(|watched| stripes.add(watched.stripe));
+        let mut places: Vec<Vec<KeyPlace>> = Vec::with_capacity(self.queue.requests.len());
+        for request in &self.queue.requests {
+            let is_script = request.info.row.scope == LockScope::Script;
+            if request.info.row.scope.locks_all_keys(self.queue.words(request))
+                || is_script && self.script_access(request) == ScriptAccess::AllKeys
+            {
+                stripes = StripeSet::ALL;
+            }
+            let words = self.queue.words(request);
+            if engine.store.has_snapshot() {
+                Call { words, places: &[], ..*self.call }.capture_ahead(request.info, session, usize::MAX);
+            }
+            let of_request = Call::places(request.info, words, engine);
+            of_request.iter().for_each(|place| stripes.add(place.stripe()));
+            places.push(of_request);
+        }
+        let keys = engine.store.lock_or_give_up(&stripes, session.db, context);
+        let mut keys = keys.ok_or_else(|| exec_aborted(BUSY, engine))?;
+        if session.durability(engine) == Durability::Quorum {
+            session.read_mark = engine.replication.last_write_mark(&engine.store, stripes.iter());
+        }
+        if session.client.is_watch_broken() || has_expired_key(&mut keys, engine, session) {
+            reply.null_array();
+            return REPLIED;
+        }
+        reply.array(self.queue.requests.len());
+        let recorder = TransactionRecorder::begin(&engine.replication, &engine.store, stripes);
+        for (request, places) in self.queue.requests.iter().zip(&places) {
+            let call = Call { words: self.queue.words(request), places, ..*self.call };
+            let lent = keys.reborrow(session.db, call.context_for(request.info, session));
+            self.complete(request, &call, session, reply, |session, reply| {
+                call.run_locked(request.info, lent, session, reply)
+            });
+        }
+        finish_recording(recorder, session);
+        REPLIED
+    }
+
+    /// Runs one command, completes its reply and updates its counters.
+    fn complete(
+        &self,
+        request: &QueuedCommand,
+        call: &Call<'_>,
+        session: &mut Session,
+        reply: &mut Reply,
+        run: impl FnOnce(&mut Session, &mut Reply) -> Outcome,
+    ) {
+        let (engine, info) = (call.engine, request.info);
+        let (start, size, since) = (reply.out.len(), reply.size(), Ticks::now());
+        call.show_to_monitors(info, session);
+        let permitted = call.check_permissions_in_exec(info, session);
+        let outcome = permitted.and_then(|()| run(session, reply));
+        let nanos = Ticks::now().nanos_since(since);
+        let counters = engine.stats.worker(session.worker);
+        counters.commands.add(1);
+        let of_command = counters.of(info.stats_index);
+        of_command.calls.add(1);
+        of_command.nanos.add(nanos);
+        if let Err(error) = outcome {
+            reply.truncate(start);
+            reply.error(&error);
+            engine.stats.error(error.code());
+            of_command.failed.add(1);
+        }
+        if nanos >= engine.tuning.slow_nanos() {
+            call.record_slow_command(info, session, nanos);
+        }
+        if engine.hot_keys.is_active() {
+            engine.hot_keys.measure(info, call.words, nanos, reply.size().saturating_sub(size));
+        }
+    }
+
+    fn has_expired_key_unlocked(&self, session: &Session) -> bool {
+        let engine = self.call.engine;
+        session.watched.iter().any(|watched| {
+            let key = engine.store.key(&watched.key);
+            let keys = engine.store.lock_one(watched.stripe, watched.db, self.call.context);
+            watched.existed && keys.entry(key).is_none()
+        })
+    }
+}
+
+/// Whether a watched key has expired since `WATCH`.
+fn has_expired_key(keys: &mut larder_store::LockedKeys<'_>, engine: &Engine, session: &Session) -> bool {
+    let gone = session.watched.iter().any(|watched| {
+        keys.select_db(watched.db);
+        watched.existed && keys.entry(engine.store.key(&watched.key)).is_none()
+    });
+    keys.select_db(session.db);
+    gone
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,62 @@
+//! Clusters of running nodes: they form, stay available when nodes die, hang or move, and lose no acknowledged write.
+//!
+//! * `LARDER_TEST_SEED=7` repeats the random choices, though not their timing. Every seed is printed.
+//! * `LARDER_TEST_KILLS=50 cargo test -p larder-tests --test faults many_kills -- --ignored --nocapture` measures how long
+//!   a slot cannot be written to when its primary is killed.
+//! * `LARDER_TEST_MINUTES=30 cargo test -p larder-tests --test faults many_faults -- --ignored --nocapture` injects
+//!   faults for that long. Tests of network faults create their own namespaces, so they need root or `unshare -Ur`.
+//!   Otherwise they are skipped with a note.
+//! * `cargo test -p larder-tests --test faults at_each_step -- --ignored --nocapture` interrupts slot migrations at
+//!   each step, in each way.
+//!
+//! The nodes of a cluster are many processes, and their timeouts are short. So each test waits for a permit, see
+//! `larder_tests::concurrency`. Clients write at full speed, and tests try all cases, only with `LARDER_TEST_LONG=1`.
+
+mod blocked;
+mod commands;
+mod databases;
+mod disks;
+mod emptied;
+mod faults;
+mod hot;
+mod invalidation;
+mod kills;
+mod load;
+mod lost;
+mod manual;
+mod moves;
+mod operator_errors;
+mod plain;
+mod queues;
+mod restarts;
+mod rules;
+mod start;
+mod status;
+mod steps;
+mod users;
+
+use larder_testing::runs;
+use larder_tests::concurrency::{TestLoad, TestPermit};
+use larder_tests::random::Random;
+
+/// For measurements: no other test runs meanwhile.
+pub fn alone() -> TestPermit {
+    TestPermit::acquire(TestLoad::Measurement)
+}
+
+/// For tests that mostly wait.
+pub fn side_by_side() -> TestPermit {
+    TestPermit::acquire(TestLoad::Waiting)
+}
+
+/// For tests whose clients write or read all the time.
+pub fn under_load() -> TestPermit {
+    TestPermit::acquire(TestLoad::UnderLoad)
+}
+
+/// All cases with `LARDER_TEST_LONG=1`, and otherwise one in ten, but at least one.
+pub fn some_of<T: Copy>(cases: &[T], random: &mut Random) -> Vec<T> {
+    let first = random.below(cases.len());
+    let chosen = cases.iter().cycle().skip(first);
+    chosen.take(runs(cases.len() as u64) as usize).copied().collect()
+}

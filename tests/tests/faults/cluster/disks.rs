@@ -1,0 +1,88 @@
+//! A node whose disk has no room left for the log of the cluster.
+
+use crate::cluster::load::{StopOnDrop, append_to_the_end};
+use crate::cluster::{side_by_side, under_load};
+use larder_tests::cluster::{Cluster, WriteHistory, check_histories};
+use larder_tests::random::{Random, seed};
+use larder_tests::small_disk::{SmallDisk, with_small_disks};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::thread;
+use std::time::Duration;
+
+/// How long writes may fail, as if the node had died.
+const GAP_MAX: Duration = Duration::from_secs(3);
+
+#[test]
+fn a_node_with_a_full_disk_drops_out_and_rejoins_when_there_is_space() {
+    let _permit = under_load();
+    with_small_disks(|| {
+        // One shard. The first node is both its primary and the cluster's leader.
+        let mut cluster = Cluster::prepare(4, &[("--cluster-replicas", "3")]);
+        let full = if Random::new(seed()).percent(50) { 0 } else { 3 };
+        let disk = SmallDisk::mount(&cluster.data(full).join("cluster"), 1024);
+        cluster.run_all();
+        cluster.wait_until_healthy();
+        let is_primary = cluster.primary_of("list") == full;
+        let (stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
+        let histories = thread::scope(|scope| {
+            let _ending = StopOnDrop(&stop);
+            let router = cluster.cluster_client().at_quorum();
+            let writer = scope.spawn(|| append_to_the_end(router, vec!["list".to_owned()], &stop, &acknowledged));
+            let wait_for_writes = || {
+                let enough = acknowledged.load(Relaxed) + 100;
+                cluster.wait_until("writes succeed", |_| acknowledged.load(Relaxed) >= enough);
+            };
+            wait_for_writes();
+            fill(&cluster, full, &disk);
+            wait_for_writes();
+            disk.make_room();
+            cluster.wait_until_healthy();
+            wait_for_writes();
+            stop.store(true, Relaxed);
+            writer.join().expect("a writer does not fail")
+        });
+        let gap = histories.iter().map(WriteHistory::gap).max().unwrap_or_default();
+        eprintln!("node {full} had no room, a primary: {is_primary}; no writes for {gap:?}");
+        assert!(gap <= GAP_MAX, "no writes for {gap:?}");
+        // The log entries that it has written since are readable.
+        cluster.kill(full);
+        cluster.run(full);
+        cluster.wait_until_healthy();
+        check_histories(&mut cluster.cluster_client(), &histories);
+    });
+}
+
+#[test]
+fn a_node_that_cannot_create_its_log_joins_once_it_can() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::prepare(2, &[]);
+    cluster.run(1);
+    let log = cluster.data(1).join("cluster/log");
+    cluster.wait_for_log(1, "waiting for");
+    assert!(!log.exists(), "a standalone node has no cluster log");
+    std::fs::write(&log, "a file where the folder has to be").expect("the folder can be written");
+    cluster.run(0);
+    cluster.wait_for_log(1, "cannot create the log of the cluster");
+    std::fs::remove_file(&log).expect("the file is there");
+    cluster.wait_until_healthy();
+}
+
+/// Fills a node's disk, and waits until the node logs the error and the others mark it as failed.
+#[track_caller]
+fn fill(cluster: &Cluster, full: usize, disk: &SmallDisk) {
+    disk.fill();
+    let other = (full + 1) % 4;
+    let mut wanted = 3;
+    cluster.wait_until("the node logs the full disk", |cluster| {
+        // Append a log entry without effect: one shard has all nodes either way. The reply is ignored because the full
+        // node may be the leader.
+        wanted = 7 - wanted;
+        cluster.client(other).call(&format!("CLUSTER CHANGE REPLICAS {wanted}"));
+        cluster.log(full).contains("the log of the cluster cannot be written, and others continue without this node")
+    });
+    cluster.wait_until("the others see it as failed and without slots", |cluster| {
+        let line = cluster.status_of(other).and_then(|seen| seen.at(cluster.address(full).port()).cloned());
+        line.is_some_and(|line| line.is_failed && line.slots.is_empty())
+    });
+}

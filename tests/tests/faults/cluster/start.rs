@@ -1,0 +1,95 @@
+//! Cluster formation.
+
+use crate::cluster::side_by_side;
+use larder_tests::cluster::{Cluster, WAIT_MAX};
+use std::process::Command;
+use std::time::Duration;
+
+/// Runs `redis-cli --cluster check`, or prints a note if `redis-cli` is missing.
+fn check_with_redis_cli(cluster: &Cluster) {
+    let address = cluster.address(0).to_string();
+    match Command::new("redis-cli").args(["--cluster", "check", &address]).output() {
+        Err(error) => eprintln!("not checked by redis-cli, which `apt-get install redis-tools` installs: {error}"),
+        Ok(output) => {
+            let stdout = String::from_utf8_lossy(&output.stdout);
+            for expected in ["All nodes agree about slots configuration", "All 16384 slots covered"] {
+                assert!(output.status.success() && stdout.contains(expected), "no {expected:?}: {stdout}");
+            }
+        }
+    }
+}
+
+#[test]
+fn three_ready_made_nodes_share_all_slots() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::from_configs("three");
+    cluster.run_all();
+    cluster.wait_until_healthy();
+    let seen = cluster.status();
+    let mut slots: Vec<_> = seen.primaries().iter().map(|primary| primary.slot_count()).collect();
+    slots.sort();
+    assert_eq!(slots, [5461, 5461, 5462]);
+    assert_eq!(seen.nodes.len(), 3);
+    check_with_redis_cli(&cluster);
+}
+
+#[test]
+fn slots_are_placed_once_the_last_listed_node_has_joined() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0")]);
+    (0..2).for_each(|node| cluster.run(node));
+    cluster.wait_until("the second node knows both", |cluster| {
+        cluster.status_of(1).is_some_and(|status| status.nodes.len() == 2)
+    });
+    // It is late by many rounds of the leader's decisions, and well within the time that the leader waits.
+    std::thread::sleep(Duration::from_millis(1500));
+    cluster.run(2);
+    cluster.wait_until_healthy();
+    for line in cluster.status().nodes {
+        assert!(line.slots.len() == 1 && line.slot_count() >= 5461, "{line:?}");
+    }
+    assert!(!cluster.log(0).contains("slots have moved"));
+}
+
+#[test]
+fn six_ready_made_nodes_are_three_primaries_and_a_replica_of_each() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::from_configs("six");
+    cluster.run_all();
+    cluster.wait_until_healthy();
+    let seen = cluster.status();
+    assert_eq!(seen.primaries().len(), 3, "{seen:?}");
+    for primary in seen.primaries() {
+        assert_eq!(seen.replicas_of(&primary.id).len(), 1, "{seen:?}");
+    }
+    check_with_redis_cli(&cluster);
+    let mut router = cluster.cluster_client();
+    for number in 0..100 {
+        let key = format!("key {number}");
+        assert_eq!(router.call(WAIT_MAX, &["RPUSH", &key, "x"]).0.as_int(), Some(1));
+    }
+}
+
+#[test]
+fn an_extra_node_that_joins_becomes_another_replica() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::start(6, &[("--cluster-replicas", "1")]);
+    let mut router = cluster.cluster_client();
+    (0..100).for_each(|number| drop(router.call(WAIT_MAX, &["SET", &format!("key {number}"), "before"])));
+    let before = cluster.status();
+    let seventh = cluster.add();
+    cluster.run(seventh);
+    cluster.wait_until_healthy();
+    let after = cluster.status();
+    assert_eq!(after.nodes.len(), 7);
+    let primary = after.at(cluster.address(seventh).port()).and_then(|line| line.primary.clone());
+    let primary = primary.expect("it follows a primary");
+    assert_eq!(after.replicas_of(&primary).len(), 2, "{after:?}");
+    for line in &before.nodes {
+        assert_eq!(after.at(line.port), Some(line), "no other node has changed");
+    }
+    let primary = after.nodes.iter().find(|line| line.id == primary).expect("a primary is known");
+    let keys = cluster.client(cluster.at_port(primary.port)).int("DBSIZE");
+    assert!(keys > 0);
+    assert_eq!(cluster.client(seventh).int("DBSIZE"), keys, "a replica in sync has what its primary has");
+}

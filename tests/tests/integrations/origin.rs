@@ -1,0 +1,62 @@
+//! Read-through: nodes that load keys from an HTTP server, SQLite, PostgreSQL and MariaDB.
+//!
+//! Run them with `cargo test -p larder-tests --test integrations origin::`.
+//! Tests of a database that is not installed are skipped, unless `LARDER_TEST_DATABASES` is set.
+#![cfg(unix)]
+
+mod cluster;
+mod http;
+mod sql;
+mod waits;
+mod web_server;
+
+use larder_tests::{Node, TestClient, wait_long};
+use std::time::Duration;
+
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+fn start(origins: &str) -> Node {
+    Node::start_with(&[("--origins", origins), ("--workers", "2")])
+}
+
+/// A number of `INFO origins`, added up over all origins.
+#[track_caller]
+fn stat(client: &mut TestClient, name: &str) -> u64 {
+    let info = client.text("INFO origins");
+    let numbers =
+        info.split([':', ',', '\\']).filter_map(|it| it.strip_prefix(name)?.strip_prefix('=')?.parse::<u64>().ok());
+    numbers.reduce(|sum, number| sum + number).expect(&info)
+}
+
+#[track_caller]
+fn wait_for_stat(client: &mut TestClient, name: &str, expected: u64) {
+    wait_long(WAIT_MAX, &format!("{name} is {expected}"), || {
+        (stat(client, name) == expected, client.text("INFO origins"))
+    });
+}
+
+#[track_caller]
+fn wait_for_reply(client: &mut TestClient, command: &str, pattern: &str) {
+    wait_long(WAIT_MAX, &format!("{command} returns {pattern}"), || {
+        let reply = client.text(command);
+        (larder_tests::matches(pattern, &reply), reply)
+    });
+}
+
+/// Sends commands in one write.
+fn send_all(client: &mut TestClient, commands: impl IntoIterator<Item = impl AsRef<str>>) {
+    let encode = |command: &str| {
+        let words: Vec<String> = command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+        format!("*{}\r\n{}", words.len(), words.concat())
+    };
+    client.send_raw(commands.into_iter().map(|command| encode(command.as_ref())).collect::<String>());
+}
+
+/// Expects a named error, a count for it, and nothing in the cache.
+#[track_caller]
+fn check_failure(client: &mut TestClient, key: &str, kind: &str) {
+    let before = stat(client, &format!("errors_{kind}"));
+    client.check_matches(&format!("GET {key}"), &format!("ORIGIN {kind}: *"));
+    wait_for_stat(client, &format!("errors_{kind}"), before + 1);
+    client.check(&format!("EXISTS {key}"), "0");
+}

@@ -1,0 +1,127 @@
+//! Loads in a cluster: through any node, during failovers and slot moves, and notifications.
+
+use crate::origin::sql::{CHEAPER, NAME, origins, rule, shop};
+use crate::origin::web_server::WebServer;
+use crate::origin::{send_all, stat, wait_for_reply, wait_for_stat};
+use larder_tests::cluster::Cluster;
+use larder_tests::concurrency::{TestLoad, TestPermit};
+use larder_tests::database::DatabaseKind;
+use std::time::Instant;
+
+fn start(replicas: &str, origins: &str) -> Cluster {
+    let flags = [
+        ("--cluster-replicas", replicas),
+        ("--origins", origins),
+        ("--routing", "auto"),
+        ("--forward-timeout", "300000"),
+    ];
+    Cluster::start(3, &flags)
+}
+
+#[test]
+fn all_nodes_share_one_load_and_a_slot_move_costs_one_more_at_most() {
+    const KEYS: usize = 40;
+    let (_permit, web) = (TestPermit::acquire(TestLoad::Waiting), WebServer::start());
+    let cluster = start("0", &web.origins(&["connections = 100"]));
+    let mut clients: Vec<_> = (0..3).map(|node| cluster.client(node)).collect();
+    let mget: String = (0..KEYS).map(|id| format!(" p:{id}")).collect();
+    let mut of_all = cluster.client(0);
+    web.hold();
+    of_all.send(&format!("MGET{mget}"));
+    clients.iter_mut().for_each(|client| send_all(client, (0..KEYS).map(|id| format!("GET p:{id}"))));
+    web.wait_for_requests(KEYS);
+    let (slot, target) = (larder_client::slot::of(b"p:0"), (cluster.primary_of("p:0") + 1) % 3);
+    wait_for_reply(&mut cluster.client(target), &format!("CLUSTER SETSLOT {slot} NODE {}", cluster.id(target)), "OK");
+    web.wait_for_requests(KEYS + 1);
+    assert!(web.state().requests[KEYS].starts_with("GET /0 "));
+    web.release();
+    of_all.expect_matches(r#"["/0", "/1", *, "/39"]"#);
+    clients.iter_mut().for_each(|client| (0..KEYS).for_each(|id| client.expect(&format!("/{id}"))));
+    assert_eq!(web.requests(), KEYS + 1);
+    // Results that are not stored reach other nodes, too.
+    web.respond(200, &["cache-control: no-store"], "once");
+    clients.iter_mut().for_each(|client| client.check("GET p:unstored", "once"));
+    web.respond(400, &[], "");
+    clients.iter_mut().for_each(|client| client.check_matches("GET p:bad", "ORIGIN status: *"));
+}
+
+#[test]
+fn a_failover_costs_one_more_load() {
+    let (_permit, web) = (TestPermit::acquire(TestLoad::Waiting), WebServer::start());
+    let mut cluster = start("2", &web.origins(&[]));
+    let primary = cluster.primary_of("p:1");
+    let mut clients = [1, 2].map(|next| cluster.client((primary + next) % 3));
+    web.hold();
+    clients.iter_mut().for_each(|client| send_all(client, ["GET p:1"; 20]));
+    cluster.wait_until("the key is being loaded", |_| web.requests() > 0);
+    cluster.kill(primary);
+    let loads = |node| stat(&mut cluster.client(node), "requests");
+    cluster.wait_until("another node loads it", |_| cluster.running_nodes().into_iter().any(|node| loads(node) > 0));
+    // On a busy machine, there may be more than one failover.
+    for node in cluster.running_nodes() {
+        let promotions = || cluster.log(node).matches("now the primary").count() as u64;
+        cluster.wait_until("each load follows a promotion", |_| loads(node) <= promotions());
+    }
+    web.release();
+    clients.iter_mut().for_each(|client| (0..20).for_each(|_| client.expect("/1")));
+    clients.iter_mut().for_each(|client| client.check("READONLY", "OK"));
+    web.respond(200, &["cache-control: no-store"], "v");
+    cluster.wait_until("the replica redirects a miss", |_| {
+        clients.iter_mut().any(|it| it.text("GET p:2").starts_with("MOVED"))
+    });
+}
+
+#[test]
+fn notifications_reach_the_readers_of_all_nodes() {
+    let _permit = TestPermit::acquire(TestLoad::Waiting);
+    let Some(shop) = shop(DatabaseKind::Postgres) else { return };
+    let rules = [rule("product", NAME, "tags = ['names']\nstale-while-revalidate = '1h'"), CHEAPER.to_owned()];
+    let cluster = start("0", &origins(&shop, "listen = 'larder'", &rules));
+    let mut clients: Vec<_> = (0..3).map(|node| cluster.client(node)).collect();
+    clients.iter_mut().for_each(|client| wait_for_stat(client, "listening", 1));
+    clients[0].check("SET other mine", "OK");
+    let mut check = |statements: &str, command: &str, reply: &str| {
+        shop.execute(statements);
+        let start = Instant::now();
+        clients.iter_mut().for_each(|client| wait_for_reply(client, command, reply));
+        println!("{:?} until all nodes reply {reply}", start.elapsed());
+    };
+    check("NOTIFY larder, 'nonsense'; NOTIFY larder, 'invalidate other'", "GET product:1", "honey");
+    for payload in ["invalidate product:1", "refresh product:1", "invalidate-tag names", "refresh-tag names"] {
+        check(&format!("UPDATE products SET name = '{payload}'; NOTIFY larder, '{payload}'"), "GET product:1", payload);
+    }
+    check("SELECT 1", "MGET other product:7", r#"["mine", nil]"#);
+    check("SELECT 1", "CACHE.QUERY cheaper 5", "*[]*");
+    let trigger =
+        include_str!("../../../../docs/guides/read-through.md").split("```").find_map(|part| part.strip_prefix("sql"));
+    shop.execute(trigger.expect("the page has a trigger"));
+    check("INSERT INTO products VALUES (7, 'salt', 1)", "GET product:7", "salt");
+    check("SELECT 1", "CACHE.QUERY cheaper 5", "*:7}]*");
+    check("DELETE FROM products WHERE id = 7", "GET product:7", "nil");
+    // This change is not announced, as if it had happened while the nodes were not listening.
+    shop.execute("ALTER TABLE products DISABLE TRIGGER ALL; UPDATE products SET name = 'missed'");
+    check(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'larder'",
+        "GET product:1",
+        "missed",
+    );
+}
+
+#[test]
+fn a_notification_is_applied_after_a_pause_or_a_promotion() {
+    let Some(shop) = shop(DatabaseKind::Postgres) else { return };
+    let (mut node, mut primary) =
+        (crate::start(&origins(&shop, "listen = 'c'", &[rule("p", NAME, "")])), larder_tests::Node::start());
+    wait_for_stat(&mut node, "listening", 1);
+    node.check_all(&["SET p:1 old", "CLIENT PAUSE 600000 WRITE"], "OK");
+    primary.check("SET p:1 old", "OK");
+    for (round, end) in [(1, "CLIENT UNPAUSE"), (2, "REPLICAOF NO ONE")] {
+        wait_for_reply(&mut node, "GET p:1", "old");
+        shop.execute("NOTIFY c, 'invalidate p:1'");
+        wait_for_stat(&mut node, "notifications", round);
+        node.check("GET p:1", "old");
+        node.check(end, "OK");
+        wait_for_reply(&mut node, "GET p:1", "honey");
+        node.check(&format!("REPLICAOF 127.0.0.1 {}", primary.address().port()), "OK");
+    }
+}

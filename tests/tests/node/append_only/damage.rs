@@ -1,0 +1,125 @@
+//! Files that are incomplete, damaged, or written by hand.
+
+use crate::append_only::{ALWAYS, aof_folder, names, recorded, restart, start_in};
+use larder_tests::{Launch, Node};
+use std::fs;
+
+const PREFIX: &str = "appendonly.aof";
+
+/// Prepares a folder with the files of a manifest: a base and an increment.
+fn with_files(base: &[u8], increment: &[u8]) -> Launch {
+    let launch = Launch::new();
+    fs::create_dir(launch.folder().join("appendonlydir")).expect("the folder is new");
+    let manifest = format!("file {PREFIX}.1.base.aof seq 1 type b\nfile {PREFIX}.1.incr.aof seq 1 type i\n");
+    launch
+        .file(&format!("appendonlydir/{PREFIX}.1.base.aof"), base)
+        .file(&format!("appendonlydir/{PREFIX}.1.incr.aof"), increment)
+        .file(&format!("appendonlydir/{PREFIX}.manifest"), manifest)
+}
+
+/// Runs a node that fails to start, and returns its stderr.
+#[track_caller]
+fn refused(launch: Launch, flags: &str) -> String {
+    let port = launch.port();
+    let ended = launch.args(&format!("--port {port} --save '' --appendonly yes {flags}")).run();
+    assert!(!ended.status.success(), "{}{}", ended.stdout, ended.stderr);
+    ended.stderr
+}
+
+#[test]
+fn commands_are_loaded_as_redis_does() {
+    let base = recorded(&["#TS:1700000000", "SET a 1", "SELECT 3", "SET b 2", "MULTI", "SET c 3", "SET d 4", "EXEC"]);
+    // Each file starts in database 0.
+    let increment = recorded(&["SET a 5", "#TS:1700000001", "RPUSH l 1 2", "SET old 1", "PEXPIREAT old 1000"]);
+    let mut node = start_in(with_files(&base, &increment).folder(), &ALWAYS);
+    node.check("GET a", r#""5""#);
+    node.check("LRANGE l 0 -1", r#"["1", "2"]"#);
+    node.check("GET old", "nil");
+    node.check("SELECT 3", "OK");
+    node.check("MGET b c d a", r#"["2", "3", "4", nil]"#);
+}
+
+#[test]
+fn an_incomplete_end_is_cut_off() {
+    let complete = recorded(&["SET a 1"]);
+    let command = recorded(&["SET b 2"]);
+    let transaction = recorded(&["MULTI", "SET b 2", "SET c 3"]);
+    for end in [&command[..command.len() - 3], &transaction] {
+        let increment = [&complete[..], end].concat();
+        let launch = with_files(&complete, &increment);
+        let stderr = refused(with_files(&complete, &increment), "--aof-load-truncated no");
+        let place = format!("ends within the command or transaction at byte {}", complete.len());
+        assert!(stderr.contains(&place) && stderr.contains("--salvage"), "{stderr}");
+        let mut node = start_in(launch.folder(), &ALWAYS);
+        assert!(node.log().contains(&place), "{}", node.log());
+        node.check("MGET a b c", r#"["1", nil, nil]"#);
+        node.check("SET d 4", "OK");
+        restart(launch.folder(), &mut node, &ALWAYS);
+        node.check("MGET a b c d", r#"["1", nil, nil, "4"]"#);
+        // Only the last file may be incomplete.
+        let stderr = refused(with_files(&increment, &complete), "");
+        assert!(stderr.contains(&place), "{stderr}");
+    }
+}
+
+#[test]
+fn damage_is_reported_with_its_offset_and_can_be_salvaged() {
+    let complete = recorded(&["SET a 1"]);
+    let damaged = [&complete[..], b"\0\0garbage\r\n", &recorded(&["SET b 2"])].concat();
+    let launch = with_files(&complete, &damaged);
+    let stderr = refused(with_files(&complete, &damaged), "");
+    for part in [&format!("{PREFIX}.1.incr.aof"), &format!("at byte {}", complete.len()), "--salvage yes"] {
+        assert!(stderr.contains(part), "{part}: {stderr}");
+    }
+    let flags = [&ALWAYS[..], &[("--salvage", "yes")]].concat();
+    let mut node = start_in(launch.folder(), &flags);
+    node.check("MGET a b", r#"["1", nil]"#);
+    let names = names(&aof_folder(launch.folder()));
+    let kept = names.iter().find(|name| name.starts_with(&format!("{PREFIX}.1.incr.aof.kept-"))).expect("it is kept");
+    assert_eq!(fs::read(aof_folder(launch.folder()).join(kept)).unwrap(), damaged);
+}
+
+#[test]
+fn an_unreadable_manifest_is_reported() {
+    let launch = with_files(b"", b"").file(&format!("appendonlydir/{PREFIX}.manifest"), "file x\n");
+    let stderr = refused(launch, "");
+    assert!(stderr.contains("appendonly.aof.manifest: line 1: expected"), "{stderr}");
+}
+
+#[test]
+fn unknown_commands_are_left_out_and_their_files_kept() {
+    let launch = with_files(&recorded(&["SET a 1", "JSON.SET j $ 1"]), &recorded(&["SET b 2"]));
+    let mut node = start_in(launch.folder(), &ALWAYS);
+    node.check("MGET a b", r#"["1", "2"]"#);
+    assert!(node.log().contains("the first is JSON.SET at byte 27"), "{}", node.log());
+    assert!(names(&aof_folder(launch.folder())).iter().any(|name| name.contains("base.aof.kept-")));
+}
+
+#[test]
+fn files_from_before_redis_7_are_loaded_and_stay() {
+    let old = recorded(&["SET a 1", "SET b 2"]);
+    let launch = Launch::new().file(PREFIX, &old);
+    let mut node = start_in(launch.folder(), &ALWAYS);
+    node.check("MGET a b", r#"["1", "2"]"#);
+    node.check("SET a 3", "OK");
+    restart(launch.folder(), &mut node, &ALWAYS);
+    node.check("MGET a b", r#"["3", "2"]"#);
+    assert_eq!(fs::read(launch.folder().join(PREFIX)).unwrap(), old);
+}
+
+#[test]
+fn a_snapshot_may_precede_the_commands_of_a_single_file() {
+    let Some(mut node) = Node::larder() else { return };
+    node.check("SET a 1", "OK");
+    node.check("SAVE", "OK");
+    let snapshot = fs::read(node.folder().join("dump.rdb")).expect("it was just saved");
+    let file = [&snapshot[..], &recorded(&["SET b 2"])].concat();
+    let launch = Launch::new().file(PREFIX, &file);
+    start_in(launch.folder(), &ALWAYS).check("MGET a b", r#"["1", "2"]"#);
+    // Without the setting, it can be loaded by its name.
+    let launch = Launch::new().file("old.aof", &file);
+    let port = launch.port();
+    let mut node = launch.args(&format!("old.aof --port {port} --save ''")).node();
+    node.check("MGET a b", r#"["1", "2"]"#);
+    assert!(!aof_folder(node.folder()).exists());
+}

@@ -1,0 +1,146 @@
+//! Nodes that are killed while clients write.
+
+use crate::append_only::{ALWAYS, restart, start_in};
+use larder_client::connection::Connection;
+use larder_client::resp::Reply;
+use larder_tests::random::{Random, seed, setting};
+use larder_tests::small_disk::{SmallDisk, with_small_disks};
+use larder_tests::{Launch, Node, TestClient, render, wait_until};
+use std::net::SocketAddr;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
+
+const WRITERS: usize = 4;
+
+/// A writer's progress in appending ascending numbers to its list.
+#[derive(Clone, Copy, Default)]
+struct AppendProgress {
+    /// The next number.
+    next: usize,
+    /// The first number without a reply.
+    acknowledged: usize,
+}
+
+/// Appends numbers to a list until the node is gone or refuses writes. Every other write is a transaction.
+fn append(address: SocketAddr, list: &str, mut state: AppendProgress, total: &AtomicUsize) -> AppendProgress {
+    let Ok(mut connection) = Connection::open(address) else { return state };
+    loop {
+        let number = state.next.to_string();
+        state.next += 1;
+        let reply = match state.next % 2 {
+            0 => connection.call(&["RPUSH", list, &number]),
+            _ => connection
+                .call(&["MULTI"])
+                .and_then(|_| connection.call(&["SET", "other", &number]))
+                .and_then(|_| connection.call(&["RPUSH", list, &number]))
+                .and_then(|_| connection.call(&["EXEC"])),
+        };
+        match reply {
+            Ok(Reply::Int(_) | Reply::Array(_)) => state.acknowledged = state.next,
+            Ok(Reply::Error(_)) => return AppendProgress { next: state.next - 1, ..state },
+            Ok(other) => panic!("{other:?}"),
+            Err(_) => return state,
+        }
+        total.fetch_add(1, Relaxed);
+    }
+}
+
+/// Checks that a list has all acknowledged numbers, in order, and at most the one after them. Returns its state now.
+#[track_caller]
+fn check_list(node: &mut Node, list: &str, known: AppendProgress) -> AppendProgress {
+    let expected: Vec<String> = (0..node.int(&format!("LLEN {list}")) as usize).map(|n| format!("\"{n}\"")).collect();
+    assert_eq!(render(&node.call(&format!("LRANGE {list} 0 -1"))), format!("[{}]", expected.join(", ")));
+    let len = expected.len();
+    assert!((known.acknowledged..=known.next).contains(&len), "{list} has {len}, of {}", known.acknowledged);
+    AppendProgress { next: len, acknowledged: len }
+}
+
+fn list(number: usize) -> String {
+    format!("list:{number}")
+}
+
+#[test]
+fn a_killed_node_loses_no_acknowledged_write() {
+    let launch = Launch::new();
+    let mut random = Random::new(seed());
+    // Small files are rewritten often, so that some kills hit a rewrite.
+    let flags = [&ALWAYS[..], &[("--auto-aof-rewrite-min-size", "8kb"), ("--workers", "2")]].concat();
+    let mut known = [AppendProgress::default(); WRITERS];
+    let mut node = start_in(launch.folder(), &flags);
+    for _ in 0..setting("LARDER_TEST_KILLS").unwrap_or(8) {
+        restart(launch.folder(), &mut node, &flags);
+        for (number, known) in known.iter_mut().enumerate() {
+            *known = check_list(&mut node, &list(number), *known);
+        }
+        let (address, total, enough) = (node.address(), AtomicUsize::new(0), random.below(400));
+        known = thread::scope(|scope| {
+            let total = &total;
+            let writers: Vec<_> = (0..WRITERS)
+                .map(|number| scope.spawn(move || append(address, &list(number), known[number], total)))
+                .collect();
+            wait_until("clients have written enough", || total.load(Relaxed) >= enough);
+            node.signal("KILL");
+            let ended: Vec<_> =
+                writers.into_iter().map(|writer| writer.join().expect("a writer does not fail")).collect();
+            ended.try_into().unwrap_or_else(|_| unreachable!("there is one result per writer"))
+        });
+    }
+}
+
+#[test]
+fn a_killed_node_loses_only_the_last_second_of_writes() {
+    let launch = Launch::new();
+    let flags = [("--appendonly", "yes"), ("--auto-aof-rewrite-min-size", "8kb")];
+    let mut node = start_in(launch.folder(), &flags);
+    let (address, total) = (node.address(), AtomicUsize::new(0));
+    let (known, synced) = thread::scope(|scope| {
+        let writer = scope.spawn(|| append(address, "list", AppendProgress::default(), &total));
+        let mut waiting = node.connect();
+        wait_until("clients have written enough", || total.load(Relaxed) >= 500);
+        // All writes so far precede this one.
+        let synced = waiting.int("LLEN list") as usize;
+        waiting.check("SET mark 1", "OK");
+        waiting.check("WAITAOF 1 0 0", "[1, 0]");
+        node.signal("KILL");
+        (writer.join().expect("a writer does not fail"), synced)
+    });
+    restart(launch.folder(), &mut node, &flags);
+    check_list(&mut node, "list", AppendProgress { acknowledged: synced, ..known });
+    node.check("GET mark", r#""1""#);
+}
+
+#[test]
+fn a_full_disk_refuses_writes_and_loses_none() {
+    with_small_disks(|| {
+        let place = Launch::new();
+        let folder = place.folder().join("disk");
+        let disk = SmallDisk::mount(&folder, 1024);
+        let path = folder.to_str().expect("temporary folders have plain names");
+        let flags = [&ALWAYS[..], &[("--dir", path), ("--auto-aof-rewrite-percentage", "0")]].concat();
+        let mut node = Node::start_with(&flags);
+        let (address, total) = (node.address(), AtomicUsize::new(0));
+        let write = |known| append(address, "list", known, &total);
+        let known = thread::scope(|scope| {
+            let writer = scope.spawn(|| write(AppendProgress::default()));
+            wait_until("clients write", || total.load(Relaxed) >= 50);
+            disk.fill();
+            writer.join().expect("a writer does not fail")
+        });
+        wait_until("the node reports the write error", || node.info("aof_last_write_status").as_deref() == Some("err"));
+        let refusal = "MISCONF Errors writing to the AOF file: No space left on device";
+        let mut client: TestClient = node.connect();
+        client.check("SET a 1", refusal);
+        client.check("PING", refusal);
+        client.check_range("LLEN list", known.acknowledged as i64..=known.next as i64);
+        client.check("SHUTDOWN", "ERR Errors trying to SHUTDOWN. Check logs.");
+        disk.make_room();
+        wait_until("writes are accepted again", || render(&client.call("SET a 1")) == "OK");
+        assert_eq!(node.info("aof_last_write_status").as_deref(), Some("ok"));
+        node.signal("KILL");
+        node.wait_for_exit();
+        let mut node = Node::start_with(&flags);
+        check_list(&mut node, "list", known);
+        node.check("GET a", r#""1""#);
+    });
+}

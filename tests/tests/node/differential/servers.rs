@@ -1,0 +1,445 @@
+//! Runs a script on Larder and the reference, and compares their replies.
+
+use crate::differential::compare::{is_equivalent_text, is_same};
+use crate::differential::groups::Group;
+use crate::differential::intended::{has_other_arity, is_intended_divergence};
+use crate::differential::script::{CLIENTS, ScriptStep, is};
+use crate::differential::side::{ComparedServer, LISTENER, Unresponsive};
+use crate::differential::words::Words;
+use crate::differential::{keyspace, random_replies};
+use larder_base::crc64::crc64;
+use larder_client::resp::Reply;
+use larder_tests::{Node, render};
+
+/// Steps after which everything that is stored, and what was published, is compared.
+const COMPARE_EVERY: usize = 250;
+
+/// Settings that both servers get, if both know them, so that values leave their small encodings more often.
+const SETTINGS: &[(&str, &str)] = &[
+    ("hash-max-listpack-entries", "24"),
+    ("zset-max-listpack-entries", "24"),
+    ("set-max-intset-entries", "32"),
+    ("set-max-listpack-entries", "24"),
+    ("list-max-listpack-size", "16"),
+    ("stream-node-max-entries", "8"),
+];
+
+/// A rule that uses every feature.
+const EVERY_FIELD: &str = "lease on lease-wait 1s soft-ttl 1s stale-while-revalidate 1m early-refresh 1 ttl-jitter 50% \
+                           absent-value none negative-ttl 1s guard nobody origin-concurrency 1 circuit-breaker 1 \
+                           max-entries 1 max-memory 1kb max-rate 1/s max-connections 1";
+
+/// Two servers, and the same connections to both.
+pub struct Servers {
+    ours: ComparedServer,
+    theirs: ComparedServer,
+    /// The queued requests of each connection's transaction.
+    queues: Vec<Option<Vec<Words>>>,
+    /// Which connections have subscribed to anything.
+    subscribed: Vec<bool>,
+    /// Whether keyspace events are compared.
+    listens: bool,
+}
+
+/// A request that was answered differently.
+pub struct Difference {
+    /// The index of its step in the script.
+    pub step: usize,
+    pub mismatch: Mismatch,
+}
+
+/// A request and its two differing replies.
+pub struct Mismatch {
+    pub words: Words,
+    pub ours: String,
+    pub theirs: String,
+}
+
+impl Mismatch {
+    pub fn new(words: &Words, ours: &Reply, theirs: &Reply) -> Self {
+        Self { words: words.clone(), ours: render(ours), theirs: render(theirs) }
+    }
+}
+
+impl Servers {
+    /// Starts both; `None` if there is no reference on this machine.
+    pub fn start() -> Option<Self> {
+        let flags = [("--maxmemory-policy", "noeviction"), ("--maxmemory", "0")];
+        let theirs = ComparedServer::new(Node::reference(&flags)?);
+        let ours = ComparedServer::new(Node::start_with(&flags));
+        let mut servers = Self { ours, theirs, queues: Vec::new(), subscribed: Vec::new(), listens: false };
+        SETTINGS.iter().for_each(|(name, value)| servers.set(name, value));
+        Some(servers)
+    }
+
+    /// Returns the groups that our server supports, and prints the others.
+    pub fn known<'a>(&mut self, groups: &[&'a Group]) -> Vec<&'a Group> {
+        let mut known = groups.to_vec();
+        known.retain(|group| {
+            let missing = self.missing(group);
+            if !missing.is_empty() {
+                eprintln!("left out: {}, as the server does not know {}", group.name, missing.join(", "));
+            }
+            missing.is_empty()
+        });
+        self.listens = known.iter().any(|group| group.name == "events");
+        if self.listens {
+            self.set("notify-keyspace-events", "KEA");
+        }
+        known
+    }
+
+    fn missing(&mut self, group: &Group) -> Vec<String> {
+        // Some groups deliberately contain commands that neither server knows.
+        let knows = |side: &mut ComparedServer, name: &str| {
+            let info = side.node().call_words(&["COMMAND", "INFO", name]);
+            info.as_slice().is_some_and(|entries| entries[0] != Reply::Null)
+        };
+        let commands = group.commands().into_iter();
+        let commands = commands.filter(|name| knows(&mut self.theirs, name) && !knows(&mut self.ours, name));
+        let mut missing: Vec<String> = commands.collect();
+        let settings = group.settings.iter().filter(|name| !has_setting(&mut self.ours, name));
+        missing.extend(settings.map(|name| format!("the setting {name}")));
+        missing
+    }
+
+    fn set(&mut self, name: &str, value: &str) {
+        if has_setting(&mut self.ours, name) && has_setting(&mut self.theirs, name) {
+            for side in [&mut self.ours, &mut self.theirs] {
+                side.node().check(&format!("CONFIG SET {name} {value}"), "OK");
+            }
+        }
+    }
+
+    /// Gives our server a rule that applies to none of the keys, or removes it. Nothing else may depend on it.
+    pub fn set_foreign_rule(&mut self, is_wanted: bool) {
+        let node = self.ours.node();
+        let knows_rules =
+            node.call("COMMAND INFO CACHE.RULE").as_slice().is_some_and(|entries| entries[0] != Reply::Null);
+        match is_wanted {
+            _ if !knows_rules => {}
+            true => node.check(&format!("CACHE.RULE SET another-tenant: {EVERY_FIELD}"), "OK"),
+            false => node.check_matches("CACHE.RULE DEL another-tenant:", "*"),
+        }
+    }
+
+    /// The reference's DUMP payloads for every encoding.
+    pub fn payloads(&mut self, groups: &[&Group]) -> Vec<Vec<u8>> {
+        keyspace::payloads(self.theirs.node(), groups)
+    }
+
+    /// Runs a script on empty servers until it ends, a reply differs, or they diverge as intended.
+    pub fn run(&mut self, script: &[ScriptStep]) -> Option<Difference> {
+        self.ours.clear(self.listens);
+        self.theirs.clear(self.listens);
+        self.queues = vec![None; CLIENTS];
+        self.subscribed = vec![false; CLIENTS];
+        let (index, mismatch) = script.iter().enumerate().find_map(|(index, step)| {
+            let is_time = (index + 1) % COMPARE_EVERY == 0 || index + 1 == script.len();
+            let mismatch = self.step(step).or_else(|| is_time.then(|| self.compare_state()).flatten());
+            mismatch.map(|mismatch| (index, mismatch))
+        })?;
+        (!is_intended_divergence(&mismatch.words, &mismatch.ours, &mismatch.theirs))
+            .then_some(Difference { step: index, mismatch })
+    }
+
+    fn step(&mut self, step: &ScriptStep) -> Option<Mismatch> {
+        match step {
+            ScriptStep::Batch { client, requests } if requests.len() > 1 && requests.iter().any(must_run_alone) => {
+                requests.iter().find_map(|words| self.batch(*client, std::slice::from_ref(words)))
+            }
+            ScriptStep::Batch { client, requests } => self.batch(*client, requests),
+            ScriptStep::Silent { client, requests } => self.silent(*client, requests),
+            ScriptStep::Waiting(events) => self.waiting(events),
+        }
+    }
+
+    /// Compares the data of both servers, and the messages to subscribers.
+    fn compare_state(&mut self) -> Option<Mismatch> {
+        self.compare_messages().or_else(|| keyspace::compare(&mut self.ours.control, &mut self.theirs.control))
+    }
+
+    fn batch(&mut self, client: usize, requests: &[Words]) -> Option<Mismatch> {
+        let is_alone = requests.len() == 1;
+        if self.queues[client].is_some() && requests.iter().any(|words| self.is_never_queued(client, words)) {
+            return None;
+        }
+        if is_alone && may_wait(&requests[0]) && self.queues[client].is_none() {
+            return self.waiting(&[(client, requests[0].clone())]);
+        }
+        if is_alone && is_subscription(&requests[0]) {
+            return self.subscription(client, &requests[0]);
+        }
+        self.ours.send(client, requests);
+        self.theirs.send(client, requests);
+        for words in requests {
+            let (ours, theirs) = (self.ours.receive(client), self.theirs.receive(client));
+            let (Some(ours), Some(theirs)) = (&ours, &theirs) else {
+                let text = |reply: Option<Reply>| reply.map_or_else(|| "(no reply)".to_owned(), |reply| render(&reply));
+                return Some(Mismatch { words: words.clone(), ours: text(ours), theirs: text(theirs) });
+            };
+            if let Some(mismatch) = self.compare(client, words, ours, theirs, is_alone) {
+                return Some(mismatch);
+            }
+            self.follow(client, words, theirs);
+        }
+        if requests.iter().any(|words| is(words, "QUIT")) {
+            self.ours.reopen(client);
+            self.theirs.reopen(client);
+            self.queues[client] = None;
+            self.subscribed[client] = false;
+        }
+        None
+    }
+
+    fn silent(&mut self, client: usize, requests: &[Words]) -> Option<Mismatch> {
+        // In these states, the number of replies would differ from that of the requests.
+        if self.queues[client].is_some() || self.subscribed[client] || requests.iter().any(must_run_alone) {
+            return None;
+        }
+        self.ours.send(client, requests);
+        self.theirs.send(client, requests);
+        let words = requests.last()?;
+        match (self.ours.receive(client), self.theirs.receive(client)) {
+            (Some(ours), Some(theirs)) => {
+                (!is_same(words, &ours, &theirs)).then(|| Mismatch::new(words, &ours, &theirs))
+            }
+            _ => Some(Mismatch { words: words.clone(), ours: "(silence)".to_owned(), theirs: "(silence)".to_owned() }),
+        }
+    }
+
+    /// Runs blocking commands and writes, then unblocks the clients that still wait.
+    fn waiting(&mut self, events: &[(usize, Words)]) -> Option<Mismatch> {
+        let mut waiters: Vec<(usize, &Words)> = Vec::new();
+        for (client, words) in events {
+            if waiters.iter().any(|(waiter, _)| waiter == client) {
+                continue;
+            }
+            if !may_wait(words) || self.queues[*client].is_some() {
+                match self.batch(*client, std::slice::from_ref(words)) {
+                    Some(mismatch) => return Some(mismatch),
+                    None => continue,
+                }
+            }
+            self.ours.send(*client, std::slice::from_ref(words));
+            self.theirs.send(*client, std::slice::from_ref(words));
+            match (self.ours.receive_or_wait(*client, words), self.theirs.receive_or_wait(*client, words)) {
+                (Ok(None), Ok(None)) => waiters.push((*client, words)),
+                (Ok(Some(ours)), Ok(Some(theirs))) if is_same(words, &ours, &theirs) => {}
+                (ours, theirs) => {
+                    let text = |outcome: Result<Option<Reply>, Unresponsive>| match outcome {
+                        Ok(reply) => reply.map_or_else(|| "(blocked)".to_owned(), |reply| render(&reply)),
+                        Err(Unresponsive) => "(neither answered nor blocked)".to_owned(),
+                    };
+                    return Some(Mismatch { words: words.clone(), ours: text(ours), theirs: text(theirs) });
+                }
+            }
+        }
+        self.wake(&waiters)
+    }
+
+    fn wake(&mut self, waiters: &[(usize, &Words)]) -> Option<Mismatch> {
+        let woken = waiters.iter().enumerate().find_map(|(index, (client, words))| {
+            let how = if index % 2 == 0 { "TIMEOUT" } else { "ERROR" };
+            let (ours, theirs) = (self.ours.wake(*client, how), self.theirs.wake(*client, how));
+            let text = |reply: &Reply| if *reply == Reply::Int(1) { "(still blocked)" } else { "(it was served)" };
+            (ours != theirs).then(|| Mismatch {
+                words: (*words).clone(),
+                ours: text(&ours).to_owned(),
+                theirs: text(&theirs).to_owned(),
+            })
+        });
+        woken.or_else(|| {
+            waiters.iter().find_map(|(client, words)| {
+                let (ours, theirs) = (self.ours.receive(*client)?, self.theirs.receive(*client)?);
+                (!is_same(words, &ours, &theirs)).then(|| Mismatch::new(words, &ours, &theirs))
+            })
+        })
+    }
+
+    fn subscription(&mut self, client: usize, words: &Words) -> Option<Mismatch> {
+        self.subscribed[client] = true;
+        let ours = self.ours.call_open_ended(client, words);
+        let theirs = self.theirs.call_open_ended(client, words);
+        // Without names, channels are left in any order.
+        let same = if words.len() == 1 { left(&ours) == left(&theirs) } else { ours == theirs };
+        (!same).then(|| Mismatch::new(words, &Reply::Array(ours), &Reply::Array(theirs)))
+    }
+
+    fn compare_messages(&mut self) -> Option<Mismatch> {
+        let subscribers = (0..CLIENTS).filter(|client| self.subscribed[*client] && self.queues[*client].is_none());
+        let listeners = subscribers.chain(self.listens.then_some(LISTENER)).collect::<Vec<_>>();
+        listeners.into_iter().find_map(|client| {
+            let theirs = self.theirs.messages(client, 0);
+            let ours = self.ours.messages(client, theirs.len());
+            let [ours, theirs] = [ours, theirs].map(of_scripts);
+            first_mismatch(client, &in_order(ours), &in_order(theirs))
+        })
+    }
+
+    /// Whether a request stays out of transactions: its reply is needed at once, only one server would queue it, or the
+    /// reference would put a message to the publisher inside the EXEC reply.
+    fn is_never_queued(&self, client: usize, words: &Words) -> bool {
+        let publishes_to_itself = self.subscribed[client] && (is(words, "PUBLISH") || is(words, "SPUBLISH"));
+        is_subscription(words) || is(words, "SPOP") || has_other_arity(words) || publishes_to_itself
+    }
+
+    /// Tracks the commands that transactions have queued.
+    fn follow(&mut self, client: usize, words: &Words, theirs: &Reply) {
+        let is_done = *theirs == Reply::Simple("OK".into());
+        let is_refused = matches!(theirs, Reply::Error(text) if text.starts_with(b"ERR wrong number"));
+        let queue = &mut self.queues[client];
+        match queue {
+            None if is(words, "MULTI") && is_done => *queue = Some(Vec::new()),
+            Some(_) if (is(words, "EXEC") || is(words, "DISCARD")) && !is_refused => *queue = None,
+            Some(_) if is(words, "RESET") && !is_refused => *queue = None,
+            Some(requests) if *theirs == Reply::Simple("QUEUED".into()) => requests.push(words.clone()),
+            _ => {}
+        }
+    }
+
+    /// Compares two replies to one request. If it was not pipelined, further requests may check its effect.
+    fn compare(
+        &mut self,
+        client: usize,
+        words: &Words,
+        ours: &Reply,
+        theirs: &Reply,
+        is_alone: bool,
+    ) -> Option<Mismatch> {
+        if let (Some(queue), true, Some(all), Some(others)) =
+            (&self.queues[client], is(words, "EXEC"), ours.as_slice(), theirs.as_slice())
+        {
+            let mut parts = queue.iter().zip(all.iter().zip(others));
+            let mismatch = parts.find(|(words, (ours, theirs))| !is_same(words, ours, theirs));
+            return match mismatch {
+                Some((words, (ours, theirs))) => Some(Mismatch::new(words, ours, theirs)),
+                None => (all.len() != others.len()).then(|| Mismatch::new(words, ours, theirs)),
+            };
+        }
+        if !is_alone || self.queues[client].is_some() {
+            return (!is_same(words, ours, theirs)).then(|| Mismatch::new(words, ours, theirs));
+        }
+        if is_scan_reply(words, ours) && is_scan_reply(words, theirs) {
+            return self.compare_scans(client, words, ours, theirs);
+        }
+        if is(words, "DUMP")
+            && let (Reply::Bulk(ours), Reply::Bulk(theirs)) = (ours, theirs)
+        {
+            return self.compare_dumps(words, ours, theirs);
+        }
+        if !is_same(words, ours, theirs) {
+            return Some(Mismatch::new(words, ours, theirs));
+        }
+        random_replies::settle(&mut self.ours, &mut self.theirs, client, words, ours, theirs)
+    }
+
+    fn compare_scans(&mut self, client: usize, words: &Words, ours: &Reply, theirs: &Reply) -> Option<Mismatch> {
+        // Non-zero cursors are specific to each server.
+        let cursor = if is(words, "SCAN") { 1 } else { 2 };
+        if words[cursor] != b"0" {
+            return None;
+        }
+        let ours = self.ours.scan(client, words, ours);
+        let theirs = self.theirs.scan(client, words, theirs);
+        let is_equivalent = ours.len() == theirs.len()
+            && ours.iter().zip(&theirs).all(|(ours, theirs)| is_equivalent_text(ours, theirs));
+        (!is_equivalent).then(|| Mismatch {
+            words: words.clone(),
+            ours: format!("{ours:?}"),
+            theirs: format!("{theirs:?}"),
+        })
+    }
+
+    /// Payloads may differ, but they must restore to the same value.
+    fn compare_dumps(&mut self, words: &Words, ours: &[u8], theirs: &[u8]) -> Option<Mismatch> {
+        let expected = keyspace::restored(&mut self.theirs.control, theirs);
+        let mut restored =
+            vec![keyspace::restored(&mut self.ours.control, ours), keyspace::restored(&mut self.ours.control, theirs)];
+        // Both versions encode strings identically.
+        if ours[0] == 0 {
+            restored.push(keyspace::restored(&mut self.theirs.control, &in_older_version(ours)));
+        }
+        let wrong = restored.into_iter().find(|value| !value.is_like(&expected));
+        wrong.map(|value| Mismatch { words: words.clone(), ours: value.to_string(), theirs: expected.to_string() })
+    }
+}
+
+fn has_setting(side: &mut ComparedServer, name: &str) -> bool {
+    let reply = side.node().call(&format!("CONFIG GET {name}"));
+    reply.as_slice().is_some_and(|pairs| !pairs.is_empty())
+}
+
+/// Whether a request may make its connection wait.
+fn may_wait(words: &Words) -> bool {
+    const NAMES: &[&str] = &["BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP"];
+    let is_read = is(words, "XREAD") || is(words, "XREADGROUP");
+    NAMES.iter().any(|name| is(words, name)) || is_read && words.iter().any(|word| word.eq_ignore_ascii_case(b"BLOCK"))
+}
+
+fn is_subscription(words: &Words) -> bool {
+    const NAMES: &[&str] = &["SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE"];
+    NAMES.iter().any(|name| is(words, name))
+}
+
+/// Whether a request must not be pipelined: it may have several replies or a random one, may block, or must stay out of
+/// transactions.
+fn must_run_alone(words: &Words) -> bool {
+    is_subscription(words) || is(words, "SPOP") || has_other_arity(words) || may_wait(words)
+}
+
+fn is_scan_reply(words: &Words, reply: &Reply) -> bool {
+    let is_scan = ["SCAN", "HSCAN", "SSCAN", "ZSCAN"].iter().any(|name| is(words, name));
+    is_scan && matches!(reply.as_slice(), Some([Reply::Bulk(_), Reply::Array(_)]))
+}
+
+/// The channels and counts of unsubscribe replies, sorted.
+fn left(replies: &[Reply]) -> Vec<String> {
+    let parts = replies.iter().flat_map(|reply| match reply {
+        Reply::Array(parts) | Reply::Push(parts) => parts.iter().map(render).collect(),
+        other => vec![render(other)],
+    });
+    let mut parts: Vec<String> = parts.collect();
+    parts.sort();
+    parts
+}
+
+/// Drops events from the scratch database, where the servers restore different payloads.
+fn of_scripts(mut messages: Vec<Reply>) -> Vec<Reply> {
+    messages.retain(|message| !render(message).contains("@9__:"));
+    messages
+}
+
+/// Sorts the deliveries of one message to several patterns.
+fn in_order(messages: Vec<Reply>) -> Vec<String> {
+    let texts: Vec<String> = messages.iter().map(render).collect();
+    // The channel and the payload, which follow the kind and, of four parts, the pattern.
+    let subject = |message: &Reply| message.as_slice().map(|parts| parts[parts.len() - 2..].to_vec());
+    let mut ordered = Vec::new();
+    let mut from = 0;
+    while from < messages.len() {
+        let same = messages[from..].iter().take_while(|message| subject(message) == subject(&messages[from])).count();
+        let mut run = texts[from..from + same.max(1)].to_vec();
+        run.sort();
+        from += run.len();
+        ordered.append(&mut run);
+    }
+    ordered
+}
+
+/// The first message that differs.
+fn first_mismatch(client: usize, ours: &[String], theirs: &[String]) -> Option<Mismatch> {
+    let at = (0..ours.len().max(theirs.len())).find(|at| ours.get(*at) != theirs.get(*at))?;
+    let text = |messages: &[String]| messages.get(at).cloned().unwrap_or_else(|| "(nothing)".to_owned());
+    let words = vec![format!("(message {} to client {client})", at + 1).into_bytes()];
+    Some(Mismatch { words, ours: text(ours), theirs: text(theirs) })
+}
+
+/// A payload of DUMP with the version of the format that the reference writes.
+fn in_older_version(payload: &[u8]) -> Vec<u8> {
+    const VERSION: u16 = 10;
+    let mut older = payload[..payload.len() - 10].to_vec();
+    older.extend(VERSION.to_le_bytes());
+    older.extend(crc64(0, &older).to_le_bytes());
+    older
+}

@@ -1,0 +1,254 @@
+//! Clusters with TLS for their clients, and between their nodes.
+
+use crate::transport::certificates::{Certificates, free_port, text};
+use larder_client::cmd;
+use larder_testing::certificates::{Authority, CertificateFiles};
+use larder_tests::concurrency::{TestLoad, TestPermit};
+use larder_tests::{Launch, Node, TestClient, runtime, wait_long};
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+const WAIT_MAX: Duration = Duration::from_secs(90);
+
+/// With these flags, whatever reaches a node is encrypted.
+const ONLY_TLS: &str = "--port 0 --tls-cluster yes";
+
+struct Member {
+    plain: String,
+    tls: String,
+    bus: String,
+    process: Option<Node>,
+}
+
+struct TlsCluster {
+    members: Vec<Member>,
+    certificates: Certificates,
+    own: CertificateFiles,
+    _permit: TestPermit,
+}
+
+impl TlsCluster {
+    fn prepare(name: &str, count: usize, work: TestLoad) -> TlsCluster {
+        let _permit = TestPermit::acquire(work);
+        let certificates = Certificates::new(name);
+        let member = |_| Member { plain: free_port(), tls: free_port(), bus: free_port(), process: None };
+        let own = certificates.authority.issue("client", 2);
+        TlsCluster { members: (0..count).map(member).collect(), certificates, own, _permit }
+    }
+
+    fn run(&mut self, node: usize, flags: &str) {
+        let Member { plain, tls, bus, .. } = &self.members[node];
+        let files = self.certificates.flags(tls, &[]).into_iter();
+        let launch = files.fold(Launch::new(), |launch, (flag, value)| launch.args(flag).args(value));
+        // A launch waits for a port of its own choice, which a node without a plain one can only use for HTTP.
+        let (admin, folder) = (launch.port(), text(&self.certificates.folder));
+        let ports = format!("--bind 127.0.0.1 --port {plain} --bus-port {bus} --admin-port {admin}");
+        let process = launch.args(&format!("{ports} --dir {folder}/{node} --workers 2 {flags}")).reachable_node();
+        wait_long(WAIT_MAX, "the node listens", || {
+            (TcpStream::connect(format!("127.0.0.1:{tls}")).is_ok(), process.log())
+        });
+        self.members[node].process = Some(process);
+    }
+
+    /// The address of a node for others that run with these flags.
+    fn address(&self, node: usize, flags: &str) -> String {
+        let Member { plain, tls, bus, .. } = &self.members[node];
+        format!("127.0.0.1:{}@{bus}", if flags.contains("--tls-cluster yes") { tls } else { plain })
+    }
+
+    /// Starts the first nodes as founders.
+    fn found(&mut self, count: usize, flags: &str) {
+        let founders: Vec<String> = (0..count).map(|node| self.address(node, flags)).collect();
+        (0..count).for_each(|node| self.run(node, &format!("{flags} --cluster-nodes {}", founders.join(","))));
+        (0..count).for_each(|node| self.wait_for(node, "CLUSTER INFO", "cluster_state:ok"));
+    }
+
+    fn process(&self, node: usize) -> &Node {
+        self.members[node].process.as_ref().expect("the node runs")
+    }
+
+    fn client(&self, node: usize) -> TestClient {
+        self.certificates.client(self.process(node), &self.members[node].tls, Some(&self.own))
+    }
+
+    #[track_caller]
+    fn wait_until(&self, node: usize, command: &str, holds: impl Fn(&str) -> bool) {
+        let mut client = self.client(node);
+        wait_long(WAIT_MAX, command, || {
+            let reply = client.text(command);
+            (holds(&reply), format!("{reply}\n{}", self.process(node).log()))
+        });
+    }
+
+    #[track_caller]
+    fn wait_for(&self, node: usize, command: &str, part: &str) {
+        self.wait_until(node, command, |reply| reply.contains(part));
+    }
+
+    #[track_caller]
+    fn wait_for_log(&self, node: usize, part: &str) {
+        wait_long(WAIT_MAX, part, || (self.process(node).log().contains(part), self.process(node).log()));
+    }
+
+    /// Waits until the first two nodes know that each has half of the slots.
+    fn wait_for_halves(&self) {
+        let count = |range: &str| {
+            let (first, last) = range.split_once('-').unwrap_or((range, range));
+            Some(last.parse::<u32>().ok()? - first.parse::<u32>().ok()? + 1)
+        };
+        let has_half = |line: &str| line.split(' ').skip(8).map(count).sum::<Option<u32>>() == Some(8192);
+        (0..2).for_each(|node| {
+            self.wait_until(node, "CLUSTER NODES", |nodes| nodes.split_terminator(r"\n").all(has_half))
+        });
+    }
+
+    /// Runs `larder cluster`. Returns its output if it succeeds, and its error otherwise.
+    fn operate(&self, node: usize, words: &str) -> (bool, String) {
+        let files = [&self.certificates.authority.certificate, &self.own.certificate, &self.own.key];
+        let ([ca, cert, key], port) = (files.map(|path| text(path)), &self.members[node].tls);
+        let output =
+            Launch::new().args(&format!("cluster {words} --port {port} --cacert {ca} --cert {cert} --key {key}")).run();
+        (output.status.success(), output.stdout + &output.stderr)
+    }
+}
+
+#[test]
+fn slots_move_and_commands_are_forwarded_without_a_plain_port() {
+    let mut cluster = TlsCluster::prepare("moves", 2, TestLoad::UnderLoad);
+    let flags = format!("{ONLY_TLS} --cluster-replicas 0 --routing forward --forward-timeout 20000");
+    cluster.found(1, &flags);
+    let value = |number: usize| format!("v{number}").repeat(1 + number.pow(4) / 8);
+    let mut first = cluster.client(0);
+    (0..40).for_each(|number| first.check(&format!("SET key{number} {}", value(number)), "OK"));
+    cluster.run(1, &format!("{flags} --join {}", cluster.address(0, &flags)));
+    cluster.wait_for_halves();
+    for node in 0..2 {
+        let mut client = cluster.client(node);
+        (0..40).for_each(|number| client.send(&format!("GET key{number}")));
+        (0..40).for_each(|number| client.expect(&value(number)));
+        (0..40).for_each(|number| client.check(&format!("SET key{number} {}", value(number)), "OK"));
+        client.check("DBSIZE", "40");
+    }
+    let shards = first.text("CLUSTER SHARDS");
+    assert!(shards.contains(r#""tls-port""#) && !shards.contains(r#""port""#), "{shards}");
+    let (is_ok, status) = cluster.operate(0, "status");
+    assert!(is_ok && status.contains(&format!("127.0.0.1:{} ", cluster.members[1].tls)), "{status}");
+}
+
+#[test]
+fn clients_get_ports_of_their_kind_before_and_after_nodes_turn_to_tls() {
+    let mut cluster = TlsCluster::prepare("ports", 2, TestLoad::Waiting);
+    for between_nodes in ["no", "yes"] {
+        cluster.found(2, &format!("--tls-cluster {between_nodes} --cluster-replicas 0 --routing redirect"));
+        cluster.wait_for_halves();
+        let [first, second] = &cluster.members[..] else { unreachable!() };
+        let for_nodes = if between_nodes == "yes" { &second.tls } else { &second.plain };
+        cluster.wait_for(0, "CLUSTER TOPOLOGY", &format!(r#"\"port\":{for_nodes},"#));
+        let plain = cluster.process(0).connect_to(format!("127.0.0.1:{}", first.plain).parse().unwrap());
+        for (mut client, port) in [(plain, &second.plain), (cluster.client(0), &second.tls)] {
+            wait_long(WAIT_MAX, "a key is on the other node", || {
+                let replies: String = (0..40).map(|number| client.text(&format!("GET key{number}")) + "\n").collect();
+                (replies.contains(&format!(" 127.0.0.1:{port}\n")), replies)
+            });
+            let both = format!(r#""port", {}, "tls-port", {},"#, second.plain, second.tls);
+            for (command, part) in [
+                ("SLOTS", format!(r#""127.0.0.1", {port},"#)),
+                ("NODES", format!(":{port}@{} ", second.bus)),
+                ("SHARDS", both),
+            ] {
+                let reply = client.text(&format!("CLUSTER {command}"));
+                assert!(reply.contains(&part), "{command} lacks {part}: {reply}");
+            }
+        }
+        cluster.members.iter_mut().for_each(|member| member.process = None);
+    }
+}
+
+#[test]
+fn the_bus_refuses_nodes_without_tls_or_without_a_trusted_certificate() {
+    let mut cluster = TlsCluster::prepare("refused", 4, TestLoad::Waiting);
+    cluster.found(1, &format!("{ONLY_TLS} --tls-auth-clients no"));
+    let join = format!("--join {}", cluster.address(0, ONLY_TLS));
+    cluster.run(1, &join);
+    cluster.wait_for_log(0, "it does not use TLS: set `tls-cluster` to the same on all nodes");
+    cluster.run(2, &format!("{ONLY_TLS} --join {}", cluster.address(1, "")));
+    cluster.wait_for_log(1, "it uses TLS: set `tls-cluster` to the same on all nodes");
+    let CertificateFiles { certificate, key } =
+        Authority::new(&cluster.certificates.folder, "other").issue("strange", 2);
+    cluster.run(
+        3,
+        &format!(
+            "{ONLY_TLS} {join} --tls-client-cert-file {} --tls-client-key-file {}",
+            text(&certificate),
+            text(&key)
+        ),
+    );
+    cluster.wait_for_log(0, "UnknownIssuer");
+    wait_long(WAIT_MAX, "a peer without a certificate is refused", || {
+        assert!(cluster.certificates.open(&cluster.members[0].bus, None).and_then(|mut bus| bus.receive()).is_err());
+        (cluster.process(0).log().contains("peer sent no certificates"), cluster.process(0).log())
+    });
+    cluster.wait_for(0, "CLUSTER INFO", r"cluster_known_nodes:1\r");
+}
+
+/// Writes and reads `key0`, `key1` and so on, and counts them, for as long as another thread shares the counter.
+fn write_keys(url: &str, written: &Arc<AtomicU64>) -> u64 {
+    runtime::run(async {
+        let client = larder_client::Client::connect(url).await.unwrap();
+        while Arc::strong_count(written) > 1 {
+            let number = written.load(SeqCst);
+            let key = format!("key{number}");
+            client.run::<()>(cmd("SET").key(&key).arg(number)).await.unwrap();
+            assert_eq!(client.run(cmd("GET").key(&key)).await, Ok(number));
+            written.fetch_add(1, SeqCst);
+        }
+    });
+    written.load(SeqCst)
+}
+
+#[test]
+fn a_client_sees_no_error_while_certificates_are_renewed_and_a_replica_takes_over() {
+    let mut cluster = TlsCluster::prepare("failover", 3, TestLoad::UnderLoad);
+    cluster.found(3, &format!("{ONLY_TLS} --cluster-replicas 2 --user app on >pw ~key* +@all"));
+    let is_primary = |cluster: &TlsCluster, node| cluster.client(node).text("INFO replication").contains("role:master");
+    for node in 0..3 {
+        cluster.wait_until(node, "INFO replication", |info| {
+            info.contains("master_link_status:up") || info.matches("state=online").count() == 2
+        });
+    }
+    let url = cluster.certificates.url(&format!("app:pw@127.0.0.1:{}", cluster.members[0].tls), &cluster.own);
+    let written = Arc::new(AtomicU64::new(0));
+    let counter = written.clone();
+    let load = std::thread::spawn(move || write_keys(&url, &counter));
+    let wait_for_writes = || {
+        let goal = written.load(SeqCst) + 100;
+        wait_long(WAIT_MAX, "the client writes", || (written.load(SeqCst) > goal || load.is_finished(), String::new()));
+    };
+    wait_for_writes();
+    cluster.certificates.authority.issue("node", 60);
+    (0..3).for_each(|node| cluster.wait_for_log(node, "new connections use them"));
+    let successor = (0..3).find(|node| !is_primary(&cluster, *node)).unwrap();
+    wait_long(WAIT_MAX, "the replica has taken over", || {
+        let reply = cluster.client(successor).text("CLUSTER FAILOVER");
+        (is_primary(&cluster, successor), reply)
+    });
+    wait_for_writes();
+    drop(written);
+    let count = load.join().expect("no request has failed");
+    let keys = format!("db0:keys={count},");
+    (0..3).for_each(|node| cluster.wait_for(node, "INFO keyspace", &keys));
+}
+
+#[test]
+fn migrate_uses_tls_with_tls_cluster() {
+    let (certificates, port) = (Certificates::new("migrate"), free_port());
+    let mut target = Node::start_with(&certificates.flags(&port, &[]));
+    let mut source = Node::start_with(&certificates.flags("0", &[("--tls-cluster", "yes")]));
+    source.check("SETRANGE long 999999 x", "1000000");
+    source.check_matches(&format!("MIGRATE 127.0.0.1 {} long 0 15000", target.address().port()), "IOERR *");
+    source.check(&format!("MIGRATE 127.0.0.1 {port} long 0 15000"), "OK");
+    target.check("STRLEN long", "1000000");
+}

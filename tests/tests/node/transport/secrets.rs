@@ -1,0 +1,143 @@
+//! Secrets come from files and variables, and appear in no output.
+
+use crate::transport::certificates::{Certificates, free_port, text};
+use larder::config::table::{SETTINGS, Setting};
+use larder_tests::{Launch, Node, free_address, http, wait_until};
+use std::process::Command;
+
+const SECRET: &str = "s3cr3t";
+
+/// All names of all secret settings, each with a value that contains the secret.
+fn secret_settings() -> Vec<(&'static str, String)> {
+    let names = SETTINGS.iter().filter(|row| row.secret).flat_map(Setting::names);
+    let value = |name| if name == "user" { format!("app on >{SECRET} +@all -config") } else { SECRET.to_owned() };
+    let settings: Vec<_> = names.map(|name| (name, value(name))).collect();
+    assert!(settings.len() >= 7, "{settings:?}");
+    settings
+}
+
+#[track_caller]
+fn assert_hidden(texts: &[String]) {
+    let lines: Vec<&str> = texts.iter().flat_map(|text| text.lines()).filter(|line| line.contains(SECRET)).collect();
+    assert!(lines.is_empty(), "{lines:#?}");
+}
+
+#[test]
+fn a_running_node_shows_no_secret() {
+    let mut launch = Launch::new();
+    for (name, value) in secret_settings() {
+        launch = launch.file(name, value + "\n").env(&format!("{}_FILE", Setting::variable(name)), name);
+    }
+    let (port, bus, admin) = (launch.port(), free_port(), free_address());
+    let flags = format!("node.conf --bind 127.0.0.1 --port {port} --bus-port {bus} --admin-port {}", admin.port());
+    let lines = "cluster-enabled yes\nloglevel debug\nslowlog-log-slower-than 0\nmetrics-without-password yes\n";
+    let mut node = launch.file("node.conf", lines).args(&flags).node();
+    let (mut monitor, mut app) = (node.connect(), node.connect());
+    monitor.check_all(&[&format!("AUTH {SECRET}"), "MONITOR"], "OK");
+    node.check(&format!("AUTH {SECRET}"), "OK");
+    node.check("CONFIG GET cluster-secret", &format!(r#"["cluster-secret", "{SECRET}"]"#));
+    app.check(&format!("AUTH app {SECRET}"), "OK");
+    app.check_matches("CONFIG GET *", "NOPERM *");
+    node.check("CONFIG REWRITE", "OK");
+    let mut shown = vec![std::fs::read_to_string(node.folder().join("node.conf")).unwrap()];
+    for (name, value) in secret_settings() {
+        let change = format!("CONFIG SET {name} '{value}'");
+        shown.extend([node.text(&change), app.text(&change)]);
+    }
+    // As in Redis, the sender of a wrong rule gets it back.
+    node.check_matches(&format!("ACL SETUSER other <not-{SECRET}"), "ERR *");
+    let commands = [
+        "AUTH wrong-{}",
+        "HELLO 2 AUTH default {}",
+        "HELLO 2 AUTH nobody {}",
+        "ACL SETUSER other >{}",
+        "MIGRATE 127.0.0.1 0 none 0 1 AUTH {}",
+        "MIGRATE 127.0.0.1 0 none 0 1 AUTH2 app {}",
+        "INFO everything",
+        "ACL LIST",
+        "ACL GETUSER app",
+        "ACL LOG",
+        "CLIENT LIST",
+        "CLUSTER TOPOLOGY",
+        "SLOWLOG GET -1",
+        "ECHO last",
+    ];
+    shown.extend(commands.map(|command| node.text(&command.replace("{}", SECRET))));
+    let lines = std::iter::repeat_with(|| larder_tests::render(&monitor.connection().receive().unwrap()));
+    shown.extend(lines.take_while(|line| !line.contains("ECHO")));
+    shown.push(http::get(admin, "/metrics").body);
+    shown.push(node.log());
+    assert_hidden(&shown);
+}
+
+#[test]
+fn explanations_and_errors_of_the_configuration_show_no_secret() {
+    let mut shown = Vec::new();
+    for (name, value) in secret_settings() {
+        for (file, line, flags) in [
+            ("a.conf", format!("{name} {value}"), ""),
+            ("a.conf", format!("{name} {value}"), name),
+            ("a.conf", format!("{name} {value}"), "--json"),
+            ("a.conf", format!("{name} {value} more\n{name} {value}\n{name} \"{value}\n{name}={value}"), ""),
+            ("a.toml", format!("{name} = {value}"), ""),
+            ("a.toml", format!("{name} = {{ a = '{value}' }}"), ""),
+        ] {
+            let output =
+                Launch::new().file(file, line).env("LARDER_CONFIG", file).args("config explain").args(flags).run();
+            shown.push(output.stdout + &output.stderr);
+        }
+    }
+    let users = format!("user a <{SECRET}\nuser b (+get >{SECRET})\nuser c (>{SECRET}");
+    let output = Launch::new()
+        .file("users", users)
+        .args(&format!("--bind 127.0.0.1 --port {} --aclfile users", free_port()))
+        .run();
+    assert!(output.stderr.contains("users:3"), "{output:?}");
+    shown.push(output.stdout + &output.stderr);
+    assert_hidden(&shown);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_process_list_shows_no_secret() {
+    let flags: Vec<_> = secret_settings().into_iter().map(|(name, value)| (format!("--{name}"), value)).collect();
+    let mut flags: Vec<_> = flags.iter().map(|(flag, value)| (flag.as_str(), value.as_str())).collect();
+    let joined = [format!("--user=second on >{SECRET}"), format!("--user third on >{SECRET}")];
+    flags.push((&joined[0], &joined[1]));
+    let node = Node::start_with(&flags);
+    let arguments = std::fs::read_to_string(format!("/proc/{}/cmdline", node.process_id())).unwrap();
+    assert!(arguments.contains("--cluster-secret"), "{arguments}");
+    assert_hidden(&[arguments.replace('\0', "\n")]);
+}
+
+#[test]
+fn a_replica_does_not_log_a_password_that_its_primary_repeats() {
+    let primary = Node::start_with(&[("--rename-command", "AUTH LOGIN")]);
+    let address = format!("127.0.0.1 {}", primary.address().port());
+    let replica = Node::start_with(&[("--replicaof", &address), ("--masterauth", &SECRET.repeat(30))]);
+    wait_until("the replica reports the error", || replica.log().contains("unknown command"));
+    assert_hidden(&[replica.log()]);
+}
+
+#[test]
+fn the_password_of_a_key_comes_from_a_file() {
+    let (certificates, port) = (Certificates::new("key-password"), free_port());
+    let key = certificates.folder.join("encrypted.key");
+    let words = ["pkcs8", "-topk8", "-in", text(&certificates.node.key), "-out", text(&key), "-passout"];
+    let Ok(status) = Command::new("openssl").args(words).arg(format!("pass:{SECRET}")).status() else {
+        return eprintln!("skipped: openssl is not installed");
+    };
+    assert!(status.success());
+    let launch = |password: &str| {
+        let launch = Launch::new().file("password", password).env("LARDER_TLS_KEY_FILE_PASS_FILE", "password");
+        let plain = launch.port().to_string();
+        let flags =
+            certificates.flags(&port, &[("--tls-key-file", text(&key)), ("--bind", "127.0.0.1"), ("--port", &plain)]);
+        flags.iter().fold(launch, |launch, (flag, value)| launch.args(flag).args(value))
+    };
+    let refused = launch(&format!("not-{SECRET}")).run();
+    assert!(refused.stderr.contains("does not decrypt"), "{refused:?}");
+    assert_hidden(&[refused.stdout, refused.stderr]);
+    let node = launch(SECRET).node();
+    certificates.client(&node, &port, Some(&certificates.node)).check("PING", "PONG");
+}

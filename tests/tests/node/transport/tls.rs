@@ -1,0 +1,229 @@
+//! TLS for clients and replicas, with certificates that the test generates.
+
+use crate::transport::certificates::{Certificates, free_port, text};
+use larder_client::{Client, cmd};
+use larder_testing::certificates::{Authority, CertificateFiles};
+use larder_tests::{Node, http, poll, runtime, wait_until};
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Command;
+
+async fn connect(port: &str, certificates: &Certificates) -> Client {
+    let url = format!("rediss://127.0.0.1:{port}?ca={}", text(&certificates.authority.certificate));
+    Client::connect(&url).await.expect("the node speaks TLS")
+}
+
+#[test]
+fn clients_with_tls_are_like_others() {
+    let (certificates, port) = (Certificates::new("like-others"), free_port());
+    let mut node = Node::start_with(&certificates.flags(&port, &[("--tls-auth-clients", "no"), ("--workers", "2")]));
+    runtime::run(async {
+        let client = connect(&port, &certificates).await;
+        for len in [0, 1, 4096, 20_000, 5_000_000] {
+            let value = "x".repeat(len);
+            client.run::<()>(cmd("SET").key("a").arg(&value)).await.unwrap();
+            assert_eq!(client.run(cmd("GET").key("a")).await, Ok(value));
+        }
+        let requests: Vec<_> = (0..3000)
+            .map(|number| {
+                let client = client.clone();
+                tokio::spawn(async move { client.run::<u64>(cmd("INCRBY").key("sum").arg(number)).await })
+            })
+            .collect();
+        for request in requests {
+            request.await.unwrap().unwrap();
+        }
+        assert_eq!(client.run::<u64>(cmd("GET").key("sum")).await, Ok(2999 * 3000 / 2));
+        let line: String = client.run(cmd("CLIENT").arg("INFO")).await.unwrap();
+        assert!(line.contains(&format!(" laddr=127.0.0.1:{port} ")), "{line}");
+    });
+    let days: u64 = node.info("tls_server_cert_expires_in_seconds").unwrap().parse::<u64>().unwrap() / 86_400;
+    assert!((88..=90).contains(&days), "{days}");
+    assert_eq!(node.info("listener2").unwrap(), format!("name=tls,bind=127.0.0.1,port={port}"));
+}
+
+#[test]
+fn clients_need_a_certificate_by_default() {
+    let (certificates, port) = (Certificates::new("needed"), free_port());
+    let mut node = Node::start_with(&certificates.flags(&port, &[]));
+    let own = certificates.authority.issue("client", 2);
+    let untrusted = Authority::new(&certificates.folder, "other").issue("strange", 2);
+    let ping = |own: Option<&CertificateFiles>| {
+        let output = certificates.redis_cli(&port, own, &["PING"])?;
+        Some(output.stdout == b"PONG\n")
+    };
+    let Some(accepted) = ping(Some(&own)) else { return };
+    assert!(accepted);
+    assert_eq!((ping(None), ping(Some(&untrusted))), (Some(false), Some(false)));
+    node.check("CONFIG SET tls-auth-clients optional", "OK");
+    assert_eq!((ping(None), ping(Some(&untrusted)), ping(Some(&own))), (Some(true), Some(false), Some(true)));
+    node.check("CONFIG SET tls-auth-clients no", "OK");
+    assert_eq!((ping(None), ping(Some(&untrusted))), (Some(true), Some(true)));
+}
+
+#[test]
+fn the_client_shows_its_certificate_and_logs_in() {
+    let (certificates, port) = (Certificates::new("own"), free_port());
+    let mut node = Node::start_with(&certificates.flags(&port, &[]));
+    node.check("ACL SETUSER app on >pw +@all", "OK");
+    let (own, server) = (certificates.authority.issue("client", 2), format!("app:pw@127.0.0.1:{port}"));
+    runtime::run(async {
+        let client = Client::connect(&certificates.url(&server, &own)).await.unwrap();
+        assert_eq!(client.run::<String>(cmd("ACL WHOAMI")).await.unwrap(), "app");
+        let mixed = CertificateFiles { key: certificates.node.key.clone(), ..own.clone() };
+        let error = Client::connect(&certificates.url(&server, &mixed)).await.unwrap_err().to_string();
+        assert!(error.contains("are not a certificate and its key"), "{error}");
+    });
+}
+
+#[test]
+fn a_certificate_names_the_user() {
+    let certificates = Certificates::new("named");
+    let [app, unknown, disabled] = ["app", "unknown", "disabled"].map(|name| certificates.authority.issue(name, 2));
+    // Versions before 9.1 lack parts of this.
+    let valkey = |flags: &[(&str, &str)]| {
+        let mut node = Node::valkey(flags)?;
+        node.info("valkey_version")?.starts_with("9.1.").then_some(node)
+    };
+    let servers: [&StartServer; 2] = [&|flags| Some(Node::start_with(flags)), &valkey];
+    for start in servers {
+        let port = free_port();
+        let Some(mut node) = start(&certificates.flags(&port, &[("--tls-auth-clients", "optional")])) else { continue };
+        let client = |node: &Node, own| certificates.client(node, &port, own);
+        node.check_all(&["ACL SETUSER app on ~a* +@all", "ACL SETUSER disabled off +@all"], "OK");
+        client(&node, Some(&app)).check("ACL WHOAMI", "default");
+        node.check("CONFIG SET tls-auth-clients-user cn", "OK");
+        client(&node, Some(&app)).check_matches("GET b", "NOPERM *");
+        node.check("CONFIG SET requirepass pw", "OK");
+        let mut named = client(&node, Some(&app));
+        // Too long for a client that has not logged in.
+        named.check(&format!("SET a {}", "x".repeat(2_000_000)), "OK");
+        named.check("ACL WHOAMI", "app");
+        named.check("RESET", "RESET");
+        named.check_matches("GET a", "NOAUTH *");
+        for own in [None, Some(&disabled), Some(&unknown)] {
+            client(&node, own).check_matches("GET a", "NOAUTH *");
+        }
+        node.check_matches("ACL LOG 1", r#"*"reason", "tls-cert", *"username", "unknown"*"#);
+        assert_eq!(node.info_number("acl_access_denied_tls_cert"), 2);
+        node.check_all(&["ACL SETUSER spiffe://test/app on +@all", "CONFIG SET tls-auth-clients-user URI"], "OK");
+        let mut named = client(&node, Some(&app));
+        named.check("ACL WHOAMI", "spiffe://test/app");
+        node.check("ACL DELUSER spiffe://test/app", "1");
+        named.expect_closed();
+    }
+}
+
+#[test]
+fn metrics_and_the_log_say_when_certificates_expire() {
+    let (certificates, port) = (Certificates::new("expiry"), free_port());
+    certificates.authority.issue("node", 10);
+    let (node, admin) = http::start_with_admin_port(&certificates.flags(&port, &[]));
+    let metrics = http::get(admin, "/metrics").body;
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    for (setting, days) in [("tls-cert-file", 10), ("tls-ca-cert-file", 365)] {
+        let name = format!("larder_tls_certificate_expiry_timestamp_seconds{{setting=\"{setting}\"}} ");
+        let expires: u64 = metrics.lines().find_map(|line| line.strip_prefix(&name)).expect(&name).parse().unwrap();
+        assert_eq!((expires - now).div_ceil(86_400), days);
+    }
+    wait_until("the log warns", || node.log().contains("the certificate of tls-cert-file expires in 9 days"));
+}
+
+#[test]
+fn certificates_are_renewed_under_load() {
+    let (certificates, port) = (Certificates::new("renewed"), free_port());
+    let mut node = Node::start_with(&certificates.flags(&port, &[("--tls-auth-clients", "no")]));
+    let serial = |node: &mut Node| node.info("tls_server_cert_serial").unwrap();
+    let first = serial(&mut node);
+    runtime::run(async {
+        let old = connect(&port, &certificates).await;
+        certificates.authority.issue("node", 60);
+        let mut connections = 0;
+        while serial(&mut node) == first {
+            let client = connect(&port, &certificates).await;
+            assert_eq!(client.run::<String>(cmd("PING")).await.unwrap(), "PONG");
+            assert_eq!(old.run::<String>(cmd("PING")).await.unwrap(), "PONG");
+            connections += 1;
+            assert!(connections < 10_000, "the new certificate is not used");
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+        let second = serial(&mut node);
+        fs::write(&certificates.node.certificate, "nonsense").unwrap();
+        wait_until("the broken file is reported", || node.log().contains("cannot be used, so the old ones stay"));
+        assert_eq!(serial(&mut node), second);
+        assert_eq!(connect(&port, &certificates).await.run::<String>(cmd("PING")).await.unwrap(), "PONG");
+        assert_eq!(old.run::<String>(cmd("PING")).await.unwrap(), "PONG");
+    });
+    node.check_matches(
+        "CONFIG SET tls-cert-file /nowhere.crt",
+        "ERR CONFIG SET failed (possibly related to argument 'tls-cert-file') - Unable to update TLS configuration. *",
+    );
+    node.check(
+        "CONFIG GET tls-cert-file",
+        &format!(r#"["tls-cert-file", "{}"]"#, text(&certificates.node.certificate)),
+    );
+}
+
+#[test]
+fn connecting_to_the_wrong_port_is_diagnosed() {
+    let (certificates, port) = (Certificates::new("wrong-port"), free_port());
+    let node = Node::start_with(&certificates.flags(&port, &[("--tls-auth-clients", "no")]));
+    let mut plain = TcpStream::connect(format!("127.0.0.1:{port}")).unwrap();
+    plain.write_all(b"PING\r\n").unwrap();
+    let mut reply = String::new();
+    plain.read_to_string(&mut reply).unwrap();
+    assert!(reply.starts_with("-ERR this port expects TLS"), "{reply}");
+    let own_port = node.address().port().to_string();
+    let Some(output) = certificates.redis_cli(&own_port, None, &["PING"]) else { return };
+    assert!(!output.status.success());
+    for part in [format!("port {own_port} is for such clients"), format!("a port without it; tls-port is {port}")] {
+        wait_until("the log names the port", || node.log().contains(&part));
+    }
+}
+
+#[test]
+fn old_protocol_versions_get_an_alert() {
+    let (certificates, port) = (Certificates::new("old"), free_port());
+    let _node = Node::start_with(&certificates.flags(&port, &[("--tls-auth-clients", "no")]));
+    for (flag, is_accepted) in [("-tls1_1", false), ("-tls1_2", true), ("-tls1_3", true)] {
+        let mut command = Command::new("openssl");
+        command.args(["s_client", "-connect", &format!("127.0.0.1:{port}"), flag, "-cipher", "ALL:@SECLEVEL=0"]);
+        let Ok(output) = command.stdin(std::process::Stdio::null()).output() else {
+            return eprintln!("skipped: openssl is not installed");
+        };
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.success(), is_accepted, "{flag}: {text}");
+        assert!(is_accepted || text.contains("SSL alert number"), "{flag}: {text}");
+    }
+}
+
+/// Starts a server with these flags, if it is installed.
+type StartServer = dyn Fn(&[(&str, &str)]) -> Option<Node>;
+
+/// Lets a server replicate another one, each with TLS.
+fn replicate(certificates: &Certificates, start: [&StartServer; 2]) {
+    let ports = [free_port(), free_port()];
+    let flags = |port| certificates.flags(port, &[("--tls-replication", "yes")]);
+    let (Some(mut primary), Some(mut replica)) = (start[0](&flags(&ports[0])), start[1](&flags(&ports[1]))) else {
+        return;
+    };
+    primary.check("SET before sync", "OK");
+    replica.check(&format!("REPLICAOF 127.0.0.1 {}", ports[0]), "OK");
+    wait_until("the replica is connected", || replica.info("master_link_status").unwrap() == "up");
+    replica.check("GET before", "sync");
+    primary.check_matches("INFO replication", &format!("*slave0:ip=127.0.0.1,port={},*", ports[1]));
+    let long = "x".repeat(1_000_000);
+    primary.check(&format!("SET after {long}"), "OK");
+    assert!(poll(|| (replica.int("STRLEN after") == 1_000_000).then_some(())).is_some());
+}
+
+#[test]
+fn replicas_use_tls() {
+    let certificates = Certificates::new("replicas");
+    let larder = |flags: &[(&str, &str)]| Some(Node::start_with(flags));
+    let redis = |flags: &[(&str, &str)]| Node::redis_8(flags).or_else(|| Node::reference(flags));
+    replicate(&certificates, [&larder, &larder]);
+    replicate(&certificates, [&redis, &larder]);
+    replicate(&certificates, [&larder, &redis]);
+}
