@@ -18,6 +18,7 @@ use crate::digest::check_same_data;
 use crate::fault_proxy::FaultProxy;
 use crate::node::Node;
 use crate::process::is_other_server;
+use crate::programs;
 use crate::wait::{wait_long, wait_until};
 use std::env;
 use std::net::SocketAddr;
@@ -44,16 +45,26 @@ pub enum ServerKind {
 
 impl ServerKind {
     /// Starts a server that saves nothing, and that starts a full resync without waiting for more replicas.
-    /// Returns `None`, and prints a note, if the program is not installed.
-    pub fn start(self, flags: &[(&str, &str)]) -> Option<Node> {
+    /// Panics if the program is not installed.
+    pub fn start(self, flags: &[(&str, &str)]) -> Node {
         let all_flags: Vec<_> = [("--repl-diskless-sync-delay", "0")].iter().chain(flags).copied().collect();
         match self {
             // Larder never waits.
-            Self::Larder if !is_other_server() => Some(Node::start_with(flags)),
-            Self::Larder => Some(Node::start_with(&all_flags)),
+            Self::Larder if !is_other_server() => Node::start_with(flags),
+            Self::Larder => Node::start_with(&all_flags),
             Self::Redis => Node::reference(&all_flags),
             Self::Redis8 => Node::redis_8(&all_flags),
             Self::Valkey => Node::valkey(&all_flags),
+        }
+    }
+
+    /// Whether this machine has the program.
+    pub fn is_installed(self) -> bool {
+        match self {
+            Self::Larder => true,
+            Self::Redis => programs::REDIS.find().is_some(),
+            Self::Redis8 => programs::REDIS_8.find().is_some(),
+            Self::Valkey => programs::VALKEY.find().is_some(),
         }
     }
 }
@@ -112,9 +123,9 @@ pub struct ReplicationPair {
 
 impl ReplicationPair {
     /// Starts a primary and a replica, and waits until replication works.
-    pub fn start([primary, replica]: [ServerKind; 2], flags: &[(&str, &str)]) -> Option<Self> {
-        let primary = primary.start(flags)?;
-        let mut replica = replica.start(flags)?;
+    pub fn start([primary, replica]: [ServerKind; 2], flags: &[(&str, &str)]) -> Self {
+        let primary = primary.start(flags);
+        let mut replica = replica.start(flags);
         let link = FaultProxy::to(primary.address());
         follow(&mut replica, link.address());
         let mut pair = Self { primary, replica, link };
@@ -123,7 +134,7 @@ impl ReplicationPair {
         wait_until("the replica is online", || {
             pair.primary.info("slave0").is_some_and(|line| line.contains("state=online"))
         });
-        Some(pair)
+        pair
     }
 
     /// Waits until the replica has all writes of the primary.

@@ -1,13 +1,14 @@
 //! Real databases for tests, each in a folder of its own and on a free loopback port.
 
 use crate::process::{free_address, kill_with_test, log_file, log_tail, new_folder, signal};
+use crate::programs::{self, Program};
 use crate::wait::wait_long;
 use sqlx::{AssertSqlSafe, Connection, Executor, MySqlConnection, PgConnection, SqliteConnection};
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -54,29 +55,23 @@ pub struct Database {
 }
 
 impl Database {
-    /// Returns `None`, and prints a note, if the product is not installed. `LARDER_TEST_DATABASES=1` makes that a failure.
-    pub fn start(product: DatabaseKind) -> Option<Database> {
+    /// Panics if the product is not installed.
+    pub fn start(product: DatabaseKind) -> Database {
         let mut database = Database { product, address: free_address(), folder: TempFolder::create(), server: None };
         database.folder.write("password", PASSWORD);
-        let setup = match product {
-            DatabaseKind::Sqlite => return Some(database),
+        let mut setup = match product {
+            DatabaseKind::Sqlite => return database,
             DatabaseKind::Postgres => {
-                database.command("initdb", "-D data -U shop -A md5 --pwfile password -E UTF8 --no-locale -N")
+                database.command(&programs::INITDB, "-D data -U shop -A md5 --pwfile password -E UTF8 --no-locale -N")
             }
-            DatabaseKind::MariaDb => {
-                database.command("mariadb-install-db", &format!("{} --force --skip-test-db", database.mariadb_flags()))
-            }
-        };
-        let Some(mut setup) = setup else {
-            assert!(std::env::var_os("LARDER_TEST_DATABASES").is_none(), "{product:?} is not installed");
-            eprintln!("skipped: {product:?} is not installed; `.ci/run packages` does that");
-            return None;
+            DatabaseKind::MariaDb => database
+                .command(&programs::MARIADB_INSTALL, &format!("{} --force --skip-test-db", database.mariadb_flags())),
         };
         assert!(setup.status().expect("it can be started").success(), "{}", log_tail(&database.log()));
         // The setup takes long enough for another program to take the port.
         database.address = free_address();
         database.run();
-        Some(database)
+        database
     }
 
     fn log(&self) -> PathBuf {
@@ -88,12 +83,8 @@ impl Database {
         format!("--no-defaults --datadir={folder}/data --tmpdir={folder} --skip-name-resolve --innodb-log-file-size=4M")
     }
 
-    fn command(&self, program: &str, args: &str) -> Option<Command> {
-        let versions =
-            fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten().map(|it| it.path().join("bin"));
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let folders = versions.chain(std::env::split_paths(&path)).chain([Path::new("/usr/sbin").to_owned()]);
-        let mut command = Command::new(folders.map(|folder| folder.join(program)).find(|file| file.exists())?);
+    fn command(&self, program: &Program, args: &str) -> Command {
+        let mut command = program.command();
         let log = || File::options().create(true).append(true).open(self.log()).expect("a file can be created");
         command.args(args.split(' ')).current_dir(&self.folder.0).stdin(Stdio::null()).stdout(log()).stderr(log());
         if log().metadata().expect("it is open").uid() == 0 {
@@ -101,23 +92,22 @@ impl Database {
             command.uid(NOBODY).gid(NOBODY);
         }
         kill_with_test(&mut command);
-        Some(command)
+        command
     }
 
     /// Starts the server, and waits until it answers.
     pub fn run(&mut self) {
         let port = self.address.port();
-        let command = if self.product == DatabaseKind::Postgres {
+        let mut command = if self.product == DatabaseKind::Postgres {
             let flags = "-c unix_socket_directories= -c log_statement=all -c dynamic_shared_memory_type=mmap";
-            self.command("postgres", &format!("-D data -F -h 127.0.0.1 -p {port} {flags}"))
+            self.command(&programs::POSTGRES, &format!("-D data -F -h 127.0.0.1 -p {port} {flags}"))
         } else {
             let init =
                 format!("CREATE DATABASE IF NOT EXISTS shop;\nGRANT ALL ON *.* TO shop IDENTIFIED BY '{PASSWORD}';\n");
             let (init, flags) = (self.folder.write("init.sql", &init), self.mariadb_flags());
             let files = format!("--socket=socket --init-file={init} --general-log --general-log-file=queries");
-            self.command("mariadbd", &format!("{flags} --bind-address=127.0.0.1 --port={port} {files}"))
+            self.command(&programs::MARIADB, &format!("{flags} --bind-address=127.0.0.1 --port={port} {files}"))
         };
-        let mut command = command.expect("the server is installed");
         wait_long(Duration::from_secs(120), "the database answers", || {
             // It exits if an outgoing connection has its port at the moment.
             if self.server.as_mut().is_none_or(|server| !matches!(server.try_wait(), Ok(None))) {

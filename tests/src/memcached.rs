@@ -1,10 +1,10 @@
 //! A client of memcached's text protocol, and a memcached to compare with.
 
-use crate::process::{Process, free_address, memcached, new_folder};
+use crate::process::{Process, free_address, new_folder};
+use crate::programs;
 use crate::wait::wait_until;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
 use std::time::Duration;
 
 /// A running memcached. It stops when this is dropped.
@@ -12,19 +12,15 @@ use std::time::Duration;
 pub struct MemcachedServer(Process);
 
 impl MemcachedServer {
-    /// Starts the configured memcached, or the one on the PATH. Returns `None`, and prints a note, if there is none.
-    pub fn start() -> Option<Self> {
-        let Some(program) = memcached() else {
-            eprintln!("skipped: there is no memcached on the PATH, and LARDER_TEST_MEMCACHED is not set");
-            return None;
-        };
+    /// Starts the configured memcached, or the one on the PATH. Panics if there is none.
+    pub fn start() -> Self {
         let address = free_address();
-        let mut command = Command::new(program);
+        let mut command = programs::MEMCACHED.command();
         // Without `-u`, it refuses to run as root.
         command.args(["-l", "127.0.0.1", "-U", "0", "-m", "64", "-u", "nobody", "-p", &address.port().to_string()]);
         let process = Process::run(command, new_folder(), address);
         wait_until("memcached answers", || TcpStream::connect(address).is_ok());
-        Some(Self(process))
+        Self(process)
     }
 
     pub fn address(&self) -> SocketAddr {

@@ -14,7 +14,7 @@ pub(crate) enum NamespaceKind {
     Mounts,
 }
 
-/// Why a test that needs namespaces is skipped.
+/// What to do when a test cannot create a namespace.
 pub(crate) const ADVICE: &str =
     "it needs Linux and the right to make namespaces: run it as root, or below `unshare -Ur`";
 

@@ -1,7 +1,8 @@
 //! A server process for one test, with a first connection to it.
 
 use crate::client::TestClient;
-use crate::process::{self, Process, is_other_server, redis_8, reference, signal, valkey};
+use crate::process::{self, Process, is_other_server, signal};
+use crate::programs;
 use crate::wait::wait_until;
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
@@ -42,32 +43,19 @@ impl Node {
         Self { client, process }
     }
 
-    /// Starts the `redis-server` on the PATH as a reference. Returns `None`, and prints a note, if there is
-    /// none.
-    pub fn reference(flags: &[(&str, &str)]) -> Option<Self> {
-        let Some(program) = reference() else {
-            eprintln!("skipped: redis-server is not installed; run `apt-get install redis-server`");
-            return None;
-        };
-        Some(Self::from_process(Process::start_program(&program, flags)))
+    /// Starts the `redis-server` on the PATH as a reference. Panics if there is none.
+    pub fn reference(flags: &[(&str, &str)]) -> Self {
+        Self::from_process(Process::start_program(&programs::REDIS.path(), flags))
     }
 
-    /// Starts a `valkey-server`. Returns `None`, and prints a note, if there is none.
-    pub fn valkey(flags: &[(&str, &str)]) -> Option<Self> {
-        let Some(program) = valkey() else {
-            eprintln!("skipped: there is no valkey-server on the PATH, and LARDER_TEST_VALKEY is not set");
-            return None;
-        };
-        Some(Self::from_process(Process::start_program(&program, flags)))
+    /// Starts a `valkey-server`. Panics if there is none.
+    pub fn valkey(flags: &[(&str, &str)]) -> Self {
+        Self::from_process(Process::start_program(&programs::VALKEY.path(), flags))
     }
 
-    /// Starts a `redis-server` of version 8. Returns `None`, and prints a note, if there is none.
-    pub fn redis_8(flags: &[(&str, &str)]) -> Option<Self> {
-        let Some(program) = redis_8() else {
-            eprintln!("skipped: LARDER_TEST_REDIS8 does not name a redis-server of version 8");
-            return None;
-        };
-        Some(Self::from_process(Process::start_program(&program, flags)))
+    /// Starts a `redis-server` of version 8. Panics if there is none.
+    pub fn redis_8(flags: &[(&str, &str)]) -> Self {
+        Self::from_process(Process::start_program(&programs::REDIS_8.path(), flags))
     }
 
     /// Starts a server. Returns `None`, so that the test is skipped, if it is compatible only with a Redis

@@ -17,15 +17,6 @@ use std::{env, io};
 /// The path of another server to test, instead of this workspace's.
 const OTHER_SERVER: &str = "LARDER_TEST_SERVER";
 
-/// The path of a `valkey-server`.
-const VALKEY: &str = "LARDER_TEST_VALKEY";
-
-/// The path of a `redis-server` of version 8, which has a newer file format than the one on the PATH.
-const REDIS_8: &str = "LARDER_TEST_REDIS8";
-
-/// The path of a `memcached`.
-const MEMCACHED: &str = "LARDER_TEST_MEMCACHED";
-
 /// Cargo sets this for the tests of the package with the binary.
 const OWN_SERVER: &str = "CARGO_BIN_EXE_larder-under-test";
 
@@ -265,33 +256,6 @@ fn other_server() -> Option<OsString> {
 /// test's folder.
 pub fn own_binary() -> PathBuf {
     env::var_os(OWN_SERVER).map_or_else(beside_the_test, PathBuf::from)
-}
-
-/// The reference server, if it is installed.
-pub(crate) fn reference() -> Option<PathBuf> {
-    on_path("redis-server")
-}
-
-/// The configured Valkey, or the one on the PATH.
-pub(crate) fn valkey() -> Option<PathBuf> {
-    let named = env::var_os(VALKEY).filter(|path| !path.is_empty()).map(PathBuf::from);
-    named.or_else(|| on_path("valkey-server"))
-}
-
-/// The configured Redis 8.
-pub(crate) fn redis_8() -> Option<PathBuf> {
-    env::var_os(REDIS_8).filter(|path| !path.is_empty()).map(PathBuf::from)
-}
-
-/// The configured memcached, or the one on the PATH.
-pub(crate) fn memcached() -> Option<PathBuf> {
-    let named = env::var_os(MEMCACHED).filter(|path| !path.is_empty()).map(PathBuf::from);
-    named.or_else(|| on_path("memcached"))
-}
-
-fn on_path(program: &str) -> Option<PathBuf> {
-    let folders = env::var_os("PATH")?;
-    env::split_paths(&folders).map(|folder| folder.join(program)).find(|path| path.is_file())
 }
 
 fn beside_the_test() -> PathBuf {

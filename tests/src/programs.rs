@@ -32,6 +32,7 @@ pub const SQLITE: Program = on_path("sqlite3");
 pub const OPENSSL: Program = on_path("openssl");
 pub const PRLIMIT: Program = on_path("prlimit");
 pub const SCRIPT: Program = on_path("script");
+pub const IP: Program = on_path("ip");
 pub const MINIO: Program = named_by("minio", "LARDER_TEST_MINIO");
 /// The JSON file of Grafana dashboard 763.
 pub const GRAFANA_DASHBOARD: Program = named_by("grafana-dashboard", "LARDER_TEST_GRAFANA");
@@ -50,6 +51,7 @@ pub const ALL: &[Program] = &[
     OPENSSL,
     PRLIMIT,
     SCRIPT,
+    IP,
     MINIO,
     GRAFANA_DASHBOARD,
 ];

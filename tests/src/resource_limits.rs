@@ -1,7 +1,7 @@
 //! Limits the CPU time or the descriptors of a process.
 
 use crate::process::signal;
-use std::process::Command;
+use crate::programs;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -59,7 +59,11 @@ impl FewDescriptors {
     ///
     /// # Errors
     ///
-    /// If the system has no `/proc` or no `prlimit`. Linux has both.
+    /// If the system has no `/proc`, or `prlimit` fails.
+    ///
+    /// # Panics
+    ///
+    /// If `prlimit` is not installed.
     pub fn leave(process_id: u32, left: usize) -> io::Result<Self> {
         let limits = fs::read_to_string(format!("/proc/{process_id}/limits"))?;
         let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
@@ -80,7 +84,7 @@ impl Drop for FewDescriptors {
 /// Sets the soft limit. The hard limit stays, so that the soft limit can be raised again.
 fn allow(process_id: u32, descriptors: &str) -> io::Result<()> {
     let limit = format!("--nofile={descriptors}:");
-    let ended = Command::new("prlimit").args(["--pid", &process_id.to_string(), &limit]).output()?;
+    let ended = programs::PRLIMIT.command().args(["--pid", &process_id.to_string(), &limit]).output()?;
     let error = || io::Error::other(String::from_utf8_lossy(&ended.stderr).trim().to_owned());
     ended.status.success().then_some(()).ok_or_else(error)
 }

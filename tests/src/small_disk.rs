@@ -7,23 +7,25 @@ use std::path::{Path, PathBuf};
 
 const FILLER: &str = "filler";
 
-/// Runs a test that mounts small disks. If the system does not allow that, the test is skipped with a message.
+/// Runs a test that mounts small disks. Panics if the system does not allow that.
 #[track_caller]
 pub fn with_small_disks(test: impl FnOnce() + Send) {
     if let Err(error) = namespace::within(NamespaceKind::Mounts, || {
         test();
         Ok(())
     }) {
-        eprintln!("left out: {error}; {ADVICE}");
+        panic!("the test cannot mount disks: {error}; {ADVICE}");
     }
 }
 
 /// Runs a test that can use small disks, but also works without. Its argument says whether it may mount them.
+/// With `CI` set, panics if it may not.
 #[track_caller]
 pub fn with_small_disks_if_allowed(test: impl FnOnce(bool) + Send) {
     match namespace::within(NamespaceKind::Mounts, || Ok(())) {
         Ok(()) => with_small_disks(|| test(true)),
         Err(error) => {
+            assert!(std::env::var_os("CI").is_none(), "the test cannot mount disks: {error}; {ADVICE}");
             eprintln!("no disk is filled: {error}; {ADVICE}");
             test(false);
         }

@@ -8,6 +8,7 @@
 //! unreachable.
 
 use crate::namespace::{self, NamespaceKind};
+use crate::programs;
 use crate::random::Random;
 use std::collections::BinaryHeap;
 use std::fs::File;
@@ -61,26 +62,27 @@ struct Routes {
 }
 
 /// Runs a test on a thread in the clients' namespace of a new network. The test has to start the nodes on that
-/// thread. If the system does not allow namespaces, the test is skipped with a message.
+/// thread. Panics if the system does not allow namespaces, or has no `ip`.
 #[track_caller]
 pub fn on_a_network(nodes: usize, test: impl FnOnce(&Network) + Send) {
     match Network::new(nodes) {
         Ok(network) => namespace::within_network(&network.namespaces[nodes], || test(&network))
             .expect("the handle is the thread's own"),
-        Err(error) => eprintln!("left out: {error}; {}", namespace::ADVICE),
+        Err(error) => panic!("the test cannot create a network: {error}; {}", namespace::ADVICE),
     }
 }
 
 impl Network {
     fn new(nodes: usize) -> io::Result<Self> {
+        let program = programs::IP.path().display().to_string();
         let mut namespaces = Vec::new();
         let mut tunnels = Vec::new();
         for namespace_index in 0..=nodes {
             let (handle, tunnel) = namespace::within(NamespaceKind::Network, || {
                 let tunnel = namespace::tunnel("cable")?;
-                namespace::command("ip link set lo up")?;
-                namespace::command(&format!("ip address add {}/24 dev cable", ip(namespace_index)))?;
-                namespace::command(&format!("ip link set cable mtu {PACKET_BYTES_MAX} up"))?;
+                namespace::command(&format!("{program} link set lo up"))?;
+                namespace::command(&format!("{program} address add {}/24 dev cable", ip(namespace_index)))?;
+                namespace::command(&format!("{program} link set cable mtu {PACKET_BYTES_MAX} up"))?;
                 Ok((namespace::own_network()?, tunnel))
             })?;
             namespaces.push(Arc::new(handle));

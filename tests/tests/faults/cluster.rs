@@ -5,7 +5,7 @@
 //!   a slot cannot be written to when its primary is killed.
 //! * `LARDER_TEST_MINUTES=30 cargo test -p larder-tests --test faults many_faults -- --ignored --nocapture` injects
 //!   faults for that long. Tests of network faults create their own namespaces, so they need root or `unshare -Ur`.
-//!   Otherwise they are skipped with a note.
+//!   Otherwise they are ignored.
 //! * `cargo test -p larder-tests --test faults at_each_step -- --ignored --nocapture` interrupts slot migrations at
 //!   each step, in each way.
 //!

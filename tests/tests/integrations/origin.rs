@@ -1,7 +1,7 @@
 //! Read-through: nodes that load keys from an HTTP server, SQLite, PostgreSQL and MariaDB.
 //!
 //! Run them with `cargo test -p larder-tests --test integrations origin::`.
-//! Tests of a database that is not installed are skipped, unless `LARDER_TEST_DATABASES` is set.
+//! Tests of a database that is not installed are ignored, unless `CI` is set.
 #![cfg(unix)]
 
 mod cluster;

@@ -1,6 +1,6 @@
 //! Append-only files: that nothing acknowledged is lost, and that Redis and Larder read each other's files.
 //!
-//! * `LARDER_TEST_REDIS8=/path/to/redis-server` names a Redis 8. Without one, its tests are skipped.
+//! * `LARDER_TEST_REDIS8=/path/to/redis-server` names a Redis 8. Without one, its tests are ignored.
 //! * `LARDER_TEST_KILLS=50` kills the node more often.
 //! * `LARDER_TEST_SEED=7` repeats the random choices. The seed is printed.
 

@@ -504,7 +504,10 @@ fn long_unknown_commands_are_shortened() {
 fn protected_mode_rejects_remote_clients() {
     let node = Node::start_with(&[("--bind", "0.0.0.0"), ("--protected-mode", "yes")]);
     node.connect().check("PING", "PONG");
-    let Some(outside) = outside_address() else { return };
+    let Some(outside) = outside_address() else {
+        assert!(std::env::var_os("CI").is_none(), "CI needs an address other than the loopback's");
+        return eprintln!("skipped: this machine has only the loopback address");
+    };
     let mut remote = node.connect_to((outside, node.address().port()).into());
     remote.expect_matches("DENIED *running in protected mode*");
     remote.expect_closed();

@@ -2,8 +2,8 @@
 //!
 //! Several RESP2 and RESP3 connections take turns with valid and invalid commands. They block, watch, subscribe and run
 //! transactions. See `groups/mod.rs` for the commands, `compare.rs` for unavoidable differences and `intended.rs` for
-//! intended ones. A failure prints a minimized script. The tests are skipped with a note if redis-server is missing, as
-//! is a group with a command that the server lacks.
+//! intended ones. A failure prints a minimized script. The tests need redis-server. A group with a command that the
+//! server lacks is left out, with a note.
 //!
 //! * `LARDER_TEST_SEED=7` repeats a run; the seed of every run is printed.
 //! * `LARDER_TEST_COMMANDS=200000` runs that many commands instead of 2 000, or 20 000 with `LARDER_TEST_LONG=1`.
@@ -38,13 +38,14 @@ const COMMANDS: u64 = 20_000;
 const SCRIPT_STEPS: usize = 2_000;
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn random_commands_get_the_same_replies() {
-    let Some(mut servers) = Servers::start() else { return };
+    let mut servers = Servers::start();
     let groups = servers.known(&groups::chosen());
-    if groups.iter().all(|group| group.lines.is_empty() && group.waiting.is_empty()) {
-        eprintln!("skipped: there is nothing to try");
-        return;
-    }
+    assert!(
+        groups.iter().any(|group| !group.lines.is_empty() || !group.waiting.is_empty()),
+        "the chosen groups have no commands to try"
+    );
     let payloads = servers.payloads(&groups);
     let mut random = Random::new(seed());
     let mut left = setting("LARDER_TEST_COMMANDS").unwrap_or_else(|| runs(COMMANDS)) as usize;

@@ -104,8 +104,9 @@ fn a_node_that_stops_is_warm_when_it_starts_again() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_node_starts_from_what_redis_has_saved() {
-    let Some(mut redis) = Node::reference(&[]) else { return };
+    let mut redis = Node::reference(&[]);
     let Some(mut larder) = Node::larder() else { return };
     fill(&mut redis);
     redis.check("SAVE", "OK");
@@ -340,6 +341,7 @@ fn temp_files_of_a_killed_node_are_removed() {
 }
 
 #[test]
+#[cfg_attr(missing = "namespaces", ignore = "needs namespaces")]
 fn a_read_only_folder_is_reported_and_does_not_block_shutdown() {
     with_small_disks(|| {
         let holder = Launch::new();

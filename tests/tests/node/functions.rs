@@ -2,9 +2,8 @@
 
 use larder_client::resp::Reply;
 use larder_tests::chain::{follow, settle};
-use larder_tests::{Node, TestClient, render, wait_until};
+use larder_tests::{Node, TestClient, programs, render, wait_until};
 use std::fs;
-use std::process::Command;
 
 /// Stores the time of the last change in each hash, as in the tutorial of Redis's documentation.
 const HASHES: &str = "#!lua name=hashes
@@ -410,42 +409,52 @@ fn dumps_are_restored() {
 }
 
 #[test]
-fn other_servers_exchange_libraries_with_larder() {
-    if Node::larder().is_none() {
-        return;
-    }
-    let others = [Node::reference(&[]), Node::redis_8(&[]), Node::valkey(&[])];
-    for mut other in others.into_iter().flatten() {
-        let mut node = Node::start();
-        assert_eq!(load(&mut other, HASHES), "hashes");
-        assert_eq!(load(&mut node, LIMITS), "limits");
-        let (theirs, ours) = (dump(&mut other), dump(&mut node));
-        assert_eq!(render(&node.call_words(&[&b"FUNCTION"[..], b"RESTORE", &theirs])), "OK");
-        assert_eq!(render(&other.call_words(&[&b"FUNCTION"[..], b"RESTORE", &ours])), "OK");
-        for server in [&mut node, &mut other] {
-            assert_eq!(libraries(server), ["hashes", "limits"]);
-            server.check("FCALL hash_set 1 h a 1", "2");
-            server.check("FCALL take 1 limit 1 1000", "1");
-        }
-        // A snapshot of the other server has the same libraries.
-        other.check("SAVE", "OK");
-        let folder = other.folder().to_str().expect("temporary folders have plain names").to_owned();
-        assert_eq!(libraries(&mut Node::start_with(&[("--dir", &folder)])), ["hashes", "limits"]);
-    }
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+fn redis_exchanges_libraries_with_larder() {
+    exchange_libraries(Node::reference);
 }
 
 #[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn redis_8_exchanges_libraries_with_larder() {
+    exchange_libraries(Node::redis_8);
+}
+
+#[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
+fn valkey_exchanges_libraries_with_larder() {
+    exchange_libraries(Node::valkey);
+}
+
+fn exchange_libraries(start: fn(&[(&str, &str)]) -> Node) {
+    let Some(mut node) = Node::larder() else { return };
+    let mut other = start(&[]);
+    assert_eq!(load(&mut other, HASHES), "hashes");
+    assert_eq!(load(&mut node, LIMITS), "limits");
+    let (theirs, ours) = (dump(&mut other), dump(&mut node));
+    assert_eq!(render(&node.call_words(&[&b"FUNCTION"[..], b"RESTORE", &theirs])), "OK");
+    assert_eq!(render(&other.call_words(&[&b"FUNCTION"[..], b"RESTORE", &ours])), "OK");
+    for server in [&mut node, &mut other] {
+        assert_eq!(libraries(server), ["hashes", "limits"]);
+        server.check("FCALL hash_set 1 h a 1", "2");
+        server.check("FCALL take 1 limit 1 1000", "1");
+    }
+    // A snapshot of the other server has the same libraries.
+    other.check("SAVE", "OK");
+    let folder = other.folder().to_str().expect("temporary folders have plain names").to_owned();
+    assert_eq!(libraries(&mut Node::start_with(&[("--dir", &folder)])), ["hashes", "limits"]);
+}
+
+#[test]
+#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
 fn redis_cli_copies_the_libraries() {
     let mut node = Node::start();
     assert_eq!(load(&mut node, LIMITS), "limits");
     node.check("SET k v", "OK");
     let file = node.folder().join("functions.rdb");
     let port = node.address().port().to_string();
-    let copied = Command::new("redis-cli").args(["-p", &port, "--functions-rdb"]).arg(&file).output();
-    let Ok(copied) = copied else {
-        eprintln!("skipped: redis-cli is not installed");
-        return;
-    };
+    let copied = programs::REDIS_CLI.command().args(["-p", &port, "--functions-rdb"]).arg(&file).output();
+    let copied = copied.expect("redis-cli can be started");
     assert!(copied.status.success(), "{}", String::from_utf8_lossy(&copied.stderr));
     let folder = node.folder().join("copy");
     fs::create_dir(&folder).expect("the folder of the node is writable");

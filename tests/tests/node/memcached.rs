@@ -107,8 +107,9 @@ fn is_number(word: &str, letter: char) -> bool {
 }
 
 #[test]
+#[cfg_attr(missing = "memcached", ignore = "needs memcached")]
 fn random_commands_have_the_replies_of_memcached() {
-    let Some(memcached) = MemcachedServer::start() else { return };
+    let memcached = MemcachedServer::start();
     if Node::larder().is_none() {
         return;
     }

@@ -179,10 +179,11 @@ fn large_values_fit_under_a_limit() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn a_large_value_is_not_copied() {
     const LEN: u64 = 100 << 20;
     let mut node = start("0", "noeviction");
-    let Some(before) = peak_bytes(node.process_id()) else { return };
+    let before = peak_bytes(node.process_id()).expect("Linux has /proc");
     let value = vec![b'x'; LEN as usize];
     assert_eq!(node.call_words(&[&b"SET"[..], b"k", &value]), Reply::Simple("OK".into()));
     let grown = peak_bytes(node.process_id()).unwrap_or(0) - before;
@@ -193,9 +194,10 @@ fn a_large_value_is_not_copied() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn an_idle_node_releases_the_memory_of_large_values() {
     let mut node = start("0", "noeviction");
-    let Some(before) = resident_bytes(node.process_id()) else { return };
+    let before = resident_bytes(node.process_id()).expect("Linux has /proc");
     for len in [100_000, 300_000, 1_000_000] {
         let seen = flood(&mut node, "key", 40_000_000 / len, len, "");
         assert_eq!(seen.refused, 0);

@@ -2,7 +2,7 @@
 
 use larder_tests::cluster::Cluster;
 use larder_tests::http::{HttpReply, connect, get, read_reply, request, start_with_admin_port};
-use larder_tests::{Node, free_address, wait_until};
+use larder_tests::{Node, free_address, programs, wait_until};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::SocketAddr;
@@ -112,10 +112,9 @@ fn queried_metrics(json: &serde_json::Value) -> BTreeSet<&str> {
 }
 
 #[test]
+#[cfg_attr(missing = "grafana-dashboard", ignore = "needs grafana-dashboard")]
 fn a_published_grafana_dashboard_finds_its_metrics() {
-    let Some(path) = std::env::var_os("LARDER_TEST_GRAFANA") else {
-        return eprintln!("skipped: LARDER_TEST_GRAFANA does not name the JSON file of a dashboard");
-    };
+    let path = programs::GRAFANA_DASHBOARD.path();
     let dashboard = serde_json::from_slice(&std::fs::read(path).expect("the file exists")).expect("it is JSON");
     let queried = queried_metrics(&dashboard);
     assert!(!queried.is_empty(), "the dashboard has no query for redis_exporter");

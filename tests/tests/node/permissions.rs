@@ -152,8 +152,9 @@ fn dry_run(reply: &Reply) -> String {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn random_rules_permit_the_same_as_in_redis() {
-    let Some(reference) = Node::reference(&[]) else { return };
+    let reference = Node::reference(&[]);
     let mut sides = [AclServer::new(Node::start()), AclServer::new(reference)];
     let seed = seed();
     let mut random = Random::new(seed);

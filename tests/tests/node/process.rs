@@ -3,7 +3,7 @@
 use larder_client::connection::Connection;
 use larder_client::resp::Reply;
 use larder_tests::small_disk::{SmallDisk, with_small_disks};
-use larder_tests::{Launch, Node, free_address, load, wait_until};
+use larder_tests::{Launch, Node, free_address, load, programs, wait_until};
 use std::io::Read;
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
@@ -271,15 +271,14 @@ fn a_second_interrupt_ends_a_node_at_once() {
 }
 
 #[test]
+#[cfg_attr(missing = "prlimit", ignore = "needs prlimit")]
 fn a_file_size_limit_fails_a_snapshot_and_not_the_node() {
     let mut node = launch().node();
     node.call_words(&["SET", "k", &"long text ".repeat(100_000)]);
     node.check("CONFIG SET rdbcompression no", "OK");
     let id = node.process_id().to_string();
-    let limited = Command::new("prlimit").args(["--fsize=100000", "--pid", &id]).status();
-    if !limited.is_ok_and(|status| status.success()) {
-        return eprintln!("skipped: there is no `prlimit`, which comes with util-linux");
-    }
+    let limited = programs::PRLIMIT.command().args(["--fsize=100000", "--pid", &id]).status();
+    assert!(limited.is_ok_and(|status| status.success()), "prlimit can limit the node");
     node.check_matches("SAVE", "ERR cannot write *File too large*");
     node.check("STRLEN k", "1000000");
 }
@@ -343,9 +342,10 @@ fn a_relative_log_file_is_in_the_data_directory() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn passwords_among_the_arguments_are_not_shown() {
     let node = launch().args("--requirepass hush-1 --masterauth=hush-2 --cluster-secret hush-3 --maxclients 77").node();
-    let Ok(shown) = std::fs::read_to_string(format!("/proc/{}/cmdline", node.process_id())) else { return };
+    let shown = std::fs::read_to_string(format!("/proc/{}/cmdline", node.process_id())).expect("Linux has /proc");
     assert!(!shown.contains("hush"), "{shown:?}");
     has(&shown, &["--requirepass\0xxxxxx\0--masterauth=xxxxxx\0", "--maxclients\x0077"]);
     let mut client = node.connect();
@@ -423,6 +423,7 @@ fn a_stalled_log_reader_does_not_block_the_node() {
 }
 
 #[test]
+#[cfg_attr(missing = "namespaces", ignore = "needs namespaces")]
 fn a_log_file_on_a_full_disk_loses_lines_and_no_more() {
     with_small_disks(|| {
         let holder = Launch::new();
@@ -478,10 +479,11 @@ fn a_password_guards_everything_from_the_first_byte() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn the_limit_of_open_files_is_raised_for_the_clients() {
     let node = launch().args("--maxclients 5000").node();
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.process_id()));
-    let Ok(limits) = limits else { return };
+    let limits = limits.expect("Linux has /proc");
     let line = limits.lines().find(|line| line.starts_with("Max open files")).expect("the kernel lists all limits");
     let numbers: Vec<u64> = line.split_whitespace().filter_map(|word| word.parse().ok()).collect();
     let [soft, hard] = numbers[..] else { panic!("{line}") };

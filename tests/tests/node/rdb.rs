@@ -1,13 +1,13 @@
 //! RDB files of Redis 7.0, Redis 8.8 and Valkey: they move data in and out, and `larder rdb` describes them.
 //!
 //! Files in `tests/files` stand in for servers that are not installed. `UPDATE_FILES=1` writes them again, with the servers that
-//! are. Other tests are then skipped, with a note.
+//! are. Tests that need the server itself are then ignored.
 
 use larder_tests::chain::ServerKind;
 use larder_tests::digest::check_same_data;
-use larder_tests::{Launch, Node, ProgramOutput, render};
+use larder_tests::{Launch, Node, ProgramOutput, programs, render};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::{env, fs};
 
 /// How many elements make collections outgrow their compact encodings.
@@ -75,8 +75,9 @@ fn saved(server: &mut Node) -> Vec<u8> {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_redis_snapshot_is_valid_and_counted() {
-    let Some(mut server) = Node::reference(&[("--maxmemory-policy", "allkeys-lfu")]) else { return };
+    let mut server = Node::reference(&[("--maxmemory-policy", "allkeys-lfu")]);
     server.check("DEBUG SET-ACTIVE-EXPIRE 0", "OK");
     fill_all(&mut server);
     for (compression, policy) in [("yes", "allkeys-lfu"), ("no", "allkeys-lru")] {
@@ -100,8 +101,9 @@ fn a_redis_snapshot_is_valid_and_counted() {
 }
 
 #[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
 fn a_valkey_snapshot_is_valid_and_loads() {
-    let Some(mut server) = Node::valkey(&[]) else { return };
+    let mut server = Node::valkey(&[]);
     server.check("DEBUG SET-ACTIVE-EXPIRE 0", "OK");
     fill_all(&mut server);
     server.check("HPEXPIREAT hash:small 9000000000000 FIELDS 1 n", "[1]");
@@ -136,8 +138,9 @@ fn a_valkey_snapshot_is_valid_and_loads() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_file_that_was_damaged_or_cut_short_is_refused() {
-    let Some(mut server) = Node::reference(&[]) else { return };
+    let mut server = Node::reference(&[]);
     fill_all(&mut server);
     let file = saved(&mut server);
     let middle = file.len() / 2;
@@ -217,7 +220,10 @@ fn run_all(server: &mut Node, lines: &[&str]) {
 /// The file that a server saves after these commands, or the one that stands in for it.
 fn file_of(kind: ServerKind, lines: &[&str], name: &str) -> Vec<u8> {
     let stand_in = Path::new(env!("CARGO_MANIFEST_DIR")).join("files").join(name);
-    let Some(mut server) = kind.start(&[]) else { return fs::read(stand_in).expect("it is checked in") };
+    if !kind.is_installed() {
+        return fs::read(stand_in).expect("it is checked in");
+    }
+    let mut server = kind.start(&[]);
     run_all(&mut server, lines);
     let file = saved(&mut server);
     if env::var_os("UPDATE_FILES").is_some() {
@@ -248,46 +254,77 @@ fn files_of_all_servers_are_loaded() {
 }
 
 #[test]
-fn all_servers_load_what_larder_has() {
-    for kind in [ServerKind::Redis, ServerKind::Redis8, ServerKind::Valkey] {
-        let Some(mut larder) = Node::larder() else { return };
-        run_all(&mut larder, SAMPLE);
-        let folder = larder.folder().to_str().expect("temporary folders have plain names").to_owned();
-        if kind == ServerKind::Redis {
-            // Redis 7.0 does not read the format of SAVE, but that of snapshots for replicas.
-            let port = larder.address().port().to_string();
-            let mut backup = Command::new("redis-cli");
-            backup.args(["-p", &port, "--rdb"]).arg(larder.folder().join("dump.rdb"));
-            let Ok(status) = backup.stdout(Stdio::null()).stderr(Stdio::null()).status() else { continue };
-            assert!(status.success(), "redis-cli has ended: {status}");
-        } else {
-            larder.check("SAVE", "OK");
-        }
-        let Some(server) = kind.start(&[("--dir", &folder)]) else { continue };
-        assert_eq!(check_same_data(&[&larder, &server]), 11, "{kind:?}");
-    }
+#[cfg_attr(any(missing = "redis-server", missing = "redis-cli"), ignore = "needs redis-server and redis-cli")]
+fn redis_loads_what_larder_has() {
+    check_loads_larder_snapshot(ServerKind::Redis);
 }
 
 #[test]
-fn payloads_are_restored_on_both_sides() {
-    for kind in [ServerKind::Redis, ServerKind::Redis8, ServerKind::Valkey] {
-        let Some(mut larder) = Node::larder() else { return };
-        run_all(&mut larder, SAMPLE);
-        let (Some(mut server), mut last) = (kind.start(&[]), Node::start()) else { continue };
-        for [from, to] in [[0, 1], [1, 2]] {
-            let nodes = [&mut larder, &mut server, &mut last];
-            let keys = nodes[from].call("KEYS *");
-            for key in keys.as_slice().expect("KEYS returns an array") {
-                let key = key.as_bytes().expect("keys are texts");
-                let payload = nodes[from].call_words(&[b"DUMP", key]);
-                let expiry = render(&nodes[from].call_words(&[b"PEXPIRETIME", key])).replace("-1", "0");
-                let payload = payload.as_bytes().expect("DUMP returns a string");
-                let restored = nodes[to].call_words(&[b"RESTORE", key, expiry.as_bytes(), payload, b"ABSTTL"]);
-                assert_eq!(render(&restored), "OK", "{} to {kind:?}", key.escape_ascii());
-            }
-        }
-        assert_eq!(check_same_data(&[&larder, &server, &last]), 11, "{kind:?}");
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn redis_8_loads_what_larder_has() {
+    check_loads_larder_snapshot(ServerKind::Redis8);
+}
+
+#[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
+fn valkey_loads_what_larder_has() {
+    check_loads_larder_snapshot(ServerKind::Valkey);
+}
+
+fn check_loads_larder_snapshot(kind: ServerKind) {
+    let Some(mut larder) = Node::larder() else { return };
+    run_all(&mut larder, SAMPLE);
+    let folder = larder.folder().to_str().expect("temporary folders have plain names").to_owned();
+    if kind == ServerKind::Redis {
+        // Redis 7.0 does not read the format of SAVE, but that of snapshots for replicas.
+        let port = larder.address().port().to_string();
+        let mut backup = programs::REDIS_CLI.command();
+        backup.args(["-p", &port, "--rdb"]).arg(larder.folder().join("dump.rdb"));
+        let status = backup.stdout(Stdio::null()).stderr(Stdio::null()).status().expect("redis-cli can be started");
+        assert!(status.success(), "redis-cli has ended: {status}");
+    } else {
+        larder.check("SAVE", "OK");
     }
+    let server = kind.start(&[("--dir", &folder)]);
+    assert_eq!(check_same_data(&[&larder, &server]), 11, "{kind:?}");
+}
+
+#[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+fn payloads_are_exchanged_with_redis() {
+    exchange_payloads(ServerKind::Redis);
+}
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn payloads_are_exchanged_with_redis_8() {
+    exchange_payloads(ServerKind::Redis8);
+}
+
+#[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
+fn payloads_are_exchanged_with_valkey() {
+    exchange_payloads(ServerKind::Valkey);
+}
+
+fn exchange_payloads(kind: ServerKind) {
+    let Some(mut larder) = Node::larder() else { return };
+    run_all(&mut larder, SAMPLE);
+    let mut server = kind.start(&[]);
+    let mut last = Node::start();
+    for [from, to] in [[0, 1], [1, 2]] {
+        let nodes = [&mut larder, &mut server, &mut last];
+        let keys = nodes[from].call("KEYS *");
+        for key in keys.as_slice().expect("KEYS returns an array") {
+            let key = key.as_bytes().expect("keys are texts");
+            let payload = nodes[from].call_words(&[b"DUMP", key]);
+            let expiry = render(&nodes[from].call_words(&[b"PEXPIRETIME", key])).replace("-1", "0");
+            let payload = payload.as_bytes().expect("DUMP returns a string");
+            let restored = nodes[to].call_words(&[b"RESTORE", key, expiry.as_bytes(), payload, b"ABSTTL"]);
+            assert_eq!(render(&restored), "OK", "{} to {kind:?}", key.escape_ascii());
+        }
+    }
+    assert_eq!(check_same_data(&[&larder, &server, &last]), 11, "{kind:?}");
 }
 
 #[test]

@@ -318,12 +318,13 @@ fn a_huge_pipeline_may_be_written_before_anything_is_read() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn a_batch_of_huge_replies_is_not_made_beyond_the_output_limit() {
     let _alone = alone();
     let mut node = start("1");
     node.call_words(&[&b"SET"[..], b"k", &vec![b'x'; 8 << 20]]);
     node.check("CONFIG SET client-output-buffer-limit 'normal 16mb 0 0'", "OK");
-    let Some(before) = resident_bytes(node.process_id()) else { return };
+    let before = resident_bytes(node.process_id()).expect("Linux has /proc");
     let mut greedy = node.connect();
     let id = greedy.int("CLIENT ID");
     // The requests are read in one batch, and their replies would total half a gigabyte.
@@ -349,9 +350,10 @@ fn a_request_may_come_in_single_bytes() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn an_unfinished_bulk_string_is_freed_on_disconnect() {
     let mut node = Node::start();
-    let Some(before) = resident_bytes(node.process_id()) else { return };
+    let before = resident_bytes(node.process_id()).expect("Linux has /proc");
     for _ in 0..200 {
         let mut client = node.connect();
         client.send_raw("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$536870912\r\nsome");

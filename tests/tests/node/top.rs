@@ -5,7 +5,7 @@
 use larder_client::resp::Reply;
 use larder_tests::cluster::Cluster;
 use larder_tests::load::requests;
-use larder_tests::{Launch, Node, TestClient, free_address, wait_until};
+use larder_tests::{Launch, Node, TestClient, free_address, programs, wait_until};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};
@@ -215,19 +215,20 @@ struct Terminal {
 }
 
 impl Terminal {
-    /// Starts `larder top`. Returns `None` if there is no `script`.
-    fn top(node: &Node) -> Option<Terminal> {
+    /// Starts `larder top`.
+    fn top(node: &Node) -> Terminal {
         let home = Launch::new();
         let program = env!("CARGO_BIN_EXE_larder-under-test");
         let top = format!("sh -c 'echo $$ >id; exec {program} top --at {}'", node.address());
         let line = format!("stty rows 24 cols 100; stty -a >before; {top}; echo $? >status; stty -a >after");
-        let mut script = Command::new("script")
+        let mut script = programs::SCRIPT
+            .command()
             .args(["-qfec", &line, "/dev/null"])
             .current_dir(home.folder())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .ok()?;
+            .expect("script can be started");
         let output = Arc::new(Mutex::new(String::new()));
         let mut stdout = script.stdout.take().expect("it is piped");
         let shown = output.clone();
@@ -237,7 +238,7 @@ impl Terminal {
                 shown.lock().expect("no thread panics").push_str(&String::from_utf8_lossy(&bytes[..len]));
             }
         });
-        Some(Terminal { script, home, output })
+        Terminal { script, home, output }
     }
 
     fn wait_for(&self, text: &str) {
@@ -271,27 +272,28 @@ impl Drop for Terminal {
 }
 
 #[test]
+#[cfg_attr(missing = "script", ignore = "needs script")]
 fn the_live_view_leaves_the_terminal_as_it_was() {
     let Some(mut node) = Node::larder() else { return };
     node.check("SET user:1 value", "OK");
-    let Some(mut terminal) = Terminal::top(&node) else { return eprintln!("skipped: there is no `script`") };
+    let mut terminal = Terminal::top(&node);
     terminal.wait_for("user:");
     terminal.press("b");
     terminal.wait_for("user:1");
     terminal.press("q");
     terminal.check_end("0");
 
-    let mut terminal = Terminal::top(&node).expect("it was there");
+    let mut terminal = Terminal::top(&node);
     terminal.wait_for("user:");
     terminal.press("\x03");
     terminal.check_end("0");
 
-    let terminal = Terminal::top(&node).expect("it was there");
+    let terminal = Terminal::top(&node);
     terminal.wait_for("user:");
     assert!(Command::new("kill").arg(terminal.file("id")).status().is_ok_and(|status| status.success()));
     terminal.check_end("0");
 
-    let terminal = Terminal::top(&node).expect("it was there");
+    let terminal = Terminal::top(&node);
     terminal.wait_for("user:");
     drop(node);
     terminal.wait_for("the server closed the connection");
@@ -299,6 +301,7 @@ fn the_live_view_leaves_the_terminal_as_it_was() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
 fn the_scans_of_redis_cli_find_hot_and_large_keys() {
     let Some(mut node) = Node::larder() else { return };
     (0..50).for_each(|number| node.check(&format!("SET key:{number} value"), "OK"));
@@ -308,8 +311,8 @@ fn the_scans_of_redis_cli_find_hot_and_large_keys() {
     for (scan, expected) in
         [("--hotkeys", "\"key:7\""), ("--bigkeys", "\"large\"' has 10000 bytes"), ("--memkeys", "\"large\"' has")]
     {
-        let ended = Command::new("redis-cli").args(["-p", &port, scan]).output();
-        let Ok(ended) = ended else { return eprintln!("skipped: there is no redis-cli") };
+        let ended = programs::REDIS_CLI.command().args(["-p", &port, scan]).output();
+        let ended = ended.expect("redis-cli can be started");
         let text = String::from_utf8_lossy(&ended.stdout).into_owned();
         let summary = text.split_once("summary").map_or("", |(_, summary)| summary);
         let first = summary.lines().find(|line| line.contains('"')).unwrap_or_default();

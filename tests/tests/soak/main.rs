@@ -34,11 +34,13 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 #[test]
+#[cfg_attr(missing = "prlimit", ignore = "needs prlimit")]
 fn a_primary_with_replicas_survives_faults() {
     run(ReplicatedService::start);
 }
 
 #[test]
+#[cfg_attr(missing = "prlimit", ignore = "needs prlimit")]
 fn a_cluster_survives_faults() {
     run(ClusterService::start);
 }

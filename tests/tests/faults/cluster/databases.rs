@@ -383,12 +383,13 @@ const LINES: &[&str] = &[
 ];
 
 #[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
 fn replies_are_those_of_valkey() {
     let _permit = side_by_side();
     let bus_port = free_address().port().to_string();
     let flags =
         [("--cluster-enabled", "yes"), ("--cluster-databases", "16"), ("--cluster-port", &*bus_port), ("--save", "")];
-    let Some(mut valkey) = Node::valkey(&flags) else { return };
+    let mut valkey = Node::valkey(&flags);
     valkey.check("CLUSTER ADDSLOTSRANGE 0 16383", "OK");
     wait_until("Valkey serves all slots", || valkey.text("CLUSTER INFO").contains("cluster_state:ok"));
     let cluster = Cluster::start(1, &[("--cluster-replicas", "0")]);

@@ -14,6 +14,7 @@ use std::time::Duration;
 const GAP_MAX: Duration = Duration::from_secs(3);
 
 #[test]
+#[cfg_attr(missing = "namespaces", ignore = "needs namespaces")]
 fn a_node_with_a_full_disk_drops_out_and_rejoins_when_there_is_space() {
     let _permit = under_load();
     with_small_disks(|| {

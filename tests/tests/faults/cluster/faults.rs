@@ -72,6 +72,7 @@ const CUTS: &[(&str, Cut)] = &[
 ];
 
 #[test]
+#[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
 fn a_primary_that_is_cut_off_in_any_way_is_replaced_and_becomes_a_replica() {
     let _permit = under_load();
     on_a_network(NODES, |network| {
@@ -113,6 +114,7 @@ const CUTS_BETWEEN: &[u64] = &[300, 700, 1200, 2200, 4000, 7000];
 const RECOVERY_MAX: Duration = Duration::from_millis(1500);
 
 #[test]
+#[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
 fn quorum_writes_resume_soon_after_the_replica_is_reachable() {
     let _permit = under_load();
     on_a_network(NODES, |network| {
@@ -152,12 +154,14 @@ fn quorum_writes_resume_soon_after_the_replica_is_reachable() {
 }
 
 #[test]
+#[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
 fn faults_lose_nothing_that_a_quorum_acknowledged_or_showed() {
     let _permit = under_load();
     on_a_network(NODES, |network| FaultRun::run(network, 1, AckLevel::Quorum, Duration::from_secs(runs(25))));
 }
 
 #[test]
+#[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
 fn faults_lose_only_unreplicated_async_writes() {
     let _permit = under_load();
     on_a_network(NODES, |network| FaultRun::run(network, 1, AckLevel::Async, Duration::from_secs(runs(8))));

@@ -3,6 +3,7 @@
 use crate::cluster::load::{StopOnDrop, append_to_the_end};
 use crate::cluster::{alone, side_by_side};
 use larder_tests::cluster::{Cluster, ClusterStatus, WAIT_MAX, WriteHistory, check_histories};
+use larder_tests::programs;
 use larder_tests::wait_long;
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
@@ -10,28 +11,22 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::thread;
 
-/// Runs `redis-cli --cluster` with these arguments. Returns `None` if the machine has no `redis-cli`.
-fn run_redis_cli(arguments: &[&str]) -> Option<Output> {
-    let mut command = Command::new("redis-cli");
+/// Runs `redis-cli --cluster` with these arguments.
+fn run_redis_cli(arguments: &[&str]) -> Output {
+    let mut command = programs::REDIS_CLI.command();
     command.arg("--cluster").args(arguments).arg("--cluster-yes");
-    match command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn() {
-        Ok(mut child) => {
-            // `fix` prompts anyway. Other subcommands exit without reading the input.
-            let _ = child.stdin.take().map(|mut answers| answers.write_all(b"yes\n"));
-            // It waits without a limit for nodes that never agree.
-            let id = child.id().to_string();
-            let (sender, output) = std::sync::mpsc::channel();
-            thread::spawn(move || sender.send(child.wait_with_output().expect("its output can be read")));
-            Some(output.recv_timeout(5 * WAIT_MAX).unwrap_or_else(|_| {
-                let _ = Command::new("kill").arg(id).status();
-                panic!("redis-cli --cluster {arguments:?} does not end")
-            }))
-        }
-        Err(error) => {
-            eprintln!("skipped: redis-cli, which `apt-get install redis-tools` installs, does not run: {error}");
-            None
-        }
-    }
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().expect("redis-cli can be started");
+    // `fix` prompts anyway. Other subcommands exit without reading the input.
+    let _ = child.stdin.take().map(|mut answers| answers.write_all(b"yes\n"));
+    // It waits without a limit for nodes that never agree.
+    let id = child.id().to_string();
+    let (sender, output) = std::sync::mpsc::channel();
+    thread::spawn(move || sender.send(child.wait_with_output().expect("its output can be read")));
+    output.recv_timeout(5 * WAIT_MAX).unwrap_or_else(|_| {
+        let _ = Command::new("kill").arg(id).status();
+        panic!("redis-cli --cluster {arguments:?} does not end")
+    })
 }
 
 fn text(output: &Output) -> String {
@@ -41,28 +36,27 @@ fn text(output: &Output) -> String {
 /// Runs `redis-cli --cluster`, which must succeed.
 #[track_caller]
 fn manage(arguments: &[&str]) -> String {
-    let output = run_redis_cli(arguments).expect("an earlier call found redis-cli");
+    let output = run_redis_cli(arguments);
     let printed = text(&output);
     assert!(output.status.success() && !printed.contains("[ERR]"), "redis-cli --cluster {arguments:?}: {printed}");
     printed
 }
 
-/// Starts nodes that know no others, and lets `redis-cli` make a cluster of the first ones. Returns `None` if the
-/// machine has no `redis-cli`.
+/// Starts nodes that know no others, and lets `redis-cli` make a cluster of the first ones.
 #[track_caller]
-fn create(nodes: usize, members: usize, replicas: &str) -> Option<Cluster> {
+fn create(nodes: usize, members: usize, replicas: &str) -> Cluster {
     let mut cluster = Cluster::prepare_manual(nodes, &[]);
     cluster.run_all();
     let addresses: Vec<String> = (0..members).map(|node| cluster.address(node).to_string()).collect();
     let mut arguments = vec!["create"];
     arguments.extend(addresses.iter().map(String::as_str));
     arguments.extend(["--cluster-replicas", replicas]);
-    let output = run_redis_cli(&arguments)?;
+    let output = run_redis_cli(&arguments);
     let printed = text(&output);
     // On a busy machine, its final check may find a node that does not respond just then.
     assert!(printed.contains("Nodes configuration updated"), "{printed}");
     wait_until_ok(&cluster, members);
-    Some(cluster)
+    cluster
 }
 
 /// Waits until the first nodes agree that all slots are served and settled.
@@ -88,7 +82,7 @@ fn reshard(cluster: &Cluster, target: usize, slots: usize) {
         let missing = (slots - slots_of(cluster, target)).to_string();
         let arguments = ["--cluster-from", "all", "--cluster-to", &id, "--cluster-slots", &missing];
         let output = run_redis_cli(&[&["reshard", &address][..], &arguments].concat());
-        let printed = output.map(|output| text(&output)).unwrap_or_default();
+        let printed = text(&output);
         if printed.contains("Please fix your cluster problems") {
             run_redis_cli(&["fix", &address]);
         }
@@ -97,9 +91,10 @@ fn reshard(cluster: &Cluster, target: usize, slots: usize) {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
 fn a_cluster_is_created_changed_and_taken_apart_under_load() {
     let _alone = alone();
-    let Some(mut cluster) = create(8, 6, "1") else { return };
+    let mut cluster = create(8, 6, "1");
     let status = cluster.status();
     assert_eq!(status.primaries().len(), 3, "{status:?}");
     assert!(status.primaries().iter().all(|primary| status.replicas_of(&primary.id).len() == 1), "{status:?}");
@@ -133,7 +128,7 @@ fn a_cluster_is_created_changed_and_taken_apart_under_load() {
             let Some(primary) = primary else { return (true, String::new()) };
             let weight = format!("{}=0", cluster.id(primary));
             let output = run_redis_cli(&["rebalance", &first, "--cluster-weight", &weight]);
-            (false, output.map(|output| text(&output)).unwrap_or_default())
+            (false, text(&output))
         });
         manage(&["del-node", &first, &cluster.id(7)]);
         manage(&["del-node", &first, &target]);
@@ -200,6 +195,7 @@ fn a_single_node_keeps_its_data_after_cluster_meet() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
 fn nodes_with_data_cannot_form_a_new_cluster() {
     let _permit = side_by_side();
     let mut cluster = Cluster::prepare_manual(3, &[]);
@@ -207,7 +203,7 @@ fn nodes_with_data_cannot_form_a_new_cluster() {
     let mut client = cluster.client(1);
     cluster.wait_until("it serves its slots", |cluster| cluster.client(1).text("SET key value") == "OK");
     let addresses = [0, 1, 2].map(|node| cluster.address(node).to_string());
-    let Some(output) = run_redis_cli(&["create", &addresses[0], &addresses[1], &addresses[2]]) else { return };
+    let output = run_redis_cli(&["create", &addresses[0], &addresses[1], &addresses[2]]);
     let expected = format!("[ERR] Node {} is not empty.", addresses[1]);
     assert!(text(&output).contains(&expected), "{}", text(&output));
     client.check("GET key", "value");
@@ -215,9 +211,10 @@ fn nodes_with_data_cannot_form_a_new_cluster() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
 fn an_interrupted_migration_is_repaired() {
     let _permit = side_by_side();
-    let Some(mut cluster) = create(3, 3, "0") else { return };
+    let mut cluster = create(3, 3, "0");
     let (source, slot) = (cluster.primary_of("key"), larder_client::slot::of(b"key"));
     let target = (source + 1) % 3;
     let (source_id, target_id) = (cluster.id(source), cluster.id(target));
@@ -229,7 +226,7 @@ fn an_interrupted_migration_is_repaired() {
     assert!(client.text("CLUSTER NODES").contains(&format!("[{slot}->-{target_id}]")));
     client.check("GET key", "value");
     let address = cluster.address(source).to_string();
-    let output = run_redis_cli(&["check", &address]).expect("it was there before");
+    let output = run_redis_cli(&["check", &address]);
     assert!(text(&output).contains("[WARNING] The following slots are open"), "{}", text(&output));
     manage(&["fix", &address]);
     manage(&["check", &address]);
@@ -238,7 +235,7 @@ fn an_interrupted_migration_is_repaired() {
     // A slot without an owner gets one.
     cluster.client(target).check(&format!("CLUSTER DELSLOTS {slot}"), "OK");
     // It reports what it repairs as an error.
-    run_redis_cli(&["fix", &address]).expect("it was there before");
+    run_redis_cli(&["fix", &address]);
     wait_until_ok(&cluster, 3);
     let owner = cluster.primary_of("key");
     cluster.client(owner).check("GET key", "value");
@@ -249,9 +246,10 @@ fn an_interrupted_migration_is_repaired() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
 fn a_forgotten_node_rejoins_after_cluster_meet() {
     let _permit = side_by_side();
-    let Some(mut cluster) = create(4, 3, "0") else { return };
+    let mut cluster = create(4, 3, "0");
     meet(&cluster, 0, 3);
     wait_until_ok(&cluster, 4);
     let id = cluster.id(3);

@@ -2,20 +2,29 @@
 
 use crate::cluster::side_by_side;
 use larder_tests::cluster::{Cluster, WAIT_MAX};
-use std::process::Command;
+use larder_tests::programs;
 use std::time::Duration;
 
-/// Runs `redis-cli --cluster check`, or prints a note if `redis-cli` is missing.
+/// Runs `redis-cli --cluster check`.
 fn check_with_redis_cli(cluster: &Cluster) {
     let address = cluster.address(0).to_string();
-    match Command::new("redis-cli").args(["--cluster", "check", &address]).output() {
-        Err(error) => eprintln!("not checked by redis-cli, which `apt-get install redis-tools` installs: {error}"),
-        Ok(output) => {
-            let stdout = String::from_utf8_lossy(&output.stdout);
-            for expected in ["All nodes agree about slots configuration", "All 16384 slots covered"] {
-                assert!(output.status.success() && stdout.contains(expected), "no {expected:?}: {stdout}");
-            }
-        }
+    let output = programs::REDIS_CLI.command().args(["--cluster", "check", &address]).output();
+    let output = output.expect("redis-cli can be started");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    for expected in ["All nodes agree about slots configuration", "All 16384 slots covered"] {
+        assert!(output.status.success() && stdout.contains(expected), "no {expected:?}: {stdout}");
+    }
+}
+
+#[test]
+#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
+fn ready_made_clusters_pass_the_check_of_redis_cli() {
+    let _permit = side_by_side();
+    for name in ["three", "six"] {
+        let mut cluster = Cluster::from_configs(name);
+        cluster.run_all();
+        cluster.wait_until_healthy();
+        check_with_redis_cli(&cluster);
     }
 }
 
@@ -30,7 +39,6 @@ fn three_ready_made_nodes_share_all_slots() {
     slots.sort();
     assert_eq!(slots, [5461, 5461, 5462]);
     assert_eq!(seen.nodes.len(), 3);
-    check_with_redis_cli(&cluster);
 }
 
 #[test]
@@ -62,7 +70,6 @@ fn six_ready_made_nodes_are_three_primaries_and_a_replica_of_each() {
     for primary in seen.primaries() {
         assert_eq!(seen.replicas_of(&primary.id).len(), 1, "{seen:?}");
     }
-    check_with_redis_cli(&cluster);
     let mut router = cluster.cluster_client();
     for number in 0..100 {
         let key = format!("key {number}");

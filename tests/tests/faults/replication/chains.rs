@@ -15,20 +15,20 @@ fn time_limit(keys: usize) -> Duration {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_chain_linked_under_load_converges() {
     link_under_load(makes(), setting("LARDER_TEST_KEYS").unwrap_or(KEYS));
 }
 
 #[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
 fn a_chain_with_valkey_at_both_ends_converges() {
     // `LARDER_TEST_KEYS` applies only to the configured chain.
     link_under_load(vec![ServerKind::Valkey, ServerKind::Larder, ServerKind::Larder, ServerKind::Valkey], KEYS);
 }
 
 fn link_under_load(kinds: Vec<ServerKind>, keys: u64) {
-    let Some(mut nodes) = kinds.into_iter().map(|kind| kind.start(&[])).collect::<Option<Vec<Node>>>() else {
-        return;
-    };
+    let mut nodes: Vec<Node> = kinds.into_iter().map(|kind| kind.start(&[])).collect();
     let seed = seed();
     let keys = keys as usize;
     let writes = WriteLoad { seed, keys, writers: 3, commands: 200_000 + 5 * keys };

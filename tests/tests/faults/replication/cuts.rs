@@ -15,11 +15,12 @@ fn some_writes(seed: u64, commands: usize) -> WriteLoad {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn repeated_cuts_need_only_partial_resyncs() {
     let cuts = setting("LARDER_TEST_CUTS").unwrap_or_else(|| runs(CUTS));
     for_pairs(|kinds| {
         // The backlog holds all writes made during a cut.
-        let Some(mut pair) = ReplicationPair::start(kinds, &[("--repl-backlog-size", "64mb")]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[("--repl-backlog-size", "64mb")]);
         let seed = seed();
         let mut random = Random::new(seed);
         some_writes(seed, 0).fill(&pair.primary);
@@ -49,9 +50,10 @@ fn repeated_cuts_need_only_partial_resyncs() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_backlog_overrun_causes_a_full_resync() {
     for_pairs(|kinds| {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[("--repl-backlog-size", "16kb")]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[("--repl-backlog-size", "16kb")]);
         let seed = seed();
         some_writes(seed, 0).fill(&pair.primary);
         pair.settle();
@@ -73,9 +75,10 @@ fn a_backlog_overrun_causes_a_full_resync() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn an_interrupted_full_resync_restarts() {
     for_pairs(|kinds| {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[]);
         let seed = seed();
         let mut random = Random::new(seed);
         pair.replica.check("REPLICAOF NO ONE", "OK");
@@ -107,10 +110,11 @@ fn is_linked(pair: &mut ReplicationPair) -> bool {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_stalled_link_times_out_and_reconnects() {
     for_pairs(|kinds| {
         let flags = [("--repl-timeout", "2"), ("--repl-ping-replica-period", "1"), ("--repl-backlog-size", "64mb")];
-        let Some(mut pair) = ReplicationPair::start(kinds, &flags) else { return };
+        let mut pair = ReplicationPair::start(kinds, &flags);
         let seed = seed();
         some_writes(seed, 2_000).run(&pair.primary);
         pair.settle();

@@ -27,9 +27,10 @@ fn check_disconnected(clients: Vec<TestClient>) {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn demotion_unblocks_clients_with_an_error_and_disconnects_them() {
     for kind in [makes()[0], makes()[1]] {
-        let Some(mut node) = kind.start(&[]) else { return };
+        let mut node = kind.start(&[]);
         node.check("XGROUP CREATE stream group $ MKSTREAM", "OK");
         let waiting = block(
             &mut node,

@@ -36,7 +36,7 @@ fn no_acknowledged_write_is_lost_with_its_primary() {
     let mut random = Random::new(seed());
     let mut total = 0;
     for round in 0..rounds {
-        let Some(mut pair) = ReplicationPair::start([ServerKind::Larder, ServerKind::Larder], &FLAGS) else { return };
+        let mut pair = ReplicationPair::start([ServerKind::Larder, ServerKind::Larder], &FLAGS);
         let depth_max = 1 + random.below(100);
         eprintln!("round {round}: pipelines of up to {depth_max} writes");
         total += kill_and_count(&mut pair, depth_max);

@@ -4,9 +4,10 @@ use larder_tests::chain::{ReplicationPair, follow, for_pairs, settle};
 use larder_tests::{Node, wait_until};
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn the_primary_deletes_expired_keys_on_the_replica() {
     for_pairs(|kinds| {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[]);
         pair.primary.check("SET short life PX 100", "OK");
         pair.primary.check("RPUSH list a b", "2");
         pair.primary.check("PEXPIRE list 150", "1");
@@ -36,9 +37,10 @@ fn put_and_stall(pair: &mut ReplicationPair, put: impl Fn(&mut Node, u64)) {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_stalled_replica_hides_expired_keys_but_keeps_them() {
     for_pairs(|kinds| {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[]);
         put_and_stall(&mut pair, |primary, millis| {
             primary.call("SADD set a b");
             primary.check(&format!("PEXPIRE set {millis}"), "1");
@@ -62,9 +64,10 @@ fn a_stalled_replica_hides_expired_keys_but_keeps_them() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_key_persisted_on_the_primary_reappears_on_the_replica() {
     for_pairs(|kinds| {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[]);
         put_and_stall(&mut pair, |_, _| ());
         pair.primary.check("PERSIST k", "1");
         wait_until("the key has expired on the stalled replica", || pair.replica.text("GET k") == "nil");
@@ -76,9 +79,10 @@ fn a_key_persisted_on_the_primary_reappears_on_the_replica() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_promoted_replica_expires_keys_itself() {
     for_pairs(|kinds| {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[]);
         put_and_stall(&mut pair, |primary, _| primary.check("SET stays 1", "OK"));
         wait_until("the key has expired on the replica", || pair.replica.text("GET k") == "nil");
         pair.replica.check("DBSIZE", "2");
@@ -88,9 +92,11 @@ fn a_promoted_replica_expires_keys_itself() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_full_resync_omits_expired_keys() {
     for_pairs(|[first, second]| {
-        let (Some(mut primary), Some(mut replica)) = (first.start(&[]), second.start(&[])) else { return };
+        let mut primary = first.start(&[]);
+        let mut replica = second.start(&[]);
         primary.check("DEBUG SET-ACTIVE-EXPIRE 0", "OK");
         primary.check("SET k v PX 1", "OK");
         primary.check("SET later v EX 10000", "OK");

@@ -40,13 +40,10 @@ fn push_until_refused(mut client: TestClient) -> usize {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn no_write_is_lost_when_a_primary_and_its_replica_change_roles() {
     for_pairs(|kinds| {
-        let Some(ReplicationPair { primary: mut old, replica: mut new, link: _link }) =
-            ReplicationPair::start(kinds, &FLAGS)
-        else {
-            return;
-        };
+        let ReplicationPair { primary: mut old, replica: mut new, link: _link } = ReplicationPair::start(kinds, &FLAGS);
         for _ in 0..4 {
             let before = Resyncs::of(&mut new);
             old.check_range("DEL list", 0..=1);
@@ -65,9 +62,10 @@ fn no_write_is_lost_when_a_primary_and_its_replica_change_roles() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn other_replicas_resync_partially_with_the_new_primary() {
     for_neighbours(|kinds| {
-        let [Some(mut old), Some(mut new), Some(mut other)] = kinds.map(|kind| kind.start(&FLAGS)) else { return };
+        let [mut old, mut new, mut other] = kinds.map(|kind| kind.start(&FLAGS));
         for replica in [&mut new, &mut other] {
             follow(replica, old.address());
         }
@@ -87,11 +85,10 @@ fn other_replicas_resync_partially_with_the_new_primary() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn writes_wait_until_the_failover_is_aborted() {
     for_pairs(|kinds| {
-        let Some(ReplicationPair { mut primary, replica, link: _link }) = ReplicationPair::start(kinds, &FLAGS) else {
-            return;
-        };
+        let ReplicationPair { mut primary, replica, link: _link } = ReplicationPair::start(kinds, &FLAGS);
         primary.check("SET soon x PX 1", "OK");
         for (begin, end) in [("FAILOVER", Some("FAILOVER ABORT")), ("FAILOVER TIMEOUT 1500", None)] {
             replica.signal("STOP");
@@ -115,13 +112,10 @@ fn writes_wait_until_the_failover_is_aborted() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_forced_failover_proceeds_after_its_timeout() {
     for_pairs(|kinds| {
-        let Some(ReplicationPair { primary: mut old, replica: mut new, link: _link }) =
-            ReplicationPair::start(kinds, &FLAGS)
-        else {
-            return;
-        };
+        let ReplicationPair { primary: mut old, replica: mut new, link: _link } = ReplicationPair::start(kinds, &FLAGS);
         new.signal("STOP");
         old.check("SET k lost-or-not", "OK");
         let mut writer = old.connect();
@@ -136,11 +130,10 @@ fn a_forced_failover_proceeds_after_its_timeout() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_forced_failover_can_be_aborted_after_its_timeout() {
     for_pairs(|kinds| {
-        let Some(ReplicationPair { mut primary, replica, link: _link }) = ReplicationPair::start(kinds, &FLAGS) else {
-            return;
-        };
+        let ReplicationPair { mut primary, replica, link: _link } = ReplicationPair::start(kinds, &FLAGS);
         replica.signal("STOP");
         primary.check("SET k v", "OK");
         primary.check(&format!("FAILOVER {} FORCE TIMEOUT 100", at(replica.address())), "OK");
@@ -174,9 +167,7 @@ fn a_failover_whose_reply_is_lost_ends_with_one_primary() {
 #[test]
 fn invalid_failover_arguments_are_rejected() {
     let kinds = [ServerKind::Larder; 2];
-    let Some(ReplicationPair { mut primary, mut replica, link: _link }) = ReplicationPair::start(kinds, &FLAGS) else {
-        return;
-    };
+    let ReplicationPair { mut primary, mut replica, link: _link } = ReplicationPair::start(kinds, &FLAGS);
     for (command, error) in [
         ("FAILOVER TO 127.0.0.1", "ERR syntax error"),
         ("FAILOVER x", "ERR syntax error"),

@@ -33,8 +33,10 @@ fn a_guard_works_on_a_promoted_replica() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_redis_replica_gets_everything_but_filters() {
-    let (mut primary, Some(mut replica)) = (Node::start(), ServerKind::Redis.start(&[])) else { return };
+    let mut primary = Node::start();
+    let mut replica = ServerKind::Redis.start(&[]);
     primary.check("CACHE.GUARD RESERVE g 0.01 1000", "OK");
     primary.check("CACHE.RULE SET p: guard g", "OK");
     write(&mut primary, "before");

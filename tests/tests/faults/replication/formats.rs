@@ -11,13 +11,14 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
 #[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
 fn redis_8_and_larder_replicate_to_each_other() {
     for [first, second] in [[ServerKind::Redis8, ServerKind::Larder], [ServerKind::Larder, ServerKind::Redis8]] {
-        let Some(mut primary) = first.start(&[]) else { return };
+        let mut primary = first.start(&[]);
         let writes = WriteLoad { seed: seed(), keys: 2000, writers: 1, commands: 5000 };
         writes.fill(&primary);
         put_hashes(&mut primary);
-        let Some(mut replica) = second.start(&[]) else { return };
+        let mut replica = second.start(&[]);
         follow(&mut replica, primary.address());
         settle(&mut [&mut primary, &mut replica]);
         check_same_data(&[&primary, &replica]);
@@ -29,8 +30,9 @@ fn redis_8_and_larder_replicate_to_each_other() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
 fn messages_that_producers_repeat_are_added_once() {
-    let Some(mut pair) = ReplicationPair::start([ServerKind::Redis8, ServerKind::Larder], &[]) else { return };
+    let mut pair = ReplicationPair::start([ServerKind::Redis8, ServerKind::Larder], &[]);
     for (line, len) in [
         ("XADD stream IDMP producer one * f v", 1),
         ("XADD stream IDMP producer one * f v", 1),

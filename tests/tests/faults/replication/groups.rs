@@ -57,7 +57,7 @@ fn restarted(node: &mut Node) -> Node {
 #[test]
 fn a_replica_agrees_about_each_key_after_a_random_history() {
     let seed = seed();
-    let Some(mut pair) = ReplicationPair::start([ServerKind::Larder, ServerKind::Larder], &[]) else { return };
+    let mut pair = ReplicationPair::start([ServerKind::Larder, ServerKind::Larder], &[]);
     for node in [&mut pair.primary, &mut pair.replica] {
         node.check("CACHE.RULE SET k1 lease on stale-while-revalidate 1h", "OK");
     }
@@ -97,7 +97,7 @@ fn a_replica_agrees_about_each_key_after_a_random_history() {
 
 #[test]
 fn writes_treat_a_stale_key_as_missing() {
-    let Some(mut pair) = ReplicationPair::start([ServerKind::Larder, ServerKind::Larder], &[]) else { return };
+    let mut pair = ReplicationPair::start([ServerKind::Larder, ServerKind::Larder], &[]);
     for node in [&mut pair.primary, &mut pair.replica] {
         node.check("CACHE.RULE SET k lease on stale-while-revalidate 1h", "OK");
     }

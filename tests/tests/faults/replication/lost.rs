@@ -10,7 +10,7 @@ const FLAGS: [(&str, &str); 2] = [("--repl-ping-replica-period", "3600"), ("--re
 /// A primary and its promoted replica, with the same data.
 fn diverged_primaries() -> Option<[Node; 2]> {
     Node::larder()?;
-    let [mut old, mut new] = [ServerKind::Larder.start(&FLAGS)?, ServerKind::Larder.start(&FLAGS)?];
+    let [mut old, mut new] = [ServerKind::Larder.start(&FLAGS), ServerKind::Larder.start(&FLAGS)];
     follow(&mut new, old.address());
     settle(&mut [&mut old, &mut new]);
     old.check("SET both here", "OK");

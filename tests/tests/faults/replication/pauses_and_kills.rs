@@ -12,9 +12,10 @@ fn some_writes(seed: u64, commands: usize) -> WriteLoad {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_paused_replica_catches_up() {
     for_pairs(|kinds| {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[]);
         let seed = seed();
         some_writes(seed, 0).fill(&pair.primary);
         for round in 0..runs(3) {
@@ -29,9 +30,10 @@ fn a_paused_replica_catches_up() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_replica_killed_during_a_full_resync_starts_over() {
     for_pairs(|[first, second]| {
-        let Some(mut primary) = first.start(&[]) else { return };
+        let mut primary = first.start(&[]);
         let seed = seed();
         let writes = some_writes(seed, 10_000);
         writes.fill(&primary);
@@ -40,7 +42,7 @@ fn a_replica_killed_during_a_full_resync_starts_over() {
         let flags = [("--replicaof", follow_flag.as_str())];
         for (round, bytes) in [2_000, 60_000, 150_000].into_iter().enumerate() {
             link.stall_after(bytes);
-            let Some(mut victim) = start_unsynced(second, &link, &flags) else { return };
+            let mut victim = start_unsynced(second, &link, &flags);
             WriteLoad { seed: seed + round as u64, commands: 2_000, ..writes }.run(&primary);
             wait_until("the transfer is under way", || !link.is_waiting());
             assert_eq!(victim.info("master_link_status").as_deref(), Some("down"));
@@ -48,7 +50,7 @@ fn a_replica_killed_during_a_full_resync_starts_over() {
             assert!(!victim.wait_for_exit().success());
             link.heal();
         }
-        let Some(mut replica) = start_unsynced(second, &link, &flags) else { return };
+        let mut replica = start_unsynced(second, &link, &flags);
         WriteLoad { seed: seed + 9, ..writes }.run(&primary);
         settle(&mut [&mut primary, &mut replica]);
         check_same_data(&[&primary, &replica]);
@@ -56,19 +58,20 @@ fn a_replica_killed_during_a_full_resync_starts_over() {
 }
 
 /// Starts a replica that follows from the start.
-fn start_unsynced(kind: ServerKind, link: &FaultProxy, flags: &[(&str, &str)]) -> Option<larder_tests::Node> {
+fn start_unsynced(kind: ServerKind, link: &FaultProxy, flags: &[(&str, &str)]) -> larder_tests::Node {
     let connections = link.connections();
-    let replica = kind.start(flags)?;
+    let replica = kind.start(flags);
     wait_until("the replica has connected", || link.connections() > connections);
-    Some(replica)
+    replica
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_primary_that_is_killed_and_started_from_its_snapshot_is_followed_again() {
     for_pairs(|kinds| {
         // The replica also loses any writes made after the snapshot.
         for commands_lost in [0, 3_000] {
-            let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+            let mut pair = ReplicationPair::start(kinds, &[]);
             let seed = seed();
             let writes = some_writes(seed, 5_000);
             writes.fill(&pair.primary);
@@ -82,7 +85,7 @@ fn a_primary_that_is_killed_and_started_from_its_snapshot_is_followed_again() {
                 pair.replica.info("master_link_status").as_deref() == Some("down")
             });
             let folder = pair.primary.folder().to_str().expect("temporary folders have plain names");
-            let Some(mut again) = kinds[0].start(&[("--dir", folder)]) else { return };
+            let mut again = kinds[0].start(&[("--dir", folder)]);
             pair.link.set_target(again.address());
             let tally = WriteLoad { seed: seed + 2, ..writes }.run(&again);
             assert!(!tally.is_broken, "the new primary has closed a connection");
@@ -94,9 +97,10 @@ fn a_primary_that_is_killed_and_started_from_its_snapshot_is_followed_again() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_primary_killed_under_load_leaves_a_consistent_replica() {
     for_pairs(|kinds| {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[]);
         let seed = seed();
         let writes = some_writes(seed, 1_000_000);
         let ((), tally) = writes.run_during(&pair.primary, || {
@@ -109,7 +113,7 @@ fn a_primary_killed_under_load_leaves_a_consistent_replica() {
         // No partial command or transaction is left pending.
         pair.replica.check("REPLICAOF NO ONE", "OK");
         writes.fill(&pair.replica);
-        let Some(mut next) = kinds[1].start(&[]) else { return };
+        let mut next = kinds[1].start(&[]);
         follow(&mut next, pair.replica.address());
         settle(&mut [&mut pair.replica, &mut next]);
         check_same_data(&[&pair.replica, &next]);

@@ -14,22 +14,21 @@ fn some_writes(seed: u64, commands: usize) -> WriteLoad {
 }
 
 /// A primary and two replicas of it, with some data.
-fn start(kinds: [ServerKind; 3], seed: u64) -> Option<[Node; 3]> {
-    let [mut primary, mut one, mut other] = kinds.map(|kind| kind.start(&FLAGS));
-    let [primary, one, other] = [primary.take()?, one.take()?, other.take()?];
-    let mut nodes = [primary, one, other];
+fn start(kinds: [ServerKind; 3], seed: u64) -> [Node; 3] {
+    let mut nodes = kinds.map(|kind| kind.start(&FLAGS));
     let address = nodes[0].address();
     some_writes(seed, 0).fill(&nodes[0]);
     nodes[1..].iter_mut().for_each(|replica| follow(replica, address));
     settle(&mut nodes.each_mut());
-    Some(nodes)
+    nodes
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn the_other_replica_resyncs_partially_with_the_promoted_one() {
     for_neighbours(|kinds| {
         let seed = seed();
-        let Some(mut nodes) = start(kinds, seed) else { return };
+        let mut nodes = start(kinds, seed);
         some_writes(seed, 5_000).run(&nodes[0]);
         settle(&mut nodes.each_mut());
         let [mut old, mut promoted, mut other] = nodes;
@@ -55,10 +54,11 @@ fn the_other_replica_resyncs_partially_with_the_promoted_one() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn after_a_primary_has_died_the_replica_that_is_ahead_can_be_followed() {
     for_neighbours(|kinds| {
         let seed = seed();
-        let Some(mut nodes) = start(kinds, seed) else { return };
+        let mut nodes = start(kinds, seed);
         let (primary, replicas) = nodes.split_first_mut().expect("there are three");
         let ((), tally) = some_writes(seed, 1_000_000).run_during(primary, || {
             let much = replicas[0].info_number("slave_repl_offset") + 300_000;
@@ -89,10 +89,12 @@ fn replica_offset(replica: &Node) -> i64 {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_diverged_primary_discards_its_own_writes() {
     for_pairs(|[first, second]| {
         let seed = seed();
-        let (Some(mut one), Some(mut other)) = (first.start(&FLAGS), second.start(&FLAGS)) else { return };
+        let mut one = first.start(&FLAGS);
+        let mut other = second.start(&FLAGS);
         follow(&mut other, one.address());
         some_writes(seed, 3_000).run(&one);
         settle(&mut [&mut one, &mut other]);

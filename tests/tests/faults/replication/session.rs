@@ -13,9 +13,10 @@ fn field(node: &mut Node, name: &str) -> String {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_replica_refuses_writes_of_clients() {
     for_pairs(|kinds| {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[]);
         pair.primary.check("SET k v", "OK");
         pair.settle();
         let replica = &mut pair.replica;
@@ -40,9 +41,11 @@ fn a_replica_refuses_writes_of_clients() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn role_is_reported_on_both_sides() {
     for_pairs(|[first, second]| {
-        let (Some(mut primary), Some(mut replica)) = (first.start(&[]), second.start(&[])) else { return };
+        let mut primary = first.start(&[]);
+        let mut replica = second.start(&[]);
         primary.check("ROLE", r#"["master", 0, []]"#);
         let address = primary.address();
         follow(&mut replica, address);
@@ -68,9 +71,10 @@ fn role_is_reported_on_both_sides() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn info_on_a_primary_lists_its_replicas() {
     for_pairs(|[first, second]| {
-        let Some(mut primary) = first.start(&[("--repl-backlog-size", "2mb")]) else { return };
+        let mut primary = first.start(&[("--repl-backlog-size", "2mb")]);
         assert_eq!(field(&mut primary, "role"), "master");
         assert_eq!(field(&mut primary, "connected_slaves"), "0");
         assert_eq!(field(&mut primary, "repl_backlog_active"), "0");
@@ -82,7 +86,7 @@ fn info_on_a_primary_lists_its_replicas() {
             id.len() == 40 && id.bytes().all(|byte| byte.is_ascii_hexdigit() && !byte.is_ascii_uppercase()),
             "{id}"
         );
-        let Some(mut replica) = second.start(&[]) else { return };
+        let mut replica = second.start(&[]);
         follow(&mut replica, primary.address());
         settle(&mut [&mut primary, &mut replica]);
         primary.check("SET k v", "OK");
@@ -109,10 +113,11 @@ fn info_on_a_primary_lists_its_replicas() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn info_on_a_replica_describes_its_primary() {
     for_pairs(|kinds| {
         // Valkey's default is larger.
-        let Some(mut pair) = ReplicationPair::start(kinds, &[("--repl-backlog-size", "1mb")]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[("--repl-backlog-size", "1mb")]);
         pair.primary.check("SET k v", "OK");
         pair.settle();
         let port = pair.link.address().port().to_string();
@@ -149,9 +154,10 @@ fn info_on_a_replica_describes_its_primary() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn wait_counts_the_replicas_that_have_a_write() {
     for_pairs(|kinds| {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[]);
         pair.primary.check("SET k v", "OK");
         pair.primary.check("WAIT 1 0", "1");
         pair.replica.check("GET k", "v");
@@ -176,17 +182,18 @@ fn wait_counts_the_replicas_that_have_a_write() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn min_replicas_to_write_rejects_writes() {
     const REFUSAL: &str = "NOREPLICAS Not enough good replicas to write.";
     for_pairs(|kinds| {
         let flags = [("--min-replicas-to-write", "1"), ("--min-replicas-max-lag", "10")];
-        let Some(mut primary) = kinds[0].start(&flags) else { return };
+        let mut primary = kinds[0].start(&flags);
         primary.check_all(&["SET k v", "LPUSH l a", "FLUSHALL"], REFUSAL);
         primary.check("GET k", "nil");
         primary.check("MULTI", "OK");
         primary.check("SET k v", REFUSAL);
         primary.check("EXEC", "EXECABORT Transaction discarded because of previous errors.");
-        let Some(mut replica) = kinds[1].start(&[]) else { return };
+        let mut replica = kinds[1].start(&[]);
         let link = FaultProxy::to(primary.address());
         follow(&mut replica, link.address());
         wait_until("a write is accepted", || primary.text("SET k v") == "OK");
@@ -199,10 +206,11 @@ fn min_replicas_to_write_rejects_writes() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_replica_can_refuse_to_serve_stale_data() {
     const REFUSAL: &str = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
     for_pairs(|kinds| {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[]);
         pair.primary.check("SET k v", "OK");
         pair.settle();
         pair.replica.check("CONFIG SET replica-serve-stale-data no", "OK");
@@ -222,12 +230,13 @@ fn a_replica_can_refuse_to_serve_stale_data() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn replicaof_at_startup_works_with_disk_and_diskless_sync() {
     for_pairs(|kinds| {
         for diskless in ["yes", "no"] {
-            let Some(mut primary) = kinds[0].start(&[("--repl-diskless-sync", diskless)]) else { return };
+            let mut primary = kinds[0].start(&[("--repl-diskless-sync", diskless)]);
             WriteLoad { seed: seed(), keys: 2_000, writers: 1, commands: 0 }.fill(&primary);
-            let Some(mut replica) = kinds[1].start(&[("--replicaof", &following(primary.address()))]) else { return };
+            let mut replica = kinds[1].start(&[("--replicaof", &following(primary.address()))]);
             settle(&mut [&mut primary, &mut replica]);
             assert!(check_same_data(&[&primary, &replica]) > 2_000);
         }
@@ -235,12 +244,13 @@ fn replicaof_at_startup_works_with_disk_and_diskless_sync() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_primary_may_ask_for_a_password() {
     for_pairs(|kinds| {
-        let Some(mut primary) = kinds[0].start(&[("--requirepass", "secret")]) else { return };
+        let mut primary = kinds[0].start(&[("--requirepass", "secret")]);
         primary.check("AUTH secret", "OK");
         primary.check("SET k v", "OK");
-        let Some(mut replica) = kinds[1].start(&[("--masterauth", "wrong")]) else { return };
+        let mut replica = kinds[1].start(&[("--masterauth", "wrong")]);
         let link = FaultProxy::to(primary.address());
         follow(&mut replica, link.address());
         wait_until("the replica has failed and retried", || link.connections() >= 2);
@@ -252,11 +262,12 @@ fn a_primary_may_ask_for_a_password() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_replica_can_announce_its_address() {
     for_pairs(|kinds| {
-        let Some(mut primary) = kinds[0].start(&[]) else { return };
+        let mut primary = kinds[0].start(&[]);
         let flags = [("--replica-announce-ip", "10.1.2.3"), ("--replica-announce-port", "1234")];
-        let Some(mut replica) = kinds[1].start(&flags) else { return };
+        let mut replica = kinds[1].start(&flags);
         follow(&mut replica, primary.address());
         settle(&mut [&mut primary, &mut replica]);
         wait_until("the primary lists the announced address", || {
@@ -266,9 +277,10 @@ fn a_replica_can_announce_its_address() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn replicaof_changes_the_primary_and_shows_in_config() {
     for_pairs(|kinds| {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[]);
         let (host, port) = (pair.link.address().ip(), pair.link.address().port());
         // It is linked already.
         pair.replica.check(&format!("REPLICAOF {host} {port}"), "OK Already connected to specified master");
@@ -285,9 +297,10 @@ fn replicaof_changes_the_primary_and_shows_in_config() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn messages_reach_subscribers_on_a_replica() {
     for_pairs(|kinds| {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[]);
         let mut subscriber = pair.replica.connect();
         subscriber.check("SUBSCRIBE news", r#"["subscribe", "news", 1]"#);
         pair.primary.check("PUBLISH news hello", "0");

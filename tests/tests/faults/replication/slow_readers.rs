@@ -4,7 +4,7 @@ use larder_base::crc64::crc64;
 use larder_tests::chain::{ServerKind, follow, settle};
 use larder_tests::digest::check_same_data;
 use larder_tests::random::Random;
-use larder_tests::{FaultProxy, Node, poll, wait_until};
+use larder_tests::{FaultProxy, Node, poll, programs, wait_until};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
@@ -23,14 +23,14 @@ const VALUES: usize = 384;
 const VALUE_BYTES: usize = 64 << 10;
 
 /// A primary with data that does not get smaller when it is compressed.
-fn primary() -> Option<Node> {
-    let mut primary = ServerKind::Larder.start(&[])?;
+fn primary() -> Node {
+    let mut primary = ServerKind::Larder.start(&[]);
     let mut random = Random::new(1);
     for number in 0..VALUES {
         let value: Vec<u8> = (0..VALUE_BYTES / 8).flat_map(|_| random.next().to_le_bytes()).collect();
         primary.call_words(&[b"SET", number.to_string().as_bytes(), &value]);
     }
-    Some(primary)
+    primary
 }
 
 /// Expects an intact RDB file: its checksum matches the bytes before it.
@@ -69,7 +69,7 @@ fn read_slowly(reader: &mut impl Read, is_whole: impl Fn(&[u8]) -> bool) -> Vec<
 
 /// Synchronises a replica with these capabilities that reads slowly, and expects the snapshot and then the stream.
 fn check_slow_replica(capabilities: &str) {
-    let Some(mut primary) = primary() else { return };
+    let mut primary = primary();
     let socket = TcpStream::connect(primary.address()).expect("the primary listens");
     socket.set_read_timeout(Some(Duration::from_secs(10))).expect("the timeout can be set");
     let mut replica = BufReader::new(socket);
@@ -126,9 +126,10 @@ fn stop_now_and_then(link: &FaultProxy, process_id: u32) {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_replica_paused_during_a_full_resync_gets_all_data() {
-    let Some(mut primary) = primary() else { return };
-    let Some(mut replica) = ServerKind::Redis.start(&[]) else { return };
+    let mut primary = primary();
+    let mut replica = ServerKind::Redis.start(&[]);
     let link = FaultProxy::to(primary.address());
     link.stall_after(READ_BETWEEN as u64);
     follow(&mut replica, link.address());
@@ -139,16 +140,15 @@ fn a_replica_paused_during_a_full_resync_gets_all_data() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
 fn a_backup_by_a_paused_redis_cli_is_intact() {
-    let Some(primary) = primary() else { return };
+    let primary = primary();
     let link = FaultProxy::to(primary.address());
     link.stall_after(READ_BETWEEN as u64);
     let file = primary.folder().join("backup.rdb");
-    let mut backup = Command::new("redis-cli");
+    let mut backup = programs::REDIS_CLI.command();
     backup.args(["-h", "127.0.0.1", "-p", &link.address().port().to_string(), "--rdb"]).arg(&file);
-    let Ok(mut backup) = backup.stdout(Stdio::null()).stderr(Stdio::null()).spawn() else {
-        return eprintln!("skipped: there is no redis-cli");
-    };
+    let mut backup = backup.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("redis-cli can be started");
     stop_now_and_then(&link, backup.id());
     let status = poll(|| backup.try_wait().expect("a child can be waited for"));
     // This fails if it has already exited.

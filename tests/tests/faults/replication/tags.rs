@@ -18,23 +18,35 @@ fn write(primary: &mut Node) -> [&'static str; 6] {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_redis_gets_keys_with_tags() {
-    for kind in [ServerKind::Redis, ServerKind::Redis8, ServerKind::Valkey] {
-        let (mut primary, Some(mut replica)) = (Node::start(), kind.start(&[])) else { continue };
-        follow(&mut replica, primary.address());
-        let keys = write(&mut primary);
-        settle(&mut [&mut primary, &mut replica]);
-        for key in keys {
-            replica.check(&format!("GET {key}"), "v");
-            let has_ttl = ["timed", "both"].contains(&key);
-            assert_eq!(
-                replica.call(&format!("PTTL {key}")).as_int().is_some_and(|ttl| ttl > 0),
-                has_ttl,
-                "{kind:?} {key}"
-            );
-        }
-        assert!(!replica.log().contains("== CRITICAL =="), "{}", replica.log());
+    check_gets_keys_with_tags(ServerKind::Redis);
+}
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn a_redis_8_gets_keys_with_tags() {
+    check_gets_keys_with_tags(ServerKind::Redis8);
+}
+
+#[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
+fn a_valkey_gets_keys_with_tags() {
+    check_gets_keys_with_tags(ServerKind::Valkey);
+}
+
+fn check_gets_keys_with_tags(kind: ServerKind) {
+    let mut primary = Node::start();
+    let mut replica = kind.start(&[]);
+    follow(&mut replica, primary.address());
+    let keys = write(&mut primary);
+    settle(&mut [&mut primary, &mut replica]);
+    for key in keys {
+        replica.check(&format!("GET {key}"), "v");
+        let has_ttl = ["timed", "both"].contains(&key);
+        assert_eq!(replica.call(&format!("PTTL {key}")).as_int().is_some_and(|ttl| ttl > 0), has_ttl, "{kind:?} {key}");
     }
+    assert!(!replica.log().contains("== CRITICAL =="), "{}", replica.log());
 }
 
 #[test]

@@ -9,9 +9,9 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
 
-fn two() -> Option<[Node; 2]> {
+fn two() -> [Node; 2] {
     let kind = makes()[0];
-    Some([kind.start(&[])?, kind.start(&[])?])
+    [kind.start(&[]), kind.start(&[])]
 }
 
 /// Something of every type.
@@ -31,8 +31,9 @@ const DATA: &[&str] = &[
 ];
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_digest_sees_every_difference() {
-    let Some([mut one, mut other]) = two() else { return };
+    let [mut one, mut other] = two();
     let both = |one: &mut Node, other: &mut Node, line: &str| {
         one.call(line);
         other.call(line);
@@ -86,8 +87,9 @@ fn a_digest_sees_every_difference() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_digest_reports_differences_and_ignores_order() {
-    let Some([mut one, mut other]) = two() else { return };
+    let [mut one, mut other] = two();
     one.call("SADD set x y z");
     other.call("SADD set z y x");
     one.call("HSET hash a 1 b 2");
@@ -103,16 +105,18 @@ fn a_digest_reports_differences_and_ignores_order() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 #[should_panic = "does not hold what server 0 holds"]
 fn servers_that_differ_fail_the_test() {
-    let Some([mut one, other]) = two() else { panic!("skipped: does not hold what server 0 holds") };
+    let [mut one, other] = two();
     one.call("SET k v");
     check_same_data(&[&one, &other]);
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn the_write_load_is_mostly_valid_and_covers_all_types() {
-    let Some([mut node, _]) = two() else { return };
+    let [mut node, _] = two();
     let writes = WriteLoad { seed: seed(), keys: 2_000, writers: 2, commands: 20_000 };
     writes.fill(&node);
     node.check("CONFIG RESETSTAT", "OK");

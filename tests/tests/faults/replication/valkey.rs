@@ -1,4 +1,4 @@
-//! Replication of Valkey features that Redis 7.0 lacks. Without Valkey the tests are skipped, with a note.
+//! Replication of Valkey features that Redis 7.0 lacks. Without Valkey the tests are ignored.
 
 use larder_tests::chain::{ReplicationPair, ServerKind, follow, settle};
 use larder_tests::{Node, wait_until};
@@ -59,11 +59,12 @@ fn check_understood(nodes: [&Node; 2]) {
 }
 
 #[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
 fn field_ttls_survive_a_full_resync() {
     for [first, second] in BOTH {
-        let Some(mut primary) = first.start(&[]) else { return };
+        let mut primary = first.start(&[]);
         put_hashes(&mut primary);
-        let Some(mut replica) = second.start(&[]) else { return };
+        let mut replica = second.start(&[]);
         follow(&mut replica, primary.address());
         settle(&mut [&mut primary, &mut replica]);
         check_hashes(&mut primary, &mut replica, &["some", "all", "none", "large"]);
@@ -73,9 +74,10 @@ fn field_ttls_survive_a_full_resync() {
 }
 
 #[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
 fn field_ttls_are_replicated_in_the_stream() {
     for kinds in BOTH {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[]);
         put_hashes(&mut pair.primary);
         for line in [
             "HSETEX some PX 100000 FIELDS 2 d 4 e 5",
@@ -104,12 +106,13 @@ fn field_ttls_are_replicated_in_the_stream() {
 }
 
 #[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
 fn a_hash_that_is_restored_keeps_its_fields_expiries() {
     for [first, second] in BOTH {
-        let Some(mut pair) = ReplicationPair::start([first, second], &[]) else { return };
+        let mut pair = ReplicationPair::start([first, second], &[]);
         // As each of the two dumps it.
         for kind in [first, second] {
-            let Some(mut other) = kind.start(&[]) else { return };
+            let mut other = kind.start(&[]);
             put_hashes(&mut other);
             for key in ["some", "all", "none", "large"] {
                 let payload = other.call(&format!("DUMP {key}"));
@@ -133,9 +136,10 @@ fn a_hash_that_is_restored_keeps_its_fields_expiries() {
 }
 
 #[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
 fn new_forms_of_commands_mean_the_same_on_both_sides() {
     for kinds in BOTH {
-        let Some(mut pair) = ReplicationPair::start(kinds, &[]) else { return };
+        let mut pair = ReplicationPair::start(kinds, &[]);
         for line in [
             "SET k v",
             "SET k w IFEQ v EX 100",
@@ -164,8 +168,9 @@ fn new_forms_of_commands_mean_the_same_on_both_sides() {
 }
 
 #[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
 fn a_stored_polygon_search_is_replicated() {
-    let Some(mut pair) = ReplicationPair::start([ServerKind::Valkey, ServerKind::Larder], &[]) else { return };
+    let mut pair = ReplicationPair::start([ServerKind::Valkey, ServerKind::Larder], &[]);
     pair.primary.check("GEOADD geo 13.361389 38.115556 Palermo 15.087269 37.502669 Catania 2.35 48.85 Paris", "3");
     pair.primary.check("GEOSEARCHSTORE near geo BYPOLYGON 4 12 37 12 40 16 40 16 37", "2");
     pair.primary.check("GEOSEARCHSTORE far geo BYPOLYGON 3 12 37 12 40 16 40 DESC COUNT 1 STOREDIST", "1");
@@ -174,8 +179,9 @@ fn a_stored_polygon_search_is_replicated() {
 }
 
 #[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
 fn effects_of_scripts_and_functions_are_replicated() {
-    let Some(mut pair) = ReplicationPair::start([ServerKind::Valkey, ServerKind::Larder], &[]) else { return };
+    let mut pair = ReplicationPair::start([ServerKind::Valkey, ServerKind::Larder], &[]);
     pair.primary.check("EVAL \"return server.call('hsetex', 'h', 'ex', 100, 'fields', 1, 'a', 'b')\" 0", "1");
     load(&mut pair.primary, "one");
     pair.primary.check("FCALL one 0", "1");
@@ -195,8 +201,8 @@ fn load(server: &mut Node, name: &str) {
 
 /// The libraries that a replica of Larder receives.
 #[track_caller]
-fn replicated_libraries(larder: &Node) -> Option<String> {
-    let mut last = ServerKind::Valkey.start(&[])?;
+fn replicated_libraries(larder: &Node) -> String {
+    let mut last = ServerKind::Valkey.start(&[]);
     follow(&mut last, larder.address());
     wait_until("the last is linked", || last.info("master_link_status").as_deref() == Some("up"));
     let reply = last.call("FUNCTION LIST");
@@ -204,44 +210,49 @@ fn replicated_libraries(larder: &Node) -> Option<String> {
     let mut names: Vec<_> =
         libraries.map(|library| larder_tests::render(&library.as_slice().expect("it has fields")[1])).collect();
     names.sort();
-    Some(names.join(" "))
+    names.join(" ")
 }
 
 #[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
 fn function_libraries_reach_sub_replicas() {
-    let Some(mut primary) = ServerKind::Valkey.start(&[]) else { return };
+    let mut primary = ServerKind::Valkey.start(&[]);
     load(&mut primary, "one");
-    let Some(mut larder) = ServerKind::Larder.start(&[]) else { return };
+    let mut larder = ServerKind::Larder.start(&[]);
     follow(&mut larder, primary.address());
     settle(&mut [&mut primary, &mut larder]);
     // By full resync, and then in the stream.
-    assert_eq!(replicated_libraries(&larder).as_deref(), Some("one"));
+    assert_eq!(replicated_libraries(&larder), "one");
     load(&mut primary, "two");
     load(&mut primary, "one");
     settle(&mut [&mut primary, &mut larder]);
-    assert_eq!(replicated_libraries(&larder).as_deref(), Some("one two"));
+    assert_eq!(replicated_libraries(&larder), "one two");
     let dump = primary.call("FUNCTION DUMP");
     primary.check("FUNCTION DELETE one", "OK");
     settle(&mut [&mut primary, &mut larder]);
-    assert_eq!(replicated_libraries(&larder).as_deref(), Some("two"));
+    assert_eq!(replicated_libraries(&larder), "two");
     primary.check("FUNCTION FLUSH", "OK");
     settle(&mut [&mut primary, &mut larder]);
-    assert_eq!(replicated_libraries(&larder).as_deref(), Some(""));
+    assert_eq!(replicated_libraries(&larder), "");
     load(&mut primary, "three");
     let dump = dump.as_bytes().expect("FUNCTION DUMP returns a string");
     let restored = primary.call_words(&[b"FUNCTION", b"RESTORE".as_slice(), dump, b"APPEND"]);
     assert_eq!(larder_tests::render(&restored), "OK");
     settle(&mut [&mut primary, &mut larder]);
-    assert_eq!(replicated_libraries(&larder).as_deref(), Some("one three two"));
+    assert_eq!(replicated_libraries(&larder), "one three two");
     check_understood([&primary, &larder]);
 }
 
 #[test]
-fn a_primary_can_fail_over_to_its_replica() {
-    for kind in [ServerKind::Valkey, ServerKind::Redis] {
-        let Some(pair) = ReplicationPair::start([kind, ServerKind::Larder], &[]) else { continue };
-        hand_over(pair);
-    }
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
+fn a_valkey_primary_can_fail_over_to_its_replica() {
+    hand_over(ReplicationPair::start([ServerKind::Valkey, ServerKind::Larder], &[]));
+}
+
+#[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+fn a_redis_primary_can_fail_over_to_its_replica() {
+    hand_over(ReplicationPair::start([ServerKind::Redis, ServerKind::Larder], &[]));
 }
 
 fn hand_over(mut pair: ReplicationPair) {
@@ -259,10 +270,11 @@ fn hand_over(mut pair: ReplicationPair) {
 }
 
 #[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
 fn dual_channel_replication_falls_back_to_one_link() {
     for kinds in BOTH {
-        let Some(mut primary) = kinds[0].start(&[]) else { return };
-        let Some(mut replica) = kinds[1].start(&[]) else { return };
+        let mut primary = kinds[0].start(&[]);
+        let mut replica = kinds[1].start(&[]);
         for node in [&mut primary, &mut replica] {
             if node.info("valkey_version").is_some() {
                 node.check("CONFIG SET dual-channel-replication-enabled yes", "OK");

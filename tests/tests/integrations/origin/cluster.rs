@@ -72,9 +72,10 @@ fn a_failover_costs_one_more_load() {
 }
 
 #[test]
+#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
 fn notifications_reach_the_readers_of_all_nodes() {
     let _permit = TestPermit::acquire(TestLoad::Waiting);
-    let Some(shop) = shop(DatabaseKind::Postgres) else { return };
+    let shop = shop(DatabaseKind::Postgres);
     let rules = [rule("product", NAME, "tags = ['names']\nstale-while-revalidate = '1h'"), CHEAPER.to_owned()];
     let cluster = start("0", &origins(&shop, "listen = 'larder'", &rules));
     let mut clients: Vec<_> = (0..3).map(|node| cluster.client(node)).collect();
@@ -108,8 +109,9 @@ fn notifications_reach_the_readers_of_all_nodes() {
 }
 
 #[test]
+#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
 fn a_notification_is_applied_after_a_pause_or_a_promotion() {
-    let Some(shop) = shop(DatabaseKind::Postgres) else { return };
+    let shop = shop(DatabaseKind::Postgres);
     let (mut node, mut primary) =
         (crate::start(&origins(&shop, "listen = 'c'", &[rule("p", NAME, "")])), larder_tests::Node::start());
     wait_for_stat(&mut node, "listening", 1);

@@ -7,11 +7,11 @@ use larder_tests::{FaultProxy, Node, wait_until};
 pub const NAME: &str = "SELECT name FROM products WHERE id = {id:int}";
 const ROW: &str = "SELECT name, cents FROM products WHERE id = {id:int}";
 
-pub fn shop(product: DatabaseKind) -> Option<Database> {
-    let shop = Database::start(product)?;
+pub fn shop(product: DatabaseKind) -> Database {
+    let shop = Database::start(product);
     shop.execute("CREATE TABLE products (id INT PRIMARY KEY, name VARCHAR(50), cents INT)");
     shop.execute("INSERT INTO products VALUES (1, 'honey', 499), (2, 'tea', 250), (3, 'it''s', NULL)");
-    Some(shop)
+    shop
 }
 
 /// A rule for the keys `prefix:{id}`.
@@ -31,15 +31,16 @@ pub fn origins(shop: &Database, fields: &str, rules: &[String]) -> String {
 
 #[test]
 fn sqlite() {
-    let shop = shop(DatabaseKind::Sqlite).expect("it is built in");
+    let shop = shop(DatabaseKind::Sqlite);
     check_queries(&shop);
     check_types(&shop, "SELECT 1.5 AS a, x'ff00' AS b, 9e999 AS c", r#"{"a":1.5,"b":"/wA=","c":"inf"}"#);
     check_slow_query(&shop, "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT max(i) FROM n");
 }
 
 #[test]
+#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
 fn postgres() {
-    let Some(mut shop) = shop(DatabaseKind::Postgres) else { return };
+    let mut shop = shop(DatabaseKind::Postgres);
     check_queries(&shop);
     check_types(
         &shop,
@@ -62,8 +63,9 @@ fn postgres() {
 }
 
 #[test]
+#[cfg_attr(any(missing = "mariadbd", missing = "mariadb-install-db"), ignore = "needs mariadbd and mariadb-install-db")]
 fn mariadb() {
-    let Some(mut shop) = shop(DatabaseKind::MariaDb) else { return };
+    let mut shop = shop(DatabaseKind::MariaDb);
     check_queries(&shop);
     shop.execute(
         "CREATE TABLE t (a BOOL, b BIGINT UNSIGNED, c FLOAT, d DECIMAL(6,2), e DATETIME, f BLOB, g ENUM('x'), \
@@ -219,7 +221,7 @@ fn check_outage(shop: &mut Database) {
 
 #[test]
 fn loaded_values_reach_replicas_which_load_nothing() {
-    let shop = shop(DatabaseKind::Sqlite).expect("it is built in");
+    let shop = shop(DatabaseKind::Sqlite);
     let file = origins(&shop, "", &[rule("p", NAME, ""), rule("h", ROW, "as = 'hash'\ntags = ['t']")]);
     let (mut primary, mut replica) = (start(&file), start(&file));
     replica.check(&format!("REPLICAOF 127.0.0.1 {}", primary.address().port()), "OK");
@@ -238,7 +240,7 @@ fn loaded_values_reach_replicas_which_load_nothing() {
 
 #[test]
 fn negative_entries_do_not_push_out_values() {
-    let shop = shop(DatabaseKind::Sqlite).expect("it is built in");
+    let shop = shop(DatabaseKind::Sqlite);
     let prefix = "p".repeat(500);
     let file = origins(&shop, "", &[rule(&prefix, NAME, "bulk = 'SELECT id, name FROM products WHERE id IN ({id})'")]);
     let mut node = Node::start_with(&[("--origins", &file), ("--maxmemory", "32mb")]);
@@ -255,7 +257,7 @@ fn negative_entries_do_not_push_out_values() {
 
 #[test]
 fn the_example_works() {
-    let shop = Database::start(DatabaseKind::Sqlite).expect("it is built in");
+    let shop = Database::start(DatabaseKind::Sqlite);
     shop.execute(include_str!("../../../../examples/shop/shop.sql"));
     let mut node = start(&shop.folder.write("origins.toml", include_str!("../../../../examples/shop/origins.toml")));
     wait_for_reply(&mut node, "GET product:42", "*name*honey*cents*:499}*");

@@ -111,6 +111,7 @@ fn a_killed_node_loses_only_the_last_second_of_writes() {
 }
 
 #[test]
+#[cfg_attr(missing = "namespaces", ignore = "needs namespaces")]
 fn a_full_disk_refuses_writes_and_loses_none() {
     with_small_disks(|| {
         let place = Launch::new();

@@ -65,8 +65,9 @@ fn changed(folder: &Path) -> SystemTime {
 /// Earlier versions had no append-only file. They continued from the snapshot of a Redis, and saved newer ones beside its
 /// append-only files.
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_newer_snapshot_of_larder_precedes_the_files_of_redis() {
-    let Some(mut redis) = Node::reference(&ALWAYS) else { return };
+    let mut redis = Node::reference(&ALWAYS);
     redis.check("SET a old", "OK");
     let mut node = start_in(redis.folder(), &OFF);
     node.check("SET a new", "OK");

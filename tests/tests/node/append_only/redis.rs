@@ -22,8 +22,8 @@ fn write(node: &mut Node) {
     load.run(node);
 }
 
-fn read_each_other(start: impl Fn(&[(&str, &str)]) -> Option<Node>) {
-    let Some(mut redis) = start(&ALWAYS) else { return };
+fn read_each_other(start: impl Fn(&[(&str, &str)]) -> Node) {
+    let mut redis = start(&ALWAYS);
     write(&mut redis);
     let place = copy_of(redis.folder());
     let mut larder = start_in(place.folder(), &ALWAYS);
@@ -32,7 +32,7 @@ fn read_each_other(start: impl Fn(&[(&str, &str)]) -> Option<Node>) {
     write(&mut larder);
     let place = copy_of(place.folder());
     let folder = place.folder().to_str().expect("temporary folders have plain names");
-    let mut redis = start(&[&ALWAYS[..], &[("--dir", folder)]].concat()).expect("it has started before");
+    let mut redis = start(&[&ALWAYS[..], &[("--dir", folder)]].concat());
     assert!(check_same_data(&[&larder, &redis]) > 1_000);
     // And back again.
     redis.check("SET last write", "OK");
@@ -43,11 +43,13 @@ fn read_each_other(start: impl Fn(&[(&str, &str)]) -> Option<Node>) {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn redis_7_and_larder_read_each_others_files() {
     read_each_other(Node::reference);
 }
 
 #[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
 fn redis_8_and_larder_read_each_others_files() {
     read_each_other(Node::redis_8);
 }

@@ -44,10 +44,11 @@ fn guards_flags_and_ages_are_kept() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_backup_of_redis_can_be_restored() {
     for diskless in ["yes", "no"] {
         let flags = [("--repl-diskless-sync", diskless), ("--repl-diskless-sync-delay", "0")];
-        let Some(mut redis) = Node::reference(&flags) else { return };
+        let mut redis = Node::reference(&flags);
         redis.check_all(&["DEBUG POPULATE 1000", "DEBUG SET-ACTIVE-EXPIRE 0", "SET gone v PX 1"], "OK");
         let (mut target, file) = (Node::start(), redis.folder().join("backup.rdb"));
         succeeds(larder("backup", redis.address(), &file));

@@ -2,7 +2,7 @@
 
 use crate::backup::{fails, larder, large_node, succeeds};
 use larder_testing::certificates::Authority;
-use larder_tests::{Node, free_address, wait_long};
+use larder_tests::{Node, free_address, programs, wait_long};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -117,16 +117,14 @@ impl Drop for Minio {
 }
 
 #[test]
+#[cfg_attr(missing = "minio", ignore = "needs minio")]
 fn minio_accepts_the_requests_over_tls() {
-    let Some(program) = std::env::var_os("LARDER_TEST_MINIO") else {
-        return eprintln!("skipped: LARDER_TEST_MINIO is not set");
-    };
     let (mut source, mut target, address) = (large_node(9), Node::start(), free_address());
     let folder = source.folder().join("minio");
     let [authority, other] = ["authority", "other"].map(|name| Authority::new(&folder.join("certs"), name));
     fs::rename(authority.issue("public", 2).key, folder.join("certs/private.key")).unwrap();
     fs::create_dir_all(folder.join("data/backups")).unwrap();
-    let mut minio = Command::new(program);
+    let mut minio = programs::MINIO.command();
     minio.args(["server", "--address", &address.to_string(), "--certs-dir", "certs", "data"]).current_dir(&folder);
     minio.env_clear().env("HOME", &folder).envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
     minio.envs([("MINIO_ROOT_USER", ID), ("MINIO_ROOT_PASSWORD", SECRET)]);

@@ -5,12 +5,13 @@ use larder_tests::{Node, runtime};
 
 #[cfg(unix)]
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_server_is_reached_by_its_unix_socket() {
     let folder = std::env::temp_dir().join(format!("larder-test-socket-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("a folder can be created");
     let path = folder.join("redis socket");
     let path = path.to_str().expect("temporary folders have plain names");
-    let Some(mut node) = Node::reference(&[("--unixsocket", path)]) else { return };
+    let mut node = Node::reference(&[("--unixsocket", path)]);
     runtime::run(async {
         for scheme in ["unix", "redis+unix"] {
             let url = format!("{scheme}://{}?db=3", path.replace(' ', "%20"));

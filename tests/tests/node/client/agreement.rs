@@ -27,8 +27,9 @@ async fn check_reads(client: &Client) {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn read_only_flags_match_redis() {
-    let Some(node) = Node::reference(&[]) else { return };
+    let node = Node::reference(&[]);
     runtime::run(async { check_reads(&connect(&node).await).await });
 }
 

@@ -83,8 +83,9 @@ fn one_load_serves_all_processes() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn single_flight_within_a_process_works_on_redis() {
-    let Some(mut node) = Node::reference(&[]) else { return };
+    let mut node = Node::reference(&[]);
     runtime::run_on_threads(async {
         let origin = OneRowDatabase::default();
         let cache = cache(&node, |cache| cache.near(1 << 20)).await;
@@ -252,8 +253,18 @@ fn values_are_invalidated_by_tag_and_by_prefix() {
 
 #[test]
 fn a_near_cache_entry_is_dropped_when_the_key_changes() {
-    let servers = || [Some(Node::start()), Node::reference(&[])].into_iter().flatten();
-    for (node, is_broadcast) in servers().map(|node| (node, false)).chain(servers().map(|node| (node, true))) {
+    check_near_invalidation(Node::start_with);
+}
+
+#[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+fn a_near_cache_entry_is_dropped_when_the_key_changes_on_redis() {
+    check_near_invalidation(Node::reference);
+}
+
+fn check_near_invalidation(start: fn(&[(&str, &str)]) -> Node) {
+    for is_broadcast in [false, true] {
+        let node = start(&[]);
         runtime::run_on_threads(async {
             let near = |cache: CacheBuilder<u64>| cache.near(1 << 20).near_age_max(Duration::from_secs(60));
             let near =

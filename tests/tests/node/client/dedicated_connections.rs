@@ -115,22 +115,30 @@ fn the_client_reconnects_when_the_server_is_back() {
 
 #[test]
 fn key_events_are_delivered() {
-    for node in [Some(Node::start()), Node::reference(&[])].into_iter().flatten() {
-        runtime::run(async {
-            let client = connect(&node).await;
-            client.run::<()>(cmd("CONFIG SET").arg(("notify-keyspace-events", "E$gx"))).await.unwrap();
-            let mut events = client.key_events(["del", "expired"]);
-            assert_eq!(events.next().await, KeyEvent::Gap);
-            client.run::<()>(cmd("SET").key("a").arg(("x", "PX", 20))).await.unwrap();
-            client.run::<()>(cmd("SET").key("b").arg("x")).await.unwrap();
-            let happened = |event: &str, key: &'static str| KeyEvent::Happened {
-                event: event.to_owned(),
-                key: key.into(),
-                database: 0,
-            };
-            assert_eq!(events.next().await, happened("expired", "a"));
-            client.run::<()>(cmd("DEL").key("b")).await.unwrap();
-            assert_eq!(events.next().await, happened("del", "b"));
-        });
-    }
+    check_key_events(&Node::start());
+}
+
+#[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+fn key_events_are_delivered_on_redis() {
+    check_key_events(&Node::reference(&[]));
+}
+
+fn check_key_events(node: &Node) {
+    runtime::run(async {
+        let client = connect(node).await;
+        client.run::<()>(cmd("CONFIG SET").arg(("notify-keyspace-events", "E$gx"))).await.unwrap();
+        let mut events = client.key_events(["del", "expired"]);
+        assert_eq!(events.next().await, KeyEvent::Gap);
+        client.run::<()>(cmd("SET").key("a").arg(("x", "PX", 20))).await.unwrap();
+        client.run::<()>(cmd("SET").key("b").arg("x")).await.unwrap();
+        let happened = |event: &str, key: &'static str| KeyEvent::Happened {
+            event: event.to_owned(),
+            key: key.into(),
+            database: 0,
+        };
+        assert_eq!(events.next().await, happened("expired", "a"));
+        client.run::<()>(cmd("DEL").key("b")).await.unwrap();
+        assert_eq!(events.next().await, happened("del", "b"));
+    });
 }

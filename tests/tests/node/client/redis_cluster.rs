@@ -5,15 +5,15 @@ use larder_client::{cmd, slot};
 use larder_tests::{Node, free_address, runtime, wait_until};
 
 /// A `redis-server` that is to be part of a cluster, and the port of its bus.
-fn start() -> Option<(Node, String)> {
+fn start() -> (Node, String) {
     start_with(&[])
 }
 
-fn start_with(flags: &[(&str, &str)]) -> Option<(Node, String)> {
+fn start_with(flags: &[(&str, &str)]) -> (Node, String) {
     let bus = free_address().port().to_string();
     let common = [("--cluster-enabled", "yes"), ("--cluster-port", &bus)];
-    let node = Node::reference(&[&common[..], flags].concat())?;
-    Some((node, bus))
+    let node = Node::reference(&[&common[..], flags].concat());
+    (node, bus)
 }
 
 /// Lets two nodes become one cluster, which serves all slots.
@@ -33,11 +33,13 @@ fn id(node: &mut Node) -> String {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn an_unknown_endpoint_falls_back_to_the_seed_host() {
     // Without a hostname to announce, the second mode reports `?`.
     for (endpoint, host) in [("unknown-endpoint", ""), ("hostname", "?")] {
         let flags = [("--cluster-preferred-endpoint-type", endpoint)];
-        let (Some((mut one, _)), Some((mut other, bus))) = (start_with(&flags), start_with(&flags)) else { return };
+        let (mut one, _) = start_with(&flags);
+        let (mut other, bus) = start_with(&flags);
         one.check("CLUSTER ADDSLOTSRANGE 0 8191", "OK");
         other.check("CLUSTER ADDSLOTSRANGE 8192 16383", "OK");
         meet(&mut [&mut one, &mut other], &bus);
@@ -62,8 +64,9 @@ fn an_unknown_endpoint_falls_back_to_the_seed_host() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn an_empty_host_in_cluster_slots_falls_back_to_the_seed_host() {
-    let Some((mut node, _)) = start() else { return };
+    let (mut node, _) = start();
     node.check("CLUSTER ADDSLOTSRANGE 0 16383", "OK");
     wait_until("it serves its slots", || node.text("CLUSTER INFO").contains("cluster_state:ok"));
     node.check_matches("CLUSTER SLOTS", r#"[[0, 16383, ["", *]]]"#);
@@ -75,8 +78,10 @@ fn an_empty_host_in_cluster_slots_falls_back_to_the_seed_host() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_key_whose_slot_is_moving_is_found_on_either_side() {
-    let (Some((mut source, _)), Some((mut target, bus))) = (start(), start()) else { return };
+    let (mut source, _) = start();
+    let (mut target, bus) = start();
     source.check("CLUSTER ADDSLOTSRANGE 0 16383", "OK");
     meet(&mut [&mut source, &mut target], &bus);
     let (source_id, target_id) = (id(&mut source), id(&mut target));

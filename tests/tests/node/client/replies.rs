@@ -7,26 +7,29 @@ use std::collections::BTreeMap;
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// Larder, and Redis if it is installed.
-fn servers(flags: &[(&str, &str)]) -> Vec<Node> {
-    [Some(Node::start_with(flags)), Node::reference(flags)].into_iter().flatten().collect()
+#[test]
+fn replies_convert_to_rust_values() {
+    check_conversions(&Node::start());
 }
 
 #[test]
-fn replies_convert_to_rust_values() {
-    for node in servers(&[]) {
-        runtime::run(async {
-            let client = connect(&node).await;
-            client.run::<()>(cmd("SET").key("greeting").arg("hello")).await.unwrap();
-            assert_eq!(client.run(cmd("GET").key("greeting")).await, Ok(Some("hello".to_owned())));
-            assert_eq!(client.run(cmd("GET").key("absent")).await, Ok(None::<String>));
-            assert_eq!(client.run(cmd("INCRBY").key("count").arg(5)).await, Ok(5));
-            let fields = BTreeMap::from([("a".to_owned(), 1), ("b".to_owned(), 2)]);
-            assert_eq!(client.run(cmd("HSET").key("hash").arg(&fields)).await, Ok(2));
-            assert_eq!(client.run(cmd("HGETALL").key("hash")).await, Ok(fields));
-            assert_eq!(client.run(cmd("SET").key("greeting").arg(("x", "NX"))).await, Ok(false));
-        });
-    }
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+fn replies_convert_to_rust_values_on_redis() {
+    check_conversions(&Node::reference(&[]));
+}
+
+fn check_conversions(node: &Node) {
+    runtime::run(async {
+        let client = connect(node).await;
+        client.run::<()>(cmd("SET").key("greeting").arg("hello")).await.unwrap();
+        assert_eq!(client.run(cmd("GET").key("greeting")).await, Ok(Some("hello".to_owned())));
+        assert_eq!(client.run(cmd("GET").key("absent")).await, Ok(None::<String>));
+        assert_eq!(client.run(cmd("INCRBY").key("count").arg(5)).await, Ok(5));
+        let fields = BTreeMap::from([("a".to_owned(), 1), ("b".to_owned(), 2)]);
+        assert_eq!(client.run(cmd("HSET").key("hash").arg(&fields)).await, Ok(2));
+        assert_eq!(client.run(cmd("HGETALL").key("hash")).await, Ok(fields));
+        assert_eq!(client.run(cmd("SET").key("greeting").arg(("x", "NX"))).await, Ok(false));
+    });
 }
 
 #[test]
@@ -50,49 +53,74 @@ fn a_meter_records_each_command_and_its_outcome() {
 
 #[test]
 fn server_errors_have_codes_and_type_mismatches_are_reported() {
-    for node in servers(&[]) {
-        runtime::run(async {
-            let client = connect(&node).await;
-            client.run::<()>(cmd("RPUSH").key("list").arg(["a", "b"])).await.unwrap();
-            let refused = client.run::<i64>(cmd("INCR").key("list")).await.unwrap_err();
-            assert_eq!((refused.code(), refused.may_have_run()), (Some("WRONGTYPE"), false));
-            let wrong = client.run::<i64>(cmd("LRANGE").key("list").arg((0, -1))).await.unwrap_err();
-            assert_eq!(wrong.to_string(), "expected an integer of 64 bits, and the server answered an array of 2");
-        });
-    }
+    check_errors(&Node::start());
+}
+
+#[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+fn server_errors_have_codes_and_type_mismatches_are_reported_on_redis() {
+    check_errors(&Node::reference(&[]));
+}
+
+fn check_errors(node: &Node) {
+    runtime::run(async {
+        let client = connect(node).await;
+        client.run::<()>(cmd("RPUSH").key("list").arg(["a", "b"])).await.unwrap();
+        let refused = client.run::<i64>(cmd("INCR").key("list")).await.unwrap_err();
+        assert_eq!((refused.code(), refused.may_have_run()), (Some("WRONGTYPE"), false));
+        let wrong = client.run::<i64>(cmd("LRANGE").key("list").arg((0, -1))).await.unwrap_err();
+        assert_eq!(wrong.to_string(), "expected an integer of 64 bits, and the server answered an array of 2");
+    });
 }
 
 #[test]
 fn a_password_and_a_database_are_used_on_every_connection() {
-    for mut node in servers(&[("--requirepass", "se/c:r@t")]) {
-        node.check("AUTH se/c:r@t", "OK");
-        runtime::run_on_threads(async {
-            let url = |login: &str| format!("redis://{login}{}/3?connections=3&name=web", node.address());
-            let client = Client::connect(&url(":se/c:r@t@")).await.unwrap();
-            let count = use_on_all_threads(&client, " name=web ", 3).await;
-            assert_eq!(client.run(cmd("GET").key("count")).await, Ok(count));
-            let refused = Client::connect(&url(":wrong@")).await.unwrap_err();
-            assert_eq!(refused.code(), Some("WRONGPASS"), "{refused}");
-            assert_eq!(Client::connect(&url("")).await.unwrap_err().code(), Some("NOAUTH"));
-        });
-        node.check("EXISTS count", "0");
-        node.check("SELECT 3", "OK");
-        node.check("EXISTS count", "1");
-    }
+    check_password_and_database(Node::start_with);
+}
+
+#[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+fn a_password_and_a_database_are_used_on_every_connection_on_redis() {
+    check_password_and_database(Node::reference);
+}
+
+fn check_password_and_database(start: fn(&[(&str, &str)]) -> Node) {
+    let mut node = start(&[("--requirepass", "se/c:r@t")]);
+    node.check("AUTH se/c:r@t", "OK");
+    runtime::run_on_threads(async {
+        let url = |login: &str| format!("redis://{login}{}/3?connections=3&name=web", node.address());
+        let client = Client::connect(&url(":se/c:r@t@")).await.unwrap();
+        let count = use_on_all_threads(&client, " name=web ", 3).await;
+        assert_eq!(client.run(cmd("GET").key("count")).await, Ok(count));
+        let refused = Client::connect(&url(":wrong@")).await.unwrap_err();
+        assert_eq!(refused.code(), Some("WRONGPASS"), "{refused}");
+        assert_eq!(Client::connect(&url("")).await.unwrap_err().code(), Some("NOAUTH"));
+    });
+    node.check("EXISTS count", "0");
+    node.check("SELECT 3", "OK");
+    node.check("EXISTS count", "1");
 }
 
 #[test]
 fn a_thousand_tasks_get_their_own_replies() {
-    for node in servers(&[]) {
-        for connections in [1, 3] {
-            runtime::run_on_threads(async {
-                let client = connect_with(&node, |options| options.connections(connections)).await;
-                let tasks: Vec<_> = (0..1000).map(|number| tokio::spawn(ask_for_own(client.clone(), number))).collect();
-                for task in tasks {
-                    task.await.unwrap();
-                }
-            });
-        }
+    check_many_tasks(&Node::start());
+}
+
+#[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+fn a_thousand_tasks_get_their_own_replies_on_redis() {
+    check_many_tasks(&Node::reference(&[]));
+}
+
+fn check_many_tasks(node: &Node) {
+    for connections in [1, 3] {
+        runtime::run_on_threads(async {
+            let client = connect_with(node, |options| options.connections(connections)).await;
+            let tasks: Vec<_> = (0..1000).map(|number| tokio::spawn(ask_for_own(client.clone(), number))).collect();
+            for task in tasks {
+                task.await.unwrap();
+            }
+        });
     }
 }
 

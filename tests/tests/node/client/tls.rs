@@ -1,9 +1,8 @@
 //! TLS, with certificates that the test generates.
 
 use larder_client::{Client, Error, cmd};
-use larder_tests::{Node, free_address, runtime};
+use larder_tests::{Node, free_address, programs, runtime};
 use std::path::Path;
-use std::process::Command;
 
 /// The `openssl` calls, in order: they create a CA, the server's signing request, and its certificate.
 const STEPS: &[&str] = &[
@@ -12,26 +11,21 @@ const STEPS: &[&str] = &[
     "x509 -req -days 2 -in server.csr -CA ca.crt -CAkey ca.key -CAcreateserial -extfile names -out server.crt",
 ];
 
-/// Creates certificates in a folder. Returns `false`, and prints a note, if `openssl` is missing.
-fn certify(folder: &Path) -> bool {
+/// Creates certificates in a folder.
+fn certify(folder: &Path) {
     std::fs::create_dir_all(folder).unwrap();
     std::fs::write(folder.join("names"), "basicConstraints=CA:FALSE\nsubjectAltName=IP:127.0.0.1\n").unwrap();
     for step in STEPS {
-        let Ok(output) = Command::new("openssl").args(step.split(' ')).current_dir(folder).output() else {
-            eprintln!("skipped: there is no openssl to make certificates with");
-            return false;
-        };
+        let output = programs::OPENSSL.command().args(step.split(' ')).current_dir(folder).output().unwrap();
         assert!(output.status.success(), "openssl {step}: {}", String::from_utf8_lossy(&output.stderr));
     }
-    true
 }
 
 #[test]
+#[cfg_attr(any(missing = "redis-server", missing = "openssl"), ignore = "needs redis-server and openssl")]
 fn the_server_certificate_is_verified() {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("client-tls");
-    if !certify(&folder) {
-        return;
-    }
+    certify(&folder);
     let file = |name: &str| folder.join(name).to_str().unwrap().to_owned();
     let port = free_address().port().to_string();
     let (certificate, key, authority) = (file("server.crt"), file("server.key"), file("ca.crt"));
@@ -42,7 +36,7 @@ fn the_server_certificate_is_verified() {
         ("--tls-ca-cert-file", &authority),
         ("--tls-auth-clients", "no"),
     ];
-    let Some(_node) = Node::reference(&flags) else { return };
+    let _node = Node::reference(&flags);
     runtime::run(async {
         let client = Client::connect(&format!("rediss://127.0.0.1:{port}?ca={authority}")).await.unwrap();
         let long = "x".repeat(1_000_000);

@@ -34,8 +34,9 @@ const PIECES: &[&str] = &[
 const BYTES: &[u8] = b"*$:+-\r\n '\"\\0129x\xff";
 
 #[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn malformed_requests_get_the_same_replies() {
-    let Some(theirs) = Node::reference(&[]) else { return };
+    let theirs = Node::reference(&[]);
     let ours = Node::start();
     let mut random = Random::new(seed());
     for _ in 0..runs(STREAMS) {

@@ -62,14 +62,14 @@ impl Mismatch {
 }
 
 impl Servers {
-    /// Starts both; `None` if there is no reference on this machine.
-    pub fn start() -> Option<Self> {
+    /// Starts both.
+    pub fn start() -> Self {
         let flags = [("--maxmemory-policy", "noeviction"), ("--maxmemory", "0")];
-        let theirs = ComparedServer::new(Node::reference(&flags)?);
+        let theirs = ComparedServer::new(Node::reference(&flags));
         let ours = ComparedServer::new(Node::start_with(&flags));
         let mut servers = Self { ours, theirs, queues: Vec::new(), subscribed: Vec::new(), listens: false };
         SETTINGS.iter().for_each(|(name, value)| servers.set(name, value));
-        Some(servers)
+        servers
     }
 
     /// Returns the groups that our server supports, and prints the others.

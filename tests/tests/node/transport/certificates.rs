@@ -3,11 +3,11 @@
 use larder::config::{Config, ConnectOptions};
 use larder_client::connection::{Connection, Error, Options};
 use larder_testing::certificates::{Authority, CertificateFiles};
-use larder_tests::{Node, TestClient, free_address};
+use larder_tests::{Node, TestClient, free_address, programs};
 use larder_tls::{blocking, context};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 use std::time::Duration;
 
 /// The certificates of a test, in a folder that is removed with this.
@@ -60,14 +60,14 @@ impl Certificates {
         client
     }
 
-    /// Runs redis-cli over TLS. `None` if it is not installed.
-    pub fn redis_cli(&self, port: &str, own: Option<&CertificateFiles>, words: &[&str]) -> Option<Output> {
-        let mut command = Command::new("redis-cli");
+    /// Runs redis-cli over TLS.
+    pub fn redis_cli(&self, port: &str, own: Option<&CertificateFiles>, words: &[&str]) -> Output {
+        let mut command = programs::REDIS_CLI.command();
         command.args(["-p", port, "--tls", "--cacert"]).arg(&self.authority.certificate);
         if let Some(own) = own {
             command.arg("--cert").arg(&own.certificate).arg("--key").arg(&own.key);
         }
-        command.args(words).output().inspect_err(|_| eprintln!("skipped: redis-cli is not installed")).ok()
+        command.args(words).output().expect("redis-cli can be started")
     }
 }
 

@@ -2,8 +2,7 @@
 
 use crate::transport::certificates::{Certificates, free_port, text};
 use larder::config::table::{SETTINGS, Setting};
-use larder_tests::{Launch, Node, free_address, http, wait_until};
-use std::process::Command;
+use larder_tests::{Launch, Node, free_address, http, programs, wait_until};
 
 const SECRET: &str = "s3cr3t";
 
@@ -120,14 +119,13 @@ fn a_replica_does_not_log_a_password_that_its_primary_repeats() {
 }
 
 #[test]
+#[cfg_attr(missing = "openssl", ignore = "needs openssl")]
 fn the_password_of_a_key_comes_from_a_file() {
     let (certificates, port) = (Certificates::new("key-password"), free_port());
     let key = certificates.folder.join("encrypted.key");
     let words = ["pkcs8", "-topk8", "-in", text(&certificates.node.key), "-out", text(&key), "-passout"];
-    let Ok(status) = Command::new("openssl").args(words).arg(format!("pass:{SECRET}")).status() else {
-        return eprintln!("skipped: openssl is not installed");
-    };
-    assert!(status.success());
+    let status = programs::OPENSSL.command().args(words).arg(format!("pass:{SECRET}")).status();
+    assert!(status.expect("openssl can be started").success());
     let launch = |password: &str| {
         let launch = Launch::new().file("password", password).env("LARDER_TLS_KEY_FILE_PASS_FILE", "password");
         let plain = launch.port().to_string();

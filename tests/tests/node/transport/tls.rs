@@ -3,11 +3,10 @@
 use crate::transport::certificates::{Certificates, free_port, text};
 use larder_client::{Client, cmd};
 use larder_testing::certificates::{Authority, CertificateFiles};
-use larder_tests::{Node, http, poll, runtime, wait_until};
+use larder_tests::{Node, http, poll, programs, runtime, wait_until};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::Command;
 
 async fn connect(port: &str, certificates: &Certificates) -> Client {
     let url = format!("rediss://127.0.0.1:{port}?ca={}", text(&certificates.authority.certificate));
@@ -44,22 +43,19 @@ fn clients_with_tls_are_like_others() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
 fn clients_need_a_certificate_by_default() {
     let (certificates, port) = (Certificates::new("needed"), free_port());
     let mut node = Node::start_with(&certificates.flags(&port, &[]));
     let own = certificates.authority.issue("client", 2);
     let untrusted = Authority::new(&certificates.folder, "other").issue("strange", 2);
-    let ping = |own: Option<&CertificateFiles>| {
-        let output = certificates.redis_cli(&port, own, &["PING"])?;
-        Some(output.stdout == b"PONG\n")
-    };
-    let Some(accepted) = ping(Some(&own)) else { return };
-    assert!(accepted);
-    assert_eq!((ping(None), ping(Some(&untrusted))), (Some(false), Some(false)));
+    let ping = |own: Option<&CertificateFiles>| certificates.redis_cli(&port, own, &["PING"]).stdout == b"PONG\n";
+    assert!(ping(Some(&own)));
+    assert_eq!((ping(None), ping(Some(&untrusted))), (false, false));
     node.check("CONFIG SET tls-auth-clients optional", "OK");
-    assert_eq!((ping(None), ping(Some(&untrusted)), ping(Some(&own))), (Some(true), Some(false), Some(true)));
+    assert_eq!((ping(None), ping(Some(&untrusted)), ping(Some(&own))), (true, false, true));
     node.check("CONFIG SET tls-auth-clients no", "OK");
-    assert_eq!((ping(None), ping(Some(&untrusted))), (Some(true), Some(true)));
+    assert_eq!((ping(None), ping(Some(&untrusted))), (true, true));
 }
 
 #[test]
@@ -79,40 +75,42 @@ fn the_client_shows_its_certificate_and_logs_in() {
 
 #[test]
 fn a_certificate_names_the_user() {
-    let certificates = Certificates::new("named");
+    check_certificate_users(&Certificates::new("named"), Node::start_with);
+}
+
+/// Versions before 9.1 lack parts of this.
+#[test]
+#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
+fn a_certificate_names_the_user_on_valkey() {
+    check_certificate_users(&Certificates::new("named-valkey"), Node::valkey);
+}
+
+fn check_certificate_users(certificates: &Certificates, start: StartServer) {
     let [app, unknown, disabled] = ["app", "unknown", "disabled"].map(|name| certificates.authority.issue(name, 2));
-    // Versions before 9.1 lack parts of this.
-    let valkey = |flags: &[(&str, &str)]| {
-        let mut node = Node::valkey(flags)?;
-        node.info("valkey_version")?.starts_with("9.1.").then_some(node)
-    };
-    let servers: [&StartServer; 2] = [&|flags| Some(Node::start_with(flags)), &valkey];
-    for start in servers {
-        let port = free_port();
-        let Some(mut node) = start(&certificates.flags(&port, &[("--tls-auth-clients", "optional")])) else { continue };
-        let client = |node: &Node, own| certificates.client(node, &port, own);
-        node.check_all(&["ACL SETUSER app on ~a* +@all", "ACL SETUSER disabled off +@all"], "OK");
-        client(&node, Some(&app)).check("ACL WHOAMI", "default");
-        node.check("CONFIG SET tls-auth-clients-user cn", "OK");
-        client(&node, Some(&app)).check_matches("GET b", "NOPERM *");
-        node.check("CONFIG SET requirepass pw", "OK");
-        let mut named = client(&node, Some(&app));
-        // Too long for a client that has not logged in.
-        named.check(&format!("SET a {}", "x".repeat(2_000_000)), "OK");
-        named.check("ACL WHOAMI", "app");
-        named.check("RESET", "RESET");
-        named.check_matches("GET a", "NOAUTH *");
-        for own in [None, Some(&disabled), Some(&unknown)] {
-            client(&node, own).check_matches("GET a", "NOAUTH *");
-        }
-        node.check_matches("ACL LOG 1", r#"*"reason", "tls-cert", *"username", "unknown"*"#);
-        assert_eq!(node.info_number("acl_access_denied_tls_cert"), 2);
-        node.check_all(&["ACL SETUSER spiffe://test/app on +@all", "CONFIG SET tls-auth-clients-user URI"], "OK");
-        let mut named = client(&node, Some(&app));
-        named.check("ACL WHOAMI", "spiffe://test/app");
-        node.check("ACL DELUSER spiffe://test/app", "1");
-        named.expect_closed();
+    let port = free_port();
+    let mut node = start(&certificates.flags(&port, &[("--tls-auth-clients", "optional")]));
+    let client = |node: &Node, own| certificates.client(node, &port, own);
+    node.check_all(&["ACL SETUSER app on ~a* +@all", "ACL SETUSER disabled off +@all"], "OK");
+    client(&node, Some(&app)).check("ACL WHOAMI", "default");
+    node.check("CONFIG SET tls-auth-clients-user cn", "OK");
+    client(&node, Some(&app)).check_matches("GET b", "NOPERM *");
+    node.check("CONFIG SET requirepass pw", "OK");
+    let mut named = client(&node, Some(&app));
+    // Too long for a client that has not logged in.
+    named.check(&format!("SET a {}", "x".repeat(2_000_000)), "OK");
+    named.check("ACL WHOAMI", "app");
+    named.check("RESET", "RESET");
+    named.check_matches("GET a", "NOAUTH *");
+    for own in [None, Some(&disabled), Some(&unknown)] {
+        client(&node, own).check_matches("GET a", "NOAUTH *");
     }
+    node.check_matches("ACL LOG 1", r#"*"reason", "tls-cert", *"username", "unknown"*"#);
+    assert_eq!(node.info_number("acl_access_denied_tls_cert"), 2);
+    node.check_all(&["ACL SETUSER spiffe://test/app on +@all", "CONFIG SET tls-auth-clients-user URI"], "OK");
+    let mut named = client(&node, Some(&app));
+    named.check("ACL WHOAMI", "spiffe://test/app");
+    node.check("ACL DELUSER spiffe://test/app", "1");
+    named.expect_closed();
 }
 
 #[test]
@@ -166,6 +164,7 @@ fn certificates_are_renewed_under_load() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
 fn connecting_to_the_wrong_port_is_diagnosed() {
     let (certificates, port) = (Certificates::new("wrong-port"), free_port());
     let node = Node::start_with(&certificates.flags(&port, &[("--tls-auth-clients", "no")]));
@@ -175,7 +174,7 @@ fn connecting_to_the_wrong_port_is_diagnosed() {
     plain.read_to_string(&mut reply).unwrap();
     assert!(reply.starts_with("-ERR this port expects TLS"), "{reply}");
     let own_port = node.address().port().to_string();
-    let Some(output) = certificates.redis_cli(&own_port, None, &["PING"]) else { return };
+    let output = certificates.redis_cli(&own_port, None, &["PING"]);
     assert!(!output.status.success());
     for part in [format!("port {own_port} is for such clients"), format!("a port without it; tls-port is {port}")] {
         wait_until("the log names the port", || node.log().contains(&part));
@@ -183,31 +182,29 @@ fn connecting_to_the_wrong_port_is_diagnosed() {
 }
 
 #[test]
+#[cfg_attr(missing = "openssl", ignore = "needs openssl")]
 fn old_protocol_versions_get_an_alert() {
     let (certificates, port) = (Certificates::new("old"), free_port());
     let _node = Node::start_with(&certificates.flags(&port, &[("--tls-auth-clients", "no")]));
     for (flag, is_accepted) in [("-tls1_1", false), ("-tls1_2", true), ("-tls1_3", true)] {
-        let mut command = Command::new("openssl");
+        let mut command = programs::OPENSSL.command();
         command.args(["s_client", "-connect", &format!("127.0.0.1:{port}"), flag, "-cipher", "ALL:@SECLEVEL=0"]);
-        let Ok(output) = command.stdin(std::process::Stdio::null()).output() else {
-            return eprintln!("skipped: openssl is not installed");
-        };
+        let output = command.stdin(std::process::Stdio::null()).output().expect("openssl can be started");
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.success(), is_accepted, "{flag}: {text}");
         assert!(is_accepted || text.contains("SSL alert number"), "{flag}: {text}");
     }
 }
 
-/// Starts a server with these flags, if it is installed.
-type StartServer = dyn Fn(&[(&str, &str)]) -> Option<Node>;
+/// Starts a server with these flags.
+type StartServer = fn(&[(&str, &str)]) -> Node;
 
 /// Lets a server replicate another one, each with TLS.
-fn replicate(certificates: &Certificates, start: [&StartServer; 2]) {
+fn replicate(certificates: &Certificates, start: [StartServer; 2]) {
     let ports = [free_port(), free_port()];
     let flags = |port| certificates.flags(port, &[("--tls-replication", "yes")]);
-    let (Some(mut primary), Some(mut replica)) = (start[0](&flags(&ports[0])), start[1](&flags(&ports[1]))) else {
-        return;
-    };
+    let mut primary = start[0](&flags(&ports[0]));
+    let mut replica = start[1](&flags(&ports[1]));
     primary.check("SET before sync", "OK");
     replica.check(&format!("REPLICAOF 127.0.0.1 {}", ports[0]), "OK");
     wait_until("the replica is connected", || replica.info("master_link_status").unwrap() == "up");
@@ -220,10 +217,21 @@ fn replicate(certificates: &Certificates, start: [&StartServer; 2]) {
 
 #[test]
 fn replicas_use_tls() {
-    let certificates = Certificates::new("replicas");
-    let larder = |flags: &[(&str, &str)]| Some(Node::start_with(flags));
-    let redis = |flags: &[(&str, &str)]| Node::redis_8(flags).or_else(|| Node::reference(flags));
-    replicate(&certificates, [&larder, &larder]);
-    replicate(&certificates, [&redis, &larder]);
-    replicate(&certificates, [&larder, &redis]);
+    replicate(&Certificates::new("replicas"), [Node::start_with, Node::start_with]);
+}
+
+#[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+fn redis_and_larder_replicate_over_tls() {
+    let certificates = Certificates::new("replicas-redis");
+    replicate(&certificates, [Node::reference, Node::start_with]);
+    replicate(&certificates, [Node::start_with, Node::reference]);
+}
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn redis_8_and_larder_replicate_over_tls() {
+    let certificates = Certificates::new("replicas-redis-8");
+    replicate(&certificates, [Node::redis_8, Node::start_with]);
+    replicate(&certificates, [Node::start_with, Node::redis_8]);
 }

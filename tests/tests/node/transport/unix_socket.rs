@@ -1,7 +1,7 @@
 //! Unix sockets, and nodes without a TCP port.
 
 use larder_client::{Client, cmd};
-use larder_tests::{Launch, Node, matches, poll, runtime, wait_until};
+use larder_tests::{Launch, Node, matches, poll, programs, runtime, wait_until};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::{Child, Command, Stdio};
@@ -40,13 +40,13 @@ fn clients_of_a_unix_socket_are_like_others() {
 }
 
 #[test]
+#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
 fn redis_cli_connects_to_the_socket() {
     let path = std::env::temp_dir().join(format!("larder-cli-{}.sock", std::process::id()));
     let mut node = Node::start_with(&[("--unixsocket", path.to_str().unwrap())]);
     node.check("SET greeting hello", "OK");
-    let Ok(output) = Command::new("redis-cli").arg("-s").arg(&path).args(["GET", "greeting"]).output() else {
-        return eprintln!("skipped: redis-cli is not installed");
-    };
+    let output = programs::REDIS_CLI.command().arg("-s").arg(&path).args(["GET", "greeting"]).output();
+    let output = output.expect("redis-cli can be started");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "hello\n");
 }
 

@@ -163,6 +163,7 @@ fn is_newer_than_10(kind: u8) -> bool {
 #[test]
 fn redis_7_0_loads_a_file_in_version_10() {
     let Some(program) = redis_server() else {
+        assert!(env::var_os("CI").is_none(), "redis-server is missing: `.ci/run packages` installs it");
         return eprintln!("skipped: there is no redis-server to load it; run `apt-get install redis-server`");
     };
     let mut drawn = drawn(7, 800);
