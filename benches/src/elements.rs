@@ -7,12 +7,12 @@
 use crate::compare::{ServerProcess, ServerSpec, larder_program};
 use crate::error::BenchError;
 use crate::generator::{LoadPace, LoadPlan};
-use crate::json::Json;
 use crate::keys::KeyDistribution;
 use crate::progress::Progress;
 use crate::query::used_memory;
 use crate::workload::{Operation, Score, WorkloadSpec};
 use crate::{fill, table};
+use serde_json::{Value, json};
 use std::path::PathBuf;
 
 /// The arguments of `elements`.
@@ -82,7 +82,7 @@ pub fn run(options: &ElementsArgs) -> Result<(), BenchError> {
     match options.format {
         OutputFormat::Text => print!("{}", to_text(&rows)),
         OutputFormat::Markdown => print!("{}", to_markdown(&rows)),
-        OutputFormat::Json => println!("{}", Json::List(rows.iter().map(ElementCosts::to_json).collect())),
+        OutputFormat::Json => println!("{:#}", Value::Array(rows.iter().map(ElementCosts::to_json).collect())),
     }
     Ok(())
 }
@@ -154,17 +154,17 @@ impl ElementCosts {
         ]
     }
 
-    fn to_json(&self) -> Json {
-        Json::Object(vec![
-            ("type", Json::text(self.name)),
-            ("size", Json::Number(self.size as f64)),
-            ("larder_resident", Json::Number(self.larder.resident)),
-            ("redis_resident", Json::Number(self.redis.resident)),
-            ("resident_ratio", Json::Number(self.resident_ratio())),
-            ("larder_used", Json::Number(self.larder.used)),
-            ("redis_used", Json::Number(self.redis.used)),
-            ("used_ratio", Json::Number(self.used_ratio())),
-        ])
+    fn to_json(&self) -> Value {
+        json!({
+            "type": self.name,
+            "size": self.size,
+            "larder_resident": self.larder.resident,
+            "redis_resident": self.redis.resident,
+            "resident_ratio": self.resident_ratio(),
+            "larder_used": self.larder.used,
+            "redis_used": self.redis.used,
+            "used_ratio": self.used_ratio(),
+        })
     }
 }
 

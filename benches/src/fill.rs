@@ -2,11 +2,11 @@
 
 use crate::error::BenchError;
 use crate::generator::{LoadGenerator, LoadPlan, LoadResult, RunLimit};
-use crate::json::Json;
 use crate::keys::KeyDistribution;
 use crate::progress::Progress;
 use crate::workload::WorkloadSpec;
 use crate::{proc, table};
+use serde_json::{Value, json};
 use std::thread;
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ pub fn run(options: &FillArgs) -> Result<(), BenchError> {
     let mut progress = Progress::new();
     let filled = fill(&options.plan, options.pid, Some(&mut progress))?;
     drop(progress);
-    let text = if options.json { filled.to_json().to_string() + "\n" } else { filled.to_text() };
+    let text = if options.json { format!("{:#}\n", filled.to_json()) } else { filled.to_text() };
     print!("{text}");
     Ok(())
 }
@@ -129,15 +129,15 @@ impl FillResult {
         text
     }
 
-    fn to_json(&self) -> Json {
-        Json::Object(vec![
-            ("keys", Json::Number(self.keys as f64)),
-            ("seconds", Json::Number(self.outcome.elapsed.as_secs_f64())),
-            ("keys_per_second", Json::Number(self.outcome.rate())),
-            ("resident_before", Json::optional(self.memory.map(|memory| memory.before as f64))),
-            ("resident_after", Json::optional(self.memory.map(|memory| memory.after as f64))),
-            ("bytes_per_key", Json::optional(self.bytes_per_key())),
-            ("overhead_per_key", Json::optional(self.overhead())),
-        ])
+    fn to_json(&self) -> Value {
+        json!({
+            "keys": self.keys,
+            "seconds": self.outcome.elapsed.as_secs_f64(),
+            "keys_per_second": self.outcome.rate(),
+            "resident_before": self.memory.map(|memory| memory.before),
+            "resident_after": self.memory.map(|memory| memory.after),
+            "bytes_per_key": self.bytes_per_key(),
+            "overhead_per_key": self.overhead(),
+        })
     }
 }

@@ -2,9 +2,9 @@
 
 use crate::error::BenchError;
 use crate::generator::{LoadGenerator, LoadPace, LoadPlan, LoadResult, RunLimit};
-use crate::json::Json;
 use crate::progress::Progress;
 use crate::{proc, table};
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The arguments of `load`.
@@ -29,7 +29,7 @@ pub fn run(options: &LoadArgs) -> Result<(), BenchError> {
     }
     let measured = measure(&mut generator, options.limit, options.pid, Some(&mut progress))?;
     drop(progress);
-    let text = if options.json { measured.to_json().to_string() + "\n" } else { measured.to_text(&options.plan) };
+    let text = if options.json { format!("{:#}\n", measured.to_json()) } else { measured.to_text(&options.plan) };
     print!("{text}");
     Ok(())
 }
@@ -135,28 +135,25 @@ impl Measurement {
     }
 
     /// All results in the format of `--json`.
-    pub fn to_json(&self) -> Json {
+    pub fn to_json(&self) -> Value {
         let LoadResult { tally, latencies, elapsed, unsent, .. } = &self.outcome;
-        let mut members = vec![
-            ("requests", Json::Number(tally.replies as f64)),
-            ("seconds", Json::Number(elapsed.as_secs_f64())),
-            ("ops_per_second", Json::Number(self.outcome.rate())),
-        ];
-        for (name, quantile) in [("p50_us", 0.5), ("p99_us", 0.99), ("p999_us", 0.999)] {
-            members.push((name, Json::Number(self.latency_micros(quantile))));
-        }
-        members.extend([
-            ("max_us", Json::Number(latencies.max() as f64 / 1e3)),
-            ("mean_us", Json::Number(latencies.mean() / 1e3)),
-            ("server_cpu_us_per_op", Json::optional(self.server_cpu_micros())),
-            ("generator_cpu_us_per_op", Json::Number(self.generator_cpu_micros())),
-            ("hits", Json::Number(tally.hits as f64)),
-            ("misses", Json::Number(tally.misses as f64)),
-            ("errors", Json::Number(tally.errors as f64)),
-            ("first_error", tally.first_error.clone().map_or(Json::Null, Json::Text)),
-            ("unsent", Json::Number(*unsent as f64)),
-        ]);
-        Json::Object(members)
+        json!({
+            "requests": tally.replies,
+            "seconds": elapsed.as_secs_f64(),
+            "ops_per_second": self.outcome.rate(),
+            "p50_us": self.latency_micros(0.5),
+            "p99_us": self.latency_micros(0.99),
+            "p999_us": self.latency_micros(0.999),
+            "max_us": latencies.max() as f64 / 1e3,
+            "mean_us": latencies.mean() / 1e3,
+            "server_cpu_us_per_op": self.server_cpu_micros(),
+            "generator_cpu_us_per_op": self.generator_cpu_micros(),
+            "hits": tally.hits,
+            "misses": tally.misses,
+            "errors": tally.errors,
+            "first_error": tally.first_error,
+            "unsent": unsent,
+        })
     }
 }
 

@@ -13,7 +13,6 @@ mod fill;
 mod flags;
 mod generator;
 mod histogram;
-mod json;
 mod keys;
 mod load;
 mod memory;

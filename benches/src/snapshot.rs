@@ -8,12 +8,12 @@ use crate::compare::{ServerProcess, ServerSpec, larder_program};
 use crate::error::BenchError;
 use crate::generator::{LoadGenerator, LoadPace, LoadPlan, LoadResult, RunLimit};
 use crate::histogram::LatencyHistogram;
-use crate::json::Json;
 use crate::memory::MemoryBaseline;
 use crate::progress::Progress;
 use crate::query::query;
 use crate::workload::{Operation, WorkloadSpec};
 use crate::{fill, table};
+use serde_json::{Value, json};
 use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -73,7 +73,7 @@ pub fn run(options: &SnapshotArgs) -> Result<(), BenchError> {
     let servers = specs.iter().zip(&results);
     match options.json {
         true => {
-            println!("{}", Json::List(servers.map(|(spec, results)| results.to_json(&spec.name)).collect()))
+            println!("{:#}", Value::Array(servers.map(|(spec, results)| results.to_json(&spec.name)).collect()))
         }
         false => {
             let rows: Vec<_> = servers.map(|(spec, results)| results.row(&spec.name)).collect();
@@ -203,21 +203,21 @@ impl SnapshotResults {
         row
     }
 
-    fn to_json(&self, name: &str) -> Json {
+    fn to_json(&self, name: &str) -> Value {
         let latencies = |latencies: &LatencyHistogram| {
-            let micros = |quantile| Json::Number(latencies.quantile(quantile) as f64 / 1e3);
-            Json::Object(vec![("p50_us", micros(0.5)), ("p99_us", micros(0.99)), ("p999_us", micros(0.999))])
+            let micros = |quantile| latencies.quantile(quantile) as f64 / 1e3;
+            json!({ "p50_us": micros(0.5), "p99_us": micros(0.99), "p999_us": micros(0.999) })
         };
-        Json::Object(vec![
-            ("server", Json::Text(name.to_owned())),
-            ("quiet", latencies(&self.quiet)),
-            ("saving", latencies(&self.saving)),
-            ("save_seconds", Json::Number(mean(&self.seconds))),
-            ("extra_bytes", Json::Number(self.extra_bytes as f64)),
-            ("resident_bytes", Json::Number(self.resident_bytes as f64)),
-            ("file_bytes", Json::Number(self.file_bytes as f64)),
-            ("load_seconds", Json::Number(mean(&self.load_seconds))),
-        ])
+        json!({
+            "server": name,
+            "quiet": latencies(&self.quiet),
+            "saving": latencies(&self.saving),
+            "save_seconds": mean(&self.seconds),
+            "extra_bytes": self.extra_bytes,
+            "resident_bytes": self.resident_bytes,
+            "file_bytes": self.file_bytes,
+            "load_seconds": mean(&self.load_seconds),
+        })
     }
 }
 

@@ -6,13 +6,13 @@
 
 use crate::compare::{ServerProcess, ServerSpec, larder_program};
 use crate::error::BenchError;
-use crate::json::Json;
 use crate::keys::{KeyDistribution, Keys};
 use crate::progress::Progress;
 use crate::query::query;
 use crate::{os, table};
 use larder_client::connection::{self, Connection};
 use larder_client::resp::Reply;
+use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -91,7 +91,7 @@ pub fn run(options: &WarmArgs) -> Result<(), BenchError> {
     }
     drop(progress);
     match options.json {
-        true => println!("{}", Json::List(results.iter().map(RestartResults::to_json).collect())),
+        true => println!("{:#}", Value::Array(results.iter().map(RestartResults::to_json).collect())),
         false => {
             let rows: Vec<_> = results.iter().map(RestartResults::row).collect();
             println!("{}", title(options) + &table::render(&HEADER, &rows));
@@ -305,17 +305,17 @@ impl RestartResults {
         ]
     }
 
-    fn to_json(&self) -> Json {
+    fn to_json(&self) -> Value {
         let (keys, ms) = self.loaded.unwrap_or_default();
-        Json::Object(vec![
-            ("node", Json::Text(self.name.to_owned())),
-            ("before", Json::Number(self.before.ratio())),
-            ("first_second", Json::Number(self.first.ratio())),
-            ("after", Json::Number(self.after.ratio())),
-            ("share", Json::Number(self.share())),
-            ("ready_seconds", Json::Number(self.ready.as_secs_f64())),
-            ("keys_loaded", Json::Number(keys as f64)),
-            ("load_ms", Json::Number(ms as f64)),
-        ])
+        json!({
+            "node": self.name,
+            "before": self.before.ratio(),
+            "first_second": self.first.ratio(),
+            "after": self.after.ratio(),
+            "share": self.share(),
+            "ready_seconds": self.ready.as_secs_f64(),
+            "keys_loaded": keys,
+            "load_ms": ms,
+        })
     }
 }

@@ -92,7 +92,7 @@ pub fn run(options: &ClusterArgs) -> Result<(), BenchError> {
     drop(progress);
     let report = ClusterReport { options, rounds: &rounds };
     match options.json {
-        true => println!("{}", report.to_json()),
+        true => println!("{:#}", report.to_json()),
         false => print!("{}", report.to_text()),
     }
     report.check()

@@ -3,9 +3,9 @@
 use super::load::PeriodStats;
 use super::{ClusterArgs, MovePeriod, MoveRound};
 use crate::error::BenchError;
-use crate::json::Json;
 use crate::table;
 use crate::workload::WorkloadSpec;
+use serde_json::{Value, json};
 
 pub struct ClusterReport<'a> {
     pub options: &'a ClusterArgs,
@@ -78,26 +78,24 @@ impl ClusterReport<'_> {
         )
     }
 
-    pub fn to_json(&self) -> Json {
+    pub fn to_json(&self) -> Value {
         let period = |(period, name): (MovePeriod, &str)| {
             let load = self.load(period);
-            let micros = |quantile| Json::Number(load.latencies.quantile(quantile) as f64 / 1e3);
-            Json::Object(vec![
-                ("period", Json::text(name)),
-                ("requests", Json::Number(load.latencies.len() as f64)),
-                ("p50_us", micros(0.5)),
-                ("p99_us", micros(0.99)),
-                ("p999_us", micros(0.999)),
-                ("p99_to_before", Json::optional(self.ratio(period, 0.99))),
-                ("hit_ratio", Json::Number(load.hit_ratio())),
-                ("redirections", Json::Number(load.redirections as f64)),
-                ("errors", Json::Number(load.errors as f64)),
-            ])
+            let micros = |quantile| load.latencies.quantile(quantile) as f64 / 1e3;
+            json!({
+                "period": name,
+                "requests": load.latencies.len(),
+                "p50_us": micros(0.5),
+                "p99_us": micros(0.99),
+                "p999_us": micros(0.999),
+                "p99_to_before": self.ratio(period, 0.99),
+                "hit_ratio": load.hit_ratio(),
+                "redirections": load.redirections,
+                "errors": load.errors,
+            })
         };
-        Json::Object(vec![
-            ("periods", Json::List(PERIODS.map(period).into())),
-            ("rounds", Json::List(self.rounds.iter().map(MoveRound::to_json).collect())),
-        ])
+        let rounds: Vec<Value> = self.rounds.iter().map(MoveRound::to_json).collect();
+        json!({ "periods": PERIODS.map(period), "rounds": rounds })
     }
 
     /// # Errors
@@ -140,15 +138,15 @@ impl MoveRound {
         )
     }
 
-    fn to_json(&self) -> Json {
-        Json::Object(vec![
-            ("seconds", Json::Number(self.seconds)),
-            ("keys", Json::Number(self.keys as f64)),
-            ("keys_left", Json::Number(self.keys_left as f64)),
-            ("keys_moved", Json::Number(self.keys_moved as f64)),
-            ("keys_ideal", Json::Number(self.ideal())),
-            ("slots_moved", Json::Number(self.slots_moved as f64)),
-        ])
+    fn to_json(&self) -> Value {
+        json!({
+            "seconds": self.seconds,
+            "keys": self.keys,
+            "keys_left": self.keys_left,
+            "keys_moved": self.keys_moved,
+            "keys_ideal": self.ideal(),
+            "slots_moved": self.slots_moved,
+        })
     }
 }
 

@@ -88,7 +88,7 @@ pub fn run(options: &CompareArgs) -> Result<(), BenchError> {
     }
     drop(progress);
     match options.json {
-        true => println!("{}", report.to_json()),
+        true => println!("{:#}", report.to_json()),
         false => print!("{}", report.to_text()),
     }
     Ok(())

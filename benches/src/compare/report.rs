@@ -2,9 +2,9 @@
 
 use super::scenario::Scenario;
 use super::server::ServerSpec;
-use crate::json::Json;
 use crate::load::Measurement;
 use crate::table;
+use serde_json::{Value, json};
 
 /// The results of one server in one scenario and round.
 #[derive(Clone, Debug, PartialEq)]
@@ -209,53 +209,51 @@ impl CompareReport {
     }
 
     /// Formats the report as JSON, including the values of each round.
-    pub fn to_json(&self) -> Json {
+    pub fn to_json(&self) -> Value {
         let scenarios = self.scenarios.iter().enumerate().map(|(index, scenario)| {
-            let servers = (0..self.specs.len()).map(|server| self.cell_json(index, server)).collect();
-            Json::Object(vec![
-                ("name", Json::text(scenario.name)),
-                ("title", Json::text(scenario.title(self.rate))),
-                ("servers", Json::List(servers)),
-            ])
+            let servers: Vec<Value> = (0..self.specs.len()).map(|server| self.cell_json(index, server)).collect();
+            json!({ "name": scenario.name, "title": scenario.title(self.rate), "servers": servers })
         });
-        let scenarios = scenarios.collect();
-        let servers = (0..self.specs.len()).map(|server| self.server_json(server)).collect();
-        let notes = self.notes.iter().cloned().chain(self.warnings()).map(Json::Text).collect();
-        Json::Object(vec![
-            ("reference", Json::text(self.reference)),
-            ("equal_load_rate", Json::optional(self.rate)),
-            ("servers", Json::List(servers)),
-            ("scenarios", Json::List(scenarios)),
-            ("notes", Json::List(notes)),
-        ])
+        let scenarios: Vec<Value> = scenarios.collect();
+        let servers: Vec<Value> = (0..self.specs.len()).map(|server| self.server_json(server)).collect();
+        let notes: Vec<String> = self.notes.iter().cloned().chain(self.warnings()).collect();
+        json!({
+            "reference": self.reference,
+            "equal_load_rate": self.rate,
+            "servers": servers,
+            "scenarios": scenarios,
+            "notes": notes,
+        })
     }
 
-    fn server_json(&self, server: usize) -> Json {
-        let ServerSpec { name, command, .. } = &self.specs[server];
-        let version = self.specs[server].version().map_or(Json::Null, Json::Text);
-        let rounds = self.memory[server].iter().map(|&bytes| Json::optional(bytes)).collect();
-        Json::Object(vec![
-            ("name", Json::text(name)),
-            ("version", version),
-            ("command", Json::text(command.join(" "))),
-            ("bytes_per_key", Json::optional(self.memory_median(server))),
-            ("bytes_per_key_rounds", Json::List(rounds)),
-        ])
+    fn server_json(&self, server: usize) -> Value {
+        let spec = &self.specs[server];
+        json!({
+            "name": spec.name,
+            "version": spec.version(),
+            "command": spec.command.join(" "),
+            "bytes_per_key": self.memory_median(server),
+            "bytes_per_key_rounds": self.memory[server],
+        })
     }
 
-    fn cell_json(&self, scenario: usize, server: usize) -> Json {
-        let mut members = vec![("name", Json::text(&self.specs[server].name))];
-        members.extend(METRICS.map(|(_, key, figure)| (key, Json::optional(self.median(scenario, server, figure)))));
-        members.extend(RATIOS.map(|(_, key, figure)| (key, Json::optional(self.ratio(scenario, server, figure)))));
+    fn cell_json(&self, scenario: usize, server: usize) -> Value {
+        let mut object = json!({ "name": self.specs[server].name });
+        for (_, key, figure) in METRICS {
+            object[key] = json!(self.median(scenario, server, figure));
+        }
+        for (_, key, figure) in RATIOS {
+            object[key] = json!(self.ratio(scenario, server, figure));
+        }
         if self.scenarios[scenario].value_length.is_some() {
-            members.push(("server_cpu_ms_per_mb", Json::optional(self.cpu_per_megabyte(scenario, server))));
+            object["server_cpu_ms_per_mb"] = json!(self.cpu_per_megabyte(scenario, server));
         }
         let round = |cell: &Option<ScenarioResult>| match cell {
-            Some(cell) => Json::Object(METRICS.map(|(_, key, figure)| (key, Json::Number(figure(cell)))).into()),
-            None => Json::Null,
+            Some(cell) => METRICS.into_iter().map(|(_, key, figure)| (key, figure(cell))).collect::<Value>(),
+            None => Value::Null,
         };
-        members.push(("rounds", Json::List(self.cells[scenario][server].iter().map(round).collect())));
-        Json::Object(members)
+        object["rounds"] = Value::Array(self.cells[scenario][server].iter().map(round).collect());
+        object
     }
 }
 

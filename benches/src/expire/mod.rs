@@ -81,7 +81,7 @@ pub fn run(options: &ExpireArgs) -> Result<(), BenchError> {
     }
     drop(progress);
     match options.json {
-        true => println!("{}", report.to_json()),
+        true => println!("{:#}", report.to_json()),
         false => print!("{}", report.to_text()),
     }
     Ok(())

@@ -3,8 +3,8 @@
 use super::probe::{DelayCause, ProbePeriod};
 use super::{ExpireArgs, ExpiryRound, FREE_TIMEOUT};
 use crate::compare::ServerSpec;
-use crate::json::Json;
 use crate::table;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The combined results of all rounds.
@@ -59,8 +59,8 @@ impl ExpiryReport {
         text
     }
 
-    pub fn to_json(&self) -> Json {
-        Json::List(self.servers.iter().map(ServerResults::to_json).collect())
+    pub fn to_json(&self) -> Value {
+        Value::Array(self.servers.iter().map(ServerResults::to_json).collect())
     }
 }
 
@@ -135,32 +135,32 @@ impl ServerResults {
         }
     }
 
-    fn to_json(&self) -> Json {
+    fn to_json(&self) -> Value {
         let period = |period: &ProbePeriod| {
-            let micros = |quantile| Json::Number(period.latencies.quantile(quantile) as f64 / 1e3);
-            let late = |cause| Json::Number(period.late_count(cause) as f64);
-            Json::Object(vec![
-                ("seconds", Json::Number(period.length.as_secs_f64())),
-                ("answers", Json::Number(period.latencies.len() as f64)),
-                ("p50_us", micros(0.5)),
-                ("p99_us", micros(0.99)),
-                ("p999_us", micros(0.999)),
-                ("max_us", Json::Number(period.latencies.max() as f64 / 1e3)),
-                ("late", Json::Number(period.late.len() as f64)),
-                ("late_client_off", late(DelayCause::Client)),
-                ("late_server_off", late(DelayCause::Core)),
-                ("late_server", late(DelayCause::Server)),
-                ("server_preempted", Json::Number(period.waits.preempted as f64)),
-                ("server_wait_ms", Json::Number(period.waits.for_core.as_secs_f64() * 1e3)),
-                ("stolen_ms", Json::Number(period.stolen.as_millis() as f64)),
-            ])
+            let micros = |quantile| period.latencies.quantile(quantile) as f64 / 1e3;
+            json!({
+                "seconds": period.length.as_secs_f64(),
+                "answers": period.latencies.len(),
+                "p50_us": micros(0.5),
+                "p99_us": micros(0.99),
+                "p999_us": micros(0.999),
+                "max_us": period.latencies.max() as f64 / 1e3,
+                "late": period.late.len(),
+                "late_client_off": period.late_count(DelayCause::Client),
+                "late_server_off": period.late_count(DelayCause::Core),
+                "late_server": period.late_count(DelayCause::Server),
+                "server_preempted": period.waits.preempted,
+                "server_wait_ms": period.waits.for_core.as_secs_f64() * 1e3,
+                "stolen_ms": period.stolen.as_millis() as u64,
+            })
         };
-        let freed = |time: &Option<Duration>| Json::optional(time.map(|time| time.as_millis() as f64));
-        Json::Object(vec![
-            ("server", Json::text(&self.name)),
-            ("control", period(&self.control)),
-            ("expiry", period(&self.expiry)),
-            ("memory_back_ms", Json::List(self.freed_after.iter().map(freed).collect())),
-        ])
+        let freed = |time: &Option<Duration>| time.map(|time| time.as_millis() as u64);
+        let freed_ms: Vec<Option<u64>> = self.freed_after.iter().map(freed).collect();
+        json!({
+            "server": self.name,
+            "control": period(&self.control),
+            "expiry": period(&self.expiry),
+            "memory_back_ms": freed_ms,
+        })
     }
 }

@@ -3,9 +3,9 @@
 
 use super::ReplicationArgs;
 use crate::compare::ServerSpec;
-use crate::json::Json;
 use crate::table::{self, median};
 use crate::workload::WorkloadSpec;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The primary's CPU microseconds per SET, for one server type in a round.
@@ -112,34 +112,34 @@ impl ReplicationReport {
         ]
     }
 
-    pub fn to_json(&self) -> Json {
-        Json::List((0..self.names.len()).map(|server| self.server_json(server)).collect())
+    pub fn to_json(&self) -> Value {
+        Value::Array((0..self.names.len()).map(|server| self.server_json(server)).collect())
     }
 
-    fn server_json(&self, server: usize) -> Json {
+    fn server_json(&self, server: usize) -> Value {
         let writes = |(row, depth): (usize, &usize)| {
-            let figure = |figure| Json::optional(self.write(row, server, figure));
-            let ratio = |figure| Json::optional(self.writes_ratio(row, server, figure));
-            Json::Object(vec![
-                ("depth", Json::Number(*depth as f64)),
-                ("cpu_us_alone", figure(standalone)),
-                ("cpu_us_followed", figure(with_replica)),
-                ("followed_to_alone", figure(cost)),
-                ("alone_to_redis", ratio(standalone)),
-                ("followed_to_redis", ratio(with_replica)),
-                ("behind_ms", figure(lag_ms)),
-            ])
+            json!({
+                "depth": depth,
+                "cpu_us_alone": self.write(row, server, standalone),
+                "cpu_us_followed": self.write(row, server, with_replica),
+                "followed_to_alone": self.write(row, server, cost),
+                "alone_to_redis": self.writes_ratio(row, server, standalone),
+                "followed_to_redis": self.writes_ratio(row, server, with_replica),
+                "behind_ms": self.write(row, server, lag_ms),
+            })
         };
-        let resync = |figure: fn(&ResyncResult) -> f64| Json::optional(self.resync(server, figure));
-        Json::Object(vec![
-            ("server", Json::text(&self.names[server])),
-            ("writes", Json::List(self.depths.iter().enumerate().map(writes).collect())),
-            ("resync_seconds", resync(|resync| resync.seconds)),
-            ("resync_seconds_to_redis", Json::optional(self.resync_ratio(server))),
-            ("extra_share", resync(ResyncResult::extra_share)),
-            ("extra_bytes", resync(|resync| resync.extra_bytes as f64)),
-            ("resident_bytes", resync(|resync| resync.resident_bytes as f64)),
-        ])
+        let writes: Vec<Value> = self.depths.iter().enumerate().map(writes).collect();
+        let resync = |figure: fn(&ResyncResult) -> f64| self.resync(server, figure);
+        let bytes = |figure: fn(&ResyncResult) -> f64| resync(figure).map(|median| median.round() as u64);
+        json!({
+            "server": self.names[server],
+            "writes": writes,
+            "resync_seconds": resync(|resync| resync.seconds),
+            "resync_seconds_to_redis": self.resync_ratio(server),
+            "extra_share": resync(ResyncResult::extra_share),
+            "extra_bytes": bytes(|resync| resync.extra_bytes as f64),
+            "resident_bytes": bytes(|resync| resync.resident_bytes as f64),
+        })
     }
 
     fn write(&self, row: usize, server: usize, figure: fn(&WriteCosts) -> f64) -> Option<f64> {

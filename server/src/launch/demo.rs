@@ -11,6 +11,7 @@ use larder_base::progress::ProgressBar;
 use larder_config::Invocation;
 use larder_wire::connection::{Connection, Error};
 use larder_wire::resp::encode_request;
+use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -216,11 +217,14 @@ fn as_table(rows: &[RoundResult], colours: bool) -> String {
 }
 
 fn as_json(rows: &[RoundResult]) -> String {
-    let row = |RoundResult { round: Round { rule, connections }, gets, queries, longest }: &RoundResult| {
-        let millis = longest.as_millis();
-        format!(
-            "{{\"rule\":\"{rule}\",\"connections\":{connections},\"gets\":{gets},\"queries\":{queries},\"longest_get_ms\":{millis}}}"
-        )
+    let row = |result: &RoundResult| {
+        json!({
+            "rule": result.round.rule,
+            "connections": result.round.connections,
+            "gets": result.gets,
+            "queries": result.queries,
+            "longest_get_ms": result.longest.as_millis() as u64,
+        })
     };
-    format!("[{}]\n", rows.iter().map(row).collect::<Vec<_>>().join(","))
+    format!("{}\n", Value::Array(rows.iter().map(row).collect()))
 }

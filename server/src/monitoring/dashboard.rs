@@ -198,6 +198,5 @@ fn cluster(engine: &Engine) -> Value {
     if !engine.cluster.is_on() {
         return Value::Null;
     }
-    let text = topology_json(engine, &engine.cluster.view());
-    serde_json::from_str(&text).expect("the reply of CLUSTER TOPOLOGY is JSON")
+    topology_json(engine, &engine.cluster.view())
 }

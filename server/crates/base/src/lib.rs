@@ -15,7 +15,6 @@ pub mod digest;
 pub mod files;
 pub mod glob;
 pub mod hash;
-pub mod json;
 pub mod lcs;
 pub mod long_double;
 pub mod lzf;

@@ -450,6 +450,11 @@ impl std::fmt::Write for ShortText {
     }
 }
 
+/// Rounds to `decimals` places, with the same result as `{:.N}` in a format string.
+pub fn round_to(value: f64, decimals: usize) -> f64 {
+    format!("{value:.decimals$}").parse().unwrap_or(value)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -667,5 +672,12 @@ mod tests {
             push_f64_17(&mut out, value);
             assert_eq!(String::from_utf8_lossy(&out), text);
         }
+    }
+
+    #[test]
+    fn floats_are_rounded_to_decimal_places() {
+        assert_eq!(round_to(1.23456, 3), 1.235);
+        assert_eq!(round_to(200.0 / 3.0, 1), 66.7);
+        assert_eq!(round_to(0.0004, 3), 0.0);
     }
 }

@@ -2,10 +2,11 @@
 
 use super::connect;
 use larder_backup::{BackupError, Location, Nodes, Progress, Summary};
-use larder_base::json::json_string;
 use larder_base::memory;
 use larder_base::progress::ProgressBar;
+use larder_base::number::round_to;
 use larder_config::{BackupAction, BackupCommand, Config};
+use serde_json::json;
 use std::io::{self, Write};
 use std::time::Instant;
 
@@ -39,12 +40,17 @@ fn print(job: &BackupCommand, summary: &Summary, seconds: f64) -> io::Result<()>
     let Summary { keys, libraries, rules, shards, bytes, expired, warnings } = summary;
     let mut out = io::stdout();
     if job.json {
-        let warnings = warnings.iter().map(|warning| json_string(warning)).collect::<Vec<_>>().join(",");
-        return writeln!(
-            out,
-            "{{\"keys\":{keys},\"expired\":{expired},\"libraries\":{libraries},\"rules\":{rules},\"shards\":{shards},\
-             \"bytes\":{bytes},\"seconds\":{seconds:.3},\"warnings\":[{warnings}]}}"
-        );
+        let report = json!({
+            "keys": keys,
+            "expired": expired,
+            "libraries": libraries,
+            "rules": rules,
+            "shards": shards,
+            "bytes": bytes,
+            "seconds": round_to(seconds, 3),
+            "warnings": warnings,
+        });
+        return writeln!(out, "{report}");
     }
     let verb = if job.action == BackupAction::Backup { "Saved" } else { "Restored" };
     writeln!(out, "{verb} {} ({}) in {seconds:.1} s", job.location.display(), memory::rounded(*bytes))?;

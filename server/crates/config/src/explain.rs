@@ -6,7 +6,7 @@ use super::memory;
 use super::raw::{ConfigError, RawConfig};
 use super::table::{self, ChangePolicy, Effect, SETTINGS, Setting, SettingId};
 use super::value::SettingValue;
-use larder_base::json::json_string;
+use serde_json::{Value, json};
 use std::fmt::Write;
 
 const BOLD: &str = "\x1b[1m";
@@ -58,7 +58,7 @@ pub fn explain(
         None => None,
     };
     Ok(StyledText(match (id, json) {
-        (Some(id), true) => json_object(id, values, raw) + "\n",
+        (Some(id), true) => format!("{}\n", json_object(id, values, raw)),
         (None, true) => json_array(values, raw),
         (Some(id), false) => one(id, values, raw),
         (None, false) => all(values, raw),
@@ -170,37 +170,35 @@ fn one(id: SettingId, values: &SettingValues, raw: &RawConfig) -> String {
     out
 }
 
+/// An array with one setting per line.
 fn json_array(values: &SettingValues, raw: &RawConfig) -> String {
-    let objects: Vec<String> = SettingId::all().map(|id| json_object(id, values, raw)).collect();
+    let objects: Vec<String> = SettingId::all().map(|id| json_object(id, values, raw).to_string()).collect();
     format!("[\n{}\n]\n", objects.join(",\n"))
 }
 
-fn json_object(id: SettingId, values: &SettingValues, raw: &RawConfig) -> String {
+fn json_object(id: SettingId, values: &SettingValues, raw: &RawConfig) -> Value {
     let row = id.row();
-    let secret = row.secret && !values.get(id).text().is_empty();
-    let value = if secret { "null".to_owned() } else { json_string(&values.get(id).text()) };
+    let text = values.get(id).text();
+    let value = if row.secret && !text.is_empty() { None } else { Some(text) };
     let unit = match row.kind {
         SettingKind::Whole { unit, .. } => unit.name(),
         SettingKind::Memory { .. } | SettingKind::MemoryOfMachine { .. } | SettingKind::MemoryOrPercent => "bytes",
         _ => "",
     };
-    let aliases: Vec<String> = row.aliases.iter().map(|alias| json_string(alias)).collect();
-    let fields = [
-        ("name", json_string(row.name)),
-        ("value", value),
-        ("unit", json_string(unit)),
-        ("from", json_string(&source(id, raw))),
-        ("default", json_string(&row.kind.default_text())),
-        ("allowed", json_string(&row.kind.allowed())),
-        ("live", (row.change == ChangePolicy::Live).to_string()),
-        ("works", (row.effect == Effect::Works).to_string()),
-        ("table", json_string(row.table)),
-        ("variable", json_string(&Setting::variable(row.name))),
-        ("aliases", format!("[{}]", aliases.join(","))),
-        ("doc", json_string(row.doc)),
-    ];
-    let fields: Vec<String> = fields.iter().map(|(name, value)| format!("\"{name}\":{value}")).collect();
-    format!("{{{}}}", fields.join(","))
+    json!({
+        "name": row.name,
+        "value": value,
+        "unit": unit,
+        "from": source(id, raw),
+        "default": row.kind.default_text(),
+        "allowed": row.kind.allowed(),
+        "live": row.change == ChangePolicy::Live,
+        "works": row.effect == Effect::Works,
+        "table": row.table,
+        "variable": Setting::variable(row.name),
+        "aliases": row.aliases,
+        "doc": row.doc,
+    })
 }
 
 /// The page `docs/reference/configuration.md`.

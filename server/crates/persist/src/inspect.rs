@@ -10,7 +10,7 @@ mod text;
 
 use super::rdb::RdbLimits;
 use super::rdb::file::{Checksum, FileError, FileReader, RdbEvent};
-use larder_base::json::json_string;
+use serde_json::json;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
@@ -95,13 +95,15 @@ impl ReadFailure {
     }
 
     fn json(&self, path: &Path) -> String {
-        let offset =
-            if let FailureCause::Content(error) = &self.cause { error.offset.to_string() } else { "null".to_owned() };
-        let (file, error) = (json_string(&path.display().to_string()), json_string(&self.cause.to_string()));
-        format!(
-            "{{\"file\":{file},\"sound\":false,\"error\":{error},\"offset\":{offset},\"keys_before\":{}}}\n",
-            self.keys
-        )
+        let offset = if let FailureCause::Content(error) = &self.cause { Some(error.offset) } else { None };
+        let report = json!({
+            "file": path.display().to_string(),
+            "sound": false,
+            "error": self.cause.to_string(),
+            "offset": offset,
+            "keys_before": self.keys,
+        });
+        format!("{report}\n")
     }
 
     fn text(&self, path: &Path) -> String {

@@ -1,6 +1,7 @@
 //! Information from `CLUSTER TOPOLOGY` that `CLUSTER NODES` lacks, and the reason why a node cannot be drained.
 
 use super::NodeStatus;
+use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// Sets of nodes with a certain property, by id.
@@ -23,27 +24,24 @@ pub struct TopologyDetails {
 }
 
 impl TopologyDetails {
-    /// Extracts the data from the reply. It only searches for ids and plain words. Quotes in host names and
-    /// zones are escaped in the reply, so they cannot cause a false match.
-    pub fn of(topology: &str) -> TopologyDetails {
-        let id_after = |text: &str| text.split('"').next().map(str::to_owned);
-        let leader = topology.split_once("\"leader\":\"").and_then(|(_, rest)| id_after(rest));
-        let manual_slots = topology.split_once("\"manual_slots\":").and_then(|(_, rest)| rest.split(['}', ',']).next());
-        let manual_slots = manual_slots.and_then(|slots| slots.parse().ok()).unwrap_or(0);
-        let has_manual = manual_slots > 0 || topology.contains("\"manual\":true");
+    /// Extracts the data from the reply. Missing members keep their defaults, because older nodes send fewer.
+    pub fn of(reply: &str) -> TopologyDetails {
+        let topology: Value = serde_json::from_str(reply).unwrap_or_default();
+        let leader = topology["leader"].as_str().map(str::to_owned);
+        let manual_slots = topology["manual_slots"].as_u64().unwrap_or(0);
+        let has_manual = manual_slots > 0 || items(&topology["nodes"]).any(|node| node["manual"] == true);
         let mut details = TopologyDetails { leader, manual_slots, has_manual, ..TopologyDetails::default() };
-        for node in topology.split("{\"id\":\"").skip(1) {
-            let Some(id) = id_after(node) else { continue };
-            let node = node.split('}').next().unwrap_or_default();
-            if node.contains("\"leaving\":true") {
-                details.leaving.insert(id.clone());
+        for node in items(&topology["nodes"]) {
+            let Some(id) = node["id"].as_str() else { continue };
+            if node["leaving"] == true {
+                details.leaving.insert(id.to_owned());
             }
-            if node.contains("\"role\":\"witness\"") {
-                details.witnesses.insert(id);
+            if node["role"] == "witness" {
+                details.witnesses.insert(id.to_owned());
             }
         }
-        for list in topology.split("\"in_sync\":[").skip(1).filter_map(|rest| rest.split(']').next()) {
-            let ids: Vec<String> = list.split(',').map(|id| id.trim_matches('"').to_owned()).collect();
+        for shard in items(&topology["shards"]) {
+            let ids: Vec<String> = items(&shard["in_sync"]).filter_map(Value::as_str).map(str::to_owned).collect();
             if let [only] = &ids[..] {
                 details.only_copies.insert(only.clone());
             }
@@ -63,6 +61,11 @@ impl TopologyDetails {
             () => "up",
         }
     }
+}
+
+/// The items of an array. Other values have none.
+fn items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
 }
 
 /// Why draining a node makes no progress.
@@ -109,10 +112,11 @@ pub fn find_obstacle(nodes: &[NodeStatus], details: &TopologyDetails, node: &Nod
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     /// A node in the format of the reply.
-    fn node_json(id: &str, role: &str, leaving: bool) -> String {
-        format!("{{\"id\":\"{id}\",\"host\":\"h\",\"role\":\"{role}\",\"leaving\":{leaving},\"offset\":0}}")
+    fn node_json(id: &str, role: &str, leaving: bool) -> Value {
+        json!({ "id": id, "host": "h", "role": role, "leaving": leaving, "offset": 0 })
     }
 
     fn node(id: &str, is_up: bool, follows: Option<&str>) -> NodeStatus {
@@ -124,10 +128,8 @@ mod tests {
     fn details(leaving: &[&str]) -> TopologyDetails {
         let nodes = ["a", "b", "c"]
             .map(|id| node_json(id, if id == "c" { "witness" } else { "primary" }, leaving.contains(&id)));
-        TopologyDetails::of(&format!(
-            "{{\"me\":\"a\",\"leader\":\"b\",\"nodes\":[{}],\"shards\":[{{\"in_sync\":[\"a\"]}},{{\"in_sync\":[\"b\",\"d\"]}}]}}",
-            nodes.join(",")
-        ))
+        let shards = json!([{ "in_sync": ["a"] }, { "in_sync": ["b", "d"] }]);
+        TopologyDetails::of(&json!({ "me": "a", "leader": "b", "nodes": nodes, "shards": shards }).to_string())
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! The texts of `larder top`: headers, tables and JSON.
 
-use larder_base::json::json_string;
 use larder_engine::top_report::{KeyRow, NodeTotals, PrefixRow, TopReport, TopRows, TopView, hit_percent};
+use larder_base::number::round_to;
 use larder_store::KeyStats;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The least width of the first column, which has the names.
@@ -145,32 +146,35 @@ pub fn header(at: &str, totals: &NodeTotals, before: Option<(NodeTotals, Duratio
 
 /// The reports as one JSON object.
 pub fn json(reports: &[TopReport]) -> String {
-    let number = |(name, value): (&str, u64)| format!("\"{name}\":{value}");
-    let totals = reports.first().map(|report| report.totals.fields().map(number).join(",")).unwrap_or_default();
-    let mut fields = vec![format!("\"totals\":{{{totals}}}")];
+    let totals: Value = reports.first().into_iter().flat_map(|report| report.totals.fields()).collect();
+    let mut object = json!({ "totals": totals });
     for report in reports {
-        let rows: Vec<String> = match &report.rows {
+        let rows: Vec<Value> = match &report.rows {
             TopRows::Prefixes(rows) => rows.iter().map(json_prefix).collect(),
             TopRows::Keys(rows) => rows.iter().map(json_key).collect(),
         };
-        fields.push(format!("\"{}\":[{}]", report.view.name(), rows.join(",")));
+        object[report.view.name()] = Value::Array(rows);
     }
-    format!("{{{}}}\n", fields.join(","))
+    format!("{object}\n")
 }
 
-fn json_prefix(PrefixRow { prefix, stats }: &PrefixRow) -> String {
-    let values = KeyStats::NAMES.into_iter().zip(stats.values());
-    let values: Vec<String> = values.map(|(name, value)| format!("\"{name}\":{value}")).collect();
-    let percent = hit_percent(stats.hits, stats.misses).map_or("null".to_owned(), |percent| format!("{percent:.1}"));
-    let prefix = json_string(&String::from_utf8_lossy(prefix));
-    format!("{{\"prefix\":{prefix},{},\"hit_percent\":{percent}}}", values.join(","))
+fn json_prefix(PrefixRow { prefix, stats }: &PrefixRow) -> Value {
+    let mut object = json!({ "prefix": String::from_utf8_lossy(prefix) });
+    for (name, value) in KeyStats::NAMES.into_iter().zip(stats.values()) {
+        object[name] = json!(value);
+    }
+    object["hit_percent"] = json!(hit_percent(stats.hits, stats.misses).map(|percent| round_to(percent, 1)));
+    object
 }
 
-fn json_key(KeyRow { key, db, kind, bytes, requests_per_second }: &KeyRow) -> String {
-    let key = json_string(&String::from_utf8_lossy(key));
-    format!(
-        "{{\"key\":{key},\"db\":{db},\"type\":\"{kind}\",\"bytes\":{bytes},\"requests_per_second\":{requests_per_second:.1}}}"
-    )
+fn json_key(row: &KeyRow) -> Value {
+    json!({
+        "key": String::from_utf8_lossy(&row.key),
+        "db": row.db,
+        "type": row.kind,
+        "bytes": row.bytes,
+        "requests_per_second": round_to(row.requests_per_second, 1),
+    })
 }
 
 /// A name without control characters, which could change the terminal.

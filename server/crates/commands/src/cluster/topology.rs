@@ -1,24 +1,24 @@
 //! `CLUSTER TOPOLOGY`: everything that a node knows about the cluster, as JSON for `larder cluster`.
 
 use super::{Args, Ctx, Outcome, REPLIED, view};
-use larder_base::json::json_string;
 use larder_cluster::id::{Id, ShardId};
 use larder_cluster::slot_ranges::SlotRanges;
 use larder_cluster::topology::{ClusterNode, Shard};
 use larder_engine::Engine;
 use larder_engine::cluster::{ClusterView, Health};
 use larder_wire::slot::Slot;
-use std::collections::BTreeMap;
-use std::fmt::Display;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 
 pub fn topology(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
-    let text = topology_json(cx.engine, &*view(cx)?);
+    let text = topology_json(cx.engine, &*view(cx)?).to_string();
     cx.reply.text(&text);
     REPLIED
 }
 
-/// The reply of `CLUSTER TOPOLOGY`.
-pub fn topology_json(engine: &Engine, view: &ClusterView) -> String {
+/// The reply of `CLUSTER TOPOLOGY`. Older versions of `larder cluster` search its text, so it must be sent without
+/// spaces, and `id` must be the first member of a node.
+pub fn topology_json(engine: &Engine, view: &ClusterView) -> Value {
     let peers = engine.cluster.peers();
     let own_offset = engine.replication.offset();
     let nodes = view.topology.nodes().iter().map(|(id, node)| {
@@ -28,21 +28,21 @@ pub fn topology_json(engine: &Engine, view: &ClusterView) -> String {
         node_object(view, *id, node, health, offset)
     });
     let shards = view.topology.shards().iter().map(|(id, shard)| shard_object(view, *id, shard));
-    object(&[
-        ("cluster", maybe(view.topology.cluster().map(quoted))),
-        ("epoch", view.topology.epoch().to_string()),
-        ("me", quoted(view.me)),
+    json!({
+        "cluster": view.topology.cluster().map(|id| id.to_string()),
+        "epoch": view.topology.epoch(),
+        "me": view.me.to_string(),
         // The leader that reported the nodes' health; null if there is none and this node has checked itself.
-        ("leader", maybe(engine.cluster.peers_reported_by().map(quoted))),
-        ("replicas_wanted", view.topology.replicas_wanted().to_string()),
-        ("nodes", list(nodes)),
-        ("shards", list(shards)),
-        ("moves", list(moves(view))),
-        ("manual_slots", view.topology.manual_slots().len().to_string()),
-    ])
+        "leader": engine.cluster.peers_reported_by().map(|id| id.to_string()),
+        "replicas_wanted": view.topology.replicas_wanted(),
+        "nodes": nodes.collect::<Vec<Value>>(),
+        "shards": shards.collect::<Vec<Value>>(),
+        "moves": moves(view),
+        "manual_slots": view.topology.manual_slots().len(),
+    })
 }
 
-fn node_object(view: &ClusterView, id: Id, node: &ClusterNode, health: Health, offset: u64) -> String {
+fn node_object(view: &ClusterView, id: Id, node: &ClusterNode, health: Health, offset: u64) -> Value {
     let facts = &node.facts;
     let role = match node.shard {
         Some(_) if view.topology.is_primary(id) => "primary",
@@ -56,68 +56,51 @@ fn node_object(view: &ClusterView, id: Id, node: &ClusterNode, health: Health, o
         Health::Suspected => "suspected",
         Health::Failed => "failed",
     };
-    object(&[
-        ("id", quoted(id)),
-        ("number", node.number.to_string()),
-        ("host", json_string(&facts.address.host)),
-        ("port", facts.address.port.to_string()),
-        ("bus_port", facts.address.bus_port.to_string()),
+    json!({
+        "id": id.to_string(),
+        "number": node.number,
+        "host": facts.address.host,
+        "port": facts.address.port,
+        "bus_port": facts.address.bus_port,
         // A string, as many JSON parsers keep only 53 bits of a number.
-        ("incarnation", quoted(facts.incarnation)),
-        ("zone", json_string(&facts.zone)),
-        ("weight", facts.weight.to_string()),
-        ("role", quoted(role)),
-        ("shard", maybe(node.shard.map(|shard| shard.to_string()))),
-        ("alive", health.is_up().to_string()),
-        ("health", quoted(health_name)),
-        ("leaving", node.is_leaving.to_string()),
-        ("manual", node.is_manual.to_string()),
-        ("offset", offset.to_string()),
-    ])
+        "incarnation": facts.incarnation.to_string(),
+        "zone": facts.zone,
+        "weight": facts.weight,
+        "role": role,
+        "shard": node.shard.map(|shard| shard.0),
+        "alive": health.is_up(),
+        "health": health_name,
+        "leaving": node.is_leaving,
+        "manual": node.is_manual,
+        "offset": offset,
+    })
 }
 
-fn shard_object(view: &ClusterView, id: ShardId, shard: &Shard) -> String {
-    let ids = |ids: &mut dyn Iterator<Item = &Id>| list(ids.map(quoted));
-    let slots =
-        view.slot_ranges().iter().filter(|run| run.shard == id).map(|run| format!("[{},{}]", run.first, run.last));
-    object(&[
-        ("number", id.to_string()),
-        ("epoch", shard.epoch.to_string()),
-        ("primary", quoted(shard.primary)),
-        ("replicas", ids(&mut shard.replicas.iter())),
-        ("in_sync", ids(&mut shard.in_sync.iter())),
-        ("eligible", ids(&mut shard.eligible.iter())),
-        ("slots", list(slots)),
-    ])
+fn shard_object(view: &ClusterView, id: ShardId, shard: &Shard) -> Value {
+    let ids = |ids: &BTreeSet<Id>| -> Vec<String> { ids.iter().map(Id::to_string).collect() };
+    let slots: Vec<[u16; 2]> =
+        view.slot_ranges().iter().filter(|run| run.shard == id).map(|run| [run.first, run.last]).collect();
+    json!({
+        "number": id.0,
+        "epoch": shard.epoch,
+        "primary": shard.primary.to_string(),
+        "replicas": ids(&shard.replicas),
+        "in_sync": ids(&shard.in_sync),
+        "eligible": ids(&shard.eligible),
+        "slots": slots,
+    })
 }
 
 /// The migrating slots, grouped by source and target.
-fn moves(view: &ClusterView) -> impl Iterator<Item = String> {
+fn moves(view: &ClusterView) -> Vec<Value> {
     let mut all: BTreeMap<(ShardId, ShardId), Vec<Slot>> = BTreeMap::new();
     for (slot, a) in view.topology.moves() {
         all.entry((a.from, a.to)).or_default().push(*slot);
     }
-    all.into_iter().map(|((from, to), slots)| {
+    let objects = all.into_iter().map(|((from, to), slots)| {
         let slots: SlotRanges = slots.into_iter().collect();
-        let runs = slots.runs().iter().map(|(first, last)| format!("[{first},{last}]"));
-        object(&[("from", from.to_string()), ("to", to.to_string()), ("slots", list(runs))])
-    })
-}
-
-fn object(fields: &[(&str, String)]) -> String {
-    let fields: Vec<String> = fields.iter().map(|(name, value)| format!("\"{name}\":{value}")).collect();
-    format!("{{{}}}", fields.join(","))
-}
-
-fn list(items: impl Iterator<Item = String>) -> String {
-    format!("[{}]", items.collect::<Vec<_>>().join(","))
-}
-
-/// Quotes text that needs no escapes.
-fn quoted(text: impl Display) -> String {
-    format!("\"{text}\"")
-}
-
-fn maybe(value: Option<String>) -> String {
-    value.unwrap_or_else(|| "null".into())
+        let runs: Vec<[u16; 2]> = slots.runs().iter().map(|(first, last)| [first.number(), last.number()]).collect();
+        json!({ "from": from.0, "to": to.0, "slots": runs })
+    });
+    objects.collect()
 }

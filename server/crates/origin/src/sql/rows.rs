@@ -4,7 +4,6 @@ use crate::error::{FailureKind, LoadError};
 use crate::loader::{Loaded, Value};
 use crate::source::{Shape, Source};
 use base64::Engine;
-use larder_base::json::json_string;
 
 /// The value of a column in a row.
 pub(super) enum SqlValue {
@@ -31,8 +30,8 @@ impl SqlValue {
         match self {
             SqlValue::Null => "null".to_owned(),
             SqlValue::Json(text) => text.clone(),
-            SqlValue::Text(text) => json_string(text),
-            SqlValue::Binary(bytes) => json_string(&base64::engine::general_purpose::STANDARD.encode(bytes)),
+            SqlValue::Text(text) => quoted(text),
+            SqlValue::Binary(bytes) => quoted(&base64::engine::general_purpose::STANDARD.encode(bytes)),
         }
     }
 }
@@ -89,8 +88,34 @@ impl<'a> ValueBuilder<'a> {
     }
 }
 
+/// Joins the members itself, because a `serde_json::Map` would drop columns with the same name, round decimals and
+/// reformat documents.
 fn json_object(row: &[(&str, SqlValue)]) -> String {
-    let members: Vec<String> =
-        row.iter().map(|(name, cell)| format!("{}:{}", json_string(name), cell.json())).collect();
+    let members: Vec<String> = row.iter().map(|(name, cell)| format!("{}:{}", quoted(name), cell.json())).collect();
     format!("{{{}}}", members.join(","))
+}
+
+/// A JSON string, with its quotes.
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_keeps_decimals_documents_and_duplicate_names() {
+        let row = [
+            ("n", SqlValue::Json("12345678901234567890.10".to_owned())),
+            ("n", SqlValue::Json("{\"b\": 1,  \"a\": 2}".to_owned())),
+            ("none", SqlValue::Null),
+        ];
+        assert_eq!(json_object(&row), r#"{"n":12345678901234567890.10,"n":{"b": 1,  "a": 2},"none":null}"#);
+    }
+
+    #[test]
+    fn quotes_and_controls_are_escaped() {
+        assert_eq!(quoted("a\"b\\c\n\u{1}\u{e9}"), "\"a\\\"b\\\\c\\n\\u0001\u{e9}\"");
+    }
 }

@@ -4,7 +4,8 @@ use super::super::rdb::file::{Checksum, RdbEvent, SkippedItem};
 use super::super::rdb::{LoadFindings, VERSION_VALKEY, is_version_known};
 use super::FileSummary;
 use super::text::{date, grouped, size};
-use larder_base::json::json_string;
+use larder_base::number::round_to;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -135,29 +136,32 @@ impl CheckReport {
     }
 
     pub(super) fn json(&self, path: &Path, summary: &FileSummary) -> String {
-        let databases = self.databases.iter();
-        let databases = databases.map(|(database, keys)| format!("{{\"database\":{database},{}}}", keys.json()));
-        let fields = [
-            ("file", json_string(&path.display().to_string())),
-            ("sound", "true".to_owned()),
-            ("format", summary.version.to_string()),
-            ("written_by", self.writer().map_or_else(|| "null".to_owned(), |writer| json_string(&writer))),
-            ("written_at", self.written_at.map_or_else(|| "null".to_owned(), |seconds| seconds.to_string())),
-            ("databases", format!("[{}]", databases.collect::<Vec<_>>().join(","))),
-            ("empty", self.empty.to_string()),
-            ("libraries", self.libraries.to_string()),
-            ("module_parts", self.module_parts.to_string()),
-            ("slot_imports", self.imports.to_string()),
-            ("keys_with_metadata", self.with_metadata.to_string()),
-            ("unsupported", self.findings.unsupported_keys().to_string()),
-            ("changed", self.findings.changed_keys().to_string()),
-            ("bytes", summary.bytes.to_string()),
-            ("bytes_behind", summary.bytes_behind.to_string()),
-            ("checksum", json_string(if summary.checksum == Checksum::Valid { "right" } else { "absent" })),
-            ("seconds", format!("{:.3}", summary.elapsed.as_secs_f64())),
-        ];
-        let fields: Vec<String> = fields.iter().map(|(name, value)| format!("\"{name}\":{value}")).collect();
-        format!("{{{},{}}}\n", fields.join(","), self.all.json())
+        let database = |(number, keys): (&u64, &KeyCounts)| json!({ "database": number, "keys": keys.all, "expiring": keys.expiring, "expired": keys.expired });
+        let databases: Vec<Value> = self.databases.iter().map(database).collect();
+        let checksum = if summary.checksum == Checksum::Valid { "right" } else { "absent" };
+        let report = json!({
+            "file": path.display().to_string(),
+            "sound": true,
+            "format": summary.version,
+            "written_by": self.writer(),
+            "written_at": self.written_at,
+            "databases": databases,
+            "empty": self.empty,
+            "libraries": self.libraries,
+            "module_parts": self.module_parts,
+            "slot_imports": self.imports,
+            "keys_with_metadata": self.with_metadata,
+            "unsupported": self.findings.unsupported_keys(),
+            "changed": self.findings.changed_keys(),
+            "bytes": summary.bytes,
+            "bytes_behind": summary.bytes_behind,
+            "checksum": checksum,
+            "seconds": round_to(summary.elapsed.as_secs_f64(), 3),
+            "keys": self.all.all,
+            "expiring": self.all.expiring,
+            "expired": self.all.expired,
+        });
+        format!("{report}\n")
     }
 }
 
@@ -176,9 +180,5 @@ impl KeyCounts {
             (_, 0) => format!("{}, {} expire", grouped(all), grouped(expiring)),
             _ => format!("{}, {} expire, {} of them have expired", grouped(all), grouped(expiring), grouped(expired)),
         }
-    }
-
-    fn json(&self) -> String {
-        format!("\"keys\":{},\"expiring\":{},\"expired\":{}", self.all, self.expiring, self.expired)
     }
 }

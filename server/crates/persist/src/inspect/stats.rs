@@ -4,8 +4,9 @@ use super::super::rdb::file::{RdbEntry, RdbEvent};
 use super::super::rdb::{RdbValue, value_type};
 use super::FileSummary;
 use super::pattern::{KeyTotals, Patterns};
-use super::text::{grouped, key_json, key_text, share, size, table};
-use larder_base::json::json_string;
+use super::text::{grouped, key_member, key_text, share, size, table};
+use larder_base::number::round_to;
+use serde_json::{Value, json};
 use std::path::Path;
 
 const BIGGEST: usize = 10;
@@ -143,42 +144,50 @@ impl StatsReport {
     }
 
     pub(super) fn json(&self, path: &Path, summary: &FileSummary) -> String {
-        let sum = |sum: &KeyTotals| format!("\"keys\":{},\"bytes\":{}", sum.keys, sum.bytes);
-        let elements = |kind: &str, len: u64| if kind == "string" { "null".to_owned() } else { len.to_string() };
+        let elements = |kind: &str, len: u64| (kind != "string").then_some(len);
         let kinds = self.kinds().into_iter().map(|(kind, total, len)| {
             let (kind, encoding) = value_type::names(kind);
-            let (total, elements) = (sum(&total), elements(kind, len));
-            format!("{{\"type\":\"{kind}\",\"encoding\":\"{encoding}\",{total},\"elements\":{elements}}}")
+            json!({
+                "type": kind,
+                "encoding": encoding,
+                "keys": total.keys,
+                "bytes": total.bytes,
+                "elements": elements(kind, len),
+            })
         });
         let biggest = self.biggest.iter().map(|big| {
             let (kind, _) = value_type::names(big.kind);
-            let (key, elements) = (key_json(&big.key), elements(kind, big.len));
-            let LargeKey { key_len, database, bytes, .. } = big;
-            format!(
-                "{{{key},\"key_bytes\":{key_len},\"database\":{database},\"type\":\"{kind}\",\"bytes\":{bytes},\"elements\":{elements}}}"
-            )
+            let (name, key) = key_member("key", &big.key);
+            json!({
+                name: key,
+                "key_bytes": big.key_len,
+                "database": big.database,
+                "type": kind,
+                "bytes": big.bytes,
+                "elements": elements(kind, big.len),
+            })
         });
         let (largest, others, is_whole) = self.patterns.largest(PATTERNS);
         let patterns = largest.iter().map(|(pattern, total)| {
-            let pattern = key_json(pattern).replacen("\"key", "\"pattern", 1);
-            format!("{{{pattern},{}}}", sum(total))
+            let (name, pattern) = key_member("pattern", pattern);
+            json!({ name: pattern, "keys": total.keys, "bytes": total.bytes })
         });
-        let time = |left: &str, total: &KeyTotals| format!("{{\"left\":\"{left}\",{}}}", sum(total));
+        let time = |left: &str, total: &KeyTotals| json!({ "left": left, "keys": total.keys, "bytes": total.bytes });
         let times = TIMES.iter().zip(&self.times).map(|((name, _), total)| time(name, total));
         let times = std::iter::once(time(LASTING, &self.lasting)).chain(times);
-        let list = |items: Vec<String>| format!("[{}]", items.join(","));
-        format!(
-            "{{\"file\":{},{},\"types\":{},\"biggest\":{},\"patterns\":{},\"patterns_other\":{{{}}},\
-             \"patterns_complete\":{is_whole},\"times_to_live\":{},\"seconds\":{:.3}}}\n",
-            json_string(&path.display().to_string()),
-            sum(&self.all),
-            list(kinds.collect()),
-            list(biggest.collect()),
-            list(patterns.collect()),
-            sum(&others),
-            list(times.collect()),
-            summary.elapsed.as_secs_f64(),
-        )
+        let report = json!({
+            "file": path.display().to_string(),
+            "keys": self.all.keys,
+            "bytes": self.all.bytes,
+            "types": kinds.collect::<Vec<Value>>(),
+            "biggest": biggest.collect::<Vec<Value>>(),
+            "patterns": patterns.collect::<Vec<Value>>(),
+            "patterns_other": { "keys": others.keys, "bytes": others.bytes },
+            "patterns_complete": is_whole,
+            "times_to_live": times.collect::<Vec<Value>>(),
+            "seconds": round_to(summary.elapsed.as_secs_f64(), 3),
+        });
+        format!("{report}\n")
     }
 }
 

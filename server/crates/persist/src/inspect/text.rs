@@ -1,6 +1,5 @@
 //! Formats numbers, sizes, times, keys and tables for people.
 
-use larder_base::json::json_string;
 use larder_base::quote::push_quoted;
 
 /// Longer keys are truncated.
@@ -60,11 +59,11 @@ pub(super) fn key_text(key: &[u8]) -> String {
     text
 }
 
-/// A key as a field of a JSON object: `"key"` if it is valid UTF-8, else `"key_hex"`.
-pub(super) fn key_json(key: &[u8]) -> String {
+/// A key as a member of a JSON object: `name` with the text if it is valid UTF-8, else `name_hex` with hex digits.
+pub(super) fn key_member(name: &str, key: &[u8]) -> (String, String) {
     match str::from_utf8(key) {
-        Ok(text) => format!("\"key\":{}", json_string(text)),
-        Err(_) => format!("\"key_hex\":\"{}\"", key.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
+        Ok(text) => (name.to_owned(), text.to_owned()),
+        Err(_) => (format!("{name}_hex"), key.iter().map(|byte| format!("{byte:02x}")).collect()),
     }
 }
 
@@ -117,8 +116,8 @@ mod tests {
     fn keys_are_escaped_and_truncated() {
         assert_eq!(key_text(b"a\x1b[2J"), r#""a\x1b[2J""#);
         assert!(key_text(&[b'k'; 100]).ends_with("k\"... (100 bytes)"));
-        assert_eq!(key_json(b"a\"b"), r#""key":"a\"b""#);
-        assert_eq!(key_json(b"\xff\x00"), r#""key_hex":"ff00""#);
+        assert_eq!(key_member("key", b"a\"b"), ("key".to_owned(), "a\"b".to_owned()));
+        assert_eq!(key_member("key", b"\xff\x00"), ("key_hex".to_owned(), "ff00".to_owned()));
     }
 
     #[test]
