@@ -10,9 +10,9 @@ mod near_cache;
 use crate::compare::{self, ServerProcess};
 use crate::error::BenchError;
 use crate::histogram::LatencyHistogram;
-use crate::progress::Progress;
 use crate::table::{self, figure, grouped, median, ratio};
 use crate::{os, proc};
+use larder_base::progress::ProgressLine;
 use libraries::ClientLibrary;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -65,7 +65,7 @@ pub fn run(options: &ClientArgs) -> Result<(), BenchError> {
     let libraries: Vec<Arc<ClientLibrary>> = libraries.into_iter().map(Arc::new).collect();
 
     let mut rows = Vec::new();
-    let mut progress = Progress::new();
+    let mut progress = ProgressLine::on_terminal();
     for &callers in &options.callers {
         let mut results: Vec<Vec<CallerRound>> = libraries.iter().map(|_| Vec::new()).collect();
         for round in 0..options.rounds {

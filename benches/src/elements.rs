@@ -8,10 +8,10 @@ use crate::compare::{ServerProcess, ServerSpec, larder_program};
 use crate::error::BenchError;
 use crate::generator::{LoadPace, LoadPlan};
 use crate::keys::KeyDistribution;
-use crate::progress::Progress;
 use crate::query::used_memory;
 use crate::workload::{Operation, Score, WorkloadSpec};
 use crate::{fill, table};
+use larder_base::progress::ProgressLine;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -69,7 +69,7 @@ struct ElementCosts {
 pub fn run(options: &ElementsArgs) -> Result<(), BenchError> {
     let larder = ServerSpec::larder("larder", &larder_program(options.larder.as_deref())?, 1);
     let redis = ServerSpec::redis();
-    let mut progress = Progress::new();
+    let mut progress = ProgressLine::on_terminal();
     let mut rows = Vec::new();
     for (name, operation) in chosen(&options.types)? {
         for size in SIZES.map(|size| size.min(options.elements)) {

@@ -3,9 +3,9 @@
 use crate::error::BenchError;
 use crate::generator::{LoadGenerator, LoadPlan, LoadResult, RunLimit};
 use crate::keys::KeyDistribution;
-use crate::progress::Progress;
 use crate::workload::WorkloadSpec;
 use crate::{proc, table};
+use larder_base::progress::ProgressLine;
 use serde_json::{Value, json};
 use std::thread;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub struct MemoryGrowth {
 
 /// Fills the key space, and prints the result.
 pub fn run(options: &FillArgs) -> Result<(), BenchError> {
-    let mut progress = Progress::new();
+    let mut progress = ProgressLine::on_terminal();
     let filled = fill(&options.plan, options.pid, Some(&mut progress))?;
     drop(progress);
     let text = if options.json { format!("{:#}\n", filled.to_json()) } else { filled.to_text() };
@@ -52,7 +52,7 @@ pub fn run(options: &FillArgs) -> Result<(), BenchError> {
 /// # Errors
 ///
 /// See [`LoadGenerator::run`]. [`BenchError::Server`] if the server rejected some keys.
-pub fn fill(plan: &LoadPlan, pid: Option<u32>, progress: Option<&mut Progress>) -> Result<FillResult, BenchError> {
+pub fn fill(plan: &LoadPlan, pid: Option<u32>, progress: Option<&mut ProgressLine>) -> Result<FillResult, BenchError> {
     // A single thread must count the keys. Two threads would both start at the first key.
     let mut plan = LoadPlan { threads: 1, ..plan.clone() };
     plan.workload.distribution = KeyDistribution::Sequential;

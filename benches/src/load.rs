@@ -2,8 +2,8 @@
 
 use crate::error::BenchError;
 use crate::generator::{LoadGenerator, LoadPace, LoadPlan, LoadResult, RunLimit};
-use crate::progress::Progress;
 use crate::{proc, table};
+use larder_base::progress::ProgressLine;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub struct LoadArgs {
 /// Runs the load and prints the result.
 pub fn run(options: &LoadArgs) -> Result<(), BenchError> {
     let mut generator = LoadGenerator::connect(&options.plan)?;
-    let mut progress = Progress::new();
+    let mut progress = ProgressLine::on_terminal();
     if !options.warmup.is_zero() {
         progress.set("warming up");
         generator.run(RunLimit::Time(options.warmup), None)?;
@@ -46,7 +46,7 @@ pub fn measure(
     generator: &mut LoadGenerator,
     limit: RunLimit,
     pid: Option<u32>,
-    progress: Option<&mut Progress>,
+    progress: Option<&mut ProgressLine>,
 ) -> Result<Measurement, BenchError> {
     let cpu = || match pid {
         Some(pid) => {

@@ -18,7 +18,6 @@ mod load;
 mod memory;
 mod os;
 mod proc;
-mod progress;
 mod query;
 mod random;
 mod replication;

@@ -9,10 +9,10 @@ use crate::error::BenchError;
 use crate::generator::{LoadGenerator, LoadPace, LoadPlan, LoadResult, RunLimit};
 use crate::histogram::LatencyHistogram;
 use crate::memory::MemoryBaseline;
-use crate::progress::Progress;
 use crate::query::query;
 use crate::workload::{Operation, WorkloadSpec};
 use crate::{fill, table};
+use larder_base::progress::ProgressLine;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::PathBuf;
@@ -62,7 +62,7 @@ pub fn run(options: &SnapshotArgs) -> Result<(), BenchError> {
         return Err(BenchError::Usage(format!("{} is not on the PATH", absent.command[0])));
     }
     let mut results = [SnapshotResults::default(), SnapshotResults::default()];
-    let mut progress = Progress::new();
+    let mut progress = ProgressLine::on_terminal();
     for number in 1..=options.rounds {
         for (spec, results) in specs.iter().zip(&mut results) {
             progress.set(&format!("round {number} of {}: {}", options.rounds, spec.name));

@@ -7,9 +7,9 @@
 use crate::compare::{ServerProcess, ServerSpec, larder_program};
 use crate::error::BenchError;
 use crate::keys::{KeyDistribution, Keys};
-use crate::progress::Progress;
 use crate::query::query;
 use crate::{os, table};
+use larder_base::progress::ProgressLine;
 use larder_client::connection::{self, Connection};
 use larder_client::resp::Reply;
 use serde_json::{Value, json};
@@ -83,7 +83,7 @@ impl HitCounts {
 /// Measures both variants, and prints the report.
 pub fn run(options: &WarmArgs) -> Result<(), BenchError> {
     let program = larder_program(options.larder.as_deref())?;
-    let mut progress = Progress::new();
+    let mut progress = ProgressLine::on_terminal();
     let mut results = Vec::new();
     for (name, preload) in [("warm", true), ("cold", false)] {
         progress.set(name);

@@ -23,6 +23,8 @@ use larder_config::{Config, Invocation, NamedVariants, NodeConfig};
 use larder_engine::Engine;
 use larder_engine::cache::RULES_FILE;
 use larder_operations::{departure, saving};
+use larder_base::memory;
+use larder_config::{Config, Invocation, NamedVariants, Run};
 use log::LogWriter;
 use pid_file::PidFile;
 use service_manager::{LOADING_INTERVAL, ServiceManager};
@@ -242,14 +244,9 @@ impl Banner {
     }
 }
 
-/// Formats a size for people.
+/// Formats the memory limit for people.
 fn memory_text(bytes: u64) -> String {
-    match bytes {
-        0 => "no limit".into(),
-        1..=0xF_FFFF => format!("{} bytes", Digits::new().format(bytes)),
-        0x10_0000..=0x3FFF_FFFF => format!("{:.0} MiB", bytes as f64 / f64::from(1 << 20)),
-        _ => format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30)),
-    }
+    if bytes == 0 { "no limit".to_owned() } else { memory::rounded(bytes) }
 }
 
 /// Spawns a thread that stops the node after a signal.
@@ -332,7 +329,7 @@ mod tests {
     fn memory_is_shown_in_a_suitable_unit() {
         assert_eq!(memory_text(0), "no limit");
         assert_eq!(memory_text(1000), "1000 bytes");
-        assert_eq!(memory_text(64 << 20), "64 MiB");
+        assert_eq!(memory_text(64 << 20), "64.0 MiB");
         assert_eq!(memory_text(18 << 30), "18.0 GiB");
     }
 }

@@ -12,8 +12,8 @@ mod report;
 use crate::compare::larder_program;
 use crate::error::BenchError;
 use crate::os;
-use crate::progress::Progress;
 use crate::workload::WorkloadSpec;
+use larder_base::progress::ProgressLine;
 use load::{CacheClient, LoadControl, PeriodStats};
 use nodes::{Nodes, SlotOwners};
 use report::ClusterReport;
@@ -81,7 +81,7 @@ pub struct MoveRound {
 /// If a node does not start, or the moves do not end. Also after the report, if a request failed or a key was
 /// lost.
 pub fn run(options: &ClusterArgs) -> Result<(), BenchError> {
-    let mut progress = Progress::new();
+    let mut progress = ProgressLine::on_terminal();
     let rounds = (1..=options.rounds)
         .map(|number| {
             let mut report_progress =

@@ -10,10 +10,10 @@ pub mod server;
 
 use crate::error::BenchError;
 use crate::generator::{LoadGenerator, LoadPace, LoadPlan, RunLimit};
-use crate::progress::Progress;
 use crate::query::query;
 use crate::workload::WorkloadSpec;
 use crate::{fill, load, os};
+use larder_base::progress::ProgressLine;
 use report::{CompareReport, ScenarioResult};
 use scenario::Scenario;
 pub use server::{ServerProcess, ServerSpec, free_port};
@@ -61,7 +61,7 @@ pub fn run(options: &CompareArgs) -> Result<(), BenchError> {
     let (specs, notes) = specs(options)?;
     let reference = if options.two_workers { ONE_WORKER } else { "redis" };
     let mut report = CompareReport::new(&specs, &scenarios, reference, notes);
-    let mut progress = Progress::new();
+    let mut progress = ProgressLine::on_terminal();
     report.rate = equal_rate(options, &specs, &scenarios, &mut progress)?;
     for round in 1..=options.rounds {
         let mut report_progress = |spec: &ServerSpec, step: &str| {
@@ -195,7 +195,7 @@ fn equal_rate(
     options: &CompareArgs,
     specs: &[ServerSpec],
     scenarios: &[Scenario],
-    progress: &mut Progress,
+    progress: &mut ProgressLine,
 ) -> Result<Option<f64>, BenchError> {
     if options.rate.is_some() || !scenarios.iter().any(|scenario| scenario.equal_load) {
         return Ok(options.rate);

@@ -10,8 +10,8 @@ mod report;
 
 use crate::compare::{self, ServerProcess, ServerSpec};
 use crate::error::BenchError;
-use crate::progress::Progress;
 use crate::{os, proc};
+use larder_base::progress::ProgressLine;
 use probe::{Probe, ProbePeriod};
 use report::ExpiryReport;
 use std::path::PathBuf;
@@ -72,7 +72,7 @@ pub fn run(options: &ExpireArgs) -> Result<(), BenchError> {
     }
     let specs = compare::larder_and_redis(&options.servers, options.larder.as_deref(), options.workers)?;
     let mut report = ExpiryReport::new(options, &specs);
-    let mut progress = Progress::new();
+    let mut progress = ProgressLine::on_terminal();
     for number in 1..=options.rounds {
         for (index, spec) in specs.iter().enumerate() {
             progress.set(&format!("round {number} of {}: {}", options.rounds, spec.name));

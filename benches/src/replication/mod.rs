@@ -14,10 +14,10 @@ use crate::compare::{self, ServerProcess, ServerSpec};
 use crate::error::BenchError;
 use crate::generator::{LoadGenerator, LoadPace, LoadPlan, RunLimit};
 use crate::memory::MemoryBaseline;
-use crate::progress::Progress;
 use crate::query::query;
 use crate::workload::{Operation, WorkloadSpec};
 use crate::{fill, os, proc};
+use larder_base::progress::ProgressLine;
 use report::{ReplicationReport, ResyncResult, WriteCosts};
 use state::{PrimaryStatus, ReplicaStatus};
 use std::path::PathBuf;
@@ -70,7 +70,7 @@ pub fn run(options: &ReplicationArgs) -> Result<(), BenchError> {
         spec.command.extend(REDIS_NO_SYNC_DELAY.map(str::to_owned));
     }
     let mut report = ReplicationReport::new(options, &specs, &DEPTHS);
-    let mut progress = Progress::new();
+    let mut progress = ProgressLine::on_terminal();
     for number in 1..=options.rounds {
         let mut report_progress = |spec: &ServerSpec, step: &str| {
             progress.set(&format!("round {number} of {}: {} {step}", options.rounds, spec.name));

@@ -50,7 +50,7 @@ fn the_startup_log_has_the_address_and_main_settings() {
     let port = launch.port();
     let node = launch.node();
     let address = format!("127.0.0.1:{port}");
-    has(&node.log(), &["ready", &address, "64 MiB", "allkeys-lfu", "workers=2", env!("CARGO_PKG_VERSION")]);
+    has(&node.log(), &["ready", &address, "64.0 MiB", "allkeys-lfu", "workers=2", env!("CARGO_PKG_VERSION")]);
 }
 
 /// The `maxmemory` of the node at a port, in bytes.

@@ -9,9 +9,11 @@
 
 pub mod allocator;
 pub mod cache_meta;
+pub mod calendar;
 pub mod crc32c;
 pub mod crc64;
 pub mod digest;
+pub mod duration;
 pub mod files;
 pub mod glob;
 pub mod hash;

@@ -53,7 +53,7 @@ pub fn shortest(bytes: u64) -> String {
 
 /// Formats a size for people, rounded: `17.7 GiB`.
 pub fn rounded(bytes: u64) -> String {
-    for (unit, factor) in [("GiB", 1u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)] {
+    for (unit, factor) in [("TiB", 1u64 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)] {
         if bytes >= factor {
             return format!("{:.1} {unit}", bytes as f64 / factor as f64);
         }
@@ -108,6 +108,20 @@ mod tests {
         assert_eq!(parse_percent("101%"), Some(101));
         for word in ["75", "%", "7.5%", "-5%", "5%%", "1000%"] {
             assert_eq!(parse_percent(word), None, "{word}");
+        }
+    }
+
+    #[test]
+    fn rounded_sizes_have_a_suitable_unit() {
+        for (bytes, text) in [
+            (0, "0 bytes"),
+            (1000, "1000 bytes"),
+            (2048, "2.0 KiB"),
+            (64 << 20, "64.0 MiB"),
+            (18 << 30, "18.0 GiB"),
+            (3 << 39, "1.5 TiB"),
+        ] {
+            assert_eq!(rounded(bytes), text);
         }
     }
 

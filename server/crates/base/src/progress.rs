@@ -1,4 +1,4 @@
-//! A progress bar on standard error, if that is a terminal.
+//! Progress lines and bars on standard error, if that is a terminal.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -9,9 +9,43 @@ const WIDTH: usize = 30;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A line that is rewritten in place, and removed on drop. Does nothing if standard error is not a terminal.
-pub struct ProgressBar {
-    is_shown: bool,
+pub struct ProgressLine {
+    is_visible: bool,
     is_drawn: bool,
+}
+
+impl ProgressLine {
+    pub fn on_terminal() -> ProgressLine {
+        ProgressLine { is_visible: io::stderr().is_terminal(), is_drawn: false }
+    }
+
+    /// Whether the line is visible. If not, callers can skip preparing its text.
+    pub fn is_visible(&self) -> bool {
+        self.is_visible
+    }
+
+    /// Replaces the line.
+    pub fn set(&mut self, text: &str) {
+        if self.is_visible {
+            self.is_drawn = true;
+            let mut stderr = io::stderr();
+            // The line is not essential, so errors are ignored.
+            let _ = write!(stderr, "\r\x1b[K{text}").and_then(|()| stderr.flush());
+        }
+    }
+}
+
+impl Drop for ProgressLine {
+    fn drop(&mut self) {
+        if self.is_drawn {
+            self.set("");
+        }
+    }
+}
+
+/// A [`ProgressLine`] with a bar, updated at most ten times a second.
+pub struct ProgressBar {
+    line: ProgressLine,
     started: Instant,
     drawn_at: Instant,
 }
@@ -19,40 +53,31 @@ pub struct ProgressBar {
 impl ProgressBar {
     pub fn on_terminal() -> ProgressBar {
         let now = Instant::now();
-        ProgressBar { is_shown: io::stderr().is_terminal(), is_drawn: false, started: now, drawn_at: now }
+        ProgressBar { line: ProgressLine::on_terminal(), started: now, drawn_at: now }
     }
 
     /// Shows the progress in bytes.
     pub fn show(&mut self, done: u64, all: u64) {
-        if self.is_shown && self.drawn_at.elapsed() >= PAUSE {
-            self.drawn_at = Instant::now();
-            self.is_drawn = true;
-            self.write(&line(done, all, self.started.elapsed()));
+        if self.is_due() {
+            self.draw(&line(done, all, self.started.elapsed()));
         }
     }
 
     /// Shows the progress as a count of `things`.
     pub fn count(&mut self, done: u64, all: u64, things: &str) {
-        if self.is_shown && self.drawn_at.elapsed() >= PAUSE {
-            self.drawn_at = Instant::now();
-            self.is_drawn = true;
+        if self.is_due() {
             let share = if all == 0 { 1.0 } else { done as f64 / all as f64 };
-            self.write(&format!("{}  {done} of {all} {things}", picture(share)));
+            self.draw(&format!("{}  {done} of {all} {things}", picture(share)));
         }
     }
 
-    fn write(&self, text: &str) {
-        let mut stderr = io::stderr();
-        // The bar is not essential, so errors are ignored.
-        let _ = write!(stderr, "\r\x1b[K{text}").and_then(|()| stderr.flush());
+    fn is_due(&self) -> bool {
+        self.line.is_visible() && self.drawn_at.elapsed() >= PAUSE
     }
-}
 
-impl Drop for ProgressBar {
-    fn drop(&mut self) {
-        if self.is_drawn {
-            self.write("");
-        }
+    fn draw(&mut self, text: &str) {
+        self.drawn_at = Instant::now();
+        self.line.set(text);
     }
 }
 

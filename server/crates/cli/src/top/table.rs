@@ -1,6 +1,7 @@
 //! The texts of `larder top`: headers, tables and JSON.
 
 use larder_engine::top_report::{KeyRow, NodeTotals, PrefixRow, TopReport, TopRows, TopView, hit_percent};
+use larder_base::memory;
 use larder_base::number::round_to;
 use larder_store::KeyStats;
 use serde_json::{Value, json};
@@ -21,7 +22,7 @@ impl TableCell {
     }
 
     fn size(bytes: u64) -> TableCell {
-        TableCell { text: size(bytes), order: bytes as f64 }
+        TableCell { text: memory::rounded(bytes), order: bytes as f64 }
     }
 
     /// A value with one decimal; a dash if there is none.
@@ -134,8 +135,8 @@ pub fn header(at: &str, totals: &NodeTotals, before: Option<(NodeTotals, Duratio
         None => with_separators(totals.evicted),
     };
     let memory = match totals.memory_max {
-        0 => size(totals.memory),
-        max => format!("{} of {}", size(totals.memory), size(max)),
+        0 => memory::rounded(totals.memory),
+        max => format!("{} of {}", memory::rounded(totals.memory), memory::rounded(max)),
     };
     let requests = with_separators(totals.requests_per_second);
     vec![
@@ -197,17 +198,6 @@ fn shortened(text: &str, width: usize) -> String {
     text.chars().take(start).chain(['…']).chain(text.chars().skip(len - end)).collect()
 }
 
-/// A size with a suitable unit.
-fn size(bytes: u64) -> String {
-    let units = ["KiB", "MiB", "GiB", "TiB"];
-    let mut value = bytes as f64 / 1024.0;
-    let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < units.len() {
-        (value, unit) = (value / 1024.0, unit + 1);
-    }
-    if bytes < 1024 { format!("{bytes} B") } else { format!("{value:.1} {}", units[unit]) }
-}
-
 /// A number with a comma after every three digits.
 fn with_separators(number: u64) -> String {
     let digits = number.to_string();
@@ -249,10 +239,10 @@ mod tests {
     fn a_table_is_aligned_and_safe_to_print() {
         let lines = Table::of(&report()).lines(None, None);
         let expected = [
-            "prefix         memory     %    entries  hits  misses  hit %  evicted  expired",
-            "user:         1.5 GiB  75.0  1,234,567     3       1   75.0        0        0",
-            "a\\u{1b}[2J\"/    900 B   0.0          5     0       0      -        0        0",
-            "(others)      2.0 KiB   0.0          1     0       9    0.0        0        0",
+            "prefix           memory     %    entries  hits  misses  hit %  evicted  expired",
+            "user:           1.5 GiB  75.0  1,234,567     3       1   75.0        0        0",
+            "a\\u{1b}[2J\"/  900 bytes   0.0          5     0       0      -        0        0",
+            "(others)        2.0 KiB   0.0          1     0       9    0.0        0        0",
         ];
         assert_eq!(lines, expected);
     }

@@ -3,7 +3,9 @@
 use super::super::rdb::file::{Checksum, RdbEvent, SkippedItem};
 use super::super::rdb::{LoadFindings, VERSION_VALKEY, is_version_known};
 use super::FileSummary;
-use super::text::{date, grouped, size};
+use super::text::grouped;
+use larder_base::calendar::UtcTime;
+use larder_base::memory;
 use larder_base::number::round_to;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -108,7 +110,8 @@ impl CheckReport {
         let newer = if is_version_known(summary.version) { "" } else { ", which is newer than Larder knows" };
         line("format", format!("{} of {server}{newer}", summary.version));
         line("written by", self.writer().unwrap_or_else(|| "unknown".to_owned()));
-        line("written at", self.written_at.map_or_else(|| "unknown".to_owned(), date));
+        let written_at = self.written_at.map(|seconds| UtcTime::from_unix(seconds).to_string());
+        line("written at", written_at.unwrap_or_else(|| "unknown".to_owned()));
         line("keys", self.all.text());
         for (database, keys) in &self.databases {
             line("", format!("db{database}: {}", keys.text()));
@@ -126,7 +129,7 @@ impl CheckReport {
             line("", format!("{what}: {}", grouped(count)));
         }
         self.findings.lines().into_iter().for_each(|finding| line("", finding));
-        line("bytes", format!("{} ({})", grouped(summary.bytes), size(summary.bytes)));
+        line("bytes", format!("{} ({})", grouped(summary.bytes), memory::rounded(summary.bytes)));
         if summary.bytes_behind > 0 {
             line("", format!("{} more after the end, which are ignored", grouped(summary.bytes_behind)));
         }

@@ -4,7 +4,8 @@ use super::super::rdb::file::{RdbEntry, RdbEvent};
 use super::super::rdb::{RdbValue, value_type};
 use super::FileSummary;
 use super::pattern::{KeyTotals, Patterns};
-use super::text::{grouped, key_member, key_text, share, size, table};
+use super::text::{grouped, key_member, key_text, share, table};
+use larder_base::memory;
 use larder_base::number::round_to;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -102,7 +103,7 @@ impl StatsReport {
     }
 
     pub(super) fn text(&self, path: &Path, summary: &FileSummary) -> String {
-        let (keys, bytes) = (grouped(self.all.keys), size(self.all.bytes));
+        let (keys, bytes) = (grouped(self.all.keys), memory::rounded(self.all.bytes));
         let mut out = format!("{}: {keys} keys in {bytes}; bytes are those of the file\n", path.display());
         let mut section = |name: &str, head: &[&str], names, rows: Vec<Vec<String>>| {
             if !rows.is_empty() {

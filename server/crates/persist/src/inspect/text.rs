@@ -1,4 +1,4 @@
-//! Formats numbers, sizes, times, keys and tables for people.
+//! Formats numbers, keys and tables for people.
 
 use larder_base::quote::push_quoted;
 
@@ -18,34 +18,9 @@ pub(super) fn grouped(number: u64) -> String {
     out
 }
 
-/// A size with a suitable unit.
-pub(super) fn size(bytes: u64) -> String {
-    for (unit, factor) in [("GiB", 1u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)] {
-        if bytes >= factor {
-            return format!("{:.1} {unit}", bytes as f64 / factor as f64);
-        }
-    }
-    format!("{bytes} bytes")
-}
-
 /// A part of a total, in percent.
 pub(super) fn share(part: u64, whole: u64) -> String {
     if whole == 0 { "-".to_owned() } else { format!("{:.1} %", part as f64 * 100.0 / whole as f64) }
-}
-
-/// A time in seconds since 1970 as a UTC date and time.
-pub(super) fn date(seconds: u64) -> String {
-    const DAY: u64 = 86_400;
-    let (day, rest) = (seconds / DAY, seconds % DAY);
-    // Counts from 1 March of the year 0, so that a leap day ends a year. The calendar repeats after 400 years.
-    let days = day + 719_468;
-    let (era, of_era) = (days / 146_097, days % 146_097);
-    let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let (date, month) = (of_year - (153 * month + 2) / 5 + 1, if month < 10 { month + 3 } else { month - 9 });
-    let year = year + era * 400 + u64::from(month <= 2);
-    format!("{year:04}-{month:02}-{date:02} {:02}:{:02}:{:02} UTC", rest / 3600, rest / 60 % 60, rest % 60)
 }
 
 /// A key in quotes, truncated if it is long.
@@ -95,21 +70,6 @@ mod tests {
         for (number, text) in [(0, "0"), (999, "999"), (1000, "1,000"), (12_345_678, "12,345,678")] {
             assert_eq!(grouped(number), text);
         }
-    }
-
-    #[test]
-    fn dates_follow_the_calendar() {
-        for (seconds, text) in [
-            (0, "1970-01-01 00:00:00 UTC"),
-            (951_782_400, "2000-02-29 00:00:00 UTC"),
-            (1_700_000_000, "2023-11-14 22:13:20 UTC"),
-            (1_735_689_599, "2024-12-31 23:59:59 UTC"),
-            (4_107_542_400, "2100-03-01 00:00:00 UTC"),
-        ] {
-            assert_eq!(date(seconds), text);
-        }
-        // Any number of seconds is valid.
-        assert!(date(u64::MAX).ends_with(" UTC"));
     }
 
     #[test]
