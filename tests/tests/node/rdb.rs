@@ -86,7 +86,7 @@ fn a_redis_snapshot_is_valid_and_counted() {
         let version = server.redis_version();
         let text = printed("check", &file);
         has(&text, &["a valid RDB file", &format!("Redis {version}"), "15, 3 expire, 1 of them", "checksum    valid"]);
-        has(&text, &["db0: 14, 3 expire", "db9: 1\n", "libraries of functions: 1\n", "UTC"]);
+        has(&text, &["db0: 14, 3 expire", "db9: 1\n", "function libraries: 1\n", "UTC"]);
         let json = printed("check --json", &file);
         has(&json, &[r#""sound":true"#, r#"{"database":9,"keys":1,"expiring":0,"expired":0}"#, r#""libraries":1"#]);
         has(&json, &[r#""keys":15,"expiring":3,"expired":1}"#, &format!(r#""bytes":{},"#, file.len())]);
@@ -118,7 +118,7 @@ fn a_valkey_snapshot_is_valid_and_loads() {
         let version = server.info("valkey_version").expect("INFO reports the version");
         let text = printed("check", &file);
         has(&text, &["a valid RDB file", "80 of Valkey", &format!("Valkey {version}"), "16, 3 expire, 1 of them"]);
-        has(&text, &["db9: 1\n", "libraries of functions: 1\n", "checksum    valid"]);
+        has(&text, &["db9: 1\n", "function libraries: 1\n", "checksum    valid"]);
         let json = printed("stats --json", &file);
         has(&json, &[r#""type":"hash","encoding":"fields that expire","keys":3,"#, r#""elements":299"#]);
     }
@@ -166,7 +166,7 @@ fn missing_empty_and_foreign_files_get_distinct_errors() {
     has(&refused("rdb check missing.rdb"), &["missing.rdb: there is no such file"]);
     has(&refused("rdb stats empty.rdb"), &["empty.rdb: the file is empty"]);
     has(&refused("rdb check node.toml"), &["node.toml: this is not an RDB file"]);
-    has(&refused("rdb check ."), &[".: this is a folder"]);
+    has(&refused("rdb check ."), &[".: this is a directory"]);
     has(&refused("rdb check"), &["<FILE>"]);
     has(&refused("rdb check --jsno empty.rdb"), &["--jsno: there is no such setting"]);
 }

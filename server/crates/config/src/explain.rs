@@ -106,7 +106,7 @@ fn change(row: &Setting) -> &'static str {
 fn effect(row: &Setting) -> Option<&'static str> {
     match row.effect {
         Effect::Works => None,
-        Effect::Ignored => Some("accepted, without effect"),
+        Effect::Ignored => Some("accepted, but has no effect"),
     }
 }
 
@@ -132,7 +132,7 @@ fn all(values: &SettingValues, raw: &RawConfig) -> String {
     let widths = SettingId::all().map(|id| shown(id).chars().count()).filter(|width| *width <= 40).max().unwrap_or(0);
     let mut out = String::new();
     for table in tables() {
-        let about = if table == "redis" { "  Redis's own, without effect here" } else { "" };
+        let about = if table == "redis" { "  accepted for compatibility with Redis; no effect" } else { "" };
         put(&mut out, format_args!("{BOLD}[{table}]{PLAIN}{DIM}{about}{PLAIN}\n"));
         for id in rows_of(table) {
             let colour = if raw.source_of(id).is_some() { GREEN } else { DIM };
@@ -326,7 +326,7 @@ mod tests {
             assert!(text.contains(part), "{part}: {text}");
         }
         let text = printed(Some("activedefrag"), false).text(false);
-        assert!(text.contains("accepted, without effect"), "{text}");
+        assert!(text.contains("accepted, but has no effect"), "{text}");
     }
 
     #[test]

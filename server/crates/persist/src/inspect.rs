@@ -111,7 +111,7 @@ impl ReadFailure {
         if let (FailureCause::Content(_), Some(key)) = (&self.cause, &self.key_last) {
             let keys = if self.keys == 1 { "key was" } else { "keys were" };
             text += &format!(
-                "  {} {keys} read successfully before it, the last is {}\n",
+                "  {} {keys} read successfully before the error; the last was {}\n",
                 grouped(self.keys),
                 key_text(key)
             );
@@ -124,7 +124,7 @@ impl std::fmt::Display for FailureCause {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             FailureCause::NotThere => f.write_str("there is no such file"),
-            FailureCause::Folder => f.write_str("this is a folder"),
+            FailureCause::Folder => f.write_str("this is a directory"),
             FailureCause::System(error) => write!(f, "cannot read it: {error}"),
             FailureCause::Content(error) => error.fmt(f),
         }

@@ -93,20 +93,20 @@ pub fn find_obstacle(nodes: &[NodeStatus], details: &TopologyDetails, node: &Nod
     }
     if !node.is_up {
         return permanent(format!(
-            "it does not answer, so its data cannot be moved. Start it again; or, if its data is lost: larder cluster remove {id} \
-             --force"
+            "it is unreachable, so its data cannot be moved. Restart it, or if its data is lost, run: larder cluster \
+             remove {id} --force"
         ));
     }
     if details.leader.is_none() {
-        return temporary("the cluster has no leader, as most of its voters do not answer".to_owned());
+        return temporary("the cluster has no leader, because most of its voters are unreachable".to_owned());
     }
     if !unreachable.is_empty() {
-        return temporary(format!("these nodes are needed for it, and do not answer: {}", unreachable.join(", ")));
+        return temporary(format!("the drain needs these unreachable nodes: {}", unreachable.join(", ")));
     }
     if details.only_copies.contains(&node.id) && nodes.iter().any(|it| it.follows.as_deref() == Some(&node.id)) {
         return temporary("its replica is not in sync yet".to_owned());
     }
-    temporary(format!("the reason should be in the log of {}", node.address))
+    temporary(format!("for the reason, see the log of {}", node.address))
 }
 
 #[cfg(test)]
@@ -161,11 +161,11 @@ mod tests {
         let dead = why(&[node("a", false, None), b.clone()], &details(&["a"]));
         assert!(dead.is_permanent && dead.text.ends_with("larder cluster remove a --force"), "{dead:?}");
         let waits = why(&[a.clone(), node("b", false, None)], &details(&["a"]));
-        assert_eq!(waits.text, "these nodes are needed for it, and do not answer: b:1");
+        assert_eq!(waits.text, "the drain needs these unreachable nodes: b:1");
         let leaderless = TopologyDetails { leader: None, ..details(&["a"]) };
         assert!(why(&all, &leaderless).text.starts_with("the cluster has no leader"));
         let copies = why(&[a.clone(), b.clone(), node("e", true, Some("a"))], &details(&["a"]));
         assert_eq!(copies.text, "its replica is not in sync yet");
-        assert_eq!(why(&all, &details(&["a"])).text, "the reason should be in the log of a:1");
+        assert_eq!(why(&all, &details(&["a"])).text, "for the reason, see the log of a:1");
     }
 }

@@ -107,7 +107,8 @@ impl CheckReport {
         let server = if summary.version >= VERSION_VALKEY { "Valkey" } else { "Redis" };
         let mut out = format!("{}: a valid RDB file\n", path.display());
         let mut line = |name: &str, text: String| out += &format!("  {name:<11} {text}\n");
-        let newer = if is_version_known(summary.version) { "" } else { ", which is newer than Larder knows" };
+        let newer =
+            if is_version_known(summary.version) { "" } else { ", which is newer than the formats that Larder knows" };
         line("format", format!("{} of {server}{newer}", summary.version));
         line("written by", self.writer().unwrap_or_else(|| "unknown".to_owned()));
         let written_at = self.written_at.map(|seconds| UtcTime::from_unix(seconds).to_string());
@@ -118,12 +119,12 @@ impl CheckReport {
         }
         let left = self.all.all - self.databases.values().map(|keys| keys.all).sum::<u64>();
         let notes = [
-            ("keys in further databases", left),
-            ("keys without elements, which are ignored", self.empty),
-            ("libraries of functions", self.libraries),
-            ("parts with data of modules, which are ignored", self.module_parts),
+            ("keys in other databases", left),
+            ("empty keys (ignored)", self.empty),
+            ("function libraries", self.libraries),
+            ("module data sections (ignored)", self.module_parts),
             ("slot migrations in progress, whose keys are included", self.imports),
-            ("keys with metadata of modules, which is ignored", self.with_metadata),
+            ("keys with module metadata (the metadata is ignored)", self.with_metadata),
         ];
         for (what, count) in notes.into_iter().filter(|(_, count)| *count > 0) {
             line("", format!("{what}: {}", grouped(count)));
@@ -131,7 +132,7 @@ impl CheckReport {
         self.findings.lines().into_iter().for_each(|finding| line("", finding));
         line("bytes", format!("{} ({})", grouped(summary.bytes), memory::rounded(summary.bytes)));
         if summary.bytes_behind > 0 {
-            line("", format!("{} more after the end, which are ignored", grouped(summary.bytes_behind)));
+            line("", format!("{} more after the end marker (ignored)", grouped(summary.bytes_behind)));
         }
         line("checksum", checksum(summary.checksum).to_owned());
         line("read in", format!("{:.2} s", summary.elapsed.as_secs_f64()));

@@ -104,7 +104,7 @@ impl StatsReport {
 
     pub(super) fn text(&self, path: &Path, summary: &FileSummary) -> String {
         let (keys, bytes) = (grouped(self.all.keys), memory::rounded(self.all.bytes));
-        let mut out = format!("{}: {keys} keys in {bytes}; bytes are those of the file\n", path.display());
+        let mut out = format!("{}: {keys} keys in {bytes} (sizes in the file, not in memory)\n", path.display());
         let mut section = |name: &str, head: &[&str], names, rows: Vec<Vec<String>>| {
             if !rows.is_empty() {
                 out += &format!("\n{name}\n{}", table(head, names, &rows));

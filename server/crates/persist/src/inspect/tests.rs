@@ -129,7 +129,7 @@ fn a_damaged_file_is_reported_with_position_and_advice() {
         &error,
         &[
             &format!("FILE: at byte {}: a truncated or inconsistent value (key \"jobs\\x1b\")\n", at - 2),
-            "  3 keys were read successfully before it, the last is \"greeting\"\n",
+            "  3 keys were read successfully before the error; the last was \"greeting\"\n",
             "Copy it again",
         ],
     );
@@ -155,7 +155,7 @@ fn other_files_are_rejected() {
     has(&checked(b"*2\r\n$6\r\nSELECT", "aof"), &["FILE: this is not an RDB file", "append-only"]);
     has(&checked(b"REDIS0080", "foreign"), &["format version 80 of Redis is unknown"]);
     let folder = check(&std::env::temp_dir(), false, &mut |_, _| ());
-    has(&folder.error.expect("it is none"), &["this is a folder", "dump.rdb"]);
+    has(&folder.error.expect("it is none"), &["this is a directory", "dump.rdb"]);
     let missing = check(Path::new("/nowhere/dump.rdb"), true, &mut |_, _| ());
     has(&missing.error.expect("it is missing"), &["/nowhere/dump.rdb: there is no such file"]);
     has(&missing.text, &[r#""sound":false"#, r#""offset":null"#]);
@@ -171,7 +171,7 @@ fn a_newer_file_is_described_with_what_larder_leaves_out() {
     has(
         &text,
         &[
-            "  format      17 of Redis, which is newer than Larder knows\n",
+            "  format      17 of Redis, which is newer than the formats that Larder knows\n",
             "  keys        1\n",
             "left out: 1 of the type array, such as \"ar\" in database 0\n",
         ],
