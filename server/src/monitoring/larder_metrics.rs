@@ -45,26 +45,26 @@ const fn level(counter: &'static str, name: &'static str, help: &'static str) ->
 
 const RULE_METRICS: &[RuleMetric] = &[
     count("hits", "larder_rule_hits_total", "Reads that found a value."),
-    count("negative_hits", "larder_rule_negative_hits_total", "Reads that found the mark of an absent value."),
+    count("negative_hits", "larder_rule_negative_hits_total", "Reads that found a negative entry."),
     count("stale_hits", "larder_rule_stale_hits_total", "Reads that got a stale value."),
-    count("misses", "larder_rule_misses_total", "Reads that found nothing, and got no lease."),
-    count("leases_granted", "larder_rule_leases_granted_total", "Clients that were asked to load a value."),
+    count("misses", "larder_rule_misses_total", "Reads that missed and got no lease."),
+    count("leases_granted", "larder_rule_leases_granted_total", "Leases granted to clients to load a value."),
     count("leases_expired", "larder_rule_leases_expired_total", "Loads that took longer than lease-time."),
     count("early_refreshes", "larder_rule_early_refreshes_total", "Values that were reloaded before they expired."),
     count("waits", "larder_rule_waits_total", "Reads that waited for another client's load."),
-    seconds("wait_ms", "larder_rule_wait_seconds_total", "The time that they waited."),
+    seconds("wait_ms", "larder_rule_wait_seconds_total", "Time that reads spent waiting for another client's load."),
     count("loads", "larder_rule_loads_total", "Values that were set after a miss."),
-    seconds("load_ms", "larder_rule_load_seconds_total", "The time that these loads took."),
-    seconds("saved_ms", "larder_rule_saved_seconds_total", "An estimate of the load time that hits saved."),
+    seconds("load_ms", "larder_rule_load_seconds_total", "Time spent loading values after a miss."),
+    seconds("saved_ms", "larder_rule_saved_seconds_total", "Estimated load time saved by hits."),
     count("absent_set", "larder_rule_absent_set_total", "Values that were marked as absent."),
     count("guarded", "larder_rule_guarded_total", "Reads of keys that do not exist, answered by the guard."),
     count("copy_reads", "larder_rule_copy_reads_total", "Reads answered from copies of hot keys."),
     count("replica_reads", "larder_rule_replica_reads_total", "Reads answered by a replica for its primary."),
-    count("refused", "larder_rule_refused_total", "Commands that a limit of the rule refused."),
-    count("evicted", "larder_rule_evicted_total", "Keys that were removed for room."),
+    count("refused", "larder_rule_refused_total", "Commands rejected by one of the rule's limits."),
+    count("evicted", "larder_rule_evicted_total", "Keys evicted under the rule."),
     count("invalidated", "larder_rule_invalidated_total", "Keys that were invalidated."),
-    level("entries", "larder_rule_entries", "Keys."),
-    level("bytes", "larder_rule_memory_bytes", "The memory of the keys."),
+    level("entries", "larder_rule_entries", "Keys that the rule applies to."),
+    level("bytes", "larder_rule_memory_bytes", "Memory used by the rule's keys."),
 ];
 
 pub fn write(engine: &Engine, fields: &InfoFields, out: &mut Exposition) {
@@ -86,7 +86,7 @@ fn certificates(engine: &Engine, out: &mut Exposition) {
         out.start(
             "larder_tls_certificate_expiry_timestamp_seconds",
             Gauge,
-            "When the certificate of a setting expires.",
+            "When each configured TLS certificate expires.",
         );
         context
             .certificates()
@@ -95,7 +95,7 @@ fn certificates(engine: &Engine, out: &mut Exposition) {
 }
 
 fn node(engine: &Engine, fields: &InfoFields, out: &mut Exposition) {
-    out.start("larder_build_info", Gauge, "The version, as a label.");
+    out.start("larder_build_info", Gauge, "The Larder version, as a label.");
     out.sample(&[("version", fields.text("larder_version"))], 1);
     let problems = ready_problems(engine);
     out.single("larder_ready", Gauge, "Whether /health/ready reports no problem.", u8::from(problems.is_empty()));
@@ -105,29 +105,34 @@ fn node(engine: &Engine, fields: &InfoFields, out: &mut Exposition) {
     let seconds = |ms: u64| ms as f64 / 1000.0;
     for (name, help, value) in [
         ("larder_loads_total", "Values that clients loaded after a miss.", loads.loads as f64),
-        ("larder_load_seconds_total", "The time that these loads took.", seconds(loads.total_ms)),
-        ("larder_saved_seconds_total", "An estimate of the load time that hits saved.", seconds(loads.saved_ms)),
+        ("larder_load_seconds_total", "Time spent loading values after a miss.", seconds(loads.total_ms)),
+        ("larder_saved_seconds_total", "Estimated load time saved by hits.", seconds(loads.saved_ms)),
     ] {
         out.single(name, Counter, help, value);
     }
     for (field, name, kind, help) in [
         ("larder_workers", "larder_workers", Gauge, "Threads that serve clients."),
         ("larder_lost_writes_total", "larder_lost_writes_total", Counter, "Writes that a former primary discarded."),
-        ("larder_forwarded_commands", "larder_forwarded_commands_total", Counter, "Commands sent on to other nodes."),
+        ("larder_forwarded_commands", "larder_forwarded_commands_total", Counter, "Commands forwarded to other nodes."),
         (
             "larder_clients_cut_for_output",
             "larder_clients_closed_for_output_total",
             Counter,
-            "Clients that did not read their replies.",
+            "Clients disconnected for exceeding the output buffer limit.",
         ),
         (
             "larder_clients_cut_for_input",
             "larder_clients_closed_for_input_total",
             Counter,
-            "Clients that sent too much.",
+            "Clients disconnected for exceeding the query buffer limit.",
         ),
-        ("larder_hot_copies", "larder_hot_copies", Gauge, "Copies of hot keys of other nodes."),
-        ("larder_hot_copies_bytes", "larder_hot_copies_bytes", Gauge, "The memory of these copies."),
+        ("larder_hot_copies", "larder_hot_copies", Gauge, "Local copies of other nodes' hot keys."),
+        (
+            "larder_hot_copies_bytes",
+            "larder_hot_copies_bytes",
+            Gauge,
+            "Memory used by copies of other nodes' hot keys.",
+        ),
         ("larder_rules", "larder_rules", Gauge, "Cache rules."),
     ] {
         fields.number(field).into_iter().for_each(|value| out.single(name, kind, help, value));
@@ -156,12 +161,12 @@ fn rules(engine: &Engine, out: &mut Exposition) {
 fn prefixes(engine: &Engine, out: &mut Exposition) {
     let rows = largest_prefixes(engine, PREFIXES_MAX);
     let metrics: [(_, _, _, KeyCount); 6] = [
-        ("larder_prefix_entries", Gauge, "Keys with a prefix.", |stats| stats.entries),
-        ("larder_prefix_memory_bytes", Gauge, "The memory of these keys.", |stats| stats.bytes),
-        ("larder_prefix_hits_total", Counter, "Reads that found such a key.", |stats| stats.hits),
-        ("larder_prefix_misses_total", Counter, "Reads that found none.", |stats| stats.misses),
-        ("larder_prefix_evicted_total", Counter, "Such keys that were removed for room.", |stats| stats.evicted),
-        ("larder_prefix_expired_total", Counter, "Such keys that expired.", |stats| stats.expired),
+        ("larder_prefix_entries", Gauge, "Keys, by prefix.", |stats| stats.entries),
+        ("larder_prefix_memory_bytes", Gauge, "Memory used by keys, by prefix.", |stats| stats.bytes),
+        ("larder_prefix_hits_total", Counter, "Read hits, by key prefix.", |stats| stats.hits),
+        ("larder_prefix_misses_total", Counter, "Read misses, by key prefix.", |stats| stats.misses),
+        ("larder_prefix_evicted_total", Counter, "Evicted keys, by prefix.", |stats| stats.evicted),
+        ("larder_prefix_expired_total", Counter, "Expired keys, by prefix.", |stats| stats.expired),
     ];
     for (name, kind, help, value) in metrics {
         out.start(name, kind, help);
@@ -182,7 +187,7 @@ pub fn largest_prefixes(engine: &Engine, count: usize) -> Vec<PrefixRow> {
 
 fn cluster(engine: &Engine, view: &ClusterView, peers: &PeerStatuses, out: &mut Exposition) {
     let ids = || view.topology.nodes().keys().filter(|id| **id != view.me);
-    out.start("larder_cluster_nodes", Gauge, "Other nodes of the cluster, by their health.");
+    out.start("larder_cluster_nodes", Gauge, "Other nodes in the cluster, by health.");
     for (name, health) in [
         ("online", Health::Online),
         ("loading", Health::Loading),
@@ -194,8 +199,18 @@ fn cluster(engine: &Engine, view: &ClusterView, peers: &PeerStatuses, out: &mut 
     }
     let assigned: usize = view.slot_ranges().iter().map(|range| usize::from(range.last - range.first) + 1).sum();
     let has_leader = u8::from(engine.cluster.peers_reported_by().is_some());
-    out.single("larder_cluster_has_leader", Gauge, "Whether the node hears from the cluster's leader.", has_leader);
-    out.single("larder_cluster_is_primary", Gauge, "Whether the node leads a shard.", u8::from(view.is_primary));
+    out.single(
+        "larder_cluster_has_leader",
+        Gauge,
+        "Whether the node is in contact with the cluster's leader.",
+        has_leader,
+    );
+    out.single(
+        "larder_cluster_is_primary",
+        Gauge,
+        "Whether the node is the primary of a shard.",
+        u8::from(view.is_primary),
+    );
     let unassigned = usize::from(SLOTS) - assigned;
     out.single("larder_cluster_slots_unassigned", Gauge, "Slots without an owner.", unassigned);
     let moving = view.topology.moves().len();
@@ -208,7 +223,7 @@ fn replica_lags(engine: &Engine, view: &ClusterView, peers: &PeerStatuses, out: 
         true => engine.replication.offset(),
         false => peers.get(&id).map_or(0, |peer| peer.offset),
     };
-    out.start("larder_cluster_replica_lag_bytes", Gauge, "The bytes that a replica is behind its primary.");
+    out.start("larder_cluster_replica_lag_bytes", Gauge, "How far a replica lags behind its primary, in bytes.");
     for (number, shard) in view.topology.shards() {
         for replica in &shard.replicas {
             let Some((host, port)) = view.address_of(*replica) else { continue };

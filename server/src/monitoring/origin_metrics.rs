@@ -15,7 +15,7 @@ pub fn write(engine: &Engine, out: &mut Exposition) {
         out.start(&format!("larder_origin_{name}"), Gauge, help);
         origins.iter().for_each(|origin| out.sample(&[("origin", &origin.name)], origin.gauges()[at].2));
     }
-    out.start("larder_origin_errors_total", Counter, "Failures, by their kind.");
+    out.start("larder_origin_errors_total", Counter, "Failed origin requests, by kind.");
     for origin in origins {
         origin.failures().for_each(|(kind, count)| out.sample(&[("origin", &origin.name), ("kind", kind)], count));
     }

@@ -195,7 +195,7 @@ pub const FIELD_METRICS: &[FieldMetric] = &[
 ];
 
 pub fn write(engine: &Engine, fields: &InfoFields, out: &mut Exposition) {
-    out.single("redis_up", Gauge, "Whether the node responds, which it does.", 1);
+    out.single("redis_up", Gauge, "Whether the node is up (always 1).", 1);
     instance(engine, fields, out);
     for metric in FIELD_METRICS {
         if let Some(value) = fields.number(metric.field) {
@@ -233,20 +233,20 @@ fn instance(engine: &Engine, fields: &InfoFields, out: &mut Exposition) {
 
 fn settings(engine: &Engine, out: &mut Exposition) {
     let settings = &engine.settings;
-    out.single("redis_config_maxclients", Gauge, "The setting maxclients.", settings.maxclients());
-    out.single("redis_config_maxmemory", Gauge, "The setting maxmemory.", settings.maxmemory().0);
-    out.single("redis_config_io_threads", Gauge, "The setting io-threads.", engine.workers);
+    out.single("redis_config_maxclients", Gauge, "The maxclients setting.", settings.maxclients());
+    out.single("redis_config_maxmemory", Gauge, "The maxmemory setting.", settings.maxmemory().0);
+    out.single("redis_config_io_threads", Gauge, "The io-threads setting.", engine.workers);
 }
 
 fn databases(engine: &Engine, out: &mut Exposition) {
     let totals = engine.store.totals();
     let count = if engine.cluster.is_on() { 1 } else { DATABASES.min(engine.settings.databases() as usize) };
     let names: Vec<String> = (0..count).map(|db| format!("db{db}")).collect();
-    out.start("redis_db_keys", Gauge, "Keys of a database.");
+    out.start("redis_db_keys", Gauge, "Keys, by database.");
     names.iter().zip(totals.keys).for_each(|(db, keys)| out.sample(&[("db", db)], keys));
-    out.start("redis_db_keys_expiring", Gauge, "Keys with a TTL.");
+    out.start("redis_db_keys_expiring", Gauge, "Keys with a TTL, by database.");
     names.iter().zip(totals.expiring).for_each(|(db, keys)| out.sample(&[("db", db)], keys));
-    out.start("redis_db_avg_ttl_seconds", Gauge, "The mean TTL of these keys.");
+    out.start("redis_db_avg_ttl_seconds", Gauge, "Mean TTL of the keys that have one, by database.");
     let now_ms = engine.clock.now_ms();
     for (db, name) in names.iter().enumerate().filter(|(db, _)| totals.expiring[*db] > 0) {
         out.sample(&[("db", name)], engine.store.mean_ttl_ms(db, now_ms) as f64 / 1000.0);
@@ -262,14 +262,14 @@ fn commands(engine: &Engine, out: &mut Exposition) {
         out.start(name, Counter, help);
         counted.iter().for_each(|(command, counts)| out.sample(&[("cmd", &command.name)], value(*counts)));
     };
-    each("redis_commands_total", "Calls of a command.", |(calls, _, _, _)| calls as f64);
-    each("redis_commands_duration_seconds_total", "The time that these calls took.", |(_, micros, _, _)| {
+    each("redis_commands_total", "Calls, by command.", |(calls, _, _, _)| calls as f64);
+    each("redis_commands_duration_seconds_total", "Total execution time, by command.", |(_, micros, _, _)| {
         micros as f64 / 1e6
     });
-    each("redis_commands_rejected_calls_total", "Calls that were refused before they ran.", |(_, _, rejected, _)| {
+    each("redis_commands_rejected_calls_total", "Command calls rejected before they ran.", |(_, _, rejected, _)| {
         rejected as f64
     });
-    each("redis_commands_failed_calls_total", "Calls that ran and returned an error.", |(_, _, _, failed)| {
+    each("redis_commands_failed_calls_total", "Command calls that returned an error.", |(_, _, _, failed)| {
         failed as f64
     });
 }
@@ -281,7 +281,7 @@ fn latencies(engine: &Engine, out: &mut Exposition) {
         .collect();
     let micros_of = |command| engine.stats.command(command).1;
     let percentiles = engine.settings.latency_tracking_info_percentiles();
-    out.start("redis_latency_percentiles_usec", Summary, "Percentiles of the time that a call took.");
+    out.start("redis_latency_percentiles_usec", Summary, "Latency percentiles, by command.");
     for (name, index, distribution) in &measured {
         for percentile in &percentiles {
             let quantile = percentile.to_string();
@@ -290,7 +290,7 @@ fn latencies(engine: &Engine, out: &mut Exposition) {
         out.part("_sum", &[("cmd", name)], micros_of(*index));
         out.part("_count", &[("cmd", name)], distribution.calls());
     }
-    out.start("redis_commands_latencies_usec", Histogram, "The time that a call took.");
+    out.start("redis_commands_latencies_usec", Histogram, "Latency distribution, by command.");
     for (name, index, distribution) in &measured {
         for (micros, calls) in distribution.cumulative() {
             out.part("_bucket", &[("cmd", name), ("le", &micros.to_string())], calls);
@@ -302,22 +302,22 @@ fn latencies(engine: &Engine, out: &mut Exposition) {
 }
 
 fn errors(engine: &Engine, out: &mut Exposition) {
-    out.start("redis_errors_total", Counter, "Error replies by their first word.");
+    out.start("redis_errors_total", Counter, "Error replies, by error code.");
     engine.stats.errors().iter().for_each(|(code, count)| out.sample(&[("err", code)], count));
 }
 
 fn slow_log(engine: &Engine, out: &mut Exposition) {
     let last = engine.slowlog.newest(1).pop();
-    out.single("redis_slowlog_length", Gauge, "Entries of the slow log.", engine.slowlog.len());
+    out.single("redis_slowlog_length", Gauge, "Entries in the slow log.", engine.slowlog.len());
     let id = last.as_ref().map_or(0, |entry| entry.id);
-    out.single("redis_slowlog_last_id", Gauge, "The id of its last entry.", id);
+    out.single("redis_slowlog_last_id", Gauge, "ID of the latest slow log entry.", id);
     let seconds = last.map_or(0.0, |entry| entry.micros as f64 / 1e6);
-    out.single("redis_last_slow_execution_duration_seconds", Gauge, "The time that this command took.", seconds);
+    out.single("redis_last_slow_execution_duration_seconds", Gauge, "Duration of the latest slow command.", seconds);
     let events = engine.latency.all();
     let latest = || events.iter().filter_map(|(event, series)| Some((*event, *series.samples.last()?)));
     out.start("redis_latency_spike_last", Gauge, "When the last latency event happened, as a Unix time.");
     latest().for_each(|(event, (time_s, _))| out.sample(&[("event_name", event)], time_s));
-    out.start("redis_latency_spike_duration_seconds", Gauge, "How long it took.");
+    out.start("redis_latency_spike_duration_seconds", Gauge, "Duration of the last latency event.");
     latest().for_each(|(event, (_, ms))| out.sample(&[("event_name", event)], ms as f64 / 1000.0));
 }
 
@@ -332,7 +332,7 @@ fn replicas(fields: &InfoFields, out: &mut Exposition) {
         }
     };
     each("redis_connected_slave_offset_bytes", "The offset that a replica has acknowledged.", "offset");
-    each("redis_connected_slave_lag_seconds", "The time since its last acknowledgement.", "lag");
+    each("redis_connected_slave_lag_seconds", "Time since a replica's last acknowledgement.", "lag");
 }
 
 fn primary(fields: &InfoFields, out: &mut Exposition) {
@@ -342,9 +342,9 @@ fn primary(fields: &InfoFields, out: &mut Exposition) {
     let labels = [("master_host", fields.text("master_host")), ("master_port", fields.text("master_port"))];
     for (name, help, field) in [
         ("redis_master_link_up", "Whether the replica is connected to its primary.", "master_link_status"),
-        ("redis_master_last_io_seconds_ago", "The time since it last received data.", "master_last_io_seconds_ago"),
-        ("redis_master_sync_in_progress", "Whether it receives a full resync.", "master_sync_in_progress"),
-        ("redis_slave_repl_offset", "Its offset in the primary's stream.", "slave_repl_offset"),
+        ("redis_master_last_io_seconds_ago", "Time since the primary last sent data.", "master_last_io_seconds_ago"),
+        ("redis_master_sync_in_progress", "Whether the replica is receiving a full resync.", "master_sync_in_progress"),
+        ("redis_slave_repl_offset", "The replica's offset in its primary's stream.", "slave_repl_offset"),
     ] {
         out.start(name, Gauge, help);
         fields.number(field).into_iter().for_each(|value| out.sample(&labels, value));

@@ -122,12 +122,12 @@ impl Origin {
     pub fn counters(&self) -> [(&'static str, &'static str, u64); 6] {
         let counts = &self.counts;
         [
-            ("loads", "Keys that the origin has answered for.", counts.loads.load(Relaxed)),
-            ("absent", "Those of them that it does not have.", counts.absent.load(Relaxed)),
+            ("loads", "Key lookups answered by the origin.", counts.loads.load(Relaxed)),
+            ("absent", "Key lookups that found nothing at the origin.", counts.absent.load(Relaxed)),
             ("invalid_keys", "Reads of keys whose parts have the wrong type.", counts.invalid_keys.load(Relaxed)),
-            ("requests", "Queries or HTTP requests for keys.", counts.requests.load(Relaxed)),
-            ("retries", "Those of them that repeated a failed one.", counts.retries.load(Relaxed)),
-            ("notifications", "Changes that the origin has announced.", counts.notifications.load(Relaxed)),
+            ("requests", "Queries or HTTP requests sent to the origin.", counts.requests.load(Relaxed)),
+            ("retries", "Retries of failed origin requests.", counts.retries.load(Relaxed)),
+            ("notifications", "Change notifications received from the origin.", counts.notifications.load(Relaxed)),
         ]
     }
 
@@ -135,11 +135,15 @@ impl Origin {
     pub fn gauges(&self) -> [(&'static str, &'static str, u64); 5] {
         let counts = &self.counts;
         [
-            ("pending", "Keys that are being loaded, or wait for it.", counts.pending.load(Relaxed)),
-            ("breaker_open", "Whether only probes reach the origin.", self.is_tripped.load(Relaxed).into()),
-            ("listening", "Whether notifications arrive.", counts.is_listening.load(Relaxed).into()),
-            ("warm_keys", "Keys that warm queries have returned.", counts.warm_keys.load(Relaxed)),
-            ("warm_done", "Those of them that have been dealt with.", counts.warm_done.load(Relaxed)),
+            ("pending", "Keys being loaded from the origin, or queued.", counts.pending.load(Relaxed)),
+            ("breaker_open", "Whether the origin's circuit breaker is open.", self.is_tripped.load(Relaxed).into()),
+            (
+                "listening",
+                "Whether the node is listening for origin notifications.",
+                counts.is_listening.load(Relaxed).into(),
+            ),
+            ("warm_keys", "Preload keys returned by warm queries.", counts.warm_keys.load(Relaxed)),
+            ("warm_done", "Preload keys processed.", counts.warm_done.load(Relaxed)),
         ]
     }
 
