@@ -126,7 +126,7 @@ fn deluser_in_cluster(cx: &mut Ctx<'_>, names: &[&[u8]]) -> Outcome {
 const DRYRUN: Command = Command {
     name: "DRYRUN",
     run: dryrun,
-    summary: "Says whether a user may run a command, without running it.",
+    summary: "Checks whether a user may run a command, without running it.",
     since: "7.0.0",
     args: &[text("username"), text("command"), text("arg").many().optional()],
     ..ADMIN
@@ -166,7 +166,7 @@ fn dryrun(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 const GENPASS: Command = Command {
     name: "GENPASS",
     run: genpass,
-    summary: "Returns a random password of 256 bits, or of another length, in hexadecimal digits.",
+    summary: "Returns a random password in hexadecimal, 256 bits long by default.",
     args: &[int("bits").optional()],
     ..OPEN
 };
@@ -187,7 +187,7 @@ fn genpass(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let digits = (bits as usize).div_ceil(4);
     let mut random = vec![0; digits.div_ceil(2)];
     getrandom::getrandom(&mut random)
-        .map_err(|error| ErrorReply::owned(format!("ERR the system has no random numbers: {error}")))?;
+        .map_err(|error| ErrorReply::owned(format!("ERR cannot get random bytes from the system: {error}")))?;
     let mut password: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
     password.truncate(digits);
     cx.reply.text(&password);
@@ -288,7 +288,7 @@ fn users(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
 const LOAD: Command = Command {
     name: "LOAD",
     run: load,
-    summary: "Replaces all users by those in the aclfile.",
+    summary: "Replaces all users with those in the aclfile.",
     complexity: "O(N) for N users",
     scope: LockScope::Exclusive,
     ..ADMIN

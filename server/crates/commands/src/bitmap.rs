@@ -59,7 +59,7 @@ const SETBIT: Command = Command {
     run: setbit,
     summary: "Sets the bit at an offset of a string, and returns its old value. Extends the string with zeros if \
               needed.",
-    complexity: "O(1), O(N) where N bytes of zeros come before it",
+    complexity: "O(1), or O(N) to pad the string with N zero bytes",
     since: "2.2.0",
     args: &[key("key", KeyAccess::Update), int("offset"), int("value")],
     flags: Flags::WRITE.union(Flags::DENYOOM),

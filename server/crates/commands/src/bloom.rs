@@ -358,7 +358,7 @@ const SCANDUMP: Command = Command {
     run: scandump,
     summary: "Returns a chunk of a Bloom filter for BF.LOADCHUNK, and the next iterator. Start with 0. The last \
               iterator is 0.",
-    complexity: "O(N) for a part of N bytes",
+    complexity: "O(N) for a chunk of N bytes",
     args: &[key("key", KeyAccess::Read), int("iterator")],
     flags: Flags::READONLY,
     ..BF
@@ -371,7 +371,7 @@ fn scandump(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if filter.hash_scheme() == HashScheme::Independent {
         // RedisBloom would accept the chunks but compute other bit positions.
         return Err(ErrorReply::text(
-            "ERR filters of guards are not for RedisBloom: DUMP and RESTORE take one to another Larder",
+            "ERR guard filters are incompatible with RedisBloom: use DUMP and RESTORE to copy one to another Larder",
         ));
     }
     cx.reply.array(2);
@@ -396,7 +396,7 @@ const LOADCHUNK: Command = Command {
     name: "BF.LOADCHUNK",
     run: loadchunk,
     summary: "Restores a chunk of a Bloom filter from BF.SCANDUMP. The first chunk creates the filter.",
-    complexity: "O(N) for a part of N bytes",
+    complexity: "O(N) for a chunk of N bytes",
     args: &[key("key", KeyAccess::Update), int("iterator"), text("data")],
     flags: WRITES,
     ..BF

@@ -65,7 +65,7 @@ const RULE: Command = Command {
         Command {
             name: "DEL",
             run: del,
-            summary: "Deletes the rule for a prefix, or resets some of its fields. Returns how many rules or fields that were.",
+            summary: "Deletes the rule for a prefix, or resets some of its fields. Returns the number removed.",
             complexity: "O(N) for N rules",
             args: &[text("prefix"), text("field").many().optional()],
             flags: CHANGE_FLAGS,
@@ -158,7 +158,7 @@ fn rule_error(error: RuleError) -> ErrorReply {
 fn change_error(error: &RuleError, old: Option<&RulePolicy>) -> ErrorReply {
     match (error, old) {
         (RuleError::NeedsLease(_) | RuleError::Incompatible(_), Some(old)) => ErrorReply::owned(format!(
-            "ERR {error}. The rule has: {}. CACHE.RULE DEL prefix field resets a field",
+            "ERR {error}. The rule has: {}. To reset a field, use CACHE.RULE DEL prefix field",
             old.line()
         )),
         _ => ErrorReply::owned(format!("ERR {error}")),
@@ -169,7 +169,7 @@ fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let prefix = args.word()?;
     let names = rule_words(args)?;
     if names.is_empty() && cx.session.cluster_request.is_none() && cx.engine.rules.is_of_origins(prefix) {
-        return Err(ErrorReply::text("ERR the rule is in the file of origins: delete it there, and restart the node"));
+        return Err(ErrorReply::text("ERR the rule is in the origins file: delete it there, and restart the node"));
     }
     let mut count = 0;
     // The remaining fields of the rule. Without any, the rule is deleted.
@@ -244,7 +244,7 @@ fn explain(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let Some(rule) = cx.engine.rules.find(key) else {
         let text = match cx.engine.rules.all().len() {
             0 => "There are no rules: the key behaves as in Redis.".to_owned(),
-            count => format!("None of the {count} rules has a prefix of this key: it behaves as in Redis."),
+            count => format!("None of the {count} rules matches this key: it behaves as in Redis."),
         };
         cx.reply.array(1);
         cx.reply.text(&text);

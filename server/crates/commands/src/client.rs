@@ -104,7 +104,7 @@ fn id(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
 const NO_EVICT: Command = Command {
     name: "NO-EVICT",
     run: no_evict,
-    summary: "Exempts the connection from being closed when clients use too much memory, or not.",
+    summary: "Sets whether the connection is exempt from being closed when clients use too much memory.",
     since: "7.0.0",
     args: &[one_of("enabled", ON_OFF)],
     ..OTHER_CONNECTIONS
@@ -173,7 +173,10 @@ fn maint_notifications(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if args.take("MOVING-ENDPOINT-TYPE") {
         let word = args.word()?;
         if !ENDPOINT_TYPES.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes())) {
-            return Err(ErrorReply::owned(format!("ERR moving-endpoint-type is one of {}", ENDPOINT_TYPES.join(", "))));
+            return Err(ErrorReply::owned(format!(
+                "ERR moving-endpoint-type must be one of {}",
+                ENDPOINT_TYPES.join(", ")
+            )));
         }
         wants_no_endpoint = word.eq_ignore_ascii_case(b"none");
     }
@@ -215,7 +218,7 @@ fn switch(
 const PAUSE: Command = Command {
     name: "PAUSE",
     run: pause,
-    summary: "Holds back the commands of all connections for a time, or only those that may write.",
+    summary: "Pauses all commands, or only those that may write, on all connections for a given time.",
     since: "3.0.0",
     args: &[int("timeout"), one_of("mode", &[token("write", "WRITE"), token("all", "ALL")]).optional().since("6.2.0")],
     // After the reply, no other worker may still run a command that the pause covers.
@@ -348,7 +351,7 @@ fn setname(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 const UNBLOCK: Command = Command {
     name: "UNBLOCK",
     run: unblock,
-    summary: "Unblocks a client that runs a blocking command.",
+    summary: "Unblocks a client that is waiting in a blocking command.",
     complexity: "O(log N) for N connections",
     since: "5.0.0",
     args: &[

@@ -96,7 +96,7 @@ fn read_replica(cx: &mut Ctx<'_>, may: bool) -> Outcome {
 const ASKING: Command = Command {
     name: "ASKING",
     run: ok,
-    summary: "Announces a command that was redirected by ASK, which no node of this cluster sends.",
+    summary: "Precedes a command that was redirected by ASK. Larder never sends ASK.",
     flags: CONNECTION,
     ..ROW
 };
@@ -167,7 +167,7 @@ const CLUSTER: Command = Command {
         Command {
             name: "COUNT-FAILURE-REPORTS",
             run: queries::count_failure_reports,
-            summary: "Returns how many nodes say that a node has failed.",
+            summary: "Returns how many nodes report a node as failed.",
             complexity: "O(N) for N reports",
             args: NODE,
             flags: ASK_ADMIN,
@@ -177,7 +177,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "CLEARSLOTS",
             run: slot_import::clear,
-            summary: "Deletes what a failed migration of slots to this node has left behind. The nodes of the cluster use it.",
+            summary: "Deletes what a failed migration of slots to this node has left behind. Used internally by \
+                cluster nodes.",
             complexity: "O(N) for N keys",
             since: "1.0.0",
             args: &[int("slot").many()],
@@ -195,14 +196,14 @@ const CLUSTER: Command = Command {
         Command {
             name: "DELSLOTS",
             run: |cx, args| slot_placement::delete(cx, args, false),
-            summary: "Takes slots away from this node. They remain without an owner.",
+            summary: "Removes slots from this node, leaving them unassigned.",
             args: &[int("slot").many()],
             ..PLACEMENT
         },
         Command {
             name: "DELSLOTSRANGE",
             run: |cx, args| slot_placement::delete(cx, args, true),
-            summary: "Takes ranges of slots away from this node. They remain without an owner.",
+            summary: "Removes ranges of slots from this node, leaving them unassigned.",
             since: "7.0.0",
             args: RANGES,
             ..PLACEMENT
@@ -219,7 +220,7 @@ const CLUSTER: Command = Command {
             name: "FLUSHSLOTS",
             complexity: "O(1)",
             run: slot_placement::flush,
-            summary: "Takes all slots away from this node, which must have no keys.",
+            summary: "Removes all slots from this node, which must have no keys.",
             ..PLACEMENT
         },
         Command {
@@ -243,7 +244,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "AWAIT",
             run: peer::await_data,
-            summary: "Waits until a list or sorted set has data, and removes nothing. The nodes of the cluster use it.",
+            summary: "Waits until a list or sorted set has data, and removes nothing. Used internally by cluster \
+                nodes.",
             complexity: "O(N) for N keys",
             since: SINCE_LARDER,
             args: &[
@@ -257,7 +259,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "COPY",
             run: cache::copy_for_node,
-            summary: "Returns for how many milliseconds a string is fresh, and its value. The nodes of the cluster use it to copy hot keys.",
+            summary: "Returns how many milliseconds a string stays fresh, and its value. Used internally to copy hot \
+                keys.",
             since: SINCE_LARDER,
             args: &[key("key", KeyAccess::Read), int("reads")],
             flags: Flags::READONLY.union(Flags::FAST),
@@ -266,7 +269,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "FORWARD",
             run: peer::forward,
-            summary: "Lets a connection forward commands of another node's clients. The nodes of the cluster use it.",
+            summary: "Lets a connection forward commands from another node's clients. Used internally by cluster \
+                nodes.",
             since: SINCE_LARDER,
             args: &[text("node-id"), text("proof"), text("username").optional()],
             flags: BEFORE_LOGIN,
@@ -276,7 +280,7 @@ const CLUSTER: Command = Command {
         Command {
             name: "PEER",
             run: peer::log_in,
-            summary: "Logs in a replica of the cluster. The nodes of the cluster use it.",
+            summary: "Logs in a replica of the cluster. Used internally by cluster nodes.",
             since: SINCE_LARDER,
             args: &[text("node-id"), text("proof")],
             flags: BEFORE_LOGIN.union(Flags::LOADING),
@@ -286,7 +290,8 @@ const CLUSTER: Command = Command {
         Command {
             name: "POSITION",
             run: peer::position,
-            summary: "Returns the end of the replication stream of a primary that holds its lease. The replicas of the cluster use it.",
+            summary: "Returns the end of the replication stream of a primary that holds its lease. Used internally by \
+                cluster replicas.",
             since: SINCE_LARDER,
             flags: ASK,
             ..ROW
@@ -303,7 +308,7 @@ const CLUSTER: Command = Command {
         Command {
             name: "IMPORT",
             run: slot_import::import,
-            summary: "Lets a connection migrate slots to this node. The nodes of the cluster use it.",
+            summary: "Lets a connection migrate slots to this node. Used internally by cluster nodes.",
             since: "1.0.0",
             args: &[text("node-id"), text("proof")],
             flags: BEFORE_LOGIN,
@@ -378,7 +383,7 @@ const CLUSTER: Command = Command {
         Command {
             name: "RESET",
             run: members::reset,
-            summary: "Lets this node leave its cluster and discard its data.",
+            summary: "Makes this node leave its cluster and discard its data.",
             complexity: PER_NODE,
             args: &[one_of("reset-type", &[token("hard", "HARD"), token("soft", "SOFT")]).optional()],
             flags: Flags::ADMIN.union(Flags::STALE).union(Flags::NOSCRIPT),
@@ -387,7 +392,7 @@ const CLUSTER: Command = Command {
         Command {
             name: "SAVECONFIG",
             run: ok,
-            summary: "Does nothing: what the cluster knows is always on disk.",
+            summary: "Does nothing: the cluster state is always on disk.",
             flags: ADMIN,
             ..ROW
         },
@@ -442,7 +447,7 @@ const CLUSTER: Command = Command {
         Command {
             name: "SLOT-STATS",
             run: slot_keys::stats,
-            summary: "Returns how many keys the slots of this node's shard have.",
+            summary: "Returns the number of keys in each slot of this node's shard.",
             complexity: "O(N) for N slots, O(N*log(N)) with ORDERBY",
             since: "8.0.0",
             args: &[one_of(

@@ -38,7 +38,8 @@ const FLAGS: Command = Command {
 /// Replication and slot moves send it after the value.
 fn flags(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (key, flags) = (args.key()?, args.int()?);
-    let flags = u32::try_from(flags).map_err(|_| ErrorReply::text("ERR flags are a number from 0 to 4294967295"))?;
+    let flags =
+        u32::try_from(flags).map_err(|_| ErrorReply::text("ERR flags must be a number from 0 to 4294967295"))?;
     let exists = cx.store.peek(key).is_some();
     if exists {
         cx.store.set_memcached_meta(key, MemcachedMeta { flags, cas: 0 });

@@ -140,7 +140,7 @@ pub const NOT_PRIMARY: &str = "NOMASTERLINK Can't SYNC: this node is not the pri
 const PSYNC: Command = Command {
     name: "PSYNC",
     run: psync,
-    summary: "Requests the replication stream, from an offset if that is possible. Replicas use it.",
+    summary: "Requests the replication stream, from an offset if that is possible. Used internally by replicas.",
     since: "2.8.0",
     args: &[text("replicationid"), int("offset")],
     // Redis accepts any further arguments. One has a meaning that its documentation omits, too: FAILOVER.

@@ -63,7 +63,7 @@ impl fmt::Display for RenameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             RenameError::NoSuchCommand(name) => write!(f, "rename-command: there is no command '{name}'"),
-            RenameError::NameTaken(name) => write!(f, "rename-command: another command is called '{name}' already"),
+            RenameError::NameTaken(name) => write!(f, "rename-command: another command is already called '{name}'"),
             RenameError::DiffersFromOtherNode => {
                 f.write_str("rename-command: all nodes of one process need the same names for commands")
             }

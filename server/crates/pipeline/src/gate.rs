@@ -107,7 +107,7 @@ pub fn stream(info: &CommandInfo) -> Result<(), ErrorReply> {
 }
 
 const NO_STREAM: ErrorReply =
-    ErrorReply::text("ERR the stream of a primary has no such commands; this one is passed over");
+    ErrorReply::text("ERR this command is not allowed in a replication stream and was skipped");
 
 /// The end of a pause that delays the command. `flags` include those of the commands that it runs.
 #[inline]

@@ -183,7 +183,7 @@ fn clients_neither_see_nor_change_origins() {
     node.check("CACHE.RULE SET p: max-entries 5", "OK");
     node.check("CACHE.RULE GET p:", r#"["ttl-jitter", "5%", "max-entries", "5"]"#);
     node.check("CACHE.RULE DEL p:", "1");
-    node.check_matches("CACHE.RULE DEL p:", "ERR the rule is in the file of origins*");
+    node.check_matches("CACHE.RULE DEL p:", "ERR the rule is in the origins file*");
 }
 
 #[test]

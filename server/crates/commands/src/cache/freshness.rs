@@ -68,8 +68,8 @@ pub const WRITTEN: Command = Command {
 /// Slot moves send it after each value, as `RESTORE` has no such option.
 fn written(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (key, at) = (args.key()?, args.int()?);
-    let at =
-        u64::try_from(at).map_err(|_| ErrorReply::text("ERR a write time is a positive Unix time in milliseconds"))?;
+    let at = u64::try_from(at)
+        .map_err(|_| ErrorReply::text("ERR the write time must be a positive Unix time in milliseconds"))?;
     let exists = cx.store.set_write_time(key, WriteTime::at(at.min(cx.now_ms())));
     if exists {
         cx.replicate_as_is();

@@ -56,7 +56,7 @@ pub const GUARD: Command = Command {
         Command {
             name: "DEL",
             run: del,
-            summary: "Deletes the filters of a guard in the slots of this node. Returns how many there were.",
+            summary: "Deletes a guard's filters in this node's slots. Returns the number deleted.",
             complexity: "O(N) for N slots of the node",
             args: &[text("guard")],
             flags: GUARD_WRITE_FLAGS,
@@ -66,7 +66,7 @@ pub const GUARD: Command = Command {
         Command {
             name: "INFO",
             run: info,
-            summary: "Returns the size and capacity of a guard in the slots of this node.",
+            summary: "Returns the size and capacity of a guard in this node's slots.",
             complexity: "O(N) for N slots of the node",
             args: &[text("guard")],
             flags: READ_FLAGS.union(Flags::NO_MULTI),
@@ -83,7 +83,7 @@ pub const GUARD: Command = Command {
         Command {
             name: "LOAD",
             run: load,
-            summary: "Adds the keys that a list or a set names to a guard. Returns how many were new.",
+            summary: "Adds the key names in a list or set to a guard. Returns how many were new.",
             complexity: "O(N) for N names",
             args: &[text("guard"), key("key", KeyAccess::Read)],
             flags: GUARD_WRITE_FLAGS.union(Flags::DENYOOM),
@@ -92,7 +92,7 @@ pub const GUARD: Command = Command {
         Command {
             name: "RESERVE",
             run: reserve,
-            summary: "Creates a guard for a number of keys, with this rate of false positives.",
+            summary: "Creates a guard with the given capacity and false positive rate.",
             complexity: "O(N) for N slots of the node",
             args: &[text("guard"), double("error-rate"), int("capacity")],
             flags: GUARD_WRITE_FLAGS.union(Flags::DENYOOM),
@@ -361,11 +361,13 @@ const ERROR_RATE_MIN: f64 = 1e-12;
 fn reserve(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (guard, error_rate, capacity) = (guard_name(args)?, args.word()?, args.word()?);
     let error_rate = parse_f64(error_rate).filter(|rate| (ERROR_RATE_MIN..1.0).contains(rate));
-    let error_rate = error_rate
-        .ok_or(ErrorReply::text("ERR the error rate of a guard is a number from 1e-12 to below 1, such as 0.000001"))?;
+    let error_rate = error_rate.ok_or(ErrorReply::text(
+        "ERR the error rate of a guard must be at least 1e-12 and less than 1, such as 0.000001",
+    ))?;
     let capacity = parse_i64(capacity).filter(|capacity| *capacity > 0);
-    let capacity =
-        capacity_per_slot(capacity.ok_or(ErrorReply::text("ERR the capacity of a guard is a number of keys"))? as u64);
+    let capacity = capacity_per_slot(
+        capacity.ok_or(ErrorReply::text("ERR the capacity of a guard must be a number of keys"))? as u64,
+    );
     // Each slot's filter is small, and still has to keep the error rate.
     let empty =
         Bloom::reserve(capacity, error_rate, Some(EXPANSION_DEFAULT))?.with_hash_scheme(HashScheme::Independent);
@@ -466,7 +468,7 @@ fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (guard, key) = (guard_name(args)?, args.key()?);
     if cx.session.is_forwarder {
         return Err(ErrorReply::text(
-            "ERR CACHE.GUARD LOAD is not forwarded, as it takes long: send it to the node that has the list",
+            "ERR CACHE.GUARD LOAD is too slow to be forwarded: send it to the node that has the list",
         ));
     }
     let mut scan = resume_scan(cx);

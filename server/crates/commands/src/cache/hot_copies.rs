@@ -20,7 +20,7 @@ const READS_MAX: u64 = 1_000_000_000;
 pub fn copy_for_node(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (key, reads, now) = (args.key()?, args.int()?, cx.now_ms());
     let reads = u64::try_from(reads).ok().filter(|reads| *reads <= READS_MAX);
-    let reads = reads.ok_or(ErrorReply::text("ERR the number of reads is from 0 to 1000000000"))?;
+    let reads = reads.ok_or(ErrorReply::text("ERR the number of reads must be from 0 to 1000000000"))?;
     cx.engine.store.activity.count_requests(cx.session.db, key.bytes, reads, now);
     let fresh = string::read(&mut cx.store, key)?.and_then(|entry| {
         let until = freshness::fresh_until(&cx.engine.rules, entry, now);
@@ -103,7 +103,7 @@ mod tests {
         client.check("CLUSTER COPY b 0", "$-1");
         client.check("RPUSH {b}list x", ":1");
         client.check("CLUSTER COPY {b}list 0", "-WRONGTYPE Operation against a key holding the wrong kind of value");
-        client.check("CLUSTER COPY b -1", "-ERR the number of reads is from 0 to 1000000000");
+        client.check("CLUSTER COPY b -1", "-ERR the number of reads must be from 0 to 1000000000");
         client.check("CLUSTER COPY foo 0", "-MOVED 12182 10.0.0.3:7003");
     }
 

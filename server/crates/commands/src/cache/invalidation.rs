@@ -131,8 +131,8 @@ impl<'a> EntryOptions<'a> {
 
 fn check_tags(tags: &[&[u8]]) -> Result<(), ErrorReply> {
     match tags.iter().find(|tag| tag.is_empty() || tag.len() > TAG_LEN_MAX) {
-        Some(_) => Err(ErrorReply::owned(format!("ERR a tag has 1 to {TAG_LEN_MAX} bytes"))),
-        None if tags.len() > TAGS_MAX => Err(ErrorReply::owned(format!("ERR a key has at most {TAGS_MAX} tags"))),
+        Some(_) => Err(ErrorReply::owned(format!("ERR a tag must be 1 to {TAG_LEN_MAX} bytes long"))),
+        None if tags.len() > TAGS_MAX => Err(ErrorReply::owned(format!("ERR a key can have at most {TAGS_MAX} tags"))),
         None => Ok(()),
     }
 }
@@ -163,7 +163,7 @@ fn tag(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let new = tags.iter().filter(|tag| !existing.iter().any(|existing| **existing == ***tag)).count();
     if existing.len() + new > TAGS_MAX {
         return Err(ErrorReply::owned(format!(
-            "ERR a key has at most {TAGS_MAX} tags, and this one has {} already",
+            "ERR a key can have at most {TAGS_MAX} tags, and this one has {} already",
             existing.len()
         )));
     }

@@ -105,7 +105,7 @@ impl LeaseOption {
     fn take(args: &mut Args<'_>) -> Result<LeaseOption, ErrorReply> {
         let time_ms = |args: &mut Args<'_>| {
             let time_ms = u64::try_from(args.int()?).ok().filter(|time| (1..=LEASE_MS_MAX).contains(time));
-            time_ms.ok_or(ErrorReply::text("ERR a lease lasts from 1 to 86400000 milliseconds"))
+            time_ms.ok_or(ErrorReply::text("ERR a lease must last from 1 to 86400000 milliseconds"))
         };
         let option = match () {
             () if args.take("LEASE") => LeaseOption::Lease(time_ms(args)?),

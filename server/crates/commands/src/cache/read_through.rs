@@ -24,7 +24,7 @@ const TIMEOUT_MARGIN_MS: u64 = 1000;
 pub const QUERY: Command = Command {
     name: "CACHE.QUERY",
     run: query,
-    summary: "Returns the result of a named query from the file of origins, and caches it under its name and arguments.",
+    summary: "Returns the result of a named query from the origins file, and caches it under its name and arguments.",
     args: &[key("name", KeyAccess::Read), text("argument").many().optional()],
     flags: Flags::READONLY.union(Flags::READS_THROUGH),
     ..CACHE
@@ -157,11 +157,11 @@ fn query(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (name, engine) = (args.key()?.bytes, cx.engine);
     let source = engine.read_through.origins().and_then(|origins| origins.named_query(name));
     let source = source.filter(|source| source.db == cx.session.db).ok_or(ErrorReply::text(
-        "ERR this database has no query of that name; the file of origins defines them as [query.NAME]",
+        "ERR this database has no query of that name; the origins file defines them as [query.NAME]",
     ))?;
     let Some(key) = source.key_of(&args.rest().collect::<Vec<_>>()) else {
         return Err(ErrorReply::owned(format!(
-            "ERR the query takes {} arguments of the types that it declares, with less than 2 KB in all",
+            "ERR the query takes {} arguments of the declared types, under 2 KB in total",
             source.part_count()
         )));
     };
@@ -173,8 +173,7 @@ fn query(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 fn refresh(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
-    let source =
-        source_of(cx, key).ok_or(ErrorReply::text("ERR no pattern in the file of origins matches this key"))?;
+    let source = source_of(cx, key).ok_or(ErrorReply::text("ERR no pattern in the origins file matches this key"))?;
     cx.replicate_nothing();
     with_requests(cx, |cx, requests| loads::start(cx, key, source, requests)).map_err(|error| error_reply(&error))?;
     cx.reply.ok();
@@ -267,7 +266,7 @@ fn wait_or_fail(cx: &mut Ctx<'_>, reason: NoAnswer) -> Outcome {
             Err(error)
         }
         NoAnswer::Pending(..) if cx.session.in_transaction => Err(ErrorReply::text(
-            "ORIGIN loading: transactions and scripts cannot wait for a load; read the key before them",
+            "ORIGIN loading: transactions and scripts cannot wait for a load; read the key beforehand",
         )),
         // A connection between nodes must not wait. After this error, the other node asks again.
         NoAnswer::Pending(..) if !cx.session.is_of_client() => {

@@ -48,7 +48,7 @@ fn rules_can_be_set_listed_and_deleted() {
         client.run("CACHE.RULE EXPLAIN hot:user:1").contains("The rule for 'hot:user:' applies: it is the longest")
     );
     assert!(client.run("CACHE.RULE EXPLAIN hot:1").contains("others wait for up to 500ms"));
-    assert!(client.run("CACHE.RULE EXPLAIN cold").contains("None of the 2 rules has a prefix of this key"));
+    assert!(client.run("CACHE.RULE EXPLAIN cold").contains("None of the 2 rules matches this key"));
     // Other fields stay until they are reset. The last one takes the rule with it.
     client.check("CACHE.RULE SET hot: warm off", "+OK");
     client.check("CACHE.RULE GET hot:", "*6 $5 lease $2 on $10 lease-wait $5 500ms $4 warm $3 off");

@@ -11,8 +11,8 @@ use larder_store::CacheEntry;
 pub const TOP: Command = Command {
     name: "CACHE.TOP",
     run: top,
-    summary: "Returns statistics by prefix, the keys that are requested most, or the largest keys.",
-    complexity: "O(N) for N keys of the node, beside other requests",
+    summary: "Returns statistics by prefix, the most requested keys, or the largest keys.",
+    complexity: "O(N) for N keys on the node, without blocking other requests",
     args: &[
         one_of("view", &[token("prefixes", "PREFIXES"), token("keys", "KEYS"), token("big", "BIG")]).optional(),
         int("count").after("COUNT").optional(),

@@ -23,7 +23,7 @@ pub const WARM: Command = Command {
             name: "NOW",
             run: now,
             summary: "Writes the list of the hottest keys. Returns the fields of CACHE.WARM STATUS once it is written.",
-            complexity: "O(N) for N keys of the node, off the worker",
+            complexity: "O(N) for N keys on the node, in the background",
             flags: Flags::ADMIN.union(Flags::NO_MULTI).union(Flags::NOSCRIPT),
             ..CACHE
         },

@@ -222,7 +222,7 @@ fn maintenance_notifications_require_resp3() {
     let types = "internal-ip, internal-fqdn, external-ip, external-fqdn, none";
     client.check(
         "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type here",
-        &format!("-ERR moving-endpoint-type is one of {types}"),
+        &format!("-ERR moving-endpoint-type must be one of {types}"),
     );
     client.check("CLIENT MAINT_NOTIFICATIONS maybe", "-ERR syntax error");
     client.check("CLIENT MAINT_NOTIFICATIONS ON more", "-ERR syntax error");

@@ -12,7 +12,7 @@ const POLL_MS: u64 = 5;
 /// How long a command waits until this node has a change that the cluster has made.
 const SETTLE_MS_MAX: u64 = 2_000;
 
-const NO_LEADER: ErrorReply = ErrorReply::text("TRYAGAIN the cluster has no leader just now; try again");
+const NO_LEADER: ErrorReply = ErrorReply::text("TRYAGAIN the cluster has no leader right now; try again");
 
 /// Submits a request on the command's first run, and waits for the result on later ones.
 fn request_and_wait(
@@ -131,7 +131,7 @@ pub fn fail_over(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 /// Sets or removes a rule on all nodes, for `CACHE.RULE`. `reply` gets whether that changed anything.
 pub fn set_rule(cx: &mut Ctx<'_>, prefix: &[u8], fields: Option<String>, reply: fn(&mut Reply, bool)) -> Outcome {
     let prefix = std::str::from_utf8(prefix)
-        .map_err(|_| ErrorReply::text("ERR the prefix of a rule for all nodes must be UTF-8 text"))?;
+        .map_err(|_| ErrorReply::text("ERR the prefix of a cluster-wide rule must be UTF-8 text"))?;
     let is_so = view(cx)?.topology.rules().get(prefix) == fields.as_ref();
     if is_so && cx.session.cluster_request.is_none() {
         reply(cx.reply, false);
@@ -149,7 +149,7 @@ pub fn set_rule(cx: &mut Ctx<'_>, prefix: &[u8], fields: Option<String>, reply: 
 pub fn set_user(cx: &mut Ctx<'_>, name: &[u8], rules: &[u8], reply: fn(&mut Reply)) -> Outcome {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec());
     let (Ok(name), Ok(rules)) = (text(name), text(rules)) else {
-        return Err(ErrorReply::text("ERR the name and the rules of a user for all nodes must be UTF-8 text"));
+        return Err(ErrorReply::text("ERR the name and the rules of a cluster-wide user must be UTF-8 text"));
     };
     let is_so = view(cx)?.topology.users().get(&name) == Some(&rules);
     if is_so && cx.session.cluster_request.is_none() {

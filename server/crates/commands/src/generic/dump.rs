@@ -58,7 +58,7 @@ pub const RESTORE: Command = Command {
 /// What the nodes of a Redis Cluster send to the target of `MIGRATE`.
 pub const RESTORE_ASKING: Command = Command {
     name: "RESTORE-ASKING",
-    summary: "As RESTORE. Nodes of a Redis Cluster send it for keys that they move.",
+    summary: "Like RESTORE. Redis Cluster nodes send it when they migrate keys.",
     since: "3.0.0",
     flags: RESTORE.flags.union(Flags::ASKING),
     ..RESTORE

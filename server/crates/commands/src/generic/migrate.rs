@@ -168,9 +168,9 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return send(cx, &request, &keys, Some(pending));
     }
     match pending.error {
-        None if !changed.is_empty() => {
-            Err(ErrorReply::text("ERR clients change the keys faster than they can be sent; both servers have them"))
-        }
+        None if !changed.is_empty() => Err(ErrorReply::text(
+            "ERR clients are changing the keys faster than they can be sent; both servers have them",
+        )),
         None => {
             cx.reply.ok();
             REPLIED

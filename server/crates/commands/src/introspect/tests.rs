@@ -61,8 +61,8 @@ fn documentation_is_a_map() {
     client.run("HELLO 3");
     client.check(
         "COMMAND DOCS CLIENT|PAUSE nosuch",
-        "%1 $12 client|pause %5 $7 summary $84 Holds back the commands of all connections for a time, or only those \
-         that may write. $5 since $5 3.0.0 $5 group $10 connection $10 complexity $4 O(1) $9 arguments *2 %3 $4 name \
+        "%1 $12 client|pause %5 $7 summary $87 Pauses all commands, or only those that may write, on all connections \
+         for a given time. $5 since $5 3.0.0 $5 group $10 connection $10 complexity $4 O(1) $9 arguments *2 %3 $4 name \
          $7 timeout $4 type $7 integer $12 display_text $7 timeout %5 $4 name $4 mode $4 type $5 oneof $5 since $5 \
          6.2.0 $5 flags ~1 +optional $9 arguments *2 %4 $4 name $5 write $4 type $10 pure-token $12 display_text $5 \
          write $5 token $5 WRITE %4 $4 name $3 all $4 type $10 pure-token $12 display_text $3 all $5 token $3 ALL",

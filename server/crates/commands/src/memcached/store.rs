@@ -12,8 +12,8 @@ pub const SET: Command = Command {
     name: "MEMCACHED.SET",
     run: set,
     fast_path: Some(set_fast_path),
-    summary: "Runs `set`, `add`, `replace`, `append`, `prepend`, `cas` or `ms`. The last word is 1 if a line end followed the \
-              value. Returns the text for the memcached client.",
+    summary: "Runs `set`, `add`, `replace`, `append`, `prepend`, `cas` or `ms`. The last argument is 1 if a line \
+              ending followed the value. Returns the text for the memcached client.",
     args: &[key("key", KeyAccess::Update), text("command"), WORDS, text("value"), int("is-complete")],
     flags: WRITES,
     ..MEMCACHED

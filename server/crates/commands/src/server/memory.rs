@@ -170,10 +170,10 @@ fn malloc_stats(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
         ("records with their keys and values", usage.live),
         ("holes between them", usage.holes),
         ("tables, queues, ghosts and wheels", usage.index),
-        ("buffers of clients", usage.clients),
+        ("client buffers", usage.clients),
         ("copies of hot keys", usage.hot_copies),
         ("together", usage.used),
-        ("resident, as the system counts", usage.resident_with_files()),
+        ("resident, according to the system", usage.resident_with_files()),
     ];
     let text: String =
         lines.iter().map(|(label, bytes)| format!("{bytes:>16} {:>9}  {label}\n", human(*bytes))).collect();
@@ -221,8 +221,8 @@ fn diagnosis(usage: &MemoryUsage, clients: usize) -> String {
     }
     if usage.resident_ratio() > 1.4 && usage.resident_excess() > 10 << 20 {
         findings.push(format!(
-            "Resident set: the system counts {} for {} in use. Many large values that were written and deleted leave \
-             the allocator with partly used pages.",
+            "Resident set: the system reports {} resident for {} in use. Many large values that were written and \
+             deleted leave the allocator with partly used pages.",
             human(usage.resident),
             human(usage.used)
         ));

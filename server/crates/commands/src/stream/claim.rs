@@ -138,7 +138,7 @@ fn parse_int(word: &[u8], error: &'static str) -> Result<i64, ErrorReply> {
 pub const XAUTOCLAIM: Command = Command {
     name: "XAUTOCLAIM",
     run: xautoclaim,
-    summary: "Transfers entries to a consumer that have been pending for others for a minimum time.",
+    summary: "Transfers entries that have been pending for a minimum time to another consumer.",
     complexity: "O(N) for N examined entries, at most ten times the count",
     since: "6.2.0",
     args: &[

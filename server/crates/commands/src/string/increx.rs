@@ -10,8 +10,8 @@ use std::cmp::Ordering;
 pub const INCREX: Command = Command {
     name: "INCREX",
     run: increx,
-    summary: "Increments the number of a key within bounds and changes its expiry. Returns the new number and the \
-              difference, which is 0 if a bound forbids the increment.",
+    summary: "Increments the numeric value of a key within bounds and changes its expiry. Returns the new value and \
+              the difference, which is 0 if a bound forbids the increment.",
     since: "8.8.0",
     args: &[
         key("key", KeyAccess::Update),

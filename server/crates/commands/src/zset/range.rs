@@ -17,7 +17,7 @@ const REV: Arg = token("rev", "REV").optional();
 pub const ZRANGE: Command = Command {
     name: "ZRANGE",
     run: |cx, args| range(cx, args, RangePreset::default()),
-    summary: "Returns the members in a range of ranks, scores or bytes.",
+    summary: "Returns a range of members by rank, by score or lexicographically.",
     complexity: "O(log(N)+M) for M of N members",
     args: &[
         key("key", KeyAccess::Read),

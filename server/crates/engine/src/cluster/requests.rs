@@ -59,7 +59,7 @@ pub enum ClusterRequestError {
 impl fmt::Display for ClusterRequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            ClusterRequestError::NoLeader => "the cluster has no leader just now; try again",
+            ClusterRequestError::NoLeader => "the cluster has no leader right now; try again",
             ClusterRequestError::NotMember => "this node has not joined a cluster yet",
             ClusterRequestError::Refused(reason) => reason,
             ClusterRequestError::Unknown => "the result is unknown; check the cluster, and try again if needed",

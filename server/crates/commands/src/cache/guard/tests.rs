@@ -203,10 +203,10 @@ fn a_guard_can_be_created_inspected_and_deleted() {
     assert!(run(&mut client, "CACHE.GUARD LOAD g some").starts_with("-ERR the guard has no filter for slot"));
     for (line, error) in [
         ("CACHE.GUARD RESERVE g{a} 0.01 1", "-ERR the name of a guard must be ASCII, without spaces or braces"),
-        ("CACHE.GUARD RESERVE g 1 1", "-ERR the error rate of a guard is a number from 1e-12 to below 1"),
-        ("CACHE.GUARD RESERVE g 1e-13 1", "-ERR the error rate of a guard is a number from 1e-12 to below 1"),
-        ("CACHE.GUARD RESERVE g nan 1", "-ERR the error rate of a guard is a number from 1e-12 to below 1"),
-        ("CACHE.GUARD RESERVE g 0.1 0", "-ERR the capacity of a guard is a number of keys"),
+        ("CACHE.GUARD RESERVE g 1 1", "-ERR the error rate of a guard must be at least 1e-12 and less than 1"),
+        ("CACHE.GUARD RESERVE g 1e-13 1", "-ERR the error rate of a guard must be at least 1e-12 and less than 1"),
+        ("CACHE.GUARD RESERVE g nan 1", "-ERR the error rate of a guard must be at least 1e-12 and less than 1"),
+        ("CACHE.GUARD RESERVE g 0.1 0", "-ERR the capacity of a guard must be a number of keys"),
         ("CACHE.GUARD RESERVE g 0.1 9223372036854775807", "-ERR a filter of this capacity and error rate would take"),
     ] {
         let reply = run(&mut client, line);
@@ -349,7 +349,7 @@ fn filters_can_be_copied_with_dump() {
     client.check(&format!("BF.ADD {filter} p:1"), ":0");
     client.check(
         &format!("BF.SCANDUMP {filter} 0"),
-        "-ERR filters of guards are not for RedisBloom: DUMP and RESTORE take one to another Larder",
+        "-ERR guard filters are incompatible with RedisBloom: use DUMP and RESTORE to copy one to another Larder",
     );
     let dumped = client.call(&[b"DUMP", filter.as_bytes()]);
     let payload = &dumped[dumped.iter().position(|byte| *byte == b'\n').unwrap() + 1..dumped.len() - 2];

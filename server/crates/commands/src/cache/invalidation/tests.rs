@@ -258,8 +258,8 @@ fn invalid_arguments_are_refused() {
         ("CACHE.SET k v TAGS 2 a", count),
         ("CACHE.SET k v TAGS x a", "-ERR value is not an integer or out of range"),
         ("CACHE.SET k v TAGS 1 a b", "-ERR syntax error"),
-        (&format!("CACHE.SET k v TAGS 1 {long}"), "-ERR a tag has 1 to 512 bytes"),
-        (&format!("CACHE.SET k v TAGS 65 {many}"), "-ERR a key has at most 64 tags"),
+        (&format!("CACHE.SET k v TAGS 1 {long}"), "-ERR a tag must be 1 to 512 bytes long"),
+        (&format!("CACHE.SET k v TAGS 65 {many}"), "-ERR a key can have at most 64 tags"),
         ("CACHE.TAG k", "-ERR wrong number of arguments for 'cache.tag' command"),
         ("CACHE.INVALIDATE", "-ERR wrong number of arguments for 'cache.invalidate' command"),
         ("CACHE.CLEAR", "-ERR wrong number of arguments for 'cache.clear' command"),
@@ -271,7 +271,7 @@ fn invalid_arguments_are_refused() {
     client.check("SET k v", "+OK");
     let few = (0..64).map(|n| n.to_string()).collect::<Vec<_>>().join(" ");
     client.check(&format!("CACHE.TAG k {few}"), ":64");
-    client.check("CACHE.TAG k 64", "-ERR a key has at most 64 tags, and this one has 64 already");
+    client.check("CACHE.TAG k 64", "-ERR a key can have at most 64 tags, and this one has 64 already");
     client.check("CACHE.TAG k 63", ":0");
     client.check("MULTI", "+OK");
     assert!(client.run("CACHE.INVALIDATE t").starts_with("-ERR "));

@@ -47,7 +47,7 @@ fn a_lease_needs_no_rule() {
     assert!(test.client.run(&format!("CACHE.FILL a {late_token} v")).starts_with("-NOLEASE "));
     for (line, expected) in [
         ("CACHE.GET a LEASE", "-ERR syntax error"),
-        ("CACHE.GET a LEASE 0", "-ERR a lease lasts from 1 to 86400000 milliseconds"),
+        ("CACHE.GET a LEASE 0", "-ERR a lease must last from 1 to 86400000 milliseconds"),
         ("CACHE.GET a LEASE x", "-ERR value is not an integer or out of range"),
         ("CACHE.GET a WISH 10", "-ERR syntax error"),
     ] {

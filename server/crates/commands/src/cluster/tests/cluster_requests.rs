@@ -19,7 +19,7 @@ fn submitted(client: &TestClient) -> Submitted {
     submitted
 }
 
-const NO_LEADER: &str = "-TRYAGAIN the cluster has no leader just now; try again";
+const NO_LEADER: &str = "-TRYAGAIN the cluster has no leader right now; try again";
 
 #[test]
 fn a_command_waits_for_the_result_of_its_request() {
