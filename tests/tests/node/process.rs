@@ -99,7 +99,7 @@ fn settings_are_explained() {
     let all = printed("config explain");
     has(&all, &["[network]", "port", "6379", "maxmemory-policy", "allkeys-larder", "default"]);
     let one = printed("--port 7777 config explain port");
-    has(&one, &["7777", "--port", "LARDER_PORT", "1 to 65535"]);
+    has(&one, &["7777", "--port", "LARDER_PORT", "0 to 65535"]);
     let json = printed("config explain timeout --json");
     has(&json, &[r#""name":"timeout""#, r#""unit":"seconds""#, r#""default":"0""#]);
     let all = printed("config explain --json");
@@ -171,7 +171,7 @@ fn invalid_settings_are_reported_with_their_location_and_allowed_values() {
     let toml = "[network]\nprot = 1\nport = \"x\"\n[memory]\nmaxmemory-policy = \"allkeys-lur\"\n";
     let stderr = refused(Launch::new().file("node.toml", toml).args("node.toml"));
     has(&stderr, &["node.toml:2", "prot", "did you mean port?"]);
-    has(&stderr, &["node.toml:3", "'x'", "1 to 65535"]);
+    has(&stderr, &["node.toml:3", "'x'", "0 to 65535"]);
     has(&stderr, &["node.toml:5", "allkeys-lur", "allkeys-larder", "noeviction"]);
     let conf = "port 7000\nmaxmemroy 10mb\ntimeout abc\n";
     let stderr = refused(Launch::new().file("redis.conf", conf).args("redis.conf"));
@@ -181,7 +181,7 @@ fn invalid_settings_are_reported_with_their_location_and_allowed_values() {
     let stderr = refused(Launch::new().args("--workers 0"));
     has(&stderr, &["--workers", "'0'", "1 to 1024"]);
     let stderr = refused(Launch::new().env("LARDER_PORT", "many"));
-    has(&stderr, &["LARDER_PORT", "'many'", "1 to 65535"]);
+    has(&stderr, &["LARDER_PORT", "'many'", "0 to 65535"]);
     let stderr = refused(Launch::new().args("absent.toml"));
     has(&stderr, &["absent.toml", "cannot read"]);
     let stderr = refused(Launch::new().file("node.toml", "[network\nport = 1\n").args("node.toml"));

@@ -329,7 +329,7 @@ fn rules_load_from_files_and_flags_and_errors_name_the_line() {
         ("[[rule]]\nprefix = \"a\"\nttl-jitter = \"100%\"\n", "is too high"),
         (
             "[[rule]]\nprefix = \"a\"\nlease = true\n[[rule]]\nprefix = \"a\"\nlease = true\n",
-            "there is a rule for 'a' already",
+            "there is already a rule for 'a'",
         ),
     ] {
         let ended = Launch::new().file("node.toml", text).args("node.toml").run();

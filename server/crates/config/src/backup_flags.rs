@@ -36,7 +36,7 @@ pub(crate) fn commands() -> [Command; 2] {
             .about(about)
             .disable_version_flag(true)
             .arg(location.value_parser(clap::value_parser!(OsString)).help("An RDB file, or s3://BUCKET/KEY"))
-            .arg(at.help("A single node, or any node of a cluster [default: this machine, setting port]"))
+            .arg(at.help("A single node, or any node of a cluster [default: this machine, at the configured port]"))
             .args(connect_flags::args())
             .arg(flag("json", "Print JSON"))
             .after_help(

@@ -96,7 +96,7 @@ fn cluster_with_tls(raw: &RawConfig, values: &SettingValues) -> Option<ConfigErr
     let config = Config::new(values.clone());
     let (name, why) = match config.is_clustered() {
         true if config.tls_cluster && config.tls_port == 0 => {
-            ("tls-cluster", "other nodes need a port with TLS; set tls-port")
+            ("tls-cluster", "other nodes need a TLS port; set tls-port")
         }
         true if config.tls_cluster => return None,
         true if config.port == 0 => ("port", "other nodes need this port; open it, or set tls-cluster yes"),
@@ -135,7 +135,7 @@ fn check_entry(
             if rank == Some(entry.source.precedence()) && !more.is_empty() =>
         {
             if earlier.iter().any(|user| user.name == more[0].name) {
-                let problem = format!("there is a user '{}' already", more[0].name);
+                let problem = format!("there is already a user '{}'", more[0].name);
                 return Err(ConfigError::invalid_value(entry, &problem));
             }
             let mut users = [earlier.as_slice(), &more].concat();
@@ -147,7 +147,7 @@ fn check_entry(
         {
             match earlier.iter().find(|rule| rule.prefix == more[0].prefix) {
                 Some(twice) => {
-                    Err(ConfigError::invalid_value(entry, &format!("there is a rule for '{}' already", twice.prefix)))
+                    Err(ConfigError::invalid_value(entry, &format!("there is already a rule for '{}'", twice.prefix)))
                 }
                 None => {
                     // By prefix, since the order has no meaning. So the same rules are equal values.
@@ -210,8 +210,8 @@ fn append_only_in_cluster(raw: &RawConfig, values: &SettingValues) -> Option<Str
     let config = Config::new(values.clone());
     (config.appendonly && config.is_clustered()).then(|| {
         format!(
-            "{origin}: nodes of a cluster have no append-only file; use replicas and durability quorum to lose no \
-             acknowledged write"
+            "{origin}: nodes of a cluster have no append-only file; use replicas and durability quorum to avoid losing \
+             acknowledged writes"
         )
     })
 }
@@ -363,7 +363,7 @@ mod tests {
         assert_eq!(
             errors(&[("maxmemory", "abc", true), ("port", "1 2", false), ("hz", "x", true)]),
             [
-                "LARDER_port: found '1 2': wrong number of arguments; allowed: 1 to 65535",
+                "LARDER_port: found '1 2': wrong number of arguments; allowed: 0 to 65535",
                 "--maxmemory: found 'abc': argument must be a memory value; allowed: bytes, or a number with b, k \
                  (1000), kb (1024), m, mb, g or gb, or 1% to 100% of the machine's memory; 0 is no limit",
                 "--hz: found 'x': argument couldn't be parsed into an integer; allowed: 0 to 2147483647",
@@ -375,7 +375,7 @@ mod tests {
     fn harmful_to_ignore_values_are_rejected() {
         assert_eq!(
             errors(&[("tls-cluster", "yes", true), ("cluster-enabled", "yes", true)]),
-            ["--tls-cluster: found 'yes': other nodes need a port with TLS; set tls-port"]
+            ["--tls-cluster: found 'yes': other nodes need a TLS port; set tls-port"]
         );
         for (name, value) in [("port", "0"), ("tls-replication", "yes")] {
             let found = errors(&[("cluster-enabled", "yes", true), ("tls-port", "6380", true), (name, value, true)]);

@@ -32,12 +32,13 @@ pub(crate) fn args() -> [Arg; 6] {
         flag(name, help).value_name("FILE").value_hint(ValueHint::FilePath).value_parser(clap::value_parser!(PathBuf))
     };
     [
-        flag("tls", "Connect with TLS [default: if the setting port is 0]").action(ArgAction::SetTrue),
-        file("cacert", "The authority of the node's certificate [default: setting tls-ca-cert-file]"),
-        file("cert", "The certificate to show to the node [default: that of the settings]").requires("key"),
+        flag("tls", "Connect with TLS [default: on if the port setting is 0]").action(ArgAction::SetTrue),
+        file("cacert", "The CA certificate to verify the node with [default: the tls-ca-cert-file setting]"),
+        file("cert", "The client certificate to present to the node [default: the configured one]").requires("key"),
         file("key", "The private key of --cert").requires("cert"),
         flag("user", "The user to log in as").value_name("NAME"),
-        flag(PASSWORD, "The password [default: setting requirepass, such as LARDER_REQUIREPASS]").value_name("TEXT"),
+        flag(PASSWORD, "The password [default: the requirepass setting, for example from LARDER_REQUIREPASS]")
+            .value_name("TEXT"),
     ]
 }
 

@@ -458,7 +458,7 @@ fn rdb() -> Command {
     let subcommand = |name: &'static str, about: &'static str| {
         let file = Arg::new("rdb").value_name("FILE").required(true).value_parser(clap::value_parser!(OsString));
         let json = Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON");
-        let file = file.value_hint(ValueHint::FilePath).help("An RDB file of Larder, of Redis or of Valkey");
+        let file = file.value_hint(ValueHint::FilePath).help("An RDB file from Larder, Redis or Valkey");
         Command::new(name).about(about).disable_version_flag(true).arg(file).arg(json)
     };
     Command::new("rdb")
@@ -467,7 +467,7 @@ fn rdb() -> Command {
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(subcommand("check", "Read the whole file and report whether it is intact; exits with 1 if not"))
-        .subcommand(subcommand("stats", "Report what takes how much space: types, largest keys, prefixes, TTLs"))
+        .subcommand(subcommand("stats", "Report what takes up space: types, largest keys, prefixes, TTLs"))
 }
 
 fn demo() -> Command {
@@ -488,9 +488,11 @@ fn top() -> Command {
     let at = Arg::new("at").long("at").value_name("HOST:PORT");
     let json = Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON");
     Command::new("top")
-        .about("Show which prefixes and keys fill a node or cluster and get its requests")
+        .about("Show which prefixes and keys account for the memory and requests of a node or cluster")
         .disable_version_flag(true)
-        .arg(at.help("A node, or the forward-port of one for its whole cluster [default: this machine, setting port]"))
+        .arg(at.help(
+            "A node, or its forward-port to cover the whole cluster [default: this machine, at the configured port]",
+        ))
         .args(connect_flags::args())
         .arg(json)
 }
@@ -500,7 +502,7 @@ fn health() -> Command {
     Command::new("health")
         .about("Check whether a node has its data and serves clients; exits with 1 if not")
         .disable_version_flag(true)
-        .arg(at.help("The node [default: this machine, setting port]"))
+        .arg(at.help("The node [default: this machine, at the configured port]"))
         .args(connect_flags::args())
 }
 
@@ -518,7 +520,7 @@ fn cluster() -> Command {
         Arg::new("at")
             .long("at")
             .value_name("HOST:PORT")
-            .help("Any node of the cluster [default: this machine, setting port]")
+            .help("Any node of the cluster [default: this machine, at the configured port]")
     };
     let flag = |name: &'static str, help: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help);
     let subcommand = |name: &'static str, about: &'static str| {
@@ -705,7 +707,7 @@ mod tests {
 
     #[test]
     fn missing_values_are_reported() {
-        let text = "--port: a value is missing; allowed: 1 to 65535";
+        let text = "--port: a value is missing; allowed: 0 to 65535";
         assert_eq!(errors(&["--port"]), [text]);
         assert_eq!(errors(&["--port", "--timeout", "1"]), [text]);
     }
@@ -730,7 +732,7 @@ mod tests {
             [("bind", "127.0.0.1|::1"), ("requirepass", "a =b"), ("save", "900|1|60|10")]
                 .map(|(name, value)| (name, value.to_owned()))
         );
-        assert_eq!(errors(&["--port 1 2"]), ["--port: wrong number of arguments; allowed: 1 to 65535"]);
+        assert_eq!(errors(&["--port 1 2"]), ["--port: wrong number of arguments; allowed: 0 to 65535"]);
         assert_eq!(errors(&["--dir 'a"]), ["--dir: unbalanced quotes"]);
         assert_eq!(errors(&["--prot 7000"]), ["--prot: there is no such setting; did you mean --port?"]);
     }
@@ -754,7 +756,7 @@ mod tests {
     fn settings_of_other_servers_cause_notices() {
         let command_line = ask(&["--active-replica", "yes", "--port", "1"]);
         assert!(command_line.settings.errors.is_empty(), "{:?}", command_line.settings.errors);
-        assert_eq!(command_line.settings.notices, ["--active-replica: this setting of KeyDB has no effect here"]);
+        assert_eq!(command_line.settings.notices, ["--active-replica: this setting from KeyDB has no effect here"]);
     }
 
     #[test]

@@ -176,7 +176,7 @@ impl SettingKind {
         match self {
             SettingKind::Switch { .. } => "yes or no".to_owned(),
             SettingKind::Whole { min, max, unit, .. } => whole_range(*min, *max, *unit),
-            SettingKind::Port { .. } => "1 to 65535".to_owned(),
+            SettingKind::Port { .. } => "0 to 65535".to_owned(),
             SettingKind::Workers { max } => format!("1 to {max}"),
             SettingKind::Memory { min: 0, .. } => MEMORY.to_owned(),
             SettingKind::Memory { min, .. } => format!("{MEMORY}; at least {}", memory::shortest(*min)),
@@ -188,7 +188,9 @@ impl SettingKind {
             SettingKind::Choices { choices, .. } => format!("some of {}", choices.join(", ")),
             SettingKind::Text { .. } | SettingKind::Line { .. } => "text".to_owned(),
             SettingKind::Addresses { .. } => {
-                "IP addresses, * (all IPv4), ::* (all IPv6), localhost; a leading - allows one to be missing".to_owned()
+                "IP addresses, * (all IPv4), ::* (all IPv6), localhost; a leading - makes an address \
+                 optional"
+                    .to_owned()
             }
             SettingKind::OutputLimits => {
                 "groups of CLASS HARD SOFT SECONDS; classes are normal, replica and pubsub, 0 is no limit".to_owned()

@@ -425,10 +425,8 @@ mod tests {
         let run = run(&["--rule", "hot:* lease on"], &[]);
         assert_eq!(
             run.notices,
-            [
-                "--rule: 'hot:*' is a pattern, and rules have a prefix: use 'hot:' for all keys that begin with it. Until \
-              then, the rule has no effect"
-            ]
+            ["--rule: 'hot:*' is a pattern, but rules take a prefix: use 'hot:' for all keys that begin with it. \
+              Until then, the rule has no effect"]
         );
     }
 

@@ -172,7 +172,7 @@ fn put_end(page: &mut Roff) {
     page.control("SH", ["EXAMPLES"]);
     for (text, line) in [
         ("A node with a memory limit and a password:", "larder --maxmemory 2gb --requirepass secret"),
-        ("With the settings of a Redis:", "larder /etc/redis/redis.conf --port 7000"),
+        ("With an existing Redis configuration:", "larder /etc/redis/redis.conf --port 7000"),
         ("What a setting means, and where its value comes from:", "larder config explain maxmemory"),
     ] {
         page.control("PP", []);

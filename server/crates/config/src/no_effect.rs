@@ -102,7 +102,7 @@ const OTHER_SERVERS: &[(&str, &[&str])] = &[
 pub fn notice_of_other_server(name: &str) -> Option<String> {
     let is_known = |names: &[&str]| names.iter().any(|known| known.eq_ignore_ascii_case(name));
     let (server, _) = OTHER_SERVERS.iter().find(|(_, names)| is_known(names))?;
-    Some(format!("this setting of {server} has no effect here"))
+    Some(format!("this setting from {server} has no effect here"))
 }
 
 /// A setting of Redis that has no effect. `why` explains the reason.
@@ -111,17 +111,17 @@ const fn ignored(name: &'static str, kind: SettingKind, why: &'static str) -> Se
 }
 
 const AOF_BASE: &str = "Append-only files start with a snapshot, which is synced in steps.";
-const AOF_SYNC: &str = "A thread of its own syncs the append-only file, so that no client waits for a rewrite.";
+const AOF_SYNC: &str = "A dedicated thread syncs the append-only file, so that no client waits for a rewrite.";
 const DISKLESS: &str = "Snapshots for replicas are streamed, not written to disk.";
 const UNCHANGED: &str = "Replicas do what Redis does by default.";
 const NO_CLUSTER: &str = "Larder's clusters use Raft and do not need it.";
-const NO_NODES_CONF: &str = "The folder `cluster` of the data folder has what Redis keeps in this file.";
+const NO_NODES_CONF: &str = "The `cluster` folder in the data folder holds what Redis keeps in this file.";
 const FIXED_TIMEOUT: &str = "A primary that does not respond is replaced after about two seconds.";
 const NO_REPLICA_MIGRATION: &str =
     "The cluster moves replicas to shards that lack one by itself, except those that an operator has placed.";
 const BY_SLOT: &str = "Each slot is served if its shard is up, whatever happens to the others.";
 const ANNOUNCED_NAME: &str = "Set cluster-announce-ip to the host name to announce it.";
-const NO_DH: &str = "Keys are exchanged with elliptic curves alone.";
+const NO_DH: &str = "Key exchange uses only elliptic curves.";
 const NO_DEFRAG: &str = "The store compacts its own memory.";
 const NO_SYSLOG: &str = "The log goes to the standard output or to logfile.";
 const OFF_WORKER: &str = "Large values are always freed in the background.";

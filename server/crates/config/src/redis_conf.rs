@@ -72,7 +72,7 @@ fn include(args: &[String], source: &SettingSource, depth: usize, parsed: &mut P
         return;
     };
     if depth == INCLUDE_DEPTH_MAX {
-        let problem = format!("files include one another more than {INCLUDE_DEPTH_MAX} deep");
+        let problem = format!("includes are nested more than {INCLUDE_DEPTH_MAX} deep");
         parsed.errors.push(ConfigError::new(source, problem));
         return;
     }
@@ -236,7 +236,7 @@ mod tests {
         );
         assert_eq!(
             parsed.notices,
-            ["redis.conf:3: vm-enabled: this setting of older versions of Redis has no effect here"]
+            ["redis.conf:3: vm-enabled: this setting from older versions of Redis has no effect here"]
         );
     }
 

@@ -103,7 +103,7 @@ fn values_of(file: &ConfigFile, text: &str, machine: &HostResources) -> Result<S
 
 fn cannot_edit() -> ConfigRewriteError {
     ConfigRewriteError::Failed(
-        "the change does not fit into the file as it is written; please edit it by hand".to_owned(),
+        "the change cannot be made in the file's current layout; please edit it by hand".to_owned(),
     )
 }
 
@@ -257,7 +257,7 @@ mod tests {
         set(&live, &["timeout", "6"]);
         fs::write(&file.0.path, "port = [\n").unwrap();
         let fault = live.rewrite().unwrap_err().to_string();
-        assert!(fault.starts_with("ERR Rewriting config file: ") && fault.contains("not TOML"), "{fault}");
+        assert!(fault.starts_with("ERR Rewriting config file: ") && fault.contains("invalid TOML"), "{fault}");
         assert_eq!(file.text(), "port = [\n");
     }
 

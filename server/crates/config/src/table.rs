@@ -69,10 +69,10 @@ settings! {
     /// The TCP port for memcached clients; 0 means none. They share the keys of database 0 with Redis clients. See
     /// docs/guides/memcached.md.
     memcached_port: u16 = network("memcached-port", whole(0, 0, 65535)).restart(),
-    /// The TCP port for monitoring over HTTP; 0 means none. It has a dashboard, metrics for Prometheus and health checks. See
-    /// docs/operate/monitoring.md.
+    /// The TCP port for monitoring over HTTP; 0 means none. It serves a dashboard, Prometheus metrics and health
+    /// checks. See docs/operate/monitoring.md.
     admin_port: u16 = network("admin-port", whole(0, 0, 65535)).restart(),
-    /// The length of the queue of connections that wait to be accepted. The kernel's net.core.somaxconn limits it, too.
+    /// The length of the queue of connections waiting to be accepted. The kernel's net.core.somaxconn limits it, too.
     tcp_backlog: u32 = network("tcp-backlog", whole(511, 0, INT)).restart(),
     /// How long a connection may be silent before the kernel probes it; 0 disables probes.
     tcp_keepalive: Option<Duration> = network("tcp-keepalive", timed(SettingUnit::Seconds, 300, 0, INT)),
@@ -88,8 +88,8 @@ settings! {
     /// The TCP port for clients with TLS; 0 means none. With `port` 0, clients cannot connect without TLS. See
     /// docs/operate/security.md.
     tls_port: u16 = tls("tls-port", whole(0, 0, 65535)).restart(),
-    /// The node's certificate: a PEM file that also has the intermediate certificates, if there are any. The files of
-    /// these settings are read again when they change.
+    /// The node's certificate: a PEM file that also has the intermediate certificates, if there are any. Certificate
+    /// and key files are reloaded when they change.
     tls_cert_file: Option<PathBuf> = tls("tls-cert-file", text("")),
     /// The private key of the certificate: a PEM file.
     tls_key_file: Option<PathBuf> = tls("tls-key-file", text("")),
@@ -101,9 +101,9 @@ settings! {
     tls_client_key_file: Option<PathBuf> = tls("tls-client-key-file", text("")),
     /// The password of `tls-client-key-file`, if it is encrypted.
     tls_client_key_file_pass: String = tls("tls-client-key-file-pass", text("")).secret(),
-    /// The certificates of the authorities that clients and other nodes are trusted by: a PEM file.
+    /// The CA certificates used to verify clients and other nodes: a PEM file.
     tls_ca_cert_file: Option<PathBuf> = tls("tls-ca-cert-file", text("")),
-    /// A folder with such files. All of them are trusted, together with `tls-ca-cert-file`.
+    /// A folder of CA certificates in PEM files. All of them are trusted, together with `tls-ca-cert-file`.
     tls_ca_cert_dir: Option<PathBuf> = tls("tls-ca-cert-dir", text("")),
     /// Whether clients need a certificate. With `optional`, a certificate is checked if the client has one.
     tls_auth_clients: TlsClientAuth = tls("tls-auth-clients", choice("yes", TlsClientAuth::NAMES)),
@@ -113,15 +113,15 @@ settings! {
     /// The protocol versions to accept: TLSv1.2, TLSv1.3 or both; empty means both. Older ones are insecure, and are not
     /// supported.
     tls_protocols: String = tls("tls-protocols", text("")),
-    /// The ciphers for TLS 1.2, in the notation of OpenSSL; empty means all that Larder supports.
+    /// The ciphers for TLS 1.2, in OpenSSL notation; empty means all that Larder supports.
     tls_ciphers: String = tls("tls-ciphers", text("")),
     /// The ciphers for TLS 1.3, separated by colons; empty means all that Larder supports.
     tls_ciphersuites: String = tls("tls-ciphersuites", text("")),
-    /// Choose ciphers in the order of the node instead of that of the client.
+    /// Prefer the node's cipher order to the client's.
     tls_prefer_server_ciphers: bool = tls("tls-prefer-server-ciphers", switch(false)),
     /// Let clients resume earlier sessions, which makes new connections cheaper.
     tls_session_caching: bool = tls("tls-session-caching", switch(true)),
-    /// The maximum number of sessions to remember; 0 means no limit of its own, which is 1,048,576.
+    /// The maximum number of sessions to remember; 0 means the built-in limit of 1,048,576.
     tls_session_cache_size: u32 = tls("tls-session-cache-size", whole(20_480, 0, INT)),
     /// How long a session can be resumed.
     tls_session_cache_timeout: Duration =
@@ -146,7 +146,7 @@ settings! {
     aclfile: Option<PathBuf> = security("aclfile", text("")).restart(),
     /// The channels that new users may use: resetchannels (none) or allchannels.
     acl_pubsub_default: ChannelDefault = security("acl-pubsub-default", choice("resetchannels", ChannelDefault::NAMES)),
-    /// The maximum number of entries of ACL LOG.
+    /// The maximum number of entries in ACL LOG.
     acllog_max_len: u64 = security("acllog-max-len", whole(128, 0, LONG)),
     /// Which connections may call DEBUG.
     enable_debug_command: Access = security("enable-debug-command", choice("no", Access::NAMES)).restart(),
@@ -162,7 +162,7 @@ settings! {
     daemonize: bool = node("daemonize", switch(false)).restart(),
     /// A file for the process id. It is deleted when the node stops.
     pidfile: Option<PathBuf> = node("pidfile", text("")).restart(),
-    /// The service manager to notify of the start and the end. `auto` notifies systemd if its socket is in the
+    /// The service manager to notify of startup and shutdown. `auto` notifies systemd if its socket is in the
     /// environment. `upstart` has no effect.
     supervised: Supervisor = node("supervised", choice("no", Supervisor::NAMES)).restart(),
     /// The number of worker threads. Each connection belongs to one of them at a time. The default is one per available
@@ -183,7 +183,8 @@ settings! {
     /// Cache rules for key prefixes: PREFIX FIELD VALUE [FIELD VALUE ...], with one rule per line. In TOML, each rule
     /// is a table [[rule]] with prefix = "..." and the fields. See docs/reference/rules.md. CACHE.RULE changes rules at run time.
     rule: Vec<RuleLine> = row("rules", "rule", SettingKind::Rules).restart(),
-    /// A file that names databases and HTTP servers from which the node loads missing keys. See docs/guides/read-through.md.
+    /// A file that lists the databases and HTTP servers from which the node loads missing keys. See
+    /// docs/guides/read-through.md.
     origins: Option<PathBuf> = row("rules", "origins", text("")).restart(),
 
     // Snapshots.
@@ -192,11 +193,12 @@ settings! {
     save: Vec<SavePoint> = persistence("save", SettingKind::SavePoints),
     /// The file name of the snapshot in `dir`.
     dbfilename: String = persistence("dbfilename", text("dump.rdb")).protected(),
-    /// How often to write a further snapshot, with the time in its name; 0 means never. 3600 is at every full hour.
+    /// How often to write an extra snapshot, with the time in its name; 0 means never. 3600 means every hour on the
+    /// hour.
     snapshot_every: Option<Duration> = persistence("snapshot-every", timed(SettingUnit::Seconds, 0, 0, INT)),
-    /// How many snapshots of `snapshot-every` to keep. Older ones are deleted.
+    /// How many `snapshot-every` snapshots to keep. Older ones are deleted.
     snapshot_keep: u64 = persistence("snapshot-keep", whole(7, 1, 100_000)),
-    /// A snapshot of Larder, Redis or Valkey to load instead of the one in `dir`. It is never overwritten.
+    /// A snapshot from Larder, Redis or Valkey to load instead of the one in `dir`. It is never overwritten.
     load: Option<PathBuf> = persistence("load", text("")).restart(),
     /// If the snapshot is damaged, load the part before the damage. The damaged file is kept under another name.
     salvage: bool = persistence("salvage", switch(false)).restart(),
@@ -221,16 +223,17 @@ settings! {
     /// When writes reach the disk: about once a second (`everysec`), before the client gets its reply (`always`), or
     /// when the system decides (`no`).
     appendfsync: AppendSync = persistence("appendfsync", choice("everysec", AppendSync::NAMES)),
-    /// The start of the names of the append-only files.
+    /// The prefix of the append-only files' names.
     appendfilename: String = persistence("appendfilename", text("appendonly.aof")).restart(),
     /// The folder in `dir` for the append-only files.
     appenddirname: String = persistence("appenddirname", text("appendonlydir")).restart(),
     /// Rewrite the append-only file in the background when it has grown by this percentage since the last time; 0 means
     /// never.
     auto_aof_rewrite_percentage: u32 = persistence("auto-aof-rewrite-percentage", whole(100, 0, INT)),
-    /// Never rewrite the append-only file on its own while it is smaller than this.
+    /// Never rewrite the append-only file automatically while it is smaller than this.
     auto_aof_rewrite_min_size: Bytes = persistence("auto-aof-rewrite-min-size", bytes(64 * MIB, 0)),
-    /// Load an append-only file that ends within a command, as a crash can leave it. Otherwise the node does not start.
+    /// Load an append-only file that ends in the middle of a command, as can happen after a crash. Otherwise the node
+    /// does not start.
     aof_load_truncated: bool = persistence("aof-load-truncated", switch(true)),
 
     // Warm restarts.
@@ -244,11 +247,11 @@ settings! {
     warm_every: Option<Duration> = persistence("warm-every", timed(SettingUnit::Seconds, 60, 0, INT)),
     /// The maximum number of keys in the list.
     warm_keys: u64 = persistence("warm-keys", whole(250_000, 1, 10_000_000)),
-    /// The maximum memory of the keys in the list.
+    /// The maximum memory used by the keys in the list.
     warm_memory: Bytes = persistence("warm-memory", bytes(64 * MIB, 0)),
     /// Save the values, too. Without them no data is loaded: the node only knows which keys were hot.
     warm_values: bool = persistence("warm-values", switch(true)),
-    /// An older list is not loaded, because its values may have become wrong in the meantime; 0 means any age.
+    /// A list older than this is not loaded, because its values may be out of date; 0 means any age.
     warm_age_max: Option<Duration> = persistence("warm-age-max", timed(SettingUnit::Seconds, 3600, 0, INT)),
 
     // Clients and their buffers.
@@ -281,7 +284,7 @@ settings! {
     /// How slowly the access counters of the LFU policies grow. With a higher factor they can tell higher hit rates
     /// apart.
     lfu_log_factor: u32 = memory("lfu-log-factor", whole(10, 0, INT)),
-    /// How long it takes until the access counter of an unused key drops by one; 0 disables this.
+    /// How long it takes for the access counter of an unused key to drop by one; 0 disables this.
     lfu_decay_time: Option<Duration> = memory("lfu-decay-time", timed(SettingUnit::Minutes, 1, 0, INT)),
     /// The maximum number of keys tracked for client-side caching (CLIENT TRACKING); 0 means no limit.
     tracking_table_max_keys: u64 = memory("tracking-table-max-keys", whole(1_000_000, 0, LONG)),
@@ -292,8 +295,8 @@ settings! {
     /// The log file; empty means standard output. A relative path is relative to `dir`, unless the file exists in the
     /// folder in which the node starts.
     logfile: Option<PathBuf> = watch("logfile", text("")).restart(),
-    /// The format of the log: `text` for people, or `json` with one object per line. The values `legacy` and `logfmt` of
-    /// Valkey mean `text`.
+    /// The format of the log: `text` for people, or `json` with one object per line. Valkey's `legacy` and `logfmt`
+    /// mean `text`.
     log_format: LogFormat = watch("log-format", choice("text", LogFormat::NAMES)).restart(),
     /// The URL of an OpenTelemetry collector that takes OTLP over HTTP, such as http://localhost:4318; empty means no traces.
     /// See docs/operate/traces.md.
@@ -307,8 +310,8 @@ settings! {
         clients("busy-reply-threshold", timed(SettingUnit::Millis, 5000, 0, LONG)).alias(&["lua-time-limit"]),
     /// The maximum number of entries in the slow log.
     slowlog_max_len: u64 = watch("slowlog-max-len", whole(128, 0, LONG)).alias(&["commandlog-slow-execution-max-len"]),
-    /// The number of keys that HOTKEYS GET lists by their requests a second, as in Valkey; 0 leaves it to HOTKEYS START,
-    /// as in Redis.
+    /// The number of keys that HOTKEYS GET lists by requests per second, as in Valkey; 0 leaves it to HOTKEYS START, as
+    /// in Redis.
     hotkeys_top_k: u64 = watch("hotkeys-top-k", whole(0, 0, 1000)),
     /// The minimum duration of events that LATENCY records; 0 records none.
     latency_monitor_threshold: Option<Duration> =
@@ -358,7 +361,7 @@ settings! {
     masterauth: String = replication("masterauth", text("")).alias(&["primaryauth"]).secret(),
     /// The user name for the primary; empty means the default user.
     masteruser: String = replication("masteruser", text("")).alias(&["primaryuser"]),
-    /// Reject writes of clients on a replica.
+    /// Reject client writes on a replica.
     replica_read_only: bool = replication("replica-read-only", switch(true)).alias(&["slave-read-only"]),
     /// Serve reads while the connection to the primary is down, or a full resync is in progress. Otherwise most
     /// commands get MASTERDOWN.
@@ -395,8 +398,8 @@ settings! {
     durability_timeout: Duration = replication("durability-timeout", timed(SettingUnit::Millis, 1000, 1, LONG)),
 
     // Clustering.
-    /// Make the node part of a cluster. Without cluster-nodes or join, it creates a new one. Each of these two enables
-    /// clustering, too.
+    /// Make the node part of a cluster. Without cluster-nodes or join, it creates a new one. Setting either of those
+    /// also enables clustering.
     cluster_enabled: bool = cluster("cluster-enabled", switch(false)),
     /// The nodes that create the cluster together: HOST:PORT or HOST:PORT@BUS-PORT. All of them need the same list in
     /// the same order.
@@ -415,7 +418,8 @@ settings! {
     cluster_announce_ip: String = cluster("cluster-announce-ip", text("")),
     /// The port that clients use for this node; 0 means the one that it listens on.
     cluster_announce_port: u16 = cluster("cluster-announce-port", whole(0, 0, 65535)),
-    /// The same for clients with TLS. With `tls-cluster` and 0 here, `cluster-announce-port` is the port with TLS.
+    /// The port that TLS clients use for this node. With `tls-cluster` and 0 here, `cluster-announce-port` is the TLS
+    /// port.
     cluster_announce_tls_port: u16 = cluster("cluster-announce-tls-port", whole(0, 0, 65535)),
     /// The port that other nodes use for this node; 0 means the one that it listens on.
     cluster_announce_bus_port: u16 = cluster("cluster-announce-bus-port", whole(0, 0, 65535)),
@@ -426,7 +430,7 @@ settings! {
     cluster_zone: String = cluster("cluster-zone", text("")),
     /// What to do with commands whose keys are on another node. `redirect` replies with `MOVED`, like Redis Cluster.
     /// `forward` forwards them, and applies `DBSIZE`, `SCAN`, `FLUSHALL` and the like to all nodes. `auto` forwards
-    /// them, except on connections that have sent a command of cluster clients, such as `CLUSTER SLOTS`.
+    /// them, except on connections that have sent a command that marks a cluster client, such as `CLUSTER SLOTS`.
     routing: Routing = row("cluster", "routing", choice("auto", Routing::NAMES)),
     /// A second port, for clients without cluster support. On it, `routing` is always `forward`, so the cluster looks
     /// like a single server. 0 means none.

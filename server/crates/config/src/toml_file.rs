@@ -23,7 +23,7 @@ pub fn read(path: &Path, text: &str) -> ParsedSource {
     let (document, errors) = DeTable::parse_recoverable(text);
     for error in errors {
         let line = reader.line(error.span().map_or(0, |span| span.start));
-        let problem = format!("this is not TOML: {}", error.message());
+        let problem = format!("invalid TOML: {}", error.message());
         let hint = text.lines().nth(line - 1).and_then(line_with_quotes).map(|quoted| format!("write {quoted}"));
         parsed
             .errors
@@ -472,7 +472,7 @@ mod tests {
                 "node.toml:2: memroy: there is no such table; did you mean [memory]?",
                 "node.toml:4: memory.maxmemroy: there is no such setting; did you mean maxmemory?",
                 "node.toml:5: memory.port: this setting belongs in the table [network]",
-                "node.toml:7: network.port: found an array where one value is expected; allowed: 1 to 65535",
+                "node.toml:7: network.port: found an array where one value is expected; allowed: 0 to 65535",
                 "node.toml:8: network.timeout: found a date; allowed: 0 to 2147483647 seconds",
             ]
         );
@@ -481,7 +481,7 @@ mod tests {
     #[test]
     fn syntax_errors_report_the_line() {
         let found = errors("port = 1\nbind = \"abc\n");
-        assert!(found[0].starts_with("node.toml:2: this is not TOML: "), "{}", found[0]);
+        assert!(found[0].starts_with("node.toml:2: invalid TOML: "), "{}", found[0]);
     }
 
     fn rewritten(text: &str, name: &str, value: SettingValue) -> String {

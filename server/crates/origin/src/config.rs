@@ -56,8 +56,8 @@ impl fmt::Display for OriginFileError {
         write!(out, "{}: ", self.place)?;
         match &self.problem {
             OriginFileProblem::Unreadable(path, error) => write!(out, "cannot read {}: {error}", path.display()),
-            OriginFileProblem::Syntax(message) => write!(out, "this is not TOML: {message}"),
-            OriginFileProblem::UnknownField(known) => write!(out, "there is no such field here; there are: {known}"),
+            OriginFileProblem::Syntax(message) => write!(out, "invalid TOML: {message}"),
+            OriginFileProblem::UnknownField(known) => write!(out, "there is no such field here; valid fields: {known}"),
             OriginFileProblem::Number(text, range) => {
                 write!(out, "'{text}' is not an integer from {} to {}", range.start(), range.end())
             }
@@ -152,7 +152,8 @@ fn origin(name: String, url: &str, fields: &mut Fields<'_>) -> Parsed<Arc<Origin
         _ => crate::sql::SqlOrigin::new(url, login, ca_file, fields.folder()).map(Box::new).map(Backend::Sql),
         #[cfg(not(feature = "sql"))]
         _ => Err(OriginFileProblem::Invalid(
-            "this build has no SQL drivers; install a package, or build with: cargo build --release --features sql",
+            "this build was made without the `sql` feature, so it has no SQL drivers; install a package, or rebuild \
+             with the default features",
         )),
     };
     let backend = backend.map_err(|problem| fields.error("", problem))?;
@@ -185,7 +186,7 @@ impl OriginFile {
         let text = fields.required("origin")?;
         if !text.contains(':') {
             let origin = self.origins.iter().find(|origin| origin.name == text).cloned();
-            let advice = "this is neither a URL nor the name in a table [origin.NAME]";
+            let advice = "this is neither a URL nor the name of an [origin.NAME] table";
             return Ok((origin.ok_or_else(|| fields.invalid("origin", advice))?, None));
         }
         let mut url = without_password(text, fields, "origin")?;
@@ -212,7 +213,7 @@ impl OriginFile {
             let path = path.map_or_else(|| fields.required("path"), Ok)?;
             let path = template(&mut pattern, &path, fields, field)?;
             if !http::is_path(&path.render(|text, _| text.push('x'))) {
-                return Err(fields.invalid(field, "a path begins with / and has neither spaces nor #"));
+                return Err(fields.invalid(field, "a path must begin with / and cannot contain spaces or #"));
             }
             (path, None, None, Shape::String)
         } else {
@@ -222,7 +223,7 @@ impl OriginFile {
         };
         let tags = fields.texts("tags")?;
         if tags.len() >= TAGS_MAX {
-            return Err(fields.invalid("tags", "there may be 63 tags"));
+            return Err(fields.invalid("tags", "at most 63 tags are allowed"));
         }
         let tags = tags.iter().map(|tag| template(&mut pattern, tag, fields, "tags")).collect::<Parsed<_>>()?;
         let size_max = fields.text("max-size")?.map_or(Some(SIZE_DEFAULT), |text| larder_base::memory::parse(&text));
@@ -259,8 +260,7 @@ impl OriginFile {
         let policy = check_prefix(prefix.as_bytes()).and_then(|()| with_lease("off").or_else(|_| with_lease("on")));
         let policy = policy.map_err(|error| fields.error("", OriginFileProblem::Rule(error)))?;
         if *self.rules.entry(prefix.as_bytes().into()).or_insert_with(|| policy.clone()) != policy {
-            let advice =
-                "patterns that begin with the same text share a cache rule; give them the same fields of rules";
+            let advice = "patterns that begin with the same text share a cache rule; give them the same rule fields";
             return Err(fields.invalid("pattern", advice));
         }
         Ok(())
@@ -274,7 +274,7 @@ fn template(pattern: &mut KeyPattern, text: &str, fields: &Fields<'_>, field: &s
 fn statement(pattern: &mut KeyPattern, text: &str, fields: &Fields<'_>, field: &str) -> Parsed<Template> {
     let template = template(pattern, text, fields, field)?;
     if template.holes.iter().any(|(before, _)| before.trim_end_matches('%').ends_with(['\'', '"'])) {
-        return Err(fields.invalid(field, "parts are bound as parameters, so they must not stand in quotes"));
+        return Err(fields.invalid(field, "parts are bound as parameters, so they must not be in quotes"));
     }
     Ok(template)
 }
@@ -283,7 +283,8 @@ fn bulk(pattern: &mut KeyPattern, fields: &mut Fields<'_>) -> Parsed<Option<Temp
     let Some(text) = fields.text("bulk")? else { return Ok(None) };
     let bulk = statement(pattern, &text, fields, "bulk")?;
     if pattern.part_count() != 1 || !matches!(&bulk.holes[..], [(before, 1)] if before.trim_end().ends_with('(')) {
-        let advice = "it needs a pattern with one part, and names that once: SELECT id, ... WHERE id IN ({id})";
+        let advice = "`bulk` needs exactly one placeholder, in both the pattern and the query: SELECT id, ... WHERE id \
+            IN ({id})";
         return Err(fields.invalid("bulk", advice));
     }
     Ok(Some(bulk))

@@ -40,12 +40,14 @@ pub(crate) enum PatternError {
 impl fmt::Display for PatternError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            PatternError::Brace => out.write_str("a brace is unmatched; write {{ and }} for braces themselves"),
+            PatternError::Brace => out.write_str("a brace is unmatched; write {{ and }} for literal braces"),
             PatternError::UnknownType(name) => write!(out, "there is no type '{name}'; use int, uuid, text or any"),
             PatternError::UnknownPart(name) => {
-                write!(out, "there is no part '{name}'; write {{{{ and }}}} for braces themselves")
+                write!(out, "there is no part '{name}'; write {{{{ and }}}} for literal braces")
             }
-            PatternError::PartName(name) => write!(out, "'{name}' cannot name a part: use another word, once"),
+            PatternError::PartName(name) => {
+                write!(out, "'{name}' cannot name a part: choose another name, and use it only once")
+            }
             PatternError::TwoTypes(name) => write!(out, "the part '{name}' has two types"),
             PatternError::NoSeparator => out.write_str("each part needs text in front of it, as in product:{id}"),
             PatternError::Glob => out.write_str("parts have names instead of *, as in product:{id}"),

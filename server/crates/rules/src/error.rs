@@ -42,16 +42,16 @@ impl RuleError {
 impl fmt::Display for RuleError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RuleError::PrefixTooLong => write!(out, "a prefix has at most {PREFIX_MAX} bytes"),
+            RuleError::PrefixTooLong => write!(out, "a prefix can be at most {PREFIX_MAX} bytes long"),
             RuleError::PrefixIsPattern { pattern, prefix } => write!(
                 out,
-                "'{pattern}' is a pattern, and rules have a prefix: use '{prefix}' for all keys that begin with it"
+                "'{pattern}' is a pattern, but rules take a prefix: use '{prefix}' for all keys that begin with it"
             ),
             RuleError::NoFields => {
-                write!(out, "a rule without fields has no effect; there are: {}", policy::names())
+                write!(out, "a rule without fields has no effect; valid fields: {}", policy::names())
             }
             RuleError::UnknownField(name) => {
-                write!(out, "a rule has no field '{name}'; there are: {}", policy::names())
+                write!(out, "a rule has no field '{name}'; valid fields: {}", policy::names())
             }
             RuleError::MissingValue { field, doc } => write!(out, "{field} has no value. {doc}"),
             RuleError::DuplicateField(field) => write!(out, "{field} is given twice"),
@@ -117,7 +117,7 @@ impl fmt::Display for RuleValueError {
             RuleValueError::GuardNameCharacters => {
                 out.write_str("the name of a guard must be ASCII, without spaces or braces")
             }
-            RuleValueError::GuardNameLength => write!(out, "the name of a guard has 1 to {GUARD_MAX} bytes"),
+            RuleValueError::GuardNameLength => write!(out, "the name of a guard must be 1 to {GUARD_MAX} bytes long"),
         }
     }
 }

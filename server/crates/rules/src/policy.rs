@@ -189,8 +189,8 @@ pub const RULE_FIELDS: &[RuleField] = &[
     },
     RuleField {
         name: "hot-copies",
-        doc: "In a cluster: lets nodes that forward many reads of a key answer them from a copy, and replicas from their \
-              own data, if these are at most this old, such as 100ms. 0s turns that off, which is the default.",
+        doc: "In a cluster: lets nodes that forward many reads of a key answer them from a copy, and replicas from \
+              their own data, if the data is at most this old, such as 100ms. 0s turns that off, which is the default.",
         parse: |policy, text| duration_text::parse(text).map(|span| policy.hot_copies = span),
         format: |policy| shown(policy.hot_copies, Duration::ZERO),
     },
@@ -202,7 +202,7 @@ pub const RULE_FIELDS: &[RuleField] = &[
     },
     RuleField {
         name: "max-memory",
-        doc: "The maximum memory of the keys on one node, such as 100mb. Beyond it, other keys of the rule are \
+        doc: "The maximum memory used by the keys on one node, such as 100mb. Beyond it, other keys of the rule are \
               evicted.",
         parse: |policy, text| amount(text).map(|most| policy.memory_max = most),
         format: |policy| (policy.memory_max > 0).then(|| memory::shortest(policy.memory_max)),
@@ -215,8 +215,8 @@ pub const RULE_FIELDS: &[RuleField] = &[
     },
     RuleField {
         name: "max-connections",
-        doc: "The maximum number of connections to one node that access the keys. Commands of further ones get an \
-              error until one of these closes.",
+        doc: "The maximum number of connections to one node that access the keys. Additional connections get an error \
+              until one of them closes.",
         parse: |policy, text| count(text).map(|most| policy.connections_max = most),
         format: |policy| (policy.connections_max > 0).then(|| policy.connections_max.to_string()),
     },
@@ -482,8 +482,8 @@ impl RulePolicy {
         if !room.is_empty() {
             let room = room.join(" and ");
             sentences.push(format!(
-                "The keys of the rule are limited to {room} on this node; beyond that, the least valuable ones of \
-                 them are evicted, and no others."
+                "The keys of the rule are limited to {room} on this node; beyond that, its least valuable keys are \
+                 evicted, and no others."
             ));
         }
         if self.rate_max > 0 {

@@ -209,7 +209,7 @@ mod tests {
             ("foo[a-zA-Z]*", "foo"),
         ] {
             let error = check_prefix(pattern.as_bytes()).expect_err(pattern).to_string();
-            let hint = format!("'{pattern}' is a pattern, and rules have a prefix: use '{prefix}'");
+            let hint = format!("'{pattern}' is a pattern, but rules take a prefix: use '{prefix}'");
             assert!(error.starts_with(&hint), "{error}");
         }
         for prefix in

@@ -66,9 +66,9 @@ fn rules_can_be_set_listed_and_deleted() {
         ("CACHE.RULE SET a: ttl-jitter 100%", "-ERR ttl-jitter: '100%' is too high"),
         (
             "CACHE.RULE SET hot:* lease on",
-            "-ERR 'hot:*' is a pattern, and rules have a prefix: use 'hot:' for all keys",
+            "-ERR 'hot:*' is a pattern, but rules take a prefix: use 'hot:' for all keys",
         ),
-        ("CACHE.CLEAR hot:*", "-ERR 'hot:*' is a pattern, and rules have a prefix: use 'hot:' for all keys"),
+        ("CACHE.CLEAR hot:*", "-ERR 'hot:*' is a pattern, but rules take a prefix: use 'hot:' for all keys"),
         ("CACHE.RULE DEL hot: speed", "-ERR a rule has no field 'speed'; there are: lease"),
         (
             "CACHE.RULE SET hot: lease off soft-ttl 1s",

@@ -66,7 +66,7 @@ impl<'a> Fields<'a> {
             if !(1..=64).contains(&own.len())
                 || !own.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
             {
-                return Err(table.invalid("", "a name has up to 64 letters, digits, - and _"));
+                return Err(table.invalid("", "a name may contain up to 64 letters, digits, - and _"));
             }
             tables.push((own, table));
         }
@@ -80,7 +80,7 @@ impl<'a> Fields<'a> {
             Some(DeValue::Integer(number)) => number.to_string(),
             Some(DeValue::Float(number)) => number.to_string(),
             Some(DeValue::Boolean(is_on)) => is_on.to_string(),
-            Some(_) => return Err(self.invalid(name, "expected a text or a number")),
+            Some(_) => return Err(self.invalid(name, "expected a string or a number")),
         }))
     }
 
@@ -91,7 +91,7 @@ impl<'a> Fields<'a> {
     pub(super) fn texts(&mut self, name: &str) -> Parsed<Vec<String>> {
         let Some(value) = self.take(name) else { return Ok(Vec::new()) };
         let texts = value.as_array().and_then(|all| all.iter().map(|it| Some(it.get_ref().as_str()?.into())).collect());
-        texts.ok_or_else(|| self.invalid(name, "expected a list of texts, such as [\"one\", \"two\"]"))
+        texts.ok_or_else(|| self.invalid(name, "expected a list of strings, such as [\"one\", \"two\"]"))
     }
 
     pub(super) fn number(&mut self, name: &str, range: RangeInclusive<u64>) -> Parsed<Option<u64>> {

@@ -18,7 +18,7 @@ const URL: &str = "http://localhost/{id}";
 fn errors_name_their_line() {
     for (more, expected) in [
         ("ttl = 5", "o.toml:4: ttl: '5' has no known unit"),
-        ("tll = '5s'", "o.toml:4: tll: there is no such field here; there are: pattern, origin, connections"),
+        ("tll = '5s'", "o.toml:4: tll: there is no such field here; valid fields: pattern, origin, connections"),
         ("query = 'SELECT 1'", "query: there is no such field"),
         ("connections = 0", "'0' is not an integer from 1 to 1000"),
         ("timeout = '0s'", "from 1ms to 1h"),
@@ -50,14 +50,14 @@ fn keys_cannot_choose_the_address() {
     for url in ["http://{id}/x", "http://localhost{id}", "http://localhost:{id}/"] {
         check_error(&rule("p:{id}", url, ""), "the address is fixed");
     }
-    check_error(&rule("p:{id}", "http://localhost", "path = '{id}'"), "a path begins with /");
+    check_error(&rule("p:{id}", "http://localhost", "path = '{id}'"), "a path must begin with /");
 }
 
 #[test]
 fn errors_do_not_repeat_credentials() {
     check_error("[origin.a]\nurl = 'postgres://u:sesame@localhost/d'", "passwords do not belong");
     check_error("[origin.a]\nurl = 'postgres://localhost/d?password=sesame'", "passwords do not belong");
-    check_error("[origin.a]\nurl = postgres://u:sesame@localhost/d", "o.toml:2: this is not TOML");
+    check_error("[origin.a]\nurl = postgres://u:sesame@localhost/d", "o.toml:2: invalid TOML");
     check_error("[origin.a]\nurl-env = 'sesame'", "is not set");
     check_error(&rule("p:{id}", URL, "authorization = 'sesame'"), "authorization-env");
 }
@@ -65,13 +65,13 @@ fn errors_do_not_repeat_credentials() {
 #[test]
 #[cfg(not(feature = "sql"))]
 fn sql_needs_its_feature() {
-    check_error("[origin.a]\nurl = 'sqlite:a.db'", "--features sql");
+    check_error("[origin.a]\nurl = 'sqlite:a.db'", "without the `sql` feature");
 }
 
 #[test]
 #[cfg(feature = "sql")]
 fn queries_are_checked() {
-    check_error(&rule("p:{id}", "sqlite:a", "query = \"SELECT '{id}'\""), "must not stand in quotes");
+    check_error(&rule("p:{id}", "sqlite:a", "query = \"SELECT '{id}'\""), "must not be in quotes");
     check_error(&rule("p:{id}", "sqlite:a", "query = 'SELECT 1'\nbulk = 'SELECT {id}'"), "IN ({id})");
 }
 
