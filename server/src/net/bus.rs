@@ -635,7 +635,7 @@ impl Bus {
             }
             Err(ControlError::Journal(error)) => {
                 self.warn(format!(
-                    "the log of the cluster cannot be written, and others continue without this node: {error}"
+                    "the cluster's log cannot be written, so the others continue without this node: {error}"
                 ));
                 return Ok(());
             }

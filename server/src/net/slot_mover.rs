@@ -132,7 +132,7 @@ impl fmt::Display for MoveError {
             MoveError::NoProof => "this node has no proof of the cluster secret",
             MoveError::Target(error) => return error.fmt(f),
             MoveError::Stopping => "the node is stopping",
-            MoveError::TopologyChanged => "the topology has changed meanwhile",
+            MoveError::TopologyChanged => "the topology changed in the meantime",
             MoveError::AllKeysDeleted => "all keys were deleted meanwhile",
             MoveError::RestTooSlow => "copying the rest takes too long",
             MoveError::Cancelled => "it was cancelled",

@@ -53,8 +53,8 @@ impl fmt::Display for MembershipError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             MembershipError::NoSecret => f.write_str(
-                "a node of a cluster that listens on more than this machine needs a secret: set cluster-secret to the \
-                 same long random text on all nodes",
+                "a cluster node that other machines can reach needs a secret: set cluster-secret to the same long \
+                 random string on all nodes",
             ),
             MembershipError::ReplicaOf => {
                 f.write_str("replicaof cannot be used in a cluster, which assigns replicas itself")
@@ -67,12 +67,12 @@ impl fmt::Display for MembershipError {
                 write!(f, "cannot use the folder {}: {error}", folder.display())
             }
             MembershipError::NoBusPort => f.write_str("port + 10000 is not a valid port: set bus-port"),
-            MembershipError::Listen(error) => write!(f, "{error} (the port is that of bus-port)"),
+            MembershipError::Listen(error) => write!(f, "{error} (this is the bus-port)"),
             MembershipError::ListenLocally(error) => error.fmt(f),
             MembershipError::NotListed { port } => write!(
                 f,
-                "cluster-nodes does not name this node, which listens on port {port}: add it to the list on all \
-                 nodes, or, if the cluster has begun already, use join in place of the list"
+                "cluster-nodes does not name this node, which listens on port {port}: add it to the list on all nodes, \
+                 or, if the cluster already exists, use join in place of the list"
             ),
             MembershipError::ListedTwice => {
                 f.write_str("cluster-nodes names this node twice: set cluster-announce-ip to the host of its entry")

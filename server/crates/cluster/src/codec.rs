@@ -127,9 +127,9 @@ impl<'a> ByteReader<'a> {
     pub fn text(&mut self, bytes_max: usize) -> Result<String, DecodeError> {
         let bytes: usize = self.small()?;
         if bytes > bytes_max {
-            return Err(DecodeError::Invalid("a text is too long"));
+            return Err(DecodeError::Invalid("a string is too long"));
         }
-        let text = std::str::from_utf8(self.take(bytes)?).map_err(|_| DecodeError::Invalid("a text is not UTF-8"))?;
+        let text = std::str::from_utf8(self.take(bytes)?).map_err(|_| DecodeError::Invalid("a string is not UTF-8"))?;
         Ok(text.to_owned())
     }
 

@@ -36,8 +36,8 @@ impl fmt::Display for IdentityError {
             IdentityError::Io(error) => write!(f, "the file `{NAME}` cannot be read or written: {error}"),
             IdentityError::Damaged => write!(
                 f,
-                "the file `{NAME}` is damaged or has another version: restore it, or empty the folder and let the \
-                 node join again as a new one"
+                "the file `{NAME}` is damaged or has an unsupported version: restore it, or empty the folder and let \
+                 the node join again as a new one"
             ),
         }
     }

@@ -111,7 +111,7 @@ impl JoinAttempt {
         }
         match self.founder_position {
             Some((1, nodes)) => format!(
-                "it creates the cluster once {} of the {nodes} nodes in cluster-nodes are connected; {} are now",
+                "it creates the cluster once {} of the {nodes} nodes in cluster-nodes are connected; {} so far",
                 nodes / 2 + 1,
                 self.peers.len() + 1
             ),
@@ -204,7 +204,7 @@ mod tests {
         first.peer_seen(id(2), None);
         assert_eq!(
             first.waiting_for(),
-            "it creates the cluster once 3 of the 4 nodes in cluster-nodes are connected; 2 are now"
+            "it creates the cluster once 3 of the 4 nodes in cluster-nodes are connected; 2 so far"
         );
         assert_eq!(
             attempt(Some((2, 4))).waiting_for(),

@@ -91,15 +91,15 @@ fn warn_of_loss(engine: &Engine, departure: StopImpact) {
     if departure.is_last_copy && keys > 0 {
         let slots = view.shard.map_or(0, |shard| view.topology.slots_of(shard).len());
         tracing::warn!(
-            "this node stops with the only complete copy of {keys} keys in {slots} slots: they are lost unless they are saved \
-             and its data folder is kept. Start it again with the same folder. To replace a node without a loss, wait until \
-             `larder cluster status` shows another copy in sync before you stop it"
+            "this node is stopping with the only complete copy of {keys} keys in {slots} slots: they are lost unless \
+             they are saved and its data folder is kept. Start it again with the same folder. To replace a node \
+             without losing data, wait until `larder cluster status` shows another copy in sync before you stop it"
         );
     }
     if departure.is_vote_needed && view.topology.nodes().len() > 1 {
         tracing::warn!(
-            "this node stops although the cluster loses its majority of voters: it serves again once they are back, with \
-             the data folders that they had"
+            "this node is stopping although the cluster loses its majority of voters: quorum is lost until the voters \
+             restart with their data"
         );
     }
 }

@@ -21,7 +21,7 @@ const ALREADY_PRIMARY: &str = "can't be sent to a master";
 pub fn start(engine: &Engine, options: FailoverOptions) -> Result<(), ErrorReply> {
     let target = options.target.as_ref().map_or("any replica".to_owned(), |(host, port)| format!("{host}:{port}"));
     engine.replication.begin_failover(options)?;
-    tracing::info!(%target, "failover started: writes wait until the replica has everything");
+    tracing::info!(%target, "failover started: writes wait until the replica has caught up");
     engine.clients.hold_writes(true);
     // Pause expiry as well, so that the stream stops growing.
     engine.store.set_replica(true);
@@ -54,7 +54,7 @@ pub fn step(engine: &Engine) -> Duration {
     engine.barrier.run_exclusive(|| match engine.replication.failover_step() {
         FailoverStep::Wait => {}
         FailoverStep::Follow(target) => follow_new_primary(engine, target),
-        FailoverStep::GiveUp => cancel(engine, "no replica had everything in time"),
+        FailoverStep::GiveUp => cancel(engine, "no replica caught up in time"),
     });
     engine.replication.failover_time_left()
 }

@@ -215,7 +215,7 @@ impl SyncHandshake {
         loop {
             let Some(end) = self.input.iter().position(|&byte| byte == b'\n') else {
                 if self.input.len() > LINE_MAX {
-                    return Err(HandshakeError(format!("sent {} bytes without a line end", self.input.len())));
+                    return Err(HandshakeError(format!("sent {} bytes without a line ending", self.input.len())));
                 }
                 return Ok(None);
             };
@@ -490,6 +490,6 @@ mod tests {
         let mut handshake = SyncHandshake::new(known());
         handshake.advance().unwrap();
         handshake.feed(long.as_bytes());
-        assert_eq!(handshake.advance(), Err(HandshakeError("sent 5000 bytes without a line end".into())));
+        assert_eq!(handshake.advance(), Err(HandshakeError("sent 5000 bytes without a line ending".into())));
     }
 }

@@ -121,9 +121,9 @@ pub async fn accept(setup: LinkSetup, stream: Transport) {
 /// Describes an error of TLS, and what to do. `None` for other errors.
 fn tls_problem(error: &io::Error) -> Option<String> {
     Some(match error.get_ref()?.downcast_ref()? {
-        TlsError::NotTls => "it does not use TLS: set `tls-cluster` to the same on all nodes".to_owned(),
+        TlsError::NotTls => "it does not use TLS: set `tls-cluster` to the same value on all nodes".to_owned(),
         error => {
-            format!("TLS has failed: {error}; all nodes need `tls-cluster` and certificates that the others trust")
+            format!("TLS failed: {error}; all nodes need `tls-cluster` and certificates that the others trust")
         }
     })
 }
@@ -131,7 +131,7 @@ fn tls_problem(error: &io::Error) -> Option<String> {
 /// Describes why an address could not be reached, as the end of a sentence.
 fn reason(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::ConnectionRefused => "nothing listens there".to_owned(),
+        io::ErrorKind::ConnectionRefused => "nothing is listening there".to_owned(),
         io::ErrorKind::TimedOut => "does not answer".to_owned(),
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
             "closed the connection".to_owned()

@@ -208,7 +208,7 @@ impl Bus {
             }
             MeetingStep::GiveUp { host, bus_port, reason } => {
                 tracing::warn!(
-                    "CLUSTER MEET has failed: this node and {host}:{bus_port} are not in one cluster: {reason}"
+                    "CLUSTER MEET failed: this node and {host}:{bus_port} are not in the same cluster: {reason}"
                 );
             }
         }

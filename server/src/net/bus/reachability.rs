@@ -158,7 +158,7 @@ fn log_health_changes(topology: &Topology, before: &PeerStatuses, silent: &BTree
         let (host, port) = (&node.facts.address.host, node.facts.address.port);
         match (before.get(id).is_none_or(|status| status.health.is_up()), silent.contains(id)) {
             (true, true) => tracing::warn!("the node at {host}:{port} has stopped answering"),
-            (false, false) => tracing::info!("the node at {host}:{port} answers again"),
+            (false, false) => tracing::info!("the node at {host}:{port} is answering again"),
             _ => {}
         }
     }

@@ -41,7 +41,7 @@ impl Connection {
                 ForwardOutcome::Lost => {
                     tracing::info!(
                         client = client.id,
-                        "closed: the connection to another node broke, which may have run its command"
+                        "closed: the connection to another node broke, and that node may have run the client's command"
                     );
                     client.kill();
                 }

@@ -80,7 +80,7 @@ fn fill(cluster: &Cluster, full: usize, disk: &SmallDisk) {
         // node may be the leader.
         wanted = 7 - wanted;
         cluster.client(other).call(&format!("CLUSTER CHANGE REPLICAS {wanted}"));
-        cluster.log(full).contains("the log of the cluster cannot be written, and others continue without this node")
+        cluster.log(full).contains("the cluster's log cannot be written, so the others continue without this node")
     });
     cluster.wait_until("the others see it as failed and without slots", |cluster| {
         let line = cluster.status_of(other).and_then(|seen| seen.at(cluster.address(full).port()).cloned());

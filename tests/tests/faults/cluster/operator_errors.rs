@@ -37,7 +37,7 @@ fn a_node_with_another_secret_is_rejected() {
     let foreign = cluster.add();
     cluster.set(foreign, "--cluster-secret", "another");
     cluster.run(foreign);
-    cluster.wait_for_log(foreign, "it has another secret: set `cluster-secret` to the same on all nodes");
+    cluster.wait_for_log(foreign, "it has a different secret: set `cluster-secret` to the same value on all nodes");
     assert_eq!(cluster.status(), before);
     cluster.kill(foreign);
     cluster.set(foreign, "--cluster-secret", "one");
@@ -49,7 +49,7 @@ fn a_node_with_another_secret_is_rejected() {
 fn a_secret_is_required_on_a_public_address() {
     let _permit = side_by_side();
     let mut cluster = Cluster::prepare(1, &[("--bind", "0.0.0.0")]);
-    check_refused(&mut cluster, 0, &["needs a secret: set cluster-secret to the same long random text on all nodes"]);
+    check_refused(&mut cluster, 0, &["needs a secret: set cluster-secret to the same long random string on all nodes"]);
     cluster.set(0, "--cluster-secret", "a long random text");
     cluster.run(0);
     cluster.wait_until_healthy();
@@ -136,7 +136,11 @@ fn a_node_that_has_lost_its_log_joins_as_a_new_one_in_place_of_the_old_one() {
     let (old, home) = (cluster.id(2), cluster.data(2).join("cluster"));
     cluster.kill(2);
     fs::remove_dir_all(home.join("log")).expect("a folder can be removed");
-    check_refused(&mut cluster, 2, &["there is no journal in the folder", "empty the folder that it is in"]);
+    check_refused(
+        &mut cluster,
+        2,
+        &["the folder had a journal before, but it is now missing", "empty the folder that it is in"],
+    );
     fs::remove_dir_all(home).expect("a folder can be removed");
     cluster.run(2);
     cluster.wait_until("the node has joined", |cluster| cluster.status().nodes.len() == 4);

@@ -39,7 +39,7 @@ fn a_survivor_reports_unreachable_nodes_and_their_return() {
         .wait_for_log(2, "the cluster has no leader and serves no slots until a majority of its 3 voters is reachable");
     cluster.run_all();
     cluster.wait_until_healthy();
-    cluster.wait_for_log(2, &format!("the node at {} answers again", cluster.address(0)));
+    cluster.wait_for_log(2, &format!("the node at {} is answering again", cluster.address(0)));
     cluster.wait_for_log(2, "the cluster has a leader again");
 }
 
@@ -60,7 +60,7 @@ fn a_joining_node_logs_what_it_waits_for() {
         1,
         "this node has not joined a cluster yet: none of the nodes in `join` belongs to a cluster yet",
     );
-    cluster.wait_for_log(1, "(nothing listens there)");
+    cluster.wait_for_log(1, "(nothing is listening there)");
 }
 
 #[test]

@@ -143,7 +143,7 @@ fn leave(cluster: &Cluster, via: usize, nodes: [usize; 2]) {
             // The cluster may be about to change its leader.
             let not_yet = ["TRYAGAIN", "CLUSTERDOWN", "ERR Unknown node"];
             let is_late = not_yet.iter().any(|text| answer.starts_with(text));
-            let is_done = answer.parse::<u64>().is_ok() || answer.contains("it is so already");
+            let is_done = answer.parse::<u64>().is_ok() || answer.contains("there is nothing to change");
             assert!(is_late || is_done, "CLUSTER CHANGE LEAVE: {answer}");
             is_done
         });

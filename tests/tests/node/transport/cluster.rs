@@ -173,9 +173,9 @@ fn the_bus_refuses_nodes_without_tls_or_without_a_trusted_certificate() {
     cluster.found(1, &format!("{ONLY_TLS} --tls-auth-clients no"));
     let join = format!("--join {}", cluster.address(0, ONLY_TLS));
     cluster.run(1, &join);
-    cluster.wait_for_log(0, "it does not use TLS: set `tls-cluster` to the same on all nodes");
+    cluster.wait_for_log(0, "it does not use TLS: set `tls-cluster` to the same value on all nodes");
     cluster.run(2, &format!("{ONLY_TLS} --join {}", cluster.address(1, "")));
-    cluster.wait_for_log(1, "it uses TLS: set `tls-cluster` to the same on all nodes");
+    cluster.wait_for_log(1, "it uses TLS: set `tls-cluster` to the same value on all nodes");
     let CertificateFiles { certificate, key } =
         Authority::new(&cluster.certificates.folder, "other").issue("strange", 2);
     cluster.run(

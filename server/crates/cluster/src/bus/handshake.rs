@@ -71,8 +71,10 @@ impl fmt::Display for PeerRejection {
                 "it uses version {found} of the bus protocol, and this node version {VERSION}: run the same version \
                  of Larder on both"
             ),
-            PeerRejection::Tls => write!(f, "it uses TLS: set `tls-cluster` to the same on all nodes"),
-            PeerRejection::Secret => write!(f, "it has another secret: set `cluster-secret` to the same on all nodes"),
+            PeerRejection::Tls => write!(f, "it uses TLS: set `tls-cluster` to the same value on all nodes"),
+            PeerRejection::Secret => {
+                write!(f, "it has a different secret: set `cluster-secret` to the same value on all nodes")
+            }
             PeerRejection::Cluster { own, found } => write!(
                 f,
                 "it belongs to cluster {found}, but this node belongs to {own}: to let it join this one, stop it and empty its \

@@ -87,7 +87,7 @@ fn a_joining_node_has_no_cluster_yet() {
 #[test]
 fn foreign_peers_are_rejected_with_a_hint() {
     let (caller, called) = connect((peer(1), b"secret"), (peer(2), b"other"), 50);
-    assert_eq!(rejection(caller), "it has another secret: set `cluster-secret` to the same on all nodes");
+    assert_eq!(rejection(caller), "it has a different secret: set `cluster-secret` to the same value on all nodes");
     assert!(called.is_err(), "the caller sends no proof to a peer without the secret");
 
     let other = PeerIdentity { cluster: Some(Id::new([8; 20])), ..peer(2) };

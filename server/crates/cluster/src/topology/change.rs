@@ -161,7 +161,7 @@ impl fmt::Display for ChangeError {
             ChangeError::Moving(slot) => write!(f, "slot {slot} is already moving"),
             ChangeError::NotMoving(slot) => write!(f, "slot {slot} is not moving"),
             ChangeError::Rule(what) | ChangeError::User(what) => write!(f, "{what}"),
-            ChangeError::NoChange => write!(f, "it is so already"),
+            ChangeError::NoChange => write!(f, "there is nothing to change"),
         }
     }
 }

@@ -87,7 +87,7 @@ fn nodes_register_and_become_shards() {
     );
     log.make(join(5));
     assert_eq!(log.0.node(id(5)).unwrap().number, 4);
-    log.refuses(join(5), "it is so already");
+    log.refuses(join(5), "there is nothing to change");
     let moved = NodeFacts { address: NodeEndpoint { port: 7000, ..facts().address }, ..facts() };
     log.make(TopologyChange::Join { node: id(5), number: None, facts: moved.clone() });
     assert_eq!(log.0.node(id(5)).unwrap().facts, moved);
@@ -314,9 +314,9 @@ fn rules_are_set_replaced_and_removed() {
     let mut log = Log::of_two_shards();
     let set =
         |fields: Option<&str>| TopologyChange::SetRule { prefix: "hot:".into(), fields: fields.map(str::to_owned) };
-    log.refuses(set(None), "it is so already");
+    log.refuses(set(None), "there is nothing to change");
     log.make(set(Some("lease on")));
-    log.refuses(set(Some("lease on")), "it is so already");
+    log.refuses(set(Some("lease on")), "there is nothing to change");
     log.make(set(Some("ttl-jitter 20%")));
     assert_eq!(log.0.rules().iter().collect::<Vec<_>>(), [(&"hot:".to_owned(), &"ttl-jitter 20%".to_owned())]);
     let long = TopologyChange::SetRule { prefix: "x".repeat(513), fields: Some("lease on".into()) };

@@ -195,12 +195,12 @@ impl Replication {
         let (slots, least) = (slots_text(&slots), if is_all { "" } else { "at least " });
         let HistoryRange { id, from, to } = &place;
         let message = format!(
-            "{least}{commands} writes that this node accepted are lost, as its new primary has never received them: \
+            "{least}{commands} writes that this node accepted are lost, as its new primary never received them: \
              offsets {from} to {to} of the history {id}, slots {slots}"
         );
         match &file {
             Ok(Some(file)) => {
-                tracing::warn!("{message}. They are saved in {}; redis-cli --pipe can write them again", file.display())
+                tracing::warn!("{message}. They are saved in {}; redis-cli --pipe can replay them", file.display())
             }
             Ok(None) => tracing::warn!("{message}. They are no longer in the backlog (repl-backlog-size)"),
             Err(error) => tracing::warn!("{message}. They could not be saved to a file: {error}"),

@@ -145,7 +145,10 @@ impl ReplicationState {
             let is_late = replica.slow_since.is_some_and(|since| since.elapsed() > soft_time);
             if is_above(limit.hard) || is_late {
                 let (host, port) = (&replica.info.host, replica.info.port);
-                tracing::warn!(%host, port, behind, "a replica is disconnected: it does not keep up (client-output-buffer-limit)");
+                tracing::warn!(
+                    %host, port, behind,
+                    "a replica was disconnected: it cannot keep up (client-output-buffer-limit)"
+                );
                 replica.is_lost = true;
                 replica.info.client.kill();
             }

@@ -40,7 +40,7 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::Absent => {
-                write!(f, "there is no journal in the folder, and there was one before. To continue, {WAY_OUT}")
+                write!(f, "the folder had a journal before, but it is now missing. To continue, {WAY_OUT}")
             }
             Error::Start(why) => f.write_str(why),
             Error::Damaged { file, offset, found } => {
@@ -51,7 +51,7 @@ impl fmt::Display for Error {
             }
             Error::WrongOwner { file, what, found, own } => write!(
                 f,
-                "the journal is that of another {what}: {file} says {found}, and this is {own}. Nothing was changed. \
+                "the journal belongs to another {what}: {file} says {found}, but this is {own}. Nothing was changed. \
                  Start this node with a folder of its own, or remove the folder if the {found} is no longer needed"
             ),
             Error::Newer { file, format } => write!(

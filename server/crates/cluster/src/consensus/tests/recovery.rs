@@ -227,11 +227,11 @@ fn a_missing_file_is_reported() {
 fn a_foreign_journal_is_rejected() {
     let (disk, _) = filled_journal();
     for (identity, words) in [
-        (JournalOwner { cluster: Id::new([7; 20]), ..IDENTITY }, "is that of another cluster: "),
-        (JournalOwner { node: Id::new([7; 20]), ..IDENTITY }, "is that of another node: "),
+        (JournalOwner { cluster: Id::new([7; 20]), ..IDENTITY }, "belongs to another cluster: "),
+        (JournalOwner { node: Id::new([7; 20]), ..IDENTITY }, "belongs to another node: "),
         (
             JournalOwner { member: MemberId(4), ..IDENTITY },
-            "says member 3, and this is member 4. Nothing was changed. Start this ",
+            "says member 3, but this is member 4. Nothing was changed. Start this ",
         ),
     ] {
         let error = Journal::open(disk.clone(), identity).err().unwrap().to_string();

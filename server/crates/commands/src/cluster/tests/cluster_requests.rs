@@ -38,8 +38,11 @@ fn a_command_waits_for_the_result_of_its_request() {
     client.node.cluster.complete_request(*ticket, Ok(43));
     client.check(&line, "");
     let (ticket, _) = submitted.lock().unwrap().pop().unwrap();
-    client.node.cluster.complete_request(ticket, Err(ClusterRequestError::Refused("it is so already".into())));
-    client.check(&line, "-ERR it is so already");
+    client
+        .node
+        .cluster
+        .complete_request(ticket, Err(ClusterRequestError::Refused("there is nothing to change".into())));
+    client.check(&line, "-ERR there is nothing to change");
     client.check(&line, "");
     let (ticket, _) = submitted.lock().unwrap().pop().unwrap();
     client.node.cluster.complete_request(ticket, Err(ClusterRequestError::NoLeader));
