@@ -103,7 +103,7 @@ impl std::error::Error for RestoreError {}
 /// If loading fails, or another node keeps the files, the thread stops the node and returns the reason.
 pub fn start(engine: &Arc<Engine>, config: &Config, may_load: bool) -> Option<JoinHandle<Result<(), RestoreError>>> {
     for file in files::remove_leftovers(Path::new("."), saving::writer_of_temporary) {
-        tracing::info!(file = %file.display(), "removed an incomplete file of a node that was killed");
+        tracing::info!(file = %file.display(), "removed an incomplete file left by a node that was killed");
     }
     let folder = Path::new(&config.appenddirname);
     files::remove_leftovers(folder, saving::writer_of_temporary);
@@ -195,7 +195,7 @@ fn load(engine: &Engine, path: &Path, is_own: bool, is_salvaging: bool) -> Resul
     let mut last_keys = 0;
     let mut log_progress = |share: f64, keys: u64| {
         let per_second = (keys - std::mem::replace(&mut last_keys, keys)) / 5;
-        tracing::info!(%file, "loading: {:.0} %, {keys} keys, {per_second} a second", share * 100.0);
+        tracing::info!(%file, "loading: {:.0} %, {keys} keys, {per_second} per second", share * 100.0);
     };
     // Expired keys are not dropped silently, because replicas may still have them. They are deleted later,
     // through the replication stream.

@@ -294,15 +294,15 @@ fn a_second_node_that_writes_the_same_files_is_refused() {
     let ended = launch_beside(&other).run();
     assert_eq!(ended.status.code(), Some(1), "{ended:?}");
     let file = other.folder().join("dump.rdb");
-    for part in [&format!("another node writes {}", file.display()), "--dir", "--dbfilename", "--save"] {
+    for part in [&format!("another node is using {}", file.display()), "--dir", "--dbfilename", "--save"] {
         assert!(ended.stderr.contains(part), "no {part:?} in {ended:?}");
     }
     // A node without save points may share the folder, but cannot start saving.
     other.check_matches(
         "CONFIG SET save '3600 1'",
-        "ERR CONFIG SET failed (possibly related to argument 'save') - another node writes *",
+        "ERR CONFIG SET failed (possibly related to argument 'save') - another node is using *",
     );
-    other.check_matches("SAVE", "ERR another node writes *");
+    other.check_matches("SAVE", "ERR another node is using *");
     let mut third = launch_beside(&other).args("--dbfilename third.rdb").node();
     third.check("SAVE", "OK");
     first.signal("KILL");

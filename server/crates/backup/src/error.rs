@@ -51,7 +51,7 @@ impl fmt::Display for BackupError {
             Self::Connect(error) => error.fmt(f),
             Self::Connection { address, error } => write!(f, "{address}: {error}; its log may say why"),
             Self::Refused { address, reply, .. } if reply.starts_with("NOAUTH") => {
-                write!(f, "{address} needs a login: use --pass, and --user for another user than default")
+                write!(f, "{address} needs a login: use --pass, and --user for a user other than default")
             }
             Self::Refused { address, request, reply } => write!(f, "{address} refuses {request}: {reply}"),
             Self::UnexpectedReply { address, request } => write!(f, "{address} sent an unexpected reply to {request}"),
@@ -70,9 +70,9 @@ impl fmt::Display for BackupError {
                 "the target is not empty (keys: {keys}). Flush it first, or use --force to overwrite keys that are also in the backup"
             ),
             Self::Evicted(keys) => {
-                write!(f, "{keys} keys were evicted for lack of room; raise maxmemory, or add nodes")
+                write!(f, "{keys} keys were evicted for lack of memory; raise maxmemory, or add nodes")
             }
-            Self::Incomplete(error) => write!(f, "{error}\nThe restore is incomplete. To repeat it, use --force"),
+            Self::Incomplete(error) => write!(f, "{error}\nThe restore is incomplete. To retry, use --force"),
         }
     }
 }

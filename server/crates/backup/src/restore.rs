@@ -215,7 +215,7 @@ impl Restore<'_, '_> {
             Some(found) if format::rule_fields(found) == Some(fields) => {}
             Some(_) => {
                 let prefix = prefix.escape_ascii();
-                self.summary.warnings.push(format!("the target has another rule for '{prefix}', and keeps it"));
+                self.summary.warnings.push(format!("the target has a different rule for '{prefix}', and keeps it"));
                 return Ok(());
             }
         }

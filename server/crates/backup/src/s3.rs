@@ -57,10 +57,10 @@ impl fmt::Display for S3Error {
             Self::MissingVariable(name) => write!(f, "S3 needs the environment variable {name}"),
             Self::InvalidVariable { name, expected } => write!(f, "{name} must be {expected}"),
             Self::NoAuthorities => {
-                f.write_str("this system has no certificates to trust; name a file in AWS_CA_BUNDLE")
+                f.write_str("this system has no trusted CA certificates; set AWS_CA_BUNDLE to a PEM file")
             }
             Self::Connection { endpoint, error } => {
-                write!(f, "a request to {endpoint} has failed: {error}. Check AWS_ENDPOINT_URL and AWS_CA_BUNDLE")
+                write!(f, "a request to {endpoint} failed: {error}. Check AWS_ENDPOINT_URL and AWS_CA_BUNDLE")
             }
             Self::Refused { url, status, reason } => {
                 let advice = match status {

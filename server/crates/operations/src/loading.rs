@@ -83,7 +83,10 @@ impl Display for SnapshotLoadError {
                 write!(f, "before byte {offset}: the key \"{}\" occurs a second time", key.escape_ascii())
             }
             SnapshotLoadError::NoDatabase { offset, number } => {
-                write!(f, "before byte {offset}: a key of database {number}, and there are {DATABASES}")
+                write!(
+                    f,
+                    "before byte {offset}: found a key in database {number}, but there are only {DATABASES} databases"
+                )
             }
         }
     }

@@ -164,7 +164,11 @@ fn load(engine: &Engine, path: &Path) -> Result<(), PreloadError> {
     }
     wait_for_role(engine)?;
     if head.owner != warm::list_owner(engine) {
-        return Err(refused(format!("the list is of {}, and this is {}", head.owner, warm::list_owner(engine))));
+        return Err(refused(format!(
+            "the list was written by {}, but this is {}",
+            head.owner,
+            warm::list_owner(engine)
+        )));
     }
     if head.keys == 0 {
         return Err(refused(format!("the list has {} names without values (warm-values)", head.names)));
@@ -211,7 +215,7 @@ fn is_fresh(engine: &Engine, head: &ListHeader) -> Result<(), PreloadError> {
     let age = Duration::from_millis(engine.clock.now_ms().saturating_sub(head.made_ms));
     match engine.settings.warm_age_max() {
         Some(max) if age > max => {
-            Err(refused(format!("the list is {} s old, and warm-age-max is {} s", age.as_secs(), max.as_secs())))
+            Err(refused(format!("the list is {} s old, but warm-age-max is {} s", age.as_secs(), max.as_secs())))
         }
         _ => Ok(()),
     }
@@ -236,7 +240,7 @@ fn wait_for_role(engine: &Engine) -> Result<(), PreloadError> {
 
 fn sleep_unless_stopping(engine: &Engine) -> Result<(), PreloadError> {
     if engine.is_stopping() {
-        return Err(refused("the node stops"));
+        return Err(refused("the node is stopping"));
     }
     std::thread::sleep(POLL_INTERVAL);
     Ok(())
@@ -259,7 +263,7 @@ fn read(
         }
         if needs_more {
             if engine.is_stopping() {
-                return Err(refused("the node stops"));
+                return Err(refused("the node is stopping"));
             }
             let read = file.read(&mut buffer).map_err(SnapshotLoadError::Unreadable)?;
             if read == 0 {

@@ -169,8 +169,8 @@ impl<'a> AofLoader<'a> {
             }
             let (file, cut) = (path.display(), end.len - end.offset);
             tracing::warn!(
-                "{file} ends within the command or transaction at byte {}, as a crash can leave it. The last {cut} bytes are \
-                 ignored",
+                "{file} ends within the command or transaction at byte {}, which can happen after a crash. The last \
+                 {cut} bytes are ignored",
                 end.offset
             );
             if files.manifest.is_some() && config.appendonly && config.load.is_none() {

@@ -71,8 +71,8 @@ impl DataSource {
         if !config.appendonly {
             if modified(&snapshot).is_some_and(|written| written < changed) {
                 tracing::warn!(
-                    "{path} is loaded, which is older than {files}. Writes since then are not loaded because appendonly is \
-                     off; to load them, start with --appendonly yes"
+                    "{path} is loaded, although it is older than {files}. Writes since then are not loaded because \
+                     appendonly is off; to load them, start with --appendonly yes"
                 );
             }
             return Ok(Some(DataSource::Snapshot(snapshot)));
@@ -80,7 +80,7 @@ impl DataSource {
         // A Larder without append-only files may have continued from those of a Redis, and saved snapshots.
         if origin.is_larder && origin.made > changed && !SnapshotOrigin::read(&files.paths[0]).is_larder {
             tracing::warn!(
-                "{path} is loaded, and {files} is not: this node has saved the snapshot after the last write to the \
+                "{path} is loaded, and {files} is not: this node saved the snapshot after the last write to the \
                  append-only file"
             );
             return Ok(Some(DataSource::Snapshot(snapshot)));

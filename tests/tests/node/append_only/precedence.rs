@@ -53,7 +53,7 @@ fn a_node_logs_which_newer_data_it_does_not_load() {
         changed(&aof_folder(launch.folder())) > saved
     });
     restart(launch.folder(), &mut node, &OFF);
-    assert!(node.log().contains("dump.rdb is loaded, which is older than appendonlydir"), "{}", node.log());
+    assert!(node.log().contains("dump.rdb is loaded, although it is older than appendonlydir"), "{}", node.log());
 }
 
 /// When a file of a folder was changed last.
@@ -89,5 +89,5 @@ fn two_nodes_do_not_write_the_same_files() {
     let folder = launch.folder().to_str().expect("temporary folders have plain names");
     let port = other.port();
     let ended = other.args(&format!("--port {port} --save '' --appendonly yes --dir {folder}")).run();
-    assert!(ended.stderr.contains("another node writes"), "{}", ended.stderr);
+    assert!(ended.stderr.contains("another node is using"), "{}", ended.stderr);
 }

@@ -68,7 +68,7 @@ fn keys_are_only_replaced_by_force() {
     fails(larder("restore", node.address(), &file), "not empty (keys: 2)");
     node.check("GET a", "new");
     let restored = succeeds(larder("restore --force", node.address(), &file));
-    assert_eq!(restored["warnings"][0], "the target has another rule for 'p:', and keeps it");
+    assert_eq!(restored["warnings"][0], "the target has a different rule for 'p:', and keeps it");
     node.check("GET a", "old");
     node.check("GET b", "new");
 }
@@ -108,7 +108,7 @@ fn a_restore_fails_if_the_keys_do_not_fit() {
     let source = large_node(12);
     let file = source.folder().join("backup.rdb");
     succeeds(larder("backup", source.address(), &file));
-    for (policy, expected) in [("allkeys-lru", "were evicted for lack of room"), ("noeviction", "OOM")] {
+    for (policy, expected) in [("allkeys-lru", "were evicted for lack of memory"), ("noeviction", "OOM")] {
         let target = Node::start_with(&[("--maxmemory", "8mb"), ("--maxmemory-policy", policy)]);
         fails(larder("restore", target.address(), &file), expected);
     }

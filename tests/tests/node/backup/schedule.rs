@@ -34,7 +34,7 @@ fn a_failure_neither_deletes_snapshots_nor_stops_writes() {
     old.iter().for_each(|file| fs::write(file, "").unwrap());
     fs::create_dir(node.folder().join(format!("temp-{}-scheduled.rdb", node.process_id()))).unwrap();
     node.check("CONFIG SET save \"3600 1\" snapshot-every 1 snapshot-keep 1", "OK");
-    wait_for_lines(&node, "a scheduled snapshot has failed", 1);
+    wait_for_lines(&node, "a scheduled snapshot failed", 1);
     node.check("SET a 1", "OK");
     assert!(old.iter().all(|file| file.exists()));
 }

@@ -30,8 +30,8 @@ impl std::fmt::Display for FileInUse {
         let file = self.0.display();
         write!(
             f,
-            "another node writes {file}. Give each node a folder of its own with --dir, or another --dbfilename; to save \
-             nothing, use --save \"\" --appendonly no"
+            "another node is using {file}. Give each node a folder of its own with --dir, or another --dbfilename; to \
+             save nothing, use --save \"\" --appendonly no"
         )
     }
 }

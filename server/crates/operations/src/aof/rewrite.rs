@@ -110,7 +110,7 @@ fn write_base(engine: &Engine, folder: &AofFolder, files: &NewFiles) -> Result<(
             true,
             |sink| {
                 let sink = &mut |bytes: &[u8]| {
-                    if is_over() { Err(io::Error::other("the node stops")) } else { sink(bytes) }
+                    if is_over() { Err(io::Error::other("the node is stopping")) } else { sink(bytes) }
                 };
                 write_snapshot(
                     engine,
@@ -192,7 +192,7 @@ fn commit_rewrite(
         folder.write_manifest(manifest)
     });
     if let Err(error) = discarded {
-        tracing::warn!("a file that the rewrite has replaced is left: {error}");
+        tracing::warn!("cannot remove a file that the rewrite replaced: {error}");
     }
     Ok(())
 }

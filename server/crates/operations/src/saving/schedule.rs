@@ -24,12 +24,12 @@ pub(super) fn save_if_scheduled(engine: &Engine, now_s: u64) {
         if let Err(error) = write_scheduled(&engine, now_s)
             && !engine.is_stopping()
         {
-            tracing::error!("a scheduled snapshot has failed: {error}. The earlier ones are kept");
+            tracing::error!("a scheduled snapshot failed: {error}. The earlier ones are kept");
         }
     };
     match std::thread::Builder::new().name("larder-save".into()).spawn(write) {
         Ok(writer) => *schedule.writer.lock() = Some(writer),
-        Err(error) => tracing::error!(%error, "a scheduled snapshot has failed: no thread could be started"),
+        Err(error) => tracing::error!(%error, "a scheduled snapshot failed: no thread could be started"),
     }
 }
 

@@ -612,7 +612,7 @@ fn a_file_that_ends_too_early_or_has_a_key_twice_is_refused() {
     let (why, keys) = refused(&twice);
     assert_eq!((why.as_str(), keys), ("before byte 19: the key \"a\" occurs a second time", 1));
     let beyond = [&b"REDIS0011"[..], &[OPCODE_DATABASE, 16], &entry].concat();
-    assert_eq!(refused(&beyond).0, "before byte 16: a key of database 16, and there are 16");
+    assert_eq!(refused(&beyond).0, "before byte 16: found a key in database 16, but there are only 16 databases");
     fs::remove_file(&path).unwrap();
     let missing = loading::load(&TestClient::new().node, &path, false, &mut |_, _| ()).0.unwrap_err();
     assert!(matches!(missing, loading::SnapshotLoadError::Unreadable(_)), "{missing}");

@@ -52,9 +52,9 @@ impl fmt::Display for KeyListError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             KeyListError::NameTaken(path) => {
-                write!(f, "the snapshot has the name {}, too; set another with dbfilename", path.display())
+                write!(f, "the snapshot is also named {}; choose another name with dbfilename", path.display())
             }
-            KeyListError::Stopping => f.write_str("the node stops"),
+            KeyListError::Stopping => f.write_str("the node is stopping"),
             KeyListError::File(error) => error.fmt(f),
         }
     }
@@ -215,7 +215,7 @@ fn write_list(
             sink(&out)?;
             out.clear();
         }
-        pace.rest(engine).ok_or_else(|| io::Error::other("the node stops"))?;
+        pace.rest(engine).ok_or_else(|| io::Error::other("the node is stopping"))?;
     }
     sink(&out)?;
     Ok(keys)

@@ -143,7 +143,7 @@ fn an_old_list_is_not_loaded() {
     let (place, _) = list_of(&["SET a old"], &[WARM]);
     let mut client = waiting(&place, &[WARM, ("warm-age-max", "60")]);
     client.clock.stop_at(START + 61_000);
-    assert_eq!(load(&client, &place), "the list is 61 s old, and warm-age-max is 60 s");
+    assert_eq!(load(&client, &place), "the list is 61 s old, but warm-age-max is 60 s");
     client.check("DBSIZE", ":0");
     let mut client = waiting(&place, &[WARM, ("warm-age-max", "0")]);
     client.clock.stop_at(START + 61_000);

@@ -67,7 +67,7 @@ impl fmt::Display for AofFormatError {
                 )
             }
             AofFormatProblem::Length(text) => write!(f, "\"{}\" is not a valid length", text.escape_ascii()),
-            AofFormatProblem::WordEnd => f.write_str("a word does not have the announced length"),
+            AofFormatProblem::WordEnd => f.write_str("an argument does not match its declared length"),
         }
     }
 }
@@ -254,7 +254,7 @@ mod tests {
             (b"*x\r\n", "at byte 27: \"*x\\r\\n\" is not a valid length"),
             (b"*0\r\n", "at byte 27: \"*0\\r\\n\" is not a valid length"),
             (b"*1\r\n$99999999999\r\n", "at byte 27: \"$99999999999\\r\\n\" is not a valid length"),
-            (b"*1\r\n$3\r\nabcd\r\n", "at byte 27: a word does not have the announced length"),
+            (b"*1\r\n$3\r\nabcd\r\n", "at byte 27: an argument does not match its declared length"),
             (
                 b"*2\r\n$1\r\na\r\n*1\r\n",
                 "at byte 27: expected a command, whose next line starts with '$', and found \"*1\\r\\n\"",

@@ -59,7 +59,7 @@ impl fmt::Display for ManifestError {
             ManifestProblem::Format => write!(f, "line {line}: expected \"file NAME seq NUMBER type b|i|h\""),
             ManifestProblem::Path(name) => write!(f, "line {line}: {name:?} is not the name of a file in this folder"),
             ManifestProblem::SecondBase => write!(f, "line {line}: there is a second file of type b"),
-            ManifestProblem::Order => write!(f, "line {line}: the numbers of files of type i do not ascend"),
+            ManifestProblem::Order => write!(f, "line {line}: the files of type i are not in ascending order"),
             ManifestProblem::Empty => f.write_str("it lists no files"),
         }
     }
@@ -199,7 +199,7 @@ mod tests {
             ("file a seq 1 type b extra\n", "line 1: expected \"file NAME seq NUMBER type b|i|h\""),
             ("file ../a seq 1 type b\n", "line 1: \"../a\" is not the name of a file in this folder"),
             ("file a seq 1 type b\nfile b seq 2 type b\n", "line 2: there is a second file of type b"),
-            ("file a seq 2 type i\nfile b seq 2 type i\n", "line 2: the numbers of files of type i do not ascend"),
+            ("file a seq 2 type i\nfile b seq 2 type i\n", "line 2: the files of type i are not in ascending order"),
         ] {
             assert_eq!(Manifest::parse(text.as_bytes()).unwrap_err().to_string(), expected, "{text}");
         }

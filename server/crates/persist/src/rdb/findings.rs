@@ -62,10 +62,10 @@ impl LoadFindings {
                 format!("keys without a counterpart in Larder are left out: {keys} of the {value}, such as {first}")
             })
             .collect();
-        lines.extend((self.others > 0).then(|| format!("{} keys of further types are left out", self.others)));
+        lines.extend((self.others > 0).then(|| format!("{} keys of other types are left out", self.others)));
         lines.extend(self.changes.iter().cloned());
         let more = self.changed - self.changes.len() as u64;
-        lines.extend((more > 0).then(|| format!("{more} more values differ like this from the file")));
+        lines.extend((more > 0).then(|| format!("{more} more values differ from the file in similar ways")));
         lines
     }
 }
@@ -105,7 +105,7 @@ mod tests {
             "keys without a counterpart in Larder are left out: 2 of the type array, such as \"k\" in database 3"
         );
         assert!(lines[1].starts_with(r#"key "s\n" in database 0: the last ID"#), "{}", lines[1]);
-        assert_eq!((lines.len(), lines[6].as_str()), (7, "2 more values differ like this from the file"));
+        assert_eq!((lines.len(), lines[6].as_str()), (7, "2 more values differ from the file in similar ways"));
         assert_eq!((findings.unsupported_keys(), findings.changed_keys()), (2, 7));
     }
 
@@ -114,6 +114,6 @@ mod tests {
         let mut findings = LoadFindings::default();
         (0..1000).for_each(|number| findings.take(&unsupported(UnsupportedType::Module(ModuleType(number << 10)))));
         assert_eq!((findings.unsupported_keys(), findings.lines().len()), (1000, TYPES_MAX + 1));
-        assert_eq!(findings.lines()[TYPES_MAX], "968 keys of further types are left out");
+        assert_eq!(findings.lines()[TYPES_MAX], "968 keys of other types are left out");
     }
 }

@@ -64,17 +64,15 @@ impl FileProblem {
                 "Is this the right file? An append-only file without an RDB preamble, for example, is not one."
             }
             FileProblem::UnknownVersion { .. } => {
-                "With the setting `rdb-version-check relaxed`, Larder loads it unless it has unknown parts; `larder rdb \
-                 check FILE` tells. A Valkey also sends older formats to older replicas: make one its replica, and take \
-                 the file there with `redis-cli --rdb`."
+                "With the setting `rdb-version-check relaxed`, Larder loads it unless it has unknown parts; `larder \
+                 rdb check FILE` shows whether it does. Valkey also sends older formats to older replicas: attach one, \
+                 and fetch the file from it with `redis-cli --rdb`."
             }
-            FileProblem::Compressed => {
-                "Set `rdbcompression yes` on the server that has written it, and save the data again."
-            }
+            FileProblem::Compressed => "Set `rdbcompression yes` on the server that wrote it, and save the data again.",
             FileProblem::Command => "Save the data again on the server that has it, with BGSAVE, and use the new file.",
             FileProblem::UnknownOpcode(_) | FileProblem::Value(RdbValueError::UnknownType(_)) => {
-                "A newer server has written it, or the bytes before it are damaged. Delete such keys on the original \
-                 server and save again."
+                "A newer server wrote it, or the bytes before it are damaged. Delete such keys on the original server \
+                 and save again."
             }
             FileProblem::Value(_) | FileProblem::Checksum { .. } => {
                 "The file was damaged after it was written. Copy it again from its source, or use an older one."
@@ -101,11 +99,11 @@ impl fmt::Display for FileProblem {
                      {VERSION_VALKEY} to {VERSION_VALKEY_MAX} of Valkey"
                 )
             }
-            FileProblem::Compressed => f.write_str("the file is compressed as a whole (rdbcompression lz4 of Valkey)"),
+            FileProblem::Compressed => f.write_str("the file is compressed as a whole (Valkey's rdbcompression lz4)"),
             FileProblem::Command => f.write_str("a command, as Valkey writes them during a full resync of its replica"),
             FileProblem::UnknownOpcode(opcode) => write!(f, "an item with the unknown opcode {opcode}"),
             FileProblem::Value(RdbValueError::UnknownType(MODULE)) => {
-                f.write_str("a value of a module in the format of a release candidate of Redis 4.0")
+                f.write_str("a module value in the format of a Redis 4.0 release candidate")
             }
             FileProblem::Value(error) => error.fmt(f),
             FileProblem::Checksum { found, computed } => {
