@@ -50,7 +50,7 @@ impl HealthProblem {
             HealthProblem::Stuck(time) => format!("the workers have not responded for {} s", time.as_secs()),
             HealthProblem::Stopping => "the node is shutting down".into(),
             HealthProblem::Loading => "the node is loading its data from disk".into(),
-            HealthProblem::Syncing => "the replica has not received all data of its primary yet".into(),
+            HealthProblem::Syncing => "the replica has not received all of its primary's data yet".into(),
             HealthProblem::OutOfDate(time) => {
                 format!("the replica has not heard from its primary for {} s", time.as_secs())
             }

@@ -703,7 +703,7 @@ impl Connection {
             match engine.settings.tls_port() {
                 0 => tracing::warn!(%address, "closed: a client expects TLS, which is off; tls-port turns it on"),
                 port => {
-                    tracing::warn!(%address, "closed: a client expects TLS on a port without it; tls-port is {port}")
+                    tracing::warn!(%address, "closed: a client expects TLS on a plaintext port; tls-port is {port}")
                 }
             }
         }

@@ -138,11 +138,13 @@ impl Unavailable {
 impl fmt::Display for Unavailable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Unavailable::TurnedOff => f.write_str("turned off by the setting io-uring"),
+            Unavailable::TurnedOff => f.write_str("turned off by the io-uring setting"),
             Unavailable::ForbiddenByKernel => f.write_str("turned off by the kernel setting kernel.io_uring_disabled"),
-            Unavailable::ForbiddenBySeccomp => f.write_str("not allowed by a seccomp filter, as containers have one"),
+            Unavailable::ForbiddenBySeccomp => {
+                f.write_str("blocked by a seccomp filter, which is common in containers")
+            }
             Unavailable::TooOldKernel => f.write_str("the kernel is older than Linux 6.1"),
-            Unavailable::NoSuchCall => f.write_str("the system does not have it"),
+            Unavailable::NoSuchCall => f.write_str("the system does not support it"),
             Unavailable::Failed(error) => error.fmt(f),
         }
     }
@@ -303,11 +305,11 @@ mod tests {
                 .to_string()
         };
         assert_eq!(why(libc::EPERM, true, true), "turned off by the kernel setting kernel.io_uring_disabled");
-        assert_eq!(why(libc::EPERM, false, true), "not allowed by a seccomp filter, as containers have one");
-        assert_eq!(why(libc::ENOSYS, false, true), "not allowed by a seccomp filter, as containers have one");
-        assert_eq!(why(libc::ENOSYS, false, false), "the system does not have it");
+        assert_eq!(why(libc::EPERM, false, true), "blocked by a seccomp filter, which is common in containers");
+        assert_eq!(why(libc::ENOSYS, false, true), "blocked by a seccomp filter, which is common in containers");
+        assert_eq!(why(libc::ENOSYS, false, false), "the system does not support it");
         assert_eq!(why(libc::EINVAL, false, false), "the kernel is older than Linux 6.1");
-        assert_eq!(IoBatch::new(false).unavailable().unwrap().to_string(), "turned off by the setting io-uring");
+        assert_eq!(IoBatch::new(false).unavailable().unwrap().to_string(), "turned off by the io-uring setting");
     }
 
     #[test]

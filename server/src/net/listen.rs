@@ -41,7 +41,7 @@ impl fmt::Display for CannotListen {
             ),
             io::ErrorKind::AddrNotAvailable => write!(
                 f,
-                "cannot listen on {address}: this machine has no such address. Choose one of its own with --bind"
+                "cannot listen on {address}: this machine has no such address. Choose a local address with --bind"
             ),
             _ => write!(f, "cannot listen on {address}: {}", self.cause),
         }

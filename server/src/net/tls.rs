@@ -146,7 +146,7 @@ impl TlsConnection {
             return;
         }
         let Some(AcceptedClient { client, engine }) = &self.accepted else {
-            return tracing::warn!("closed a connection with TLS: {error}");
+            return tracing::warn!("closed a TLS connection: {error}");
         };
         let address = &client.address;
         if matches!(error, TlsError::NotTls) {
@@ -160,7 +160,7 @@ impl TlsConnection {
                 }
             }
         } else {
-            tracing::warn!(%address, "closed: the TLS handshake of a client has failed: {error}");
+            tracing::warn!(%address, "closed: a client's TLS handshake failed: {error}");
         }
     }
 

@@ -36,7 +36,7 @@ impl fmt::Display for CannotOpenUnixSocket {
         match &self.cause {
             OpenError::Taken => write!(
                 f,
-                "cannot listen on the Unix socket {path}: another process listens on it. Choose another path with \
+                "cannot listen on the Unix socket {path}: another process is listening on it. Choose another path with \
                  --unixsocket, or stop that process"
             ),
             OpenError::NoSocket => write!(
@@ -157,7 +157,7 @@ mod tests {
         assert!(path.exists());
         let socket = UnixSocket::listen(&path, FileMode(0o600), 16).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        assert!(refused(&path).contains("another process listens on it"));
+        assert!(refused(&path).contains("another process is listening on it"));
         assert!(UnixStream::connect(&path).is_ok(), "the first one still listens");
         drop(socket);
         assert!(!path.exists());

@@ -327,7 +327,7 @@ fn a_refusing_collector_is_logged_once_and_used_again_later() {
     collector.received().behaviour = Behaviour::Accept;
     node.check("ECHO again", "again");
     collector.wait_for("ECHO", |_| true);
-    wait_for_log(&node, "the collector accepts spans again");
+    wait_for_log(&node, "the collector is accepting spans again");
 }
 
 #[test]

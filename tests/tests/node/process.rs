@@ -552,7 +552,7 @@ fn a_node_that_cannot_take_part_in_its_cluster_exits_with_a_failure() {
 #[test]
 fn the_reason_for_not_using_io_uring_is_reported() {
     let mut node = launch().args("--workers 2 --io-uring no").node();
-    let why = "turned off by the setting io-uring";
+    let why = "turned off by the io-uring setting";
     assert_eq!(node.info("larder_io_uring"), Some(format!("no, {why}")));
     assert_eq!(node.log().matches(why).count(), 1, "{}", node.log());
 }

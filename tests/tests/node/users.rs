@@ -39,8 +39,8 @@ fn users_of_a_redis_conf_can_log_in() {
 fn an_invalid_user_prevents_startup() {
     for (conf, expected) in [
         ("user a on +gett", "user a: '+gett': Unknown command or category name in ACL"),
-        ("user a on\nuser a off", "there is a user 'a' already"),
-        ("user a on\naclfile users.acl", "users are in an aclfile or in 'user' lines"),
+        ("user a on\nuser a off", "there is already a user 'a'"),
+        ("user a on\naclfile users.acl", "users must be defined in an aclfile or in 'user' lines"),
         ("aclfile missing.acl", "missing.acl: Error loading ACLs, opening file"),
         ("aclfile users.acl", "users.acl:2 should start with user keyword followed by the username."),
     ] {

@@ -125,7 +125,7 @@ impl fmt::Display for UserError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             UserError::SpaceInName => f.write_str("Usernames can't contain spaces or null characters"),
-            UserError::NameLength => f.write_str("Usernames must have 1 to 512 bytes"),
+            UserError::NameLength => f.write_str("Usernames must be 1 to 512 bytes long"),
             UserError::OpenSelector(start) => {
                 write!(f, "Unmatched parenthesis in acl selector starting at '{}'.", UserError::shown(start))
             }

@@ -87,7 +87,7 @@ impl FunctionRegistry {
         let name = library_name(code).unwrap_or(b"unnamed");
         tracing::warn!(
             library = %String::from_utf8_lossy(name),
-            "a library of functions cannot be used here: {error}. It is kept for snapshots and replicas"
+            "a function library cannot be used here: {error}. It is kept for snapshots and replicas"
         );
         let mut libraries = Libraries::clone(&self.libraries());
         libraries.remove(name);

@@ -300,7 +300,10 @@ impl Engine {
     /// Closes a connection if more than `output_max` bytes wait to be sent to it.
     pub fn enforce_output_limit(&self, output_max: u64, client: &Client, waiting: u64) {
         if waiting > output_max && client.kill() {
-            tracing::warn!(client = client.id, address = %client.address, waiting, "closed: it does not read its replies");
+            tracing::warn!(
+                client = client.id, address = %client.address, waiting,
+                "closed: the client is not reading its replies"
+            );
             self.stats.killed_for_output.fetch_add(1, Relaxed);
         }
     }

@@ -105,7 +105,9 @@ impl NodeTls {
             match self.load(&config) {
                 Ok(()) => tracing::info!("the TLS certificates have changed: new connections use them"),
                 Err(error) => {
-                    tracing::error!("the changed TLS certificates cannot be used, so the old ones stay: {error}")
+                    tracing::error!(
+                        "the changed TLS certificates cannot be used, so the old ones remain in use: {error}"
+                    )
                 }
             }
         }

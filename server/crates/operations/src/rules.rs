@@ -29,7 +29,7 @@ pub fn restore(engine: &Engine, path: &Path) {
             engine.settings.record_rules(engine.rules.lines());
         }
         Err(error) => tracing::warn!(
-            %error, "{} cannot be used: changes of rules will end with this run", path.display()
+            %error, "{} cannot be used: rule changes will be lost on restart", path.display()
         ),
     }
 }

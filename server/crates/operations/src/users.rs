@@ -37,9 +37,10 @@ impl fmt::Display for UserSetupError {
             UserSetupError::NotText(name) => {
                 write!(f, "the rules of user '{name}' are not UTF-8 text, so they need an aclfile")
             }
-            UserSetupError::TwoSources => {
-                f.write_str("users are in an aclfile or in 'user' lines of the configuration, not in both: move them all to one place")
-            }
+            UserSetupError::TwoSources => f.write_str(
+                "users must be defined in an aclfile or in 'user' lines of the configuration, not in both: \
+                    move them all to one place",
+            ),
         }
     }
 }

@@ -34,7 +34,7 @@ impl FailureKind {
         (FailureKind::Query, "query", "the database refused the query; the node's log has its message"),
         (FailureKind::Type, "type", "the result cannot be stored"),
         (FailureKind::TooLarge, "too_large", "the result is larger than max-size"),
-        (FailureKind::Busy, "busy", "too many loads wait for the origin; see connections, queue and load-rate"),
+        (FailureKind::Busy, "busy", "too many loads are waiting for the origin; see connections, queue and load-rate"),
         (FailureKind::BreakerOpen, "breaker_open", "loads are suspended after several failures"),
     ];
 

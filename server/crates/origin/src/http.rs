@@ -138,7 +138,7 @@ fn trusted(ca_file: Option<&Path>) -> Result<rustls::RootCertStore, OriginFilePr
     });
     if roots.is_empty() {
         return Err(OriginFileProblem::Invalid(
-            "there are no certificates to trust; set ca-file to a PEM file that has some",
+            "there are no trusted CA certificates; set ca-file to a PEM file that has some",
         ));
     }
     Ok(roots)

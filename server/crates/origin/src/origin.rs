@@ -169,7 +169,7 @@ impl Origin {
         if self.next_log_ms[kind].load(Relaxed) <= now_ms {
             self.next_log_ms[kind].store(now_ms + LOG_INTERVAL_MS, Relaxed);
             let cause = self.secrets.iter().fold(error.cause.clone(), |text, secret| text.replace(secret, "***"));
-            tracing::warn!(origin = self.name, cause, "a request to an origin has failed: {error}");
+            tracing::warn!(origin = self.name, cause, "a request to an origin failed: {error}");
         }
     }
 
@@ -250,7 +250,7 @@ impl Origin {
         let is_open = self.breaker.is_open(now_ms);
         match (self.is_tripped.swap(is_open, Relaxed), is_open) {
             (false, true) => tracing::warn!(origin = self.name, "the circuit breaker is open: only probes are sent"),
-            (true, false) => tracing::info!(origin = self.name, "the origin answers again"),
+            (true, false) => tracing::info!(origin = self.name, "the origin is answering again"),
             _ => {}
         }
     }

@@ -452,7 +452,7 @@ impl Call<'_> {
         if let Ok(Err(error)) | Err(error) = &passed {
             if session.is_primary {
                 let command = info.map_or("unknown", |info| &info.name);
-                tracing::warn!(command, "a replicated or recorded command has failed: {error}");
+                tracing::warn!(command, "a replicated or recorded command failed: {error}");
             }
             reply.discard_reply();
             reply.error(&self.engine.barrier.explain_busy(error.clone()));

@@ -65,7 +65,7 @@ impl fmt::Display for TlsConfigError {
             ),
             TlsConfigProblem::KeyMismatch => f.write_str("the private key belongs to another certificate"),
             TlsConfigProblem::NothingSupported { found, supported } => {
-                write!(f, "found '{found}', of which nothing is supported; supported: {supported}")
+                write!(f, "found '{found}', none of which is supported; supported: {supported}")
             }
             TlsConfigProblem::Rejected(error) => error.fmt(f),
         }

@@ -59,7 +59,7 @@ impl Collector {
                 error,
                 "spans are lost until the collector accepts them; otlp-endpoint must be its OTLP/HTTP port, usually 4318"
             ),
-            (true, None) => tracing::info!(url = self.url, "the collector accepts spans again"),
+            (true, None) => tracing::info!(url = self.url, "the collector is accepting spans again"),
             _ => {}
         }
     }

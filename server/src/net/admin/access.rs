@@ -41,8 +41,8 @@ impl AccessRefusal {
             ),
             AccessRefusal::ForeignHost => text_reply(
                 StatusCode::FORBIDDEN,
-                "protected mode: without a password, use localhost or an IP address in the URL, as any website could have \
-                 a name that leads here\n",
+                "protected mode: without a password, use localhost or an IP address in the URL, since any website \
+                 could point its own name at this machine\n",
             ),
             AccessRefusal::Login => {
                 let mut reply = text_reply(

@@ -45,7 +45,7 @@ impl fmt::Display for NotMemcached {
             NotMemcached::BinaryProtocol => {
                 "it speaks memcached's binary protocol, which is not supported; set the client to the text protocol"
             }
-            NotMemcached::RedisProtocol => "it speaks the Redis protocol; connect it to the setting `port`",
+            NotMemcached::RedisProtocol => "it speaks the Redis protocol; connect it to the Redis port (`port`)",
             NotMemcached::Http => "it sent an HTTP request, possibly a cross-protocol attack from a web page",
             NotMemcached::LongLine => "it sent a command line of more than 2048 bytes",
         })

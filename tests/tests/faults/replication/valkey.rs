@@ -53,7 +53,7 @@ pub fn check_hashes(primary: &mut Node, replica: &mut Node, keys: &[&str]) {
 fn check_understood(nodes: [&Node; 2]) {
     for node in nodes {
         let log = node.log();
-        assert!(!log.contains("a replicated or recorded command has failed"), "{log}");
+        assert!(!log.contains("a replicated or recorded command failed"), "{log}");
         assert!(!log.contains("replication stream") && !log.contains("to its primary"), "{log}");
     }
 }

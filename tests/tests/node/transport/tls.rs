@@ -148,7 +148,9 @@ fn certificates_are_renewed_under_load() {
         }
         let second = serial(&mut node);
         fs::write(&certificates.node.certificate, "nonsense").unwrap();
-        wait_until("the broken file is reported", || node.log().contains("cannot be used, so the old ones stay"));
+        wait_until("the broken file is reported", || {
+            node.log().contains("cannot be used, so the old ones remain in use")
+        });
         assert_eq!(serial(&mut node), second);
         assert_eq!(connect(&port, &certificates).await.run::<String>(cmd("PING")).await.unwrap(), "PONG");
         assert_eq!(old.run::<String>(cmd("PING")).await.unwrap(), "PONG");
@@ -176,7 +178,7 @@ fn connecting_to_the_wrong_port_is_diagnosed() {
     let own_port = node.address().port().to_string();
     let output = certificates.redis_cli(&own_port, None, &["PING"]);
     assert!(!output.status.success());
-    for part in [format!("port {own_port} is for such clients"), format!("a port without it; tls-port is {port}")] {
+    for part in [format!("port {own_port} is for such clients"), format!("a plaintext port; tls-port is {port}")] {
         wait_until("the log names the port", || node.log().contains(&part));
     }
 }

@@ -87,7 +87,7 @@ fn a_node_without_a_port_replaces_the_socket_of_a_dead_one() {
     let info: String = runtime::run(async { connect(path.to_str().unwrap()).await.run(cmd("INFO")).await.unwrap() });
     assert!(info.contains("\r\ntcp_port:0\r\n") && info.contains("listener1:name=unix,bind=node.sock"), "{info}");
     let second = Launch::new().args(&format!("--port 0 --unixsocket {}", path.display())).run();
-    assert!(second.stderr.contains("another process listens on it. Choose another path"), "{second:?}");
+    assert!(second.stderr.contains("another process is listening on it. Choose another path"), "{second:?}");
     node.end(libc::SIGKILL);
     assert!(path.exists(), "a killed process leaves its socket");
     start_without_port(&launch).end(libc::SIGTERM);
@@ -108,6 +108,6 @@ fn a_socket_in_use_by_another_program_is_not_replaced() {
     let path = launch.folder().join("other.sock");
     let other = UnixListener::bind(&path).unwrap();
     let refused = launch.args("--port 0 --unixsocket other.sock").run();
-    assert!(refused.stderr.contains("another process listens on it"), "{refused:?}");
+    assert!(refused.stderr.contains("another process is listening on it"), "{refused:?}");
     drop(other);
 }

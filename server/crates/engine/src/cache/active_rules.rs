@@ -66,14 +66,14 @@ impl RuleSources {
         let RuleChange { prefix, configured, current } = change;
         if self.configured.get(&prefix).map(RulePolicy::line) != configured {
             let prefix = String::from_utf8_lossy(&prefix);
-            tracing::info!(%prefix, "the configuration has a newer rule than CACHE.RULE had set, and it applies");
+            tracing::info!(%prefix, "the configured rule has changed, and overrides the one set with CACHE.RULE");
             return;
         }
         match current.as_deref().map(|fields| RulePolicy::parse(fields.split(' '))) {
             Some(Ok(policy)) => drop(self.local.insert(prefix, policy)),
             Some(Err(error)) => {
                 let prefix = String::from_utf8_lossy(&prefix);
-                tracing::warn!(%prefix, fields = current, "a rule that CACHE.RULE had set is ignored: {error}");
+                tracing::warn!(%prefix, fields = current, "a rule set with CACHE.RULE is ignored: {error}");
             }
             None => drop(self.local.remove(&prefix)),
         }

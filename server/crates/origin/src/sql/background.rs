@@ -129,7 +129,7 @@ async fn preload(host: &Rc<dyn Host>, source: &Arc<Source>) {
         match keys.unwrap_or(Err(FailureKind::Timeout.into())).inspect_err(|error| origin.report(error)) {
             Ok(keys) => break keys,
             Err(error) if error.kind.is_transient() => sleep(with_jitter(origin.limits.probe_interval)).await,
-            Err(error) => return tracing::warn!(prefix, "warm-query has failed, so nothing is preloaded: {error}"),
+            Err(error) => return tracing::warn!(prefix, "warm-query failed, so nothing is preloaded: {error}"),
         }
     };
     origin.counts.warm_keys.fetch_add(keys.len() as u64, Relaxed);

@@ -172,7 +172,7 @@ fn settings_that_do_not_fit_are_refused() {
             "tls-key-file: there is no private key in",
         ),
         (error(&|config| config.tls_ca_cert_file = None), "tls-ca-cert-file: tls-replication needs it"),
-        (error(&|config| config.tls_ciphersuites = "RC4".into()), "tls-ciphersuites: found 'RC4', of which nothing"),
+        (error(&|config| config.tls_ciphersuites = "RC4".into()), "tls-ciphersuites: found 'RC4', none of which"),
     ] {
         assert!(seen.contains(expected), "{seen}");
     }
