@@ -28,7 +28,7 @@ complete -c larder -n "__fish_larder_needs_command" -l bind -d 'The addresses to
 complete -c larder -n "__fish_larder_needs_command" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l memcached-port -d 'The TCP port for memcached clients; 0 means none' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l admin-port -d 'The TCP port for monitoring over HTTP; 0 means none' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l tcp-backlog -d 'The length of the queue of connections that wait to be accepted' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l tcp-backlog -d 'The length of the queue of connections waiting to be accepted' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l tcp-keepalive -d 'How long a connection may be silent before the kernel probes it; 0 disables probes' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l timeout -d 'How long a client may be idle before it is disconnected; 0 means forever' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l unixsocket -d 'A Unix socket for clients on the same machine; empty means none' -r -f
@@ -40,8 +40,8 @@ complete -c larder -n "__fish_larder_needs_command" -l tls-key-file-pass -d 'The
 complete -c larder -n "__fish_larder_needs_command" -l tls-client-cert-file -d 'The certificate for connections to other nodes; empty means `tls-cert-file`' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l tls-client-key-file -d 'The private key of `tls-client-cert-file`' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l tls-client-key-file-pass -d 'The password of `tls-client-key-file`, if it is encrypted' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l tls-ca-cert-file -d 'The certificates of the authorities that clients and other nodes are trusted by: a PEM file' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l tls-ca-cert-dir -d 'A folder with such files' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l tls-ca-cert-file -d 'The CA certificates used to verify clients and other nodes: a PEM file' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l tls-ca-cert-dir -d 'A folder of CA certificates in PEM files' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l tls-auth-clients -d 'Whether clients need a certificate' -r -f -a "no\t''
 yes\t''
 optional\t''"
@@ -49,13 +49,13 @@ complete -c larder -n "__fish_larder_needs_command" -l tls-auth-clients-user -d 
 URI\t''
 off\t''"
 complete -c larder -n "__fish_larder_needs_command" -l tls-protocols -d 'The protocol versions to accept: TLSv1.2, TLSv1.3 or both; empty means both' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l tls-ciphers -d 'The ciphers for TLS 1.2, in the notation of OpenSSL; empty means all that Larder supports' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l tls-ciphers -d 'The ciphers for TLS 1.2, in OpenSSL notation; empty means all that Larder supports' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l tls-ciphersuites -d 'The ciphers for TLS 1.3, separated by colons; empty means all that Larder supports' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l tls-prefer-server-ciphers -d 'Choose ciphers in the order of the node instead of that of the client' -r -f -a "yes\t''
+complete -c larder -n "__fish_larder_needs_command" -l tls-prefer-server-ciphers -d 'Prefer the node\'s cipher order to the client\'s' -r -f -a "yes\t''
 no\t''"
 complete -c larder -n "__fish_larder_needs_command" -l tls-session-caching -d 'Let clients resume earlier sessions, which makes new connections cheaper' -r -f -a "yes\t''
 no\t''"
-complete -c larder -n "__fish_larder_needs_command" -l tls-session-cache-size -d 'The maximum number of sessions to remember; 0 means no limit of its own, which is 1,048,576' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l tls-session-cache-size -d 'The maximum number of sessions to remember; 0 means the built-in limit of 1,048,576' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l tls-session-cache-timeout -d 'How long a session can be resumed' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l tls-replication -d 'Use TLS for connections to the primary' -r -f -a "yes\t''
 no\t''"
@@ -70,7 +70,7 @@ complete -c larder -n "__fish_larder_needs_command" -l user -d 'A user and the r
 complete -c larder -n "__fish_larder_needs_command" -l aclfile -d 'A file with users, in place of user lines' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l acl-pubsub-default -d 'The channels that new users may use: resetchannels (none) or allchannels' -r -f -a "resetchannels\t''
 allchannels\t''"
-complete -c larder -n "__fish_larder_needs_command" -l acllog-max-len -d 'The maximum number of entries of ACL LOG' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l acllog-max-len -d 'The maximum number of entries in ACL LOG' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l enable-debug-command -d 'Which connections may call DEBUG' -r -f -a "no\t''
 yes\t''
 local\t''"
@@ -81,7 +81,7 @@ complete -c larder -n "__fish_larder_needs_command" -l rename-command -d 'New na
 complete -c larder -n "__fish_larder_needs_command" -l daemonize -d 'Run in the background' -r -f -a "yes\t''
 no\t''"
 complete -c larder -n "__fish_larder_needs_command" -l pidfile -d 'A file for the process id' -r -F
-complete -c larder -n "__fish_larder_needs_command" -l supervised -d 'The service manager to notify of the start and the end' -r -f -a "no\t''
+complete -c larder -n "__fish_larder_needs_command" -l supervised -d 'The service manager to notify of startup and shutdown' -r -f -a "no\t''
 upstart\t''
 systemd\t''
 auto\t''"
@@ -92,12 +92,12 @@ complete -c larder -n "__fish_larder_needs_command" -l databases -d 'The number 
 complete -c larder -n "__fish_larder_needs_command" -l dir -d 'The directory for the node\'s files' -r -f -a "(__fish_complete_directories)"
 complete -c larder -n "__fish_larder_needs_command" -l shutdown-timeout -d 'How long a shutdown waits for work in progress' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l rule -d 'Cache rules for key prefixes: PREFIX FIELD VALUE [FIELD VALUE ...], with one rule per line' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l origins -d 'A file that names databases and HTTP servers from which the node loads missing keys' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l origins -d 'A file that lists the databases and HTTP servers from which the node loads missing keys' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l save -d 'Save a snapshot when this many seconds have passed and this many changes have happened since the last one' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l dbfilename -d 'The file name of the snapshot in `dir`' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l snapshot-every -d 'How often to write a further snapshot, with the time in its name; 0 means never' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l snapshot-keep -d 'How many snapshots of `snapshot-every` to keep' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l load -d 'A snapshot of Larder, Redis or Valkey to load instead of the one in `dir`' -r -F
+complete -c larder -n "__fish_larder_needs_command" -l snapshot-every -d 'How often to write an extra snapshot, with the time in its name; 0 means never' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l snapshot-keep -d 'How many `snapshot-every` snapshots to keep' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l load -d 'A snapshot from Larder, Redis or Valkey to load instead of the one in `dir`' -r -F
 complete -c larder -n "__fish_larder_needs_command" -l salvage -d 'If the snapshot is damaged, load the part before the damage' -r -f -a "yes\t''
 no\t''"
 complete -c larder -n "__fish_larder_needs_command" -l rdb-version-check -d 'Which snapshots and DUMP payloads are read: those in known versions of the format, or with `relaxed` also newer ones, if all their parts are known' -r -f -a "strict\t''
@@ -123,11 +123,11 @@ no\t''"
 complete -c larder -n "__fish_larder_needs_command" -l appendfsync -d 'When writes reach the disk: about once a second (`everysec`), before the client gets its reply (`always`), or when the system decides (`no`)' -r -f -a "everysec\t''
 always\t''
 no\t''"
-complete -c larder -n "__fish_larder_needs_command" -l appendfilename -d 'The start of the names of the append-only files' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l appendfilename -d 'The prefix of the append-only files\' names' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l appenddirname -d 'The folder in `dir` for the append-only files' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l auto-aof-rewrite-percentage -d 'Rewrite the append-only file in the background when it has grown by this percentage since the last time; 0 means never' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l auto-aof-rewrite-min-size -d 'Never rewrite the append-only file on its own while it is smaller than this' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l aof-load-truncated -d 'Load an append-only file that ends within a command, as a crash can leave it' -r -f -a "yes\t''
+complete -c larder -n "__fish_larder_needs_command" -l auto-aof-rewrite-min-size -d 'Never rewrite the append-only file automatically while it is smaller than this' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l aof-load-truncated -d 'Load an append-only file that ends in the middle of a command, as can happen after a crash' -r -f -a "yes\t''
 no\t''"
 complete -c larder -n "__fish_larder_needs_command" -l warm -d 'Save a list of the hottest keys to hot.rdb in `dir`, and load it when the node starts' -r -f -a "yes\t''
 no\t''"
@@ -135,10 +135,10 @@ complete -c larder -n "__fish_larder_needs_command" -l serve-while-warming -d 'S
 no\t''"
 complete -c larder -n "__fish_larder_needs_command" -l warm-every -d 'How often the list is saved; 0 means only when the node stops' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l warm-keys -d 'The maximum number of keys in the list' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l warm-memory -d 'The maximum memory of the keys in the list' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l warm-memory -d 'The maximum memory used by the keys in the list' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l warm-values -d 'Save the values, too' -r -f -a "yes\t''
 no\t''"
-complete -c larder -n "__fish_larder_needs_command" -l warm-age-max -d 'An older list is not loaded, because its values may have become wrong in the meantime; 0 means any age' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l warm-age-max -d 'A list older than this is not loaded, because its values may be out of date; 0 means any age' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l maxclients -d 'The maximum number of clients' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l client-output-buffer-limit -d 'How many bytes of replies may be pending for a client' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l client-query-buffer-limit -d 'The maximum size of a client\'s incomplete requests' -r -f
@@ -158,7 +158,7 @@ complete -c larder -n "__fish_larder_needs_command" -l evict-by-load-time -d 'Wh
 no\t''"
 complete -c larder -n "__fish_larder_needs_command" -l maxmemory-samples -d 'How many keys the sampling policies compare to evict one' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l lfu-log-factor -d 'How slowly the access counters of the LFU policies grow' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l lfu-decay-time -d 'How long it takes until the access counter of an unused key drops by one; 0 disables this' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l lfu-decay-time -d 'How long it takes for the access counter of an unused key to drop by one; 0 disables this' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l tracking-table-max-keys -d 'The maximum number of keys tracked for client-side caching (CLIENT TRACKING); 0 means no limit' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l loglevel -d 'The lowest level that is logged' -r -f -a "debug\t''
 verbose\t''
@@ -173,7 +173,7 @@ complete -c larder -n "__fish_larder_needs_command" -l otlp-endpoint -d 'The URL
 complete -c larder -n "__fish_larder_needs_command" -l slowlog-log-slower-than -d 'The minimum duration of commands in the slow log; 0 logs all commands, -1 none' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l busy-reply-threshold -d 'How long a script may run before other clients get BUSY; 0 means forever' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l slowlog-max-len -d 'The maximum number of entries in the slow log' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l hotkeys-top-k -d 'The number of keys that HOTKEYS GET lists by their requests a second, as in Valkey; 0 leaves it to HOTKEYS START, as in Redis' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l hotkeys-top-k -d 'The number of keys that HOTKEYS GET lists by requests per second, as in Valkey; 0 leaves it to HOTKEYS START, as in Redis' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l latency-monitor-threshold -d 'The minimum duration of events that LATENCY records; 0 records none' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l latency-tracking -d 'Keep a latency histogram for each command' -r -f -a "yes\t''
 no\t''"
@@ -193,7 +193,7 @@ complete -c larder -n "__fish_larder_needs_command" -l stream-node-max-entries -
 complete -c larder -n "__fish_larder_needs_command" -l replicaof -d 'The primary to replicate: "HOST PORT"' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l masterauth -d 'The password for the primary' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l masteruser -d 'The user name for the primary; empty means the default user' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l replica-read-only -d 'Reject writes of clients on a replica' -r -f -a "yes\t''
+complete -c larder -n "__fish_larder_needs_command" -l replica-read-only -d 'Reject client writes on a replica' -r -f -a "yes\t''
 no\t''"
 complete -c larder -n "__fish_larder_needs_command" -l replica-serve-stale-data -d 'Serve reads while the connection to the primary is down, or a full resync is in progress' -r -f -a "yes\t''
 no\t''"
@@ -219,7 +219,7 @@ complete -c larder -n "__fish_larder_needs_command" -l cluster-secret -d 'The sh
 complete -c larder -n "__fish_larder_needs_command" -l cluster-replicas -d 'The number of replicas per shard when the node creates a cluster' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l cluster-announce-ip -d 'The address that clients and other nodes use for this node; empty means the first one of bind, or the one in cluster-nodes' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l cluster-announce-port -d 'The port that clients use for this node; 0 means the one that it listens on' -r -f
-complete -c larder -n "__fish_larder_needs_command" -l cluster-announce-tls-port -d 'The same for clients with TLS' -r -f
+complete -c larder -n "__fish_larder_needs_command" -l cluster-announce-tls-port -d 'The port that TLS clients use for this node' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l cluster-announce-bus-port -d 'The port that other nodes use for this node; 0 means the one that it listens on' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l cluster-weight -d 'The relative amount of data on this node: one with 200 holds twice as much as one with 100' -r -f
 complete -c larder -n "__fish_larder_needs_command" -l cluster-zone -d 'The location of the node, such as a rack or a data centre' -r -f
@@ -236,7 +236,7 @@ complete -c larder -n "__fish_larder_needs_command" -a "demo" -d 'Demonstrate ca
 complete -c larder -n "__fish_larder_needs_command" -a "config" -d 'Inspect the configuration'
 complete -c larder -n "__fish_larder_needs_command" -a "rdb" -d 'Inspect RDB files'
 complete -c larder -n "__fish_larder_needs_command" -a "cluster" -d 'Inspect or change a cluster through any of its nodes'
-complete -c larder -n "__fish_larder_needs_command" -a "top" -d 'Show which prefixes and keys fill a node or cluster and get its requests'
+complete -c larder -n "__fish_larder_needs_command" -a "top" -d 'Show which prefixes and keys account for the memory and requests of a node or cluster'
 complete -c larder -n "__fish_larder_needs_command" -a "health" -d 'Check whether a node has its data and serves clients; exits with 1 if not'
 complete -c larder -n "__fish_larder_needs_command" -a "backup" -d 'Copy all keys, functions and rules of a node or cluster to one file'
 complete -c larder -n "__fish_larder_needs_command" -a "restore" -d 'Load a backup into a running node, or a cluster of any size'
@@ -261,7 +261,7 @@ complete -c larder -n "__fish_larder_using_subcommand rdb; and not __fish_seen_s
 complete -c larder -n "__fish_larder_using_subcommand rdb; and not __fish_seen_subcommand_from check stats" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
 complete -c larder -n "__fish_larder_using_subcommand rdb; and not __fish_seen_subcommand_from check stats" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand rdb; and not __fish_seen_subcommand_from check stats" -f -a "check" -d 'Read the whole file and report whether it is intact; exits with 1 if not'
-complete -c larder -n "__fish_larder_using_subcommand rdb; and not __fish_seen_subcommand_from check stats" -f -a "stats" -d 'Report what takes how much space: types, largest keys, prefixes, TTLs'
+complete -c larder -n "__fish_larder_using_subcommand rdb; and not __fish_seen_subcommand_from check stats" -f -a "stats" -d 'Report what takes up space: types, largest keys, prefixes, TTLs'
 complete -c larder -n "__fish_larder_using_subcommand rdb; and __fish_seen_subcommand_from check" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand rdb; and __fish_seen_subcommand_from check" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
 complete -c larder -n "__fish_larder_using_subcommand rdb; and __fish_seen_subcommand_from check" -l json -d 'Print JSON'
@@ -281,138 +281,138 @@ complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_se
 complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_seen_subcommand_from status slots add drain remove rebalance failover replicas" -f -a "rebalance" -d 'Wait until the data is balanced among the shards; slots move automatically'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_seen_subcommand_from status slots add drain remove rebalance failover replicas" -f -a "failover" -d 'Promote a replica without losing a write'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and not __fish_seen_subcommand_from status slots add drain remove rebalance failover replicas" -f -a "replicas" -d 'Set the number of replicas per shard'
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l at -d 'Any node of the cluster [default: this machine, at the configured port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l cacert -d 'The CA certificate to verify the node with [default: the tls-ca-cert-file setting]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l cert -d 'The client certificate to present to the node [default: the configured one]' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l key -d 'The private key of --cert' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l user -d 'The user to log in as' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l pass -d 'The password [default: the requirepass setting, for example from LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l tls -d 'Connect with TLS [default: on if the port setting is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from status" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l at -d 'Any node of the cluster [default: this machine, at the configured port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l cacert -d 'The CA certificate to verify the node with [default: the tls-ca-cert-file setting]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l cert -d 'The client certificate to present to the node [default: the configured one]' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l key -d 'The private key of --cert' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l user -d 'The user to log in as' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l pass -d 'The password [default: the requirepass setting, for example from LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l tls -d 'Connect with TLS [default: on if the port setting is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from slots" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l at -d 'Any node of the cluster [default: this machine, at the configured port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l cacert -d 'The CA certificate to verify the node with [default: the tls-ca-cert-file setting]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l cert -d 'The client certificate to present to the node [default: the configured one]' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l key -d 'The private key of --cert' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l user -d 'The user to log in as' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l pass -d 'The password [default: the requirepass setting, for example from LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l tls -d 'Connect with TLS [default: on if the port setting is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from add" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l at -d 'Any node of the cluster [default: this machine, at the configured port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l cacert -d 'The CA certificate to verify the node with [default: the tls-ca-cert-file setting]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l cert -d 'The client certificate to present to the node [default: the configured one]' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l key -d 'The private key of --cert' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l user -d 'The user to log in as' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l pass -d 'The password [default: the requirepass setting, for example from LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l tls -d 'Connect with TLS [default: on if the port setting is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -l cancel -d 'Cancel the drain'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from drain" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l at -d 'Any node of the cluster [default: this machine, at the configured port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l cacert -d 'The CA certificate to verify the node with [default: the tls-ca-cert-file setting]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l cert -d 'The client certificate to present to the node [default: the configured one]' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l key -d 'The private key of --cert' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l user -d 'The user to log in as' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l pass -d 'The password [default: the requirepass setting, for example from LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l tls -d 'Connect with TLS [default: on if the port setting is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -l force -d 'Discard data that no other node has'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from remove" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l at -d 'Any node of the cluster [default: this machine, at the configured port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l cacert -d 'The CA certificate to verify the node with [default: the tls-ca-cert-file setting]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l cert -d 'The client certificate to present to the node [default: the configured one]' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l key -d 'The private key of --cert' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l user -d 'The user to log in as' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l pass -d 'The password [default: the requirepass setting, for example from LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l tls -d 'Connect with TLS [default: on if the port setting is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from rebalance" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l at -d 'Any node of the cluster [default: this machine, at the configured port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l cacert -d 'The CA certificate to verify the node with [default: the tls-ca-cert-file setting]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l cert -d 'The client certificate to present to the node [default: the configured one]' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l key -d 'The private key of --cert' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l user -d 'The user to log in as' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l pass -d 'The password [default: the requirepass setting, for example from LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l tls -d 'Connect with TLS [default: on if the port setting is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -l force -d 'Promote it even if the primary does not respond, and discard writes that the replica lacks'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from failover" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l at -d 'Any node of the cluster [default: this machine, setting port]' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l at -d 'Any node of the cluster [default: this machine, at the configured port]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l cacert -d 'The CA certificate to verify the node with [default: the tls-ca-cert-file setting]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l cert -d 'The client certificate to present to the node [default: the configured one]' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l key -d 'The private key of --cert' -r -F
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l user -d 'The user to log in as' -r
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l pass -d 'The password [default: the requirepass setting, for example from LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
+complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l tls -d 'Connect with TLS [default: on if the port setting is 0]'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand cluster; and __fish_seen_subcommand_from replicas" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand top" -l at -d 'A node, or the forward-port of one for its whole cluster [default: this machine, setting port]' -r
-complete -c larder -n "__fish_larder_using_subcommand top" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
-complete -c larder -n "__fish_larder_using_subcommand top" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand top" -l at -d 'A node, or its forward-port to cover the whole cluster [default: this machine, at the configured port]' -r
+complete -c larder -n "__fish_larder_using_subcommand top" -l cacert -d 'The CA certificate to verify the node with [default: the tls-ca-cert-file setting]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand top" -l cert -d 'The client certificate to present to the node [default: the configured one]' -r -F
 complete -c larder -n "__fish_larder_using_subcommand top" -l key -d 'The private key of --cert' -r -F
 complete -c larder -n "__fish_larder_using_subcommand top" -l user -d 'The user to log in as' -r
-complete -c larder -n "__fish_larder_using_subcommand top" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand top" -l pass -d 'The password [default: the requirepass setting, for example from LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand top" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand top" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand top" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
+complete -c larder -n "__fish_larder_using_subcommand top" -l tls -d 'Connect with TLS [default: on if the port setting is 0]'
 complete -c larder -n "__fish_larder_using_subcommand top" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand top" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand health" -l at -d 'The node [default: this machine, setting port]' -r
-complete -c larder -n "__fish_larder_using_subcommand health" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
-complete -c larder -n "__fish_larder_using_subcommand health" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand health" -l at -d 'The node [default: this machine, at the configured port]' -r
+complete -c larder -n "__fish_larder_using_subcommand health" -l cacert -d 'The CA certificate to verify the node with [default: the tls-ca-cert-file setting]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand health" -l cert -d 'The client certificate to present to the node [default: the configured one]' -r -F
 complete -c larder -n "__fish_larder_using_subcommand health" -l key -d 'The private key of --cert' -r -F
 complete -c larder -n "__fish_larder_using_subcommand health" -l user -d 'The user to log in as' -r
-complete -c larder -n "__fish_larder_using_subcommand health" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand health" -l pass -d 'The password [default: the requirepass setting, for example from LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand health" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand health" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand health" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
+complete -c larder -n "__fish_larder_using_subcommand health" -l tls -d 'Connect with TLS [default: on if the port setting is 0]'
 complete -c larder -n "__fish_larder_using_subcommand health" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand backup" -l at -d 'A single node, or any node of a cluster [default: this machine, setting port]' -r
-complete -c larder -n "__fish_larder_using_subcommand backup" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
-complete -c larder -n "__fish_larder_using_subcommand backup" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand backup" -l at -d 'A single node, or any node of a cluster [default: this machine, at the configured port]' -r
+complete -c larder -n "__fish_larder_using_subcommand backup" -l cacert -d 'The CA certificate to verify the node with [default: the tls-ca-cert-file setting]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand backup" -l cert -d 'The client certificate to present to the node [default: the configured one]' -r -F
 complete -c larder -n "__fish_larder_using_subcommand backup" -l key -d 'The private key of --cert' -r -F
 complete -c larder -n "__fish_larder_using_subcommand backup" -l user -d 'The user to log in as' -r
-complete -c larder -n "__fish_larder_using_subcommand backup" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand backup" -l pass -d 'The password [default: the requirepass setting, for example from LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand backup" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand backup" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand backup" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
+complete -c larder -n "__fish_larder_using_subcommand backup" -l tls -d 'Connect with TLS [default: on if the port setting is 0]'
 complete -c larder -n "__fish_larder_using_subcommand backup" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand backup" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand restore" -l at -d 'A single node, or any node of a cluster [default: this machine, setting port]' -r
-complete -c larder -n "__fish_larder_using_subcommand restore" -l cacert -d 'The authority of the node\'s certificate [default: setting tls-ca-cert-file]' -r -F
-complete -c larder -n "__fish_larder_using_subcommand restore" -l cert -d 'The certificate to show to the node [default: that of the settings]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand restore" -l at -d 'A single node, or any node of a cluster [default: this machine, at the configured port]' -r
+complete -c larder -n "__fish_larder_using_subcommand restore" -l cacert -d 'The CA certificate to verify the node with [default: the tls-ca-cert-file setting]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand restore" -l cert -d 'The client certificate to present to the node [default: the configured one]' -r -F
 complete -c larder -n "__fish_larder_using_subcommand restore" -l key -d 'The private key of --cert' -r -F
 complete -c larder -n "__fish_larder_using_subcommand restore" -l user -d 'The user to log in as' -r
-complete -c larder -n "__fish_larder_using_subcommand restore" -l pass -d 'The password [default: setting requirepass, such as LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand restore" -l pass -d 'The password [default: the requirepass setting, for example from LARDER_REQUIREPASS]' -r
 complete -c larder -n "__fish_larder_using_subcommand restore" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand restore" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand restore" -l tls -d 'Connect with TLS [default: if the setting port is 0]'
+complete -c larder -n "__fish_larder_using_subcommand restore" -l tls -d 'Connect with TLS [default: on if the port setting is 0]'
 complete -c larder -n "__fish_larder_using_subcommand restore" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand restore" -l force -d 'Accept nodes that have keys, and overwrite those that are also in the backup'
 complete -c larder -n "__fish_larder_using_subcommand restore" -s h -l help -d 'Print help (see more with \'--help\')'

@@ -119,5 +119,6 @@ pub fn health_json(problems: &[HealthProblem]) -> serde_json::Value {
         .iter()
         .map(|problem| serde_json::json!({ "reason": problem.reason(), "text": problem.text() }))
         .collect();
-    serde_json::json!({ "status": if listed.is_empty() { "ok" } else { "unavailable" }, "problems": listed })
+    let status = if listed.is_empty() { "ok" } else { "unavailable" };
+    serde_json::json!({ "problems": listed, "status": status })
 }

@@ -289,6 +289,12 @@ mod tests {
         (near, listener.accept().unwrap().0)
     }
 
+    /// Whether the system allows io_uring is only known when the test runs.
+    fn skip() {
+        assert!(std::env::var_os("CI").is_none(), "this system does not allow io_uring");
+        eprintln!("skipped: this system does not allow io_uring");
+    }
+
     /// Sends to several sockets in one batch. Returns how many bytes each has taken.
     fn send_all(calls: &mut IoBatch, parts: &[(&TcpStream, &[u8])]) -> Vec<usize> {
         // SAFETY: the bytes are borrowed until `submit` has returned.
@@ -316,7 +322,7 @@ mod tests {
     fn a_peer_that_does_not_read_blocks_no_other() {
         let mut calls = IoBatch::new(true);
         if calls.ring.is_none() {
-            return eprintln!("skipped: this system does not allow io_uring");
+            return skip();
         }
         let ((one, mut one_end), (deaf, deaf_end), (gone, gone_end)) = (pair(), pair(), pair());
         drop(gone_end);
@@ -339,7 +345,7 @@ mod tests {
     fn a_silent_peer_blocks_no_other_read() {
         let mut calls = IoBatch::new(true);
         if calls.ring.is_none() {
-            return eprintln!("skipped: this system does not allow io_uring");
+            return skip();
         }
         let ((silent, _silent_end), (one, one_end), (gone, gone_end)) = (pair(), pair(), pair());
         drop(gone_end);

@@ -3,8 +3,8 @@
 use super::connect;
 use larder_backup::{BackupError, Location, Nodes, Progress, Summary};
 use larder_base::memory;
-use larder_base::progress::ProgressBar;
 use larder_base::number::round_to;
+use larder_base::progress::ProgressBar;
 use larder_config::{BackupAction, BackupCommand, Config};
 use serde_json::json;
 use std::io::{self, Write};

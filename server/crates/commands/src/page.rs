@@ -36,7 +36,7 @@ fn page() -> String {
          *Since* is the Redis version that introduced the command, or the Larder version where noted.\n\
          Words in capitals are literal and not case-sensitive. `[]` marks optional parts, `|` separates alternatives, \
          and what comes before `...` may be repeated.\n\n\
-         This page is generated from the rows in `server/src/command/` by `UPDATE_DOCS=1 cargo test`.\n"
+         This page is generated from the rows in `server/crates/commands/` by `UPDATE_DOCS=1 cargo test`.\n"
     );
     assert!(
         table::all_with_subcommands().all(|info| GROUPS.iter().any(|(group, _)| *group == info.row.group)),

@@ -49,7 +49,7 @@ pub enum SettingKind {
         max: i64,
         unit: SettingUnit,
     },
-    /// A TCP port. Redis allows 0 for no port; here it is an error.
+    /// A TCP port. Its row says what 0 means.
     Port {
         default: u16,
     },

@@ -209,7 +209,7 @@ pub(super) const NO_EFFECT: &[Setting] = &[
     ignored("bio_cpulist", text(""), NO_PINNING).alias(&["bio-cpulist"]).restart(),
     ignored("aof_rewrite_cpulist", text(""), NO_PINNING).alias(&["aof-rewrite-cpulist"]).restart(),
     ignored("bgsave_cpulist", text(""), NO_PINNING).alias(&["bgsave-cpulist"]).restart(),
-    ignored("bind-source-addr", line(""), "Nothing here connects to other machines.").restart(),
+    ignored("bind-source-addr", line(""), "The system chooses the address of outgoing connections.").restart(),
     ignored("socket-mark-id", whole(0, 0, u32::MAX as i64), "Sockets are not marked.").restart(),
     ignored("ignore-warnings", line(""), "There are no such warnings.").restart(),
     ignored("locale-collate", text(""), "Text is compared byte by byte."),

@@ -232,11 +232,13 @@ impl ListSummary {
 /// The keys that have changed, as a bitmap of their hashes. Other keys may share a bit and are skipped as well.
 pub struct ChangedKeys(Box<[AtomicU64]>);
 
-impl ChangedKeys {
-    pub fn new() -> ChangedKeys {
+impl Default for ChangedKeys {
+    fn default() -> ChangedKeys {
         ChangedKeys((0..CHANGED_KEYS_BITS / 64).map(|_| AtomicU64::new(0)).collect())
     }
+}
 
+impl ChangedKeys {
     pub fn note(&self, db: usize, place: KeyPlace) {
         let (word, bit) = ChangedKeys::at(db, place);
         self.0[word].fetch_or(bit, Relaxed);

@@ -88,7 +88,7 @@ pub fn prepare(engine: &Engine, config: &Config, loads: bool, path: &Path) {
         return;
     }
     engine.warm.set_phase(WarmPhase::Waiting);
-    *engine.warm.changed_keys.write() = Some(ChangedKeys::new());
+    *engine.warm.changed_keys.write() = Some(ChangedKeys::default());
     engine.warm.is_preloading.store(true, Relaxed);
     engine.refresh_change_notes();
     if !config.serve_while_warming && !engine.cluster.is_on() {

@@ -602,7 +602,7 @@ mod tests {
     fn incompatible_fields_are_rejected() {
         for (line, expected) in [
             ("", "a rule without fields has no effect"),
-            ("least on", "a rule has no field 'least'; there are: lease, lease-wait"),
+            ("least on", "a rule has no field 'least'; valid fields: lease, lease-wait"),
             ("lease", "lease has no value. on or off"),
             ("lease maybe", "lease: 'maybe' is neither on nor off"),
             ("lease on lease off", "lease is given twice"),

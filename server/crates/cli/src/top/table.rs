@@ -1,8 +1,8 @@
 //! The texts of `larder top`: headers, tables and JSON.
 
-use larder_engine::top_report::{KeyRow, NodeTotals, PrefixRow, TopReport, TopRows, TopView, hit_percent};
 use larder_base::memory;
 use larder_base::number::round_to;
+use larder_engine::top_report::{KeyRow, NodeTotals, PrefixRow, TopReport, TopRows, TopView, hit_percent};
 use larder_store::KeyStats;
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -62,7 +62,7 @@ fn rules_can_be_set_listed_and_deleted() {
     client.check("CACHE.RULE DEL hot:user:", ":1");
     client.check("CACHE.RULE DEL hot:user:", ":0");
     for (line, expected) in [
-        ("CACHE.RULE SET a: least on", "-ERR a rule has no field 'least'; there are: lease, lease-wait"),
+        ("CACHE.RULE SET a: least on", "-ERR a rule has no field 'least'; valid fields: lease, lease-wait"),
         ("CACHE.RULE SET a: ttl-jitter 100%", "-ERR ttl-jitter: '100%' is too high"),
         (
             "CACHE.RULE SET hot:* lease on",

@@ -1,4 +1,4 @@
-//! The access of functions. `tests/tests/functions.rs` checks what they do.
+//! The access of functions. `tests/tests/node/functions.rs` checks what they do.
 
 use super::*;
 use ScriptAccess::{AllKeys, DeclaredKeys, UnknownCommands, WholeNode};

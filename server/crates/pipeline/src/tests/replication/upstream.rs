@@ -118,7 +118,7 @@ fn administrative_commands_of_the_primary_are_refused() {
     let mut client = TestClient::new();
     client.session.is_primary = true;
     for line in ["SHUTDOWN NOSAVE", "REPLICAOF h 1", "CONFIG SET maxmemory 1", "CLIENT KILL ID 1", "DEBUG SLEEP 1"] {
-        client.check(line, "-ERR the stream of a primary has no such commands; this one is passed over");
+        client.check(line, "-ERR this command is not allowed in a replication stream and was skipped");
     }
 }
 
