@@ -15,7 +15,7 @@ mod programs;
 use std::env;
 use std::process::{Command, Stdio};
 
-/// The name of the right to create network and mount namespaces.
+/// The name of the right to create network, mount and process namespaces.
 const NAMESPACES: &str = "namespaces";
 
 fn main() {
@@ -52,6 +52,7 @@ fn watch_for_installation(program: &programs::Program) {
 }
 
 fn can_create_namespaces() -> bool {
-    let status = Command::new("unshare").args(["--net", "--mount", "true"]).stderr(Stdio::null()).status();
+    let status =
+        Command::new("unshare").args(["--net", "--mount", "--pid", "--fork", "true"]).stderr(Stdio::null()).status();
     status.is_ok_and(|status| status.success())
 }

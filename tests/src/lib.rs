@@ -25,6 +25,8 @@ pub mod http;
 pub mod https;
 mod launch;
 pub mod load;
+#[cfg(target_os = "linux")]
+pub mod manual;
 pub mod memcached;
 mod namespace;
 mod node;

@@ -18,6 +18,7 @@ mod functions;
 mod generic;
 mod habits;
 mod limits;
+mod manual;
 mod memcached;
 mod memory;
 mod monitoring;

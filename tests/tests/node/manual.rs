@@ -1,0 +1,55 @@
+//! The sessions in the manual print what it shows.
+#![cfg(target_os = "linux")]
+
+use larder_tests::Node;
+use larder_tests::concurrency::{TestLoad, TestPermit};
+use larder_tests::manual::check_page;
+
+/// A test for each page.
+macro_rules! pages {
+    ($($test:ident: $page:literal,)*) => {
+        const PAGES: &[&str] = &[$($page),*];
+        $(
+            #[test]
+            #[cfg_attr(
+                any(missing = "namespaces", missing = "ip", missing = "redis-cli", missing = "sqlite3"),
+                ignore = "needs namespaces, ip, redis-cli and sqlite3"
+            )]
+            fn $test() {
+                let _permit = TestPermit::acquire(TestLoad::Waiting);
+                check_page($page);
+            }
+        )*
+    };
+}
+
+pages! {
+    stop_a_stampede: "docs/start/stampede.md",
+    read_through_from_a_database: "docs/start/read-through.md",
+    grow_a_cluster_and_kill_a_node: "docs/start/cluster.md",
+    cache_missing_keys: "docs/guides/missing-keys.md",
+    invalidate_groups_of_keys: "docs/guides/invalidation.md",
+    cache_commands: "docs/reference/cache-commands.md",
+}
+
+#[test]
+fn every_session_is_run() {
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let folders = std::fs::read_dir(root.join("docs")).unwrap().flatten();
+    for file in folders.filter_map(|folder| std::fs::read_dir(folder.path()).ok()).flatten().flatten() {
+        let has_session = std::fs::read_to_string(file.path()).is_ok_and(|text| text.contains("```console"));
+        assert!(!has_session || PAGES.iter().any(|page| file.path().ends_with(page)), "{file:?} has no test");
+    }
+}
+
+#[test]
+fn every_cache_command_has_an_example() {
+    let page = include_str!("../../../docs/reference/cache-commands.md");
+    let commands: Vec<String> = page.lines().filter(|line| line.starts_with("$ ")).map(str::to_lowercase).collect();
+    let list = Node::start().text("COMMAND LIST FILTERBY PATTERN cache.*");
+    let names: Vec<&str> = list.split(['[', ']', ',', ' ', '"']).filter(|name| name.starts_with("cache.")).collect();
+    assert!(names.contains(&"cache.rule|set"), "{list}");
+    for name in names.iter().filter(|name| !name.ends_with("|help")).map(|name| name.replace('|', " ")) {
+        assert!(commands.iter().any(|command| command.contains(&name)), "{name} has no example");
+    }
+}
