@@ -3,7 +3,7 @@
 FROM rust:1-bookworm AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --features sql,otel
+RUN cargo build --release --locked --features otel
 
 FROM debian:bookworm-slim
 # Health checks call redis-cli.
