@@ -63,6 +63,7 @@ impl Reply {
         self.protocol == 3
     }
 
+    #[inline]
     pub fn ok(&mut self) {
         self.out.extend_from_slice(b"+OK\r\n");
     }

@@ -155,6 +155,7 @@ impl MemoryLimit {
     }
 
     /// The bytes by which the store would exceed the limit with `more` bytes.
+    #[inline]
     fn excess(&self, more: usize) -> u64 {
         let limit = self.limit.load(Relaxed);
         if limit == 0 {

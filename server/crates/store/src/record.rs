@@ -627,6 +627,7 @@ pub(super) fn set_int(at: NonNull<u8>, n: i64) -> bool {
 }
 
 /// The bytes of a value inside the record, for editing. Not for integers, pieces and heap values.
+#[inline]
 pub(super) fn inline_mut<'a>(at: NonNull<u8>) -> &'a mut [u8] {
     let header = header(at);
     debug_assert!(matches!(header.kind(), BlockKind::Bytes | BlockKind::Raw));

@@ -275,6 +275,7 @@ impl Stripe {
     }
 
     /// The bytes that the stripe uses, holes included.
+    #[inline]
     pub fn used_bytes(&self) -> usize {
         self.arena.footprint() + self.heap_bytes + self.index_bytes()
     }
