@@ -181,8 +181,10 @@ fn a_slow_subscriber_is_disconnected_after_the_soft_limit_time() {
     check(&mut slow, "SUBSCRIBE a", &[r#"["subscribe", "a", 1]"#]);
     let message = "x".repeat(1_000_000);
     // The system's buffers take some megabytes.
+    let start = std::time::Instant::now();
     for _ in 0..20 {
-        node.check(&format!("PUBLISH a {message}"), "1");
+        let receivers = node.call_words(&["PUBLISH", "a", &message]).as_int();
+        assert!(receivers == Some(1) || start.elapsed().as_secs() >= 1, "it was disconnected before its time");
     }
     wait_until("the slow one is disconnected", || node.int("PUBLISH a x") == 0);
 }

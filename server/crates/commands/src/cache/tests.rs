@@ -69,7 +69,7 @@ fn rules_can_be_set_listed_and_deleted() {
             "-ERR 'hot:*' is a pattern, but rules take a prefix: use 'hot:' for all keys",
         ),
         ("CACHE.CLEAR hot:*", "-ERR 'hot:*' is a pattern, but rules take a prefix: use 'hot:' for all keys"),
-        ("CACHE.RULE DEL hot: speed", "-ERR a rule has no field 'speed'; there are: lease"),
+        ("CACHE.RULE DEL hot: speed", "-ERR a rule has no field 'speed'; valid fields: lease"),
         (
             "CACHE.RULE SET hot: lease off soft-ttl 1s",
             "-ERR soft-ttl needs 'lease on', so that a client loads the new value. The rule has: lease on.",
