@@ -113,7 +113,7 @@ fn notifications_reach_the_readers_of_all_nodes() {
 fn a_notification_is_applied_after_a_pause_or_a_promotion() {
     let shop = shop(DatabaseKind::Postgres);
     let (mut node, mut primary) =
-        (crate::start(&origins(&shop, "listen = 'c'", &[rule("p", NAME, "")])), larder_tests::Node::start());
+        (crate::origin::start(&origins(&shop, "listen = 'c'", &[rule("p", NAME, "")])), larder_tests::Node::start());
     wait_for_stat(&mut node, "listening", 1);
     node.check_all(&["SET p:1 old", "CLIENT PAUSE 600000 WRITE"], "OK");
     primary.check("SET p:1 old", "OK");
