@@ -43,6 +43,10 @@ def memjs(port, *login):
     run("node", HERE / "memcached_memjs.cjs", str(port), *login)
 
 
+def spymemcached(port, *login):
+    run("java", "-cp", "/usr/share/java/spymemcached.jar", HERE / "Spymemcached.java", str(port), *login)
+
+
 def php_sessions(port, *login):
     settings = {
         "session.save_handler": "memcached",
@@ -77,7 +81,7 @@ with Children() as children:
     try:
         run("memccapable", "-h", "127.0.0.1", "-p", str(unprotected), "-t", "30")
         print("memccapable: ok")
-        for client in (python, dalli, memjs, php_sessions):
+        for client in (python, dalli, memjs, spymemcached, php_sessions):
             client(unprotected)
             client(unprotected, "app", "secret")
             client(protected, "app", "secret")
