@@ -228,7 +228,7 @@ impl Banner {
         if !io::stdout().is_terminal() {
             return;
         }
-        let port = node.engine().port;
+        let port = node.engine().ports.announced();
         let policy = self.policy;
         let state = match awaited {
             None => format!("is ready on {addresses}"),

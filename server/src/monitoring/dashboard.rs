@@ -189,7 +189,7 @@ fn node(engine: &Engine, fields: &InfoFields) -> Value {
     let loads = engine.store.load_totals();
     json!({
         "version": fields.text("larder_version"),
-        "port": engine.port,
+        "port": engine.ports.announced(),
         "role": if fields.text("role") == "slave" { "replica" } else { "primary" },
         "uptime_s": number("uptime_in_seconds"),
         "workers": engine.workers,

@@ -95,6 +95,16 @@ impl Listener {
         Ok((DetachedTransport::Tcp(stream.into()), peer.into()))
     }
 
+    /// The TCP port.
+    pub fn port(&self) -> Option<u16> {
+        self.socket.local_addr().ok().map(|address| address.port())
+    }
+
+    /// Frees the port at once, where the system permits it. Elsewhere it is free when the last reference has gone.
+    pub fn stop_listening(&self) {
+        let _ = SockRef::from(&self.socket).shutdown(std::net::Shutdown::Both);
+    }
+
     /// The own address of an accepted TCP connection. `None` if it is broken.
     pub fn local_addr(&self, stream: &DetachedTransport) -> Option<SocketAddr> {
         self.local.or_else(|| stream.local_addr())

@@ -249,7 +249,7 @@ async fn run_link(
             0 if (config.tls_replication || is_in_cluster && config.tls_cluster) && config.tls_port > 0 => {
                 config.tls_port
             }
-            0 => engine.port,
+            0 => engine.ports.announced(),
             port => port,
         },
         announced_ip: config.replica_announce_ip,

@@ -5,17 +5,21 @@
 //! accepts in its place, so that a new client can send `SCRIPT KILL`.
 
 use super::admission::admit;
-use super::listeners::ClientListener;
-use crate::net::acceptor::{Acceptor, Listener};
+use super::listeners::{ClientListener, open_port};
+use crate::net::acceptor::{Acceptor, Listener, ListeningSocket};
 use crate::net::listen::{ClientProtocol, ConnectionRefusal};
 use crate::net::worker::ConnectionHandoff;
+use larder_config::Config;
 use larder_engine::Engine;
+use larder_engine::ports::OpenedPort;
+use std::io;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
+use tokio::task::JoinHandle;
 
 /// Connections that are taken from one socket each time that a blocked worker asks. Then the others get a turn.
 const ACCEPTS_WHILE_BLOCKED_MAX: usize = 128;
@@ -39,29 +43,31 @@ pub(super) fn run(
     stop: &Notify,
 ) {
     let WorkerLinks { handoffs: workers, sole_runtime, blocked } = workers;
-    let accepting_runtime = sole_runtime.as_ref().unwrap_or(runtime.handle());
+    let sockets = Arc::new(ServedSockets {
+        engine: engine.clone(),
+        runtime: sole_runtime.clone().unwrap_or_else(|| runtime.handle().clone()),
+        workers,
+        served: Mutex::default(),
+    });
+    let weak = Arc::downgrade(&sockets);
+    engine.ports.set_opener(Box::new(move |config, setting| {
+        weak.upgrade().ok_or_else(|| io::Error::other("the node is stopping"))?.open_port(config, setting)
+    }));
+    // Each socket has its spare descriptor before any client is served.
+    let watch = |listener| {
+        sockets.watch(listener).inspect_err(|error| tracing::error!(%error, "cannot accept connections on a socket"))
+    };
+    sockets.serve(listeners.into_iter().flat_map(watch).collect());
     runtime.block_on(async {
-        let accepting = async {
-            let mut tasks = tokio::task::JoinSet::new();
-            let acceptors = open_acceptors(listeners, accepting_runtime);
-            if sole_runtime.is_some() {
-                let listeners =
-                    acceptors.iter().map(|(acceptor, protocol)| (Arc::downgrade(acceptor.listener()), *protocol));
-                tasks.spawn(accept_while_blocked(engine.clone(), listeners.collect(), blocked, workers.clone()));
+        let files = tokio::spawn(watch_files(engine.clone()));
+        loop {
+            tokio::select! {
+                () = blocked.notified(), if sole_runtime.is_some() => sockets.accept_waiting(),
+                () = stop.notified() => break,
             }
-            for (acceptor, protocol) in acceptors {
-                tasks.spawn_on(accept(engine.clone(), acceptor, protocol, workers.clone()), accepting_runtime);
-            }
-            tasks.spawn(watch_files(engine.clone()));
-            while tasks.join_next().await.is_some() {}
-            // The node keeps running without any listening socket.
-            std::future::pending::<()>().await;
-        };
-        tokio::select! {
-            () = accepting => {}
-            () = stop.notified() => {}
         }
-        drop(workers);
+        files.abort();
+        drop(sockets);
         engine.clients.all().iter().for_each(|client| client.wake());
         let deadline = tokio::time::Instant::now() + engine.settings.shutdown_timeout();
         while !engine.clients.is_empty() && tokio::time::Instant::now() < deadline {
@@ -73,17 +79,86 @@ pub(super) fn run(
     });
 }
 
-/// Adds the sockets to a runtime. Each has its spare descriptor before any client is served.
-fn open_acceptors(listeners: Vec<ClientListener>, runtime: &Handle) -> Vec<(Acceptor, ClientProtocol)> {
-    let _in_runtime = runtime.enter();
-    let mut acceptors = Vec::new();
-    for ClientListener { socket, protocol } in listeners {
-        match Acceptor::new(socket, Some(ConnectionRefusal::TooManyClients.text(protocol))) {
-            Ok(acceptor) => acceptors.push((acceptor, protocol)),
-            Err(error) => tracing::error!(%error, "cannot accept connections on a socket"),
+/// The sockets on which tasks accept clients.
+struct ServedSockets {
+    engine: Arc<Engine>,
+    runtime: Handle,
+    workers: Vec<UnboundedSender<ConnectionHandoff>>,
+    served: Mutex<Vec<ServedSocket>>,
+}
+
+/// Dropping it ends its task.
+struct ServedSocket {
+    listener: Arc<Listener>,
+    protocol: ClientProtocol,
+    setting: &'static str,
+    task: JoinHandle<()>,
+}
+
+impl Drop for ServedSocket {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// A socket on the runtime, with the fields of its [`ClientListener`].
+type WatchedSocket = (Acceptor, ClientProtocol, &'static str);
+
+impl ServedSockets {
+    fn lock(&self) -> MutexGuard<'_, Vec<ServedSocket>> {
+        self.served.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn watch(&self, ClientListener { socket, protocol, setting }: ClientListener) -> io::Result<WatchedSocket> {
+        let _in_runtime = self.runtime.enter();
+        Ok((Acceptor::new(socket, Some(ConnectionRefusal::TooManyClients.text(protocol)))?, protocol, setting))
+    }
+
+    fn serve(&self, sockets: Vec<WatchedSocket>) {
+        self.lock().extend(sockets.into_iter().map(|(acceptor, protocol, setting)| ServedSocket {
+            listener: acceptor.listener().clone(),
+            protocol,
+            setting,
+            task: self.runtime.spawn(accept(self.engine.clone(), acceptor, protocol, self.workers.clone())),
+        }));
+    }
+
+    /// Opens `port` or `tls-port` for `CONFIG SET`.
+    fn open_port(self: Arc<Self>, config: &Config, setting: &'static str) -> io::Result<OpenedPort> {
+        let (port, protocol) = match setting {
+            "port" => (config.port, ClientProtocol::Redis),
+            _ => (config.tls_port, ClientProtocol::RedisTls),
+        };
+        let listeners =
+            if port == 0 { Vec::new() } else { open_port(config, port, setting).map_err(io::Error::other)? };
+        let watch = |listener| self.watch(ClientListener { socket: ListeningSocket::Tcp(listener), protocol, setting });
+        let sockets = listeners.into_iter().map(watch).collect::<io::Result<_>>()?;
+        Ok(Box::new(move || {
+            self.replace(setting, sockets);
+            tracing::info!("{setting} is now {port}; open connections continue");
+        }))
+    }
+
+    fn replace(&self, setting: &str, sockets: Vec<WatchedSocket>) {
+        for old in self.lock().extract_if(.., |socket| socket.setting == setting) {
+            old.task.abort();
+            old.listener.stop_listening();
+        }
+        self.serve(sockets);
+        let port = |setting| self.lock().iter().find(|socket| socket.setting == setting)?.listener.port();
+        self.engine.ports.set_announced(port("port").or_else(|| port("tls-port")).unwrap_or(0));
+    }
+
+    /// Accepts the waiting connections, in place of the only worker.
+    fn accept_waiting(&self) {
+        // Admission reads settings, which `CONFIG SET` has locked when it takes this lock.
+        let sockets: Vec<_> = self.lock().iter().map(|socket| (socket.listener.clone(), socket.protocol)).collect();
+        for (listener, protocol) in sockets {
+            for (stream, peer) in (0..ACCEPTS_WHILE_BLOCKED_MAX).map_while(|_| listener.accept_now().ok()) {
+                admit(&self.engine, &listener, stream, peer, protocol, &self.workers);
+            }
         }
     }
-    acceptors
 }
 
 /// Reads changed certificates and origins. This thread may wait for the disk, as the system queues new connections
@@ -110,24 +185,6 @@ async fn accept(
         match acceptor.accept_detached().await {
             Some((stream, peer)) => admit(&engine, acceptor.listener(), stream, peer, protocol, &workers),
             None => _ = engine.stats.connections_rejected.fetch_add(1, Relaxed),
-        }
-    }
-}
-
-/// Accepts the waiting connections whenever the only worker reports that it is blocked.
-async fn accept_while_blocked(
-    engine: Arc<Engine>,
-    listeners: Vec<(Weak<Listener>, ClientProtocol)>,
-    blocked: Arc<Notify>,
-    workers: Vec<UnboundedSender<ConnectionHandoff>>,
-) {
-    loop {
-        blocked.notified().await;
-        for (listener, protocol) in &listeners {
-            let Some(listener) = listener.upgrade() else { continue };
-            for (stream, peer) in (0..ACCEPTS_WHILE_BLOCKED_MAX).map_while(|_| listener.accept_now().ok()) {
-                admit(&engine, &listener, stream, peer, *protocol, &workers);
-            }
         }
     }
 }

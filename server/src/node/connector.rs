@@ -36,7 +36,7 @@ impl Connector {
         let workers =
             workers.ok_or_else(|| io::Error::new(io::ErrorKind::ConnectionRefused, "the node has stopped"))?;
         let (client_end, node_end) = socket_pair()?;
-        let here = Endpoint::from(SocketAddr::from((Ipv4Addr::LOCALHOST, self.engine.port)));
+        let here = Endpoint::from(SocketAddr::from((Ipv4Addr::LOCALHOST, self.engine.ports.announced())));
         match refusal(&self.engine, &here, node_end.descriptor()) {
             Some(refusal) => _ = node_end.write_now(refusal.text(ClientProtocol::Redis))?,
             None => assign_to_worker(&self.engine, node_end, (here.clone(), here), ClientProtocol::Redis, &workers),

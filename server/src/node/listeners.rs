@@ -12,6 +12,8 @@ use std::path::Path;
 pub struct ClientListener {
     pub socket: ListeningSocket,
     pub protocol: ClientProtocol,
+    /// The setting that has its port or path.
+    pub setting: &'static str,
 }
 
 /// All listening sockets for clients.
@@ -83,7 +85,7 @@ impl ClientListeners {
     ) -> Result<(), OpenListenersError> {
         for listener in open_port(config, port, setting).map_err(OpenListenersError::Tcp)? {
             self.addresses.extend(listener.local_addr());
-            self.listeners.push(ClientListener { socket: ListeningSocket::Tcp(listener), protocol });
+            self.listeners.push(ClientListener { socket: ListeningSocket::Tcp(listener), protocol, setting });
         }
         Ok(())
     }
@@ -92,7 +94,7 @@ impl ClientListeners {
     fn open_unix_socket(&mut self, config: &Config, path: &Path) -> Result<(), OpenListenersError> {
         let socket = UnixSocket::listen(path, config.unixsocketperm, &config.unixsocketgroup, config.tcp_backlog);
         let socket = ListeningSocket::Unix(socket.map_err(OpenListenersError::Unix)?, path.to_string_lossy().into());
-        self.listeners.push(ClientListener { socket, protocol: ClientProtocol::Redis });
+        self.listeners.push(ClientListener { socket, protocol: ClientProtocol::Redis, setting: "unixsocket" });
         Ok(())
     }
 

@@ -72,8 +72,9 @@ settings! {
     /// The IP address from which the node connects to its primary, other nodes and the targets of MIGRATE; empty lets
     /// the system choose.
     bind_source_addr: String = network("bind-source-addr", line("")),
-    /// The TCP port to listen on. 0 means none, which requires `tls-port` or `unixsocket`.
-    port: u16 = network("port", SettingKind::Port { default: 6379 }).restart(),
+    /// The TCP port to listen on. 0 means none, which requires `tls-port` or `unixsocket`. In a cluster, a change needs a
+    /// restart, as does one of `tls-port`.
+    port: u16 = network("port", SettingKind::Port { default: 6379 }),
     /// The TCP port for memcached clients; 0 means none. They share the keys of database 0 with Redis clients. See
     /// docs/guides/memcached.md.
     memcached_port: u16 = network("memcached-port", whole(0, 0, 65535)).restart(),
@@ -100,7 +101,7 @@ settings! {
     // TLS.
     /// The TCP port for clients with TLS; 0 means none. With `port` 0, clients cannot connect without TLS. See
     /// docs/operate/security.md.
-    tls_port: u16 = tls("tls-port", whole(0, 0, 65535)).restart(),
+    tls_port: u16 = tls("tls-port", whole(0, 0, 65535)),
     /// The node's certificate: a PEM file that also has the intermediate certificates, if there are any. Certificate
     /// and key files are reloaded when they change.
     tls_cert_file: Option<PathBuf> = tls("tls-cert-file", text("")),

@@ -33,6 +33,7 @@ pub mod limits;
 pub mod loading;
 pub mod migration;
 pub mod peer_reply;
+pub mod ports;
 pub mod pubsub;
 pub mod replication;
 pub mod row;
@@ -173,8 +174,7 @@ pub struct Engine {
     /// For starting threads that need an `Arc` of the engine.
     itself: OnceLock<Weak<Engine>>,
     pub started: Instant,
-    /// The port that the node announces to clients.
-    pub port: u16,
+    pub ports: ports::ListeningPorts,
     pub workers: usize,
     /// `Some(reason)` if io_uring is not used, `None` if it is. Empty until a worker has tried.
     pub io_uring: OnceLock<Option<String>>,
@@ -275,7 +275,7 @@ impl Engine {
             run_id: random_id(),
             itself: OnceLock::new(),
             started: Instant::now(),
-            port: parts.port,
+            ports: ports::ListeningPorts::new(parts.port),
             workers: parts.workers,
             io_uring: OnceLock::new(),
             startup_bytes: AtomicU64::new(0),
@@ -293,7 +293,8 @@ impl Engine {
 
     /// The port for clients without TLS; 0 if there is none.
     pub fn plain_port(&self) -> u16 {
-        if self.port == self.settings.tls_port() { 0 } else { self.port }
+        let port = self.ports.announced();
+        if port == self.settings.tls_port() { 0 } else { port }
     }
 
     pub fn set_admission(&self, policy: ConnectionPolicy) {

@@ -6,7 +6,7 @@ use larder_testing::certificates::{Authority, CertificateFiles};
 use larder_tests::{Node, http, poll, programs, runtime, wait_until};
 use std::fs;
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 
 async fn connect(port: &str, certificates: &Certificates) -> Client {
     let url = format!("rediss://127.0.0.1:{port}?ca={}", text(&certificates.authority.certificate));
@@ -56,6 +56,40 @@ fn clients_need_a_certificate_by_default() {
     assert_eq!((ping(None), ping(Some(&untrusted)), ping(Some(&own))), (true, false, true));
     node.check("CONFIG SET tls-auth-clients no", "OK");
     assert_eq!((ping(None), ping(Some(&untrusted))), (true, true));
+}
+
+#[test]
+fn a_running_node_moves_from_plain_text_to_tls_and_back() {
+    for workers in [1, 2] {
+        let (certificates, port) = (Certificates::new("moves"), free_port());
+        let mut node = Node::with_workers(workers);
+        let plain = node.address();
+        let is_open = |port: &str| TcpStream::connect(format!("127.0.0.1:{port}")).is_ok();
+        node.check_matches("CONFIG SET port 0", "ERR CONFIG SET failed*no client could connect*");
+        node.check_matches(&format!("CONFIG SET tls-port {port}"), "ERR CONFIG SET failed*tls-cert-file*");
+        assert!(!is_open(&port), "a refused change leaves no port open");
+
+        let flags = certificates.flags(&port, &[("--tls-auth-clients", "no")]);
+        let settings: Vec<_> = flags.iter().map(|(flag, value)| format!("{} {value}", &flag[2..])).collect();
+        node.check(&format!("CONFIG SET {}", settings.join(" ")), "OK");
+        certificates.client(&node, &port, None).check("CONFIG SET port 0", "OK");
+        wait_until("the plain port is closed", || TcpStream::connect(plain).is_err());
+        assert_eq!((node.info("tcp_port"), node.info("listener0")), (Some(port.clone()), None));
+
+        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+        let change = format!("CONFIG SET tls-port 0 port {}", taken.local_addr().unwrap().port());
+        node.check_matches(&change, "ERR CONFIG SET failed*Unable to listen on this port*taken*");
+        node.check_matches(
+            &format!("CONFIG SET tls-port 0 port {port}"),
+            "ERR CONFIG SET failed*tls-port has this port*",
+        );
+        certificates.client(&node, &port, None).check("PING", "PONG");
+
+        node.check(&format!("CONFIG SET tls-port 0 port {}", plain.port()), "OK");
+        node.connect().check("PING", "PONG");
+        wait_until("the TLS port is closed", || !is_open(&port));
+        assert_eq!(node.info_number("tcp_port"), i64::from(plain.port()));
+    }
 }
 
 #[test]

@@ -195,8 +195,10 @@ pub fn nodes(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     let nodes = status.view.topology.nodes();
     if !nodes.contains_key(&status.view.me) {
         // It has not joined yet, and knows only itself.
-        let (id, port) =
-            (status.view.me, if status.uses_tls { status.node.settings.tls_port() } else { status.node.port });
+        let (id, port) = (
+            status.view.me,
+            if status.uses_tls { status.node.settings.tls_port() } else { status.node.ports.announced() },
+        );
         let _ = writeln!(text, "{id} :{port}@{} myself,master - 0 0 0 connected", u32::from(port) + 10_000);
     }
     for (id, node) in nodes {

@@ -124,7 +124,7 @@ fn server(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.put("process_id", std::process::id());
     fields.put("process_supervised", "no");
     fields.put("run_id", &engine.run_id);
-    fields.put("tcp_port", engine.port);
+    fields.put("tcp_port", engine.ports.announced());
     fields.put("server_time_usec", source.now_ms * 1000);
     fields.put("uptime_in_seconds", uptime_s);
     fields.put("uptime_in_days", uptime_s / 86_400);
@@ -139,7 +139,7 @@ fn server(source: &InfoSource<'_>, fields: &mut InfoText) {
     let binds: Vec<String> = binds.split_whitespace().map(|address| format!("bind={address}")).collect();
     let binds = binds.join(",");
     if engine.plain_port() > 0 {
-        fields.put("listener0", format_args!("name=tcp,{binds},port={}", engine.port));
+        fields.put("listener0", format_args!("name=tcp,{binds},port={}", engine.ports.announced()));
     }
     let unix_socket = settings::text(engine, "unixsocket");
     if !unix_socket.is_empty() {

@@ -6,6 +6,7 @@ use larder_config::live::{ConfigSetError, SettingChange, SettingRejection};
 use larder_config::value::SettingValue;
 use larder_config::{Config, table};
 use larder_engine::aof::AofFolder;
+use larder_engine::ports::OpenedPort;
 use larder_engine::saving::file_locks::PreparedLocks;
 use larder_operations::{aof, origins, rules, settings, users};
 use std::path::{Path, PathBuf};
@@ -47,10 +48,12 @@ pub fn set(engine: &Engine, session: &Session, words: &[&[u8]]) -> Result<(), Er
     let notices = engine.settings.set(words, is_local(session), &mut |steps| {
         limits_output = steps.iter().any(|step| step.name == "client-output-buffer-limit");
         let files = lock_files(engine, config.clone(), steps)?;
+        let ports = open_ports(engine, &config, steps)?;
         apply_tls_settings(engine, &config, steps)?;
         // The working directory changes last, since the other steps can fail and change nothing that shows.
         let (last, first): (Vec<_>, Vec<_>) = steps.iter().partition(|step| step.id.row().name == "dir");
         first.into_iter().chain(last).try_for_each(|step| apply_to_system(engine, &config, step))?;
+        ports.into_iter().for_each(|serve| serve());
         if let Some((snapshot, files)) = files {
             engine.saves.file_locks.commit(files);
             if let Some(snapshot) = snapshot {
@@ -101,13 +104,39 @@ fn read_origins_again<'a>(engine: &Engine, words: &[&'a [u8]]) -> Result<Vec<&'a
     Ok(others)
 }
 
+fn with_changes(config: &Config, steps: &[SettingChange]) -> Config {
+    let mut values = config.values();
+    steps.iter().for_each(|step| values.set(step.id, step.value.clone()));
+    Config::new(values)
+}
+
+/// Opens the ports that change. The present ones stay open until all changes are accepted.
+fn open_ports(engine: &Engine, config: &Config, steps: &[SettingChange]) -> Result<Vec<OpenedPort>, SettingRejection> {
+    let changed = with_changes(config, steps);
+    let ports = [("port", config.port, changed.port), ("tls-port", config.tls_port, changed.tls_port)];
+    let open = |(name, _, port): (&'static str, u16, u16)| {
+        let refusal = |why: &str| SettingRejection { name, why: why.to_owned() };
+        if engine.cluster.is_on() {
+            Err(refusal("the other nodes of the cluster know this port; restart the node with the new one"))
+        } else if changed.port == 0 && changed.tls_port == 0 && changed.unixsocket.is_none() {
+            Err(refusal("no client could connect; open port or tls-port first"))
+        } else if let Some((other, ..)) = ports.iter().find(|(_, present, _)| *present == port && port > 0) {
+            Err(refusal(&format!("{other} has this port; change it first")))
+        } else {
+            engine
+                .ports
+                .open(&changed, name)
+                .map_err(|error| refusal(&format!("Unable to listen on this port. {error}")))
+        }
+    };
+    ports.into_iter().filter(|(_, present, port)| present != port).map(open).collect()
+}
+
 /// Reads the certificates again if one of their settings changes. The settings have to fit together, so all changes are
 /// applied at once.
 fn apply_tls_settings(engine: &Engine, config: &Config, steps: &[SettingChange]) -> Result<(), SettingRejection> {
     let Some(first) = steps.iter().find(|step| step.id.row().table == "tls") else { return Ok(()) };
-    let mut values = config.values();
-    steps.iter().for_each(|step| values.set(step.id, step.value.clone()));
-    let changed = Config::new(values);
+    let changed = with_changes(config, steps);
     if changed.tls_replication && !changed.tls_cluster && engine.cluster.is_on() {
         let why = "in a cluster, this needs tls-cluster yes";
         return Err(SettingRejection { name: first.name, why: why.to_owned() });
