@@ -24,8 +24,10 @@ const VALUES: &[&str] = &[
     "save nosave",
 ];
 
-/// With the values above, these would close the connection of the test, or ask for more than the system has.
-const LEFT_OUT: &[&str] = &["timeout", "requirepass", "maxclients", "maxmemory-clients", "repl-backlog-size"];
+/// With the values above, these would close the connection of the test, take a port of the system, or
+/// ask for more than the system has.
+const LEFT_OUT: &[&str] =
+    &["port", "tls-port", "timeout", "requirepass", "maxclients", "maxmemory-clients", "repl-backlog-size"];
 
 fn start(text: &str) -> Node {
     let launch = Launch::new();

@@ -61,7 +61,7 @@ fn clients_need_a_certificate_by_default() {
 #[test]
 fn a_running_node_moves_from_plain_text_to_tls_and_back() {
     for workers in [1, 2] {
-        let (certificates, port) = (Certificates::new("moves"), free_port());
+        let (certificates, port) = (Certificates::new("live-ports"), free_port());
         let mut node = Node::with_workers(workers);
         let plain = node.address();
         let is_open = |port: &str| TcpStream::connect(format!("127.0.0.1:{port}")).is_ok();
@@ -72,7 +72,8 @@ fn a_running_node_moves_from_plain_text_to_tls_and_back() {
         let flags = certificates.flags(&port, &[("--tls-auth-clients", "no")]);
         let settings: Vec<_> = flags.iter().map(|(flag, value)| format!("{} {value}", &flag[2..])).collect();
         node.check(&format!("CONFIG SET {}", settings.join(" ")), "OK");
-        certificates.client(&node, &port, None).check("CONFIG SET port 0", "OK");
+        let mut client = certificates.client(&node, &port, None);
+        client.check("CONFIG SET port 0", "OK");
         wait_until("the plain port is closed", || TcpStream::connect(plain).is_err());
         assert_eq!((node.info("tcp_port"), node.info("listener0")), (Some(port.clone()), None));
 
@@ -83,11 +84,12 @@ fn a_running_node_moves_from_plain_text_to_tls_and_back() {
             &format!("CONFIG SET tls-port 0 port {port}"),
             "ERR CONFIG SET failed*tls-port has this port*",
         );
-        certificates.client(&node, &port, None).check("PING", "PONG");
+        assert!(is_open(&port), "a refused change closes no port");
 
         node.check(&format!("CONFIG SET tls-port 0 port {}", plain.port()), "OK");
         node.connect().check("PING", "PONG");
         wait_until("the TLS port is closed", || !is_open(&port));
+        client.check("PING", "PONG");
         assert_eq!(node.info_number("tcp_port"), i64::from(plain.port()));
     }
 }
