@@ -95,8 +95,12 @@ pub fn check(raw: &RawConfig, machine: &HostResources) -> (SettingValues, Vec<Co
             _ => {}
         }
     }
+    let config = Config::new(values.clone());
+    if config.is_clustered() {
+        values.set(known("databases"), SettingValue::Whole(config.databases.max(config.cluster_databases).into()));
+    }
     let bind = known("bind");
-    if raw.source_of(bind).is_none() && Config::new(values.clone()).is_clustered() {
+    if raw.source_of(bind).is_none() && config.is_clustered() {
         // Protected mode does not cover the bus port, and other nodes need an address that they can reach.
         values.set(bind, SettingValue::Addresses(BindAddress::LOOPBACK.into()));
     }

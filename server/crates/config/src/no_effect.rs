@@ -53,7 +53,6 @@ const OTHER_SERVERS: &[(&str, &[&str])] = &[
             "cluster-announce-client-tls-port",
             "cluster-blacklist-ttl",
             "cluster-config-save-behavior",
-            "cluster-databases",
             "cluster-manual-failover-timeout",
             "cluster-message-gossip-perc",
             "cluster-slot-migration-log-max-len",
@@ -102,6 +101,7 @@ const OTHER_SERVERS: &[(&str, &[&str])] = &[
 pub const INVALID_IS_SKIPPED: &[&str] = &[
     "aof-load-corrupt-tail-max-size",
     "cluster-compatibility-sample-ratio",
+    "cluster-databases",
     "cluster-slot-migration-handoff-max-lag-bytes",
     "cluster-slot-migration-write-pause-timeout",
     "commandlog-large-reply-max-len",
@@ -126,7 +126,6 @@ const ADVICE: &[(&str, &str)] = &[
     ("availability-zone", "use cluster-zone"),
     ("bf-", "give BF.RESERVE the error rate, the capacity and the expansion"),
     ("cluster-announce-client-", "clients and nodes both use cluster-announce-ip and cluster-announce-port"),
-    ("cluster-databases", "use databases"),
     ("import-mode", "keys expire and are evicted during an import"),
     ("log-timestamp-format", "times in the log are in ISO 8601"),
     ("lua-enable-", "scripts have only the functions of Redis 7"),

@@ -9,6 +9,7 @@ const OWN_SETTINGS: &[&str] = &[
     "admin-port",
     "bus-port",
     "cluster-abandon-after",
+    "cluster-databases",
     "cluster-nodes",
     "cluster-replicas",
     "cluster-secret",

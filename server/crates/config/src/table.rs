@@ -197,6 +197,8 @@ settings! {
     oom_score_adj_values: String = node("oom-score-adj-values", line("0 200 800")),
     /// The number of databases for SELECT. Unused ones cost nothing. There are at most 1024, and more cause a warning.
     databases: u32 = node("databases", whole(16, 1, INT)).restart(),
+    /// Valkey's setting for the databases of a cluster. A cluster node has this many or `databases`, whichever is more.
+    cluster_databases: u32 = node("cluster-databases", whole(1, 1, INT)).restart(),
     /// The directory for the node's files.
     dir: PathBuf = node("dir", text("./")).alias(&["data-dir"]).protected(),
     /// How long a shutdown waits for work in progress.

@@ -398,3 +398,11 @@ fn replies_are_those_of_valkey() {
         client.check(line, &valkey.text(line));
     }
 }
+
+#[test]
+fn the_setting_of_valkey_adds_databases() {
+    let _permit = side_by_side();
+    let cluster = Cluster::start(1, &[("--cluster-replicas", "0"), ("--cluster-databases", "40")]);
+    cluster.client(0).check("SELECT 39", "OK");
+    cluster.client(0).check("SELECT 40", "ERR DB index is out of range");
+}
