@@ -140,6 +140,26 @@ fn a_new_primary_has_time_to_request_its_lease() {
 }
 
 #[test]
+fn the_voters_stay_until_a_new_primary_can_have_its_lease() {
+    let mut scenario = Scenario::of(4, 3);
+    scenario.members.voters = BTreeSet::from([1, 2, 3]);
+    scenario.members.learners = BTreeSet::from([4]);
+    scenario.orchestrator.note_gone(id(1));
+    scenario.pass(1131);
+    scenario.report_all(&[2, 3, 4]);
+    scenario.apply_only(scenario.promote(2));
+    let promoted_at = scenario.now;
+    let replaces_voter = |_| {
+        scenario.pass(100);
+        scenario.report_all(&[2, 3, 4]);
+        let proposed = scenario.orchestrator.decide(scenario.now, &scenario.topology, &scenario.members);
+        proposed.iter().any(|change| matches!(change, ProposedChange::Voters(change) if !change.promote.is_empty()))
+    };
+    assert!((0..600).any(replaces_voter));
+    assert!(scenario.now - promoted_at > crate::shard_lease::LENGTH_MAX);
+}
+
+#[test]
 fn a_node_that_joins_has_time_to_report() {
     let mut scenario = Scenario::of(2, 1);
     let silent = |scenario: &Scenario| scenario.orchestrator.health(scenario.now, &scenario.topology).0;
