@@ -47,6 +47,9 @@ impl RecordHint {
     pub const NONE: RecordHint = RecordHint { generation: 0, block: NIL, slot: 0 };
 }
 
+/// The most segments that are compared to find a sparse one.
+const COMPARED_MAX: usize = 64;
+
 /// Free lists by size: one for each size up to 64 units, then eight for each power of two.
 const BINS: usize = 64 + 8 * 5;
 
@@ -61,7 +64,9 @@ pub struct Arena {
     live_units: usize,
     footprint: usize,
     /// Free units at which the last evacuation failed. The next try waits for more.
-    stuck: usize,
+    stuck: u32,
+    /// The number of segments that are [loose](is_loose).
+    loose: u32,
     segments: Vec<SegmentEntry>,
     /// The dictionaries of compressed records. They are here because the arena is all that readers of a record have.
     pub(super) dictionaries: StripeDictionaries,
@@ -114,6 +119,7 @@ impl Arena {
             live_units: 0,
             footprint: 0,
             stuck: 0,
+            loose: 0,
         }
     }
 
@@ -284,7 +290,7 @@ impl Arena {
             let Some(to) = self.alloc(units) else {
                 self.abandon(number, offset);
                 // Wait for more free space before the next try.
-                self.stuck = free + SEGMENT_UNITS / 4;
+                self.stuck = u32::try_from(free + SEGMENT_UNITS / 4).unwrap_or(u32::MAX);
                 return false;
             };
             let marked = self.header(to).prev_free();
@@ -304,10 +310,14 @@ impl Arena {
     /// Returns `false`, without effect, if less than an eighth of that segment is free. `moved` works as in
     /// [`Arena::evacuate`].
     pub fn compact(&mut self, mut moved: impl FnMut(&Arena, BlockRef, BlockRef)) -> bool {
+        let is_fresh_loose = self.fresh.is_some_and(|(number, _)| is_loose(self.segments[number as usize].live));
+        if self.loose == u32::from(is_fresh_loose) {
+            return false;
+        }
         let Some(number) = self.emptiest() else { return false };
-        let free = SEGMENT_UNITS - self.segments[number as usize].live as usize;
+        let live = self.segments[number as usize].live;
         // The free space is a single hole already.
-        if free < SEGMENT_UNITS / 8 || self.has_hole_of(free) {
+        if !is_loose(live) || self.has_hole_of(SEGMENT_UNITS - live as usize) {
             return false;
         }
         self.generation += 1;
@@ -385,7 +395,7 @@ impl Arena {
     /// Whether the free space exceeds a segment and is a large enough part of the arena to release one.
     pub fn is_sparse(&self) -> bool {
         let free = self.footprint() / UNIT - self.live_units;
-        free > SEGMENT_UNITS / 4 * 5 && free * UNIT > self.footprint() / 16 && free > self.stuck
+        free > SEGMENT_UNITS / 4 * 5 && free * UNIT > self.footprint() / 16 && free > self.stuck as usize
     }
 
     /// Frees everything.
@@ -407,6 +417,7 @@ impl Arena {
         self.filled = 0;
         self.fresh = None;
         self.live_units = 0;
+        self.loose = 0;
         debug_assert_eq!(self.footprint, 0);
     }
 
@@ -466,11 +477,17 @@ impl Arena {
         unsafe { std::alloc::dealloc(base, large_layout(units)) };
     }
 
-    /// The shared segment with the fewest live units, except the fresh one.
+    /// The shared segment with the fewest live units, except the fresh one. A large arena compares [`COMPARED_MAX`] of them,
+    /// others after each change, since inserts near the memory limit ask for it.
     fn emptiest(&self) -> Option<u32> {
         let fresh = self.fresh.map(|(number, _)| number);
-        (0..self.segments.len() as u32)
+        let len = self.segments.len() as u32;
+        let start =
+            if len as usize > COMPARED_MAX { (self.generation as u32).wrapping_mul(0x9e37_79b9) % len } else { 0 };
+        (start..len)
+            .chain(0..start)
             .filter(|&n| self.segments[n as usize].kind == SegmentKind::Shared && Some(n) != fresh)
+            .take(COMPARED_MAX)
             .min_by_key(|&n| self.segments[n as usize].live)
     }
 
@@ -635,7 +652,9 @@ impl Arena {
     fn count(&mut self, block: BlockRef, units: isize) {
         self.live_units = self.live_units.wrapping_add_signed(units);
         let slot = &mut self.segments[(block >> SEGMENT_SHIFT) as usize];
+        self.loose -= u32::from(is_loose(slot.live));
         slot.live = slot.live.wrapping_add_signed(units as i32);
+        self.loose += u32::from(is_loose(slot.live));
     }
 
     // --- words
@@ -678,6 +697,11 @@ impl Drop for Arena {
     fn drop(&mut self) {
         self.clear();
     }
+}
+
+/// Whether a segment with this many live units is in use, and at least an eighth of it is free.
+fn is_loose(live: u32) -> bool {
+    (1..=SEGMENT_UNITS / 8 * 7).contains(&(live as usize))
 }
 
 /// Whether a block can be cut from `left` units. A single remaining unit would be too small for a hole.
@@ -767,6 +791,22 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(miri, ignore = "too slow")]
+    fn an_arena_with_more_segments_than_are_compared_releases_its_holes() {
+        let mut arena = Arena::new(Arc::default());
+        let blocks: Vec<BlockRef> = (0..COMPARED_MAX * 10 * 32).map(|_| arena.grow(32)).collect();
+        for &block in &blocks {
+            fill(&mut arena, block, 32, 1);
+        }
+        blocks[blocks.len() / 2..].iter().step_by(2).for_each(|&block| arena.free(block, 32));
+        assert!(arena.is_sparse());
+        while arena.is_sparse() {
+            assert!(arena.evacuate(|arena, _, to| check(arena, to, 32, 1)));
+        }
+        assert!(arena.footprint() < arena.live_bytes() / 14 * 15);
+    }
+
+    #[test]
     fn a_large_block_has_memory_of_its_own() {
         let mut arena = Arena::new(Arc::default());
         let block = arena.grow(UNITS_MAX_SHARED + 1);
@@ -827,6 +867,7 @@ mod tests {
                 }
                 let units: usize = live.iter().map(|l| l.1).sum();
                 prop_assert_eq!(arena.live_bytes(), units * UNIT);
+                prop_assert_eq!(arena.loose as usize, arena.segments.iter().filter(|it| is_loose(it.live)).count());
                 // A hint may become invalid too early, but must never lead to another block.
                 if let Some((name, at)) = one.and_then(|(name, hint)| Some((name, arena.resolve_hint(hint, 7)?))) {
                     prop_assert!(live.iter().any(|one| one.2 == name && arena.at(one.0) == at));

@@ -1,10 +1,11 @@
 //! Access of command handlers to collections: read in place, or opened for editing.
 
 use super::arena::BlockRef;
+use super::hash::KeyPlace;
 use super::key_changes::ChangeKind;
 use super::locked_keys::LockedKeys;
 use super::record::{self, NewValue, ValueRef, WriteTime};
-use super::stripe::{CacheEntry, Key};
+use super::stripe::{CacheEntry, Key, Stripe};
 use super::table::TablePosition;
 use larder_types::bloom::HashScheme;
 use larder_types::object::{CollectionType, Object};
@@ -32,7 +33,9 @@ impl<'a> CacheEntry<'a> {
 
     /// Whether eviction must spare the entry. A Bloom filter that was evicted would deny all of its items.
     pub(super) fn is_protected(self) -> bool {
-        self.expiry().is_none() && matches!(self.object(), Some(Object::Bloom(_)))
+        self.block_kind() == super::header::BlockKind::Object
+            && self.expiry().is_none()
+            && matches!(self.object(), Some(Object::Bloom(_)))
     }
 
     /// The collection, or `None` for a string.
@@ -83,7 +86,15 @@ impl LockedKeys<'_> {
     fn reach<K: CollectionType>(&mut self, key: Key<'_>) -> Result<Option<(NonNull<K>, OpenedCollection)>, WrongType> {
         let (db, context) = (self.db, self.context);
         let stripe = self.held.stripe_mut(key.place.stripe());
-        let Some((at, found)) = stripe.open(db, key, context) else { return Ok(None) };
+        stripe.open(db, key, context).map(|position| Self::collection_at(stripe, key.place, position)).transpose()
+    }
+
+    #[inline]
+    fn collection_at<K: CollectionType>(
+        stripe: &mut Stripe,
+        place: KeyPlace,
+        (at, found): (TablePosition, BlockRef),
+    ) -> Result<(NonNull<K>, OpenedCollection), WrongType> {
         let block = stripe.arena.at(found);
         if record::header(block).kind() != super::header::BlockKind::Object {
             return Err(WrongType);
@@ -93,7 +104,7 @@ impl LockedKeys<'_> {
         // SAFETY: the stripe is held mutably for as long as the edit lives, and the collection does not move.
         let structure = NonNull::from(K::of_mut(unsafe { object.as_mut() }).ok_or(WrongType)?);
         let next_field_expiry = stripe.next_field_expiry(found);
-        Ok(Some((structure, OpenedCollection { stripe: key.place.stripe(), at, found, bytes, next_field_expiry })))
+        Ok((structure, OpenedCollection { place, at, found, bytes, next_field_expiry, is_new: false }))
     }
 
     /// The collection of a key, for editing. A missing key gets an empty one, and is deleted again if it is still empty
@@ -106,8 +117,12 @@ impl LockedKeys<'_> {
         if let Some((structure, opened)) = self.reach(key)? {
             return Ok(Edit { keys: self, structure, opened, is_changed: false });
         }
-        self.write(key, NewValue::Object(Box::new(K::empty().into_object())).place(), None);
-        Ok(self.open(key)?.expect("it has just been made"))
+        let placed = NewValue::Object(Box::new(K::empty().into_object())).place();
+        self.prepare_write(key, &placed, None);
+        let stripe = self.held.stripe_mut(key.place.stripe());
+        let (position, is_new) = stripe.create(self.db, key, placed, self.context);
+        let (structure, opened) = Self::collection_at(stripe, key.place, position)?;
+        Ok(Edit { keys: self, structure, opened: OpenedCollection { is_new, ..opened }, is_changed: false })
     }
 
     /// Sets a key to a collection and replaces whatever it held. An empty collection deletes the key.
@@ -165,7 +180,9 @@ impl LockedKeys<'_> {
 /// The position of an opened collection, and its state before the edit.
 #[derive(Clone, Copy)]
 pub(super) struct OpenedCollection {
-    stripe: usize,
+    pub(super) place: KeyPlace,
+    /// Whether the record is not queued for eviction yet.
+    pub(super) is_new: bool,
     pub(super) at: TablePosition,
     pub(super) found: BlockRef,
     pub(super) bytes: usize,
@@ -194,7 +211,7 @@ impl FinishEdit for LockedKeys<'_> {
     fn close(&mut self, opened: OpenedCollection, is_changed: bool) {
         self.wrote = true;
         let (db, context) = (self.db, self.context);
-        self.held.stripe_mut(opened.stripe).close(db, opened, is_changed, context);
+        self.held.stripe_mut(opened.place.stripe()).close(db, opened, is_changed, context);
     }
 }
 

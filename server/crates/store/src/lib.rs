@@ -10,6 +10,7 @@ mod detached_value;
 mod edit;
 pub mod event_sampler;
 pub mod evict;
+mod filled_stripes;
 mod fingerprints;
 #[cfg(target_arch = "x86_64")]
 mod fingerprints_x86_64;

@@ -45,6 +45,12 @@ impl StripeCell {
         StripeCell { lock: RawMutex::INIT, stripe: UnsafeCell::new(stripe), replication_offset: AtomicU64::new(0) }
     }
 
+    /// Prefetches the fields that only an eviction touches. Needs no lock.
+    #[inline]
+    pub(super) fn prefetch_eviction_fields(&self) {
+        prefetch_bytes(self.stripe.get().addr() + stripe::EVICTION_FIELDS.start, stripe::EVICTION_FIELDS.len());
+    }
+
     /// Prefetches the fields that an insert touches. Needs no lock.
     #[inline]
     pub(super) fn prefetch_insert_fields(&self) {

@@ -209,10 +209,17 @@ impl<'a> LockedKeys<'a> {
     /// Sets a key without reporting the change.
     #[inline]
     pub(super) fn write(&mut self, key: Key<'_>, placed: PlacedValue<'_>, expiry: Option<u64>) {
+        self.prepare_write(key, &placed, expiry);
+        self.held.stripe_mut(key.place.stripe()).put(self.db, key, placed, expiry, self.context);
+    }
+
+    /// Makes room for a value, and writes its pieces if it has any.
+    #[inline(always)]
+    pub(super) fn prepare_write(&mut self, key: Key<'_>, placed: &PlacedValue<'_>, expiry: Option<u64>) {
         self.wrote = true;
         let (number, db, context) = (key.place.stripe(), self.db, self.context);
         self.held.stripe_mut(number).clear_invalidation(db, key, context);
-        let is_near_limit = self.store.memory_limit.is_near_limit(key.bytes.len(), &placed);
+        let is_near_limit = self.store.memory_limit.is_near_limit(key.bytes.len(), placed);
         if is_near_limit {
             self.held.stripe(number).prefetch_ghost(key.place);
             self.store.update_accounting(self.held.stripe_mut(number));
@@ -225,11 +232,9 @@ impl<'a> LockedKeys<'a> {
         if is_near_limit {
             let (db, context) = (self.db, self.context);
             self.store.make_room_for(&mut self.held, number, context, |stripe| {
-                stripe.bytes_needed(db, key, &placed, expiry.is_some())
+                stripe.bytes_needed(db, key, placed, expiry.is_some())
             });
         }
-        let (db, context) = (self.db, self.context);
-        self.held.stripe_mut(number).put(db, key, placed, expiry, context);
     }
 
     /// Writes the pieces of a value. Room is made for each piece in turn, so that the memory limit holds all the time.

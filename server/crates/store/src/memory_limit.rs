@@ -3,12 +3,13 @@
 //! The limit covers the whole node. It counts all memory of the stripes, holes included, and [`super::resident`]
 //! covers the allocator's overhead. An insert that fits a hole of its stripe needs no new memory.
 //!
-//! Any other insert near the limit evicts from its own stripe or from one of a few random ones. The stripe with the
-//! lowest queue age is chosen, because its records are worth least. It gives up records and, once it is sparse enough,
-//! a segment. So the stripes behave like one cache without a shared data structure.
+//! Any other insert near the limit evicts from its own stripe, or from one of a few random ones whose queue age is
+//! clearly lower, because its records are worth less. The stripe gives up records and, once it is sparse enough, a
+//! segment. So the stripes behave like one cache without a shared queue.
 
 use super::arena::BlockRef;
 use super::evict::duel::{self, Duel};
+use super::filled_stripes::FilledStripes;
 use super::hash::{KeyPlace, STRIPES};
 use super::lock::LockedStripes;
 use super::locked_keys::LockedKeys;
@@ -18,6 +19,7 @@ use super::policy::lfu::random;
 use super::policy::{Eviction, PolicyFamily};
 use super::record::{self, PlacedValue};
 use super::resident::{self, MemorySample, ResidentWatch, SampleCause};
+use super::sampled_eviction::worst_of;
 use super::store::Store;
 use super::stripe::{AccessContext, CacheEntry, Key, Stripe};
 use larder_base::allocator;
@@ -39,9 +41,6 @@ const CHECKED_PART: u64 = 16;
 /// The most evictions in one call, which bounds the caller's delay.
 const EVICTIONS_MAX: usize = 4096;
 
-/// A volatile policy may draw this many keys for each sample, since keys without an expiry do not count.
-const DRAWS_PER_SAMPLE: u32 = 8;
-
 pub(super) struct MemoryLimit {
     used: AtomicI64,
     /// Bytes that the ghosts of all stripes will take once evictions begin. They count towards the limit; without them
@@ -53,6 +52,7 @@ pub(super) struct MemoryLimit {
     ages: Box<[AtomicU64]>,
     /// The highest age of any stripe so far.
     age: AtomicU64,
+    pub filled: FilledStripes,
     pub resident: ResidentWatch,
     /// Measures the resident memory of the process.
     resident_bytes: OnceLock<fn() -> u64>,
@@ -81,6 +81,7 @@ impl MemoryLimit {
             samples: AtomicU32::new(samples),
             ages: (0..STRIPES).map(|_| AtomicU64::new(f64::INFINITY.to_bits())).collect(),
             age: AtomicU64::new(0f64.to_bits()),
+            filled: FilledStripes::default(),
             resident: ResidentWatch::default(),
             resident_bytes: OnceLock::new(),
             grown: AtomicU64::new(0),
@@ -233,6 +234,17 @@ impl MemoryLimit {
         }
     }
 
+    /// Makes a stripe a candidate for eviction with its first record, and withdraws it with its last.
+    #[inline]
+    pub fn update_filled(&self, stripe: &Stripe) {
+        let number = usize::from(stripe.number);
+        let is_filled = stripe.arena.live_bytes() > 0;
+        if is_filled != self.filled.contains(number) {
+            self.filled.toggle(number);
+            self.set_age(number, if is_filled { stripe.queues.age() } else { f64::INFINITY });
+        }
+    }
+
     /// The weight of a single use.
     pub fn single_use_weight(&self) -> f32 {
         f32::from_bits(self.single_use_weight.load(Relaxed))
@@ -335,7 +347,7 @@ impl Store {
             if self.memory_limit.excess(0) == 0 {
                 return true;
             }
-            let number = self.lowest_age_stripe(random() as usize % STRIPES);
+            let number = self.lowest_age_stripe(self.memory_limit.filled.random());
             let mut held = LockedStripes::one(self.cells(), number);
             if !self.evict_one(&mut held, number, context) {
                 return evicted > 0;
@@ -383,10 +395,12 @@ impl Store {
         }
     }
 
-    /// Evicts from the stripe with the lowest queue age.
+    /// Evicts from the locked stripe, or from one whose queue age is clearly lower.
     fn evict_by_age(&self, held: &mut LockedStripes<'_>, number: usize, context: AccessContext) -> bool {
         let other = self.lowest_age_stripe(number);
-        if other != number
+        // The own stripe is in the CPU's cache, and the insert can take the block that it frees.
+        let tolerance = held.stripe(number).queues.age_tolerance();
+        if self.memory_limit.age_of(other) + tolerance < self.memory_limit.age_of(number)
             && !held.holds(other)
             && let Some(mut held) = LockedStripes::try_one(self.cells(), other)
             && self.evict_from(held.stripe_mut(other), other, context)
@@ -404,34 +418,32 @@ impl Store {
         {
             return true;
         }
-        let own = self.draw_from(held.stripe_mut(number), context);
-        for _ in 0..OTHERS {
-            let other = random() as usize % STRIPES;
-            if !held.holds(other)
-                && let Some(mut held) = LockedStripes::try_one(self.cells(), other)
-                && let theirs = self.draw_from(held.stripe_mut(other), context)
-                && theirs.map(|(rank, _)| rank) > own.map(|(rank, _)| rank)
-            {
-                return self.evict_sample(held.stripe_mut(other), other, theirs);
-            }
+        let mut others: [_; OTHERS] = std::array::from_fn(|_| {
+            let other = self.memory_limit.filled.random();
+            Some((other, LockedStripes::try_one(self.cells(), other)?))
+        });
+        let [first, second] = others.each_ref().map(|other| other.as_ref().map(|(other, held)| held.stripe(*other)));
+        let Some((index, found)) = worst_of([Some(held.stripe(number)), first, second], context, self.samples()) else {
+            drop(others);
+            return self.evict_anywhere(held, context);
+        };
+        match index.checked_sub(1).and_then(|index| others[index].as_mut()) {
+            Some((other, held)) => self.evict_sample(held.stripe_mut(*other), *other, found),
+            None => self.evict_sample(held.stripe_mut(number), number, found),
         }
-        self.evict_sample(held.stripe_mut(number), number, own) || self.evict_anywhere(held, context)
+        true
     }
 
-    fn draw_from(&self, stripe: &Stripe, context: AccessContext) -> Option<(u64, BlockRef)> {
-        stripe.worst_of(context, self.memory_limit.samples.load(Relaxed), DRAWS_PER_SAMPLE)
+    fn samples(&self) -> usize {
+        self.memory_limit.samples.load(Relaxed) as usize
     }
 
     /// Evicts the record that was sampled in this stripe.
-    fn evict_sample(&self, stripe: &mut Stripe, number: usize, drawn: Option<(u64, BlockRef)>) -> bool {
-        let Some((_, found)) = drawn else {
-            return false;
-        };
+    fn evict_sample(&self, stripe: &mut Stripe, number: usize, found: BlockRef) {
         stripe.evict_sampled(found);
         self.release_sparse_segment(stripe);
         self.update_accounting(stripe);
         self.notify_listener(stripe, number, 0);
-        true
     }
 
     /// Releases a segment if the stripe is sparse enough.
@@ -447,7 +459,7 @@ impl Store {
     fn lowest_age_stripe(&self, number: usize) -> usize {
         let mut best = number;
         for _ in 0..OTHERS {
-            let other = random() as usize % STRIPES;
+            let other = self.memory_limit.filled.random();
             if self.memory_limit.age_of(other) < self.memory_limit.age_of(best) {
                 best = other;
             }
@@ -462,7 +474,9 @@ impl Store {
             return true;
         }
         if context.eviction.family() != PolicyFamily::Larder {
-            return self.evict_sample(stripe, number, self.draw_from(stripe, context));
+            let Some((_, found)) = worst_of([Some(stripe)], context, self.samples()) else { return false };
+            self.evict_sample(stripe, number, found);
+            return true;
         }
         let evicted = stripe.evict_lowest(self.memory_limit.single_use_weight()).is_some();
         let age = if stripe.queues.is_empty() { f64::INFINITY } else { stripe.queues.age() };
@@ -486,7 +500,8 @@ impl Store {
     fn evict_anywhere(&self, held: &LockedStripes<'_>, context: AccessContext) -> bool {
         let start = random() as usize;
         (0..STRIPES).map(|step| (start + step) % STRIPES).any(|number| {
-            !held.holds(number)
+            self.memory_limit.filled.contains(number)
+                && !held.holds(number)
                 && LockedStripes::try_one(self.cells(), number)
                     .is_some_and(|mut held| self.evict_from(held.stripe_mut(number), number, context))
         })

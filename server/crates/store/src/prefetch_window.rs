@@ -177,16 +177,23 @@ impl<'a> PrefetchWindow<'a> {
     #[inline(never)]
     fn prefetch_inserts(&mut self, key: usize) {
         let end = key + INSERT_DISTANCE + 1;
+        let evicts = self.store.memory_limit.is_near_limit_for(0);
         for next in self.progress.stripes.max(key)..end {
             if let Some(place) = self.missing_place(next) {
                 self.store.cells[place.stripe()].prefetch_insert_fields();
+                if evicts {
+                    self.store.cells[place.stripe()].prefetch_eviction_fields();
+                }
             }
             if let Some(previous) = next.checked_sub(1)
                 && let Some(place) = self.missing_place(previous)
             {
                 self.progress.missing &= !bit_of(previous);
-                if let Some(stripe) = self.store.cells[place.stripe()].try_lock() {
+                if let Some(mut stripe) = self.store.cells[place.stripe()].try_lock() {
                     stripe.prefetch_insert(self.store.database(self.db), place);
+                    if evicts {
+                        stripe.expect_eviction();
+                    }
                 }
             }
         }

@@ -153,8 +153,9 @@ impl Store {
         let family = options.eviction.family();
         let load_times = Arc::<LoadTimes>::default();
         let activity = Arc::<KeyActivity>::default();
-        let stripe = || Stripe::new(hasher.clone(), pool.clone(), load_times.clone(), activity.clone(), family);
-        let cell = |_| StripeCell::new(stripe());
+        let stripe =
+            |number| Stripe::new(number, hasher.clone(), pool.clone(), load_times.clone(), activity.clone(), family);
+        let cell = |number| StripeCell::new(stripe(number as u8));
         let cells = (0..STRIPES).map(cell).collect::<Box<[StripeCell]>>().try_into();
         Store {
             cells: cells.unwrap_or_else(|_| unreachable!("there are as many cells as stripes")),
@@ -383,9 +384,8 @@ impl Store {
             index_bytes: shared_bytes,
             ..Totals::default()
         };
+        let mut counts = Vec::new();
         for number in 0..STRIPES {
-            // These have the sizes that are added up. A lock keeps the processor from loading them ahead.
-            self.cells[(number + 2) % STRIPES].prefetch_insert_fields();
             let mut held = LockedStripes::one(&self.cells, number);
             let stripe = held.stripe_mut(number);
             let counters = stripe.counters;
@@ -396,19 +396,23 @@ impl Store {
             totals.counters.invalidated += counters.invalidated;
             totals.counters.changes += counters.changes;
             totals.expired_fields += stripe.expired_fields;
-            totals.index_bytes += stripe.index_bytes();
+            // Every change is accounted before its stripe is unlocked, which spares a visit to each index.
+            debug_assert_eq!(stripe.accounted_bytes as usize, stripe.used_bytes());
+            totals.index_bytes += (stripe.accounted_bytes as usize).saturating_sub(stripe.data_bytes());
             totals.live_bytes += stripe.live_bytes();
             totals.used_bytes += stripe.data_bytes();
-            for physical in stripe.filled_databases() {
-                let db = self.logical(physical);
-                if db >= totals.keys.len() {
-                    totals.keys.resize(db + 1, 0);
-                    totals.expiring.resize(db + 1, 0);
-                    totals.with_expiring_fields.resize(db + 1, 0);
-                }
-                totals.keys[db] += stripe.visible_keys(physical);
-                totals.expiring[db] += stripe.visible_expiring(physical);
-                totals.with_expiring_fields[db] += stripe.with_expiring_fields(physical);
+            stripe.add_key_counts(&mut counts);
+        }
+        for (physical, counts) in counts.into_iter().enumerate().filter(|(_, counts)| counts.records > 0) {
+            let db = self.logical(physical);
+            let sums = [
+                (&mut totals.keys, counts.keys),
+                (&mut totals.expiring, counts.expiring),
+                (&mut totals.with_expiring_fields, counts.with_expiring_fields),
+            ];
+            for (by_database, sum) in sums {
+                by_database.resize(by_database.len().max(db + 1), 0);
+                by_database[db] = sum;
             }
         }
         totals.used_bytes += totals.index_bytes;
@@ -578,17 +582,31 @@ impl Store {
 
     /// The mean remaining TTL of a database in milliseconds, from a sample. 0 if the sample has no key with an expiry.
     pub fn mean_ttl_ms(&self, db: usize, now_ms: u64) -> u64 {
-        const DRAWS: usize = 64;
+        const SAMPLES: u64 = 16;
+        const LINES_MAX: usize = 64;
         let physical = self.database(db);
-        let (mut sum_ms, mut count) = (0, 0);
-        for _ in 0..DRAWS {
-            let number = random() as usize % STRIPES;
-            let mut held = LockedStripes::one(&self.cells, number);
-            let stripe = held.stripe_mut(number);
-            let expiry = stripe.sample(physical, random).and_then(|found| stripe.entry(found).expiry());
-            if let Some(expiry) = expiry {
-                sum_ms += expiry.saturating_sub(now_ms);
-                count += 1;
+        let (mut sum_ms, mut count, mut lines) = (0, 0, 0);
+        let first = random() as usize % STRIPES;
+        for number in (first..STRIPES).chain(0..first) {
+            let held = LockedStripes::one(&self.cells, number);
+            let stripe = held.stripe(number);
+            // The lines of one stripe are fetched together.
+            let drawn: [_; 4] = std::array::from_fn(|line| {
+                let table = stripe.random_table(physical, random()).filter(|_| line < stripe.expiring(physical))?;
+                let choice = random();
+                table.prefetch_line(choice);
+                Some((table, choice))
+            });
+            for (table, choice) in drawn.into_iter().flatten() {
+                lines += 1;
+                table.sample_line(choice, |found| {
+                    let expiry = stripe.entry(found).expiry();
+                    sum_ms += expiry.map_or(0, |expiry| expiry.saturating_sub(now_ms));
+                    count += u64::from(expiry.is_some());
+                });
+            }
+            if count >= SAMPLES || lines >= LINES_MAX {
+                break;
             }
         }
         u64::checked_div(sum_ms, count).unwrap_or(0)
@@ -616,6 +634,7 @@ impl Store {
     /// Updates the node's memory accounting after a change in a stripe, and sends large discarded values to the reaper.
     pub(super) fn update_accounting(&self, stripe: &mut Stripe) {
         stripe.has_shrunk = false;
+        self.memory_limit.update_filled(stripe);
         let now = stripe.used_bytes() as i64;
         if now != stripe.accounted_bytes {
             self.memory_limit.add_used(now - stripe.accounted_bytes);

@@ -95,6 +95,7 @@ pub struct Stripe {
     pub(super) reported: ReportedChanges,
     /// Records of this era need no capture by the current snapshot; see [`super::snapshot`].
     era: bool,
+    pub(super) number: u8,
     /// Labels of keys, and pending invalidations.
     invalidation: InvalidationState,
     pub counters: StripeCounters,
@@ -140,6 +141,8 @@ pub struct Stripe {
     eviction_hints: EvictionHints,
 }
 
+const _: () = assert!(super::hash::STRIPES <= 1 << u8::BITS, "the number of a stripe is one byte");
+
 /// Bytes at the start of a stripe that every look-up reads.
 pub(super) const HEAD_BYTES: usize = offset_of!(Stripe, counters) + offset_of!(StripeCounters, misses);
 
@@ -154,6 +157,9 @@ pub(super) const INSERT_FIELDS: [Range<usize>; 2] = [
     offset_of!(Stripe, db_bytes)..offset_of!(Stripe, arena),
     offset_of!(Stripe, arena) + Arena::ALLOCATION_FIELDS..offset_of!(Stripe, recent_misses),
 ];
+
+/// The fields that an eviction touches, besides those of an insert.
+pub(super) const EVICTION_FIELDS: Range<usize> = offset_of!(Stripe, eviction_hints)..size_of::<Stripe>();
 
 struct Db {
     tables: [SlotTable; SLOTS_PER_STRIPE],
@@ -263,6 +269,7 @@ impl<'a> CacheEntry<'a> {
 
 impl Stripe {
     pub fn new(
+        number: u8,
         hasher: KeyHasher,
         pool: Arc<Pool>,
         load_times: Arc<LoadTimes>,
@@ -298,6 +305,7 @@ impl Stripe {
             reported: ReportedChanges::default(),
             pending_changes: Vec::new(),
             era: false,
+            number,
             snapshot: None,
             insert_hints: InsertHints::default(),
             recent_misses: RecentMisses::default(),
@@ -326,6 +334,7 @@ impl Stripe {
     }
 
     /// Bytes of tables, queues, ghost and wheel.
+    #[inline]
     pub fn index_bytes(&self) -> usize {
         let queues = self.queues.bytes_used() + self.ghost.bytes_used();
         self.db_bytes
@@ -642,7 +651,8 @@ impl Stripe {
     /// Empties the stripe, and returns the old contents so that they can be dropped elsewhere.
     pub(super) fn replace(&mut self) -> Stripe {
         let (load_times, activity) = (self.load_times.clone(), self.activity.clone());
-        let mut empty = Stripe::new(self.hasher.clone(), self.arena.pool(), load_times, activity, self.family);
+        let mut empty =
+            Stripe::new(self.number, self.hasher.clone(), self.arena.pool(), load_times, activity, self.family);
         empty.hits_taken = self.hits_taken;
         empty.expired_fields = self.expired_fields;
         empty.arena = self.arena.successor();

@@ -22,6 +22,10 @@ mod inline_refs;
 /// Keys per line.
 const WAYS: usize = 10;
 
+/// The most samples from one line. More would save cache misses, but keys of one slot may be alike.
+pub const LINE_SAMPLES: usize = 4;
+const _: () = assert!(INLINE_MAX <= LINE_SAMPLES);
+
 /// The size at which a leaf splits, in lines.
 const LINES_MAX: u32 = 128;
 
@@ -35,6 +39,14 @@ struct TableLine {
     refs: [BlockRef; WAYS],
     /// The number of keys that probed this line while it was full, and are stored in later lines.
     overflow: u32,
+}
+
+impl TableLine {
+    /// A bit for each place with a key.
+    #[inline]
+    fn used_ways(&self) -> u32 {
+        !fingerprints::matches(&self.fingerprints, 0) & ((1 << WAYS) - 1)
+    }
 }
 
 /// The position of a key, valid until the table changes.
@@ -144,7 +156,10 @@ impl SlotTable {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        match &self.root {
+            Root::Tree(tree) => tree.leaves.iter().all(|(leaf, _)| leaf.keys == 0),
+            _ => self.len() == 0,
+        }
     }
 
     /// Whether the table has split, so that nine hash bits no longer identify a line.
@@ -418,6 +433,21 @@ impl SlotTable {
         (line.fingerprints[way] != 0).then_some(line.refs[way])
     }
 
+    /// Visits up to [`LINE_SAMPLES`] references of the line that [`SlotTable::prefetch_line`] fetches for a random number.
+    #[inline]
+    pub fn sample_line(&self, random: u64, mut each: impl FnMut(BlockRef)) {
+        let Some((_, leaf)) = self.leaf_of(random) else { return self.each(each) };
+        let line = leaf.line(leaf.preferred_line(random));
+        let first = (random >> 16) as u16 as usize % WAYS;
+        // Empty places count, so that every key has the same chance.
+        let places = ((1 << LINE_SAMPLES) - 1) << first;
+        let mut ways = line.used_ways() & (places | places >> WAYS);
+        while ways != 0 {
+            each(line.refs[ways.trailing_zeros() as usize]);
+            ways &= ways - 1;
+        }
+    }
+
     // --- leaves
 
     #[inline]
@@ -608,12 +638,12 @@ impl Leaf {
         let mut beyond = false;
         loop {
             let line = self.line(index);
-            for way in 0..WAYS {
-                // The top five bits of the fingerprint are the low five of `top`.
-                let fingerprint = line.fingerprints[way];
-                if fingerprint != 0 && (fingerprint >> 11) as u32 == top & 31 {
-                    each(line.refs[way]);
-                }
+            // The top five bits of the fingerprint are the low five of `top`.
+            let mut ways =
+                fingerprints::masked_matches(&line.fingerprints, 31 << 11, (top << 11) as u16) & line.used_ways();
+            while ways != 0 {
+                each(line.refs[ways.trailing_zeros() as usize]);
+                ways &= ways - 1;
             }
             visited += 1;
             beyond |= index == last;

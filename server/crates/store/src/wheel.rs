@@ -57,6 +57,8 @@ enum BucketEntries {
 }
 
 struct Split {
+    /// In the root: new entries, which go down the tree together. Each alone would miss the cache at every level.
+    recent: EntryList,
     /// The first of the entries in `above`.
     pivot: u32,
     below: BucketEntries,
@@ -76,7 +78,7 @@ struct EntryList {
     codes: u32,
 }
 
-/// Codes are packed when there are this many, and also a sixteenth as many as packed entries.
+/// Codes are packed when there are this many, and also a third as many as packed entries.
 const PACK_FROM: u32 = 2 * CODES as u32;
 
 /// Codes in a chunk, which takes 128 bytes.
@@ -140,20 +142,20 @@ impl Wheel {
         self.bytes = self.bytes + after - before;
     }
 
-    /// The heap addresses that adding an entry for this expiry touches, for prefetching. In a bucket that has split,
-    /// the list depends on the key, and is left out.
-    pub(crate) fn add_addresses(&self, expiry_ms: u64) -> [usize; 4] {
+    /// The heap addresses that adding an entry for this expiry touches, for prefetching.
+    pub(crate) fn add_addresses(&self, expiry_ms: u64) -> [usize; 5] {
         let (level, index) = self.place(expiry_ms / TICK_MS);
-        let Some(buckets) = &self.levels[level] else { return [0; 4] };
+        let Some(buckets) = &self.levels[level] else { return [0; 5] };
         let bucket = &buckets[index];
-        let Some(entries) = bucket.0.as_deref() else { return [0; 4] };
-        let [first, second] = match entries {
-            BucketEntries::List(list) => list.head.as_deref().map_or([0; 2], |chunk| {
-                [address_of(&chunk.len), chunk.codes.get(chunk.len as usize).map_or(0, address_of)]
-            }),
-            BucketEntries::Split(split) => [address_of(&split.below), address_of(&split.above)],
+        let Some(entries) = bucket.0.as_deref() else { return [0; 5] };
+        let list = match entries {
+            BucketEntries::List(list) => list,
+            BucketEntries::Split(split) => &split.recent,
         };
-        [address_of(bucket), address_of(entries), first, second]
+        let [first, second] = list.head.as_deref().map_or([0; 2], |chunk| {
+            [address_of(&chunk.len), chunk.codes.get(chunk.len as usize).map_or(0, address_of)]
+        });
+        [address_of(bucket), address_of(entries), address_of(list), first, second]
     }
 
     /// Advances the time. Buckets become due when all of their time span has passed.
@@ -229,13 +231,14 @@ impl Wheel {
             }
             let index = (self.now / span % BUCKETS) as usize;
             if let Some(buckets) = &mut self.levels[level]
-                && let Some(entries) = buckets[index].0.take()
+                && let Some(mut entries) = buckets[index].0.take()
             {
                 self.filled -= 1;
                 self.bytes -= size_of::<BucketEntries>() + entries.external_bytes();
                 let from_ms = self.now * TICK_MS;
                 // The last bucket also holds later entries, which are added again.
                 let to_ms = if level + 1 == LEVELS { u64::MAX } else { from_ms + span * TICK_MS };
+                entries.push_down();
                 entries.each_list(&mut |list| {
                     let work = DueBucket { list, entries: Vec::new(), from_ms, to_ms };
                     self.bytes += work.bytes();
@@ -296,8 +299,26 @@ fn decode(code: u32) -> WheelEntry {
 }
 
 impl BucketEntries {
-    /// Adds an entry. Returns the heap bytes of the changed list before and after.
+    /// Adds an entry. Returns the heap bytes of the changed lists before and after.
     fn push(&mut self, entry: u32) -> (usize, usize) {
+        let BucketEntries::Split(split) = self else { return self.push_to_leaf(entry) };
+        let before = split.recent.bytes();
+        split.recent.push(entry);
+        if split.recent.codes < PACK_FROM {
+            return (before, split.recent.bytes());
+        }
+        let (leaves_before, after) = self.push_down();
+        (before + leaves_before, after)
+    }
+
+    /// Moves the root's new entries to the leaves. Returns sums of their heap bytes before and after.
+    fn push_down(&mut self) -> (usize, usize) {
+        let BucketEntries::Split(split) = self else { return (0, 0) };
+        let changes = split.recent.drain().into_iter().map(|entry| self.push_to_leaf(entry));
+        changes.fold((0, 0), |sum, (before, after)| (sum.0 + before, sum.1 + after))
+    }
+
+    fn push_to_leaf(&mut self, entry: u32) -> (usize, usize) {
         let mut entries = self;
         while let BucketEntries::Split(split) = entries {
             entries = if entry < split.pivot { &mut split.below } else { &mut split.above };
@@ -305,7 +326,7 @@ impl BucketEntries {
         let BucketEntries::List(list) = entries else { unreachable!("inner nodes have been descended") };
         let before = list.bytes();
         list.push(entry);
-        if list.codes >= PACK_FROM.max(list.packed_count / 16) {
+        if list.codes >= PACK_FROM.max(list.packed_count / 3) {
             let all = list.drain();
             list.pack(&all);
             if list.packed_count > LIST_MAX {
@@ -323,14 +344,19 @@ impl BucketEntries {
             list.pack(entries);
             BucketEntries::List(list)
         };
-        BucketEntries::Split(Box::new(Split { pivot: above[0], below: list(below), above: list(above) }))
+        BucketEntries::Split(Box::new(Split {
+            recent: EntryList::default(),
+            pivot: above[0],
+            below: list(below),
+            above: list(above),
+        }))
     }
 
     fn external_bytes(&self) -> usize {
         match self {
             BucketEntries::List(list) => list.bytes(),
             BucketEntries::Split(split) => {
-                size_of::<Split>() + split.below.external_bytes() + split.above.external_bytes()
+                size_of::<Split>() + split.recent.bytes() + split.below.external_bytes() + split.above.external_bytes()
             }
         }
     }

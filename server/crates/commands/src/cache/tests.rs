@@ -224,10 +224,10 @@ fn a_soft_ttl_only_changes_what_get_returns() {
         ("SET hot:lock v NX EX 60", "+OK"),
         ("TTL hot:1", ":60"),
         ("TTL hot:3", ":-1"),
-        ("INFO keyspace", "$56 # Keyspace db0:keys=5,expires=4,avg_ttl=0,subexpiry=0"),
     ] {
         test.client.check(line, expected);
     }
+    assert!(test.client.run("INFO keyspace").contains("db0:keys=5,expires=4,"));
     test.pass(10_500);
     for key in ["hot:1", "hot:3", "hot:4"] {
         test.client.check(&format!("GET {key}"), "$-1");

@@ -202,10 +202,12 @@ impl GhostTable {
         let now = self.now;
         let index = self.index(place);
         let set = &mut self.sets[index].0;
-        let same = set.iter().position(|&entry| entry >> 16 == print && uses(entry) > 0);
-        // Free places count as oldest, so one search finds free, expired and oldest entries.
-        let age = |entry: u32| if uses(entry) == 0 { u64::MAX } else { age(entry, now) };
-        let way = same.unwrap_or_else(|| (0..WAYS).max_by_key(|&way| age(set[way])).unwrap_or(0));
+        // The key's own entry ranks highest, then free places, then the oldest entry. Without branches, this is vectorized.
+        let rank = |(way, &entry): (usize, &u32)| {
+            let taken = if entry >> 16 == print { STAMP + 2 } else { age(entry, now) };
+            (if uses(entry) == 0 { STAMP + 1 } else { taken } * WAYS as u32 + way as u32) as i32
+        };
+        let way = set.iter().enumerate().map(rank).fold(0, i32::max) as usize % WAYS;
         self.held += usize::from(uses(set[way]) == 0);
         set[way] = print << 16 | u32::from(f.clamp(1, 15)) << 12 | now as u32 & STAMP;
     }
@@ -213,10 +215,13 @@ impl GhostTable {
     fn recall(&mut self, (place, print): (u32, u32), capacity: u64) -> Option<u8> {
         let (now, life) = (self.now, self.life(capacity));
         let index = self.index(place);
+        if !self.sets[index].0.iter().fold(false, |any, entry| any | (entry >> 16 == print)) {
+            return None;
+        }
         let entry = self.sets[index].0.iter_mut().find(|entry| **entry >> 16 == print && uses(**entry) > 0)?;
         let found = std::mem::take(entry);
         self.held -= 1;
-        if age(found, now) > life {
+        if u64::from(age(found, now)) > life {
             return None;
         }
         self.credit += self.bytes_each;
@@ -257,12 +262,13 @@ impl GhostTable {
         let (sets, now, life) = (self.owed / ROUND, self.now, self.life(capacity));
         self.owed %= ROUND;
         for _ in 0..sets {
+            let mut expired = 0;
             for entry in &mut self.sets[self.cursor].0 {
-                if uses(*entry) > 0 && age(*entry, now) > life {
-                    *entry = 0;
-                    self.held -= 1;
-                }
+                let has_expired = (uses(*entry) > 0) & (age(*entry, now) > life as u32);
+                expired += u32::from(has_expired);
+                *entry = if has_expired { 0 } else { *entry };
             }
+            self.held -= expired as usize;
             self.cursor = (self.cursor + 1) % self.sets.len();
         }
     }
@@ -281,8 +287,8 @@ fn uses(entry: u32) -> u32 {
     entry >> 12 & 15
 }
 
-fn age(entry: u32, now: u64) -> u64 {
-    now.wrapping_sub(u64::from(entry)) & u64::from(STAMP)
+fn age(entry: u32, now: u64) -> u32 {
+    (now as u32).wrapping_sub(entry) & STAMP
 }
 
 #[cfg(test)]

@@ -45,6 +45,8 @@ const _: () = assert!(CLASSES as usize * LEVELS as usize <= QUEUES_MAX);
 pub struct Queues {
     age: f64,
     first: f32,
+    /// The worth of the last candidate for eviction.
+    last_worth: f32,
     live: u32,
     entries: u32,
     /// Heap bytes of all FIFOs.
@@ -95,6 +97,7 @@ impl Queues {
         Queues {
             age: 0.0,
             first: 0.5,
+            last_worth: 0.0,
             live: 0,
             entries: 0,
             fifo_bytes: 0,
@@ -161,6 +164,7 @@ impl Queues {
                 continue;
             }
             self.drop_front(row, true);
+            self.last_worth = (value - front.age) as f32;
             return Some(EvictionCandidate { value, entry: front.entry, position, record: seen });
         }
     }
@@ -200,6 +204,11 @@ impl Queues {
         self.age
     }
 
+    /// By how much ages may differ and still count as equal: as much as that of an entry may be off.
+    pub fn age_tolerance(&self) -> f64 {
+        f64::from(self.last_worth) / PARTS_PUSHED
+    }
+
     /// Records that a record was deleted that was not an [`EvictionCandidate`]. Its entry becomes stale.
     pub fn removed(&mut self, position: QueuePosition) {
         let Some(row) = self.row(position.queue) else {
@@ -225,6 +234,12 @@ impl Queues {
                 return;
             }
         }
+    }
+
+    /// Whether [`Queues::sweep`] has work.
+    #[inline]
+    pub fn needs_sweep(&self) -> bool {
+        self.sweep.is_some() || self.entries.saturating_sub(self.live) > self.live / 2 + STALE_TOLERATED
     }
 
     /// Removes all records and frees the memory. The age stays.
@@ -364,8 +379,7 @@ impl Queues {
 
     /// Starts a sweep of the queue with the largest share of stale entries, if there are enough.
     fn start_sweep(&mut self) -> bool {
-        let stale = self.entries.saturating_sub(self.live);
-        if stale <= self.live / 2 + STALE_TOLERATED {
+        if !self.needs_sweep() {
             return false;
         }
         let share = |queue: &Queue| 1.0 - f64::from(queue.live) / f64::from(queue.fifo.len());

@@ -10,13 +10,15 @@ use std::ops::{Index, IndexMut};
 #[repr(C)]
 pub(super) struct Databases {
     usual: [Option<Box<Db>>; DATABASES_USUAL],
+    /// The usual ones from this number on never had keys.
+    usual_len: usize,
     others: Vec<(usize, Option<Box<Db>>)>,
 }
 
 impl Databases {
-    /// All places, in the order of their numbers. Some are empty.
+    /// The places that may have tables, in the order of their numbers. Some are empty.
     pub fn iter(&self) -> impl Iterator<Item = &Option<Box<Db>>> {
-        self.usual.iter().chain(self.others.iter().map(|(_, db)| db))
+        self.usual[..self.usual_len].iter().chain(self.others.iter().map(|(_, db)| db))
     }
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Option<Box<Db>>> {
@@ -25,8 +27,18 @@ impl Databases {
 
     /// The databases that have tables, with their numbers, in ascending order.
     pub fn numbered(&self) -> impl Iterator<Item = (usize, &Db)> {
-        let all = self.usual.iter().enumerate().chain(self.others.iter().map(|(number, db)| (*number, db)));
+        let all =
+            self.usual[..self.usual_len].iter().enumerate().chain(self.others.iter().map(|(number, db)| (*number, db)));
         all.filter_map(|(number, db)| Some((number, db.as_deref()?)))
+    }
+
+    /// The tables of a database, which `new` makes if there are none. This is the only way to add them.
+    #[inline]
+    pub fn get_or_insert_with(&mut self, number: usize, new: impl FnOnce() -> Box<Db>) -> &mut Db {
+        if number < DATABASES_USUAL && self.usual[number].is_none() {
+            self.usual_len = self.usual_len.max(number + 1);
+        }
+        self[number].get_or_insert_with(new)
     }
 
     /// The next number that may have keys, or [`DATABASES_MAX`].

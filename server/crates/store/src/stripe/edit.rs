@@ -2,7 +2,7 @@
 
 use super::super::edit::OpenedCollection;
 use super::super::key_changes::ChangeKind;
-use super::super::record;
+use super::super::record::{self, PlacedValue};
 use super::super::table::TablePosition;
 use super::{AccessContext, BlockRef, DISCARD_OBJECT_MIN, DiscardedValue, Key, Stripe, expiry};
 use larder_types::shared_vec::SharedBox;
@@ -23,6 +23,26 @@ impl Stripe {
         Some((at, found))
     }
 
+    /// Stores an empty collection that is to be edited. Also returns whether its record is new: it is then queued for
+    /// eviction by [`Stripe::close`], as its size decides on the queue.
+    pub(crate) fn create(
+        &mut self,
+        db: usize,
+        key: Key<'_>,
+        placed: PlacedValue<'_>,
+        context: AccessContext,
+    ) -> ((TablePosition, BlockRef), bool) {
+        if self.find(db, key).is_some() {
+            // A stale value or a negative entry.
+            self.put(db, key, placed, None, context);
+            return (self.open(db, key, context).expect("it has just been made"), false);
+        }
+        self.heap_bytes += placed.heap_bytes();
+        self.collections += 1;
+        let block = self.insert(db, key, placed.units(db, key.bytes.len(), false), placed, None, context);
+        ((self.position_of(db, key.place, block), block), true)
+    }
+
     /// When the next field of a hash expires.
     pub(crate) fn next_field_expiry(&self, found: BlockRef) -> Option<u64> {
         expiry::next_field_expiry(self.arena.at(found))
@@ -35,8 +55,11 @@ impl Stripe {
         // SAFETY: the edit is over, so this is the only reference.
         let is_spent = expiry::is_empty_at(unsafe { record::object(block).as_ref() }, context.expiry_now_ms());
         let bytes = record::heap_bytes(block);
-        let place = self.key_place_of(opened.found);
+        let place = opened.place;
         self.count_heap(place, opened.found, opened.bytes, bytes);
+        if opened.is_new {
+            self.finish_insert(db, place, opened.found, record::units(block), None, context);
+        }
         let has_expiring = self.next_field_expiry(opened.found).is_some();
         self.count_field_expiry(opened.found, opened.next_field_expiry.is_some(), has_expiring);
         if is_changed {
@@ -47,7 +70,7 @@ impl Stripe {
             return self.remove_at(db, place, opened.at, opened.found);
         }
         self.schedule_field_expiry(db, place, opened.next_field_expiry, opened.found, context);
-        if bytes != opened.bytes {
+        if bytes != opened.bytes && !opened.is_new {
             self.requeue(db, place, opened.found);
         }
     }

@@ -138,7 +138,14 @@ impl Stripe {
         }
     }
 
+    #[inline]
     pub(super) fn sweep(&mut self) {
+        if self.queues.needs_sweep() {
+            self.sweep_step();
+        }
+    }
+
+    fn sweep_step(&mut self) {
         let Stripe { queues, dbs, arena, hasher, split, .. } = self;
         let mut doubtful = Vec::new();
         queues.sweep(|entry, old, new| {
@@ -207,7 +214,8 @@ impl Stripe {
                     self.resize_ghost();
                     self.evicted(found);
                     self.hint_hole(found, units);
-                    let (db, place, at) = self.locate(found);
+                    let db = record::db(at);
+                    let at = self.position_of(db, place, found);
                     self.hint_queued_line(db, next);
                     // `pop_lowest` has removed it from its queue already.
                     self.remove_unqueued(db, place, at, found);

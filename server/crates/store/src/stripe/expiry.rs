@@ -129,11 +129,6 @@ impl Stripe {
         is_gone
     }
 
-    /// The number of hashes in a database in which a field has an expiry.
-    pub(crate) fn with_expiring_fields(&self, db: usize) -> usize {
-        self.dbs[db].as_ref().map_or(0, |db| db.with_expiring_fields)
-    }
-
     /// Updates that number for a record, given whether it had such a field before, and whether it has one now.
     #[inline]
     pub(super) fn count_field_expiry(&mut self, found: BlockRef, had: bool, has: bool) {

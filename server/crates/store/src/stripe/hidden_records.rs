@@ -30,15 +30,35 @@ impl NegativeEntries {
 /// The number of outdated keys that `order` may contain, in addition to as many as there are negative entries.
 const STALE_MIN: usize = 64;
 
+/// The keys of a database that clients see, and all its records.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct KeyCounts {
+    pub records: usize,
+    pub keys: usize,
+    pub expiring: usize,
+    pub with_expiring_fields: usize,
+}
+
 impl Stripe {
     /// The number of keys in a database, as clients see it.
     pub fn visible_keys(&self, db: usize) -> usize {
         self.dbs[db].as_ref().map_or(0, |db| db.keys - db.hidden)
     }
 
-    /// The number of these keys that have an expiry. Of the hidden records, all but guards' filters have one.
-    pub fn visible_expiring(&self, db: usize) -> usize {
-        self.dbs[db].as_ref().map_or(0, |db| db.expiring - (db.hidden - db.guard_filters))
+    /// Adds the keys of each database to sums, by its physical number.
+    #[inline]
+    pub(crate) fn add_key_counts(&self, sums: &mut Vec<KeyCounts>) {
+        for (number, db) in self.dbs.numbered() {
+            if number >= sums.len() {
+                sums.resize(number + 1, KeyCounts::default());
+            }
+            let sum = &mut sums[number];
+            sum.records += db.keys;
+            sum.keys += db.keys - db.hidden;
+            // Of the hidden records, all but guards' filters have an expiry.
+            sum.expiring += db.expiring - (db.hidden - db.guard_filters);
+            sum.with_expiring_fields += db.with_expiring_fields;
+        }
     }
 
     /// Whether a database may have hidden values that are kept to be served stale.

@@ -5,7 +5,7 @@
 //! follow several chains of pointers, with a cache miss at each step. So it leaves their addresses as hints for the
 //! next one, which prefetches them all at once. An outdated hint prefetches the wrong memory, which is harmless.
 
-use super::{BlockKind, BlockRef, INSERT_FIELDS, KeyPlace, Stripe, record, table};
+use super::{BlockKind, BlockRef, EVICTION_FIELDS, INSERT_FIELDS, KeyPlace, Stripe, record, table};
 use crate::arena::{RecordHint, UNIT};
 use crate::evict::QueueEntry;
 use crate::policy::PolicyFamily;
@@ -37,12 +37,14 @@ impl BlockHints {
 pub(super) struct InsertHints {
     block: BlockHints,
     queue: [usize; 7],
-    wheel: [usize; 4],
+    wheel: [usize; 5],
 }
 
 /// The heap memory that the next eviction touches, unless the queues change before.
 #[derive(Default)]
 pub(super) struct EvictionHints {
+    /// Whether they were prefetched for the insert that is about to run.
+    are_prefetched: bool,
     db: usize,
     queue: [usize; 7],
     /// The table of the record, and its line.
@@ -123,7 +125,7 @@ impl Stripe {
             let position = record::header(self.arena.at(block)).policy().position();
             self.insert_hints.queue = self.queues.push_addresses(position.queue);
         }
-        self.insert_hints.wheel = expiry.map_or([0; 4], |expiry| self.wheel.add_addresses(expiry));
+        self.insert_hints.wheel = expiry.map_or([0; 5], |expiry| self.wheel.add_addresses(expiry));
     }
 
     /// Prefetches what the insert of a key touches outside the [fields](super::INSERT_FIELDS) that all inserts do.
@@ -156,18 +158,44 @@ impl Stripe {
 
     /// Prefetches what an eviction from this stripe touches.
     #[inline]
-    pub(crate) fn prefetch_eviction(&self) {
-        let hints = &self.eviction_hints;
-        prefetch_bytes(address_of(hints), size_of::<EvictionHints>());
-        for fields in INSERT_FIELDS {
+    pub(crate) fn prefetch_eviction(&mut self) {
+        if std::mem::take(&mut self.eviction_hints.are_prefetched) {
+            return;
+        }
+        for fields in INSERT_FIELDS.into_iter().chain([EVICTION_FIELDS]) {
             prefetch_bytes(address_of(self) + fields.start, fields.len());
         }
+        self.prefetch_victim();
+    }
+
+    /// Prefetches for the eviction that an insert is about to cause. The fields of the stripe should be in the cache.
+    #[inline]
+    pub(crate) fn expect_eviction(&mut self) {
+        if self.family == PolicyFamily::Larder {
+            self.prefetch_victim();
+            self.eviction_hints.are_prefetched = true;
+        }
+    }
+
+    #[inline]
+    fn prefetch_victim(&self) {
+        let hints = &self.eviction_hints;
         prefetch_each(hints.queue);
         prefetch_each(hints.table);
         hints.blocks.iter().for_each(BlockHints::prefetch);
         prefetch_each([hints.ghost]);
         self.ghost.prefetch_tables();
         self.prefetch_counts(hints.db);
+    }
+
+    /// Prefetches what the removal of a record touches, and notes that the next insert probably takes its block.
+    #[inline]
+    pub(crate) fn prefetch_removal(&mut self, found: BlockRef) {
+        for fields in INSERT_FIELDS {
+            prefetch_bytes(address_of(self) + fields.start, fields.len());
+        }
+        self.hint_hole(found, record::units(self.arena.at(found)));
+        self.insert_hints.block.prefetch();
     }
 
     /// Begins the hints for the next eviction, whose record is probably in `db`. Returns its queue entry, and

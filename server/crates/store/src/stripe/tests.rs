@@ -1,8 +1,10 @@
 //! Tests of the queues and the wheel of a stripe, while its tables grow and split.
 
+use super::super::policy::Eviction;
 use super::super::record::NewValue;
 use super::super::store::{Store, StoreOptions};
 use super::*;
+use larder_types::hash::{ExpiryUpdate, Hash, HashLimits};
 
 #[test]
 fn queues_count_the_remaining_records() {
@@ -67,4 +69,68 @@ fn outdated_entries_of_a_split_table_cost_little() {
         keys = store.keys(0);
     }
     assert_eq!(store.keys(0), 0, "after {steps} steps");
+}
+
+#[test]
+fn a_new_collection_is_queued_once_and_has_no_hit() {
+    const LIMITS: HashLimits = HashLimits { entries_max: 8, value_max: 64 };
+    let store = Store::with_hasher(StoreOptions::default(), KeyHasher::seeded(1));
+    let context = store.context(1);
+    for n in 0..2_000 {
+        let name = n.to_string();
+        let key = store.key(name.as_bytes());
+        let mut keys = store.lock_one(key.place.stripe(), 0, context);
+        keys.open_or_new::<Hash>(key).unwrap().set(b"field", &vec![b'x'; n % 500], ExpiryUpdate::Clear, &LIMITS);
+        assert_eq!(record::header(keys.entry(key).unwrap().address()).policy().hits(), 0);
+    }
+    store.each_stripe(|stripe| assert_eq!(stripe.queues.entries(), stripe.keys(0)));
+    store.each_stripe(|stripe| assert_eq!(stripe.drain_by_queues(), 0));
+}
+
+#[test]
+fn all_keys_of_a_table_are_sampled_equally_often() {
+    let store = Store::with_hasher(StoreOptions::default(), KeyHasher::seeded(1));
+    for n in 0..60 {
+        let name = format!("{{tag}}{n}");
+        let key = store.key(name.as_bytes());
+        store.lock_one(key.place.stripe(), 0, store.context(1)).set(key, NewValue::Set(b"value"), None);
+    }
+    let mut counts = std::collections::BTreeMap::new();
+    store.with_stripe(store.key(b"{tag}").place.stripe(), |stripe| {
+        let table = stripe.random_table(0, 0).unwrap();
+        (0..200_000).for_each(|_| table.sample_line(lfu::random(), |found| *counts.entry(found).or_insert(0) += 1));
+    });
+    assert_eq!(counts.len(), 60);
+    assert!(counts.values().max().unwrap() * 8 < counts.values().min().unwrap() * 9, "{counts:?}");
+}
+
+#[test]
+fn the_mean_ttl_finds_a_single_key() {
+    let store = Store::with_hasher(StoreOptions::default(), KeyHasher::seeded(1));
+    let key = store.key(b"only");
+    store.lock_one(key.place.stripe(), 0, store.context(1)).set(key, NewValue::Set(b"value"), Some(5_000));
+    assert_eq!([(); 20].map(|()| store.mean_ttl_ms(0, 1_000)), [4_000; 20]);
+}
+
+/// A node of a large cluster has few stripes with keys, as has one whose keys share hash tags.
+#[test]
+fn new_keys_displace_old_ones_in_other_stripes() {
+    for eviction in [Eviction::AllkeysLarder, Eviction::AllkeysLru] {
+        for old in ["", "{old}"] {
+            let options = StoreOptions { memory_max: 12 << 20, eviction, ..StoreOptions::default() };
+            let store = Store::with_hasher(options, KeyHasher::seeded(1));
+            let set = |db, name: String, now_ms| {
+                let key = store.key(name.as_bytes());
+                store.lock_one(key.place.stripe(), db, store.context(now_ms)).set(
+                    key,
+                    NewValue::Set(&[b'x'; 500]),
+                    None,
+                );
+            };
+            (0..16_000).for_each(|n| set(0, format!("{old}{n}"), 1));
+            assert_eq!(store.totals().counters.evicted, 0);
+            (0..50_000).for_each(|n| set(1, format!("{{new}}{n}"), 60_000 + n));
+            assert!(store.keys(0) < 1_600, "{eviction:?}: {} keys '{old}' are left", store.keys(0));
+        }
+    }
 }

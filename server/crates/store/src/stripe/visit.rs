@@ -43,15 +43,19 @@ impl Stripe {
 
     /// A random record of a database, `None` if it has no keys.
     pub(crate) fn sample(&self, db: usize, mut random: impl FnMut() -> u64) -> Option<BlockRef> {
-        let db = self.dbs[db].as_ref().filter(|db| db.keys > 0)?;
         loop {
-            // The first slot with keys at or after a random one.
-            let start = random() % SLOTS_PER_STRIPE as u64;
-            let local = (start + u64::from(db.filled.rotate_right(start as u32).trailing_zeros())) % 64;
-            if let Some(found) = db.tables[local as usize].sample(random()) {
+            if let Some(found) = self.random_table(db, random())?.sample(random()) {
                 return Some(found);
             }
         }
+    }
+
+    /// The table of the first slot with keys at or after a random one.
+    #[inline]
+    pub(crate) fn random_table(&self, db: usize, random: u64) -> Option<&super::SlotTable> {
+        let db = self.dbs[db].as_ref().filter(|db| db.keys > 0)?;
+        let start = (random % SLOTS_PER_STRIPE as u64) as u32;
+        Some(&db.tables[(start + db.filled.rotate_right(start).trailing_zeros()) as usize % SLOTS_PER_STRIPE])
     }
 
     /// A random record of a slot, `None` if it has no keys.

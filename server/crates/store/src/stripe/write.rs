@@ -36,19 +36,24 @@ impl Stripe {
         let units = placed.units(db, key.bytes.len(), expiry.is_some());
         match self.find(db, key) {
             Some((at, found)) => self.overwrite(db, key, at, found, units, placed, expiry, context),
-            None => self.insert(db, key, units, placed, expiry, context),
+            None => {
+                let block = self.insert(db, key, units, placed, expiry, context);
+                self.finish_insert(db, key.place, block, units, expiry, context);
+            }
         }
     }
 
     /// The bytes by which memory grows when this value is [`Stripe::put`]: 0 if a hole fits.
     pub fn bytes_needed(&mut self, db: usize, key: Key<'_>, placed: &PlacedValue<'_>, expires: bool) -> usize {
         let units = placed.units(db, key.bytes.len(), expires);
-        if let Some((_, found)) = self.find(db, key)
+        let growth = self.arena.growth_for(units);
+        if growth > 0
+            && let Some((_, found)) = self.find(db, key)
             && record::units(self.arena.at(found)) == units
         {
             return placed.heap_bytes();
         }
-        placed.heap_bytes() + self.arena.growth_for(units)
+        placed.heap_bytes() + growth
     }
 
     #[expect(clippy::too_many_arguments, reason = "the parts of a record, for a private function")]
@@ -103,7 +108,9 @@ impl Stripe {
         self.touch(block, context);
     }
 
-    fn insert(
+    /// Adds the record of a new key. [`Stripe::finish_insert`] has to follow before the stripe is used for another key.
+    #[inline]
+    pub(super) fn insert(
         &mut self,
         db: usize,
         key: Key<'_>,
@@ -111,7 +118,7 @@ impl Stripe {
         placed: PlacedValue<'_>,
         expiry: Option<u64>,
         context: AccessContext,
-    ) {
+    ) -> BlockRef {
         let block = self.arena.alloc_or_grow(units);
         let at = self.arena.at(block);
         let has_expiry_word = placed.has_expiry_word(expiry.is_some());
@@ -129,7 +136,7 @@ impl Stripe {
             }
         }
         let (arena, hasher) = (&self.arena, &self.hasher);
-        let keyspace = self.dbs[db].get_or_insert_with(|| {
+        let keyspace = self.dbs.get_or_insert_with(db, || {
             self.db_bytes += size_of::<Db>();
             Box::new(Db::new())
         });
@@ -147,9 +154,23 @@ impl Stripe {
         }
         self.schedule_expiry(db, key.place, None, expiry, context);
         self.add_field_expiry(db, key.place, block, context);
-        let cost = self.measure_load(db, key.place, context);
-        self.enqueue_new(db, key.place, block, cost, context);
         self.count_added(key.place, block);
+        block
+    }
+
+    /// Queues a new record for eviction, once its size is known.
+    #[inline]
+    pub(super) fn finish_insert(
+        &mut self,
+        db: usize,
+        place: KeyPlace,
+        block: BlockRef,
+        units: usize,
+        expiry: Option<u64>,
+        context: AccessContext,
+    ) {
+        let cost = self.measure_load(db, place, context);
+        self.enqueue_new(db, place, block, cost, context);
         self.prepare_next_insert(block, units, expiry);
     }
 
@@ -226,9 +247,13 @@ impl Stripe {
         let key = record::key(self.arena.at(found));
         let db = record::db(self.arena.at(found));
         let place = self.hasher.place(key);
+        (db, place, self.position_of(db, place, found))
+    }
+
+    /// The table position of a record.
+    pub(super) fn position_of(&self, db: usize, place: KeyPlace, found: BlockRef) -> TablePosition {
         let table = &self.dbs[db].as_ref().expect("a record belongs to a database").tables[place.local()];
-        let (at, _) = table.find(place.hash, |other| other == found).expect("a record is in its table");
-        (db, place, at)
+        table.find(place.hash, |other| other == found).expect("a record is in its table").0
     }
 
     /// Sets or removes the expiry of a key. Returns whether the key exists.
