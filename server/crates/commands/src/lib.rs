@@ -11,6 +11,7 @@ mod draws;
 mod expiry;
 #[cfg(test)]
 mod facts;
+mod field_value;
 mod generic;
 mod geo;
 mod hash;

@@ -1,6 +1,8 @@
 //! The node's connections, as other connections can see and close them.
 
+mod monitors;
 mod remote_wait;
+mod totals;
 pub mod unauthenticated;
 
 use super::tracking::TrackingState;
@@ -10,6 +12,7 @@ use crate::endpoint::Endpoint;
 use crate::stats::Counter;
 use crate::tls::ClientTls;
 use larder_request::error_reply::ErrorReply;
+pub use monitors::Monitors;
 use parking_lot::Mutex;
 pub use remote_wait::RemoteWait;
 use std::collections::BTreeMap;
@@ -19,6 +22,7 @@ use std::sync::atomic::{
 };
 use std::sync::{Arc, Weak};
 use std::task::Waker;
+pub use totals::ClientTotals;
 
 /// The name of the user that connections have before they log in.
 pub const DEFAULT_USER: &[u8] = b"default";

@@ -89,7 +89,7 @@ use larder_store::Store;
 use parking_lot::Mutex;
 use scripts::ScriptRegistry;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -190,8 +190,7 @@ pub struct Engine {
     room: Box<dyn Fn(u64) -> u64 + Send + Sync>,
     pub pause_slot_moves: Box<PauseSlotMoves>,
     admission: Mutex<ConnectionPolicy>,
-    /// Number of connections in `MONITOR` mode.
-    pub monitors: AtomicU32,
+    pub monitors: clients::Monitors,
 }
 
 /// Pauses slot moves after the step with this name, for tests. `off` resumes them.
@@ -286,7 +285,7 @@ impl Engine {
             room: parts.room,
             pause_slot_moves: parts.pause_slot_moves,
             admission: Mutex::default(),
-            monitors: AtomicU32::new(0),
+            monitors: clients::Monitors::default(),
             clock: parts.clock,
         }
     }

@@ -388,17 +388,13 @@ impl Session {
 
     /// Starts `MONITOR` mode.
     pub fn start_monitor(&mut self, engine: &Engine) {
-        if !self.client.monitor.swap(true, Relaxed) {
-            engine.monitors.fetch_add(1, Relaxed);
-        }
+        engine.monitors.set(&self.client, true);
     }
 
     /// Ends `MONITOR` mode, if it is on. `RESET` and closing the connection call this.
     pub fn stop_monitor(&mut self, engine: &Engine) {
         self.client.mark_active();
-        if self.client.monitor.swap(false, Relaxed) {
-            engine.monitors.fetch_sub(1, Relaxed);
-        }
+        engine.monitors.set(&self.client, false);
     }
 
     /// Forgets shard channels whose subscriptions an installed topology has ended. Called for each new view, by a

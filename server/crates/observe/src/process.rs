@@ -119,8 +119,6 @@ pub struct CpuTime {
 pub enum CpuScope {
     /// All threads of this process.
     Process,
-    /// Child processes that have ended.
-    Children,
     /// The calling thread, or all threads if the system cannot tell them apart.
     Thread,
 }
@@ -167,7 +165,6 @@ fn page_bytes() -> u64 {
 pub fn cpu(whose: CpuScope) -> CpuTime {
     let who = match whose {
         CpuScope::Process => libc::RUSAGE_SELF,
-        CpuScope::Children => libc::RUSAGE_CHILDREN,
         #[cfg(target_os = "linux")]
         CpuScope::Thread => libc::RUSAGE_THREAD,
         #[cfg(not(target_os = "linux"))]

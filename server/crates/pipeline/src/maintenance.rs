@@ -51,9 +51,7 @@ pub fn disconnect(engine: &Engine, mut session: Session) {
     session.forwarding = None;
     tracking::stop(engine, &session.client);
     session.leave_pubsub(engine);
-    if session.client.monitor.swap(false, Relaxed) {
-        engine.monitors.fetch_sub(1, Relaxed);
-    }
+    engine.monitors.set(&session.client, false);
     engine.clients.remove(session.client.id);
 }
 

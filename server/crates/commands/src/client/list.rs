@@ -2,6 +2,7 @@
 
 use super::filter::{ClientFilter, FILTERS};
 use super::{OTHER_CONNECTIONS, OWN_CONNECTION, error_quoting};
+use crate::field_value::FieldValue;
 use crate::*;
 use larder_base::number::parse_i64;
 use larder_engine::clients::Client;
@@ -110,47 +111,52 @@ fn push_line(lines: &mut String, engine: &Engine, active_client: u64, client: &C
     let output = client.output_bytes.load(Relaxed);
     let buffers = client.buffer_bytes.load(Relaxed);
     let reply_buffer = client.reply_buffer_bytes.load(Relaxed);
-    let fields = [
-        ("id", client.id.to_string()),
-        ("addr", client.address.to_string()),
-        ("laddr", client.local.to_string()),
-        ("fd", client.descriptor.to_string()),
-        ("name", text_of(&names.name)),
-        ("age", (now_ms.saturating_sub(client.connected_ms) / 1000).to_string()),
-        ("idle", (idle_ms / 1000).to_string()),
-        ("flags", flags(engine, client)),
-        ("db", client.db.load(Relaxed).to_string()),
-        ("sub", client.subscribed.channels.load(Relaxed).to_string()),
-        ("psub", client.subscribed.patterns.load(Relaxed).to_string()),
-        ("ssub", client.subscribed.shard_channels.load(Relaxed).to_string()),
-        ("multi", client.queued.load(Relaxed).to_string()),
+    let fields: [(&str, &dyn FieldValue); 35] = [
+        ("id", &client.id),
+        ("addr", &format_args!("{}", client.address)),
+        ("laddr", &format_args!("{}", client.local)),
+        ("fd", &client.descriptor),
+        ("name", &text_of(&names.name)),
+        ("age", &(now_ms.saturating_sub(client.connected_ms) / 1000)),
+        ("idle", &(idle_ms / 1000)),
+        ("flags", &flags(engine, client)),
+        ("db", &client.db.load(Relaxed)),
+        ("sub", &client.subscribed.channels.load(Relaxed)),
+        ("psub", &client.subscribed.patterns.load(Relaxed)),
+        ("ssub", &client.subscribed.shard_channels.load(Relaxed)),
+        ("multi", &client.queued.load(Relaxed)),
         // As in Redis 7.4.
-        ("watch", client.watching.load(Relaxed).to_string()),
-        ("qbuf", input.to_string()),
-        ("qbuf-free", buffers.saturating_sub(reply_buffer).saturating_sub(input).to_string()),
-        ("argv-mem", "0".into()),
-        ("multi-mem", "0".into()),
-        ("rbs", reply_buffer.to_string()),
-        ("rbp", client.reply_buffer_peak.load(Relaxed).to_string()),
-        ("obl", output.to_string()),
-        ("oll", "0".into()),
-        ("omem", "0".into()),
-        ("tot-mem", (buffers + (size_of::<Client>() + size_of::<Session>()) as u64).to_string()),
-        ("events", if output > 0 { "rw" } else { "r" }.into()),
-        ("cmd", client.last_command().map_or_else(|| "NULL".into(), |found| found.name.clone())),
-        ("user", text_of(&names.user)),
-        ("redir", if client.tracked.is_on() { client.tracked.redirect().to_string() } else { "-1".into() }),
-        ("resp", client.protocol.load(Relaxed).to_string()),
-        ("lib-name", text_of(&names.library)),
-        ("lib-ver", text_of(&names.library_version)),
+        ("watch", &client.watching.load(Relaxed)),
+        ("qbuf", &input),
+        ("qbuf-free", &buffers.saturating_sub(reply_buffer).saturating_sub(input)),
+        ("argv-mem", &"0"),
+        ("multi-mem", &"0"),
+        ("rbs", &reply_buffer),
+        ("rbp", &client.reply_buffer_peak.load(Relaxed)),
+        ("obl", &output),
+        ("oll", &"0"),
+        ("omem", &"0"),
+        ("tot-mem", &(buffers + (size_of::<Client>() + size_of::<Session>()) as u64)),
+        ("events", &if output > 0 { "rw" } else { "r" }),
+        ("cmd", &client.last_command().map_or("NULL", |found| &found.name)),
+        ("user", &text_of(&names.user)),
+        ("redir", &if client.tracked.is_on() { client.tracked.redirect() as i64 } else { -1 }),
+        ("resp", &client.protocol.load(Relaxed)),
+        ("lib-name", &text_of(&names.library)),
+        ("lib-ver", &text_of(&names.library_version)),
         // As in Redis 8.
-        ("io-thread", client.worker().to_string()),
-        ("tot-net-in", client.received_bytes.get().to_string()),
-        ("tot-net-out", client.sent_bytes.get().to_string()),
-        ("tot-cmds", client.commands.get().to_string()),
+        ("io-thread", &client.worker()),
+        ("tot-net-in", &client.received_bytes.get()),
+        ("tot-net-out", &client.sent_bytes.get()),
+        ("tot-cmds", &client.commands.get()),
     ];
-    let shown: Vec<String> = fields.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    lines.push_str(&shown.join(" "));
+    for (name, value) in fields {
+        lines.push_str(name);
+        lines.push('=');
+        value.append_to(lines);
+        lines.push(' ');
+    }
+    lines.pop();
     // Valkey always has this field, but some clients of Redis refuse fields that they do not know.
     if client.follows_redirects.load(Relaxed) {
         lines.push_str(" capa=r");

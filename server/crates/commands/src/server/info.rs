@@ -6,9 +6,10 @@
 use super::info_text::{InfoText, human};
 use super::memory_usage::MemoryUsage;
 use super::{info_counters, *};
+use crate::field_value::TwoDecimals;
 use larder_base::quote::is_unprintable;
 use larder_base::version::REDIS_VERSION;
-use larder_engine::clients::Client;
+use larder_engine::clients::ClientTotals;
 use larder_engine::replication;
 use larder_observe::process::{self, CpuScope};
 use larder_origin::CaptureStatus;
@@ -49,11 +50,16 @@ pub struct InfoSource<'a> {
     pub engine: &'a Engine,
     pub now_ms: u64,
     totals: OnceCell<Totals>,
+    clients: OnceCell<ClientTotals>,
 }
 
 impl<'a> InfoSource<'a> {
     pub fn new(engine: &'a Engine, now_ms: u64) -> InfoSource<'a> {
-        InfoSource { engine, now_ms, totals: OnceCell::new() }
+        InfoSource { engine, now_ms, totals: OnceCell::new(), clients: OnceCell::new() }
+    }
+
+    pub fn clients(&self) -> &ClientTotals {
+        self.clients.get_or_init(|| self.engine.clients.totals())
     }
 
     pub fn totals(&self) -> &Totals {
@@ -232,31 +238,27 @@ fn warm(source: &InfoSource<'_>, fields: &mut InfoText) {
 }
 
 fn clients(source: &InfoSource<'_>, fields: &mut InfoText) {
-    let all = source.engine.clients.all();
-    let most = |bytes: fn(&Client) -> u64| all.iter().map(|client| bytes(client)).max();
-    let is_blocked = |client: &Client| client.is_blocked() || source.engine.clients.is_held_by_pause(client);
+    let clients = source.clients();
     fields.section("Clients");
-    fields.put("connected_clients", all.len());
+    fields.put("connected_clients", clients.connected);
     fields.put("cluster_connections", 0);
     fields.put("maxclients", source.engine.settings.maxclients());
-    let input_bytes = most(|client| client.input_bytes.load(Relaxed));
-    let output_bytes = most(|client| client.output_bytes.load(Relaxed));
-    fields.put("client_recent_max_input_buffer", input_bytes.unwrap_or(0));
-    fields.put("client_recent_max_output_buffer", output_bytes.unwrap_or(0));
-    fields.put("blocked_clients", all.iter().filter(|client| is_blocked(client)).count());
-    fields.put("tracking_clients", all.iter().filter(|client| client.tracked.is_on()).count());
+    fields.put("client_recent_max_input_buffer", clients.input_bytes_max);
+    fields.put("client_recent_max_output_buffer", clients.output_bytes_max);
+    fields.put("blocked_clients", clients.blocked);
+    fields.put("tracking_clients", clients.tracking);
     fields.put("pubsub_clients", source.engine.pubsub.clients());
-    fields.put("watching_clients", all.iter().filter(|client| client.watching.load(Relaxed) > 0).count());
-    fields.put("clients_in_timeout_table", all.iter().filter(|client| client.is_blocked_with_timeout()).count());
+    fields.put("watching_clients", clients.watching);
+    fields.put("clients_in_timeout_table", clients.blocked_with_timeout);
     let keys = source.engine.key_watchers.key_counts();
     fields.put("total_watched_keys", keys.watched);
     fields.put("total_blocking_keys", keys.blocking);
     fields.put("total_blocking_keys_on_nokey", keys.blocking_groups);
-    fields.put("larder_monitor_clients", source.engine.monitors.load(Relaxed));
+    fields.put("larder_monitor_clients", source.engine.monitors.count());
 }
 
 fn memory(source: &InfoSource<'_>, fields: &mut InfoText) {
-    let usage = MemoryUsage::of(source.engine, source.totals());
+    let usage = MemoryUsage::of(source);
     fields.section("Memory");
     memory_used(&usage, fields);
     memory_of_scripts(source, fields);
@@ -297,11 +299,11 @@ fn memory_used(usage: &MemoryUsage, fields: &mut InfoText) {
     fields.put_bytes("used_memory", usage.used);
     fields.put_bytes("used_memory_rss", usage.resident_with_files());
     fields.put_bytes("used_memory_peak", usage.peak);
-    fields.put("used_memory_peak_perc", format_args!("{:.2}%", usage.peak_percent()));
+    fields.put("used_memory_peak_perc", TwoDecimals(usage.peak_percent(), "%"));
     fields.put("used_memory_overhead", usage.overhead());
     fields.put("used_memory_startup", usage.startup);
     fields.put("used_memory_dataset", usage.dataset());
-    fields.put("used_memory_dataset_perc", format_args!("{:.2}%", usage.dataset_percent()));
+    fields.put("used_memory_dataset_perc", TwoDecimals(usage.dataset_percent(), "%"));
     fields.put("allocator_allocated", usage.allocated());
     fields.put("allocator_active", usage.used);
     fields.put("allocator_resident", usage.resident);
@@ -329,13 +331,13 @@ fn memory_of_scripts(source: &InfoSource<'_>, fields: &mut InfoText) {
 }
 
 fn memory_ratios(usage: &MemoryUsage, fields: &mut InfoText) {
-    fields.put("allocator_frag_ratio", format_args!("{:.2}", usage.hole_ratio()));
+    fields.put("allocator_frag_ratio", TwoDecimals(usage.hole_ratio(), ""));
     fields.put("allocator_frag_bytes", usage.holes);
-    fields.put("allocator_rss_ratio", format_args!("{:.2}", usage.resident_ratio()));
+    fields.put("allocator_rss_ratio", TwoDecimals(usage.resident_ratio(), ""));
     fields.put("allocator_rss_bytes", usage.resident_excess());
-    fields.put("rss_overhead_ratio", format_args!("{:.2}", usage.file_ratio()));
+    fields.put("rss_overhead_ratio", TwoDecimals(usage.file_ratio(), ""));
     fields.put("rss_overhead_bytes", usage.files);
-    fields.put("mem_fragmentation_ratio", format_args!("{:.2}", usage.resident_ratio()));
+    fields.put("mem_fragmentation_ratio", TwoDecimals(usage.resident_ratio(), ""));
     fields.put("mem_fragmentation_bytes", usage.resident_excess());
 }
 
@@ -354,14 +356,17 @@ fn modules(_: &InfoSource<'_>, fields: &mut InfoText) {
 
 fn cpu(_: &InfoSource<'_>, fields: &mut InfoText) {
     fields.section("CPU");
+    put_cpu(fields, ["used_cpu_sys", "used_cpu_user"], CpuScope::Process);
+    // The node never forks.
+    fields.put_all(&[("used_cpu_sys_children", "0.000000"), ("used_cpu_user_children", "0.000000")]);
     // In Redis, the "main thread" runs the commands. Here that is the worker that replies.
-    for (whose, suffix) in
-        [(CpuScope::Process, ""), (CpuScope::Children, "_children"), (CpuScope::Thread, "_main_thread")]
-    {
-        let cpu = process::cpu(whose);
-        for (name, time) in [("used_cpu_sys", cpu.system), ("used_cpu_user", cpu.user)] {
-            fields.put(&[name, suffix].concat(), format_args!("{}.{:06}", time.as_secs(), time.subsec_micros()));
-        }
+    put_cpu(fields, ["used_cpu_sys_main_thread", "used_cpu_user_main_thread"], CpuScope::Thread);
+}
+
+fn put_cpu(fields: &mut InfoText, names: [&str; 2], scope: CpuScope) {
+    let cpu = process::cpu(scope);
+    for (name, time) in names.into_iter().zip([cpu.system, cpu.user]) {
+        fields.put(name, format_args!("{}.{:06}", time.as_secs(), time.subsec_micros()));
     }
 }
 

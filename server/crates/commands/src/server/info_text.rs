@@ -1,6 +1,6 @@
 //! Builds the text of `INFO`: sections, fields and human-readable sizes.
 
-use std::fmt::{Display, Write};
+use crate::field_value::{FieldValue, TwoDecimals};
 
 /// Room for the default sections.
 const USUAL_BYTES: usize = 8192;
@@ -23,7 +23,7 @@ impl InfoText {
         self.text.extend([gap, "# ", name, "\r\n"]);
     }
 
-    pub fn put(&mut self, name: &str, value: impl Display) {
+    pub fn put(&mut self, name: &str, value: impl FieldValue) {
         self.text.push_str(name);
         self.end_field(&value);
     }
@@ -46,9 +46,9 @@ impl InfoText {
     }
 
     /// Adds what follows the name of a field.
-    fn end_field(&mut self, value: &dyn Display) {
+    fn end_field(&mut self, value: &dyn FieldValue) {
         self.text.push(':');
-        write!(self.text, "{value}").expect("writing to a String cannot fail");
+        value.append_to(&mut self.text);
         self.text.push_str("\r\n");
     }
 }
@@ -56,10 +56,15 @@ impl InfoText {
 /// Formats a number of bytes as Redis does: `512B`, `1.50K`, `3.00G`.
 pub fn human(bytes: u64) -> String {
     let units = [(1u64 << 50, "P"), (1 << 40, "T"), (1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K")];
+    let mut text = String::with_capacity(8);
     match units.into_iter().find(|(size, _)| bytes >= *size) {
-        Some((size, unit)) => format!("{:.2}{unit}", bytes as f64 / size as f64),
-        None => format!("{bytes}B"),
+        Some((size, unit)) => TwoDecimals(bytes as f64 / size as f64, unit).append_to(&mut text),
+        None => {
+            bytes.append_to(&mut text);
+            text.push('B');
+        }
     }
+    text
 }
 
 /// The ratio of two numbers, or 0 if the second one is 0.

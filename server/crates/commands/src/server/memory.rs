@@ -94,7 +94,7 @@ fn usage(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 fn stats(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     let source = InfoSource::new(cx.engine, cx.now_ms());
-    let usage = MemoryUsage::of(cx.engine, source.totals());
+    let usage = MemoryUsage::of(&source);
     let totals = source.totals();
     let keys: usize = totals.keys.iter().sum();
     let dbs: Vec<usize> = totals.filled_databases();
@@ -165,7 +165,7 @@ fn put_ratio(cx: &mut Ctx<'_>, name: &str, ratio: f64) {
 
 fn malloc_stats(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     let source = InfoSource::new(cx.engine, cx.now_ms());
-    let usage = MemoryUsage::of(cx.engine, source.totals());
+    let usage = MemoryUsage::of(&source);
     let lines = [
         ("records with their keys and values", usage.live),
         ("holes between them", usage.holes),
@@ -192,7 +192,7 @@ const DOCTOR_MIN: u64 = 5 << 20;
 
 fn doctor(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     let source = InfoSource::new(cx.engine, cx.now_ms());
-    let usage = MemoryUsage::of(cx.engine, source.totals());
+    let usage = MemoryUsage::of(&source);
     let text = diagnosis(&usage, cx.engine.clients.len());
     cx.reply.verbatim(&text);
     REPLIED

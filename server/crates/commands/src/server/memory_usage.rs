@@ -1,9 +1,9 @@
 //! Memory usage of the node, for `INFO memory`, `MEMORY STATS` and `MEMORY DOCTOR`.
 
+use super::info::InfoSource;
 use super::info_text::ratio;
 use super::*;
 use larder_observe::process;
-use larder_store::Totals;
 
 /// Memory usage in bytes, by purpose.
 #[derive(Clone, Copy, Debug)]
@@ -32,8 +32,10 @@ pub struct MemoryUsage {
 }
 
 impl MemoryUsage {
-    pub fn of(engine: &Engine, totals: &Totals) -> MemoryUsage {
-        let clients: u64 = engine.clients.all().iter().map(|client| client.buffer_bytes.load(Relaxed)).sum();
+    pub fn of(source: &InfoSource<'_>) -> MemoryUsage {
+        let engine = source.engine;
+        let totals = source.totals();
+        let clients = source.clients().buffer_bytes;
         let [store, index, live] = [totals.used_bytes, totals.index_bytes, totals.live_bytes].map(|n| n as u64);
         let startup = engine.startup_bytes.load(Relaxed);
         let (_, hot_copies) = engine.hot_reads.copy_usage();

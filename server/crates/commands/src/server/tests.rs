@@ -288,14 +288,14 @@ fn a_monitor_receives_commands_until_it_is_reset() {
     let mut other = client.connect();
     client.check("MONITOR", "+OK");
     client.check("MONITOR", "+OK");
-    assert_eq!(client.node.monitors.load(Relaxed), 1);
+    assert_eq!(client.node.monitors.count(), 1);
     other.check("SET a 1", "+OK");
     let seen = String::from_utf8(client.session.client.take_inbox().unwrap()).unwrap();
     assert!(seen.ends_with("] \"SET\" \"a\" \"1\"\r\n"), "{seen}");
     let node = client.node.clone();
     client.session.stop_monitor(&node);
     client.session.stop_monitor(&node);
-    assert_eq!(node.monitors.load(Relaxed), 0);
+    assert_eq!(node.monitors.count(), 0);
 }
 
 #[test]

@@ -24,7 +24,6 @@ use larder_operations::saving;
 use larder_request::error_reply::ErrorReply;
 use larder_request::reply::Reply;
 use larder_store::{AccessContext, ExpiryMode};
-use std::sync::atomic::Ordering::Relaxed;
 
 /// Declares the gates with the condition that closes each.
 macro_rules! gates {
@@ -83,7 +82,7 @@ gates! { |engine, session, slot_access|
     /// A snapshot is being written, and captures long strings before they change.
     Snapshot: engine.store.has_snapshot(),
     /// Connections in `MONITOR` see all commands.
-    Monitors: engine.monitors.load(Relaxed) > 0,
+    Monitors: engine.monitors.count() > 0,
     /// `HOTKEYS` measures all commands.
     HotKeys: engine.hot_keys.is_active(),
     /// Client-side caching: reads are remembered.
