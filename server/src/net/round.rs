@@ -15,7 +15,7 @@ pub const MEMBERS_MAX: usize = 64;
 ///
 /// It is not a power of two. Otherwise the first bytes of all members would compete for the same lines of the
 /// L1 cache.
-pub const SLOT_BYTES: usize = 4096 + 64;
+pub const SLOT_BYTES: usize = 8 * 1024 + 64;
 
 /// Bytes that a connection reads at a time when it reads alone.
 pub const READ_BYTES: usize = 64 * 1024;

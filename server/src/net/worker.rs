@@ -159,6 +159,8 @@ pub fn run(
 async fn request_syncs(worker: Rc<Worker>) {
     loop {
         worker.disk_waits.notified().await;
+        // One round sends the replies that the last sync has released, and the next runs the requests that follow them.
+        yield_to_connections().await;
         yield_to_connections().await;
         worker.engine.replication.request_sync();
     }

@@ -1,12 +1,9 @@
-//! Serves connections with their sockets, and runs the rounds in which connections with short requests are
-//! served together.
+//! Serves connections with their sockets.
 
 use super::{ConnectionHandoff, Worker};
 use crate::net::connection::{Connection, NextAction, PreparedRequests, WorkerScratch};
-use crate::net::io_batch::IoBatch;
-use crate::net::round::{MEMBERS_MAX, READ_BYTES, ReadBuffers, SLOT_BYTES};
+use crate::net::round::{READ_BYTES, ReadBuffers, SLOT_BYTES};
 use crate::net::transport::Transport;
-use larder_base::ticks::Ticks;
 use larder_engine::barrier::BarrierPass;
 use larder_engine::clients::{Client, unauthenticated};
 use larder_operations::{client_eviction, transactions};
@@ -17,7 +14,7 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker, ready};
@@ -26,8 +23,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Sleep;
 
+mod rounds;
 mod while_blocked;
 
+use rounds::RoundPart;
+pub use rounds::{ConnectionRound, rounds};
 pub use while_blocked::register_blocked_handler;
 
 /// When the node stops, a connection ends after this time without input. Requests that the peer had already
@@ -36,6 +36,9 @@ const STOP_QUIET: Duration = Duration::from_millis(20);
 
 /// When the node stops, a peer that keeps sending is disconnected after this time.
 const STOP_READ_MAX: Duration = Duration::from_secs(2);
+
+/// The size of the first read of a request that probably has a long word.
+const LONG_HEAD_BYTES: usize = 4096;
 
 /// Slices per vectored write, for output with long strings.
 const SLICES_MAX: usize = 16;
@@ -65,7 +68,7 @@ fn open(handoff: ConnectionHandoff, worker: &Rc<Worker>) -> Option<(Rc<RefCell<S
         prepared: None,
         io_request: None,
         received: 0..0,
-        is_due: false,
+        round_part: None,
         has_peer_closed: false,
         reads_alone: false,
         expects_long: false,
@@ -133,8 +136,8 @@ pub struct ServedConnection {
     stream: Transport,
     connection: Connection,
     worker: Rc<Worker>,
-    /// Whether it takes part in the next round, which reads for it.
-    is_due: bool,
+    /// What the next round does for it, if it takes part.
+    round_part: Option<RoundPart>,
     /// Whether a read has found the connection closed or broken.
     has_peer_closed: bool,
     /// Whether it has to read by itself. That is so after a large read, or if the round could not read
@@ -208,10 +211,14 @@ impl ServedConnection {
             if client.is_killed() {
                 return Poll::Ready(());
             }
+            let had_output = !self.connection.output().is_empty();
             if let Some(pushed) = client.take_inbox() {
                 self.connection.push(pushed);
             }
             let has_held_replies = self.connection.has_held_replies() && self.poll_release(cx);
+            if !had_output && !has_held_replies && self.leave_send_to_round(cx) {
+                return Poll::Pending;
+            }
             let sent = self.poll_send(cx);
             let is_socket_full = sent.is_pending();
             let sent_all = match sent {
@@ -262,7 +269,7 @@ impl ServedConnection {
                     Poll::Ready(ReadOutcome::Due) if self.is_stop_time_over() => return Poll::Ready(()),
                     Poll::Ready(ReadOutcome::Due) => {
                         // The task may wake for another reason before the round starts.
-                        self.joins_round = !std::mem::replace(&mut self.is_due, true);
+                        self.joins_round = self.round_part.replace(RoundPart::ReadAndSend).is_none();
                         return Poll::Pending;
                     }
                     Poll::Ready(ReadOutcome::Some) => {}
@@ -458,7 +465,7 @@ impl ServedConnection {
         let room = read_buffers.room();
         // If a long word is likely, this read only gets its header and first bytes. The rest is read directly
         // into its final buffer.
-        let mut buffer = ReadBuf::new(if self.expects_long { &mut room[..SLOT_BYTES] } else { room });
+        let mut buffer = ReadBuf::new(if self.expects_long { &mut room[..LONG_HEAD_BYTES] } else { room });
         if ready!(Pin::new(&mut self.stream).poll_read(cx, &mut buffer)).is_err() {
             return Poll::Ready(ReadOutcome::End);
         }
@@ -469,7 +476,7 @@ impl ServedConnection {
         }
         if self.connection.is_idle() {
             // This was the start of a request, so its size says how to read next time.
-            self.reads_alone = len >= SLOT_BYTES;
+            self.reads_alone = len >= if self.expects_long { LONG_HEAD_BYTES } else { SLOT_BYTES };
         }
         self.count_read(len);
         let mut pass = worker.engine.barrier.enter_for_clients(worker.number);
@@ -526,116 +533,6 @@ impl ServedConnection {
         self.is_unpublished = true;
     }
 
-    // --- rounds
-
-    /// Reads into its buffer of the round, either directly or through the I/O batch.
-    fn read(&mut self, slot: &mut [u8], io_batch: Option<&mut IoBatch>) {
-        let io_batch = io_batch.filter(|_| self.stream.is_plain());
-        // SAFETY: only this member uses the buffer, and the socket stays open, until the round has taken the
-        // result.
-        self.io_request = io_batch.and_then(|io_batch| unsafe { io_batch.read(&self.stream, slot) });
-        if self.io_request.is_none() {
-            self.received = 0..self.stream.try_read(slot).unwrap_or(0);
-        }
-    }
-
-    /// Takes the result of the read, whose buffer starts at `start`. The requests run after all members have
-    /// been read.
-    fn take_read(&mut self, start: usize, read_buffers: &ReadBuffers, scratch: &mut WorkerScratch, io_batch: &IoBatch) {
-        self.is_due = false;
-        let len = self.io_request.take().map_or(self.received.end, |number| io_batch.transferred(number));
-        self.received = start..start + len;
-        self.reads_alone = len == 0 || len == SLOT_BYTES;
-        self.register_readable();
-        // Events before these requests have to appear before their replies.
-        let client = &self.connection.session.client;
-        if client.is_killed() {
-            self.received = 0..0;
-            return;
-        }
-        if let Some(pushed) = client.take_inbox() {
-            self.connection.push(pushed);
-        }
-        if len > 0 {
-            self.note_input();
-            self.count_read(len);
-            let read = &read_buffers.all()[..start + len];
-            self.prepared = self.connection.prepare(read, start, &self.worker.engine, scratch);
-        }
-    }
-
-    /// Registers for the next readable event.
-    fn register_readable(&mut self) {
-        let waker = self.waker.as_ref().expect("a connection has had a turn before a round");
-        if self.reads_alone {
-            return waker.wake_by_ref();
-        }
-        self.stream.clear_read_ready();
-        if self.stream.poll_read_ready(&mut Context::from_waker(waker)).is_ready() {
-            waker.wake_by_ref();
-        }
-    }
-
-    /// Runs the requests of this member, and adds its replies to the I/O batch.
-    fn run_round(
-        &mut self,
-        read_buffers: &ReadBuffers,
-        scratch: &mut WorkerScratch,
-        pass: &mut BarrierPass<'_>,
-        io_batch: Option<&RefCell<IoBatch>>,
-    ) {
-        let received = std::mem::take(&mut self.received);
-        if let Some(held) = self.prepared.take() {
-            self.connection.run_prepared(held, read_buffers.all(), &self.worker.engine, scratch, pass);
-            self.is_unpublished = true;
-        } else if !received.is_empty() {
-            self.receive(received, read_buffers, scratch, pass);
-        }
-        if let Some(io_batch) = io_batch
-            && self.stream.is_plain()
-            && !self.connection.output().is_empty()
-            && !self.connection.has_long_output()
-        {
-            // SAFETY: the output changes and the socket closes only in turns of this connection, and the round
-            // completes before the next turn.
-            // The code that serves a blocked worker also submits the batch before it touches the connection.
-            self.io_request = unsafe { io_batch.borrow_mut().send(&self.stream, self.connection.output()) };
-        }
-    }
-
-    /// Finishes the round for this member. Sends the replies if the I/O batch has not, and wakes the connection
-    /// if anything is left to do.
-    fn finish_round(&mut self, now_ms: u64, io_batch: &IoBatch) {
-        let worker = self.worker.clone();
-        self.send_forwarded();
-        let sent = match self.io_request.take() {
-            Some(number) => io_batch.transferred(number),
-            None if self.connection.output().is_empty() => 0,
-            None => self.try_send().unwrap_or(0),
-        };
-        if sent > 0 {
-            self.note_sent(sent, &worker);
-        }
-        if std::mem::take(&mut self.is_unpublished) {
-            self.connection.publish(now_ms);
-        }
-        self.connection.publish_output(&worker.engine);
-        let is_at_rest = self.connection.is_idle()
-            && (!self.connection.has_held_replies() || self.connection.only_awaits_other_nodes());
-        if !is_at_rest || !self.connection.output().is_empty() || worker.engine.is_stopping() {
-            self.connection.session.client.wake();
-        }
-    }
-
-    fn try_send(&self) -> io::Result<usize> {
-        if !self.connection.has_long_output() {
-            return self.stream.try_write(self.connection.output());
-        }
-        let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-        let count = self.connection.slices(&mut slices);
-        self.stream.try_write_vectored(&slices[..count])
-    }
-
     fn run(&mut self) {
         let worker = self.worker.clone();
         let mut pass = worker.engine.barrier.enter_for_clients(worker.number);
@@ -671,95 +568,6 @@ impl ServedConnection {
         self.wait_timer = None;
         Poll::Ready(())
     }
-}
-
-/// The connections that take part in the next round.
-#[derive(Default)]
-pub struct ConnectionRound {
-    members: Vec<Weak<RefCell<ServedConnection>>>,
-    waker: Option<Waker>,
-}
-
-/// Approximate maximum time for which members run before their replies are sent.
-const ROUND_RUN_NANOS: u64 = 200_000;
-
-impl ConnectionRound {
-    /// Adds a connection. The first one wakes the task of the rounds, which runs after all readable connections
-    /// have joined.
-    fn join(&mut self, served: &Rc<RefCell<ServedConnection>>) {
-        if self.members.is_empty()
-            && let Some(waker) = &self.waker
-        {
-            waker.wake_by_ref();
-        }
-        self.members.push(Rc::downgrade(served));
-    }
-}
-
-/// Runs the rounds of a worker: reads from all members, runs all requests, then sends all replies. So a client
-/// with many connections is woken only once.
-pub async fn rounds(worker: Rc<Worker>) {
-    let mut members = Vec::new();
-    poll_fn(|cx| {
-        let mut round = worker.round.borrow_mut();
-        round.waker.get_or_insert_with(|| cx.waker().clone());
-        std::mem::swap(&mut members, &mut round.members);
-        drop(round);
-        for members in members.chunks(MEMBERS_MAX) {
-            read_together(members, &worker);
-            let mut served = 0;
-            while served < members.len() {
-                served += serve_together(&members[served..], &worker);
-            }
-            Connection::clear_prepared(&mut worker.scratch.borrow_mut());
-        }
-        members.clear();
-        Poll::<()>::Pending
-    })
-    .await;
-}
-
-/// Reads from all members.
-fn read_together(members: &[Weak<RefCell<ServedConnection>>], worker: &Worker) {
-    let (read_buffers, scratch) = (&mut *worker.read_buffers.borrow_mut(), &mut *worker.scratch.borrow_mut());
-    let io_batch = &mut *worker.io_batch.borrow_mut();
-    for (served, slot) in members.iter().zip(read_buffers.slots()) {
-        if let Some(served) = served.upgrade() {
-            let io_batch = (members.len() > 1).then_some(&mut *io_batch);
-            catch_panic(&served, |served| served.read(slot, io_batch));
-        }
-    }
-    io_batch.submit();
-    for (member, served) in members.iter().enumerate() {
-        if let Some(served) = served.upgrade() {
-            catch_panic(&served, |served| served.take_read(member * SLOT_BYTES, read_buffers, scratch, io_batch));
-        }
-    }
-}
-
-/// Runs the requests of members, then sends their replies. Returns how many members were served. These are all,
-/// unless it takes too long.
-fn serve_together(members: &[Weak<RefCell<ServedConnection>>], worker: &Worker) -> usize {
-    let (mut run, start) = (0, Ticks::now());
-    let mut pass = worker.engine.barrier.enter_for_clients(worker.number);
-    let read_buffers = worker.read_buffers.borrow();
-    while run < members.len() && (run == 0 || Ticks::now().nanos_since(start) < ROUND_RUN_NANOS) {
-        if let Some(served) = members[run].upgrade() {
-            let io_batch = (members.len() > 1).then_some(&worker.io_batch);
-            catch_panic(&served, |served| {
-                served.run_round(&read_buffers, &mut worker.scratch.borrow_mut(), &mut pass, io_batch)
-            });
-        }
-        run += 1;
-    }
-    drop(pass);
-    let io_batch = &mut *worker.io_batch.borrow_mut();
-    io_batch.submit();
-    let now_ms = worker.engine.clock.now_ms();
-    for served in members[..run].iter().filter_map(Weak::upgrade) {
-        catch_panic(&served, |served| served.finish_round(now_ms, io_batch));
-    }
-    run
 }
 
 /// Catches a panic, and closes only the connection that caused it.
