@@ -87,7 +87,8 @@ impl CoreWaitReader {
     /// See [`cpu_time`].
     pub fn new(pid: u32) -> io::Result<Self> {
         let open = |task: io::Result<fs::DirEntry>| fs::File::open(task?.path().join("schedstat"));
-        fs::read_dir(format!("/proc/{pid}/task"))?.map(open).collect::<io::Result<_>>().map(Self)
+        // A thread may end at any time.
+        Ok(Self(fs::read_dir(format!("/proc/{pid}/task"))?.flat_map(open).collect()))
     }
 
     /// The time in which the threads were ready to run, but no core was free.
@@ -95,7 +96,7 @@ impl CoreWaitReader {
         let mut nanos = 0;
         for file in &self.0 {
             let mut text = [0; 96];
-            let read = file.read_at(&mut text, 0)?;
+            let Ok(read) = file.read_at(&mut text, 0) else { continue };
             nanos += field(&String::from_utf8_lossy(&text[..read]), 1)?;
         }
         Ok(Duration::from_nanos(nanos))

@@ -125,7 +125,7 @@ impl Probe {
                     at: sent_at - started_at,
                     latency,
                     client_off,
-                    server_off: waiting - waited,
+                    server_off: waiting.saturating_sub(waited),
                 });
             }
             let resident = proc::approximate_resident_bytes(self.pid).map_err(io_error())?;
