@@ -41,6 +41,8 @@ pub enum Figure {
 pub enum ServerSetup {
     Plain,
     MemoryLimit(&'static str),
+    /// The same with `allkeys-lru`, which Redis's configurations bring along.
+    LruLimit(&'static str),
     Replica,
     FsyncEverySecond,
     FsyncAlways,
@@ -86,12 +88,19 @@ const fn memory(name: &'static str, title: &'static str, value_length: usize, st
 }
 
 /// All loads, in the order of the table.
-pub const ALL: [ApplicationLoad; 15] = [
+pub const ALL: [ApplicationLoad; 16] = [
     NEW_KEYS,
     ApplicationLoad {
         name: "evicting",
         title: "the same while evicting",
         setup: ServerSetup::MemoryLimit("40mb"),
+        stored: 120_000,
+        ..NEW_KEYS
+    },
+    ApplicationLoad {
+        name: "lru",
+        title: "the same while evicting with `allkeys-lru`",
+        setup: ServerSetup::LruLimit("40mb"),
         stored: 120_000,
         ..NEW_KEYS
     },
@@ -195,6 +204,7 @@ impl ServerSetup {
         match self {
             Self::Plain | Self::Replica => Vec::new(),
             Self::MemoryLimit(size) => vec!["--maxmemory", size],
+            Self::LruLimit(size) => vec!["--maxmemory", size, "--maxmemory-policy", "allkeys-lru"],
             Self::FsyncEverySecond => vec!["--appendonly", "yes", "--appendfsync", "everysec"],
             Self::FsyncAlways => vec!["--appendonly", "yes", "--appendfsync", "always"],
         }

@@ -136,7 +136,7 @@ impl LoadRun<'_> {
         self.store(server.address())?;
         let micros = self.cpu_per_request(server.address(), std::slice::from_ref(server), replica.as_ref())?;
         // A server that checks its limit only now and then may end the run without having evicted.
-        if matches!(setup, ServerSetup::MemoryLimit(_))
+        if matches!(setup, ServerSetup::MemoryLimit(_) | ServerSetup::LruLimit(_))
             && count_keys(server)? > self.load.stored + self.load.requests / 2
         {
             return Err(BenchError::Server("it evicted for less than half of the requests".to_owned()));
