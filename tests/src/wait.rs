@@ -3,8 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The default time limit. It is generous, so that a busy machine causes no failures.
-const WAIT_MAX: Duration = Duration::from_secs(10);
+/// The time limit for a condition or a reply. Only a hang reaches it, even on a busy machine.
+pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The shortest and the longest pause between two checks.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
@@ -14,7 +14,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 ///
 /// # Panics
 ///
-/// If it does not hold within ten seconds.
+/// If it does not hold within [`WAIT_MAX`].
 #[track_caller]
 pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let outcome = poll(|| condition().then_some(()));
@@ -38,7 +38,7 @@ pub fn wait_long(time_limit: Duration, what: &str, mut state: impl FnMut() -> (b
     assert!(outcome.is_some(), "waited {time_limit:?} until {what}, but it did not happen: {last}");
 }
 
-/// Calls `look` until it returns a value. `None` if there is none within ten seconds.
+/// Calls `look` until it returns a value. `None` if there is none within [`WAIT_MAX`].
 pub fn poll<T>(look: impl FnMut() -> Option<T>) -> Option<T> {
     poll_for(WAIT_MAX, look)
 }

@@ -9,7 +9,7 @@
 
 use crate::namespace::{self, NamespaceKind};
 use crate::programs;
-use crate::random::Random;
+use larder_testing::Random;
 use std::collections::BinaryHeap;
 use std::fs::File;
 use std::io::{self, Read, Write};

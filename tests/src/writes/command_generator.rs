@@ -1,8 +1,8 @@
 //! Turns templates into commands with random arguments.
 
 use super::command_templates::{KINDS, LINES, RARE};
-use crate::random::Random;
 use larder_client::resp::Reply;
+use larder_testing::Random;
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 

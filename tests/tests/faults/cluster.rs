@@ -1,6 +1,6 @@
 //! Clusters of running nodes: they form, stay available when nodes die, hang or move, and lose no acknowledged write.
 //!
-//! * `LARDER_TEST_SEED=7` repeats the random choices, though not their timing. Every seed is printed.
+//! * `LARDER_TEST_REPLAY=7` repeats the random choices, though not their timing. Every seed is printed.
 //! * `LARDER_TEST_KILLS=50 cargo test -p larder-tests --test faults many_kills -- --ignored --nocapture` measures how long
 //!   a slot cannot be written to when its primary is killed.
 //! * `LARDER_TEST_MINUTES=30 cargo test -p larder-tests --test faults many_faults -- --ignored --nocapture` injects
@@ -45,9 +45,9 @@ mod unequal_databases;
 mod user_changes;
 mod users;
 
-use larder_testing::runs;
+use larder_testing::Random;
 use larder_tests::concurrency::{TestLoad, TestPermit};
-use larder_tests::random::Random;
+use larder_tests::runs;
 
 /// For measurements: no other test runs meanwhile.
 pub fn alone() -> TestPermit {

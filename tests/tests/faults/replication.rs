@@ -6,7 +6,7 @@
 //! * `LARDER_TEST_KEYS=1000000` begins the chain with more than the usual 20 000 keys.
 //! * `LARDER_TEST_CUTS=100` cuts a link that many times instead of twice, or 20 times with `LARDER_TEST_LONG=1`.
 //! * `LARDER_TEST_ROUNDS=10 LARDER_TEST_WRITES=10000` kills a durable primary more often, with more acknowledged writes each time.
-//! * `LARDER_TEST_SEED=7` repeats the writes, though not their timing. Every seed is printed.
+//! * `LARDER_TEST_REPLAY=7` repeats the writes, though not their timing. Every seed is printed.
 
 mod chains;
 mod cuts;

@@ -2,7 +2,7 @@
 //!
 //! * `LARDER_TEST_REDIS8=/path/to/redis-server` names a Redis 8. Without one, its tests are ignored.
 //! * `LARDER_TEST_KILLS=50` kills the node more often.
-//! * `LARDER_TEST_SEED=7` repeats the random choices. The seed is printed.
+//! * `LARDER_TEST_REPLAY=7` repeats the random choices. The seed is printed.
 
 mod damage;
 mod flushes;

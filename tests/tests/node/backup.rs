@@ -7,7 +7,7 @@ mod files;
 mod s3;
 mod schedule;
 
-use larder_tests::random::Random;
+use larder_testing::Random;
 use larder_tests::writes::WriteLoad;
 use larder_tests::{Node, TestClient, program};
 use serde_json::Value;

@@ -1,9 +1,9 @@
 //! Cold values are compressed near `maxmemory`, and no client sees a difference.
 
 use larder_client::resp::Reply;
+use larder_testing::Random;
 use larder_tests::load::requests;
 use larder_tests::memcached::MemcachedClient;
-use larder_tests::random::Random;
 use larder_tests::{Launch, Node, TestClient, free_address, wait_until};
 use std::ops::Range;
 

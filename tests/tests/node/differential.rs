@@ -5,7 +5,7 @@
 //! intended ones. A failure prints a minimized script, and a success the share of intended differences.
 //! `LARDER_TEST_REDIS8` names the reference. A group with a command that the server lacks is left out, with a note.
 //!
-//! * `LARDER_TEST_SEED=7` repeats a run; the seed of every run is printed.
+//! * `LARDER_TEST_REPLAY=7` repeats a run; the seed of every run is printed.
 //! * `LARDER_TEST_COMMANDS=200000` runs that many commands instead of 2 000, or 20 000 with `LARDER_TEST_LONG=1`.
 //! * `LARDER_TEST_GROUPS=hash,transaction` tries these groups alone; the names stand in `groups/mod.rs`.
 //! * `LARDER_TEST_SERVER=$LARDER_TEST_REDIS8` compares the reference with itself, to check the harness.
@@ -24,9 +24,9 @@ mod side;
 mod words;
 
 use groups::Group;
-use larder_testing::runs;
-use larder_tests::{Node, random};
-use random::{Random, seed, setting};
+use larder_testing::{Random, seed, setting};
+use larder_tests::Node;
+use larder_tests::runs;
 use script::{ScriptGenerator, ScriptStep};
 use servers::{Mismatch, Servers};
 use shorten::{quoted, shorten, show};

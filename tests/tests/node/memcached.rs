@@ -1,11 +1,11 @@
 //! Memcached clients on `memcached-port`.
 //!
 //! * `LARDER_TEST_MEMCACHED=/path/to/memcached` names the memcached to compare with, if there is none on the PATH.
-//! * `LARDER_TEST_SEED=7` sends the same commands again. `LARDER_TEST_COMMANDS=200000` sends more.
+//! * `LARDER_TEST_REPLAY=7` sends the same commands again. `LARDER_TEST_COMMANDS=200000` sends more.
 
+use larder_testing::{Random, seed, setting};
 use larder_tests::cluster::Cluster;
 use larder_tests::memcached::{MemcachedClient, MemcachedServer};
-use larder_tests::random::{Random, seed, setting};
 use larder_tests::{Launch, Node, free_address, wait_until};
 use std::collections::HashMap;
 use std::net::SocketAddr;

@@ -1,9 +1,9 @@
 //! Memcached clients that speak the binary protocol, and the tools that list keys. The head of `memcached.rs` lists the
 //! variables.
 
+use larder_testing::{Random, seed, setting};
 use larder_tests::cluster::Cluster;
 use larder_tests::memcached::{MemcachedClient, MemcachedServer, Packet};
-use larder_tests::random::{Random, seed, setting};
 use larder_tests::{Node, free_address, wait_until};
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;

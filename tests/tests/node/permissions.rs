@@ -1,6 +1,6 @@
 //! Permissions of users. This file compares random rules with redis-server, and `matrix` tries every command on every route.
 //!
-//! * `LARDER_TEST_SEED=7` repeats a run. `LARDER_TEST_LONG=1` makes it longer.
+//! * `LARDER_TEST_REPLAY=7` repeats a run. `LARDER_TEST_LONG=1` makes it longer.
 
 mod calls;
 mod connection_state;
@@ -9,8 +9,8 @@ mod ports;
 mod routes;
 
 use larder_client::resp::Reply;
-use larder_testing::runs;
-use larder_tests::random::{Random, seed};
+use larder_testing::{Random, seed};
+use larder_tests::runs;
 use larder_tests::{Node, TestClient, render};
 
 /// Rules for commands, keys and channels. Redis 7.0 knows all of them.

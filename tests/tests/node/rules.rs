@@ -1,6 +1,6 @@
 //! Cache rules as seen by plain cache-aside clients: GET, and on a miss query the database and SET.
 
-use larder_tests::random::{Random, seed};
+use larder_testing::{Random, seed};
 use larder_tests::{Launch, Node, TestClient, wait_until};
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Scripts on several workers: each is atomic, whichever keys it accesses.
 
+use larder_testing::Random;
 use larder_tests::chain::{follow, settle};
-use larder_tests::random::Random;
 use larder_tests::{Node, TestClient, render, wait_until};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;

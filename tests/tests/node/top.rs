@@ -48,7 +48,7 @@ struct PrefixTruth {
 
 #[test]
 fn prefix_statistics_are_accurate_under_load() {
-    let is_long = larder_testing::is_long();
+    let is_long = larder_tests::is_long();
     // Entries and bytes are counted, while reads are sampled.
     let (keys, reads, sampled_error) = if is_long { (1_000_000, 12_000_000, 0.05) } else { (60_000, 400_000, 0.3) };
     let Some(mut node) = Node::larder() else { return };

@@ -1,8 +1,8 @@
 //! Faults: how each is injected and undone.
 
 use crate::service::{Service, data_folder};
+use larder_testing::Random;
 use larder_tests::cluster::Route;
-use larder_tests::random::Random;
 use larder_tests::resource_limits::{FewDescriptors, SlowProcess};
 use std::net::TcpStream;
 use std::path::Path;

@@ -16,7 +16,7 @@
 //! | Variable | |
 //! |---|---|
 //! | `LARDER_TEST_SECONDS` | how long it takes; 30 with `LARDER_TEST_LONG=1`, and otherwise one round of each half |
-//! | `LARDER_TEST_SEED` | chooses the same faults again; every seed is printed. Timing still varies |
+//! | `LARDER_TEST_REPLAY` | chooses the same faults again; every seed is printed. Timing still varies |
 //! | `LARDER_TEST_EMPTIED` | 1 or 0: whether nodes of a cluster lose their files, too |
 //!
 //! A failure prints the seed, what was done to which node and when, and the end of each node's log.
@@ -26,9 +26,9 @@ mod load;
 mod service;
 mod soak;
 
-use larder_testing::runs;
+use larder_testing::setting;
 use larder_tests::cluster::on_a_network;
-use larder_tests::random::setting;
+use larder_tests::runs;
 use larder_tests::small_disk::with_small_disks_if_allowed;
 use service::{ClusterService, NODES, ReplicatedService};
 use soak::Soak;

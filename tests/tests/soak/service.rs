@@ -1,7 +1,7 @@
 //! The two deployments under test: a primary with replicas, and a cluster.
 
+use larder_testing::setting;
 use larder_tests::cluster::{Cluster, ClusterClient, Network, NodeLine};
-use larder_tests::random::setting;
 use larder_tests::small_disk::SmallDisk;
 use larder_tests::{TestClient, wait_long};
 use std::time::Duration;

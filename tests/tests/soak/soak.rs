@@ -3,9 +3,9 @@
 use crate::faults::{Fault, FaultKind, Slowdown};
 use crate::load::{Connections, ReplyWait, WriterResult, read_all, write};
 use crate::service::Service;
+use larder_testing::{Random, seed};
 use larder_tests::cluster::{AckLevel, WriteHistory, check_histories, check_reads_and_writes};
 use larder_tests::load::SetOnDrop;
-use larder_tests::random::{Random, seed};
 use larder_tests::wait_long;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -201,7 +201,7 @@ impl<S: Service> Drop for Soak<S> {
     /// The ends of the nodes' logs follow.
     fn drop(&mut self) {
         if thread::panicking() {
-            eprintln!("\nLARDER_TEST_SEED={} has failed after:\n{}\n", self.seed, self.events.join("\n"));
+            eprintln!("\nLARDER_TEST_REPLAY={} has failed after:\n{}\n", self.seed, self.events.join("\n"));
         }
     }
 }

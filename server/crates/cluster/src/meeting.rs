@@ -448,7 +448,7 @@ mod tests {
 
     #[test]
     fn nodes_that_meet_in_any_order_form_one_cluster() {
-        for seed in 0..1000 {
+        for seed in larder_testing::seeds(1000) {
             let mut random = Random::new(seed);
             let count = 2 + random.below(6);
             let with_state = random.below(count + 1);

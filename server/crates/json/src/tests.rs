@@ -4,7 +4,7 @@ mod answers;
 mod model;
 
 use crate::{Arithmetic, Condition, DEPTH_MAX, Document, Error, Format, Number, Path, View};
-use larder_testing::{Random, runs};
+use larder_testing::Random;
 
 fn document(text: &str) -> Document {
     Document::parse(text.as_bytes()).unwrap()
@@ -34,7 +34,7 @@ fn joined(count: usize, item: impl Fn(usize) -> String) -> String {
 #[test]
 fn doubles_survive_their_text() {
     let mut random = Random::new(1);
-    for _ in 0..runs(50_000) {
+    for _ in 0..50_000 {
         let decimal = (random.next() >> random.below(64)) as f64 / 10_f64.powi(random.below(20) as i32);
         for float in [decimal, -decimal, f64::from_bits(random.next())].into_iter().filter(|float| float.is_finite()) {
             let parsed = document(&Number::Float(float).to_string());

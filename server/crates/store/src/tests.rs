@@ -251,7 +251,7 @@ fn page_bytes() -> impl Strategy<Value = usize> {
 
 fn cases() -> ProptestConfig {
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok());
-    ProptestConfig::with_cases(cases.unwrap_or(if cfg!(miri) { 2 } else { larder_testing::runs(40) as u32 }))
+    ProptestConfig::with_cases(cases.unwrap_or(if cfg!(miri) { 2 } else { 40 }))
 }
 
 struct ModelValue {

@@ -1,11 +1,13 @@
-//! Helpers for tests: random texts that cover all encodings of the data structures, and certificates.
+//! Helpers for tests: seeds, random texts that cover all encodings of the data structures, and certificates.
 
 pub mod certificates;
 pub mod lookalikes;
 
 mod random;
+mod seeds;
 
 pub use random::Random;
+pub use seeds::{Seeds, seed, seeds, seeds_after, setting};
 
 /// A random text: an integer, a word that resembles many others, or occasionally something long.
 pub fn random_text(random: &mut Random) -> Vec<u8> {
@@ -17,14 +19,4 @@ pub fn random_text(random: &mut Random) -> Vec<u8> {
         18 => vec![b'a' + random.below(4) as u8; random.below(300)],
         _ => vec![b'a' + random.below(4) as u8; random.below(5000)],
     }
-}
-
-/// Whether random tests and tests of faults run at full length: with `LARDER_TEST_LONG=1`, as in CI.
-pub fn is_long() -> bool {
-    std::env::var_os("LARDER_TEST_LONG").is_some()
-}
-
-/// How often a random test runs: `count` times if [`is_long`], and a tenth of that otherwise.
-pub fn runs(count: u64) -> u64 {
-    if is_long() { count } else { (count / 10).max(1) }
 }

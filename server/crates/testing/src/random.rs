@@ -1,7 +1,7 @@
 //! Reproducible random numbers for tests.
 
 /// Random numbers that a seed reproduces (SplitMix64).
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Random(u64);
 
 impl Random {
@@ -31,5 +31,15 @@ impl Random {
     /// Returns true with a probability of 1 / `times`.
     pub fn once_in(&mut self, times: usize) -> bool {
         self.below(times) == 0
+    }
+
+    /// Returns `true` with this probability, in percent.
+    pub fn percent(&mut self, chance: usize) -> bool {
+        self.below(100) < chance
+    }
+
+    /// One of the choices, which must not be empty.
+    pub fn pick<'a, T: ?Sized>(&mut self, choices: &[&'a T]) -> &'a T {
+        choices[self.below(choices.len())]
     }
 }

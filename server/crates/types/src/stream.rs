@@ -18,8 +18,6 @@ mod radix;
 mod range;
 mod references;
 #[cfg(test)]
-mod testing;
-#[cfg(test)]
 mod tests;
 mod trim;
 

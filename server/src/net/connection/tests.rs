@@ -195,7 +195,7 @@ impl TwoConnections {
 
 #[test]
 fn rounds_give_the_same_replies_as_single_reads_however_requests_are_split() {
-    for seed in 0..larder_testing::runs(60) {
+    for seed in larder_testing::seeds(60) {
         let mut random = Random::new(seed);
         let (mut rounds, mut single) = (TwoConnections::new(), TwoConnections::new());
         let mut line = |own: usize| {

@@ -3,8 +3,8 @@
 use crate::cluster::load::{StopOnDrop, append_to_the_end};
 use crate::cluster::{side_by_side, some_of, under_load};
 use larder_client::slot;
+use larder_testing::{Random, seed};
 use larder_tests::cluster::{Cluster, WAIT_MAX, check_histories};
-use larder_tests::random::{Random, seed};
 use larder_tests::render;
 use larder_tests::small_disk::{SmallDisk, with_small_disks};
 use std::fs::{self, File};

@@ -3,8 +3,8 @@
 use crate::cluster::moves::wait_until_even;
 use crate::cluster::{alone, side_by_side};
 use larder_client::connection::Connection;
+use larder_testing::{Random, seed};
 use larder_tests::cluster::{Cluster, WAIT_MAX};
-use larder_tests::random::{Random, seed};
 use larder_tests::{Node, TestClient, free_address, render, wait_long, wait_until};
 use std::collections::{BTreeMap, BTreeSet};
 

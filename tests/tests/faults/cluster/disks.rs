@@ -2,8 +2,8 @@
 
 use crate::cluster::load::{StopOnDrop, append_to_the_end};
 use crate::cluster::{side_by_side, under_load};
+use larder_testing::{Random, seed};
 use larder_tests::cluster::{Cluster, WriteHistory, check_histories};
-use larder_tests::random::{Random, seed};
 use larder_tests::small_disk::{SmallDisk, with_small_disks};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};

@@ -2,12 +2,12 @@
 
 use crate::cluster::load::StopOnDrop;
 use crate::cluster::{alone, some_of, under_load};
-use larder_testing::runs;
+use larder_testing::{Random, seed, setting};
 use larder_tests::cluster::{
     AckLevel, CheckTotals, Cluster, ClusterClient, ListReads, Network, NodeLine, Route, WriteHistory, check_losses,
     check_reads_and_writes, on_a_network, read,
 };
-use larder_tests::random::{Random, seed, setting};
+use larder_tests::runs;
 use larder_tests::wait_long;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;

@@ -2,9 +2,9 @@
 
 use crate::cluster::load::{StopOnDrop, append_to_the_end};
 use crate::cluster::{alone, under_load};
-use larder_testing::runs;
+use larder_testing::{Random, seed, setting};
 use larder_tests::cluster::{Cluster, WAIT_MAX, WriteHistory, check_histories};
-use larder_tests::random::{Random, seed, setting};
+use larder_tests::runs;
 use larder_tests::{render, wait_until};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};

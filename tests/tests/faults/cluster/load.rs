@@ -18,7 +18,7 @@ impl Drop for StopOnDrop<'_> {
 /// Yields to the nodes and other tests between two commands of a background client. With `LARDER_TEST_LONG=1`, clients
 /// do not pause.
 pub fn pause() {
-    if !larder_testing::is_long() {
+    if !larder_tests::is_long() {
         thread::sleep(Duration::from_millis(1));
     }
 }

@@ -1,8 +1,8 @@
 //! Operator errors: nothing breaks, and the node reports the problem and the fix.
 
 use crate::cluster::side_by_side;
+use larder_testing::{Random, seed};
 use larder_tests::cluster::Cluster;
-use larder_tests::random::{Random, seed};
 use std::fs;
 use std::path::Path;
 

@@ -1,8 +1,8 @@
 //! Chained replication: each server is a replica of the previous one.
 
+use larder_testing::{Random, seed, setting};
 use larder_tests::chain::{ServerKind, follow, makes, settle_within};
 use larder_tests::digest::check_same_data;
-use larder_tests::random::{Random, seed, setting};
 use larder_tests::writes::WriteLoad;
 use larder_tests::{Node, wait_long};
 use std::time::{Duration, Instant};

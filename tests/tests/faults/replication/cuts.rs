@@ -1,8 +1,8 @@
 //! Replication links that are cut, refused or stalled.
 
-use larder_testing::runs;
+use larder_testing::{Random, seed, setting};
 use larder_tests::chain::{ReplicationPair, Resyncs, follow, for_pairs};
-use larder_tests::random::{Random, seed, setting};
+use larder_tests::runs;
 use larder_tests::wait_until;
 use larder_tests::writes::WriteLoad;
 

@@ -1,8 +1,8 @@
 //! `CLIENT DURABILITY replica`: an acknowledged write is on a replica, even if the primary dies.
 
 use larder_client::resp::Reply;
+use larder_testing::{Random, seed, setting};
 use larder_tests::chain::{ReplicationPair, ServerKind, makes};
-use larder_tests::random::{Random, seed, setting};
 use larder_tests::{Node, TestClient, wait_until};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,9 +1,9 @@
 //! Snapshots of primaries whose format is newer than that of Redis 7, and of one that is unknown.
 
 use super::valkey::{check_hashes, put_hashes};
+use larder_testing::seed;
 use larder_tests::chain::{ReplicationPair, ServerKind, follow, settle};
 use larder_tests::digest::check_same_data;
-use larder_tests::random::seed;
 use larder_tests::writes::WriteLoad;
 use larder_tests::{Node, wait_until};
 use std::io::{Read, Write};

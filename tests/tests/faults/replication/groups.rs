@@ -1,7 +1,7 @@
 //! Replication of tags, and of invalidation by tag or prefix.
 
+use larder_testing::{Random, seed};
 use larder_tests::chain::{ReplicationPair, ServerKind, follow, settle};
-use larder_tests::random::{Random, seed};
 use larder_tests::{Launch, Node, wait_until};
 
 #[test]

@@ -1,9 +1,9 @@
 //! Servers that are paused, or killed and restarted.
 
-use larder_testing::runs;
+use larder_testing::seed;
 use larder_tests::chain::{ReplicationPair, ServerKind, follow, following, for_pairs, settle};
 use larder_tests::digest::check_same_data;
-use larder_tests::random::seed;
+use larder_tests::runs;
 use larder_tests::writes::WriteLoad;
 use larder_tests::{FaultProxy, wait_until};
 

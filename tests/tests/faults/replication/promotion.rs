@@ -1,8 +1,8 @@
 //! Promotion of a replica: the other nodes resync partially with it.
 
+use larder_testing::seed;
 use larder_tests::chain::{Resyncs, ServerKind, follow, for_neighbours, for_pairs, settle};
 use larder_tests::digest::check_same_data;
-use larder_tests::random::seed;
 use larder_tests::writes::WriteLoad;
 use larder_tests::{Node, wait_until};
 

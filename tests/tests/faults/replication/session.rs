@@ -1,8 +1,8 @@
 //! What clients and operators see of replication, at both ends.
 
+use larder_testing::seed;
 use larder_tests::chain::{ReplicationPair, follow, following, for_pairs, settle};
 use larder_tests::digest::check_same_data;
-use larder_tests::random::seed;
 use larder_tests::writes::WriteLoad;
 use larder_tests::{FaultProxy, Node, wait_until};
 

@@ -1,9 +1,9 @@
 //! Replicas and backups that read slowly or pause still get an intact snapshot.
 
 use larder_base::crc64::crc64;
+use larder_testing::Random;
 use larder_tests::chain::{ServerKind, follow, settle};
 use larder_tests::digest::check_same_data;
-use larder_tests::random::Random;
 use larder_tests::{FaultProxy, Node, poll, programs, wait_until};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

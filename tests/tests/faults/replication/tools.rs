@@ -1,8 +1,8 @@
 //! Tests of the test helpers: digests, write loads and the fault proxy.
 
+use larder_testing::seed;
 use larder_tests::chain::makes;
 use larder_tests::digest::{Digest, check_same_data, difference};
-use larder_tests::random::seed;
 use larder_tests::writes::WriteLoad;
 use larder_tests::{FaultProxy, Node, wait_until};
 use std::io::{Read, Write};

@@ -3,8 +3,8 @@
 
 use super::*;
 use crate::cluster::under_load;
+use larder_testing::Random;
 use larder_tests::cluster::{ClusterClient, Network, Route, on_a_network};
-use larder_tests::random::{self, Random};
 use larder_tests::render;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -153,12 +153,12 @@ impl ThreeSites<'_> {
 #[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
 fn three_distant_sites_keep_the_promise() {
     let _permit = under_load();
-    let seed = random::seed();
+    let seed = larder_testing::seed();
     println!("seed {seed}");
     on_a_network(6, |network| {
         let mut sites = ThreeSites::start(network, seed);
         let mut shared = sites.heal();
-        let rounds = random::setting("LARDER_TEST_ROUNDS").unwrap_or(2) as usize;
+        let rounds = larder_testing::setting("LARDER_TEST_ROUNDS").unwrap_or(2) as usize;
         for round in 0..rounds {
             for step in 0..3 {
                 sites.commands();

@@ -4,7 +4,7 @@ use super::*;
 use larder_tests::digest::difference;
 use larder_tests::memcached::MemcachedClient;
 use larder_tests::writes::WriteLoad;
-use larder_tests::{Node, free_address, random};
+use larder_tests::{Node, free_address};
 use std::time::{Duration, Instant};
 
 #[test]
@@ -50,7 +50,7 @@ fn random_commands_in_both_sites_leave_equal_data_on_all_nodes() {
     let replica = Node::start_with(&[("--replicaof", &format!("127.0.0.1 {}", west.address().port()))]);
     wait_for(&mut replica.connect(), "INFO replication", "master_link_status:up");
     settle([east.connect(), west.connect()]);
-    let seed = random::seed();
+    let seed = larder_testing::seed();
     let load = |seed| WriteLoad { seed, keys: 200, writers: 1, commands: 4000 };
     let (tally, _) = load(seed).run_during(&east, || load(seed + 1).run(&west));
     assert!(tally.commands - tally.refused > 1000, "seed {seed}");

@@ -6,7 +6,7 @@
 //! old value that a slow load has stored. No TTL or audit can repair a key.
 //!
 //! Each fault and each bulk change has a round, and calm rounds follow it. `LARDER_TEST_LONG=1` compares a million reads.
-//! `LARDER_TEST_SEED` repeats the choices of a run, though not its timing.
+//! `LARDER_TEST_REPLAY` repeats the choices of a run, though not its timing.
 
 mod queries;
 mod schema;
@@ -16,10 +16,10 @@ use super::{capturing_origins, reader_of, start_cluster, wait_until_capturing};
 use crate::origin::{WAIT_MAX, stat};
 use larder_client::connection::Connection;
 use larder_client::resp::Reply;
+use larder_testing::{Random, seed};
 use larder_tests::cluster::{Cluster, ClusterClient};
 use larder_tests::concurrency::{TestLoad, TestPermit};
 use larder_tests::database::{Database, DatabaseKind, DatabaseSession, TextRow};
-use larder_tests::random::{Random, seed};
 use larder_tests::{poll, render, wait_long};
 use queries::{Key, Queries, rows_of};
 use schema::{BulkChange, Schema};
@@ -195,7 +195,7 @@ impl Trial<'_> {
         let writes =
             self.writers.each_ref().map(|writer| writer.recent.join(";\n")).join("\n-- the other connection\n");
         panic!(
-            "a stale read with LARDER_TEST_SEED={}, in pass {pass} after {round}\n     key: {name:?}\n   query: {query}\n   \
+            "a stale read with LARDER_TEST_REPLAY={}, in pass {pass} after {round}\n     key: {name:?}\n   query: {query}\n   \
              cache: {}\ndatabase: {expected:?}\n\n{}\nthe writes of this round:\n{writes}\n\nthe schema:\n{};\n",
             self.seed,
             render(reply),
@@ -358,7 +358,7 @@ fn keep_reading(mut clients: Clients, keys: &[Key], mut random: Random, is_over:
 /// `flags` are those of the database.
 fn run(product: DatabaseKind, flags: &str) {
     let _permit = TestPermit::acquire(TestLoad::UnderLoad);
-    let (calm_rounds, reads_min): (usize, usize) = if larder_testing::is_long() { (5, 1_000_000) } else { (1, 50_000) };
+    let (calm_rounds, reads_min): (usize, usize) = if larder_tests::is_long() { (5, 1_000_000) } else { (1, 50_000) };
     let seed = seed();
     let mut random = Random::new(seed);
     let schema = Schema::random(product, &mut random);

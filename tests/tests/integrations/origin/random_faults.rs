@@ -1,15 +1,15 @@
 //! A cluster in front of PostgreSQL, with a writer, readers and random faults. After each fault, no key may differ from the
 //! database.
 //!
-//! `LARDER_TEST_SEED` repeats the choices of a run. Each fault occurs once, and more of them for `LARDER_TEST_SECONDS`.
+//! `LARDER_TEST_REPLAY` repeats the choices of a run. Each fault occurs once, and more of them for `LARDER_TEST_SECONDS`.
 
 use crate::origin::WAIT_MAX;
 use crate::origin::changes::{LISTEN, ROWS, announcing_shop};
 use crate::origin::sql::{NAME, origins, rule};
+use larder_testing::{Random, seed, setting};
 use larder_tests::cluster::{AttemptResult, Cluster, ClusterClient};
 use larder_tests::concurrency::{TestLoad, TestPermit};
 use larder_tests::database::{Database, PgBouncer, PoolMode};
-use larder_tests::random::{Random, seed, setting};
 use larder_tests::{poll, render, wait_long};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;

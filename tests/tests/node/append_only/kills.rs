@@ -3,7 +3,7 @@
 use crate::append_only::{ALWAYS, restart, start_in};
 use larder_client::connection::Connection;
 use larder_client::resp::Reply;
-use larder_tests::random::{Random, seed, setting};
+use larder_testing::{Random, seed, setting};
 use larder_tests::small_disk::{SmallDisk, with_small_disks};
 use larder_tests::{Launch, Node, TestClient, render, wait_until};
 use std::net::SocketAddr;

@@ -1,8 +1,8 @@
 //! Files of Redis in Larder, and the other way round.
 
 use crate::append_only::{ALWAYS, copy_of, start_in};
+use larder_testing::seed;
 use larder_tests::digest::check_same_data;
-use larder_tests::random::seed;
 use larder_tests::writes::WriteLoad;
 use larder_tests::{Node, wait_until};
 

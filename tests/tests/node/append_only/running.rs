@@ -1,8 +1,8 @@
 //! The append-only file of a running node: settings, rewrites and replicas.
 
 use crate::append_only::{ALWAYS, aof_folder, names, restart, start_in};
+use larder_testing::seed;
 use larder_tests::digest::{Digest, check_same_data};
-use larder_tests::random::seed;
 use larder_tests::writes::WriteLoad;
 use larder_tests::{Launch, Node, TestClient, wait_until};
 

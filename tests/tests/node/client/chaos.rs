@@ -2,8 +2,8 @@
 
 use crate::client::alone;
 use larder_client::{Cache, Client, Options};
+use larder_testing::{Random, seed};
 use larder_tests::cluster::Cluster;
-use larder_tests::random::{Random, seed};
 use larder_tests::{FaultProxy, Node, runtime, wait_until};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,8 +1,8 @@
 //! Malformed requests, which both servers must answer with the same bytes.
 
-use crate::differential::random::{Random, seed};
-use larder_testing::runs;
+use larder_testing::{Random, seed};
 use larder_tests::Node;
+use larder_tests::runs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;

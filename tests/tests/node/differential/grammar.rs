@@ -1,7 +1,7 @@
 //! Expands a template (see `groups/mod.rs`) into a command.
 
-use crate::differential::random::Random;
 use crate::differential::words::{Dictionary, Words};
+use larder_testing::Random;
 
 /// Expands a template without its `!` prefix. `another` generates the command that replaces `CALL`.
 pub fn fill(

@@ -2,9 +2,9 @@
 
 use crate::differential::grammar::fill;
 use crate::differential::groups::{Group, Line};
-use crate::differential::random::Random;
 use crate::differential::words::{Dictionary, Words};
 use larder_base::number::parse_i64;
+use larder_testing::Random;
 use larder_tests::split;
 
 /// One step of a script.

@@ -18,7 +18,7 @@
 //! | `TTL` `PTTL` `AT` `PAT` `SECONDS` `MILLIS` | a time, relative or absolute, in seconds or milliseconds; a time to wait |
 //! | `DBNO` `GLOB` `PAYLOAD` `CHANNEL` | a database, a pattern, what DUMP returns, a channel |
 
-use crate::differential::random::Random;
+use larder_testing::Random;
 use larder_testing::lookalikes;
 
 /// A request's words.

@@ -2,6 +2,7 @@
 
 use super::{catalog, change, effects_of, is_selected, plan_of, query};
 use crate::{Affected, Dialect, PartKind};
+use larder_testing::{Random, seeds};
 
 type Value = Option<u64>;
 type Row = Vec<Value>;
@@ -11,22 +12,13 @@ const COLUMNS: [&str; 6] = ["t.id", "t.x", "t.y", "u.id", "u.t_id", "u.z"];
 const VALUES: [&str; 3] = ["0", "1", "2"];
 const JOINS: [&str; 4] = ["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"];
 
-struct Random(u64);
+fn random_row(random: &mut Random) -> Row {
+    (0..3).map(|_| Some(random.below(4) as u64).filter(|it| *it < 3)).collect()
+}
 
-impl Random {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % end
-    }
-
-    fn row(&mut self) -> Row {
-        (0..3).map(|_| Some(self.below(4) as u64).filter(|it| *it < 3)).collect()
-    }
-
-    fn condition(&mut self) -> Condition {
-        let equalities = (0..=self.below(2)).map(|_| (self.below(6), self.below(10))).collect();
-        Condition { equalities, is_any: self.below(6) == 0 }
-    }
+fn random_condition(random: &mut Random) -> Condition {
+    let equalities = (0..=random.below(2)).map(|_| (random.below(6), random.below(10))).collect();
+    Condition { equalities, is_any: random.below(6) == 0 }
 }
 
 /// Each equality has a column, and a column or, from 6 on, a part.
@@ -103,12 +95,12 @@ fn text(row: Option<&Row>) -> String {
 fn a_changed_result_is_selected() {
     let catalog = catalog();
     let mut narrow_hits = 0;
-    for seed in 0..500 {
-        let mut random = Random(seed);
+    for seed in seeds(500) {
+        let mut random = Random::new(seed);
         let join = Join {
             kind: random.below(4),
-            on: random.condition(),
-            filter: random.condition(),
+            on: random_condition(&mut random),
+            filter: random_condition(&mut random),
             output: random.below(6),
             limit: random.below(6).saturating_sub(3),
         };
@@ -116,14 +108,14 @@ fn a_changed_result_is_selected() {
         let sql = join.sql();
         let plan = plan_of(Dialect::Postgres, &catalog, query(&sql, &[kind; 2]));
         assert_eq!(plan.problem(0), None, "{sql}");
-        let mut tables: [Vec<Row>; 2] = [(); 2].map(|()| (0..3).map(|_| random.row()).collect());
+        let mut tables: [Vec<Row>; 2] = [(); 2].map(|()| (0..3).map(|_| random_row(&mut random)).collect());
         for _ in 0..8 {
             let before = tables.clone();
             let table = random.below(2);
             let at = random.below(5);
             let old = (at < tables[table].len()).then(|| tables[table].remove(at));
-            let mut new = old.clone().unwrap_or_else(|| random.row());
-            new[random.below(3)] = random.row()[0];
+            let mut new = old.clone().unwrap_or_else(|| random_row(&mut random));
+            new[random.below(3)] = random_row(&mut random)[0];
             let new = (old.is_none() || random.below(4) > 0).then_some(new);
             tables[table].extend(new.clone());
             let logged = change(&catalog, ["t", "u"][table], &text(old.as_ref()), &text(new.as_ref()));

@@ -16,19 +16,8 @@
 
 mod world;
 
-use larder_testing::Random;
-use std::time::Instant;
+use larder_testing::{Random, seed, seeds};
 use world::World;
-
-/// The seed, from `LARDER_TEST_SEED` or the time.
-fn seed() -> u64 {
-    let seed = std::env::var("LARDER_TEST_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(|| {
-        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |now| now.as_nanos());
-        now as u64 % 1_000_000
-    });
-    eprintln!("LARDER_TEST_SEED={seed}");
-    seed
-}
 
 /// Subjects a cluster to random events, then repairs it and waits until it is stable.
 fn run(seed: u64, nodes: usize, replicas: u8, events: usize) -> World {
@@ -51,19 +40,19 @@ fn run(seed: u64, nodes: usize, replicas: u8, events: usize) -> World {
 
 #[test]
 fn small_clusters_survive_random_events() {
-    let seed = seed();
-    for round in 0..8 {
-        let nodes = [1, 2, 3, 4, 6, 9][round % 6];
-        run(seed + round as u64, nodes, (round % 3) as u8, larder_testing::runs(120) as usize);
+    for seed in seeds(3) {
+        for nodes in [1, 2, 3, 4, 6, 9] {
+            for replicas in 0..3 {
+                run(seed, nodes, replicas, 120);
+            }
+        }
     }
 }
 
 #[test]
 fn five_hundred_nodes_survive_random_events() {
-    let start = Instant::now();
-    let seed = seed();
-    let world = run(seed, 500, 1, larder_testing::runs(5_000) as usize);
-    eprintln!("{} in {:?}", world.stats(), start.elapsed());
+    let world = run(seed(), 500, 1, 5_000);
+    eprintln!("{}", world.stats());
 }
 
 #[test]

@@ -201,7 +201,7 @@ impl History {
 
 #[test]
 fn reads_get_recent_values_and_those_written_before_through_the_same_node() {
-    for seed in 0..200 {
+    for seed in larder_testing::seeds(200) {
         let (hot_reads, mut random) = (hot_reads(), Random::new(seed));
         let mut history = History(vec![(0, u64::MAX)]);
         let (mut own, mut last, mut copies) = (0, 0, 0);
@@ -282,7 +282,7 @@ fn threads_share_copies_and_probes() {
 
 #[test]
 fn a_replica_answers_while_its_lag_is_known_to_be_short() {
-    for seed in 0..200 {
+    for seed in larder_testing::seeds(200) {
         let (hot_reads, mut random) = (hot_reads(), Random::new(seed));
         // When each write was acknowledged. The replica has applied some of them.
         let (mut writes, mut applied, mut own, mut answers) = (vec![0], 0, 0, 0);

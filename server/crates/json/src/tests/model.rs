@@ -2,7 +2,7 @@
 
 use super::{document, path};
 use crate::{Arithmetic, Condition, Document};
-use larder_testing::{Random, runs};
+use larder_testing::Random;
 use std::cmp::Reverse;
 
 const KEYS: [&str; 5] = ["a", "id", "name", "tags", "a_key_that_is_too_long_for_the_table_of_shared_keys"];
@@ -249,7 +249,7 @@ fn edit(random: &mut Random, tree: &mut Tree, actual: &mut Document, text: &str,
 
 #[test]
 fn random_edits_agree_with_a_tree() {
-    for seed in 0..runs(1000) {
+    for seed in larder_testing::seeds(1000) {
         let mut random = Random::new(seed);
         let mut tree = Tree::Array((0..3).map(|_| ("", Tree::random(&mut random, 3))).collect());
         let mut actual = document(&tree.text());

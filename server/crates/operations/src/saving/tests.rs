@@ -184,7 +184,7 @@ fn assert_same(seen: &State, expected: &State, context: &str) {
 
 #[test]
 fn a_snapshot_shows_one_point_in_time() {
-    for seed in 0..larder_testing::runs(8) {
+    for seed in 0..8 {
         let mut random = Random::new(seed);
         let mut client = filled(&mut random);
         let expected = state(&mut client);
@@ -269,7 +269,7 @@ fn change_long(client: &mut TestClient, random: &mut Random) {
 
 #[test]
 fn snapshots_are_consistent_for_long_strings() {
-    for seed in 500..500 + larder_testing::runs(12) {
+    for seed in 500..512 {
         let (mut random, mut client) = (Random::new(seed), TestClient::new());
         for number in 0..12 {
             let text: String =

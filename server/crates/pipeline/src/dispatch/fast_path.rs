@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn fast_paths_behave_like_handlers() {
         const START: u64 = 1_700_000_000_000;
-        for seed in 0..30 {
+        for seed in larder_testing::seeds(30) {
             let mut random = Random::new(seed);
             let (mut quick, mut slow) = (TestClient::stopped_at(START), TestClient::stopped_at(START));
             // A wait for a lease would hold up the rest.
@@ -215,7 +215,7 @@ mod tests {
     #[test]
     fn fast_paths_record_like_handlers() {
         const START: u64 = 1_700_000_000_000;
-        for seed in 0..10 {
+        for seed in larder_testing::seeds(10) {
             let mut random = Random::new(seed);
             let (mut quick, quick_replica) = TestClient::primary_with_replica(StoreOptions::default());
             let (mut slow, slow_replica) = TestClient::primary_with_replica(StoreOptions::default());

@@ -7,7 +7,6 @@ use larder_store::{Eviction, StoreOptions};
 use larder_testing::Random;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 mod deferred_sync;
@@ -512,10 +511,10 @@ impl RandomSequence {
     }
 }
 
-/// Runs a random sequence for each seed. Returns how many keys were evicted.
-fn compare_replicas(seeds: Range<u64>, steps: usize, options: StoreOptions) -> u64 {
+/// Runs random sequences. Returns how many keys were evicted.
+fn compare_replicas(sequences: u64, steps: usize, options: StoreOptions) -> u64 {
     let mut evicted = 0;
-    for seed in seeds {
+    for seed in larder_testing::seeds(sequences) {
         let mut sequence = RandomSequence::new(seed, options);
         let (mut replica, mut sent) = (TestClient::replica(), Vec::new());
         for step in 0..steps {
@@ -532,17 +531,14 @@ fn compare_replicas(seeds: Range<u64>, steps: usize, options: StoreOptions) -> u
 
 #[test]
 fn a_replica_has_the_same_data_as_its_primary() {
-    compare_replicas(0..larder_testing::runs(5), 2_000, StoreOptions::default());
+    compare_replicas(5, 2_000, StoreOptions::default());
 }
 
 #[test]
 fn a_replica_deletes_what_its_primary_evicts() {
     for eviction in [Eviction::AllkeysLarder, Eviction::VolatileLru] {
-        let evicted = compare_replicas(
-            100..100 + larder_testing::runs(2),
-            1_500,
-            StoreOptions { memory_max: 8 << 20, eviction, ..StoreOptions::default() },
-        );
+        let evicted =
+            compare_replicas(2, 1_500, StoreOptions { memory_max: 8 << 20, eviction, ..StoreOptions::default() });
         assert!(evicted > 0, "{eviction:?}");
     }
 }

@@ -54,7 +54,7 @@ const RULES: &[&str] = &[
 
 #[test]
 fn the_text_of_a_user_leads_to_an_equal_one() {
-    for seed in 0..2000 {
+    for seed in larder_testing::seeds(2000) {
         let mut random = Random::new(seed);
         let mut user = User::new(b"u", &CATALOG, false).unwrap();
         for _ in 0..random.below(12) {

@@ -6,7 +6,7 @@
 use super::node::{GROUPS, Record, SLOTS, is_in};
 use super::world::{Shard, Start, World};
 use larder_base::stamp::Version;
-use larder_testing::{Random, runs};
+use larder_testing::{Random, seeds_after};
 use std::collections::{BTreeMap, BTreeSet};
 
 const KEYS: usize = 14;
@@ -227,14 +227,12 @@ impl Simulation {
     }
 }
 
-#[test]
-fn a_new_primary_repeats_no_stamp_of_a_lost_write() {
-    [1397, 1680, 5014, 5424, 5674, 8122, 9524].into_iter().for_each(|seed| Simulation::new(seed).run());
-}
+/// Seeds that once failed: a new primary repeated the stamp of a lost write.
+const REGRESSIONS: &[u64] = &[1397, 1680, 5014, 5424, 5674, 8122, 9524];
 
 #[test]
 fn sites_agree_and_deleted_keys_stay_deleted() {
-    let seeds = std::env::var("LARDER_TEST_SEEDS").map_or(runs(1000), |seeds| seeds.parse().expect("a number"));
-    let failed = (0..seeds).filter(|seed| std::panic::catch_unwind(|| Simulation::new(*seed).run()).is_err());
-    assert_eq!(failed.take(10).collect::<Vec<_>>(), [], "these seeds have failed");
+    for seed in seeds_after(REGRESSIONS, 1000) {
+        Simulation::new(seed).run();
+    }
 }

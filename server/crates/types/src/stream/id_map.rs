@@ -307,9 +307,9 @@ impl<V: Clone> IdMapChunk<V> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::seeds;
     use super::*;
     use larder_testing::Random;
+    use larder_testing::seeds;
     use std::collections::BTreeMap;
 
     fn check(map: &IdMap<u32>, model: &BTreeMap<StreamId, u32>) {

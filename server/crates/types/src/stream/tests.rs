@@ -2,10 +2,10 @@
 //!
 //! Expected values are the replies of redis-server 7.0.15. Comments mention what has changed in 7.2.
 
-use super::testing::seeds;
 use super::*;
 use larder_base::number::Digits;
 use larder_testing::Random;
+use larder_testing::seeds;
 
 mod behaviour;
 mod model;

@@ -362,7 +362,7 @@ fn the_reads_and_the_write_wait_for_replicas() {
 fn replies_keep_their_order() {
     const RULES: [&str; 3] =
         ["lease on", "lease on stale-while-revalidate 1s", "lease on lease-blocking on lease-mget on"];
-    for seed in 0..300 {
+    for seed in larder_testing::seeds(300) {
         let mut random = Random::new(seed);
         let mut shared = SharedConnection::new(RULES[seed as usize % RULES.len()]);
         let (mut lines, mut bytes) = (Vec::new(), Vec::new());

@@ -2,8 +2,8 @@
 
 use super::schema::{Domain, GENERATED, Schema};
 use larder_client::resp::Reply;
+use larder_testing::Random;
 use larder_tests::database::TextRow;
-use larder_tests::random::Random;
 use serde_json::Value;
 
 /// The shapes of queries. `$A` and `$B` are relations, and `$COLUMNS` are some columns of `a`. Each placeholder is named

@@ -4,8 +4,8 @@
 //! number gives its role, so that every schema has cascades, partitions and a generated column. Types, collations, replica
 //! identities and the actions of foreign keys are random. Values are few, so that writes and keys meet often.
 
+use larder_testing::Random;
 use larder_tests::database::DatabaseKind;
-use larder_tests::random::Random;
 
 pub const TABLES: usize = 6;
 /// Table `n` below this has a foreign key to table `n - 1`.

@@ -1,8 +1,8 @@
 //! Random transactions.
 
 use super::schema::{Domain, IDS, Relation, Schema, TABLES};
+use larder_testing::Random;
 use larder_tests::database::{DatabaseLogin, DatabaseSession};
-use larder_tests::random::Random;
 
 /// A connection that writes, and reconnects when the database has been killed.
 pub struct Writer {

@@ -2,7 +2,7 @@
 
 use super::disk::Disk;
 use super::frame::SECTOR_BYTES;
-use crate::consensus::tests::random::Random;
+use larder_testing::Random;
 use std::collections::BTreeMap;
 use std::io;
 

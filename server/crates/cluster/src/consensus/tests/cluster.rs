@@ -1,5 +1,4 @@
-//! Raft clusters with all kinds of faults. Each run prints its seed; `LARDER_TEST_SEED=7` repeats a run.
-//! `LARDER_TEST_LONG` makes the random tests longer.
+//! Raft clusters with all kinds of faults.
 
 use super::super::journal::JournalStart;
 use super::super::limits::{ELECTION_TICKS, PROPOSAL_BYTES_MAX, PROPOSALS_MAX, READS_MAX};
@@ -8,8 +7,7 @@ use super::super::{
     TicketOutcome,
 };
 use super::network::{Network, NetworkFaults, TICK};
-use super::random::{Random, random_from, seeds};
-use larder_testing::runs;
+use larder_testing::{Random, seed, seeds};
 
 fn one_of(random: &mut Random, from: &[u64]) -> u64 {
     from[random.below(from.len())]
@@ -53,8 +51,8 @@ fn random_event(network: &mut Network, all: &[u64]) {
 
 #[test]
 fn committed_entries_survive_random_faults() {
-    for seed in seeds(runs(12)) {
-        let mut random = random_from(seed);
+    for seed in seeds(12) {
+        let mut random = Random::new(seed);
         let all: Vec<u64> = (1..=[1, 3, 3, 5][random.below(4)]).collect();
         let mut network = Network::new(random, &all);
         for _ in 0..4 {
@@ -70,8 +68,8 @@ fn committed_entries_survive_random_faults() {
 
 #[test]
 fn members_change_under_load_and_faults() {
-    for seed in seeds(runs(6)) {
-        let mut network = Network::new(random_from(seed), &[1]);
+    for seed in seeds(6) {
+        let mut network = Network::new(Random::new(seed), &[1]);
         (2..=5).for_each(|member| network.start(member, JournalStart::Join));
         let all: Vec<u64> = (1..=5).collect();
         for wanted in [&[1, 2, 3][..], &[1, 2, 3, 4, 5], &[3, 4, 5], &[1, 5], &[2]] {
@@ -96,7 +94,7 @@ fn members_change_under_load_and_faults() {
 /// tells it that there are others now.
 #[test]
 fn a_restarted_founder_does_not_consider_itself_the_only_voter() {
-    let mut random = random_from(seeds(1)[0]);
+    let mut random = Random::new(seed());
     for steps in (0..20).chain([50, 100, 200]) {
         let mut network = Network::new(Random::new(random.next()), &[1]);
         (2..=5).for_each(|member| network.start(member, JournalStart::Join));
@@ -166,7 +164,7 @@ fn propose_next_change(network: &mut Network, wanted: &[u64]) -> bool {
 
 #[test]
 fn a_learner_catches_up_although_the_first_snapshot_is_lost() {
-    let mut network = Network::new(random_from(seeds(1)[0]), &[1, 2, 3]);
+    let mut network = Network::new(Random::new(seed()), &[1, 2, 3]);
     let leader = network.elect();
     for _ in 0..50 {
         network.propose(leader, 20);
@@ -189,7 +187,7 @@ fn a_learner_catches_up_although_the_first_snapshot_is_lost() {
 #[test]
 #[ignore = "half a minute; cargo test -p larder-cluster --lib a_thousand_learners -- --ignored"]
 fn a_thousand_learners_follow() {
-    let mut network = Network::new(random_from(seeds(1)[0]), &[1, 2, 3]);
+    let mut network = Network::new(Random::new(seed()), &[1, 2, 3]);
     let leader = network.elect();
     network.run(5);
     let learners: Vec<u64> = (10..1010).collect();
@@ -207,7 +205,7 @@ fn a_thousand_learners_follow() {
 
 #[test]
 fn a_full_disk_on_a_follower_does_not_affect_the_others() {
-    let mut network = Network::new(random_from(seeds(1)[0]), &[1, 2, 3]);
+    let mut network = Network::new(Random::new(seed()), &[1, 2, 3]);
     let leader = network.elect();
     let full = (1..=3).find(|member| *member != leader).unwrap();
     network.run(5);
@@ -224,7 +222,7 @@ fn a_full_disk_on_a_follower_does_not_affect_the_others() {
 
 #[test]
 fn a_leader_with_a_full_disk_is_replaced() {
-    let mut network = Network::new(random_from(seeds(1)[0]), &[1, 2, 3]);
+    let mut network = Network::new(Random::new(seed()), &[1, 2, 3]);
     let old = network.elect();
     network.run(5);
     network.fill(old, true);
@@ -241,7 +239,7 @@ fn a_leader_with_a_full_disk_is_replaced() {
 
 #[test]
 fn an_isolated_leader_steps_down() {
-    let mut network = Network::new(random_from(seeds(1)[0]), &[1, 2, 3]);
+    let mut network = Network::new(Random::new(seed()), &[1, 2, 3]);
     let old = network.elect();
     network.run(5);
     network.faults.cut.extend((1..=3).flat_map(|other| [(old, other), (other, old)]));
@@ -259,7 +257,7 @@ fn an_isolated_leader_steps_down() {
 
 #[test]
 fn leadership_is_transferred_without_an_election_timeout() {
-    let mut network = Network::new(random_from(seeds(1)[0]), &[1, 2, 3]);
+    let mut network = Network::new(Random::new(seed()), &[1, 2, 3]);
     let old = network.elect();
     network.run(5);
     let new = old % 3 + 1;
@@ -276,7 +274,7 @@ fn leadership_is_transferred_without_an_election_timeout() {
 fn a_split_vote_is_resolved_quickly() {
     // A message takes up to half a tick, so two candidates often campaign at the same time.
     let mut ticks: Vec<u64> = Vec::new();
-    for seed in 0..runs(200) {
+    for seed in seeds(200) {
         let mut network = Network::new(Random::new(seed), &[1, 2, 3, 4, 5]);
         let leader = network.elect();
         network.run(5);
@@ -293,7 +291,7 @@ fn a_split_vote_is_resolved_quickly() {
 
 #[test]
 fn two_voters_and_a_witness_survive_the_loss_of_one() {
-    let mut network = Network::new(random_from(seeds(1)[0]), &[1, 2, 3]);
+    let mut network = Network::new(Random::new(seed()), &[1, 2, 3]);
     for round in 0..6 {
         let leader = network.elect();
         network.crash(leader);
@@ -307,7 +305,7 @@ fn two_voters_and_a_witness_survive_the_loss_of_one() {
 
 #[test]
 fn proposals_are_limited() {
-    let mut network = Network::new(random_from(seeds(1)[0]), &[1, 2]);
+    let mut network = Network::new(Random::new(seed()), &[1, 2]);
     let leader = network.elect();
     network.run(5);
     let consensus = network.consensus(leader);
@@ -326,7 +324,7 @@ fn proposals_are_limited() {
 
 #[test]
 fn invalid_member_changes_are_rejected() {
-    let mut network = Network::new(random_from(seeds(1)[0]), &[1, 2, 3]);
+    let mut network = Network::new(Random::new(seed()), &[1, 2, 3]);
     let leader = network.elect();
     network.run(5);
     let consensus = network.consensus(leader);
@@ -345,7 +343,7 @@ fn invalid_member_changes_are_rejected() {
 fn misdirected_and_impossible_messages_are_ignored() {
     use super::super::wire;
     use raft::eraftpb::{Message, MessageType};
-    let mut network = Network::new(random_from(seeds(1)[0]), &[1, 2, 3]);
+    let mut network = Network::new(Random::new(seed()), &[1, 2, 3]);
     let leader = network.elect();
     network.run(5);
     let follower = leader % 3 + 1;
@@ -369,8 +367,8 @@ fn misdirected_and_impossible_messages_are_ignored() {
 fn random_bytes_never_make_a_node_panic() {
     use super::super::wire;
     use raft::eraftpb::{Entry, Message, Snapshot};
-    for seed in seeds(runs(20)) {
-        let mut random = random_from(seed);
+    for seed in seeds(20) {
+        let mut random = Random::new(seed);
         let mut network = Network::new(random.clone(), &[1, 2, 3]);
         network.elect();
         network.faults = NetworkFaults { delay_max: 5, ..NetworkFaults::default() };

@@ -5,6 +5,5 @@ mod cluster;
 mod codec;
 mod generations;
 mod network;
-pub mod random;
 mod recovery;
 mod speed;

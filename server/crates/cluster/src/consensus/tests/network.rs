@@ -7,8 +7,8 @@ use super::super::{
     CommittedEntry, Consensus, ConsensusOptions, EntryPayload, Index, MemberChange, MemberId, RaftRole, StepOutput,
     Ticket, TicketOutcome,
 };
-use super::random::Random;
 use crate::id::Id;
+use larder_testing::Random;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Steps of the network per tick of a node.

@@ -3,8 +3,8 @@
 use super::super::journal::simulated::SimulatedDisk;
 use super::super::journal::{Error, Journal, JournalOwner, JournalStart, RecoveredLog};
 use super::super::{Consensus, ConsensusOptions, Index, JournalWrite, MemberId};
-use super::random::{Random, random_from, seeds};
 use crate::id::Id;
+use larder_testing::{Random, seed};
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use std::collections::BTreeSet;
 
@@ -127,7 +127,7 @@ fn live(power: usize) -> Option<(SimulatedDisk, JournalContent, Option<JournalWr
 
 #[test]
 fn a_crash_at_any_byte_loses_no_acknowledged_data() {
-    let mut random = random_from(seeds(1)[0]);
+    let mut random = Random::new(seed());
     let mut cuts = 0;
     let mut torn = 0;
     for power in 0.. {
@@ -171,7 +171,7 @@ fn a_cluster_needs_a_valid_number_of_voters() {
 
 #[test]
 fn a_crash_during_creation_leaves_no_journal() {
-    let mut random = random_from(seeds(1)[0]);
+    let mut random = Random::new(seed());
     for power in 0.. {
         let disk = SimulatedDisk::with_power(power);
         match Journal::create(disk, IDENTITY, found()) {
@@ -268,7 +268,7 @@ fn after_a_failed_sync_the_save_can_be_repeated() {
 
 #[test]
 fn a_full_disk_is_reported_and_loses_no_data() {
-    let mut random = random_from(seeds(1)[0]);
+    let mut random = Random::new(seed());
     for spare in 0..3000 {
         let (disk, mut content) = filled_journal();
         let (mut journal, _) = open(disk);

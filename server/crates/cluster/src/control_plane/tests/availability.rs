@@ -2,10 +2,10 @@
 
 use super::cluster::{Node, SimulatedCluster, id, node_of};
 use super::{ms, secs};
-use crate::consensus::tests::random::seeds;
 use crate::control_plane::ControlRequest;
 use crate::id::ShardId;
 use crate::topology::TopologyChange;
+use larder_testing::seeds;
 use std::time::Duration;
 
 /// Three shards with a replica each, long after the last change of the voters.
@@ -13,6 +13,11 @@ fn six_nodes(seed: u64) -> SimulatedCluster {
     let mut world = SimulatedCluster::serving(seed, 6, &[]);
     world.run_for(secs(3));
     world
+}
+
+/// Each scenario with each of several seeds.
+fn with_seeds<T: Copy, const N: usize>(scenarios: [T; N]) -> impl Iterator<Item = (u64, T)> {
+    seeds(5).flat_map(move |seed| scenarios.map(|scenario| (seed, scenario)))
 }
 
 /// A shard of which the leader is no member, with its primary and its replica.
@@ -71,7 +76,7 @@ fn a_killed_primary_is_replaced_within_two_seconds() {
 
 #[test]
 fn nodes_that_all_restart_one_after_another_register_without_a_timeout() {
-    for seed in 0..10 {
+    for seed in seeds(10) {
         let mut world = SimulatedCluster::serving(seed, 3, &[]);
         (1..=3).for_each(|node| world.kill(node));
         for node in 1..=3 {
@@ -87,8 +92,8 @@ fn nodes_that_all_restart_one_after_another_register_without_a_timeout() {
 
 #[test]
 fn a_killed_primary_that_leads_is_replaced_within_two_seconds() {
-    let mut late = Vec::new();
-    for seed in seeds(8) {
+    let mut times = Vec::new();
+    for seed in seeds(40) {
         let mut world = six_nodes(seed);
         let leader = world.leader().expect("there is a leader");
         promote(&mut world, leader);
@@ -96,15 +101,16 @@ fn a_killed_primary_that_leads_is_replaced_within_two_seconds() {
         world.kill(leader);
         let took = time_until_replaced(&mut world, shard, leader);
         assert!(took < secs(4), "after {took:?}");
-        late.extend((took > secs(2)).then_some((seed, took)));
+        times.push((seed, took));
     }
     // An election may have a split vote.
-    assert!(late.len() < 2, "seeds and times: {late:?}");
+    let late: Vec<_> = times.iter().filter(|(_, took)| *took > secs(2)).collect();
+    assert!(late.len() <= times.len().div_ceil(8), "seeds and times: {late:?}");
 }
 
 #[test]
 fn a_silent_primary_is_replaced_after_the_node_timeout() {
-    for seed in seeds(3) {
+    for seed in seeds(5) {
         let mut world = six_nodes(seed);
         let (shard, primary, _) = shard_without_leader(&world);
         world.pause(primary, secs(6));
@@ -116,7 +122,7 @@ fn a_silent_primary_is_replaced_after_the_node_timeout() {
 
 #[test]
 fn a_stale_replica_replaces_a_silent_primary_only_after_a_long_wait() {
-    for seed in seeds(2) {
+    for seed in seeds(5) {
         let mut world = six_nodes(seed);
         let (shard, primary, replica) = shard_without_leader(&world);
         world.cut_link(primary, replica);
@@ -130,7 +136,7 @@ fn a_stale_replica_replaces_a_silent_primary_only_after_a_long_wait() {
 
 #[test]
 fn a_short_pause_of_any_node_replaces_no_primary() {
-    for seed in seeds(2) {
+    for seed in seeds(5) {
         let mut world = six_nodes(seed);
         let primaries = world.primaries();
         for node in 1..=6 {
@@ -144,7 +150,7 @@ fn a_short_pause_of_any_node_replaces_no_primary() {
 
 #[test]
 fn a_pause_of_all_nodes_replaces_no_primary() {
-    for seed in seeds(2) {
+    for seed in seeds(5) {
         let mut world = six_nodes(seed);
         let primaries = world.primaries();
         for pause in [400, 550, 800, 1100, 2900, 3100, 5000, 20_000].map(ms) {
@@ -158,7 +164,7 @@ fn a_pause_of_all_nodes_replaces_no_primary() {
 
 #[test]
 fn a_cut_link_to_the_leader_changes_nothing() {
-    for seed in seeds(2) {
+    for seed in seeds(5) {
         let mut world = six_nodes(seed);
         let primaries = world.primaries();
         let (_, primary, _) = shard_without_leader(&world);
@@ -171,7 +177,7 @@ fn a_cut_link_to_the_leader_changes_nothing() {
 
 #[test]
 fn shards_serve_without_a_leader() {
-    for seed in seeds(2) {
+    for seed in seeds(5) {
         let mut world = six_nodes(seed);
         isolate_shards(&mut world);
         expect_service(&mut world, secs(30));
@@ -184,7 +190,7 @@ fn shards_serve_without_a_leader() {
 
 #[test]
 fn shards_serve_over_a_slow_or_lossy_network() {
-    for (seed, (round_trip, loss)) in seeds(3).into_iter().zip([(200, 0), (300, 0), (150, 5)]) {
+    for (seed, (round_trip, loss)) in with_seeds([(200, 0), (300, 0), (150, 5)]) {
         let mut world = six_nodes(seed);
         world.round_trip = ms(round_trip);
         expect_service(&mut world, secs(3));
@@ -195,7 +201,7 @@ fn shards_serve_over_a_slow_or_lossy_network() {
 
 #[test]
 fn throttled_nodes_serve() {
-    for seed in seeds(2) {
+    for seed in seeds(5) {
         let mut world = six_nodes(seed);
         world.is_throttled = true;
         expect_service(&mut world, secs(20));
@@ -204,7 +210,7 @@ fn throttled_nodes_serve() {
 
 #[test]
 fn shards_serve_with_slow_or_full_disks_while_a_replica_restarts() {
-    for (seed, is_full) in seeds(4).into_iter().zip([false, true].into_iter().cycle()) {
+    for (seed, is_full) in with_seeds([false, true]) {
         let mut world = six_nodes(seed);
         let primaries = world.primaries();
         let (.., replica) = shard_without_leader(&world);
@@ -228,7 +234,7 @@ fn shards_serve_with_slow_or_full_disks_while_a_replica_restarts() {
 
 #[test]
 fn an_untouched_shard_serves_after_the_majority_is_lost_and_a_recovery_repairs_the_others() {
-    for seed in seeds(2) {
+    for seed in seeds(5) {
         let mut world = six_nodes(seed);
         [1, 2, 3].into_iter().for_each(|node| world.power_off(node));
         for _ in 0..1000 {
@@ -244,7 +250,7 @@ fn an_untouched_shard_serves_after_the_majority_is_lost_and_a_recovery_repairs_t
 
 #[test]
 fn a_primary_that_is_cut_off_can_be_replaced_or_removed_by_force() {
-    for (seed, is_removed) in seeds(4).into_iter().zip([false, true].into_iter().cycle()) {
+    for (seed, is_removed) in with_seeds([false, true]) {
         let mut world = six_nodes(seed);
         let (shard, primary, replica) = shard_without_leader(&world);
         let leader = world.leader().expect("there is a leader");
@@ -262,7 +268,7 @@ fn a_primary_that_is_cut_off_can_be_replaced_or_removed_by_force() {
 
 #[test]
 fn a_rolling_upgrade_ends_with_shard_leases() {
-    for seed in seeds(2) {
+    for seed in seeds(5) {
         let mut world = SimulatedCluster::serving(seed, 6, &[1, 2, 3, 4, 5, 6]);
         for (node, partner) in [(1, 2), (2, 1), (3, 4), (4, 3), (5, 6), (6, 5)] {
             promote(&mut world, partner);
@@ -277,7 +283,7 @@ fn a_rolling_upgrade_ends_with_shard_leases() {
 
 #[test]
 fn a_node_of_an_earlier_version_brings_back_the_leases_of_the_leader() {
-    for seed in seeds(3) {
+    for seed in seeds(5) {
         let mut world = six_nodes(seed);
         let (shard, primary, _) = shard_without_leader(&world);
         let leader = world.leader().expect("there is a leader");
@@ -297,7 +303,7 @@ fn a_node_of_an_earlier_version_brings_back_the_leases_of_the_leader() {
 
 #[test]
 fn released_slots_get_no_owner_while_their_shard_may_still_serve_them() {
-    for seed in seeds(2) {
+    for seed in seeds(5) {
         let mut world = six_nodes(seed);
         let (shard, primary, replica) = shard_without_leader(&world);
         world.isolate(&[primary, replica]);

@@ -8,11 +8,11 @@ use crate::bus::{self, ChangeOutcome, Message};
 use crate::consensus::MemberId;
 use crate::consensus::journal::simulated::SimulatedDisk;
 use crate::consensus::journal::{Journal, JournalOwner, JournalStart, RecoveredLog};
-use crate::consensus::tests::random::{Random, random_from};
 use crate::control_plane::{ControlPlane, ControlRequest, LocalNode};
 use crate::id::{Id, ShardId};
 use crate::orchestrator::OrchestratorSettings;
 use crate::topology::{NodeEndpoint, NodeFacts, Shard, Topology, TopologyChange};
+use larder_testing::Random;
 use larder_wire::slot::Slot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -93,7 +93,7 @@ impl SimulatedCluster {
     /// Starts the nodes 1 to `nodes`. Several nodes start with shards and voters, as if they had joined before.
     pub fn start(seed: u64, nodes: Node, replicas: u8, old: &[Node]) -> SimulatedCluster {
         let mut world = SimulatedCluster {
-            random: random_from(seed),
+            random: Random::new(seed),
             now: secs(5),
             hosts: BTreeMap::new(),
             down: BTreeMap::new(),
@@ -466,7 +466,7 @@ impl Drop for SimulatedCluster {
         if !std::thread::panicking() {
             return;
         }
-        eprintln!("failed at {:?} with LARDER_TEST_SEED={}, after:", self.now, self.seed);
+        eprintln!("failed at {:?} with the seed {}, after:", self.now, self.seed);
         self.history.iter().for_each(|line| eprintln!("  {line}"));
         for (node, host) in self.hosts.iter().take(16) {
             let control = &host.control;

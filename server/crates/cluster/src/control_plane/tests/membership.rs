@@ -4,9 +4,9 @@ use super::cluster::{Node, SimulatedCluster, id};
 use super::{ms, secs};
 use crate::bus::ChangeOutcome;
 use crate::consensus::MemberId;
-use crate::consensus::tests::random::seeds;
 use crate::control_plane::ControlRequest;
 use crate::topology::TopologyChange;
+use larder_testing::seeds;
 use larder_wire::slot::Slot;
 use std::collections::BTreeSet;
 
@@ -94,7 +94,7 @@ fn a_drained_leader_does_not_hand_over_to_a_dead_voter() {
 
 #[test]
 fn stops_in_quick_succession_keep_a_majority_of_the_voters() {
-    for seed in seeds(larder_testing::runs(80)) {
+    for seed in seeds(80) {
         let mut world = SimulatedCluster::serving(seed, 6, &[]);
         // Some nodes then ask while the voters change.
         world.round_trip = ms(30);

@@ -5,10 +5,10 @@
 
 use super::cluster::{LOCAL_ROUND_TRIP, Node, SimulatedCluster, id, node_of};
 use super::{ms, secs};
-use crate::consensus::tests::random::seeds;
 use crate::control_plane::ControlRequest;
 use crate::id::Id;
 use crate::topology::{Topology, TopologyChange};
+use larder_testing::{seeds_after, setting};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -333,14 +333,13 @@ impl FaultHistory {
     }
 }
 
-fn number_from_env(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
-}
+/// Seeds that once failed.
+const REGRESSIONS: &[u64] = &[967_382_596];
 
 #[test]
 fn no_slot_ever_has_two_writers_and_the_cluster_recovers() {
-    let faults = number_from_env("LARDER_TEST_FAULTS").unwrap_or(12);
-    for seed in seeds(number_from_env("LARDER_TEST_SEEDS").unwrap_or_else(|| larder_testing::runs(500))) {
+    let faults = setting("LARDER_TEST_FAULTS").unwrap_or(12);
+    for seed in seeds_after(REGRESSIONS, 500) {
         let mut history = FaultHistory::new(seed);
         history.play(faults);
         history.end_faults();

@@ -95,7 +95,7 @@ fn use_up_stream(stream: &mut Stream) {
 #[test]
 fn damaged_values_are_rejected_or_usable() {
     let mut loaded = [0; 2];
-    for seed in 0..400 {
+    for seed in larder_testing::seeds(400) {
         let mut random = Random::new(seed);
         let payload = dump(&draw(&mut random), seed % 4 == 0);
         for change in 0..100 {
@@ -130,7 +130,7 @@ fn describe_content(value: &RdbValue) -> String {
 
 #[test]
 fn values_with_a_changed_type_are_rejected_or_usable() {
-    for seed in 0..200 {
+    for seed in larder_testing::seeds(200) {
         let payload = dump(&draw(&mut Random::new(seed)), false);
         for kind in 0..32 {
             let mut other = body(&payload).to_vec();
