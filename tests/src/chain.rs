@@ -19,16 +19,13 @@ use crate::fault_proxy::FaultProxy;
 use crate::node::Node;
 use crate::process::is_other_server;
 use crate::programs;
-use crate::wait::{wait_long, wait_until};
+use crate::wait::{WAIT_MAX, wait_long, wait_until};
 use std::env;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 /// The default chain.
 const CHAIN: &str = "redis,larder,larder,redis";
-
-/// How long servers may take to have the same data.
-const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The program at a position of the chain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

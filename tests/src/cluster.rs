@@ -27,8 +27,10 @@ mod status;
 
 use crate::client::TestClient;
 use crate::launch::ProgramOutput;
+use crate::long::is_long;
 use crate::ports::free_address;
 use crate::process::{self, new_folder};
+pub use crate::wait::WAIT_MAX;
 use crate::wait::wait_long;
 use clock::SimulatedClock;
 pub use cluster_client::{AttemptResult, ClusterClient};
@@ -44,8 +46,16 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Time limit for any condition. It is generous, so that a busy machine causes no failures.
-pub const WAIT_MAX: Duration = Duration::from_secs(60);
+/// The server's default, for tests that wait until a silent node counts as failed.
+pub const SHORT_NODE_TIMEOUT: (&str, &str) = ("--cluster-node-timeout", "3000");
+
+/// Timeouts that a busy machine does not reach. A killed node is noticed without them, since its port is closed.
+const LONG_TIMEOUTS: [(&str, &str); 2] = [("--cluster-node-timeout", "10000"), ("--durability-timeout", "10000")];
+
+/// The time after which a client gives up on a node. A paused node accepts connections but does not reply.
+fn reply_timeout() -> Duration {
+    Duration::from_secs(if is_long() { 1 } else { 10 })
+}
 
 /// The nodes of a cluster. Dropping it kills them and removes their folders. If the test has failed, it first
 /// prints the ends of their logs.
@@ -57,12 +67,19 @@ pub struct Cluster {
     flags: Vec<(String, String)>,
 }
 
-/// Adds `--routing redirect`, unless the test has set another value. Tests can then see which node serves a
-/// command.
-fn with_routing<'a>(flags: impl Iterator<Item = &'a (&'a str, &'a str)>) -> Vec<(String, String)> {
+/// Adds flags that the test has not set. With `--routing redirect`, tests see which node serves a command. Shards with
+/// replicas get [`LONG_TIMEOUTS`] to keep their roles, except in `tests/long`, which judges the server's defaults.
+fn with_defaults<'a>(flags: impl Iterator<Item = &'a (&'a str, &'a str)>) -> Vec<(String, String)> {
     let mut flags: Vec<(String, String)> = flags.map(|(name, value)| (name.to_string(), value.to_string())).collect();
-    if !flags.iter().any(|(name, _)| name == "--routing") {
-        flags.push(("--routing".to_owned(), "redirect".to_owned()));
+    let has_replicas = flags.iter().any(|(name, value)| name == "--cluster-replicas" && value != "0");
+    let mut defaults = vec![("--routing", "redirect")];
+    if has_replicas && !is_long() {
+        defaults.extend(LONG_TIMEOUTS);
+    }
+    for (name, value) in defaults {
+        if !flags.iter().any(|(other, _)| other == name) {
+            flags.push((name.to_owned(), value.to_owned()));
+        }
     }
     flags
 }
@@ -89,12 +106,17 @@ impl Cluster {
             let range = counts.iter().min().zip(counts.iter().max());
             seen.is_settled && range.is_some_and(|(least, most)| most - least <= 1)
         });
+        // Until then, the loss of the first node would be the loss of the only voter.
+        self.wait_until("three nodes vote", |cluster| {
+            let nodes = cluster.running_nodes();
+            nodes.len() < 3 || nodes.iter().all(|node| cluster.status_of(*node).is_some_and(|seen| seen.voters >= 3))
+        });
     }
 
     /// Prepares nodes that will found a cluster together, without starting them.
     pub fn prepare(nodes: usize, flags: &[(&str, &str)]) -> Self {
         let folder = new_folder();
-        let flags = with_routing(flags.iter());
+        let flags = with_defaults(flags.iter());
         let members = (0..nodes).map(|number| NodeProcess::new(&folder, number, JoinMethod::Founder)).collect();
         Self { folder, members, flags }
     }
@@ -102,7 +124,7 @@ impl Cluster {
     /// Prepares nodes that wait for an operator, without starting them.
     pub fn prepare_manual(nodes: usize, flags: &[(&str, &str)]) -> Self {
         let folder = new_folder();
-        let flags = with_routing(flags.iter());
+        let flags = with_defaults(flags.iter());
         let member = |number| {
             // Without a bus port, `redis-cli` expects it 10000 above the client port.
             let address = free_address();
@@ -127,7 +149,7 @@ impl Cluster {
         // elsewhere.
         const OPEN: &[(&str, &str)] = &[("--cluster-secret", "of these tests alone"), ("--protected-mode", "no")];
         let folder = new_folder();
-        let flags = with_routing(OPEN.iter().chain(flags));
+        let flags = with_defaults(OPEN.iter().chain(flags));
         let library = clock::build(&folder).expect("a clock can be built");
         let member = |number| {
             let address = network.address(number);
@@ -476,7 +498,8 @@ impl Cluster {
 
     fn note_incarnation(&mut self, node: usize) {
         let port = self.address(node).port();
-        let seen = std::iter::once(node).chain(self.running_nodes()).find_map(|node| self.status_of(node));
+        let own = self.members[node].is_active().then_some(node);
+        let seen = own.into_iter().chain(self.running_nodes()).find_map(|node| self.status_of(node));
         let known = seen.and_then(|seen| Some(seen.at(port)?.incarnation.clone()));
         let member = &mut self.members[node];
         member.last_incarnation = known.or(member.last_incarnation.take());

@@ -8,9 +8,6 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The default timeout for a reply.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// Redirects to follow in one attempt.
 const REDIRECTS_MAX: usize = 5;
 
@@ -55,7 +52,7 @@ impl ClusterClient {
             nodes_by_slot: BTreeMap::new(),
             next_index: 0,
             first_commands: Vec::new(),
-            wait: REPLY_TIMEOUT,
+            wait: super::reply_timeout(),
         }
     }
 

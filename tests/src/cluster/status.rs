@@ -3,10 +3,6 @@
 use larder_client::connection::{Connection, Options};
 use larder_client::resp::Reply;
 use std::net::SocketAddr;
-use std::time::Duration;
-
-/// A paused node accepts connections but does not reply.
-const WAIT: Option<Duration> = Some(Duration::from_secs(1));
 
 /// The status of a cluster as reported by one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +18,8 @@ pub struct ClusterStatus {
     pub in_sync: Vec<String>,
     /// Whether no slot is moving.
     pub is_settled: bool,
+    /// The number of nodes that vote.
+    pub voters: usize,
 }
 
 /// A line of `CLUSTER NODES`.
@@ -41,7 +39,8 @@ pub struct NodeLine {
 impl ClusterStatus {
     /// Queries the node at this address. `None` if it does not answer, or the reply is invalid.
     pub fn by(address: SocketAddr) -> Option<Self> {
-        let options = Options { connect_timeout: WAIT, read_timeout: WAIT, ..Options::default() };
+        let wait = Some(super::reply_timeout());
+        let options = Options { connect_timeout: wait, read_timeout: wait, ..Options::default() };
         let mut connection = Connection::open_with(address, options).ok()?;
         // This has to come first. Otherwise a node that is about to discard its data might still be listed as
         // in sync.
@@ -61,7 +60,8 @@ impl ClusterStatus {
         let lists = topology.split("\"in_sync\":[").skip(1).filter_map(|rest| rest.split(']').next());
         let in_sync = lists.flat_map(|list| list.split(',')).map(|id| id.trim_matches('"').to_owned()).collect();
         let is_settled = topology.contains("\"moves\":[]");
-        Some(Self { is_ok, is_up_to_date, nodes, in_sync, is_settled })
+        let voters = info.lines().find_map(|line| line.strip_prefix("cluster_voters:"))?.parse().ok()?;
+        Some(Self { is_ok, is_up_to_date, nodes, in_sync, is_settled, voters })
     }
 
     /// The node with this port.

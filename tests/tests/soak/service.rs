@@ -1,13 +1,9 @@
 //! The two deployments under test: a primary with replicas, and a cluster.
 
 use larder_testing::setting;
-use larder_tests::cluster::{Cluster, ClusterClient, Network, NodeLine};
+use larder_tests::cluster::{Cluster, ClusterClient, Network, NodeLine, SHORT_NODE_TIMEOUT};
 use larder_tests::small_disk::SmallDisk;
-use larder_tests::{TestClient, wait_long};
-use std::time::Duration;
-
-/// How long recovery may take after all faults have ended.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+use larder_tests::{TestClient, WAIT_MAX, wait_long};
 
 /// KiB of a node's disk, of which its data takes little.
 const DISK_KIB: usize = 8 << 10;
@@ -207,7 +203,8 @@ pub const NODES: usize = 6;
 
 impl<'a> ClusterService<'a> {
     pub fn start(has_disks: bool, network: Option<&'a Network>) -> Self {
-        let flags = [("--cluster-replicas", "1"), SAVES];
+        // The limit on the wait for a reply holds with the server's default timeouts.
+        let flags = [("--cluster-replicas", "1"), SHORT_NODE_TIMEOUT, ("--durability-timeout", "1000"), SAVES];
         let mut nodes = match network {
             Some(network) => Cluster::prepare_on(network, &flags),
             None => Cluster::prepare(NODES, &flags),

@@ -6,7 +6,7 @@ use crate::service::Service;
 use larder_testing::{Random, seed};
 use larder_tests::cluster::{AckLevel, WriteHistory, check_histories, check_reads_and_writes};
 use larder_tests::load::SetOnDrop;
-use larder_tests::wait_long;
+use larder_tests::{WAIT_MAX, wait_long};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::thread;
@@ -17,9 +17,8 @@ const WRITERS: usize = 3;
 /// Keys per writer and round. New keys in each round keep the lists short.
 const KEYS: usize = 4;
 
-/// The number of writes to wait for without faults, and the time limit for them.
+/// The number of writes to wait for without faults.
 const WRITES: usize = 100;
-const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// How long any client may wait for a reply.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
