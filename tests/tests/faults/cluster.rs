@@ -9,8 +9,8 @@
 //! * `cargo test -p larder-tests --test faults at_each_step -- --ignored --nocapture` interrupts slot migrations at
 //!   each step, in each way.
 //!
-//! The nodes of a cluster are many processes, and their timeouts are short. So each test waits for a permit, see
-//! `larder_tests::concurrency`. Clients write at full speed, and tests try all cases, only with `LARDER_TEST_LONG=1`.
+//! The nodes of a cluster are many processes, so each test waits for a permit, see `larder_tests::concurrency`. Only with
+//! `LARDER_TEST_LONG=1` do clients write at full speed, and do all nodes have the server's default timeouts.
 
 mod abandonment;
 mod append_only;
@@ -33,6 +33,7 @@ mod moves;
 mod operator_errors;
 mod plain;
 mod queues;
+mod quorum;
 mod recovery;
 mod repairs;
 mod reporting;
@@ -45,9 +46,8 @@ mod unequal_databases;
 mod user_changes;
 mod users;
 
-use larder_testing::Random;
 use larder_tests::concurrency::{TestLoad, TestPermit};
-use larder_tests::runs;
+use larder_tests::is_long;
 
 /// For measurements: no other test runs meanwhile.
 pub fn alone() -> TestPermit {
@@ -64,9 +64,7 @@ pub fn under_load() -> TestPermit {
     TestPermit::acquire(TestLoad::UnderLoad)
 }
 
-/// All cases with `LARDER_TEST_LONG=1`, and otherwise one in ten, but at least one.
-pub fn some_of<T: Copy>(cases: &[T], random: &mut Random) -> Vec<T> {
-    let first = random.below(cases.len());
-    let chosen = cases.iter().cycle().skip(first);
-    chosen.take(runs(cases.len() as u64) as usize).copied().collect()
+/// For tests that call `check_duration`: they run alone if their times are judged.
+pub fn alone_if_timed() -> TestPermit {
+    if is_long() { alone() } else { side_by_side() }
 }

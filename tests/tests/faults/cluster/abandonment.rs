@@ -6,7 +6,6 @@ use larder_tests::cluster::{Cluster, WAIT_MAX};
 /// Starts three shards, and sets a key on the last node. Returns the key.
 fn start(flags: &[(&str, &str)]) -> (Cluster, String) {
     let cluster = Cluster::start(3, flags);
-    cluster.wait_until("all nodes vote", |cluster| cluster.client(2).text("CLUSTER INFO").contains("cluster_voters:3"));
     let key = (0..1000).map(|number| format!("key{number}")).find(|key| cluster.primary_of(key) == 2).unwrap();
     cluster.client(2).check(&format!("SET {key} old"), "OK");
     (cluster, key)
@@ -48,6 +47,7 @@ fn the_keys_of_a_dead_node_become_misses_and_do_not_return_from_its_snapshot() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_node_that_wakes_after_its_abandonment_serves_no_old_key() {
     let _permit = side_by_side();
     let (mut cluster, key) = start_abandoning();

@@ -1,9 +1,8 @@
 //! Clusters with append-only files, all of whose nodes are killed.
 
 use crate::cluster::load::{StopOnDrop, append_to_the_end};
-use crate::cluster::{side_by_side, some_of, under_load};
+use crate::cluster::{side_by_side, under_load};
 use larder_client::slot;
-use larder_testing::{Random, seed};
 use larder_tests::cluster::{Cluster, WAIT_MAX, check_histories};
 use larder_tests::render;
 use larder_tests::small_disk::{SmallDisk, with_small_disks};
@@ -42,9 +41,6 @@ fn pair_with_witness() -> (Cluster, usize, usize) {
     let mut cluster = Cluster::prepare(3, &[&ALWAYS[..], &flags[..]].concat());
     cluster.set(WITNESS, "--cluster-witness", "yes");
     cluster.run_until_settled();
-    cluster.wait_until("all nodes vote", |cluster| {
-        (0..3).all(|node| cluster.client(node).text("CLUSTER INFO").contains("cluster_voters:3"))
-    });
     // The first round waits for the base of the replica's files, and the second is a write after both bases.
     (0..2).for_each(|_| sync_files(&cluster, "synced", 1));
     let primary = cluster.primary_of("synced");
@@ -141,6 +137,7 @@ fn a_replica_that_is_behind_and_returns_first_continues_from_its_primary() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_replaced_primary_does_not_win_with_its_longer_file() {
     let _permit = side_by_side();
     let (mut cluster, primary, replica) = pair_with_witness();
@@ -173,7 +170,7 @@ fn a_node_that_founds_a_cluster_keeps_the_keys_that_it_has_loaded() {
 }
 
 #[test]
-#[cfg_attr(missing = "namespaces", ignore = "needs namespaces")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_node_that_starts_on_a_full_disk_accepts_writes_once_there_is_room() {
     let _permit = side_by_side();
     with_small_disks(|| {
@@ -210,6 +207,7 @@ fn a_node_that_starts_on_a_full_disk_accepts_writes_once_there_is_room() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_newer_snapshot_wins_only_if_the_files_were_not_kept_meanwhile() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(1, &ALWAYS);
@@ -241,7 +239,7 @@ fn a_newer_snapshot_wins_only_if_the_files_were_not_kept_meanwhile() {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+#[ignore = "a variation; tests/long runs it"]
 fn slots_with_writes_move_to_a_target_whose_syncs_take_over_a_second() {
     let _permit = under_load();
     let mut cluster = Cluster::prepare(1, &[("--enable-debug-command", "local")]);
@@ -270,9 +268,18 @@ fn slots_with_writes_move_to_a_target_whose_syncs_take_over_a_second() {
 
 #[test]
 fn a_slot_move_that_is_killed_loses_no_key_and_brings_none_back() {
+    kill_slot_moves_after(&["handed-over"]);
+}
+
+#[test]
+#[ignore = "a variation; tests/long runs it"]
+fn a_slot_move_that_is_killed_at_an_earlier_step_loses_no_key_and_brings_none_back() {
+    kill_slot_moves_after(&["cleared", "copied", "confirmed", "held", "brought", "asked"]);
+}
+
+fn kill_slot_moves_after(steps: &[&str]) {
     let _permit = side_by_side();
-    let steps = ["cleared", "copied", "confirmed", "held", "brought", "asked", "handed-over"];
-    for step in some_of(&steps, &mut Random::new(seed())) {
+    for step in steps {
         let mut cluster = Cluster::start(1, &[&ALWAYS[..], &[("--enable-debug-command", "local")]].concat());
         let keys: Vec<String> = (0..2000).map(|key| format!("key:{key}")).collect();
         let commands: Vec<String> = keys.iter().map(|key| format!("SET {key} 1\r\n")).collect();

@@ -4,14 +4,16 @@
 
 use crate::cluster::load::StopOnDrop;
 use crate::cluster::under_load;
-use larder_tests::cluster::{AttemptResult, Cluster, ClusterClient, Network, NodeLine, Route, WAIT_MAX, on_a_network};
+use larder_tests::cluster::{
+    AttemptResult, Cluster, ClusterClient, Network, NodeLine, Route, SHORT_NODE_TIMEOUT, WAIT_MAX, on_a_network,
+};
 use larder_tests::small_disk::{SmallDisk, with_small_disks};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::thread;
 use std::time::Duration;
 
-const ONE_REPLICA: &[(&str, &str)] = &[("--cluster-replicas", "1")];
+const ONE_REPLICA: &[(&str, &str)] = &[("--cluster-replicas", "1"), SHORT_NODE_TIMEOUT];
 
 /// How long a fault lasts that has to outlast the default `cluster-node-timeout` of three seconds.
 const BEYOND_NODE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -34,6 +36,7 @@ fn a_pause_of_all_nodes_causes_no_error() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn throttled_nodes_cause_no_error() {
     let _permit = under_load();
     let mut cluster = Cluster::start(6, ONE_REPLICA);
@@ -53,6 +56,7 @@ fn round_trips_of_300_ms_cause_no_error() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_short_pause_of_a_primary_causes_no_failover() {
     let _permit = under_load();
     let mut cluster = Cluster::start(6, ONE_REPLICA);
@@ -61,10 +65,12 @@ fn a_short_pause_of_a_primary_causes_no_failover() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_long_script_during_a_rule_change_causes_no_failover() {
     let _permit = under_load();
     // On a busy machine the script takes longer, which must not lead to `BUSY` errors.
-    let mut cluster = Cluster::start(6, &[("--cluster-replicas", "1"), ("--busy-reply-threshold", "60000")]);
+    let mut cluster =
+        Cluster::start(6, &[("--cluster-replicas", "1"), SHORT_NODE_TIMEOUT, ("--busy-reply-threshold", "60000")]);
     let busy = primary_beside_leader(&cluster);
     let key = key_on(&cluster, busy, "counter");
     let other = leader(&cluster);
@@ -79,7 +85,7 @@ fn a_long_script_during_a_rule_change_causes_no_failover() {
 }
 
 #[test]
-#[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_primary_without_a_link_to_the_leader_keeps_serving() {
     let _permit = under_load();
     on_a_network(3, |network| {
@@ -109,7 +115,7 @@ fn a_replica_that_restarts_while_syncs_are_slow_causes_no_error() {
 }
 
 #[test]
-#[cfg_attr(missing = "namespaces", ignore = "needs namespaces")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_replica_that_restarts_while_disks_are_full_causes_no_error() {
     let _permit = under_load();
     with_small_disks(|| {
@@ -152,6 +158,7 @@ fn an_untouched_shard_keeps_serving_without_a_majority_of_voters() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_silent_primary_is_replaced() {
     let _permit = under_load();
     let mut cluster = Cluster::start(6, ONE_REPLICA);
@@ -171,7 +178,7 @@ fn a_silent_primary_is_replaced() {
 }
 
 #[test]
-#[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_stale_replica_is_not_promoted_after_a_short_pause() {
     let _permit = under_load();
     on_a_network(6, |network| {

@@ -49,6 +49,7 @@ fn a_replica_serves_reads_after_readonly() {
 }
 
 #[test]
+#[ignore = "timed; tests/long runs it"]
 fn a_command_that_waits_for_the_cluster_keeps_no_other_client_waiting() {
     let _permit = under_load();
     // One worker serves both clients.

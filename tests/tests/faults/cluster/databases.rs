@@ -1,7 +1,7 @@
 //! The databases of a cluster: each spans all nodes, and moves, fails over and restarts with them.
 
 use crate::cluster::moves::wait_until_even;
-use crate::cluster::{alone, side_by_side};
+use crate::cluster::{side_by_side, under_load};
 use larder_client::connection::Connection;
 use larder_testing::{Random, seed};
 use larder_tests::cluster::{Cluster, WAIT_MAX};
@@ -175,7 +175,7 @@ fn transactions_scripts_and_waiting_clients_stay_in_their_database() {
 
 #[test]
 fn a_pipeline_that_changes_databases_is_answered_in_its_order() {
-    let _alone = alone();
+    let _permit = under_load();
     let cluster = three();
     let mut model = DatabaseModel::new(seed());
     let mut connection = Connection::open(cluster.address(2)).expect("the node listens");
@@ -194,7 +194,7 @@ fn a_pipeline_that_changes_databases_is_answered_in_its_order() {
 
 #[test]
 fn slots_move_with_the_keys_of_all_databases() {
-    let _alone = alone();
+    let _permit = under_load();
     let mut cluster = Cluster::start(2, &[("--cluster-replicas", "0"), FORWARD]);
     let mut model = DatabaseModel::new(seed());
     let mut client = cluster.client(0);
@@ -295,8 +295,7 @@ fn a_url_with_a_database_works_in_other_clients() {
     let forward_port = free_address();
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0"), ("--routing", "auto")]);
     cluster.set(0, "--forward-port", &forward_port.port().to_string());
-    cluster.run_all();
-    cluster.wait_until_healthy();
+    cluster.run_until_settled();
     for (db, address) in [(1, cluster.address(0)), (2, forward_port), (3, cluster.address(2))] {
         let client = redis::Client::open(format!("redis://{address}/{db}")).expect("the URL is valid");
         let mut connection = client.get_connection().expect("the node answers");

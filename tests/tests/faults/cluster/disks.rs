@@ -2,7 +2,7 @@
 
 use crate::cluster::load::{StopOnDrop, append_to_the_end};
 use crate::cluster::{side_by_side, under_load};
-use larder_testing::{Random, seed};
+use larder_tests::check_duration;
 use larder_tests::cluster::{Cluster, WriteHistory, check_histories};
 use larder_tests::small_disk::{SmallDisk, with_small_disks};
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,14 +16,22 @@ const GAP_MAX: Duration = Duration::from_secs(3);
 #[test]
 #[cfg_attr(missing = "namespaces", ignore = "needs namespaces")]
 fn writes_go_on_while_a_disk_is_full_and_its_node_catches_up_when_there_is_space() {
+    write_while_the_disk_is_full(0);
+}
+
+#[test]
+#[ignore = "a variation; tests/long runs it"]
+fn writes_go_on_while_the_disk_of_a_replica_is_full() {
+    write_while_the_disk_is_full(3);
+}
+
+fn write_while_the_disk_is_full(full: usize) {
     let _permit = under_load();
     with_small_disks(|| {
         // One shard. The first node is both its primary and the cluster's leader.
         let mut cluster = Cluster::prepare(4, &[("--cluster-replicas", "3")]);
-        let full = if Random::new(seed()).percent(50) { 0 } else { 3 };
         let disk = SmallDisk::mount(&cluster.data(full).join("cluster"), 1024);
-        cluster.run_all();
-        cluster.wait_until_healthy();
+        cluster.run_until_settled();
         let is_primary = cluster.primary_of("list") == full;
         let (stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
         let histories = thread::scope(|scope| {
@@ -45,7 +53,7 @@ fn writes_go_on_while_a_disk_is_full_and_its_node_catches_up_when_there_is_space
         });
         let gap = histories.iter().map(WriteHistory::gap).max().unwrap_or_default();
         eprintln!("node {full} had no room, a primary: {is_primary}; no writes for {gap:?}");
-        assert!(gap <= GAP_MAX, "too slow: no writes for {gap:?}");
+        check_duration("the gap between two writes", gap, GAP_MAX);
         // The log entries that it has written since are readable.
         cluster.kill(full);
         cluster.run(full);
@@ -55,7 +63,7 @@ fn writes_go_on_while_a_disk_is_full_and_its_node_catches_up_when_there_is_space
 }
 
 #[test]
-#[cfg_attr(missing = "namespaces", ignore = "needs namespaces")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_replica_that_restarts_on_a_full_disk_renews_the_lease_of_its_primary() {
     let _permit = side_by_side();
     with_small_disks(|| {
@@ -63,11 +71,7 @@ fn a_replica_that_restarts_on_a_full_disk_renews_the_lease_of_its_primary() {
         let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "1")]);
         cluster.set(2, "--cluster-witness", "yes");
         let disks = [0, 1].map(|node| SmallDisk::mount(&cluster.data(node).join("cluster"), 1024));
-        cluster.run_all();
-        cluster.wait_until_healthy();
-        cluster.wait_until("all nodes vote", |cluster| {
-            cluster.client(0).text("CLUSTER INFO").contains("cluster_voters:3")
-        });
+        cluster.run_until_settled();
         let primary = cluster.primary_of("key");
         let replica = 1 - primary;
         cluster.kill(2);

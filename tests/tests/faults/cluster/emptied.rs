@@ -1,9 +1,9 @@
 //! Nodes that come back with an empty folder, as containers without a volume do.
 
 use crate::cluster::side_by_side;
-use larder_tests::cluster::{Cluster, NodeLine, WAIT_MAX};
+use larder_tests::cluster::{Cluster, NodeLine, SHORT_NODE_TIMEOUT, WAIT_MAX};
 
-const SIX: (usize, &[(&str, &str)]) = (6, &[("--cluster-replicas", "1")]);
+const SIX: (usize, &[(&str, &str)]) = (6, &[("--cluster-replicas", "1"), SHORT_NODE_TIMEOUT]);
 
 fn fill(cluster: &Cluster) {
     let mut router = cluster.cluster_client().at_quorum();
@@ -25,11 +25,21 @@ fn wait_for_three_pairs(cluster: &Cluster) {
 }
 
 #[test]
+fn a_node_that_returns_with_an_empty_folder_loses_no_key() {
+    empty_in_turn(1);
+}
+
+#[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_rolling_restart_with_empty_folders_loses_no_key() {
+    empty_in_turn(6);
+}
+
+fn empty_in_turn(nodes: usize) {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(SIX.0, SIX.1);
     fill(&cluster);
-    for node in 0..6 {
+    for node in 0..nodes {
         cluster.kill(node);
         cluster.empty(node);
         cluster.run(node);
@@ -43,6 +53,7 @@ fn a_rolling_restart_with_empty_folders_loses_no_key() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_rolling_restart_with_empty_folders_that_does_not_wait_ends_with_all_slots_served() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(SIX.0, SIX.1);
@@ -57,6 +68,7 @@ fn a_rolling_restart_with_empty_folders_that_does_not_wait_ends_with_all_slots_s
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_node_joins_although_the_others_dial_the_lost_node_at_its_address() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[]);

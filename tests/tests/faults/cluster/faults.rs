@@ -1,14 +1,13 @@
 //! Durability and read guarantees under random network, node and clock faults.
 
 use crate::cluster::load::StopOnDrop;
-use crate::cluster::{alone, some_of, under_load};
+use crate::cluster::{alone, under_load};
 use larder_testing::{Random, seed, setting};
 use larder_tests::cluster::{
-    AckLevel, CheckTotals, Cluster, ClusterClient, ListReads, Network, NodeLine, Route, WriteHistory, check_losses,
-    check_reads_and_writes, on_a_network, read,
+    AckLevel, CheckTotals, Cluster, ClusterClient, ListReads, Network, NodeLine, Route, SHORT_NODE_TIMEOUT,
+    WriteHistory, check_histories, check_losses, check_reads_and_writes, on_a_network, read,
 };
-use larder_tests::runs;
-use larder_tests::wait_long;
+use larder_tests::{WAIT_MAX, check_duration, runs, wait_long};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -34,8 +33,7 @@ const GAP_MAX: Duration = Duration::from_secs(10);
 /// The number of writes to wait for without faults.
 const WRITES: usize = 100;
 
-/// How long writes may take to resume after all faults have ended.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+const ONE_REPLICA: &[(&str, &str)] = &[("--cluster-replicas", "1"), SHORT_NODE_TIMEOUT];
 
 /// How long a fault lasts, in milliseconds. About half of them outlast the default `cluster-node-timeout`.
 const FAULT_MS_MIN: usize = 100;
@@ -68,21 +66,25 @@ const FAULTS: &[(&str, usize, InjectFault)] = &[
 /// The name of the fault that is injected between rounds.
 const ALL_KILLED: &str = "all are killed";
 
-/// Ways to partition a primary: the outbound and inbound routes between it and each other node.
-const CUTS: &[(&str, [Route; 2])] = &[
-    ("reaches nobody", [Route::Cut, Route::Cut]),
-    ("cannot send", [Route::Cut, Route::Open]),
-    ("cannot receive", [Route::Open, Route::Cut]),
-];
-
 #[test]
 #[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
-fn a_primary_that_is_cut_off_in_any_way_is_replaced_and_becomes_a_replica() {
+fn a_primary_that_is_cut_off_is_replaced_and_becomes_a_replica() {
+    cut_off_primaries(&[("reaches nobody", [Route::Cut, Route::Cut])]);
+}
+
+#[test]
+#[ignore = "a variation; tests/long runs it"]
+fn a_primary_that_is_cut_off_in_one_direction_is_replaced_and_becomes_a_replica() {
+    cut_off_primaries(&[("cannot send", [Route::Cut, Route::Open]), ("cannot receive", [Route::Open, Route::Cut])]);
+}
+
+/// Each cut has a name, and the outbound and inbound routes between the primary and each other node.
+fn cut_off_primaries(cuts: &[(&str, [Route; 2])]) {
     let _permit = under_load();
     on_a_network(NODES, |network| {
-        let mut cluster = Cluster::prepare_on(network, &[("--cluster-replicas", "1")]);
-        cluster.run_all();
-        for (name, [there, back]) in some_of(CUTS, &mut Random::new(seed())) {
+        let mut cluster = Cluster::prepare_on(network, ONE_REPLICA);
+        cluster.run_until_settled();
+        for &(name, [there, back]) in cuts {
             cluster.wait_until_healthy();
             let old = cluster.primary_of("key");
             let new = cluster.replicas_of(old)[0];
@@ -100,7 +102,7 @@ fn a_primary_that_is_cut_off_in_any_way_is_replaced_and_becomes_a_replica() {
             });
             gap = gap.max(router.call(WAIT_MAX, &["SET", "key", "after"]).1);
             eprintln!("a primary {name}: no writes for {gap:?}");
-            assert!(gap <= GAP_MAX, "too slow: a primary {name}: no writes for {gap:?}");
+            check_duration("the failover", gap, GAP_MAX);
             cluster.client(old).check_matches("GET key", "CLUSTERDOWN *");
             network.heal();
             cluster.wait_until_healthy();
@@ -111,13 +113,12 @@ fn a_primary_that_is_cut_off_in_any_way_is_replaced_and_becomes_a_replica() {
 }
 
 #[test]
-#[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_primary_that_reaches_its_replica_alone_keeps_serving() {
     let _permit = under_load();
     on_a_network(NODES, |network| {
-        let mut cluster = Cluster::prepare_on(network, &[("--cluster-replicas", "1")]);
-        cluster.run_all();
-        cluster.wait_until_healthy();
+        let mut cluster = Cluster::prepare_on(network, ONE_REPLICA);
+        cluster.run_until_settled();
         let primary = cluster.primary_of("key");
         let replica = cluster.replicas_of(primary)[0];
         for other in (0..NODES).filter(|node| ![primary, replica].contains(node)) {
@@ -136,6 +137,29 @@ fn a_primary_that_reaches_its_replica_alone_keeps_serving() {
     });
 }
 
+#[test]
+#[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
+fn quorum_writes_survive_packet_loss_and_jumps_of_clocks() {
+    let _permit = under_load();
+    on_a_network(3, |network| {
+        let mut cluster = Cluster::prepare_on(network, &[("--cluster-replicas", "2")]);
+        cluster.run_until_settled();
+        let mut router = cluster.cluster_client().at_quorum();
+        let mut history = WriteHistory::new("list".to_owned());
+        network.set_between_nodes(Route::Lossy(5));
+        for (node, millis) in [(0, 3_600_000), (1, -3_600_000), (0, 0)] {
+            cluster.set_clock(node, millis);
+            for _ in 0..10 {
+                cluster.wait_until("a write is acknowledged", |_| history.append(&mut router));
+            }
+        }
+        network.heal();
+        cluster.wait_until_healthy();
+        cluster.kill(cluster.primary_of("list"));
+        check_histories(&mut router, &[history]);
+    });
+}
+
 /// How long a primary and its replica do not reach each other.
 const CUTS_BETWEEN: &[u64] = &[300, 700, 1200, 2200, 4000, 7000];
 
@@ -143,13 +167,12 @@ const CUTS_BETWEEN: &[u64] = &[300, 700, 1200, 2200, 4000, 7000];
 const RECOVERY_MAX: Duration = Duration::from_millis(1500);
 
 #[test]
-#[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
+#[ignore = "timed; tests/long runs it"]
 fn quorum_writes_resume_soon_after_the_replica_is_reachable() {
     let _permit = under_load();
     on_a_network(NODES, |network| {
-        let mut cluster = Cluster::prepare_on(network, &[("--cluster-replicas", "1")]);
-        cluster.run_all();
-        cluster.wait_until_healthy();
+        let mut cluster = Cluster::prepare_on(network, ONE_REPLICA);
+        cluster.run_until_settled();
         let primary = cluster.primary_of("key");
         let replica = cluster.replicas_of(primary)[0];
         let full_resyncs = |cluster: &Cluster| {
@@ -160,7 +183,7 @@ fn quorum_writes_resume_soon_after_the_replica_is_reachable() {
         let before = full_resyncs(&cluster);
         let mut router = cluster.cluster_client().with_timeout(WAIT).at_quorum();
         let mut longest = Duration::ZERO;
-        for duration in some_of(CUTS_BETWEEN, &mut Random::new(seed())).into_iter().map(Duration::from_millis) {
+        for duration in CUTS_BETWEEN.iter().copied().map(Duration::from_millis) {
             router.call(WAIT_MAX, &["SET", "key", "before"]);
             network.set_both(primary, replica, Route::Cut);
             let begin = Instant::now();
@@ -183,21 +206,21 @@ fn quorum_writes_resume_soon_after_the_replica_is_reachable() {
 }
 
 #[test]
-#[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
+#[ignore = "a variation; tests/long runs it"]
 fn faults_lose_nothing_that_a_quorum_acknowledged_or_showed() {
     let _permit = under_load();
     on_a_network(NODES, |network| FaultRun::run(network, 1, AckLevel::Quorum, Duration::from_secs(runs(25))));
 }
 
 #[test]
-#[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
+#[ignore = "a variation; tests/long runs it"]
 fn faults_lose_only_unreplicated_async_writes() {
     let _permit = under_load();
     on_a_network(NODES, |network| FaultRun::run(network, 1, AckLevel::Async, Duration::from_secs(runs(8))));
 }
 
 #[test]
-#[ignore = "takes as long as LARDER_TEST_MINUTES says, or ten minutes; nine tenths of it at quorum, with one replica or two"]
+#[ignore = "takes ten minutes, or LARDER_TEST_MINUTES; tests/long runs it"]
 fn many_faults() {
     let _alone = alone();
     let minutes = setting("LARDER_TEST_MINUTES").unwrap_or(10);
@@ -233,7 +256,8 @@ impl<'a> FaultRun<'a> {
     #[track_caller]
     fn run(network: &'a Network, replicas: usize, ack_level: AckLevel, time: Duration) {
         let seed = seed();
-        let mut cluster = Cluster::prepare_on(network, &[("--cluster-replicas", &replicas.to_string())]);
+        let mut cluster =
+            Cluster::prepare_on(network, &[("--cluster-replicas", &replicas.to_string()), SHORT_NODE_TIMEOUT]);
         cluster.give_slow_disks();
         cluster.run_all();
         let (random, begin) = (Random::new(seed), Instant::now());
@@ -254,8 +278,10 @@ impl<'a> FaultRun<'a> {
             counts,
         };
         faults.recover();
+        // The time that the nodes took to start does not count.
+        faults.begin = Instant::now();
         let (mut sum, mut rounds) = (CheckTotals::default(), 0);
-        while faults.begin.elapsed() < time {
+        while rounds == 0 || faults.begin.elapsed() < time {
             sum.add(faults.round(rounds));
             rounds += 1;
         }

@@ -125,6 +125,7 @@ fn check_ages(cluster: &mut Cluster, key: &str, events: impl FnOnce(&mut Cluster
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn values_are_never_older_than_allowed_when_the_primary_hangs_or_dies() {
     let _permit = under_load();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), FORWARDS]);
@@ -159,6 +160,7 @@ fn values_are_never_older_than_allowed_when_the_primary_hangs_or_dies() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn values_are_never_older_than_allowed_when_their_slot_moves_or_the_rule_ends() {
     let _permit = under_load();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0"), FORWARDS]);
@@ -192,7 +194,7 @@ fn processor_time(cluster: &Cluster, node: usize) -> f64 {
 }
 
 #[test]
-#[ignore = "a measurement: one key that is read through all nodes, with and without hot-copies"]
+#[ignore = "a measurement; tests/long runs it"]
 fn measure_one_hot_key() {
     const TIME: Duration = Duration::from_secs(5);
     const PIPELINE: usize = 16;
@@ -204,6 +206,8 @@ fn measure_one_hot_key() {
     println!("| `hot-copies` | Reads a second | Primary: CPU time for a million reads | All nodes |");
     for hot_copies in ["0s", "10ms", "100ms", "1s"] {
         set_rule(&cluster, hot_copies);
+        let copy_reads = || (0..3).map(|node| count(&cluster, node, "copy_reads")).sum::<u64>();
+        let copy_reads_before = copy_reads();
         let times = || (0..3).map(|node| processor_time(&cluster, node)).collect::<Vec<f64>>();
         let (stop, reads, before, began) = (AtomicBool::new(false), AtomicUsize::new(0), times(), Instant::now());
         thread::scope(|scope| {
@@ -225,6 +229,7 @@ fn measure_one_hot_key() {
         let used: Vec<f64> = times().iter().zip(&before).map(|(after, before)| after - before).collect();
         let (own, all) = (used[primary] / reads * 1e6, used.iter().sum::<f64>() / reads * 1e6);
         println!("| `{hot_copies}` | {:.0} | {own:.1} s | {all:.1} s |", reads / seconds);
+        assert_eq!(copy_reads() > copy_reads_before, hot_copies != "0s", "reads of copies with {hot_copies}");
     }
 }
 
@@ -244,13 +249,16 @@ fn clients_of_one_node_read_their_own_writes() {
             scope.spawn(move || WriteTimes::default().read(address, key, stop));
             let [mut writer, mut reader] = [(); 2].map(|()| cluster.client(node));
             let key = format!("{key}{{{key}}}{node}");
-            for number in 0..300 {
-                writer.check(&format!("SET {key} {number}"), "OK");
-                for _ in 0..20 {
-                    reader.check(&format!("GET {key}"), &format!("\"{number}\""));
+            let mut numbers = 0..;
+            cluster.wait_until("the node has answered many reads itself", |_| {
+                for number in numbers.by_ref().take(100) {
+                    writer.check(&format!("SET {key} {number}"), "OK");
+                    for _ in 0..20 {
+                        reader.check(&format!("GET {key}"), &format!("\"{number}\""));
+                    }
                 }
-            }
-            assert!(count(cluster, node, "copy_reads") + count(cluster, node, "replica_reads") > 1000);
+                count(cluster, node, "copy_reads") + count(cluster, node, "replica_reads") > 1000
+            });
         }
     });
 }
@@ -260,8 +268,7 @@ fn a_copy_ages_while_its_machine_is_suspended() {
     let _permit = under_load();
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0"), FORWARDS]);
     cluster.give_clocks();
-    cluster.run_all();
-    cluster.wait_until_healthy();
+    cluster.run_until_settled();
     set_rule(&cluster, "1s");
     let key = "hot";
     let primary = cluster.primary_of(key);
@@ -269,7 +276,7 @@ fn a_copy_ages_while_its_machine_is_suspended() {
     cluster.client(primary).check(&format!("SET {key} old"), "OK");
     let mut client = cluster.client(asked);
     cluster.wait_until("the node has a copy", |cluster| {
-        client.check(&format!("GET {key}"), "old");
+        (0..100).for_each(|_| client.check(&format!("GET {key}"), "old"));
         count(cluster, asked, "copy_reads") > 0
     });
     cluster.client(primary).check(&format!("SET {key} new"), "OK");

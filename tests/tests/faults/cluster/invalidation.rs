@@ -146,6 +146,7 @@ impl InvalidationWorkload<'_> {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn nothing_stale_is_read_anywhere_once_a_tag_is_invalidated() {
     let _permit = under_load();
     let mut cluster = Cluster::start(6, &[("--cluster-replicas", "1"), ("--routing", "auto")]);

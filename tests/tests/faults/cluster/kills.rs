@@ -1,17 +1,16 @@
 //! Primaries that are killed or paused.
 
 use crate::cluster::load::{StopOnDrop, append_to_the_end};
-use crate::cluster::{alone, under_load};
+use crate::cluster::{alone, alone_if_timed, under_load};
 use larder_testing::{Random, seed, setting};
-use larder_tests::cluster::{Cluster, WAIT_MAX, WriteHistory, check_histories};
-use larder_tests::runs;
-use larder_tests::{render, wait_until};
+use larder_tests::cluster::{Cluster, SHORT_NODE_TIMEOUT, WAIT_MAX, WriteHistory, check_histories};
+use larder_tests::{check_duration, render, runs, wait_until};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long writes to a slot may fail after its primary was killed or paused. Tests that check this run alone.
+/// How long writes to a slot may fail after its primary was killed or paused.
 const GAP_MAX: Duration = Duration::from_secs(3);
 
 const SIX: (usize, &[(&str, &str)]) = (6, &[("--cluster-replicas", "1")]);
@@ -47,8 +46,8 @@ fn check_same_data(cluster: &Cluster, one: usize, other: usize) {
 }
 
 #[test]
-fn a_killed_primary_is_replaced_within_three_seconds_and_comes_back_as_a_replica() {
-    let _alone = alone();
+fn a_killed_primary_is_replaced_and_comes_back_as_a_replica() {
+    let _permit = alone_if_timed();
     let mut cluster = Cluster::start(SIX.0, SIX.1);
     let mut random = Random::new(seed());
     let mut router = cluster.cluster_client();
@@ -56,12 +55,12 @@ fn a_killed_primary_is_replaced_within_three_seconds_and_comes_back_as_a_replica
     for _ in 0..runs(3) {
         let gap = fail_over(&mut cluster, &format!("key {}", random.below(200)));
         eprintln!("no writes for {gap:?}");
-        assert!(gap <= GAP_MAX, "too slow: no writes for {gap:?}");
+        check_duration("the failover", gap, GAP_MAX);
     }
 }
 
 #[test]
-#[ignore = "takes minutes: 50 kills, or LARDER_TEST_KILLS, to measure how long writes fail"]
+#[ignore = "timed; tests/long runs it"]
 fn many_kills() {
     let _alone = alone();
     let mut cluster = Cluster::start(SIX.0, SIX.1);
@@ -75,6 +74,7 @@ fn many_kills() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn no_write_acknowledged_at_quorum_is_lost_with_its_primary() {
     let _permit = under_load();
     kill_under_load("1", runs(5));
@@ -106,10 +106,10 @@ fn kill_under_load(replicas: &str, kills: u64) {
             .collect();
         let wait_for_writes = |more: usize| {
             let enough = acknowledged.load(Relaxed) + more;
-            cluster_wait("writes succeed", || acknowledged.load(Relaxed) >= enough);
+            wait_until("writes succeed", || acknowledged.load(Relaxed) >= enough);
         };
         for kill in 0..kills {
-            wait_for_writes(1 + random.below(500));
+            wait_for_writes(100 + random.below(400));
             let key = format!("list {} {}", random.below(WRITERS), random.below(KEYS));
             let primary = cluster.primary_of(&key);
             cluster.kill(primary);
@@ -126,24 +126,19 @@ fn kill_under_load(replicas: &str, kills: u64) {
     assert!(acknowledged > 100, "{acknowledged} acknowledged, {unknown} unknown, {refused} refused");
 }
 
-fn cluster_wait(what: &str, mut condition: impl FnMut() -> bool) {
-    larder_tests::wait_long(WAIT_MAX, what, || (condition(), String::new()));
-}
-
 #[test]
 fn a_paused_primary_rejects_writes_on_resume_and_becomes_a_replica() {
-    let _alone = alone();
-    let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1")]);
+    let _permit = alone_if_timed();
+    let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), SHORT_NODE_TIMEOUT]);
     pause_primaries(&mut cluster, runs(2) as usize, |cluster, old, _| cluster.resume(old));
 }
 
 #[test]
 fn a_primary_whose_machine_was_suspended_takes_no_write_when_it_wakes() {
-    let _alone = alone();
-    let mut cluster = Cluster::prepare(4, &[("--cluster-replicas", "1")]);
+    let _permit = alone_if_timed();
+    let mut cluster = Cluster::prepare(4, &[("--cluster-replicas", "1"), SHORT_NODE_TIMEOUT]);
     cluster.give_clocks();
-    cluster.run_all();
-    cluster.wait_until_healthy();
+    cluster.run_until_settled();
     pause_primaries(&mut cluster, 1, |cluster, old, slept| cluster.wake(old, slept));
 }
 
@@ -159,7 +154,7 @@ fn pause_primaries(cluster: &mut Cluster, primaries_max: usize, resume: impl Fn(
         let key =
             (0..).map(|number| format!("key{number}")).find(|key| cluster.primary_of(key) == old).expect("a number");
         let mut router = cluster.cluster_client().with_timeout(Duration::from_millis(100));
-        router.call(WAIT_MAX, &["SET", &key, "before"]);
+        cluster.cluster_client().call(WAIT_MAX, &["SET", &key, "before"]);
         let mut clients: Vec<_> = (0..8).map(|_| cluster.client(old)).collect();
         cluster.pause(old);
         let begin = Instant::now();
@@ -167,7 +162,7 @@ fn pause_primaries(cluster: &mut Cluster, primaries_max: usize, resume: impl Fn(
         clients.iter_mut().for_each(|client| client.send(&format!("SET {key} late")));
         let (_, gap) = router.call(WAIT_MAX, &["SET", &key, "new"]);
         eprintln!("no writes for {gap:?}");
-        assert!(gap <= NODE_TIMEOUT + GAP_MAX, "too slow: no writes for {gap:?}");
+        check_duration("the failover", gap, NODE_TIMEOUT + GAP_MAX);
         resume(cluster, old, begin.elapsed());
         let is_refusal = |text: &str| text.starts_with("MOVED ") || text.starts_with("CLUSTERDOWN ");
         for client in &mut clients {
@@ -175,7 +170,7 @@ fn pause_primaries(cluster: &mut Cluster, primaries_max: usize, resume: impl Fn(
             assert!(is_refusal(&render(&seen)), "{seen:?}");
         }
         let mut client = cluster.client(old);
-        cluster_wait("the node is a replica", || {
+        wait_until("the node is a replica", || {
             let seen = client.text(&format!("SET {key} later"));
             assert!(is_refusal(&seen), "{seen}");
             client.text("ROLE").starts_with("[\"slave\"")

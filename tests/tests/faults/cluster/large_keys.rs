@@ -29,7 +29,7 @@ fn keys_beyond_the_bulk_limit_move_with_their_writes_expiry_and_tags() {
     let stop = AtomicBool::new(false);
     let rounds = thread::scope(|scope| {
         let _ending = StopOnDrop(&stop);
-        let mut router = cluster.cluster_client();
+        let mut router = cluster.cluster_client().with_timeout(WAIT_MAX);
         let (stop, zset, jobs, done) = (&stop, zset.as_str(), jobs.as_str(), done.as_str());
         let writer = scope.spawn(move || {
             let mut rounds = 0_i64;

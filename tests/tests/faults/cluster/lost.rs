@@ -14,8 +14,7 @@ fn a_paused_primary_reports_the_writes_that_its_successor_lacks() {
     let _permit = side_by_side();
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "1")]);
     cluster.set(2, "--cluster-witness", "yes");
-    cluster.run_all();
-    cluster.wait_until_healthy();
+    cluster.run_until_settled();
     let old = cluster.primary_of("key");
     let new = cluster.replicas_of(old)[0];
     let mut client = cluster.client(old);

@@ -91,7 +91,7 @@ fn reshard(cluster: &Cluster, target: usize, slots: usize) {
 }
 
 #[test]
-#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_cluster_is_created_changed_and_taken_apart_under_load() {
     let _alone = alone();
     let mut cluster = create(8, 6, "1");
@@ -246,7 +246,7 @@ fn an_interrupted_migration_is_repaired() {
 }
 
 #[test]
-#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_forgotten_node_rejoins_after_cluster_meet() {
     let _permit = side_by_side();
     let mut cluster = create(4, 3, "0");

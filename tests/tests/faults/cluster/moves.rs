@@ -69,6 +69,7 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn shards_join_and_leave_with_the_fewest_moves_and_no_write_is_lost_or_refused() {
     let _permit = under_load();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
@@ -80,7 +81,8 @@ fn shards_join_and_leave_with_the_fewest_moves_and_no_write_is_lost_or_refused()
         let _ending = StopOnDrop(&stop);
         let writers: Vec<_> = (0..2)
             .map(|writer| {
-                let (router, stop, acknowledged) = (cluster.cluster_client(), &stop, &acknowledged);
+                let (router, stop, acknowledged) =
+                    (cluster.cluster_client().with_timeout(WAIT_MAX), &stop, &acknowledged);
                 scope.spawn(move || append_to_the_end(router, lists(writer), stop, acknowledged))
             })
             .collect();
@@ -126,6 +128,7 @@ fn shards_join_and_leave_with_the_fewest_moves_and_no_write_is_lost_or_refused()
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn kills_during_migration_leave_each_slot_with_one_owner_and_its_data() {
     let _permit = under_load();
     let mut random = Random::new(seed());

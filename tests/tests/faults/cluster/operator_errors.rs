@@ -113,7 +113,8 @@ fn a_damaged_log_is_reported_with_recovery_advice() {
     let log = cluster.data(2).join("cluster/log");
     cluster.kill(2);
     let files: Vec<_> = fs::read_dir(&log).expect("the log is there").flatten().map(|entry| entry.path()).collect();
-    let files = files.iter().filter(|file| fs::metadata(file).is_ok_and(|file| file.len() > 0));
+    let files = Vec::from_iter(files.iter().filter(|file| fs::metadata(file).is_ok_and(|file| file.len() > 0)));
+    assert!(!files.is_empty(), "the log has files");
     for file in files {
         let whole = fs::read(file).expect("a file can be read");
         let mut damaged = whole.clone();
@@ -130,6 +131,7 @@ fn a_damaged_log_is_reported_with_recovery_advice() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_node_that_has_lost_its_log_joins_as_a_new_one_in_place_of_the_old_one() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[]);

@@ -11,7 +11,6 @@ use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
-use std::time::Duration;
 
 const FORWARDS: (&str, &str) = ("--routing", "auto");
 
@@ -272,6 +271,7 @@ fn count_on(address: SocketAddr, name: &str, stop: &AtomicBool) -> (usize, usize
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn no_command_is_lost_or_repeated_while_nodes_join_and_leave() {
     let _permit = under_load();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), FORWARDS]);
@@ -316,7 +316,7 @@ fn no_command_is_lost_or_repeated_while_nodes_join_and_leave() {
 #[test]
 fn forwarding_continues_after_a_primary_is_killed() {
     let _permit = side_by_side();
-    let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), FORWARDS]);
+    let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), FORWARDS, ("--forward-timeout", "600000")]);
     let killed = cluster.primary_of("k");
     let asked = (0..4).find(|node| *node != killed).expect("there are others");
     let key = |cluster: &Cluster, at: usize| {
@@ -332,7 +332,7 @@ fn forwarding_continues_after_a_primary_is_killed() {
     client.check(&format!("SET {lost} after"), "OK");
     client.check(&format!("GET {lost}"), "after");
     cluster.run(killed);
-    wait_long(Duration::from_secs(30), "it serves again", || {
+    wait_long(WAIT_MAX, "it serves again", || {
         let reply = cluster.client(killed).text(&format!("GET {lost}"));
         (reply == "after", reply)
     });
@@ -379,8 +379,7 @@ fn the_forward_port_serves_standalone_clients() {
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "0"), FORWARDS]);
     let forwards = free_address();
     cluster.set(0, "--forward-port", &forwards.port().to_string());
-    cluster.run_all();
-    cluster.wait_until_healthy();
+    cluster.run_until_settled();
     let key = elsewhere(&cluster, "key");
     let mut plain = cluster.client_at(0, forwards);
     // Cluster commands do not turn forwarding off.

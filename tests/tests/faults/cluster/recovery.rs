@@ -58,6 +58,7 @@ fn one_survivor_of_three_keeps_the_data_and_the_former_majority_follows_it() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_node_without_a_vote_recovers_when_the_only_voter_has_lost_its_folder() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(2, &[("--cluster-replicas", "1")]);

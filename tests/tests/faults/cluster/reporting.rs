@@ -1,7 +1,7 @@
 //! `larder cluster`, `larder health`, `CLUSTER INFO` and the admin port agree with what clients get.
 
 use crate::cluster::side_by_side;
-use larder_tests::cluster::Cluster;
+use larder_tests::cluster::{Cluster, SHORT_NODE_TIMEOUT};
 use larder_tests::http::get;
 use larder_tests::{Launch, ProgramOutput, free_address};
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ fn run(cluster: &Cluster, node: usize, words: &str) -> ProgramOutput {
 
 /// Starts a primary, which is the only voter, and its replica. Returns their indexes, and the replica's admin port.
 fn start_pair() -> (Cluster, [usize; 2], SocketAddr) {
-    let mut cluster = Cluster::start(1, &[("--cluster-replicas", "1")]);
+    let mut cluster = Cluster::start(1, &[("--cluster-replicas", "1"), SHORT_NODE_TIMEOUT]);
     let replica = cluster.add();
     let admin = free_address();
     cluster.set(replica, "--admin-port", &admin.port().to_string());

@@ -1,7 +1,7 @@
 //! Nodes that come back: all at once, under other addresses, or beside a witness.
 
 use crate::cluster::side_by_side;
-use larder_tests::cluster::{Cluster, ClusterStatus, WAIT_MAX};
+use larder_tests::cluster::{Cluster, ClusterStatus, SHORT_NODE_TIMEOUT, WAIT_MAX};
 use larder_tests::wait_until;
 
 /// Node ids and the slots of each shard. They survive a restart even if the primaries change.
@@ -44,6 +44,7 @@ fn a_cluster_of_which_all_nodes_were_killed_comes_back_as_it_was() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn clients_wait_through_a_full_restart_until_the_cluster_state_is_ok() {
     let _permit = side_by_side();
     let flags = [("--cluster-replicas", "0"), ("--routing", "auto"), ("--forward-timeout", "30000")];
@@ -74,6 +75,7 @@ fn clients_wait_through_a_full_restart_until_the_cluster_state_is_ok() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn nodes_that_all_come_back_under_other_addresses_find_each_other() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1")]);
@@ -97,7 +99,7 @@ fn nodes_that_all_come_back_under_other_addresses_find_each_other() {
 #[test]
 fn a_node_keeps_its_id_when_its_address_changes() {
     let _permit = side_by_side();
-    let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1")]);
+    let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), SHORT_NODE_TIMEOUT]);
     let before = stable_topology(&cluster.status());
     let id = cluster.id(3);
     cluster.kill(3);
@@ -112,11 +114,10 @@ fn a_node_keeps_its_id_when_its_address_changes() {
 #[test]
 fn two_nodes_with_data_and_a_witness_survive_one_of_them() {
     let _permit = side_by_side();
-    let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "1")]);
+    let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "1"), ("--durability-timeout", "1000")]);
     let witness = 2;
     cluster.set(witness, "--cluster-witness", "yes");
-    cluster.run_all();
-    cluster.wait_until_healthy();
+    cluster.run_until_settled();
     let mut router = cluster.cluster_client().at_quorum();
     router.call(WAIT_MAX, &["SET", "k", "before"]);
     let old = cluster.primary_of("k");

@@ -22,8 +22,7 @@ fn ready_made_clusters_pass_the_check_of_redis_cli() {
     let _permit = side_by_side();
     for name in ["three", "six"] {
         let mut cluster = Cluster::from_configs(name);
-        cluster.run_all();
-        cluster.wait_until_healthy();
+        cluster.run_until_settled();
         check_with_redis_cli(&cluster);
     }
 }
@@ -32,8 +31,7 @@ fn ready_made_clusters_pass_the_check_of_redis_cli() {
 fn three_ready_made_nodes_share_all_slots() {
     let _permit = side_by_side();
     let mut cluster = Cluster::from_configs("three");
-    cluster.run_all();
-    cluster.wait_until_healthy();
+    cluster.run_until_settled();
     let seen = cluster.status();
     let mut slots: Vec<_> = seen.primaries().iter().map(|primary| primary.slot_count()).collect();
     slots.sort();
@@ -63,8 +61,7 @@ fn slots_are_placed_once_the_last_listed_node_has_joined() {
 fn six_ready_made_nodes_are_three_primaries_and_a_replica_of_each() {
     let _permit = side_by_side();
     let mut cluster = Cluster::from_configs("six");
-    cluster.run_all();
-    cluster.wait_until_healthy();
+    cluster.run_until_settled();
     let seen = cluster.status();
     assert_eq!(seen.primaries().len(), 3, "{seen:?}");
     for primary in seen.primaries() {

@@ -2,7 +2,7 @@
 
 use crate::cluster::side_by_side;
 use larder_tests::cluster::Cluster;
-use larder_tests::{Launch, free_address, wait_until};
+use larder_tests::{Launch, WAIT_MAX, free_address, wait_long, wait_until};
 use std::thread;
 use std::time::Duration;
 
@@ -22,9 +22,11 @@ fn line_of(cluster: &Cluster, status: &str, node: usize) -> String {
 fn a_survivor_reports_unreachable_nodes_and_their_return() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);
-    let status = run_cluster_command(&cluster, 2, "status");
-    assert!(status.contains("states are those known to the cluster's leader, 127.0.0.1:"), "{status}");
-    assert!(line_of(&cluster, &status, 0).ends_with("up, only copy"), "{status}");
+    wait_long(WAIT_MAX, "the leader's view is shown", || {
+        let status = run_cluster_command(&cluster, 2, "status");
+        let is_from_leader = status.contains("states are those known to the cluster's leader, 127.0.0.1:");
+        (is_from_leader && line_of(&cluster, &status, 0).ends_with("up, only copy"), status)
+    });
     [0, 1].into_iter().for_each(|node| cluster.kill(node));
     cluster.wait_until("both are listed as unreachable", |cluster| {
         let status = run_cluster_command(cluster, 2, "status");
@@ -105,6 +107,7 @@ fn a_drain_can_be_cancelled() {
 
 /// An election may outlast the time that a stopping node waits for a leader's reply.
 #[test]
+#[ignore = "timed; tests/long runs it"]
 fn a_node_that_is_stopped_during_an_election_learns_from_the_new_leader_that_its_vote_is_needed() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0")]);

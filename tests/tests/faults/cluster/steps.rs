@@ -6,7 +6,6 @@ use crate::cluster::moves::wait_until_even;
 use crate::cluster::{alone, under_load};
 use larder_testing::{Random, seed};
 use larder_tests::cluster::{Cluster, WAIT_MAX, WriteHistory, check_histories};
-use larder_tests::runs;
 use larder_tests::wait_long;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -37,15 +36,13 @@ fn all() -> Vec<(&'static str, Interruption)> {
 }
 
 #[test]
-fn interrupted_migrations_leave_each_slot_with_one_owner_and_all_its_data() {
+fn a_migration_whose_source_dies_leaves_each_slot_with_one_owner_and_all_its_data() {
     let _permit = under_load();
-    let mut random = Random::new(seed());
-    let some: Vec<_> = (0..runs(2)).map(|_| all()[random.below(all().len())]).collect();
-    run_cases(&some, &mut random);
+    run_cases(&[("asked", Interruption::SourceDies)], &mut Random::new(seed()));
 }
 
 #[test]
-#[ignore = "takes some minutes"]
+#[ignore = "a variation; tests/long runs it"]
 fn migrations_interrupted_at_each_step_leave_each_slot_with_one_owner_and_all_its_data() {
     let _alone = alone();
     run_cases(&all(), &mut Random::new(seed()));

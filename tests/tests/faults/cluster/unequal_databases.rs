@@ -13,12 +13,7 @@ fn a_forwarded_write_runs_in_its_database_or_not_at_all() {
     let _permit = side_by_side();
     let mut cluster = Cluster::prepare(3, &FLAGS);
     cluster.set(2, "--databases", "16");
-    cluster.run_all();
-    cluster.wait_until_healthy();
-    cluster.wait_until("all nodes have their slots", |cluster| {
-        let seen = cluster.status();
-        seen.is_settled && seen.nodes.iter().all(|node| node.slot_count() >= 16384 / 3)
-    });
+    cluster.run_until_settled();
     let key_of = |node| (0..).map(|number| format!("key{number}")).find(|key| cluster.primary_of(key) == node).unwrap();
     let (on_large, on_small) = (key_of(1), key_of(2));
 

@@ -21,7 +21,7 @@ fn a_chain_linked_under_load_converges() {
 }
 
 #[test]
-#[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_chain_with_valkey_at_both_ends_converges() {
     // `LARDER_TEST_KEYS` applies only to the configured chain.
     link_under_load(vec![ServerKind::Valkey, ServerKind::Larder, ServerKind::Larder, ServerKind::Valkey], KEYS);

@@ -1,8 +1,8 @@
-//! `CLIENT DURABILITY replica`: an acknowledged write is on a replica, even if the primary dies.
+//! `CLIENT DURABILITY`: an acknowledged write is on enough replicas, even if the primary dies.
 
 use larder_client::resp::Reply;
 use larder_testing::{Random, seed, setting};
-use larder_tests::chain::{ReplicationPair, ServerKind, makes};
+use larder_tests::chain::{ReplicationPair, ServerKind, follow, makes};
 use larder_tests::{Node, TestClient, wait_until};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,7 +16,7 @@ const WRITES: u64 = 2_000;
 const CONNECTIONS: usize = 4;
 
 /// On a loaded machine a second may not be enough to answer, and a refusal is a failure here.
-const FLAGS: [(&str, &str); 1] = [("--durability-timeout", "10000")];
+const FLAGS: [(&str, &str); 1] = [("--durability-timeout", "3600000")];
 
 /// Whether the servers under test support it. Redis does not.
 fn is_possible() -> bool {
@@ -25,6 +25,29 @@ fn is_possible() -> bool {
         return false;
     }
     Node::larder().is_some()
+}
+
+#[test]
+fn a_quorum_write_needs_a_majority_of_all_copies() {
+    if !is_possible() {
+        return;
+    }
+    for (count, needed) in [(1, 1), (3, 2), (4, 2)] {
+        let mut primary = Node::start_with(&FLAGS);
+        let mut replicas: Vec<Node> = (0..count).map(|_| Node::start()).collect();
+        replicas.iter_mut().for_each(|replica| follow(replica, primary.address()));
+        wait_until("all replicas are online", || {
+            primary.text("INFO replication").matches("state=online").count() == count
+        });
+
+        replicas[needed..].iter().for_each(|replica| replica.signal("STOP"));
+        primary.check_all(&["CLIENT DURABILITY quorum", "SET key majority"], "OK");
+        replicas[..needed].iter_mut().for_each(|replica| replica.check("GET key", "majority"));
+
+        replicas[0].signal("STOP");
+        primary.check("CONFIG SET durability-timeout 1000", "OK");
+        primary.check_matches("SET key minority", "NOTDURABLE *");
+    }
 }
 
 #[test]

@@ -42,6 +42,7 @@ fn a_stalled_replica_hides_expired_keys_but_keeps_them() {
     for_pairs(|kinds| {
         let mut pair = ReplicationPair::start(kinds, &[]);
         put_and_stall(&mut pair, |primary, millis| {
+            primary.call("DEL set");
             primary.call("SADD set a b");
             primary.check(&format!("PEXPIRE set {millis}"), "1");
         });
@@ -68,8 +69,11 @@ fn a_stalled_replica_hides_expired_keys_but_keeps_them() {
 fn a_key_persisted_on_the_primary_reappears_on_the_replica() {
     for_pairs(|kinds| {
         let mut pair = ReplicationPair::start(kinds, &[]);
-        put_and_stall(&mut pair, |_, _| ());
-        pair.primary.check("PERSIST k", "1");
+        wait_until("the key is persisted before it expires", || {
+            pair.link.heal();
+            put_and_stall(&mut pair, |_, _| ());
+            pair.primary.int("PERSIST k") == 1
+        });
         wait_until("the key has expired on the stalled replica", || pair.replica.text("GET k") == "nil");
         pair.link.heal();
         wait_until("it is back", || pair.replica.text("GET k") == "v");
@@ -100,7 +104,8 @@ fn a_full_resync_omits_expired_keys() {
         primary.check("DEBUG SET-ACTIVE-EXPIRE 0", "OK");
         primary.check("SET k v PX 1", "OK");
         primary.check("SET later v EX 10000", "OK");
-        wait_until("the key has expired", || primary.text("PTTL k") == "-2");
+        // A read of the key would delete it.
+        primary.check("DEBUG SLEEP 0.01", "OK");
         follow(&mut replica, primary.address());
         settle(&mut [&mut primary, &mut replica]);
         replica.check("EXISTS k", "0");

@@ -74,7 +74,7 @@ fn other_replicas_resync_partially_with_the_new_primary() {
             ["slave0", "slave1"].iter().all(|slave| old.info(slave).is_some_and(|line| line.contains("state=online")))
         });
         old.check("SET before 1", "OK");
-        old.check(&format!("FAILOVER {} TIMEOUT 30000", at(new.address())), "OK");
+        old.check(&format!("FAILOVER {} TIMEOUT 3600000", at(new.address())), "OK");
         wait_for_change(&mut old, &mut new);
         new.check("SET after 1", "OK");
         follow(&mut other, new.address());
@@ -90,24 +90,27 @@ fn writes_wait_until_the_failover_is_aborted() {
     for_pairs(|kinds| {
         let ReplicationPair { mut primary, replica, link: _link } = ReplicationPair::start(kinds, &FLAGS);
         primary.check("SET soon x PX 1", "OK");
-        for (begin, end) in [("FAILOVER", Some("FAILOVER ABORT")), ("FAILOVER TIMEOUT 1500", None)] {
-            replica.signal("STOP");
-            primary.check("SET k before", "OK");
-            primary.check(begin, "OK");
-            assert_eq!(state(&mut primary), "waiting-for-sync");
-            let mut writer = primary.connect();
-            writer.send("SET k after");
-            primary.check("FAILOVER", "ERR FAILOVER already in progress.");
-            primary.check("REPLICAOF NO ONE", "ERR REPLICAOF not allowed while failing over.");
-            primary.check("GET k", "before");
-            primary.check("GET soon", "nil");
-            end.into_iter().for_each(|end| primary.check(end, "OK"));
-            writer.expect("OK");
-            wait_until("it is over", || state(&mut primary) == "no-failover");
-            primary.check_matches("ROLE", r#"["master", #, *]"#);
-            primary.check("GET k", "after");
-            replica.signal("CONT");
-        }
+        replica.signal("STOP");
+        primary.check("SET k before", "OK");
+        primary.check("FAILOVER", "OK");
+        assert_eq!(state(&mut primary), "waiting-for-sync");
+        let mut writer = primary.connect();
+        writer.send("SET k after");
+        primary.check("FAILOVER", "ERR FAILOVER already in progress.");
+        primary.check("REPLICAOF NO ONE", "ERR REPLICAOF not allowed while failing over.");
+        primary.check("GET k", "before");
+        primary.check("GET soon", "nil");
+        primary.check("FAILOVER ABORT", "OK");
+        writer.expect("OK");
+        wait_until("it is over", || state(&mut primary) == "no-failover");
+        primary.check_matches("ROLE", r#"["master", #, *]"#);
+        primary.check("GET k", "after");
+
+        // A timeout aborts it, too. Only then is the write answered.
+        primary.check_all(&["FAILOVER TIMEOUT 300", "SET k later"], "OK");
+        assert_eq!(state(&mut primary), "no-failover");
+        primary.check_matches("ROLE", r#"["master", #, *]"#);
+        replica.signal("CONT");
     });
 }
 

@@ -116,5 +116,5 @@ fn a_snapshot_in_an_unknown_format_is_named_and_loaded_on_request() {
     replica.check("CONFIG SET rdb-version-check relaxed", "OK");
     wait_until("the replica is linked", || replica.info("master_link_status").as_deref() == Some("up"));
     replica.check("GET k", "v");
-    assert!(replica.log().contains("format version 79 of the data is newer"), "{}", replica.log());
+    wait_until("the log warns", || replica.log().contains("format version 79 of the data is newer"));
 }

@@ -70,6 +70,7 @@ fn diverged_writes_are_reported_and_saved_to_a_file() {
         let written =
             ["SET a one", "SET a two", "DEL both nosuch", "MULTI", "LPUSH b x", "SELECT 3", "SET c 3", "EXEC"];
         assert_eq!(lost, encoded(&written));
+        wait_until("the loss is logged", || old.log().contains("are lost"));
         let log = old.log();
         let lines: Vec<&str> = log.lines().filter(|line| line.contains("are lost")).collect();
         assert!(lines.len() == 1 && lines[0].contains("WARN"), "{log}");
@@ -115,5 +116,5 @@ fn a_loss_beyond_the_backlog_is_reported_as_a_lower_bound() {
     let last: Vec<String> = (WRITES - count..WRITES).map(|number| format!("SET {{a}}{number} {value}")).collect();
     let last: Vec<&str> = last.iter().map(String::as_str).collect();
     assert!(lost == encoded(&last), "the file holds the last ones");
-    assert!(old.log().contains(&format!("at least {count} writes ")));
+    wait_until("the loss is logged", || old.log().contains(&format!("at least {count} writes ")));
 }

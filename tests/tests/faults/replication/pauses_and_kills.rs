@@ -66,7 +66,7 @@ fn start_unsynced(kind: ServerKind, link: &FaultProxy, flags: &[(&str, &str)]) -
 }
 
 #[test]
-#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_primary_that_is_killed_and_started_from_its_snapshot_is_followed_again() {
     for_pairs(|kinds| {
         // The replica also loses any writes made after the snapshot.
@@ -97,7 +97,7 @@ fn a_primary_that_is_killed_and_started_from_its_snapshot_is_followed_again() {
 }
 
 #[test]
-#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_primary_killed_under_load_leaves_a_consistent_replica() {
     for_pairs(|kinds| {
         let mut pair = ReplicationPair::start(kinds, &[]);

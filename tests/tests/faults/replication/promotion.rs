@@ -54,7 +54,7 @@ fn the_other_replica_resyncs_partially_with_the_promoted_one() {
 }
 
 #[test]
-#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+#[ignore = "a variation; tests/long runs it"]
 fn after_a_primary_has_died_the_replica_that_is_ahead_can_be_followed() {
     for_neighbours(|kinds| {
         let seed = seed();

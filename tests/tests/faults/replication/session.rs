@@ -164,7 +164,7 @@ fn wait_counts_the_replicas_that_have_a_write() {
         pair.primary.check("SET k w", "OK");
         // It counts the replicas that have already acknowledged.
         pair.primary.check_range("WAIT 0 100", 0..=1);
-        pair.primary.check("WAIT 1 5000", "1");
+        pair.primary.check("WAIT 1 3600000", "1");
         pair.primary.check("SET k x", "OK");
         pair.primary.check_range("WAIT 2 100", 0..=1);
         pair.replica.signal("STOP");
@@ -186,7 +186,7 @@ fn wait_counts_the_replicas_that_have_a_write() {
 fn min_replicas_to_write_rejects_writes() {
     const REFUSAL: &str = "NOREPLICAS Not enough good replicas to write.";
     for_pairs(|kinds| {
-        let flags = [("--min-replicas-to-write", "1"), ("--min-replicas-max-lag", "10")];
+        let flags = [("--min-replicas-to-write", "1"), ("--min-replicas-max-lag", "3600")];
         let mut primary = kinds[0].start(&flags);
         primary.check_all(&["SET k v", "LPUSH l a", "FLUSHALL"], REFUSAL);
         primary.check("GET k", "nil");

@@ -4,7 +4,7 @@ use larder_base::crc64::crc64;
 use larder_testing::Random;
 use larder_tests::chain::{ServerKind, follow, settle};
 use larder_tests::digest::check_same_data;
-use larder_tests::{FaultProxy, Node, poll, programs, wait_until};
+use larder_tests::{FaultProxy, Node, WAIT_MAX, poll, programs, wait_until};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
@@ -71,7 +71,7 @@ fn read_slowly(reader: &mut impl Read, is_whole: impl Fn(&[u8]) -> bool) -> Vec<
 fn check_slow_replica(capabilities: &str) {
     let mut primary = primary();
     let socket = TcpStream::connect(primary.address()).expect("the primary listens");
-    socket.set_read_timeout(Some(Duration::from_secs(10))).expect("the timeout can be set");
+    socket.set_read_timeout(Some(WAIT_MAX)).expect("the timeout can be set");
     let mut replica = BufReader::new(socket);
     write!(replica.get_mut(), "REPLCONF {capabilities}\r\nPSYNC ? -1\r\n").expect("the primary reads");
     assert_eq!(read_line(&mut replica), "+OK");
@@ -103,6 +103,7 @@ fn a_slow_replica_gets_an_intact_eof_delimited_snapshot() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_slow_replica_gets_an_intact_length_prefixed_snapshot() {
     check_slow_replica("capa psync2");
 }
@@ -126,7 +127,7 @@ fn stop_now_and_then(link: &FaultProxy, process_id: u32) {
 }
 
 #[test]
-#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_replica_paused_during_a_full_resync_gets_all_data() {
     let mut primary = primary();
     let mut replica = ServerKind::Redis.start(&[]);
@@ -140,7 +141,7 @@ fn a_replica_paused_during_a_full_resync_gets_all_data() {
 }
 
 #[test]
-#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_backup_by_a_paused_redis_cli_is_intact() {
     let primary = primary();
     let link = FaultProxy::to(primary.address());

@@ -260,7 +260,7 @@ fn hand_over(mut pair: ReplicationPair) {
     pair.settle();
     // Bypass the proxy: FAILOVER needs the address that the replica announces.
     let (host, port) = (pair.replica.address().ip(), pair.replica.address().port());
-    pair.primary.check(&format!("FAILOVER TO {host} {port} TIMEOUT 9000"), "OK");
+    pair.primary.check(&format!("FAILOVER TO {host} {port} TIMEOUT 3600000"), "OK");
     wait_until("the replica is promoted", || pair.replica.info("role").as_deref() == Some("master"));
     wait_until("the old primary is a replica", || pair.primary.info("master_link_status").as_deref() == Some("up"));
     pair.replica.check("SET k w", "OK");

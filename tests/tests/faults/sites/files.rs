@@ -44,6 +44,7 @@ fn an_orderly_restart_keeps_stamps_tombstones_and_cached_keys() {
 }
 
 #[test]
+#[ignore = "timed; tests/long runs it"]
 fn an_orderly_restart_without_data_sends_the_last_changes_and_clears_nothing_elsewhere() {
     let mut sites = TwoSites::start(&[]);
     let [mut east, mut west] = sites.clients();

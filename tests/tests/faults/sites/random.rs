@@ -150,7 +150,7 @@ impl ThreeSites<'_> {
 }
 
 #[test]
-#[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
+#[ignore = "a variation; tests/long runs it"]
 fn three_distant_sites_keep_the_promise() {
     let _permit = under_load();
     let seed = larder_testing::seed();

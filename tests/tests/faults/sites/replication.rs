@@ -114,6 +114,29 @@ fn every_kind_of_logout_outlasts_a_partition_in_which_the_session_is_extended() 
 }
 
 #[test]
+fn a_tombstone_rejects_an_older_write_that_arrives_later() {
+    let sites = TwoSites::start(&[]);
+    let [mut east, mut west] = sites.clients();
+    east.check("SET session:known first", "OK");
+    sites.settle();
+    sites.partition();
+    west.check_all(&["MSET session:known older session:unknown older", "DEBUG SLEEP 0.01"], "OK");
+    east.check("DEL session:known session:unknown", "1");
+
+    // Only the link from west to east returns, so west still has its values when it sends them.
+    sites.proxies[EAST].heal();
+    wait_for(&mut west, "INFO sites", "state=up");
+    west.check("SET session:last sent", "OK");
+    wait_for(&mut east, "GET session:last", "sent");
+    east.check("MGET session:known session:unknown", "[nil, nil]");
+
+    sites.heal();
+    for client in [&mut east, &mut west] {
+        client.check("MGET session:known session:unknown", "[nil, nil]");
+    }
+}
+
+#[test]
 fn setting_the_same_string_again_only_extends_the_session() {
     let sites = TwoSites::start(&[]);
     let [mut east, mut west] = sites.clients();
@@ -160,6 +183,16 @@ fn a_flush_removes_only_the_shared_keys_of_the_other_site() {
     west.check("EXISTS session:a", "1");
     west.check("SELECT 0", "OK");
     west.check_unordered("KEYS *", &["local", "session:later", "session:marker"]);
+}
+
+#[test]
+#[ignore = "a variation; tests/long runs it"]
+fn a_flush_spares_a_key_that_is_shared_later() {
+    let sites = TwoSites::start(&[]);
+    let [mut east, mut west] = sites.clients();
+    west.check("SET local 1", "OK");
+    east.check("FLUSHDB", "OK");
+    sites.settle();
     // A change of rules repeats the invalidations of the last 10 s. A trickle of later ones does not keep the flush among them.
     let delivered = Instant::now();
     let mut queued = 0;
@@ -170,7 +203,6 @@ fn a_flush_removes_only_the_shared_keys_of_the_other_site() {
         std::thread::sleep(Duration::from_millis(500));
         (has_shrunk && delivered.elapsed() > Duration::from_secs(12), format!("{queued} bytes"))
     });
-    // The flush does not catch up with a key that is shared later.
     [&mut east, &mut west].into_iter().for_each(|client| client.check("CACHE.RULE SET local sites replicate", "OK"));
     wait_for(&mut east, "EXISTS local", "1");
 }

@@ -1,0 +1,44 @@
+//! What a primary may do while other members of its shard are silent.
+
+use crate::cluster::side_by_side;
+use larder_cluster::shard_lease::LENGTH_MAX;
+use larder_tests::cluster::{Cluster, WAIT_MAX};
+use std::thread;
+
+#[test]
+fn a_quorum_write_waits_for_each_replica_that_may_be_promoted() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "2")]);
+    let primary = cluster.primary_of("key");
+    let mut client = cluster.client(primary);
+    client.check("CLIENT DURABILITY quorum", "OK");
+    for replica in [(primary + 1) % 3, (primary + 2) % 3] {
+        cluster.wait_until_healthy();
+        let id = cluster.id(replica);
+        cluster.pause(replica);
+        cluster.wait_until("a write is acknowledged", |_| client.text("SET key value") == "OK");
+        let seen = cluster.status_of(primary).expect("the primary answers");
+        assert!(!seen.in_sync.contains(&id), "a replica in sync lacks an acknowledged write: {seen:?}");
+        cluster.resume(replica);
+    }
+}
+
+#[test]
+fn a_primary_serves_nothing_without_its_lease() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "2")]);
+    cluster.cluster_client().at_quorum().call(WAIT_MAX, &["SET", "key", "before"]);
+    let primary = cluster.primary_of("key");
+    let replicas = [(primary + 1) % 3, (primary + 2) % 3];
+    let mut client = cluster.client(primary);
+    replicas.iter().for_each(|replica| cluster.pause(*replica));
+    // This shortens the time for which commands wait for a renewal.
+    client.check("CONFIG SET cluster-node-timeout 1000", "OK");
+    thread::sleep(LENGTH_MAX);
+    for command in ["SET key late", "GET key", "APPEND key late"] {
+        client.check_matches(command, "CLUSTERDOWN *");
+    }
+    replicas.iter().for_each(|replica| cluster.resume(*replica));
+    let (value, _) = cluster.cluster_client().call(WAIT_MAX, &["GET", "key"]);
+    assert_eq!(value.as_bytes(), Some(b"before".as_slice()));
+}
