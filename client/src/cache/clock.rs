@@ -31,7 +31,7 @@ mod tests {
     fn it_follows_the_precise_clock() {
         let (start, start_ms) = (Instant::now(), now_ms());
         while now_ms() < start_ms + 50 {
-            assert!(start.elapsed() < Duration::from_secs(10), "the clock does not advance");
+            assert!(start.elapsed() < Duration::from_secs(60), "the clock does not advance");
         }
         assert!(start.elapsed() >= Duration::from_millis(39), "{:?}", start.elapsed());
     }

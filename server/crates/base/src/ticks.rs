@@ -113,13 +113,17 @@ mod tests {
 
     #[test]
     fn ticks_agree_with_the_system_clock() {
-        let (ticks, instant) = (Ticks::now(), Instant::now());
-        while instant.elapsed() < Duration::from_millis(20) {
+        // The thread may be interrupted, so the system's clock is read before and after each reading of ticks.
+        let outer = Instant::now();
+        let ticks = Ticks::now();
+        let inner = Instant::now();
+        while inner.elapsed() < Duration::from_millis(20) {
             std::hint::spin_loop();
         }
-        let (nanos, exact) = (Ticks::now().nanos_since(ticks), instant.elapsed().as_nanos() as u64);
-        // Another thread may run between the two readings.
-        assert!(nanos.abs_diff(exact) < exact / 4, "{nanos} ns, the system says {exact} ns");
+        let least = inner.elapsed();
+        let seen = Duration::from_nanos(Ticks::now().nanos_since(ticks));
+        let most = outer.elapsed();
+        assert!(least * 3 / 4 < seen && seen < most * 5 / 4, "{seen:?}, the system says {least:?} to {most:?}");
         calibrate();
         assert_eq!(ticks.nanos_since(Ticks::now()), 0);
     }

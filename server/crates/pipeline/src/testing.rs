@@ -51,6 +51,12 @@ impl TestClient {
         client
     }
 
+    /// Stops the clock at the present time, so that TTLs and idle times are exact.
+    pub fn stopped(self) -> TestClient {
+        self.clock.stop_at(self.node.clock.now_ms());
+        self
+    }
+
     pub fn with(options: StoreOptions) -> TestClient {
         TestClient::with_settings(options, &[])
     }

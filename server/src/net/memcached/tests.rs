@@ -226,7 +226,7 @@ fn a_value_that_is_too_long_replaces_the_old_one_by_nothing() {
 
 #[test]
 fn both_kinds_of_client_share_keys() {
-    let mut client = MemcachedClient::new();
+    let mut client = MemcachedClient::on(TestClient::new().stopped());
     client.check("set a 9 100 2|42 -> STORED");
     client.redis.check("GET a", "$2 42");
     client.redis.check("TTL a", ":100");
@@ -314,7 +314,7 @@ fn an_invalidation_rejects_the_load_that_began_before_it() {
 
 #[test]
 fn rules_apply_to_memcached_clients() {
-    let mut client = MemcachedClient::new();
+    let mut client = MemcachedClient::on(TestClient::new().stopped());
     client.redis.check("CACHE.RULE SET k absent-value (none) negative-ttl 10s", "+OK");
     client.check("set k1 3 100 2|v1 -> STORED");
     client.check("get k1 k2 -> VALUE k1 3 2|v1|END");

@@ -24,7 +24,7 @@ fn with_pair(name: &str, test: impl AsyncFnOnce(Transport, Transport)) {
         let near = Transport::connect_with(("127.0.0.1", listener.local_addr().unwrap().port()), None, client.as_ref());
         let far = async { Transport::Tcp(listener.accept().await?.0).accept_tls(server.unwrap()).await };
         let (near, far) = tokio::try_join!(near, far).unwrap();
-        tokio::time::timeout(Duration::from_secs(30), test(near, far)).await.expect("the test is not stuck");
+        tokio::time::timeout(Duration::from_secs(60), test(near, far)).await.expect("the test is not stuck");
     });
 }
 

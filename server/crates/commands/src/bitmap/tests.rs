@@ -20,7 +20,7 @@ fn client() -> TestClient {
 
 #[test]
 fn bits_are_set_and_read() {
-    let mut client = client();
+    let mut client = client().stopped();
     client.check("GETBIT k 0", ":0");
     client.check("GETBIT k 1", ":1");
     client.check("GETBIT k 1000", ":0");

@@ -36,7 +36,7 @@ fn the_client_library_is_recorded() {
 
 #[test]
 fn a_line_has_all_fields_in_order() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     client.session.client.set_buffer_sizes(BufferSizes {
         input: 10,
         input_capacity: 64,

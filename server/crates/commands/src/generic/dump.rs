@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn values_dumped_by_redis_can_be_restored() {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         assert_eq!(restore(&mut client, &[b"a", b"0", TEXT]), "+OK");
         assert_eq!(restore(&mut client, &[b"b", b"10000", NUMBER]), "+OK");
         client.check("GET a", "$1 v");
@@ -344,13 +344,14 @@ mod tests {
             (Eviction::AllkeysLru, "9223372036854775807", ":419430"),
             (Eviction::AllkeysLarder, "9223372036854775807", ":16384"),
         ] {
-            let mut client = TestClient::with(StoreOptions { eviction, ..StoreOptions::default() });
+            let mut client = TestClient::with(StoreOptions { eviction, ..StoreOptions::default() }).stopped();
             assert_eq!(restore(&mut client, &[b"k", b"0", TEXT, b"IDLETIME", idle.as_bytes()]), "+OK");
             client.check("OBJECT IDLETIME k", shown);
             assert_eq!(restore(&mut client, &[b"k", b"0", TEXT, b"FREQ", b"9", b"REPLACE"]), "+OK");
             client.check("OBJECT IDLETIME k", ":0");
         }
-        let mut client = TestClient::with(StoreOptions { eviction: Eviction::VolatileLfu, ..StoreOptions::default() });
+        let mut client =
+            TestClient::with(StoreOptions { eviction: Eviction::VolatileLfu, ..StoreOptions::default() }).stopped();
         assert_eq!(restore(&mut client, &[b"k", b"0", TEXT, b"FREQ", b"200"]), "+OK");
         client.check("OBJECT FREQ k", ":200");
         assert_eq!(restore(&mut client, &[b"k", b"0", TEXT, b"IDLETIME", b"9", b"REPLACE"]), "+OK");

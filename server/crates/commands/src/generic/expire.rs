@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn the_four_commands_differ_in_unit_and_origin() {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         client.check("SET k v", "+OK");
         client.check("TTL k", ":-1");
         client.check("PTTL nosuch", ":-2");
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn conditions_compare_with_the_old_expiry() {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         client.check("SET k v", "+OK");
         for line in ["EXPIRE k 100 XX", "EXPIRE k 100 GT", "EXPIRE k 100 XX LT", "EXPIRE k 100 XX GT"] {
             client.check(line, ":0");

@@ -209,7 +209,7 @@ mod tests {
         let lfu = "-ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching \
                    between policies at runtime LRU and LFU data will take some time to adjust.";
         for eviction in Eviction::ALL {
-            let mut client = client(eviction);
+            let mut client = client(eviction).stopped();
             client.check("SET k v", "+OK");
             client.check("OBJECT FREQ nosuch", "$-1");
             client.check("OBJECT IDLETIME nosuch", "$-1");

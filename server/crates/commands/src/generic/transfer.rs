@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_renamed_key_keeps_its_value_and_expiry() {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         client.check("SET a v", "+OK");
         client.check("EXPIRE a 100", ":1");
         client.check("SET b w", "+OK");
@@ -263,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_copy_is_independent_of_the_source() {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         client.check("SET a v", "+OK");
         client.check("EXPIRE a 100", ":1");
         client.check("COPY a b", ":1");

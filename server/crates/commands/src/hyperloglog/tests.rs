@@ -43,7 +43,7 @@ fn counters_have_the_bytes_of_redis() {
 
 #[test]
 fn a_large_counter_becomes_dense_and_is_updated_in_place() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     for n in 0..5_000 {
         client.run(&format!("PFADD h element:{n}"));
     }
@@ -87,7 +87,7 @@ fn the_maximum_size_of_sparse_counters_is_a_setting() {
 
 #[test]
 fn counters_are_merged() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     client.check("PFADD h a b c", ":1");
     client.check("PFADD i c d e", ":1");
     client.check("PFMERGE j h i none", "+OK");

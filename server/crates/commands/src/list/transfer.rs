@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn a_list_can_be_rotated_and_keeps_its_expiry() {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         client.check("RPUSH a 1 2 3", ":3");
         client.check("LMOVE a a LEFT RIGHT", "$1 1");
         client.check("RPOPLPUSH a a", "$1 1");

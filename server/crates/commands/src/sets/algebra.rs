@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn operations_agree_for_all_encodings_and_sizes() {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         let range = |from: usize, to: usize| (from..to).map(|n| n.to_string()).collect::<Vec<_>>().join(" ");
         client.check(&format!("SADD ints {}", range(0, 300)), ":300");
         client.check(&format!("SADD run a {}", range(250, 350)), ":101");

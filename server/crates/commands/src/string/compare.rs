@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn set_compares_with_a_value() {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         client.check("SET k new IFEQ old", "$-1");
         client.check("EXISTS k", ":0");
         client.check("SET k one IFNE x", "+OK");

@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn the_expiry_of_a_window_can_be_kept() {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         for (line, reply) in [
             ("INCREX c EX 100 ENX", "*2 :1 :1"),
             ("INCREX c EX 500 ENX", "*2 :2 :1"),

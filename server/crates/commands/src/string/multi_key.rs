@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn msetex_sets_all_or_none() {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         client.check("MSETEX 2 a 1 b two", ":1");
         client.check("MGET a b", "*2 $1 1 $3 two");
         client.check("MSETEX 2 a 3 c 3 NX", ":0");

@@ -668,7 +668,7 @@ mod tests {
 
     #[test]
     fn set_accepts_its_options_in_any_order() {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         client.check("SET k a EX 100 NX", "+OK");
         lives_about(&client, 100_000);
         client.check("SET k b xx px 200000 get", "$1 a");
@@ -728,7 +728,7 @@ mod tests {
 
     #[test]
     fn options_may_be_repeated_and_the_last_time_counts() {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         client.check("SET k v NX NX EX x EX 100 GET GET", "$-1");
         lives_about(&client, 100_000);
         client.check("SET k v KEEPTTL XX KEEPTTL", "+OK");
@@ -800,7 +800,7 @@ mod tests {
 
     #[test]
     fn setex_and_psetex_set_value_and_expiry() {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         client.check("SETEX k 100 a", "+OK");
         lives_about(&client, 100_000);
         client.check("PSETEX k 200000 b", "+OK");
@@ -810,7 +810,7 @@ mod tests {
 
     #[test]
     fn getex_changes_or_keeps_the_expiry() {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         client.check("GETEX k PERSIST", "$-1");
         client.check("SET k 5", "+OK");
         client.check("GETEX k EX 100", "$1 5");

@@ -304,7 +304,7 @@ fn keys_are_split_again_after_a_topology_change() {
 
 #[test]
 fn an_unreachable_node_is_retried_until_the_timeout() {
-    let mut client = client();
+    let mut client = client().stopped();
     let sent = check_forwarded(&mut client, "SET foo 1", &[(3, "SET foo 1")]);
     let begin = client.node.clock.steady_ms();
     refuse(&sent[0], "-CLUSTERDOWN it is down");
@@ -319,7 +319,7 @@ fn an_unreachable_node_is_retried_until_the_timeout() {
 
 #[test]
 fn a_node_without_its_lease_forwards_to_itself() {
-    let mut client = client();
+    let mut client = client().stopped();
     let epoch = client.node.cluster.view().own_shard().unwrap().epoch;
     client.node.cluster.set_lease(epoch, Duration::ZERO);
     let sent = check_forwarded(&mut client, "SET b 1", &[(1, "SET b 1")]);
@@ -580,7 +580,7 @@ fn cluster_wide_commands_repeat_until_all_epochs_match() {
 
 #[test]
 fn commands_on_several_slots_run_on_the_node_that_has_all() {
-    let mut client = client();
+    let mut client = client().stopped();
     client.check("MSETNX b 1 j 2", ":1");
     client.check("RENAME b f", "+OK");
     client.check("MGET f j", "*2 $1 1 $1 2");
@@ -602,7 +602,7 @@ fn commands_on_several_slots_run_on_the_node_that_has_all() {
 
 #[test]
 fn a_command_that_blocked_for_long_continues_after_a_move() {
-    let mut client = client();
+    let mut client = client().stopped();
     let sent = check_forwarded(&mut client, "BLPOP foo 0", &[(3, "BLPOP foo 0")]);
     let later = client.node.clock.steady_ms() + 3_600_000;
     refuse(&sent[0], "-MOVED 12182 10.0.0.1:7001");

@@ -614,8 +614,7 @@ mod tests {
 
     #[test]
     fn the_least_valuable_record_matches_the_model() {
-        let seed = std::time::UNIX_EPOCH.elapsed().map_or(1, |time| time.as_nanos() as u64);
-        for seed in seed..seed + 8 {
+        for seed in larder_testing::seeds(8) {
             run(seed, 20_000, 3_000, 10, 20);
             run(seed, 20_000, 300, 30, 5);
             run(seed, 20_000, 8_000, 25, 1);

@@ -19,7 +19,7 @@ fn run(client: &mut TestClient, line: &str) -> String {
 }
 
 fn guarded(rule: &str) -> TestClient {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     assert_eq!(run(&mut client, "CACHE.GUARD RESERVE known 0.001 20000"), "+OK");
     client.check("CACHE.GUARD ADD known p:1 p:2 p:3", ":3");
     client.check(&format!("CACHE.RULE SET p: guard known {rule}"), "+OK");

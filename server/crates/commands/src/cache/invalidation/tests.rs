@@ -15,7 +15,7 @@ fn removal_on_access_updates_the_memory_use() {
 
 #[test]
 fn invalidating_a_tag_removes_its_keys() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     client.check("CACHE.SET page:1 one TAGS 2 product:7 shop", "+OK");
     client.check("CACHE.SET page:2 two EX 100 TAGS 1 product:7", "+OK");
     client.check("CACHE.SET page:3 three TAGS 1 shop EX 100", "+OK");
@@ -172,7 +172,7 @@ fn soft_invalidation_makes_keys_stale() {
 
 #[test]
 fn soft_invalidation_removes_keys_that_no_rule_serves_stale() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     client.check("CACHE.SET k old EX 1000 TAGS 1 t", "+OK");
     client.check("CACHE.INVALIDATE t SOFT", ":1");
     client.check("CACHE.RULE SET k lease on stale-while-revalidate 30s", "+OK");
@@ -185,7 +185,7 @@ fn soft_invalidation_removes_keys_that_no_rule_serves_stale() {
 
 #[test]
 fn values_loaded_before_an_invalidation_are_refused() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     client.check("CACHE.RULE SET page: lease on", "+OK");
     let token = |client: &mut TestClient, key: &str| {
         let reply = client.run(&format!("CACHE.GET {key}"));
@@ -217,7 +217,7 @@ fn values_loaded_before_an_invalidation_are_refused() {
 
 #[test]
 fn invalidation_notifies_watchers_and_client_side_caches() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     let mut other = client.connect();
     client.check("CACHE.SET k v TAGS 1 t", "+OK");
     other.check("WATCH k", "+OK");

@@ -61,7 +61,7 @@ fn number(client: &mut TestClient, line: &str) -> usize {
 
 #[test]
 fn collections_have_the_types_and_encodings_of_redis() {
-    let mut client = client(Eviction::AllkeysLarder);
+    let mut client = client(Eviction::AllkeysLarder).stopped();
     for (key, kind, encoding) in COLLECTIONS {
         client.check(&format!("TYPE {key}"), &format!("+{kind}"));
         client.check(&format!("OBJECT ENCODING {key}"), &format!("${} {encoding}", encoding.len()));
@@ -145,7 +145,7 @@ fn lfu_policies_count_accesses_to_collections() {
 
 #[test]
 fn debug_object_describes_the_chunks_of_a_long_list() {
-    let mut client = client(Eviction::AllkeysLarder);
+    let mut client = client(Eviction::AllkeysLarder).stopped();
     put(&client, "l", list(&client, &vec![&[b'x'; 100][..]; 1_000]));
     let debug = client.run("DEBUG OBJECT l");
     assert!(debug.contains(" encoding:quicklist ") && debug.contains(" lru_seconds_idle:0 ql_nodes:"), "{debug}");

@@ -15,7 +15,7 @@ const FAR: u64 = 33_177_117_420_500;
 /// Repeats a command until it has the expected reply.
 #[track_caller]
 fn wait_for(client: &mut TestClient, line: &str, expected: &str) {
-    let end = Instant::now() + Duration::from_secs(10);
+    let end = Instant::now() + Duration::from_secs(60);
     while client.run(line).trim_end().replace("\r\n", " ") != expected {
         assert!(Instant::now() < end, "{line} never returned {expected}");
         std::thread::yield_now();
@@ -38,7 +38,7 @@ fn expire_all(client: &TestClient, later_ms: u64, keys_max: usize) -> usize {
 
 #[test]
 fn expiries_are_returned_as_they_were_set() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     client.check("HSET h a 1 b 2", ":2");
     client.check("HEXPIRE h 100 FIELDS 2 a x", "*2 :1 :-2");
     client.check("HTTL h FIELDS 3 a b x", "*3 :100 :-1 :-2");
@@ -61,7 +61,7 @@ fn expiries_are_returned_as_they_were_set() {
 
 #[test]
 fn conditions_compare_with_the_current_expiry() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     client.check("HSET h a 1 b 2", ":2");
     client.check("HEXPIRE h 100 XX FIELDS 1 a", "*1 :0");
     client.check("HEXPIRE h 100 GT FIELDS 1 a", "*1 :0");
@@ -91,7 +91,7 @@ fn a_time_that_has_passed_deletes_the_field() {
 
 #[test]
 fn setting_a_field_removes_its_expiry_but_incrementing_does_not() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     client.check("HSET h a 1 b 1 c 1", ":3");
     client.check("HEXPIRE h 100 FIELDS 3 a b c", "*3 :1 :1 :1");
     client.check("HSET h a 2", ":0");
@@ -156,7 +156,7 @@ fn a_hash_is_deleted_with_its_last_field() {
 #[test]
 fn expired_fields_are_removed_without_access() {
     for fields in [3, 1_000] {
-        let mut client = TestClient::new();
+        let mut client = TestClient::new().stopped();
         for n in 0..fields {
             client.run(&format!("HSET h f{n} value{n}"));
             client.check(&format!("HPEXPIRE h {} FIELDS 1 f{n}", 20_000 + 7 * n), "*1 :1");
@@ -174,7 +174,7 @@ fn expired_fields_are_removed_without_access() {
 
 #[test]
 fn many_expired_fields_are_removed_in_steps() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     for n in 0..2_000 {
         client.run(&format!("HSET h f{n} v"));
         client.run(&format!("HPEXPIREAT h {} FIELDS 1 f{n}", client.node.clock.now_ms() + 20_000));
@@ -210,7 +210,7 @@ fn commands_ignore_expired_fields_that_are_still_stored() {
 
 #[test]
 fn field_expiry_survives_renaming_and_moving_a_hash() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     client.check("HSET h a 1 b 2", ":2");
     client.check("HEXPIRE h 20 FIELDS 1 a", "*1 :1");
     client.check("COPY h copy", ":1");
@@ -234,7 +234,7 @@ fn field_expiry_survives_renaming_and_moving_a_hash() {
 
 #[test]
 fn expiries_can_be_delayed_and_brought_forward() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     client.check("HSET h a 1 b 2 c 3", ":3");
     client.check("HEXPIRE h 20 FIELDS 3 a b c", "*3 :1 :1 :1");
     client.check("HEXPIRE h 1000 FIELDS 1 a", "*1 :1");

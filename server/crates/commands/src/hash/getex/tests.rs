@@ -23,7 +23,7 @@ fn fields_are_read_and_deleted() {
 
 #[test]
 fn reading_can_set_or_remove_the_expiry() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     client.check("HSET h a 1 b 2", ":2");
     client.check("HGETEX h FIELDS 2 a x", "*2 $1 1 $-1");
     client.check("HGETEX h EX 100 FIELDS 2 a x", "*2 $1 1 $-1");
@@ -47,7 +47,7 @@ fn reading_can_set_or_remove_the_expiry() {
 
 #[test]
 fn setting_can_depend_on_existing_fields() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     client.check("HSETEX h FXX FIELDS 1 a 1", ":0");
     client.check("EXISTS h", ":0");
     client.check("HSETEX h FNX EX 100 FIELDS 2 a 1 b 2", ":1");

@@ -134,7 +134,7 @@ fn trimming_can_release_references_or_spare_them() {
 
 #[test]
 fn a_reader_claims_idle_entries_first() {
-    let mut client = TestClient::new();
+    let mut client = TestClient::new().stopped();
     for id in 1..=3 {
         client.run(&format!("XADD s {id}-1 a 1"));
     }

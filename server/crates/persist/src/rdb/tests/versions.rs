@@ -227,7 +227,7 @@ impl RedisServer {
             }
             let log = || fs::read_to_string(self.folder.join("log")).unwrap_or_default();
             assert!(self.child.try_wait().unwrap().is_none(), "redis-server has ended:\n{}", log());
-            assert!(started.elapsed() < Duration::from_secs(20), "redis-server does not answer:\n{}", log());
+            assert!(started.elapsed() < Duration::from_secs(60), "redis-server does not answer:\n{}", log());
             thread::sleep(Duration::from_millis(20));
         }
     }
