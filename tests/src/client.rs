@@ -3,13 +3,14 @@
 use crate::pattern::matches;
 use crate::process::log_tail;
 use crate::render::render;
+use crate::wait::WAIT_MAX;
 use crate::words::split;
 use larder_client::connection::{Connection, Error, Options};
 use larder_client::resp::{Limits, Reply};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::Instant;
 
 /// One connection to a node under test.
 ///
@@ -19,18 +20,21 @@ use std::time::Duration;
 pub struct TestClient {
     connection: Connection,
     log_file: PathBuf,
+    opened_at: Instant,
 }
 
 impl TestClient {
     pub(crate) fn open(address: SocketAddr, log_file: PathBuf) -> Self {
         let options = Options {
-            read_timeout: Some(Duration::from_secs(20)),
+            connect_timeout: Some(WAIT_MAX),
+            read_timeout: Some(WAIT_MAX),
+            write_timeout: Some(WAIT_MAX),
             // Tests should hit the server's limits, not those of the client.
             limits: Limits { line_bytes_max: 64 << 20, ..Limits::DEFAULT },
             ..Options::default()
         };
         match Connection::open_with(address, options) {
-            Ok(connection) => Self { connection, log_file },
+            Ok(connection) => Self { connection, log_file, opened_at: Instant::now() },
             Err(error) => panic!("no connection to {address}: {error}\n{}", log_tail(&log_file)),
         }
     }
@@ -59,6 +63,19 @@ impl TestClient {
         let seen = self.int(command);
         if !expected.contains(&seen) {
             self.fail(command, &format!("{expected:?}"), &seen.to_string());
+        }
+    }
+
+    /// Checks that a key was given a TTL of `seconds`, at some time since this connection was opened.
+    #[track_caller]
+    pub fn check_ttl(&mut self, key: &str, seconds: i64) {
+        let command = format!("PTTL {key}");
+        let seen = self.int(&command);
+        let passed_ms = self.opened_at.elapsed().as_millis() as i64;
+        // Half a second allows for a server's cached clock.
+        let expected = seconds * 1000 - passed_ms - 500..=seconds * 1000 + 500;
+        if !expected.contains(&seen) {
+            self.fail(&command, &format!("{expected:?}"), &seen.to_string());
         }
     }
 

@@ -1,9 +1,9 @@
 //! A client for the HTTP of `admin-port`, and a node that has one.
 
+use crate::wait::WAIT_MAX;
 use crate::{Node, free_address};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
 /// A reply, with its headers in lower case.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub fn request(address: SocketAddr, request: &str) -> HttpReply {
 
 pub fn connect(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap_or_else(|error| panic!("no connection to {address}: {error}"));
-    stream.set_read_timeout(Some(Duration::from_secs(20))).expect("the timeout is positive");
+    stream.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is positive");
     stream
 }
 

@@ -6,7 +6,7 @@
 //! let mut node = Node::start();
 //! node.check("SET greeting hello EX 100", "OK");
 //! node.check("GET greeting", "hello");
-//! node.check("TTL greeting", "100");
+//! node.check_ttl("greeting", 100);
 //! ```
 //!
 //! `cargo test` starts the server of this workspace. To check the tests against the reference, set

@@ -26,7 +26,7 @@ struct Example {
 ///
 /// # Panics
 ///
-/// If an output differs, or the page takes more than two minutes.
+/// If an output differs, or the page takes more than five minutes.
 #[track_caller]
 pub fn check_page(page: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
@@ -85,7 +85,7 @@ fn run(examples: &[Example], root: &Path, folder: &Path) -> String {
 
     let output = File::create(folder.join("session.out")).expect("the folder is new");
     let mut session = Command::new("unshare");
-    session.args(["--net", "--pid", "--kill-child", "timeout", "--signal=KILL", "120", "bash", "session.sh"]);
+    session.args(["--net", "--pid", "--kill-child", "timeout", "--signal=KILL", "300", "bash", "session.sh"]);
     session.current_dir(folder).stdin(Stdio::null()).stdout(output.try_clone().expect("it is open")).stderr(output);
     remove_own_settings(&mut session);
     kill_with_test(&mut session);

@@ -3,10 +3,9 @@
 use crate::ports::free_address;
 use crate::process::{Process, new_folder};
 use crate::programs;
-use crate::wait::wait_until;
+use crate::wait::{WAIT_MAX, wait_until};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
 /// A running memcached. It stops when this is dropped.
 #[derive(Debug)]
@@ -62,7 +61,7 @@ pub struct MemcachedClient(TcpStream);
 impl MemcachedClient {
     pub fn connect(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).unwrap_or_else(|error| panic!("no connection to {address}: {error}"));
-        stream.set_read_timeout(Some(Duration::from_secs(20))).expect("the timeout is positive");
+        stream.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is positive");
         stream.set_nodelay(true).expect("the connection is new");
         Self(stream)
     }

@@ -65,6 +65,10 @@ impl Node {
         let seen = node.redis_version();
         let is_since = numbers(&seen) >= numbers(version);
         if !is_since {
+            assert!(
+                is_other_server(),
+                "this test would never run: it needs Redis {version}, and Larder reports {seen}"
+            );
             eprintln!("skipped: needs Redis {version}, and this server is {seen}");
         }
         is_since.then_some(node)
@@ -73,7 +77,7 @@ impl Node {
     /// Starts a server. Returns `None`, so that the test is skipped, if it is not Larder.
     pub fn larder() -> Option<Self> {
         let mut node = Self::start();
-        let is_larder = node.info("larder_version").is_some();
+        let is_larder = !is_other_server() || node.info("larder_version").is_some();
         if !is_larder {
             eprintln!("skipped: this test is only for Larder");
         }

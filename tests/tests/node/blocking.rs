@@ -1,6 +1,6 @@
 //! Blocking commands across several workers: which writes wake a client, in which order, and how a wait ends.
 
-use larder_tests::{Node, TestClient, wait_until};
+use larder_tests::{Node, TestClient, check_duration, wait_until};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -337,7 +337,7 @@ fn a_timeout_never_fires_early() {
         }
     }
     println!("late by {latest:?} at the most");
-    assert!(latest < Duration::from_millis(500), "too slow: late by {latest:?}");
+    check_duration("the reply after a timeout", latest, Duration::from_millis(500));
     node.check("DBSIZE", "1");
 }
 
@@ -548,7 +548,9 @@ fn pipelined_commands_run_after_the_blocking_command() {
 fn client_pause_delays_writers_but_not_timeouts() {
     let mut node = start();
     let mut waits = waiter(&mut node, "BLPOP q 0");
-    let mut ends = waiter(&mut node, "BLPOP r 0.2");
+    let mut ends = node.connect();
+    ends.send("BLPOP r 0.2");
+    wait_until("both have blocked", || node.text("CLIENT LIST").matches("cmd=blpop").count() == 2);
     node.check("CLIENT PAUSE 100000 WRITE", "OK");
     let mut feeder = node.connect();
     feeder.send("RPUSH q a b");
@@ -574,11 +576,10 @@ fn shutdown_does_not_wait_for_blocked_clients() {
 #[test]
 fn a_blocked_client_is_exempt_from_the_idle_timeout_and_keeps_resp3() {
     let mut node = start();
-    node.check("CONFIG SET timeout 1", "OK");
-    let mut idle = node.connect();
     let mut client = node.resp3();
     wait_with(&mut node, &mut client, "BZPOPMIN z 0");
-    idle.expect_closed();
+    node.check("CONFIG SET timeout 1", "OK");
+    node.expect_closed();
     node.connect().check("ZADD z 1.5 a", "1");
     client.expect(r#"["z", "a", 1.5]"#);
 }
@@ -687,13 +688,19 @@ fn a_new_client_cannot_overtake_a_blocked_one() {
 fn a_reader_waits_until_it_can_claim_an_entry() {
     let Some(mut node) = Node::since("8.4") else { return };
     run(&mut node, "XADD s 1-1 f v; XGROUP CREATE s g 0; XREADGROUP GROUP g c STREAMS s >");
-    let mut later = waiter(&mut node, "XREADGROUP GROUP g d BLOCK 20000 CLAIM 300 STREAMS s >");
-    let mut sooner = waiter(&mut node, "XREADGROUP GROUP g e BLOCK 20000 CLAIM 100 STREAMS s >");
-    sooner.expect_matches(r#"[["s", [["1-1", ["f", "v"], #, 1]]]]"#);
-    later.expect_matches(r#"[["s", [["1-1", ["f", "v"], #, 2]]]]"#);
+    let patient = waiter(&mut node, "XREADGROUP GROUP g p BLOCK 0 CLAIM 3600000 STREAMS s >");
+    let mut readers = [node.connect(), node.connect()];
+    readers[0].send("XREADGROUP GROUP g d BLOCK 0 CLAIM 300 STREAMS s >");
+    readers[1].send("XREADGROUP GROUP g e BLOCK 0 CLAIM 100 STREAMS s >");
+    let replies = readers.map(|mut reader| larder_tests::render(&reader.connection().receive().unwrap()));
+    for pattern in [r#"[["s", [["1-1", ["f", "v"], #, 1]]]]"#, r#"[["s", [["1-1", ["f", "v"], #, 2]]]]"#] {
+        assert!(replies.iter().any(|reply| larder_tests::matches(pattern, reply)), "{replies:?}");
+    }
+    drop(patient);
+    wait_for_waiters(&mut node, 0);
     // Without a pending entry, it waits for a new one.
     run(&mut node, "XACK s g 1-1");
-    let mut client = waiter(&mut node, "XREADGROUP GROUP g d BLOCK 20000 CLAIM 10 STREAMS s >");
+    let mut client = waiter(&mut node, "XREADGROUP GROUP g d BLOCK 600000 CLAIM 10 STREAMS s >");
     run(&mut node, "XADD s 2-1 f v");
     client.expect(r#"[["s", [["2-1", ["f", "v"], 0, 0]]]]"#);
 }

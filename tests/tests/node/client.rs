@@ -14,19 +14,23 @@ mod tls;
 mod typed;
 
 use larder_client::{Client, Options};
-use larder_tests::Node;
+use larder_tests::{Node, WAIT_MAX};
+use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A client of a node, with the default options.
+/// The default options, but with timeouts that only a hang reaches.
+pub fn options_for(address: SocketAddr) -> Options {
+    Options::new(address.ip().to_string(), address.port()).timeout(WAIT_MAX).connect_timeout(WAIT_MAX)
+}
+
+/// A client of a node.
 pub async fn connect(node: &Node) -> Client {
     connect_with(node, |options| options).await
 }
 
 /// A client of a node, with other options.
 pub async fn connect_with(node: &Node, set: impl FnOnce(Options) -> Options) -> Client {
-    let address = node.address();
-    let options = set(Options::new(address.ip().to_string(), address.port()));
-    Client::connect_with(options).await.expect("the node answers")
+    Client::connect_with(set(options_for(node.address()))).await.expect("the node answers")
 }
 
 /// Lets one test of a cluster run at a time: its nodes are many processes with short timeouts.

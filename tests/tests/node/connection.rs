@@ -2,7 +2,7 @@
 
 use larder_client::resp::Reply;
 use larder_tests::texts::{NO_PASSWORD_YET, NO_SUCH_DATABASE, NOT_AN_INTEGER, SYNTAX, arity, no_subcommand};
-use larder_tests::{Node, TestClient, wait_until};
+use larder_tests::{Node, TestClient, WAIT_MAX, wait_until};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -619,7 +619,7 @@ fn busy_connections_leave_a_worker_that_is_full() {
     // Connections are spread evenly. Keep only those of the first worker, and make them busy.
     clients.retain_mut(|client| thread(client) == "0");
     assert!(clients.len() >= 3, "{} of 12 are on the first worker", clients.len());
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + WAIT_MAX;
     let stop = AtomicBool::new(false);
     let moved = std::thread::scope(|scope| {
         let work = |(number, mut client): (usize, TestClient)| {
@@ -642,7 +642,7 @@ fn busy_connections_leave_a_worker_that_is_full() {
         let working: Vec<_> = clients.drain(..).enumerate().map(work).collect();
         working.into_iter().map(|working| working.join().expect("replies are right")).filter(|moved| *moved).count()
     });
-    assert!(moved > 0, "all stayed where they were for {:?}", Duration::from_secs(30));
+    assert!(moved > 0, "all stayed where they were for {WAIT_MAX:?}");
 }
 
 #[test]

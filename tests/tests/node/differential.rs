@@ -6,7 +6,7 @@
 //! `LARDER_TEST_REDIS8` names the reference. A group with a command that the server lacks is left out, with a note.
 //!
 //! * `LARDER_TEST_REPLAY=7` repeats a run; the seed of every run is printed.
-//! * `LARDER_TEST_COMMANDS=200000` runs that many commands instead of 2 000, or 20 000 with `LARDER_TEST_LONG=1`.
+//! * `LARDER_TEST_COMMANDS=200000` runs that many commands instead of 20 000.
 //! * `LARDER_TEST_GROUPS=hash,transaction` tries these groups alone; the names stand in `groups/mod.rs`.
 //! * `LARDER_TEST_SERVER=$LARDER_TEST_REDIS8` compares the reference with itself, to check the harness.
 
@@ -25,20 +25,20 @@ mod words;
 
 use groups::Group;
 use larder_testing::{Random, seed, setting};
-use larder_tests::Node;
-use larder_tests::runs;
+use larder_tests::{Node, WAIT_MAX};
 use script::{ScriptGenerator, ScriptStep};
 use servers::{Mismatch, Servers};
 use shorten::{quoted, shorten, show};
+use std::time::Instant;
 
-/// Commands of a long run.
+/// Commands of a run.
 const COMMANDS: u64 = 20_000;
 
 /// Steps per script. Both servers are reset between scripts, which bounds the replay of a difference.
 const SCRIPT_STEPS: usize = 2_000;
 
 /// The most scripts of a run that may differ once, and be equal when they are replayed. If the machine stands still, a
-/// reply is late, or the servers' TTLs drift apart.
+/// short timeout fires on one side only, or the servers' TTLs drift apart. A missing reply is never excused.
 const ACCIDENTS_MAX: usize = 2;
 
 #[test]
@@ -65,7 +65,7 @@ fn compare_random_commands(mut servers: Servers) {
     );
     let payloads = servers.payloads(&groups);
     let mut random = Random::new(seed());
-    let commands = setting("LARDER_TEST_COMMANDS").unwrap_or_else(|| runs(COMMANDS));
+    let commands = setting("LARDER_TEST_COMMANDS").unwrap_or(COMMANDS);
     let mut left = commands as usize;
     let mut accidents = 0;
     while left > 0 {
@@ -78,10 +78,12 @@ fn compare_random_commands(mut servers: Servers) {
             script.push(generator.step());
             left = left.saturating_sub(script.last().map_or(1, ScriptStep::len));
         }
+        let started_at = Instant::now();
         if let Some(difference) = servers.run(&script) {
+            let has_hung = started_at.elapsed() >= WAIT_MAX;
             let (script, difference) = match shorten(&mut servers, &script) {
                 Some(shortest) => shortest,
-                None if accidents < ACCIDENTS_MAX => {
+                None if !has_hung && accidents < ACCIDENTS_MAX => {
                     accidents += 1;
                     let Mismatch { words, ours, theirs } = difference.mismatch;
                     eprintln!("a difference did not recur: {}\n  ours: {ours}\ntheirs: {theirs}", quoted(&words));

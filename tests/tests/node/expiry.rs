@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// How long a PING may take under load; see `robust.rs`.
-const WAIT_MAX: Duration = Duration::from_millis(250);
+const PING_MAX: Duration = Duration::from_millis(250);
 
 /// Requests that are sent before their replies are read.
 const DEPTH: usize = 1000;
@@ -31,6 +31,7 @@ fn words(text: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "timed; tests/long runs it"]
 fn mass_expiry_is_prompt_and_does_not_stall_clients() {
     const KEYS: usize = 200_000;
     let mut node = Node::start_with(&[("--workers", "1")]);
@@ -56,7 +57,7 @@ fn mass_expiry_is_prompt_and_does_not_stall_clients() {
         waits.count, waits.longest
     );
     assert!(gone <= 3000, "they were gone after {gone} ms");
-    assert!(waits.longest <= WAIT_MAX, "too slow: a PING took {:?}", waits.longest);
+    assert!(waits.longest <= PING_MAX, "too slow: a PING took {:?}", waits.longest);
     let held = |node: &mut Node| node.info_number("used_memory") - before;
     wait_until("their memory is released", || held(&mut node) < (most - before) / 10);
     assert_eq!(node.info_number("expired_keys"), KEYS as i64);
@@ -70,7 +71,8 @@ fn times_to_live_are_exact_to_the_millisecond() {
     for number in 0..20 {
         let due = now_ms() + 30 + number;
         node.check(&format!("SET k v PXAT {due}"), "OK");
-        node.check("PEXPIRETIME k", &due.to_string());
+        let expiry = node.int("PEXPIRETIME k");
+        assert!(expiry == due as i64 || (expiry == -2 && now_ms() >= due), "{expiry} instead of {due}");
         loop {
             let asked = now_ms();
             let seen = node.text("GET k");
@@ -162,6 +164,7 @@ fn a_race_between_persist_and_expiry_has_one_winner() {
 }
 
 #[test]
+#[ignore = "timed; tests/long runs it"]
 fn few_expired_keys_stay_in_memory() {
     const STEADY: usize = 50_000;
     const PER_ROUND: usize = 250;
@@ -202,7 +205,7 @@ fn a_time_to_live_can_be_changed_again_and_again() {
             &mut wire,
         );
         larder_client::resp::encode_request(
-            &["PEXPIRE".into(), format!("key:{}", number % 500), format!("{}", 50_000 + number)],
+            &["PEXPIRE".into(), format!("key:{}", number % 500), format!("{}", 500_000 + number)],
             &mut wire,
         );
     }

@@ -87,7 +87,7 @@ fn rename_moves_value_and_time_to_live() {
     node.check("RENAME a b", "OK");
     node.check("EXISTS a", "0");
     node.check("GET b", r#""1""#);
-    node.check("TTL b", "100");
+    node.check_ttl("b", 100);
     node.check("SET a 3", "OK");
     node.check("RENAME a b", "OK");
     node.check("TTL b", "-1");
@@ -124,7 +124,7 @@ fn copy_copies_value_and_time_to_live() {
     node.check("SET a 1 EX 100", "OK");
     node.check("COPY a b", "1");
     node.check("GET b", r#""1""#);
-    node.check("TTL b", "100");
+    node.check_ttl("b", 100);
     node.check("SET a 2", "OK");
     node.check("COPY a b", "0");
     node.check("COPY a b REPLACE", "1");
@@ -169,7 +169,7 @@ fn move_changes_the_database() {
     node.check("MOVE a 1", "0");
     node.check("SELECT 1", "OK");
     node.check("GET a", r#""1""#);
-    node.check("TTL a", "100");
+    node.check_ttl("a", 100);
     node.check("MOVE a 1", "ERR source and destination objects are the same");
     node.check_all(&["MOVE a 16", "MOVE a -1"], NO_SUCH_DATABASE);
     node.check("MOVE a x", NOT_AN_INTEGER);
@@ -225,10 +225,10 @@ fn expire_sets_a_time_to_live_from_now() {
     node.check_all(&["EXPIRE absent 10", "PEXPIRE absent 10", "EXPIREAT absent 1", "PEXPIREAT absent 1"], "0");
     node.check("SET k v", "OK");
     node.check("EXPIRE k 100", "1");
-    node.check("TTL k", "100");
-    node.check_range("PTTL k", 95_000..=100_000);
+    node.check_range("TTL k", 40..=100);
+    node.check_ttl("k", 100);
     node.check("PEXPIRE k 50000", "1");
-    node.check_range("PTTL k", 45_000..=50_000);
+    node.check_ttl("k", 50);
     node.check("PERSIST k", "1");
     node.check("TTL k", "-1");
     node.check("PERSIST k", "0");
@@ -282,11 +282,11 @@ fn expire_honors_nx_xx_gt_and_lt() {
     node.check("EXPIRE k 200 NX", "0");
     node.check("EXPIRE k 50 GT", "0");
     node.check("EXPIRE k 200 gt", "1");
-    node.check("TTL k", "200");
+    node.check_ttl("k", 200);
     node.check("EXPIRE k 300 LT", "0");
     node.check("EXPIRE k 100 LT XX", "1");
     node.check("EXPIRE k 400 XX GT", "1");
-    node.check("TTL k", "400");
+    node.check_ttl("k", 400);
     node.check("PERSIST k", "1");
     node.check("EXPIRE k 100 XX LT", "0");
     node.check("PEXPIRE k 100000 NX", "1");
@@ -525,7 +525,7 @@ fn object_reports_encoding_refcount_and_idle_time() {
     node.check("APPEND short x", "6");
     node.check("OBJECT ENCODING short", "raw");
     node.check("OBJECT REFCOUNT short", "1");
-    node.check("OBJECT IDLETIME short", "0");
+    node.check_range("OBJECT IDLETIME short", 0..=60);
 }
 
 #[test]
@@ -661,7 +661,7 @@ fn restore_rejects_bad_payloads_and_existing_keys() {
     assert_eq!(restore(&mut node, "other", &payload, &["IDLETIME", "x"]), NOT_AN_INTEGER);
     node.check("EXISTS other", "0");
     assert_eq!(restore(&mut node, "other", &payload, &["IDLETIME", "1000"]), "OK");
-    node.check_range("OBJECT IDLETIME other", 1000..=1010);
+    node.check_range("OBJECT IDLETIME other", 1000..=1060);
 }
 
 #[test]

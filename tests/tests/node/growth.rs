@@ -42,6 +42,7 @@ const LINEAR: u32 = 50;
 const CONSTANT: u32 = 5;
 
 #[test]
+#[ignore = "timed; tests/long runs it"]
 fn many_rules_and_users_start_in_linear_time_and_change_in_constant_time() {
     for (file, form, change) in [
         ("rules.conf", "rule r@: lease on max-entries 9\n", "CACHE.RULE SET x@: lease on\n"),
@@ -62,6 +63,7 @@ fn many_rules_and_users_start_in_linear_time_and_change_in_constant_time() {
 }
 
 #[test]
+#[ignore = "timed; tests/long runs it"]
 fn the_rules_of_one_user_take_linear_time() {
     let node = Node::start();
     for form in [" >p@", " ~k@", " &c@", " +select|@"] {
@@ -72,6 +74,7 @@ fn the_rules_of_one_user_take_linear_time() {
 }
 
 #[test]
+#[ignore = "timed; tests/long runs it"]
 fn a_miss_does_not_depend_on_the_number_of_patterns() {
     let [few, many] = [FEW, MANY].map(|count| {
         // No key matches a pattern, so nothing connects to the origin.

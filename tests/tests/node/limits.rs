@@ -1,7 +1,7 @@
 //! Resource limits, and that other clients are still served when one is hit.
 
 use larder_client::resp::{Reply, encode_request};
-use larder_tests::{Node, free_address, wait_until};
+use larder_tests::{Node, WAIT_MAX, free_address, wait_until};
 use std::io::{ErrorKind, Read};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -263,7 +263,7 @@ fn a_cluster_waits_for_descriptors_without_taking_processor_time() {
     node.allow_open_files(allowed);
     // Once accepted, the idle peer soon times out.
     let last = peers.last_mut().expect("there are five");
-    last.set_read_timeout(Some(Duration::from_secs(30))).expect("the timeout can be set");
+    last.set_read_timeout(Some(WAIT_MAX)).expect("the timeout can be set");
     let ended = last.read(&mut [0; 64]);
     assert!(!matches!(&ended, Err(error) if error.kind() == ErrorKind::WouldBlock), "{ended:?}");
 }

@@ -155,11 +155,11 @@ fn flags_survive_restarts_and_reach_replicas() {
     client.check("touch a 500", "TOUCHED");
     // This connection waits for its own write, which follows the others.
     node.check("SET last 1", "OK");
-    node.check("WAIT 1 10000", "1");
+    node.check("WAIT 1 0", "1");
     let mut reader = MemcachedClient::connect(replica_address);
     reader.check("get a b c", "VALUE a 7 2|wx|VALUE b 8 1|2|VALUE c 9 1|y|END");
     reader.check("set a 0 0 1|x", "SERVER_ERROR READONLY You can't write against a read only replica.");
-    replica.check("TTL a", "500");
+    replica.check_ttl("a", 500);
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn a_rule_lets_one_client_load_a_key_while_others_wait() {
         return;
     }
     let (mut node, address) = start(&[]);
-    node.check("CACHE.RULE SET page: lease on", "OK");
+    node.check("CACHE.RULE SET page: lease on lease-wait 10m lease-time 10m", "OK");
     let (mut first, mut second) = (MemcachedClient::connect(address), MemcachedClient::connect(address));
     first.check("get page:1", "END");
     second.send(b"get page:1\r\n");

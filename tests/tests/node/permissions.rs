@@ -1,6 +1,6 @@
 //! Permissions of users. This file compares random rules with redis-server, and `matrix` tries every command on every route.
 //!
-//! * `LARDER_TEST_REPLAY=7` repeats a run. `LARDER_TEST_LONG=1` makes it longer.
+//! * `LARDER_TEST_REPLAY=7` repeats a run.
 
 mod calls;
 mod connection_state;
@@ -10,7 +10,6 @@ mod routes;
 
 use larder_client::resp::Reply;
 use larder_testing::{Random, seed};
-use larder_tests::runs;
 use larder_tests::{Node, TestClient, render};
 
 /// Rules for commands, keys and channels. Redis 7.0 knows all of them.
@@ -165,7 +164,7 @@ fn random_rules_permit_the_same_as_in_redis() {
     let seed = seed();
     let mut random = Random::new(seed);
     let mut history: Vec<String> = Vec::new();
-    let (mut permitted, cases) = (0, runs(100_000));
+    let (mut permitted, cases) = (0, 100_000_u64);
     for case in 0..cases {
         if random.below(4) == 0 {
             let rules: Vec<&str> = (0..1 + random.below(3)).map(|_| random.pick(RULES)).collect();

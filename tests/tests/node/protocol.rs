@@ -295,8 +295,7 @@ fn the_split_of_requests_does_not_matter() {
     let whole = RefCell::new(node.connect());
     let split = RefCell::new(node.connect());
     split.borrow_mut().check("SELECT 1", "OK");
-    let seed = std::env::var("PROPTEST_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(rand_seed);
-    eprintln!("PROPTEST_SEED={seed}");
+    let seed = larder_testing::seed();
     let config = Config { cases: 64, rng_seed: RngSeed::Fixed(seed), failure_persistence: None, ..Config::default() };
     let requests = proptest::collection::vec(request(), 1..20);
     let pieces = proptest::collection::vec(1usize..60, 1..10);
@@ -321,10 +320,4 @@ fn the_split_of_requests_does_not_matter() {
     if let Err(failure) = tested {
         panic!("{failure}");
     }
-}
-
-/// A seed that differs from run to run.
-fn rand_seed() -> u64 {
-    use std::hash::{BuildHasher, RandomState};
-    RandomState::new().hash_one(0)
 }

@@ -4,7 +4,7 @@ use larder_client::resp::{Reply, encode_request};
 use larder_tests::load::{
     ReplyTimes, cpu_time, peak_bytes, raise_open_files, requests, resident_bytes, thread_cpu_time, while_pinging,
 };
-use larder_tests::{Node, TestClient, wait_until};
+use larder_tests::{Node, TestClient, check_duration, is_long, wait_until};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::AtomicBool;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 /// How long a PING may take under load, on a machine that does other things as well. The figures themselves are printed
 /// (`--nocapture`); they are a hundredth of this where the machine is idle.
-const WAIT_MAX: Duration = Duration::from_millis(250);
+const PING_MAX: Duration = Duration::from_millis(250);
 
 /// Bytes a node may take for an idle connection.
 const IDLE_BYTES_MAX: u64 = 4096;
@@ -27,7 +27,7 @@ fn start(workers: &str) -> Node {
 #[track_caller]
 fn check_reply_times(what: &str, waits: ReplyTimes) {
     eprintln!("{what}: {} PINGs, the longest took {:?}", waits.count, waits.longest);
-    assert!(waits.longest <= WAIT_MAX, "too slow: {what}: a PING took {:?}", waits.longest);
+    check_duration(&format!("a PING {what}"), waits.longest, PING_MAX);
 }
 
 /// Whether a connection with this id is listed.
@@ -41,11 +41,17 @@ fn alone() -> MutexGuard<'static, ()> {
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Ten thousand, or outside CI as many as the limit of open files allows. The node has a limit of the same size.
+fn connections_possible() -> usize {
+    let possible = raise_open_files(11_000).saturating_sub(200).min(10_000) as usize;
+    assert!(possible == 10_000 || std::env::var_os("CI").is_none(), "CI needs a limit of 10,200 open files");
+    possible
+}
+
 #[test]
 fn ten_thousand_idle_connections_are_held_at_little_cost() {
     let _alone = alone();
-    // Both ends are counted against limits of the same size, in two processes.
-    let possible = raise_open_files(10_200).saturating_sub(200).min(10_000) as usize;
+    let possible = connections_possible();
     let mut node = Node::start_with(&[("--workers", "2"), ("--maxclients", "10100")]);
     let before = resident_bytes(node.process_id());
     let connect = || {
@@ -67,15 +73,15 @@ fn ten_thousand_idle_connections_are_held_at_little_cost() {
     let start = Instant::now();
     node.check("SET k v", "OK");
     node.check("GET k", "v");
-    assert!(start.elapsed() < WAIT_MAX, "too slow: two commands took {:?} beside idle connections", start.elapsed());
+    check_duration("two commands beside idle connections", start.elapsed(), PING_MAX);
     drop(streams);
     wait_until("all are gone", || node.info("connected_clients").as_deref() == Some("1"));
 }
 
-/// CPU time that an idle node uses in two seconds.
+/// CPU time that an idle node uses in two seconds. Only long runs measure it.
 fn idle_cpu_time(node: &Node) -> Option<Duration> {
     const SPAN: Duration = Duration::from_secs(2);
-    let before = cpu_time(node.process_id())?;
+    let before = cpu_time(node.process_id()).filter(|_| is_long())?;
     thread::sleep(SPAN);
     Some(cpu_time(node.process_id())?.saturating_sub(before))
 }
@@ -83,7 +89,7 @@ fn idle_cpu_time(node: &Node) -> Option<Duration> {
 #[test]
 fn ten_thousand_blocked_connections_cost_nothing_while_idle() {
     let _alone = alone();
-    let possible = raise_open_files(10_200).saturating_sub(200).min(10_000) as usize;
+    let possible = connections_possible();
     let mut node = Node::start_with(&[("--workers", "2"), ("--maxclients", "10100")]);
     let idle = idle_cpu_time(&node);
     let address = node.address();
@@ -145,6 +151,7 @@ fn fill(node: &mut Node, kind: &str) {
 }
 
 #[test]
+#[ignore = "timed; tests/long runs it"]
 fn a_huge_collection_is_freed_without_a_stall() {
     let _alone = alone();
     // The limit on the worker's CPU time, for which other clients would wait. Freeing such a collection takes longer.
@@ -448,17 +455,14 @@ fn a_pause_blocks_all_workers_until_unpause() {
 #[test]
 fn silent_clients_are_closed_after_the_timeout_and_others_are_not() {
     let mut node = start("2");
+    let connected_at = Instant::now();
     let mut silent = node.connect();
     let mut monitor = node.connect();
     monitor.check("MONITOR", "OK");
-    node.check("CONFIG SET timeout 1", "OK");
-    let mut rounds = 0;
-    wait_until("the silent one is gone", || {
-        rounds += 1;
-        node.info_number("connected_clients") == 2
-    });
+    node.check("CONFIG SET timeout 5", "OK");
+    wait_until("the silent one is gone", || node.info_number("connected_clients") == 2);
     silent.expect_closed();
-    assert!(rounds > 10, "it was closed before the timeout");
+    assert!(connected_at.elapsed() >= Duration::from_secs(4), "it was closed before the timeout");
     monitor.expect_matches("*\"INFO\"*");
 }
 
@@ -529,7 +533,7 @@ fn whole_databases_change_while_others_write() {
 fn write_until(client: &mut TestClient, number: usize, over: &AtomicBool) -> usize {
     const DEPTH: usize = 50;
     let mut rounds = 0;
-    while !over.load(Relaxed) {
+    while rounds == 0 || !over.load(Relaxed) {
         let wire = requests(DEPTH, |at| {
             let key = format!("writer:{number}:{}", at / 2);
             if at % 2 == 0 { vec!["SET".to_owned(), key, "value".to_owned()] } else { vec!["GET".to_owned(), key] }
@@ -549,25 +553,18 @@ fn write_until(client: &mut TestClient, number: usize, over: &AtomicBool) -> usi
 fn debug_sleep_blocks_all_workers() {
     let mut node = start("2");
     let mut others: Vec<_> = (0..4).map(|_| node.connect()).collect();
-    node.send("DEBUG SLEEP 0.3");
-    let start = Instant::now();
-    // A PING before the sleep starts returns at once, so keep sending them.
-    let longest = AtomicBool::new(false);
-    thread::scope(|scope| {
-        for client in &mut others {
-            scope.spawn(|| {
-                while start.elapsed() < Duration::from_millis(250) {
-                    let asked = Instant::now();
-                    client.check("PING", "PONG");
-                    if asked.elapsed() > Duration::from_millis(100) {
-                        longest.store(true, Relaxed);
-                    }
-                }
-            });
-        }
-    });
-    node.expect("OK");
-    assert!(longest.load(Relaxed), "the sleep delayed no client");
+    // A PING may overtake the sleep, so each client has as many attempts as it needs.
+    for client in &mut others {
+        wait_until("the sleep delays the client", || {
+            let start = Instant::now();
+            node.send("DEBUG SLEEP 0.3");
+            thread::sleep(Duration::from_millis(20));
+            client.check("PING", "PONG");
+            let took = start.elapsed();
+            node.expect("OK");
+            took >= Duration::from_millis(300)
+        });
+    }
 }
 
 #[test]

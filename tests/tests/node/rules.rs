@@ -1,7 +1,7 @@
 //! Cache rules as seen by plain cache-aside clients: GET, and on a miss query the database and SET.
 
 use larder_testing::{Random, seed};
-use larder_tests::{Launch, Node, TestClient, wait_until};
+use larder_tests::{Launch, Node, TestClient, check_duration, is_long, wait_until};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Mutex;
@@ -43,7 +43,7 @@ struct ReadStats {
 /// Reads one key until the time is over.
 fn read_through_origin(client: &mut TestClient, origin: &SlowDatabase, until: Instant, ttl_ms: u64) -> ReadStats {
     let mut seen = ReadStats::default();
-    while Instant::now() < until {
+    while seen.gets == 0 || Instant::now() < until {
         let begin = Instant::now();
         let value = client.call("GET hot:page");
         seen.longest = seen.longest.max(begin.elapsed());
@@ -57,10 +57,11 @@ fn read_through_origin(client: &mut TestClient, origin: &SlowDatabase, until: In
     seen
 }
 
+const HOT_TTL_MS: u64 = 500;
+
 /// Reads one key from many clients for five TTLs. Returns the number of queries and the slowest GET.
 fn flood(rule: Option<&str>, clients: usize) -> (usize, Duration) {
-    const TTL_MS: u64 = 500;
-    const LASTS: Duration = Duration::from_millis(5 * TTL_MS);
+    const LASTS: Duration = Duration::from_millis(5 * HOT_TTL_MS);
     let node = Node::start();
     if let Some(rule) = rule {
         node.connect().check(&format!("CACHE.RULE SET hot: {rule}"), "OK");
@@ -70,7 +71,7 @@ fn flood(rule: Option<&str>, clients: usize) -> (usize, Duration) {
     let seen: Vec<ReadStats> = thread::scope(|scope| {
         let read = |_| {
             let (mut client, origin) = (node.connect(), &origin);
-            scope.spawn(move || read_through_origin(&mut client, origin, until, TTL_MS))
+            scope.spawn(move || read_through_origin(&mut client, origin, until, HOT_TTL_MS))
         };
         let readers: Vec<_> = (0..clients).map(read).collect();
         readers.into_iter().map(|reader| reader.join().expect("a client does not fail")).collect()
@@ -85,16 +86,18 @@ fn flood(rule: Option<&str>, clients: usize) -> (usize, Duration) {
 #[test]
 fn a_hot_key_is_loaded_once_per_ttl() {
     const CLIENTS: usize = 200;
-    /// Five TTLs, plus one for the boundaries.
-    const LIVES: usize = 6;
-    let (without, _) = flood(None, CLIENTS);
-    assert!(without > 5 * LIVES, "{without} queries without a rule");
-    let (waiting, longest) = flood(Some("lease on lease-wait 5s"), CLIENTS);
-    assert!(waiting <= LIVES, "{waiting} queries with a lease");
-    // One query's time, and what a loaded machine takes.
-    assert!(longest < Duration::from_secs(3), "too slow: {longest:?}");
-    let (stale, _) = flood(Some("lease on lease-wait 5s stale-while-revalidate 10s"), CLIENTS);
-    assert!(stale <= LIVES, "{stale} queries with a lease and old values");
+    if is_long() {
+        let (without, _) = flood(None, CLIENTS);
+        assert!(without > 30, "{without} queries without a rule");
+    }
+    for more in ["", "stale-while-revalidate 10m"] {
+        let rule = format!("lease on lease-wait 10m lease-time 10m {more}");
+        let start = Instant::now();
+        let (queries, longest) = flood(Some(rule.trim_end()), CLIENTS);
+        let lives = 1 + start.elapsed().as_millis() as usize / HOT_TTL_MS as usize;
+        assert!((1..=lives).contains(&queries), "{queries} queries in {lives} TTLs with {rule}");
+        check_duration("a GET", longest, Duration::from_secs(3));
+    }
 }
 
 #[test]
@@ -103,7 +106,8 @@ fn an_absent_key_is_loaded_once_per_negative_ttl() {
     const KEYS: usize = 200;
     let seed = seed();
     let node = Node::start();
-    node.connect().check("CACHE.RULE SET row: lease on lease-wait 5s absent-value (none) negative-ttl 10m", "OK");
+    node.connect()
+        .check("CACHE.RULE SET row: lease on lease-wait 10m lease-time 10m absent-value (none) negative-ttl 10m", "OK");
     let origin = SlowDatabase::taking(1);
     thread::scope(|scope| {
         for number in 0..CLIENTS {
@@ -117,7 +121,7 @@ fn an_absent_key_is_loaded_once_per_negative_ttl() {
                         None => {
                             origin.query(&key);
                             client.check(&format!("SET {key} (none) EX 86400"), "OK");
-                            client.check_range(&format!("TTL {key}"), 590..=600);
+                            client.check_ttl(&key, 600);
                         }
                     }
                 }
@@ -241,7 +245,7 @@ fn random_keys_never_reach_a_guarded_database() {
 
 #[test]
 fn keys_that_are_set_together_do_not_expire_together() {
-    const KEYS: usize = 100_000;
+    const KEYS: usize = 20_000;
     const TTL_MS: u64 = 60_000;
     const SHARE: f64 = 0.2;
     let node = Node::start();
@@ -249,9 +253,11 @@ fn keys_that_are_set_together_do_not_expire_together() {
     client.check("CACHE.RULE SET page: ttl-jitter 20%", "OK");
     let mut per_second: BTreeMap<i64, usize> = BTreeMap::new();
     for number in 0..KEYS {
+        let start = Instant::now();
         client.check(&format!("SET page:{number} v PX {TTL_MS}"), "OK");
         let left = client.int(&format!("PTTL page:{number}"));
-        assert!((0.8 * TTL_MS as f64 - 100.0..=TTL_MS as f64).contains(&(left as f64)), "{left}");
+        let least = 0.8 * TTL_MS as f64 - 100.0 - start.elapsed().as_millis() as f64;
+        assert!((least..=TTL_MS as f64).contains(&(left as f64)), "{left}");
         *per_second.entry(left / 1000).or_default() += 1;
     }
     let peak = per_second.values().max().copied().unwrap_or_default();

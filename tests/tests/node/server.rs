@@ -99,7 +99,7 @@ fn swapdb_exchanges_databases_for_everyone() {
     node.check("SWAPDB 0 1", "OK");
     node.check("GET k", "one");
     other.check("GET k", "zero");
-    other.check("TTL k", "100");
+    other.check_ttl("k", 100);
     node.check("SWAPDB 1 1", "OK");
     other.check("GET k", "zero");
     node.check_all(&["SWAPDB 0 16", "SWAPDB -1 0"], NO_SUCH_DATABASE);
@@ -111,10 +111,11 @@ fn swapdb_exchanges_databases_for_everyone() {
 fn time_returns_seconds_and_microseconds() {
     let mut node = Node::start();
     node.check_matches("TIME", r##"["1#", "#"]"##);
+    let now = || std::time::UNIX_EPOCH.elapsed().expect("the clock is past 1970").as_secs() as i64;
+    let before = now();
     let reply = node.call("TIME");
     let seconds = reply.as_slice().and_then(|parts| parts[0].as_int()).expect("TIME returns digits");
-    let now = std::time::UNIX_EPOCH.elapsed().expect("the clock is past 1970").as_secs() as i64;
-    assert!((now - seconds).abs() <= 2, "{seconds} is not about {now}");
+    assert!((before - 1..=now()).contains(&seconds), "{seconds} is not about {before}");
 }
 
 #[test]
@@ -451,7 +452,7 @@ fn config_rewrite_needs_a_file() {
 
 #[test]
 fn slowlog_records_slow_commands() {
-    let mut node = Node::start();
+    let mut node = Node::start_with(&[("--slowlog-log-slower-than", "600000000")]);
     node.check("SLOWLOG LEN", "0");
     node.check("SLOWLOG GET", "[]");
     node.check("CLIENT SETNAME slow", "OK");

@@ -3,10 +3,9 @@
 #![cfg(unix)]
 
 use larder_client::connection::Connection;
-use larder_tests::{Launch, Node, chain, wait_until};
+use larder_tests::{Launch, Node, WAIT_MAX, chain, wait_until};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// A process that must not outlive its test.
 struct Daemon(String);
@@ -72,7 +71,7 @@ fn a_node_is_ready_once_its_data_is_loaded() {
     let folder = Launch::new();
     let path = folder.folder().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
     let launch = Launch::new().env("NOTIFY_SOCKET", path.to_str().unwrap());
     let (port, snapshot) = (launch.port(), SlowSnapshot::new(launch.folder()));
     let mut node = launch.args(&format!("--port {port} --bind 127.0.0.1 --supervised systemd")).reachable_node();
@@ -142,7 +141,7 @@ fn systemd_is_notified_of_start_and_stop() {
     let folder = Launch::new();
     let path = folder.folder().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
     let next = || {
         let mut buffer = [0; 1000];
         let len = socket.recv(&mut buffer).expect("a message arrives");

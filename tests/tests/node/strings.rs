@@ -158,23 +158,23 @@ fn set_get_returns_the_old_value() {
     node.check("SET absent v GET NX", "nil");
     node.check("GET absent", "v");
     node.check("SET k fourth GET EX 100", "third");
-    node.check("TTL k", "100");
+    node.check_ttl("k", 100);
 }
 
 #[test]
 fn set_takes_a_time_to_live() {
     let mut node = Node::start();
     node.check("SET k v EX 100", "OK");
-    node.check("TTL k", "100");
+    node.check_ttl("k", 100);
     node.check("SET k v PX 50000", "OK");
-    node.check_range("PTTL k", 45_000..=50_000);
+    node.check_ttl("k", 50);
     node.check("SET k v EXAT 33177117420", "OK");
     node.check("EXPIRETIME k", "33177117420");
     node.check("SET k v PXAT 33177117420123", "OK");
     node.check("PEXPIRETIME k", "33177117420123");
     node.check("SET k v ex 10 nx", "nil");
     node.check("SET k v EX 10 EX 200", "OK");
-    node.check("TTL k", "200");
+    node.check_ttl("k", 200);
     node.check("SET k v", "OK");
     node.check("TTL k", "-1");
 }
@@ -184,9 +184,9 @@ fn set_keepttl_keeps_the_time_to_live() {
     let mut node = Node::start();
     node.check("SET k v EX 100", "OK");
     node.check("SET k w KEEPTTL", "OK");
-    node.check("TTL k", "100");
+    node.check_ttl("k", 100);
     node.check("SET k x keepttl get", "w");
-    node.check("TTL k", "100");
+    node.check_ttl("k", 100);
     node.check("SET fresh v KEEPTTL", "OK");
     node.check("TTL fresh", "-1");
 }
@@ -265,9 +265,9 @@ fn times_to_live_must_be_positive_and_fit() {
 fn setex_psetex_setnx_are_short_forms() {
     let mut node = Node::start();
     node.check("SETEX k 100 v", "OK");
-    node.check("TTL k", "100");
+    node.check_ttl("k", 100);
     node.check("PSETEX k 100000 w", "OK");
-    node.check_range("PTTL k", 95_000..=100_000);
+    node.check_ttl("k", 100);
     node.check("GET k", "w");
     node.check("SETNX k x", "0");
     node.check("GET k", "w");
@@ -315,11 +315,11 @@ fn getex_reads_and_changes_the_time_to_live() {
     node.check("GETEX k", "v");
     node.check("TTL k", "-1");
     node.check("GETEX k EX 100", "v");
-    node.check("TTL k", "100");
+    node.check_ttl("k", 100);
     node.check("GETEX k", "v");
-    node.check("TTL k", "100");
+    node.check_ttl("k", 100);
     node.check("GETEX k PX 200000", "v");
-    node.check("TTL k", "200");
+    node.check_ttl("k", 200);
     node.check("GETEX k EXAT 33177117420", "v");
     node.check("EXPIRETIME k", "33177117420");
     node.check("GETEX k PXAT 33177117420123", "v");
@@ -361,7 +361,7 @@ fn append_extends_the_value() {
     node.check("INCR n", "124");
     node.check("EXPIRE k 100", "1");
     node.check("APPEND k !", "7");
-    node.check("TTL k", "100");
+    node.check_ttl("k", 100);
     node.check("APPEND empty ''", "0");
     node.check("EXISTS empty", "1");
 }
@@ -434,7 +434,7 @@ fn setrange_overwrites_and_fills_with_zeros() {
     node.check("INCR n", "1935");
     node.check("EXPIRE n 100", "1");
     node.check("SETRANGE n 4 5", "5");
-    node.check("TTL n", "100");
+    node.check_ttl("n", 100);
     node.check("GET n", r#""19355""#);
 }
 
@@ -479,7 +479,7 @@ fn counters_count() {
     node.check("DECR m", "-1");
     node.check("SET n 100 EX 50", "OK");
     node.check("INCR n", "101");
-    node.check("TTL n", "50");
+    node.check_ttl("n", 50);
 }
 
 #[test]
@@ -536,7 +536,7 @@ fn incrbyfloat_adds_in_decimal() {
     node.check("INCRBYFLOAT fresh 1.25", r#""1.25""#);
     node.check("EXPIRE fresh 100", "1");
     node.check("INCRBYFLOAT fresh 0.75", r#""2""#);
-    node.check("TTL fresh", "100");
+    node.check_ttl("fresh", 100);
     node.check("INCR fresh", "3");
 }
 

@@ -100,7 +100,9 @@ fn prefix_statistics_are_accurate_under_load() {
     let found = rows(&mut node, "PREFIXES");
     assert_eq!(found.len(), 11, "{found:?}");
     assert!(found.is_sorted_by_key(|row| std::cmp::Reverse(row["bytes"].parse::<u64>().ok())), "{found:?}");
-    for (number, truth) in truth.iter().enumerate().take(10) {
+    for (number, truth) in truth.iter().enumerate() {
+        // The last prefix has half as many samples.
+        let sampled_error = if number == 10 { 1.5 * sampled_error } else { sampled_error };
         let prefix = format!("shop{}:item:", [b'a' + number as u8].escape_ascii());
         let row = found.iter().find(|row| row["prefix"] == prefix).unwrap_or_else(|| panic!("{prefix} in {found:?}"));
         let bounds = [

@@ -87,7 +87,7 @@ fn tracking_ignores_databases_and_covers_transactions() {
 fn expiry_and_eviction_send_invalidations() {
     let mut node = start();
     let mut client = tracked(&node, "");
-    node.check("SET a v PX 1500", "OK");
+    node.check("SET a v PX 5000", "OK");
     client.check("GET a", "v");
     client.expect(&invalidation("a"));
     node.check("SET b v", "OK");
@@ -293,7 +293,8 @@ fn a_blocking_read_is_tracked() {
 #[test]
 fn reads_that_wait_for_a_lease_are_tracked() {
     let Some(mut node) = Node::larder() else { return };
-    node.check("CACHE.RULE SET r: lease on lease-wait 300ms", "OK");
+    node.check("CACHE.RULE SET r:loaded lease on lease-time 10m lease-wait 10m", "OK");
+    node.check("CACHE.RULE SET r:given-up lease on lease-time 10m lease-wait 300ms", "OK");
     for (options, before) in [("", ""), ("OPTIN", "CLIENT CACHING YES"), ("OPTOUT", "")] {
         let mut client = tracked(&node, options);
         for (key, value) in [("r:loaded", "v"), ("r:given-up", "nil")] {
@@ -336,9 +337,9 @@ fn a_connection_is_set_up_in_one_pipeline() {
 #[test]
 fn a_soft_ttl_invalidates_copies() {
     let Some(mut node) = Node::larder() else { return };
-    node.check("CACHE.RULE SET s: lease on soft-ttl 300ms", "OK");
+    node.check("CACHE.RULE SET s: lease on soft-ttl 5s", "OK");
     let mut client = tracked(&node, "");
-    node.check("SET s:a v EX 100", "OK");
+    node.check("SET s:a v EX 1000", "OK");
     client.check("GET s:a", "v");
     client.expect(&invalidation("s:a"));
     // The client gets the lease. Another one gets the old value, and asks again soon.

@@ -5,7 +5,7 @@ use larder_client::connection::Connection;
 use larder_client::resp::Reply;
 use larder_testing::{Random, seed, setting};
 use larder_tests::small_disk::{SmallDisk, with_small_disks};
-use larder_tests::{Launch, Node, TestClient, render, wait_until};
+use larder_tests::{Launch, Node, TestClient, WAIT_MAX, render, wait_until};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,6 +25,7 @@ struct AppendProgress {
 /// Appends numbers to a list until the node is gone or refuses writes. Every other write is a transaction.
 fn append(address: SocketAddr, list: &str, mut state: AppendProgress, total: &AtomicUsize) -> AppendProgress {
     let Ok(mut connection) = Connection::open(address) else { return state };
+    connection.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is positive");
     loop {
         let number = state.next.to_string();
         state.next += 1;

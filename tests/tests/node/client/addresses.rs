@@ -14,7 +14,7 @@ fn a_server_is_reached_by_its_unix_socket() {
     let mut node = Node::reference(&[("--unixsocket", path)]);
     runtime::run(async {
         for scheme in ["unix", "redis+unix"] {
-            let url = format!("{scheme}://{}?db=3", path.replace(' ', "%20"));
+            let url = format!("{scheme}://{}?db=3&timeout=60s&connect-timeout=60s", path.replace(' ', "%20"));
             let client = Client::connect(&url).await.unwrap();
             client.run::<()>(cmd("SET").key("scheme").arg(scheme)).await.unwrap();
             node.check("SELECT 3", "OK");
@@ -30,9 +30,12 @@ fn a_server_is_reached_by_its_unix_socket() {
 fn the_url_selects_the_protocol_version() {
     let node = Node::start();
     runtime::run(async {
-        for (setting, version) in [("", "3"), ("?protocol=resp3", "3"), ("?protocol=3", "3"), ("?protocol=resp2", "2")]
+        for (setting, version) in [("", "3"), ("&protocol=resp3", "3"), ("&protocol=3", "3"), ("&protocol=resp2", "2")]
         {
-            let client = Client::connect(&format!("valkey://{}{setting}", node.address())).await.unwrap();
+            let client =
+                Client::connect(&format!("valkey://{}?timeout=60s&connect-timeout=60s{setting}", node.address()))
+                    .await
+                    .unwrap();
             let info: String = client.run(cmd("CLIENT INFO")).await.unwrap();
             assert!(info.contains(&format!(" resp={version}")), "{setting}: {info}");
         }

@@ -1,7 +1,8 @@
 //! Servers that disconnect, stop responding, or send garbage.
 
-use larder_client::{Client, Error, Options, cmd};
-use larder_tests::runtime;
+use crate::client::options_for;
+use larder_client::{Client, Error, cmd};
+use larder_tests::{check_duration, runtime};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
@@ -45,12 +46,9 @@ fn receive(stream: &mut TcpStream) -> String {
     String::from_utf8_lossy(&bytes[..len]).into_owned()
 }
 
-async fn connect(address: SocketAddr, timeout: Duration) -> Client {
-    let options = Options::new(address.ip().to_string(), address.port()).timeout(timeout);
-    Client::connect_with(options).await.unwrap()
+async fn connect(address: SocketAddr) -> Client {
+    Client::connect_with(options_for(address)).await.unwrap()
 }
-
-const LONG_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[test]
 fn a_write_whose_reply_was_cut_is_not_repeated_and_a_read_is() {
@@ -63,7 +61,7 @@ fn a_write_whose_reply_was_cut_is_not_repeated_and_a_read_is() {
         }
     });
     runtime::run(async {
-        let client = connect(address, LONG_TIMEOUT).await;
+        let client = connect(address).await;
         let cut = client.run::<String>(cmd("GETSET").key("a").arg("b")).await.unwrap_err();
         assert!(matches!(cut, Error::Closed { may_have_run: true, .. }), "{cut:?}");
         assert_eq!(client.run(cmd("GET").key("a")).await, Ok("hello".to_owned()));
@@ -74,7 +72,8 @@ fn a_write_whose_reply_was_cut_is_not_repeated_and_a_read_is() {
 fn a_silent_server_costs_the_timeout_and_no_more() {
     let address = fake(|stream, _| while !receive(stream).is_empty() {});
     runtime::run(async {
-        let client = connect(address, Duration::from_millis(100)).await;
+        let timeout = Duration::from_secs(3);
+        let client = connect(address).await.with_timeout(timeout);
         let start = Instant::now();
         let tasks: Vec<_> = (0..100)
             .map(|_| {
@@ -91,11 +90,8 @@ fn a_silent_server_costs_the_timeout_and_no_more() {
             }
         }
         assert!(timeouts > 0);
-        assert!(
-            (Duration::from_millis(100)..LONG_TIMEOUT).contains(&start.elapsed()),
-            "too slow: {:?}",
-            start.elapsed()
-        );
+        assert!(start.elapsed() >= timeout);
+        check_duration("a hundred timeouts", start.elapsed(), 2 * timeout);
     });
 }
 
@@ -108,7 +104,7 @@ fn a_malformed_reply_is_an_error_and_closes_the_connection() {
         assert_eq!(receive(stream), "", "the client hangs up");
     });
     runtime::run(async {
-        let client = connect(address, LONG_TIMEOUT).await;
+        let client = connect(address).await;
         let error = client.run::<String>(cmd("GET").key("a")).await.unwrap_err();
         assert!(matches!(error, Error::Malformed(_)), "{error:?}");
         assert_eq!(client.run(cmd("GET").key("a")).await, Ok("fine".to_owned()));
@@ -123,7 +119,7 @@ fn an_endless_reply_is_refused_before_it_fills_the_memory() {
         while stream.write_all(&b":1\r\n".repeat(1000)).is_ok() {}
     });
     runtime::run(async {
-        let client = connect(address, LONG_TIMEOUT).await;
+        let client = connect(address).await;
         let error = client.run::<Vec<i64>>(cmd("GET").key("a")).await.unwrap_err();
         assert!(matches!(error, Error::TooLarge { what: "elements in a frame", .. }), "{error:?}");
     });
@@ -138,7 +134,7 @@ fn an_unsolicited_reply_closes_the_connection() {
         receive(stream);
     });
     runtime::run(async {
-        let client = connect(address, LONG_TIMEOUT).await;
+        let client = connect(address).await;
         assert_eq!(client.run(cmd("GET").key("a")).await, Ok("mine".to_owned()));
         assert_eq!(client.run(cmd("GET").key("a")).await, Ok("mine again".to_owned()));
     });

@@ -2,11 +2,11 @@
 
 use crate::client::connect;
 use larder_client::{Cache, CacheBuilder, LoadError, Loaded, cmd};
-use larder_tests::{Node, runtime};
+use larder_tests::{Node, WAIT_MAX, runtime};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 /// A database with one row, and a count of its queries.
@@ -17,11 +17,17 @@ struct OneRowDatabase(Arc<Row>);
 struct Row {
     value: AtomicU64,
     queries: AtomicU64,
+    is_held: AtomicBool,
 }
 
 impl OneRowDatabase {
     fn change(&self, value: u64) {
         self.0.value.store(value, Relaxed);
+    }
+
+    /// While the database is held, no query returns.
+    fn hold(&self, is_held: bool) {
+        self.0.is_held.store(is_held, Relaxed);
     }
 
     fn queries(&self) -> u64 {
@@ -32,8 +38,11 @@ impl OneRowDatabase {
     fn query(&self, takes: Duration) -> impl Future<Output = io::Result<u64>> + Send + 'static + use<> {
         let row = Arc::clone(&self.0);
         async move {
-            row.queries.fetch_add(1, Relaxed);
             let value = row.value.load(Relaxed);
+            row.queries.fetch_add(1, Relaxed);
+            while row.is_held.load(Relaxed) {
+                tokio::time::sleep(QUICK).await;
+            }
             tokio::time::sleep(takes).await;
             Ok(value)
         }
@@ -46,15 +55,17 @@ impl OneRowDatabase {
 }
 
 const QUICK: Duration = Duration::from_millis(20);
+const HOUR: Duration = Duration::from_secs(3600);
 
 /// A cache as another process would have it.
 async fn cache(node: &Node, set: impl FnOnce(CacheBuilder<u64>) -> CacheBuilder<u64>) -> Cache<u64> {
-    set(connect(node).await.cache("test:").early_refresh(0.0).jitter(0.0)).build().await.unwrap()
+    let builder = connect(node).await.cache("test:").ttl(HOUR).absent_ttl(HOUR);
+    set(builder.timeout(WAIT_MAX).server_timeout(WAIT_MAX).early_refresh(0.0).jitter(0.0)).build().await.unwrap()
 }
 
 /// Waits until a condition holds.
 async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + WAIT_MAX;
     while !condition().await {
         assert!(Instant::now() < deadline, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -119,16 +130,18 @@ fn a_stale_value_is_served_during_a_reload_and_after_a_failed_one() {
         assert_eq!(origin.through(&caches[0], QUICK).await, 0);
         origin.change(1);
         eventually("the value has expired", async || caches[0].get("row").await == Ok(None)).await;
-        let start = Instant::now();
+        origin.hold(true);
         for cache in &caches {
-            assert_eq!(origin.through(cache, Duration::from_secs(2)).await, 0, "the old value, at once");
+            assert_eq!(origin.through(cache, QUICK).await, 0, "the old value, at once");
         }
-        assert!(start.elapsed() < Duration::from_secs(1), "too slow: {:?}", start.elapsed());
-        eventually("the new value is there", async || caches[1].get("row").await == Ok(Some(1))).await;
+        origin.hold(false);
+        let failing = || async { Err::<u64, _>(io::Error::other("the database is down")) };
+        // Unlike `get`, this also finds the new value after its TTL.
+        let is_new = async || caches[1].get_or_load("row", failing).await.unwrap() == Some(1);
+        eventually("the new value is there", is_new).await;
         assert_eq!(origin.queries(), 2);
         eventually("the value has expired", async || caches[0].get("row").await == Ok(None)).await;
         for _ in 0..3 {
-            let failing = || async { Err::<u64, _>(io::Error::other("the database is down")) };
             assert_eq!(caches[0].get_or_load("row", failing).await.unwrap(), Some(1));
         }
         // Without a stale value, the error is returned.
@@ -162,7 +175,7 @@ fn stale_if_error_serves_the_stale_value_after_a_failed_load() {
 }
 
 fn short_lived(cache: CacheBuilder<u64>) -> CacheBuilder<u64> {
-    cache.ttl(Duration::from_millis(300)).stale(Duration::from_secs(60))
+    cache.ttl(Duration::from_millis(300)).stale(HOUR)
 }
 
 #[test]
@@ -171,6 +184,7 @@ fn a_value_invalidated_during_its_load_is_not_stored() {
     runtime::run_on_threads(async {
         let origin = OneRowDatabase::default();
         let caches = [cache(&node, |cache| cache).await, cache(&node, |cache| cache).await];
+        origin.hold(true);
         let early = tokio::spawn({
             let (cache, origin) = (caches[0].clone(), origin.clone());
             async move { origin.through(&cache, Duration::from_millis(300)).await }
@@ -178,6 +192,7 @@ fn a_value_invalidated_during_its_load_is_not_stored() {
         eventually("the load has begun", async || origin.queries() == 1).await;
         origin.change(1);
         caches[1].remove("row").await.unwrap();
+        origin.hold(false);
         // Every later read must see the change, even in the cache whose load started before it.
         for cache in &caches {
             assert_eq!(origin.through(cache, QUICK).await, 1);
@@ -192,15 +207,19 @@ fn a_value_invalidated_during_its_load_is_not_stored() {
 fn a_loader_that_panics_or_hangs_fails_and_the_next_caller_loads() {
     let node = Node::start();
     runtime::run_on_threads(async {
-        let cache = cache(&node, |cache| cache.timeout(Duration::from_secs(2))).await;
+        let impatient = cache(&node, |cache| cache.timeout(Duration::from_millis(500))).await;
+        let cache = cache(&node, |cache| cache).await;
         let panics = || async { panic!("deliberate panic") as io::Result<u64> };
         assert!(matches!(cache.get_or_load("row", panics).await, Err(LoadError::Lost)));
-        assert!(matches!(
-            cache.get_or_load("row", std::future::pending::<io::Result<u64>>).await,
-            Err(LoadError::TimedOut)
-        ));
         assert_eq!(OneRowDatabase::default().through(&cache, QUICK).await, 0);
         assert_eq!(cache.get("row").await, Ok(Some(0)));
+        let hangs = std::future::pending::<io::Result<u64>>;
+        assert!(matches!(impatient.get_or_load("other", hangs).await, Err(LoadError::TimedOut)));
+        eventually("a later load is stored", async || {
+            let loaded = impatient.get_or_load("other", || async { io::Result::Ok(1_u64) }).await;
+            loaded.is_ok() && impatient.get("other").await == Ok(Some(1))
+        })
+        .await;
     });
 }
 
@@ -266,7 +285,7 @@ fn check_near_invalidation(start: fn(&[(&str, &str)]) -> Node) {
     for is_broadcast in [false, true] {
         let node = start(&[]);
         runtime::run_on_threads(async {
-            let near = |cache: CacheBuilder<u64>| cache.near(1 << 20).near_age_max(Duration::from_secs(60));
+            let near = |cache: CacheBuilder<u64>| cache.near(1 << 20).near_age_max(HOUR);
             let near =
                 cache(&node, |cache| if is_broadcast { near(cache).near_broadcast() } else { near(cache) }).await;
             let (other, origin) = (connect(&node).await, OneRowDatabase::default());

@@ -1,10 +1,10 @@
 //! A thousand tasks read changing rows through a cache while nodes are killed and added, and slots move.
 
-use crate::client::alone;
-use larder_client::{Cache, Client, Options};
+use crate::client::{alone, options_for};
+use larder_client::{Cache, Client};
 use larder_testing::{Random, seed};
 use larder_tests::cluster::Cluster;
-use larder_tests::{FaultProxy, Node, runtime, wait_until};
+use larder_tests::{FaultProxy, Node, check_duration, is_long, runtime, wait_until};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -100,8 +100,7 @@ impl ChaosWorkload {
             let workload = Arc::clone(&self);
             let seen =
                 cache.get_or_load(number, move || workload.query(number)).await.unwrap().expect("there is a row");
-            let took = asked_at.elapsed();
-            assert!(took < CALL_MAX, "too slow: row {number} took {took:?}");
+            check_duration("a read", asked_at.elapsed(), CALL_MAX);
             self.check(number, seen, asked_at);
             self.reads.fetch_add(1, Relaxed);
             number = (number + 7) % ROWS;
@@ -116,7 +115,7 @@ impl ChaosWorkload {
         let settled = self.rows[number as usize].settled.lock().unwrap();
         if let Some(overtaken) = settled.get(version as usize + 1) {
             let age = asked_at.saturating_duration_since(*overtaken);
-            assert!(age < AGE_MAX, "row {number}: version {version} was read {age:?} after its invalidation");
+            check_duration("an invalidation", age, AGE_MAX);
         }
     }
 
@@ -137,8 +136,10 @@ impl ChaosWorkload {
 }
 
 async fn cache(server: SocketAddr, is_near: bool) -> Cache<u64> {
-    let client = Client::connect_with(Options::new(server.ip().to_string(), server.port())).await.unwrap();
-    let cache = client.cache("row:").ttl(TTL).timeout(TIMEOUT).server_timeout(SERVER_TIMEOUT);
+    let client = Client::connect_with(options_for(server)).await.unwrap();
+    // A timeout causes an error or a duplicate load, so only runs that judge speed may come near one.
+    let slack = if is_long() { 1 } else { 10 };
+    let cache = client.cache("row:").ttl(TTL).timeout(slack * TIMEOUT).server_timeout(slack * SERVER_TIMEOUT);
     let cache = if is_near { cache.near(1 << 20).near_age_max(Duration::from_secs(1)) } else { cache };
     cache.build().await.unwrap()
 }

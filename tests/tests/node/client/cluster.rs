@@ -1,6 +1,6 @@
 //! Cluster discovery, slot migration and failover.
 
-use crate::client::alone;
+use crate::client::{alone, options_for};
 use larder_client::commands::ChannelCommands;
 use larder_client::{Client, Error, Event, KeyEvent, Options, Reads, cmd};
 use larder_tests::cluster::{Cluster, WAIT_MAX};
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 async fn connect(cluster: &Cluster, set: impl FnOnce(Options) -> Options) -> Client {
     let address = cluster.address(0);
-    Client::connect_with(set(Options::new(address.ip().to_string(), address.port()))).await.expect("the node answers")
+    Client::connect_with(set(options_for(address))).await.expect("the node answers")
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn count_while(cluster: &mut Cluster, meanwhile: impl FnOnce(&mut Cluster)) -> u
         let (stop, counted) = (Arc::clone(&stop), Arc::clone(&counted));
         move || {
             runtime::run_on_threads(async move {
-                let options = Options::new(address.ip().to_string(), address.port()).timeout(WAIT_MAX);
+                let options = options_for(address).timeout(WAIT_MAX);
                 let client = Client::connect_with(options).await.unwrap();
                 let tasks: Vec<_> = (0..TASKS)
                     .map(|task| tokio::spawn(count(client.clone(), task, Arc::clone(&stop), Arc::clone(&counted))))

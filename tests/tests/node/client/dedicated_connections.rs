@@ -1,7 +1,7 @@
 //! Transactions, blocking commands and pub/sub.
 
-use crate::client::{connect, connect_with};
-use larder_client::{Client, Error, Event, KeyEvent, Options, cmd};
+use crate::client::{connect, connect_with, options_for};
+use larder_client::{Client, Error, Event, KeyEvent, cmd};
 use larder_tests::{FaultProxy, Node, runtime};
 use std::time::Duration;
 
@@ -52,10 +52,10 @@ fn a_change_to_a_watched_key_aborts_the_transaction() {
 fn a_blocked_dedicated_connection_delays_no_other_command() {
     let node = Node::start();
     runtime::run(async {
-        let client = connect_with(&node, |options| options.timeout(Duration::from_millis(500))).await;
+        let client = connect(&node).await;
         let mut own = client.dedicated();
         let waiting = tokio::spawn(async move {
-            own.wait::<(String, String)>(cmd("BLPOP").key("jobs").arg(60), Duration::from_secs(60)).await
+            own.wait::<(String, String)>(cmd("BLPOP").key("jobs").arg(600), Duration::from_secs(600)).await
         });
         while !client.run::<String>(cmd("CLIENT LIST")).await.unwrap().contains("cmd=blpop") {}
         client.run::<()>(cmd("RPUSH").key("jobs").arg("sweep")).await.unwrap();
@@ -73,7 +73,7 @@ fn messages_arrive_in_order_and_a_gap_is_reported() {
     let node = Node::start();
     let link = FaultProxy::to(node.address());
     runtime::run(async {
-        let options = Options::new(link.address().ip().to_string(), link.address().port());
+        let options = options_for(link.address());
         let listener = Client::connect_with(options).await.unwrap();
         let client = connect(&node).await;
         let publish = async |channel: &str, payload: &str| {
@@ -99,12 +99,11 @@ fn the_client_reconnects_when_the_server_is_back() {
     let node = Node::start();
     let link = FaultProxy::to(node.address());
     runtime::run(async {
-        let options = Options::new(link.address().ip().to_string(), link.address().port());
+        let options = options_for(link.address());
         let client = Client::connect_with(options).await.unwrap();
         assert_eq!(client.run(cmd("INCR").key("count")).await, Ok(1));
         link.refuse();
-        let error =
-            client.with_timeout(Duration::from_millis(300)).run::<i64>(cmd("GET").key("count")).await.unwrap_err();
+        let error = client.with_timeout(Duration::from_secs(3)).run::<i64>(cmd("GET").key("count")).await.unwrap_err();
         assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
         let waiting = tokio::spawn(async move { client.run::<i64>(cmd("INCR").key("count")).await });
         tokio::task::yield_now().await;

@@ -3,12 +3,13 @@
 use larder::{Node, NodeConfig};
 use larder_client::commands::*;
 use larder_client::{Cache, Client, Options};
-use larder_tests::runtime;
+use larder_tests::{WAIT_MAX, runtime};
 use std::time::Duration;
 
 async fn connect(node: &Node) -> Client {
     let connector = node.connector();
-    let options = Options::new("embedded", 0).through(move |_| connector.connect());
+    let options =
+        Options::new("embedded", 0).timeout(WAIT_MAX).connect_timeout(WAIT_MAX).through(move |_| connector.connect());
     Client::connect_with(options).await.expect("the node answers")
 }
 
@@ -21,7 +22,7 @@ fn a_program_has_its_own_node() {
         let value = "x".repeat(3_000_000);
         client.set::<()>("large", &value).await.unwrap();
         assert_eq!(client.get("large").await, Ok(Some(value)));
-        let cache: Cache<u64> = client.cache("square:").near(1 << 20).build().await.unwrap();
+        let cache: Cache<u64> = client.cache("square:").near(1 << 20).server_timeout(WAIT_MAX).build().await.unwrap();
         for _ in 0..2 {
             let square = cache.get_or_load(7, || async { std::io::Result::Ok(49) }).await.unwrap();
             assert_eq!(square, Some(49));
@@ -34,10 +35,10 @@ fn a_program_has_its_own_node() {
 fn a_client_of_a_stopped_node_gets_an_error() {
     let node = Node::start(NodeConfig::embedded([]).unwrap()).unwrap();
     runtime::run(async {
-        let client = connect(&node).await.with_timeout(Duration::from_millis(200));
+        let client = connect(&node).await;
         client.set::<()>("a", 1).await.unwrap();
         drop(node);
-        let error = client.get::<i64>("a").await.unwrap_err();
+        let error = client.with_timeout(Duration::from_secs(3)).get::<i64>("a").await.unwrap_err();
         assert!(error.to_string().contains("the node has stopped"), "{error}");
     });
 }

@@ -88,7 +88,9 @@ fn check_password_and_database(start: fn(&[(&str, &str)]) -> Node) {
     let mut node = start(&[("--requirepass", "se/c:r@t")]);
     node.check("AUTH se/c:r@t", "OK");
     runtime::run_on_threads(async {
-        let url = |login: &str| format!("redis://{login}{}/3?connections=3&name=web", node.address());
+        let url = |login: &str| {
+            format!("redis://{login}{}/3?connections=3&name=web&timeout=60s&connect-timeout=60s", node.address())
+        };
         let client = Client::connect(&url(":se/c:r@t@")).await.unwrap();
         let count = use_on_all_threads(&client, " name=web ", 3).await;
         assert_eq!(client.run(cmd("GET").key("count")).await, Ok(count));

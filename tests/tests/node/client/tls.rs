@@ -38,13 +38,20 @@ fn the_server_certificate_is_verified() {
     ];
     let _node = Node::reference(&flags);
     runtime::run(async {
-        let client = Client::connect(&format!("rediss://127.0.0.1:{port}?ca={authority}")).await.unwrap();
+        let client =
+            Client::connect(&format!("rediss://127.0.0.1:{port}?ca={authority}&timeout=60s&connect-timeout=60s"))
+                .await
+                .unwrap();
         let long = "x".repeat(1_000_000);
         client.run::<()>(cmd("SET").key("a").arg(&long)).await.unwrap();
         assert_eq!(client.run(cmd("GET").key("a")).await, Ok(long));
-        let untrusted = Client::connect(&format!("rediss://127.0.0.1:{port}")).await.unwrap_err();
+        let untrusted =
+            Client::connect(&format!("rediss://127.0.0.1:{port}?timeout=60s&connect-timeout=60s")).await.unwrap_err();
         assert!(matches!(&untrusted, Error::Unreachable { .. } | Error::Config(_)), "{untrusted:?}");
-        let elsewhere = Client::connect(&format!("rediss://localhost:{port}?ca={authority}")).await.unwrap_err();
+        let elsewhere =
+            Client::connect(&format!("rediss://localhost:{port}?ca={authority}&timeout=60s&connect-timeout=60s"))
+                .await
+                .unwrap_err();
         assert!(elsewhere.to_string().contains("does not have this host"), "{elsewhere}");
     });
 }

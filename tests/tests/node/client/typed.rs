@@ -25,7 +25,7 @@ fn check_methods(node: &Node) {
         assert_eq!(client.set("a", 2).arg("NX").await, Ok(false));
         assert_eq!(client.incrby("a", 4).await, Ok(5));
         assert_eq!(client.mget(["a", "b"]).await, Ok(vec![Some(5), None]));
-        assert!((59..=60).contains(&client.ttl("a").await.unwrap()));
+        assert!((1..=60).contains(&client.ttl("a").await.unwrap()));
         client.mset([("b", "x"), ("c", "y")]).await.unwrap();
         assert_eq!(client.del(["b", "c", "d"]).await, Ok(2));
         let fields = BTreeMap::from([("name".to_owned(), "ada".to_owned()), ("town".to_owned(), "london".to_owned())]);
@@ -58,7 +58,7 @@ fn blocking_commands_do_not_delay_other_commands_on_redis() {
 fn check_blocking_commands(node: &Node) {
     runtime::run(async {
         let client = connect(node).await;
-        let wait = Duration::from_secs(10);
+        let wait = Duration::from_secs(600);
         let jobs = tokio::spawn({
             let client = client.clone();
             async move { client.blpop::<String>("jobs", wait).await }

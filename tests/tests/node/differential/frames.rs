@@ -1,11 +1,9 @@
 //! Malformed requests, which both servers must answer with the same bytes.
 
 use larder_testing::{Random, seed};
-use larder_tests::Node;
-use larder_tests::runs;
+use larder_tests::{Node, WAIT_MAX};
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::time::Duration;
 
 /// Streams of bytes that are tried in a long run.
 const STREAMS: u64 = 1500;
@@ -39,7 +37,7 @@ fn malformed_requests_get_the_same_replies() {
     let theirs = Node::redis_8(&[]);
     let ours = Node::start();
     let mut random = Random::new(seed());
-    for _ in 0..runs(STREAMS) {
+    for _ in 0..STREAMS {
         let stream = mangled(&mut random);
         let answers = [answer(ours.address(), &stream), answer(theirs.address(), &stream)];
         assert!(
@@ -71,7 +69,7 @@ fn mangled(random: &mut Random) -> Vec<u8> {
 /// Sends the bytes, closes the write side, and returns all replies.
 fn answer(address: SocketAddr, stream: &[u8]) -> Vec<u8> {
     let mut socket = TcpStream::connect(address).expect("the server accepts connections");
-    socket.set_read_timeout(Some(Duration::from_secs(10))).expect("the timeout can be set");
+    socket.set_read_timeout(Some(WAIT_MAX)).expect("the timeout can be set");
     socket.write_all(stream).expect("the server reads");
     let mut answer = Vec::new();
     socket.shutdown(Shutdown::Write).expect("the server has not closed before it has read");

@@ -4,7 +4,7 @@ use crate::differential::script::{CLIENTS, is};
 use crate::differential::words::Words;
 use larder_client::connection::Error;
 use larder_client::resp::{Reply, encode_request};
-use larder_tests::{Node, TestClient, render, split};
+use larder_tests::{Node, TestClient, WAIT_MAX, render, split};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -14,14 +14,8 @@ pub const LISTENER: usize = CLIENTS;
 /// The scratch database for restoring DUMP payloads. Scripts do not use it.
 const SELECT_SCRATCH: &str = "SELECT 9";
 
-/// How long to wait for an expected reply.
-const TIMEOUT: Duration = Duration::from_secs(5);
-
 /// How long to wait for the reply to a blocking command with a short timeout.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long a published message may take to arrive.
-const DELIVERY: Duration = Duration::from_secs(1);
 
 /// A server neither replied to a request nor blocked the client.
 pub struct Unresponsive;
@@ -107,7 +101,7 @@ impl ComparedServer {
         {
             return Ok(Some(reply));
         }
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + WAIT_MAX;
         while Instant::now() < deadline {
             if self.is_waiting(client) {
                 return Ok(None);
@@ -169,7 +163,7 @@ impl ScriptConnection {
     fn new(mut client: TestClient) -> Self {
         let id = client.int("CLIENT ID");
         let mut session = Self { client, id, messages: Vec::new(), pings: 0 };
-        session.set_timeout(TIMEOUT);
+        session.set_timeout(WAIT_MAX);
         session
     }
 
@@ -187,7 +181,7 @@ impl ScriptConnection {
     fn receive_within(&mut self, time: Duration) -> Option<Reply> {
         self.set_timeout(time);
         let reply = self.receive();
-        self.set_timeout(TIMEOUT);
+        self.set_timeout(WAIT_MAX);
         reply.ok()
     }
 
@@ -197,7 +191,7 @@ impl ScriptConnection {
 
     /// Waits until this many messages have arrived.
     fn await_messages(&mut self, expected: usize) {
-        let deadline = Instant::now() + DELIVERY;
+        let deadline = Instant::now() + WAIT_MAX;
         while self.messages.len() < expected && Instant::now() < deadline {
             // A reply would be one too many, which the comparison then shows.
             let surplus = self.receive_within(Duration::from_millis(1));

@@ -3,12 +3,11 @@
 use larder::config::{Config, ConnectOptions};
 use larder_client::connection::{Connection, Error, Options};
 use larder_testing::certificates::{Authority, CertificateFiles};
-use larder_tests::{Node, TestClient, free_address, programs};
+use larder_tests::{Node, TestClient, WAIT_MAX, free_address, programs};
 use larder_tls::{blocking, context};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Output;
-use std::time::Duration;
 
 /// The certificates of a test, in a folder that is removed with this.
 pub struct Certificates {
@@ -38,7 +37,7 @@ impl Certificates {
     /// The URL for a client with a certificate. `server` may begin with a login.
     pub fn url(&self, server: &str, own: &CertificateFiles) -> String {
         let [ca, cert, key] = [&self.authority.certificate, &own.certificate, &own.key].map(|path| text(path));
-        format!("rediss://{server}?ca={ca}&cert={cert}&key={key}&timeout=60s&connect-timeout=20s")
+        format!("rediss://{server}?ca={ca}&cert={cert}&key={key}&timeout=60s&connect-timeout=60s")
     }
 
     /// Opens a blocking connection with TLS.
@@ -52,7 +51,7 @@ impl Certificates {
             ..ConnectOptions::default()
         };
         let tls = context::tool_config(&files, &Config::default()).unwrap();
-        let options = Options { read_timeout: Some(Duration::from_secs(30)), ..Options::default() };
+        let options = Options { read_timeout: Some(WAIT_MAX), ..Options::default() };
         Connection::open_with(format!("127.0.0.1:{port}"), options)?
             .with_layer(|socket| blocking::connect(tls, "localhost", socket))
     }

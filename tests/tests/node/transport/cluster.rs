@@ -118,7 +118,7 @@ impl TlsCluster {
 #[test]
 fn slots_move_and_commands_are_forwarded_without_a_plain_port() {
     let mut cluster = TlsCluster::prepare("moves", 2, TestLoad::UnderLoad);
-    let flags = format!("{ONLY_TLS} --cluster-replicas 0 --routing forward --forward-timeout 20000");
+    let flags = format!("{ONLY_TLS} --cluster-replicas 0 --routing forward --forward-timeout 60000");
     cluster.found(1, &flags);
     let value = |number: usize| format!("v{number}").repeat(1 + number.pow(4) / 8);
     let mut first = cluster.client(0);

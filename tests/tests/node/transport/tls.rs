@@ -9,7 +9,10 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 async fn connect(port: &str, certificates: &Certificates) -> Client {
-    let url = format!("rediss://127.0.0.1:{port}?ca={}", text(&certificates.authority.certificate));
+    let url = format!(
+        "rediss://127.0.0.1:{port}?ca={}&timeout=60s&connect-timeout=60s",
+        text(&certificates.authority.certificate)
+    );
     Client::connect(&url).await.expect("the node speaks TLS")
 }
 

@@ -8,7 +8,9 @@ use std::process::{Child, Command, Stdio};
 
 /// Connects with the protocol of Redis 2, whose replies are the same everywhere.
 async fn connect(path: &str) -> Client {
-    Client::connect(&format!("unix://{path}?protocol=resp2")).await.expect("the node listens on the socket")
+    Client::connect(&format!("unix://{path}?protocol=resp2&timeout=60s&connect-timeout=60s"))
+        .await
+        .expect("the node listens on the socket")
 }
 
 #[test]
