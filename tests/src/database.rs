@@ -1,7 +1,8 @@
 //! Real databases for tests, each in a folder of its own and on a free loopback port.
 //!
-//! `LARDER_TEST_POSTGRES_BIN` and `LARDER_TEST_MYSQL_BIN` name the `bin` folder of another installation. If the latter has
-//! no `mariadbd`, MySQL's `mysqld` takes the place of MariaDB.
+//! `LARDER_TEST_POSTGRES_BIN` names the `bin` folder of another PostgreSQL. `LARDER_TEST_MYSQL_BIN` names that of Oracle's
+//! MySQL, which then takes the place of MariaDB. Both paths are absolute. The filters `mariadb` and `mysql` together select
+//! all tests of these two.
 
 mod pgbouncer;
 mod session;
@@ -37,7 +38,7 @@ pub enum DatabaseKind {
 impl DatabaseKind {
     /// Whether MySQL takes the place of MariaDB.
     pub fn is_mysql(self) -> bool {
-        self == DatabaseKind::MariaDb && self.other_installation().is_some_and(|bin| !bin.join("mariadbd").exists())
+        self == DatabaseKind::MariaDb && self.other_installation().is_some()
     }
 
     fn other_installation(self) -> Option<PathBuf> {
@@ -46,7 +47,7 @@ impl DatabaseKind {
             DatabaseKind::Postgres => "LARDER_TEST_POSTGRES_BIN",
             DatabaseKind::MariaDb => "LARDER_TEST_MYSQL_BIN",
         };
-        env::var_os(variable).filter(|path| !path.is_empty()).map(PathBuf::from)
+        env::var_os(variable).map(PathBuf::from)
     }
 
     /// The flags that make a server write a log of changed rows. A killed process loses no commit with them.
@@ -125,10 +126,15 @@ impl Database {
             DatabaseKind::MariaDb => database
                 .command(&programs::MARIADB_INSTALL, &format!("{} --force --skip-test-db", database.mariadb_flags())),
         };
-        assert!(setup.status().expect("it can be started").success(), "{}", log_tail(&database.log()));
+        let status = setup.status().unwrap_or_else(|error| panic!("cannot run {setup:?}: {error}"));
+        assert!(status.success(), "{}", log_tail(&database.log()));
         // The setup takes long enough for another program to take the port.
         database.address = free_address();
         database.run();
+        if product.is_mysql() {
+            let version = database.connect().value("SELECT version()");
+            assert!(!version.contains("MariaDB"), "LARDER_TEST_MYSQL_BIN must name Oracle's MySQL, not {version}");
+        }
         database
     }
 

@@ -127,8 +127,10 @@ fn check_postgres_columns(shop: &Database) {
 #[cfg_attr(any(missing = "mariadbd", missing = "mariadb-install-db"), ignore = "needs mariadbd and mariadb-install-db")]
 fn mariadb() {
     let shop = shop(DatabaseKind::MariaDb);
+    // The default mode of MySQL refuses dates with zeros.
     shop.execute(
-        "CREATE TABLE t (a TIME, b TIME(3), c DATE, d DATETIME, e JSON, f LONGTEXT COLLATE utf8mb4_bin, g BIT(9), \
+        "SET sql_mode = ''; \
+         CREATE TABLE t (a TIME, b TIME(3), c DATE, d DATETIME, e JSON, f LONGTEXT COLLATE utf8mb4_bin, g BIT(9), \
          h YEAR, i SET('x', 'y'), j DECIMAL(30,10), k TIMESTAMP(6) NULL, l DATE); \
          INSERT INTO t VALUES ('-01:30:00', '838:00:01.5', '0000-00-00', '2026-00-00 03:04:05', '[1, 2]', '[1, 2]', 257, \
          2026, 'y,x', -0.0000000001, '2026-01-02 03:04:05.000006', NULL)",
