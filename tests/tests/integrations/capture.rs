@@ -12,6 +12,7 @@ mod file;
 mod mysql;
 mod postgres;
 mod random;
+mod rows;
 mod sqlite;
 
 use crate::origin::sql::origins;
