@@ -21,10 +21,10 @@ mod tools;
 mod waits;
 pub mod web_server;
 
+pub use larder_tests::WAIT_MAX;
+use larder_tests::cluster::{Cluster, ClusterClient};
 use larder_tests::{Node, TestClient, wait_long};
-use std::time::Duration;
-
-pub const WAIT_MAX: Duration = Duration::from_secs(60);
+use std::time::{Duration, Instant};
 
 pub fn start(origins: &str) -> Node {
     Node::start_with(&[("--origins", origins), ("--workers", "2")])
@@ -51,6 +51,18 @@ pub fn wait_for_reply(client: &mut TestClient, command: &str, pattern: &str) {
     wait_long(WAIT_MAX, &format!("{command} returns {pattern}"), || {
         let reply = client.text(command);
         (larder_tests::matches(pattern, &reply), reply)
+    });
+}
+
+/// Makes a replica the primary of its shard. It asks again now and then, since a busy node may refuse or give up.
+pub fn fail_over_to(cluster: &Cluster, replica: usize) {
+    let mut next_request = Instant::now();
+    cluster.wait_until("the replica is promoted", |cluster| {
+        if Instant::now() >= next_request {
+            ClusterClient::new(vec![cluster.address(replica)]).attempt(&["CLUSTER", "FAILOVER"]);
+            next_request = Instant::now() + Duration::from_secs(10);
+        }
+        !cluster.replicas_of(replica).is_empty()
     });
 }
 

@@ -6,7 +6,7 @@
 use larder_testing::certificates::Authority;
 use larder_tests::database::TempFolder;
 use larder_tests::https::HttpsAcceptor;
-use larder_tests::{Launch, Node, free_address, poll, wait_long, wait_until};
+use larder_tests::{Launch, Node, WAIT_MAX, free_address, poll, wait_long, wait_until};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
@@ -18,9 +18,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-const PATIENCE: Duration = Duration::from_secs(60);
+use std::time::{SystemTime, UNIX_EPOCH};
 
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Behaviour {
@@ -82,7 +80,7 @@ impl Collector {
     #[track_caller]
     fn wait_for(&self, name: &str, condition: impl Fn(&Span) -> bool) -> Span {
         let find = || self.received().spans.iter().find(|span| span.name == name && condition(span)).cloned();
-        wait_long(PATIENCE, &format!("the span `{name}` has arrived"), || {
+        wait_long(WAIT_MAX, &format!("the span `{name}` has arrived"), || {
             (find().is_some(), format!("{:?}", self.received().spans))
         });
         find().unwrap()
@@ -148,7 +146,7 @@ fn hex(bytes: &[u8]) -> String {
 
 #[track_caller]
 fn wait_for_log(node: &Node, text: &str) {
-    wait_long(PATIENCE, &format!("the log has `{text}`"), || (node.log().contains(text), node.log()));
+    wait_long(WAIT_MAX, &format!("the log has `{text}`"), || (node.log().contains(text), node.log()));
 }
 
 #[test]
@@ -202,7 +200,10 @@ fn a_slow_command_is_a_span_over_the_time_that_it_ran() {
         assert_eq!(attribute(&span.attributes, key), value, "{key}");
     }
     let received = collector.received();
-    assert_eq!(received.spans.len(), 1, "fast commands have no spans");
+    // A stall can make any command slow.
+    let is_slow = |span: &Span| span.end_time_unix_nano - span.start_time_unix_nano >= 400_000_000;
+    assert!(received.spans.iter().all(is_slow), "a fast command has a span: {:?}", received.spans);
+    assert_eq!(received.spans.iter().filter(|span| span.name == "DEBUG").count(), 1);
     assert!(received.heads[0].starts_with("post /v1/traces "));
     assert_eq!(attribute(&received.resource, "service.name"), "larder");
     assert!(attribute(&received.resource, "service.instance.id").ends_with(&format!(":{}", node.address().port())));
@@ -253,8 +254,9 @@ fn background_work_has_spans_with_its_log_lines() {
     primary.check("SAVE", "OK");
     let save = collector.wait_for("snapshot save", |_| true);
     assert!(!has_failed(&save) && save.events.iter().any(|event| event.name == "snapshot written"), "{save:?}");
+    wait_for_log(&primary, "snapshot written");
     let log = primary.log();
-    assert!(log.contains("snapshot written") && !log.contains("span"), "the log does not change: {log}");
+    assert!(!log.contains("span"), "the log does not change: {log}");
 
     let snapshot = std::fs::read(primary.folder().join("dump.rdb")).unwrap();
     let mut restarted = collector.launch("").file("dump.rdb", snapshot).node();
@@ -346,6 +348,7 @@ fn a_refusing_collector_is_logged_once_and_used_again_later() {
     collector.received().behaviour = Behaviour::Refuse;
     let mut node = collector.launch("--slowlog-log-slower-than 0").node();
     wait_until("several batches were refused", || node.text("PING") == "PONG" && collector.received().heads.len() > 3);
+    wait_for_log(&node, "spans are lost");
     let log = node.log();
     assert!(log.matches("spans are lost").count() == 1 && log.contains("HTTP 401"), "{log}");
 

@@ -9,6 +9,7 @@ use larder_tests::cluster::Cluster;
 use larder_tests::concurrency::{TestLoad, TestPermit};
 use larder_tests::database::{Database, DatabaseKind};
 use larder_tests::{TestClient, free_address, render, runtime, wait_long};
+use std::time::Instant;
 
 const KEYS: [&str; 3] = ["p:1", "p:2", "p:3"];
 
@@ -46,7 +47,7 @@ fn check_through_running_nodes(shop: &Database, cluster: &Cluster, name: &str) {
 }
 
 #[test]
-#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
+#[ignore = "a variation; tests/long runs it"]
 fn six_nodes_use_one_slot_and_sync_through_each() {
     let _permit = TestPermit::acquire(TestLoad::Waiting);
     let shop = shop(DatabaseKind::Postgres);
@@ -75,6 +76,7 @@ fn another_node_reads_when_the_reader_hangs_or_dies() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_reader_needs_no_replica_and_no_majority_to_be_replaced() {
     let _permit = TestPermit::acquire(TestLoad::Waiting);
     let shop = shop(DatabaseKind::Sqlite);
@@ -232,7 +234,9 @@ fn the_rust_client_reads_its_writes_through_a_near_cache() {
         let cache: Cache<String> = builder.build().await.expect("the settings are valid");
         for name in ["first", "second", "third"] {
             let hits = cache.stats().near_hits;
+            let start = Instant::now();
             while cache.stats().near_hits == hits {
+                assert!(start.elapsed() < WAIT_MAX, "the near cache never has the key");
                 cache.get(1).await.expect("the node answers");
             }
             // The harness has a runtime of its own for the database.

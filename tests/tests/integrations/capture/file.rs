@@ -3,8 +3,8 @@
 use crate::capture::{capturing_origins, shop, start_node, sync};
 use crate::origin::sql::rule;
 use crate::origin::stat;
-use larder_tests::Node;
 use larder_tests::database::{Database, DatabaseKind};
+use larder_tests::{Node, wait_until};
 
 const NAME: &str = "SELECT name FROM products WHERE id = {id:int}";
 const CENTS: &str = "SELECT cents FROM products WHERE id = {id:int}";
@@ -60,6 +60,7 @@ fn a_missing_table_concerns_only_its_own_keys() {
     sync(&mut node);
     node.check("EXISTS user:1", "0");
     node.check_range("TTL name:1", 1800..=7200);
+    wait_until("the table is named in the log", || node.log().contains("there is no table"));
     assert_eq!(node.log().matches("there is no table").count(), 1, "{}", node.log());
     assert!(stat(&mut node, "capture_errors") > 0);
 }

@@ -13,7 +13,7 @@ mod schema;
 mod writes;
 
 use super::{capturing_origins, reader_of, start_cluster, wait_until_capturing};
-use crate::origin::{WAIT_MAX, stat};
+use crate::origin::{WAIT_MAX, fail_over_to, stat};
 use larder_client::connection::Connection;
 use larder_client::resp::Reply;
 use larder_testing::{Random, seed};
@@ -35,8 +35,10 @@ const NODES: usize = 4;
 const READ_PACE: Duration = Duration::from_millis(5);
 /// The pause of a writer during a fault. Writes are rare then, since later ones would hide a lost invalidation.
 const WRITE_PACE: Duration = Duration::from_millis(100);
-/// How often a fault may be refused, and how many more calm rounds may pass without a selective one.
-const ATTEMPTS_MAX: usize = 100;
+/// How often a fault may be refused.
+const ATTEMPTS_MAX: usize = 5;
+/// How many more calm rounds may pass without a selective one.
+const EXTRA_ROUNDS_MAX: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
@@ -279,7 +281,7 @@ impl Trial<'_> {
             }
             (0..calm_rounds).for_each(|_| self.calm_round());
         }
-        for _ in 0..ATTEMPTS_MAX {
+        for _ in 0..EXTRA_ROUNDS_MAX {
             if self.totals.selective_rounds > 0 {
                 break;
             }
@@ -293,12 +295,9 @@ impl Trial<'_> {
     }
 }
 
-/// Returns whether the fault has happened. On a busy machine, a node may refuse a failover or a move.
+/// Returns whether the fault has happened. On a busy machine, a node may refuse a move.
 fn inject(fault: Fault, cluster: &mut Cluster, shop: &mut Database, keys: &[Key], random: &mut Random) -> bool {
     let primary = cluster.primary_of(&keys[random.below(keys.len())].name);
-    let request = |cluster: &Cluster, node: usize, words: &[&str]| {
-        ClusterClient::new(vec![cluster.address(node)]).attempt(words);
-    };
     match fault {
         Fault::KillPrimary => cluster.kill(primary),
         Fault::KillReader => {
@@ -322,8 +321,7 @@ fn inject(fault: Fault, cluster: &mut Cluster, shop: &mut Database, keys: &[Key]
         }
         Fault::Failover => {
             let Some(replica) = cluster.replicas_of(primary).pop() else { return false };
-            request(cluster, replica, &["CLUSTER", "FAILOVER"]);
-            return poll(|| cluster.replicas_of(replica).pop()).is_some();
+            fail_over_to(cluster, replica);
         }
         Fault::MoveSlots => {
             let seen = cluster.status();
@@ -331,8 +329,9 @@ fn inject(fault: Fault, cluster: &mut Cluster, shop: &mut Database, keys: &[Key]
             let slots =
                 (0..30).map(|_| larder_client::slot::of(keys[random.below(keys.len())].name.as_bytes()).number());
             let slots: Vec<u16> = slots.filter(|slot| !target.has_slot(*slot)).take(8).collect();
+            let mut operator = ClusterClient::new(vec![cluster.address(primary)]);
             for slot in &slots {
-                request(cluster, primary, &["CLUSTER", "SETSLOT", &slot.to_string(), "NODE", &target.id]);
+                operator.attempt(&["CLUSTER", "SETSLOT", &slot.to_string(), "NODE", &target.id]);
             }
             let has_moved = || {
                 let seen = cluster.status();
@@ -404,7 +403,7 @@ fn no_read_after_a_sync_differs_from_postgres() {
 }
 
 #[test]
-#[cfg_attr(any(missing = "mariadbd", missing = "mariadb-install-db"), ignore = "needs mariadbd and mariadb-install-db")]
+#[ignore = "a variation; tests/long runs it"]
 fn no_read_after_a_sync_differs_from_mariadb() {
     run(DatabaseKind::MariaDb, "--general-log=0");
 }

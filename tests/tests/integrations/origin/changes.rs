@@ -287,7 +287,7 @@ fn check_keys_are_kept(cluster: &Cluster) {
 }
 
 #[test]
-#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_rolling_restart_keeps_the_keys() {
     let _permit = TestPermit::acquire(TestLoad::Waiting);
     let shop = announcing_shop("invalidate");

@@ -50,7 +50,7 @@ fn check_shared_connection(shop: &Database) {
         rule("p", "SELECT name FROM products WHERE id = {id}", ""),
         rule("set", "SELECT set_config('statement_timeout', '5h', false)", ""),
         rule("fail", "SELECT name::int FROM products", ""),
-        rule("slow", "SELECT 1 FROM pg_sleep(100)", ""),
+        rule("slow", "SELECT 1 FROM pg_sleep(3600)", ""),
     ];
     let mut node = start(&origins(shop, &format!("url = '{}'", pooler.url()), &rules));
     for (key, reply) in [("p:1", "honey"), ("p:x", "nil"), ("set:1", "5h"), ("fail:1", "ORIGIN query: *")] {

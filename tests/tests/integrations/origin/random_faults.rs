@@ -3,9 +3,9 @@
 //!
 //! `LARDER_TEST_REPLAY` repeats the choices of a run. Each fault occurs once, and more of them for `LARDER_TEST_SECONDS`.
 
-use crate::origin::WAIT_MAX;
 use crate::origin::changes::{LISTEN, ROWS, announcing_shop};
 use crate::origin::sql::{NAME, origins, rule};
+use crate::origin::{WAIT_MAX, fail_over_to};
 use larder_testing::{Random, seed, setting};
 use larder_tests::cluster::{AttemptResult, Cluster, ClusterClient};
 use larder_tests::concurrency::{TestLoad, TestPermit};
@@ -66,11 +66,6 @@ fn write(shop: &Database, names: &mut [Option<String>], random: &mut Random) {
     });
 }
 
-/// Sends a command to one node. On a busy machine it may be refused, and the round then has no fault.
-fn request(cluster: &Cluster, node: usize, words: &[&str]) {
-    ClusterClient::new(vec![cluster.address(node)]).attempt(words);
-}
-
 fn inject(fault: Fault, cluster: &mut Cluster, shop: &Database, random: &mut Random) {
     cluster.wait_until_healthy();
     let primary = cluster.primary_of(&format!("p:{}", random.below(ROWS)));
@@ -81,26 +76,33 @@ fn inject(fault: Fault, cluster: &mut Cluster, shop: &Database, random: &mut Ran
             cluster.run(primary);
         }
         Fault::Failover => {
-            for replica in cluster.replicas_of(primary) {
-                request(cluster, replica, &["CLUSTER", "FAILOVER"]);
-                poll(|| cluster.replicas_of(replica).pop());
-            }
+            let replica = poll(|| (0..NODES).find_map(|next| cluster.replicas_of((primary + next) % NODES).pop()));
+            fail_over_to(cluster, replica.expect("a shard has a replica"));
         }
         Fault::MoveSlots => {
-            let id = cluster.id(primary);
-            for _ in 0..10 {
-                let slot = larder_client::slot::of(format!("p:{}", random.below(ROWS)).as_bytes());
-                request(cluster, primary, &["CLUSTER", "SETSLOT", &slot.to_string(), "NODE", &id]);
+            // The number of attempts must not change the later choices.
+            let mut choices = Random::new(random.next());
+            for _ in 0..5 {
+                cluster.wait_until("a slot move is accepted", |cluster| {
+                    let [key, other] = [(); 2].map(|()| format!("p:{}", choices.below(ROWS)));
+                    let slot = larder_client::slot::of(key.as_bytes());
+                    let target = cluster.primary_of(&other);
+                    let command = format!("CLUSTER SETSLOT {slot} NODE {}", cluster.id(target));
+                    cluster.primary_of(&key) != target && cluster.client(target).text(&command) == "OK"
+                });
             }
         }
         Fault::Restart => {
             cluster.stop(node);
             cluster.run(node);
         }
-        Fault::CutListener => shop.execute(&format!(
-            "SELECT pg_terminate_backend(pid) FROM (SELECT pid FROM pg_stat_activity \
-             WHERE query ~ '^(LISTEN|NOTIFY)' ORDER BY pid LIMIT 1 OFFSET {node}) listeners"
-        )),
+        Fault::CutListener => {
+            let cut = format!(
+                "SELECT pg_terminate_backend(pid) FROM (SELECT pid FROM pg_stat_activity \
+                 WHERE query ~ '^(LISTEN|NOTIFY)' ORDER BY pid LIMIT 1 OFFSET {node}) listeners"
+            );
+            cluster.wait_until("a listener is cut off", |_| !shop.connect().rows(&cut).is_empty());
+        }
     }
     cluster.wait_until_healthy();
 }
@@ -174,10 +176,7 @@ fn no_key_differs_from_the_database() {
 }
 
 #[test]
-#[cfg_attr(
-    any(missing = "postgres", missing = "initdb", missing = "pgbouncer"),
-    ignore = "needs postgres, initdb and pgbouncer"
-)]
+#[ignore = "a variation; tests/long runs it"]
 fn no_key_differs_from_the_database_behind_a_pooler() {
     let shop = announcing_shop("invalidate");
     let pooler = PgBouncer::start(&shop, PoolMode::Transaction);

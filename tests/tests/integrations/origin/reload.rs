@@ -75,7 +75,7 @@ fn a_swapped_link_is_noticed_and_a_mistake_changes_nothing() {
     node.check("MGET p:1 p:2", r#"["/a/1", "/a/2"]"#);
     point_to("third", &file(&web, &[("p", "/b")]));
     wait_for_reply(&mut node, "GET p:1", "/b/1");
-    node.check_matches("INFO origins", "*origins_reloads:1*origins_file_ok:1*");
+    wait_for_reply(&mut node, "INFO origins", "*origins_reloads:1*origins_file_ok:1*");
 }
 
 #[test]

@@ -50,7 +50,7 @@ fn postgres() {
     );
     let mut node = start(&origins(&shop, "", &[rule("u", "SELECT {id:uuid}", "")]));
     node.check("GET u:123e4567-e89b-12d3-a456-426614174000", "123e4567-e89b-12d3-a456-426614174000");
-    check_slow_query(&shop, "SELECT 1 FROM pg_sleep(100)");
+    check_slow_query(&shop, "SELECT 1 FROM pg_sleep(3600)");
     check_connection_failures(&shop);
     check_outage(&mut shop);
 }
@@ -67,7 +67,7 @@ fn mariadb() {
     );
     let row = r#"{"a":1,"b":18446744073709551615,"c":1.1,"d":4.90,"e":"2026-01-02T03:04:05","f":"/wA=","g":"x","h":"y","i":-2}"#;
     check_types(&shop, "SELECT * FROM t", row);
-    check_slow_query(&shop, "SELECT SLEEP(100) FROM products");
+    check_slow_query(&shop, "SELECT SLEEP(3600) FROM products");
     check_connection_failures(&shop);
     check_outage(&mut shop);
 }
