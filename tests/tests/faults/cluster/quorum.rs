@@ -8,17 +8,19 @@ use std::thread;
 #[test]
 fn a_quorum_write_waits_for_each_replica_that_may_be_promoted() {
     let _permit = side_by_side();
-    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "2")]);
+    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "2"), ("--durability-timeout", "1000")]);
     let primary = cluster.primary_of("key");
     let mut client = cluster.client(primary);
     client.check("CLIENT DURABILITY quorum", "OK");
     for replica in [(primary + 1) % 3, (primary + 2) % 3] {
         cluster.wait_until_healthy();
         let id = cluster.id(replica);
+        cluster.wait_until("a write is acknowledged", |_| client.text("SET key all") == "OK");
         cluster.pause(replica);
-        cluster.wait_until("a write is acknowledged", |_| client.text("SET key value") == "OK");
-        let seen = cluster.status_of(primary).expect("the primary answers");
-        assert!(!seen.in_sync.contains(&id), "a replica in sync lacks an acknowledged write: {seen:?}");
+        let reply = client.text("SET key some");
+        // On a busy machine, the primary may give up on the replica before the write times out.
+        let is_in_sync = cluster.status_of(primary).expect("the primary answers").in_sync.contains(&id);
+        assert!(reply.starts_with("NOTDURABLE ") || !is_in_sync, "{reply}, though a replica in sync lacks the write");
         cluster.resume(replica);
     }
 }
