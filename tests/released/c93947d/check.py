@@ -1,7 +1,7 @@
 """Starts a binary on copies of data that version c93947d saved, and compares every key. See check.sh and check-three.sh."""
 import difflib, os, pathlib, shutil, subprocess, sys, tempfile, time
 
-from digest import Client, digest
+from digest import WAIT_MAX, Client, digest
 
 HERE = pathlib.Path(__file__).resolve().parent
 
@@ -29,7 +29,7 @@ class Nodes:
         """Sends SIGTERM to all nodes and returns their exit statuses."""
         for node in self.running:
             node.terminate()
-        left = [node.wait(30) for node in self.running]
+        left = [node.wait(WAIT_MAX) for node in self.running]
         self.running = []
         return left
 
@@ -38,9 +38,9 @@ class Nodes:
             print("--- %s\n%s" % (log.name, log.read_text(errors="replace")[-2000:]))
 
 
-def until(nodes, what, done, seconds=30):
+def until(nodes, what, done):
     """Waits until `done` returns True; an error counts as not yet."""
-    end = time.monotonic() + seconds
+    end = time.monotonic() + WAIT_MAX
     last = None
     while time.monotonic() < end:
         if any(node.poll() is not None for node in nodes.running):
@@ -52,7 +52,14 @@ def until(nodes, what, done, seconds=30):
         except (OSError, ValueError, TypeError) as error:
             last = error
         time.sleep(0.05)
-    raise SystemExit("%s: not within %d s, last seen: %r" % (what, seconds, last))
+    raise SystemExit("%s: not within %d s, last seen: %r" % (what, WAIT_MAX, last))
+
+
+def until_serving(nodes, port, is_cluster=False):
+    """Waits until a node has loaded its keys. In a cluster, DBSIZE also needs all primaries."""
+    if is_cluster:
+        until(nodes, "cluster_state:ok at %d" % port, lambda: b"cluster_state:ok" in Client(port)("CLUSTER", "INFO") or Client(port)("CLUSTER", "INFO"))
+    until(nodes, "DBSIZE at %d" % port, lambda: Client(port)("DBSIZE") >= 0)
 
 
 def compare(name, was, now):
@@ -74,7 +81,7 @@ def solo(nodes, binary):
         for file in files:
             shutil.copy2(data / file, folder)
         nodes.start(binary, data / "node.toml", "--port", port, "--dir", folder)
-        until(nodes, "PING", lambda: Client(port)("PING") == b"PONG")
+        until_serving(nodes, port)
         until(nodes, "the end of warming", lambda: b"larder_warm_state:on" in Client(port)("INFO", "warm").replace(b"\r", b"") or Client(port)("INFO", "warm"))
         now = digest([port])
         if files == ["dump.rdb"]:
@@ -101,9 +108,9 @@ def three(nodes, binary):
         shutil.copytree(data / ("node-%d" % number), nodes.folder / ("node-%d" % number))
         # KEYS lists the whole cluster only where nodes answer for each other (`routing = forward`).
         addresses = " ".join("127.0.0.1:%d@%d" % (other, other + 3) for other in ports)
-        nodes.start(binary, data / ("node-%d.toml" % number), "--dir", nodes.folder / ("node-%d" % number), "--port", port, "--bus-port", port + 3, "--cluster-nodes", addresses, "--routing", "forward")
+        nodes.start(binary, data / ("node-%d.toml" % number), "--dir", nodes.folder / ("node-%d" % number), "--port", port, "--bus-port", port + 3, "--cluster-nodes", addresses, "--routing", "forward", "--forward-timeout", WAIT_MAX * 1000)
     for port in ports:
-        until(nodes, "cluster_state:ok at %d" % port, lambda: b"cluster_state:ok" in Client(port)("CLUSTER", "INFO") or Client(port)("CLUSTER", "INFO"))
+        until_serving(nodes, port, is_cluster=True)
     good = compare("cluster", (data / "digest.txt").read_text().splitlines(), digest(ports))
     left = nodes.stop()
     if left != [0, 0, 0]:

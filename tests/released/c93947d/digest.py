@@ -6,9 +6,12 @@ With several ports every key is read through each of them, as a client without c
 """
 import hashlib, socket, sys
 
+# The limit of every wait, in seconds. Only a hang reaches it.
+WAIT_MAX = 60
+
 
 class Client:
-    def __init__(self, port, timeout=60):
+    def __init__(self, port, timeout=WAIT_MAX):
         self.socket = socket.create_connection(("127.0.0.1", port), timeout)
         self.file = self.socket.makefile("rb")
 

@@ -13,7 +13,9 @@ struct User {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let node = larder::Node::start(larder::Run::embedded([("maxmemory", "64mb")])?)?;
     let connector = node.connector();
-    let client = Client::connect_with(Options::new("embedded", 0).through(move |_| connector.connect())).await?;
+    let wait_max = Duration::from_secs(60);
+    let options = Options::new("embedded", 0).timeout(wait_max).connect_timeout(wait_max);
+    let client = Client::connect_with(options.through(move |_| connector.connect())).await?;
 
     client.run::<()>(cmd("SET").key("greeting").arg("hello").arg(("EX", 60))).await?;
     let greeting: Option<String> = client.run(cmd("GET").key("greeting")).await?;
