@@ -43,6 +43,8 @@ class Trial:
     seconds: float
     writers: list[Writer] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    # Operations that failed, beside the writes.
+    failures: list[str] = field(default_factory=list)
     idle_cpu_percent: float | None = None
 
 
@@ -58,6 +60,10 @@ class Condition:
     # Seconds that clients wait for a reply. They outwait a pause, which no server can shorten.
     timeout: float = 2
     has_writers: bool = True
+    # Seconds for which the fault itself holds up writes.
+    pause: float = 0
+    # Whether most voters die, so that shards which lose a member may stay down.
+    loses_majority: bool = False
 
 
 def slow_links(trial: Trial, round_trip: float, loss: float = 0) -> None:
@@ -153,7 +159,7 @@ def run_script(trial: Trial) -> None:
         with suppress(OSError, ReplyError):
             trial.cluster.change_rule(other.primary, "page:")
         if error := script.exception():
-            trial.notes.append(f"the script failed: {error}")
+            trial.failures.append(f"the script failed: {error}")
     time.sleep(2)
 
 
@@ -177,8 +183,10 @@ def move_big_key(trial: Trial) -> None:
 
     begin = time.monotonic()
     cluster.start_move(key, source, target)
-    outcome = "moved in" if wait_until(has_moved, MOVE_SECONDS_MAX) else "not moved after"
-    trial.notes.append(f"{outcome} {time.monotonic() - begin:.1f} s")
+    if wait_until(has_moved, MOVE_SECONDS_MAX):
+        trial.notes.append(f"moved in {time.monotonic() - begin:.1f} s")
+    else:
+        trial.failures.append(f"not moved after {MOVE_SECONDS_MAX} s")
 
 
 def stay_idle(trial: Trial) -> None:
@@ -193,18 +201,19 @@ CONDITIONS = [
     Condition("rtt-200", "round trips of 200 ms", partial(slow_links, round_trip=0.2), ON_NETWORK),
     Condition("rtt-300", "round trips of 300 ms", partial(slow_links, round_trip=0.3), ON_NETWORK),
     Condition("loss", "round trips of 150 ms, 5 % loss", partial(slow_links, round_trip=0.15, loss=0.05), ON_NETWORK),
-    Condition("throttled-200", "all nodes run 20 ms, stop 200 ms", partial(throttle, run=0.02, stop=0.2)),
-    Condition("throttled-400", "all nodes run 50 ms, stop 400 ms", partial(throttle, run=0.05, stop=0.4)),
-    Condition("all-paused", "all nodes pause for 5 s", pause_all, timeout=7),
+    Condition("throttled-200", "all nodes run 20 ms, stop 200 ms", partial(throttle, run=0.02, stop=0.2), pause=0.2),
+    Condition("throttled-400", "all nodes run 50 ms, stop 400 ms", partial(throttle, run=0.05, stop=0.4), pause=0.4),
+    Condition("all-paused", "all nodes pause for 5 s", pause_all, timeout=7, pause=5),
     Condition("slow-fsync", "`fsync` takes 1 s, a replica restarts", slow_syncs, Layout(has_slow_disks=True)),
     Condition("full-disks", "disks are full, a replica restarts", full_disks, Layout(has_small_disks=True)),
-    Condition("voters-die", "3 voters of 8 nodes die", kill_voters, Layout(shards=4)),
+    Condition("voters-die", "3 voters of 8 nodes die", kill_voters, Layout(shards=4), loses_majority=True),
     Condition("zone-dies", "one zone of three dies, 9 nodes", kill_zone, Layout(replicas=2, has_zones=True)),
     Condition(
         "leader-link", "a link to the leader is cut, 3 nodes", cut_leader_link, Layout(replicas=0, has_network=True)
     ),
-    Condition("primary-paused", "a primary pauses for 1.1 s", pause_primary, timeout=3.1),
-    Condition("long-script", "a script runs for 3 s, a rule changes", run_script, timeout=10),
+    Condition("primary-paused", "a primary pauses for 1.1 s", pause_primary, timeout=3.1, pause=1.1),
+    # The script counts CPU time, so it may take longer. After 5 s, other clients get `BUSY`.
+    Condition("long-script", "a script runs for 3 s, a rule changes", run_script, timeout=10, pause=5),
     Condition("big-key", "a sorted set of a million members moves", move_big_key, prepare=add_big_key),
     Condition("primary-killed", "`kill -9` of a primary", kill_primary),
     Condition("idle", "no clients", stay_idle, has_writers=False),

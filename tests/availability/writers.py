@@ -73,6 +73,9 @@ class Writer(threading.Thread):
         self.acknowledgements: list[Acknowledgement] = []
         self.errors: Counter[str] = Counter()
         self.failed_seconds = 0.0
+        self.lost_writes: int | None = None
+        # Stays false if an exception ends the thread.
+        self.has_finished = False
         self.begin = self.end = time.monotonic()
 
     def run(self) -> None:
@@ -84,6 +87,7 @@ class Writer(threading.Thread):
             self.end = time.monotonic()
             if not is_acknowledged:
                 self.failed_seconds += self.end - begin
+        self.has_finished = True
 
     def append(self, element: int) -> bool:
         try:
@@ -110,12 +114,13 @@ class Writer(threading.Thread):
         members = self.shard.members
         return sum(old != new and old in members and new in members for old, new in itertools.pairwise(nodes))
 
-    def lost_writes(self, seconds: float) -> int | None:
-        """The acknowledged elements that the list lacks, or `None` if it cannot be read within this time."""
+    def count_lost_writes(self, seconds: float) -> None:
+        """Counts the acknowledged elements that the list lacks, if it can be read within this time."""
         missing = {str(acknowledgement.element) for acknowledgement in self.acknowledgements}
 
         def read() -> bool:
             missing.difference_update(self.client.call("LRANGE", self.key, 0, -1))
             return True
 
-        return len(missing) if wait_until(read, seconds) else None
+        if wait_until(read, seconds):
+            self.lost_writes = len(missing)
