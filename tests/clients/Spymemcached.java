@@ -45,10 +45,12 @@ public class Spymemcached {
         try {
             int port = Integer.parseInt(args[0]);
             var binary = new ConnectionFactoryBuilder().setProtocol(ConnectionFactoryBuilder.Protocol.BINARY);
+            // The default of 2.5 s is too short for a busy machine. It stays for a wrong password, which shows only as a timeout.
+            if (args.length == 1 || !args[2].equals("wrong")) binary.setOpTimeout(60_000);
             if (args.length > 1) {
                 binary.setAuthDescriptor(new AuthDescriptor(new String[] {"PLAIN"}, new PlainCallbackHandler(args[1], args[2])));
             } else {
-                use(new ConnectionFactoryBuilder(), port);
+                use(new ConnectionFactoryBuilder().setOpTimeout(60_000), port);
             }
             use(binary, port);
         } catch (Throwable error) {

@@ -45,7 +45,7 @@ class Children:
                 command, cwd=self.folder, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT,
             )
 
-    def wait_for_line(self, name, pattern, seconds=30):
+    def wait_for_line(self, name, pattern, seconds=60):
         """Waits until a line of a child's log matches; returns the match."""
         log = self.folder / f"{name}.log"
 
@@ -59,7 +59,7 @@ class Children:
         """Asserts that a child has not ended."""
         assert self._running[name].poll() is None, f"{name} left with {self._running[name].returncode}"
 
-    def wait_for_end(self, name, seconds=30):
+    def wait_for_end(self, name, seconds=60):
         """Waits until a terminated child has exited, and asserts that it exited cleanly."""
         child = self._running.pop(name)
         try:
@@ -78,7 +78,7 @@ class Children:
         child.kill()
         child.wait()
 
-    def stop(self, name, seconds=30):
+    def stop(self, name, seconds=60):
         """Terminates a child and waits for its exit."""
         self._running[name].terminate()
         self.wait_for_end(name, seconds)
@@ -93,7 +93,7 @@ def _end(child):
         child.wait()
 
 
-def wait_for(what, condition, seconds=30):
+def wait_for(what, condition, seconds=60):
     """Polls until the condition holds, and returns its value."""
     deadline = time.monotonic() + seconds
     while True:

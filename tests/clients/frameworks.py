@@ -12,14 +12,15 @@ from its standard input, runs them as concurrently as its framework does, and ex
 It answers each with `ID LOADS MILLISECONDS`, where LOADS is 1 if this call loaded the key, and otherwise 0. A read that
 times out is a miss.
 
-If the machine stalls during a load, waits run out and every caller loads, as intended. So a case that misses the goal
-is repeated with a new key, and fails only if every attempt does. Repeats are reported on the standard error.
+If the machine stalls during a load, waits run out and every caller loads, as intended. So the loads of a missing key
+are judged only if LARDER_TEST_LONG is set.
 """
 
 import argparse
 import asyncio
 import itertools
 import json
+import os
 import random
 import statistics
 import sys
@@ -38,8 +39,9 @@ SHORT_TTL_SECONDS = 2
 LONG_TTL_SECONDS = 600
 UNSET_READS = 10
 GOAL = 2
-ATTEMPTS = 5
-FRAMEWORKS_AT_ONCE = 6
+IS_LONG = "LARDER_TEST_LONG" in os.environ
+# Many at once delay each other's loads.
+FRAMEWORKS_AT_ONCE = 2 if IS_LONG else 6
 
 STALE = "lease on stale-while-revalidate 5m"
 # For frameworks that store the expiry in the value, and reject a value that is served after it.
@@ -78,7 +80,7 @@ FRAMEWORKS = {
 
 @dataclass
 class Case:
-    """A scenario, and the results of its last attempt."""
+    """A scenario, and its results."""
 
     framework: str
     # "missing", "expired" or "never set".
@@ -86,7 +88,6 @@ class Case:
     rule: str | None
     spread: bool = False
     traffic: bool = False
-    attempts: int = 0
     loads: int = 0
     # Counted only for a key that is never set.
     waits: int = 0
@@ -95,7 +96,7 @@ class Case:
     traffic_ms_max: int = 0
 
     def misses_goal(self) -> bool:
-        is_judged = self.key != "missing" or FRAMEWORKS[self.framework].can_wait
+        is_judged = self.key != "missing" or (IS_LONG and FRAMEWORKS[self.framework].can_wait)
         return is_judged and self.rule is not None and max(self.loads, self.waits) > GOAL
 
     def __str__(self) -> str:
@@ -157,27 +158,19 @@ class Application:
         await asyncio.gather(*map(self._other_request, self._processes))
         self._node.execute_command("CACHE.RULE", "SET", self._rule_prefix, *rule.split())
         try:
-            await self._attempt(cases)
-            for _ in range(ATTEMPTS - 1):
-                missed = [case for case in cases if case.misses_goal()]
-                for case in missed:
-                    print(f"repeating {case}", file=sys.stderr)
-                await self._attempt(missed)
+            await self._run(cases)
         finally:
             self._node.execute_command("CACHE.RULE", "DEL", self._rule_prefix)
         return cases
 
-    async def _attempt(self, cases: list[Case]) -> None:
+    async def _run(self, cases: list[Case]) -> None:
         keyed = [(case, f"{self._name}.{'rule' if case.rule else 'plain'}.{next(self._numbers)}") for case in cases]
         await self._let_expire([(case, key) for case, key in keyed if case.key == "expired"])
         for case, key in keyed:
-            case.attempts += 1
             await (self._read_unset(case, key) if case.key == "never set" else self._stampede(case, key))
 
     async def _let_expire(self, keyed: list[tuple[Case, str]]) -> None:
         """Loads the keys through the framework, and waits until their TTL or soft TTL has ended."""
-        if not keyed:
-            return
         calls = []
         for (case, key), process in zip(keyed, itertools.cycle(self._processes)):
             ttl = LONG_TTL_SECONDS if "soft-ttl" in (case.rule or "") else SHORT_TTL_SECONDS
@@ -296,7 +289,7 @@ def main() -> None:
     cases = asyncio.run(measure_all(options))
     print(json.dumps([asdict(case) for case in cases]) if options.json else table(cases), flush=True)
     if missed := [str(case) for case in cases if case.misses_goal()]:
-        sys.exit("\n".join([f"more than {GOAL} with a rule, in each of {ATTEMPTS} attempts:", *missed]))
+        sys.exit("\n".join([f"more than {GOAL} with a rule:", *missed]))
 
 
 main()

@@ -14,9 +14,9 @@ static void require(int holds, const char *what) {
 }
 
 static redisContext *open_connection(int port) {
-    redisContext *c = redisConnectWithTimeout("127.0.0.1", port, (struct timeval){5, 0});
+    redisContext *c = redisConnectWithTimeout("127.0.0.1", port, (struct timeval){60, 0});
     require(c != NULL && !c->err, "no connection");
-    redisSetTimeout(c, (struct timeval){20, 0});
+    redisSetTimeout(c, (struct timeval){60, 0});
     return c;
 }
 

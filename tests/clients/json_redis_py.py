@@ -57,7 +57,8 @@ def use_many_documents(client: Any, prefix: str) -> None:
 
 
 for protocol in (2, 3):
-    plain: Any = Redis("127.0.0.1", [*forward_port, port][0], protocol=protocol, decode_responses=True)
+    options = {"protocol": protocol, "decode_responses": True, "socket_timeout": 60}
+    plain: Any = Redis("127.0.0.1", [*forward_port, port][0], **options)
     assert "ReJSON" in [module["name"] for module in plain.module_list()]
     assert "ReJSON" in [module["name"] for module in plain.info("modules")["modules"]]
     for number in range(6):
@@ -65,7 +66,7 @@ for protocol in (2, 3):
     use_many_documents(plain, "row:")
     assert plain.json().pipeline().set("a", "$", [1]).arrappend("a", "$", 2).get("a").execute() == [True, [2], [1, 2]]
     if forward_port:
-        cluster = RedisCluster("127.0.0.1", port, protocol=protocol, decode_responses=True)
+        cluster = RedisCluster("127.0.0.1", port, **options)
         for number in range(6):
             use_one_document(cluster, f"product:{number}")
         use_many_documents(cluster, "{row}:")

@@ -12,16 +12,18 @@ import time
 SECRET = "of the ride"
 # The time limit for any condition, in seconds.
 PATIENCE = 60
+# The system may offer a port again until its server has started.
+_given_ports = set()
 
 
 def free_ports(count):
-    sockets = [socket.socket() for _ in range(count)]
-    for each in sockets:
-        each.bind(("127.0.0.1", 0))
-    ports = [each.getsockname()[1] for each in sockets]
-    for each in sockets:
-        each.close()
-    return ports
+    ports = set()
+    while len(ports) < count:
+        with socket.socket() as probe:
+            probe.bind(("127.0.0.1", 0))
+            ports |= {probe.getsockname()[1]} - _given_ports
+    _given_ports.update(ports)
+    return list(ports)
 
 
 def count(slots):

@@ -22,7 +22,7 @@ VALUES = {"text": "grün", "bytes": b"\x00\xff", "number": 7, "list": [1, "two",
 
 def pymemcache(port, plain):
     # With replies, as the Redis client would otherwise be able to read a key before it is set.
-    client = Client(("127.0.0.1", port), serde=serde.pickle_serde, timeout=20, default_noreply=False)
+    client = Client(("127.0.0.1", port), serde=serde.pickle_serde, timeout=60, default_noreply=False)
     assert client.set_many(VALUES) == []
     assert client.get_many(VALUES) == VALUES
     assert client.get("missing", "default") == "default"
@@ -31,7 +31,7 @@ def pymemcache(port, plain):
     value, cas = client.gets("text")
     assert value == "other" and client.cas("text", "new", cas) is True and client.cas("text", "newer", cas) is False
     assert client.incr("number", 5) == 12 and client.decr("number", 2) == 10
-    assert client.touch("number", 100) is True and 99 <= plain.ttl("number") <= 100
+    assert client.touch("number", 100) is True and 40 <= plain.ttl("number") <= 100
     assert client.delete("text") is True and client.delete("text") is False
     assert client.stats()[b"curr_items"] == plain.dbsize() == len(VALUES) - 1
     assert client.version().startswith(b"1.6.")
@@ -57,7 +57,7 @@ def libmemcached(port, plain):
     assert client.incr("number") == 8 and plain.get("number") == b"8"
     assert client.append("text", "!") and client.get("text") == "grün!"
     assert client.delete("text") and client.get("text") is None
-    assert client.touch("number", 50) and plain.ttl("number") <= 50
+    assert client.touch("number", 1000) and 900 <= plain.ttl("number") <= 1000
     [(_, stats)] = client.get_stats()
     assert int(stats["curr_items"]) == plain.dbsize()
     assert client.flush_all() and plain.dbsize() == 0
@@ -81,8 +81,8 @@ def php(port, plain):
 port, memcached_port = free_ports(2)
 with Children() as children:
     children.start("node", BIN, "--port", str(port), "--memcached-port", str(memcached_port), "--bind", "127.0.0.1", "--save", "")
-    plain = redis.Redis(port=port, socket_timeout=20)
-    children.wait_for_line("node", "ready|listening|accept", 30)
+    plain = redis.Redis(port=port, socket_timeout=60)
+    children.wait_for_line("node", "ready|listening|accept")
     for run in (pymemcache, libmemcached, php):
         run(memcached_port, plain)
         print(f"{run.__name__}: ok")

@@ -20,7 +20,7 @@ def run(*command):
 
 
 def python(port, *login):
-    client = bmemcached.Client([f"127.0.0.1:{port}"], *login)
+    client = bmemcached.Client([f"127.0.0.1:{port}"], *login, socket_timeout=60)
     values = {"text": "grün", "bytes": b"\x00\xff", "number": 7, "list": [1, "two"], "long": "x" * 100_000}
     assert client.set_multi(values, time=100) == []
     assert client.get_multi([*values, "missing"]) == values
@@ -63,7 +63,7 @@ def start(children, name, *flags):
     port, memcached_port = free_ports(2)
     ports = ["--port", str(port), "--memcached-port", str(memcached_port)]
     children.start(name, BIN, *ports, "--bind", "127.0.0.1", "--save", "", *flags)
-    children.wait_for_line(name, "ready|listening|accept", 30)
+    children.wait_for_line(name, "ready|listening|accept")
     return memcached_port
 
 
@@ -79,7 +79,7 @@ with Children() as children:
     unprotected = start(children, "unprotected")
     protected = start(children, "protected", "--requirepass", "secret")
     try:
-        run("memccapable", "-h", "127.0.0.1", "-p", str(unprotected), "-t", "30")
+        run("memccapable", "-h", "127.0.0.1", "-p", str(unprotected), "-t", "60")
         print("memccapable: ok")
         for client in (python, dalli, memjs, spymemcached, php_sessions):
             client(unprotected)

@@ -7,8 +7,10 @@ end
 
 port, username, password = ARGV
 # The default of one second is too short for a busy machine.
-client = Dalli::Client.new("127.0.0.1:#{port}", { username: username, password: password, socket_timeout: 20 }.compact)
+client = Dalli::Client.new("127.0.0.1:#{port}", { username: username, password: password, socket_timeout: 60 }.compact)
 values = { "text" => "grün", "list" => [1, :two, nil], "long" => "x" * 100_000 }
+# After a refused login, `multi` would wait for the timeout.
+check(client.get("missing").nil?, "get")
 client.multi { values.each { |key, value| client.set(key, value, 100) } }
 check(client.get_multi(*values.keys, "missing") == values, "get_multi")
 check(!client.add("text", "other") && client.replace("text", "other"), "add and replace")

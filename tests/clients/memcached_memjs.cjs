@@ -4,7 +4,7 @@ const memjs = require("memjs");
 
 async function main(port, username, password) {
   // The defaults of half a second and one second are too short for a busy machine.
-  const client = memjs.Client.create(`127.0.0.1:${port}`, { username, password, timeout: 20, conntimeout: 20 });
+  const client = memjs.Client.create(`127.0.0.1:${port}`, { username, password, timeout: 60, conntimeout: 60 });
   const text = async (key) => (await client.get(key)).value?.toString();
   assert.equal(await client.set("text", "grün", { expires: 100 }), true);
   assert.equal(await client.add("text", "other", {}), false);

@@ -32,7 +32,7 @@ def use(client):
 
 
 def scrape(port):
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=20) as reply:
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=60) as reply:
         families = list(text_string_to_metric_families(reply.read().decode()))
     names = [family.name for family in families]
     assert len(names) == len(set(names)), "a metric occurs twice"
@@ -45,7 +45,7 @@ with Children() as children:
     flags = ("--bind", "127.0.0.1", "--save", "")
     children.start("node", BIN, "--port", str(port), "--admin-port", str(admin_port), *flags)
     children.wait_for_line("node", "Ready to accept connections")
-    client = redis.Redis(port=port, socket_timeout=20)
+    client = redis.Redis(port=port, socket_timeout=60)
     use(client)
     samples, info = scrape(admin_port), client.info("everything")
     for series, field in FIELDS.items():
@@ -54,5 +54,5 @@ with Children() as children:
     assert samples["redis_commands_total", (("cmd", "lpush"),)] == 1
     # The first request for them starts to count the keys.
     prefix = ("larder_prefix_entries", (("prefix", "page:"),))
-    wait_for("the keys are counted", lambda: scrape(admin_port).get(prefix) == 1000, 30)
+    wait_for("the keys are counted", lambda: scrape(admin_port).get(prefix) == 1000)
     print(f"{len(samples)} series")

@@ -12,8 +12,9 @@ from larder_cluster import Cluster, free_ports
 cluster = Cluster(sys.argv[1], founders=3, spares=0, replicas=0, forward_ports=[*free_ports(1), 0, 0])
 try:
     cluster.wait_until("three shards", lambda: cluster.is_healthy(3, replicas=0))
+    cluster.wait_until("all nodes serve", lambda: all("cluster_state:ok" in node.ask("CLUSTER", "INFO") for node in cluster.nodes))
     first = cluster.nodes[0]
-    code = subprocess.run([*sys.argv[2:], str(first.port), str(first.forward_port)], timeout=60).returncode
+    code = subprocess.run([*sys.argv[2:], str(first.port), str(first.forward_port)], timeout=120).returncode
 finally:
     cluster.end()
 sys.exit(code)

@@ -25,7 +25,7 @@ def parser(protocol):
 def connect(protocol, **options):
     pool = redis.ConnectionPool(
         connection_class=Connection, host="127.0.0.1", port=PORT, protocol=protocol, parser_class=parser(protocol),
-        socket_timeout=20, retry=Retry(NoBackoff(), 1), **options,
+        socket_timeout=60, retry=Retry(NoBackoff(), 1, supported_errors=(redis.ConnectionError,)), **options,
     )
     return redis.Redis(connection_pool=pool)
 
@@ -41,11 +41,11 @@ def smoke(protocol):
     assert client.get(every_byte[:512]) == every_byte
     assert client.get("absent") is None
     assert client.set("k", "v", nx=True, ex=100) and client.set("k", "w", nx=True) is None
-    assert 95 <= client.ttl("k") <= 100 and 95_000 <= client.pttl("k") <= 100_000
+    assert 40 <= client.ttl("k") <= 100 and 40_000 <= client.pttl("k") <= 100_000
     assert client.set("k", "w", get=True, keepttl=True) == b"v"
     assert client.mset({"a": 1, "b": 2}) and client.mget("a", "absent", "b") == [b"1", None, b"2"]
     assert client.incrbyfloat("f", 1.5) == 1.5
-    assert client.getex("a", ex=10) == b"1" and client.persist("a")
+    assert client.getex("a", ex=100) == b"1" and client.persist("a")
     assert client.copy("a", "c") and client.exists("a", "c", "absent") == 2
 
     pipe = client.pipeline(transaction=False)

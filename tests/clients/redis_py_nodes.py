@@ -5,9 +5,11 @@ import sys
 from redis import Redis
 from redis.cluster import ClusterNode, RedisCluster
 
+OPTIONS = {"decode_responses": True, "socket_timeout": 60}
+
 port, forward_port = map(int, sys.argv[1:])
-cluster = RedisCluster(startup_nodes=[ClusterNode("127.0.0.1", port)], decode_responses=True)
-plain = Redis("127.0.0.1", forward_port, decode_responses=True)
+cluster = RedisCluster(startup_nodes=[ClusterNode("127.0.0.1", port)], **OPTIONS)
+plain = Redis("127.0.0.1", forward_port, **OPTIONS)
 names = {f"key:{number}" for number in range(300)}
 
 
@@ -47,17 +49,17 @@ assert size() == 0
 
 # A URL with a database, on both ports.
 for database, at in ((1, port), (2, forward_port)):
-    other = Redis.from_url(f"redis://127.0.0.1:{at}/{database}", decode_responses=True)
+    other = Redis.from_url(f"redis://127.0.0.1:{at}/{database}", **OPTIONS)
     for name in names:
         other.set(name, database)
     assert set(other.mget(names)) == {str(database)}
     with other.pipeline() as transaction:
         assert transaction.incr("key:7").get("key:7").execute() == [database + 1, str(database + 1)]
     assert plain.dbsize() == size() == 0
-other = Redis("127.0.0.1", forward_port, db=1, decode_responses=True)
+other = Redis("127.0.0.1", forward_port, db=1, **OPTIONS)
 assert other.dbsize() == 300 and set(other.scan_iter(count=50)) == names
 other.flushdb()
-assert Redis("127.0.0.1", forward_port, db=2).dbsize() == 300
+assert Redis("127.0.0.1", forward_port, db=2, **OPTIONS).dbsize() == 300
 plain.flushall()
-assert Redis("127.0.0.1", forward_port, db=2).dbsize() == 0
+assert Redis("127.0.0.1", forward_port, db=2, **OPTIONS).dbsize() == 0
 print("one node was counted, scanned and emptied, and all of them through the forward port, in each database")

@@ -39,7 +39,7 @@ class Site:
         flags = ["--bind", "127.0.0.1", "--port", str(port), "--dir", name, "--save", ""]
         children.start(name, larder, *flags, "--site", name, "--site-peer", peer)
         children.wait_for_line(name, "Ready to accept connections")
-        self.node = redis.Redis("127.0.0.1", port)
+        self.node = redis.Redis("127.0.0.1", port, socket_timeout=60)
         for prefix, _ in STORES.values():
             self.node.execute_command("CACHE.RULE", "SET", prefix, "sites", "replicate")
 
@@ -68,7 +68,7 @@ class Visitor:
 
     def request(self, site, method, path):
         request = urllib.request.Request(site.url(self.store) + path, method=method, headers={"Cookie": self.cookie})
-        with urllib.request.urlopen(request, timeout=20) as response:
+        with urllib.request.urlopen(request, timeout=60) as response:
             return response.headers, response.read()
 
     def log_in(self, site):
