@@ -117,6 +117,7 @@ fn with_everysec_a_forwarded_waitaof_covers_all_shards() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_replica_that_is_behind_and_returns_first_continues_from_its_primary() {
     let _permit = side_by_side();
     let (mut cluster, primary, replica) = pair_with_witness();

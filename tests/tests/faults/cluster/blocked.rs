@@ -58,6 +58,7 @@ fn a_standalone_client_stays_blocked_across_a_failover() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_blocked_cluster_client_is_redirected_after_a_failover() {
     let _permit = side_by_side();
     let cluster = start("redirect");

@@ -56,6 +56,7 @@ fn a_secret_is_required_on_a_public_address() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_node_of_another_cluster_is_rejected_with_advice() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(3, &[]);

@@ -11,6 +11,7 @@ fn meet(cluster: &Cluster, node: usize, other: usize) {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn a_chain_of_meetings_repairs_a_cluster_whose_addresses_have_all_changed() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "0")]);

@@ -17,7 +17,7 @@ fn check_with_redis_cli(cluster: &Cluster) {
 }
 
 #[test]
-#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
+#[ignore = "a variation; tests/long runs it"]
 fn ready_made_clusters_pass_the_check_of_redis_cli() {
     let _permit = side_by_side();
     for name in ["three", "six"] {
@@ -75,6 +75,7 @@ fn six_ready_made_nodes_are_three_primaries_and_a_replica_of_each() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn an_extra_node_that_joins_becomes_another_replica() {
     let _permit = side_by_side();
     let mut cluster = Cluster::start(6, &[("--cluster-replicas", "1")]);

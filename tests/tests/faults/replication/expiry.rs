@@ -65,7 +65,7 @@ fn a_stalled_replica_hides_expired_keys_but_keeps_them() {
 }
 
 #[test]
-#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+#[ignore = "a variation; tests/long runs it"]
 fn a_key_persisted_on_the_primary_reappears_on_the_replica() {
     for_pairs(|kinds| {
         let mut pair = ReplicationPair::start(kinds, &[]);

@@ -62,7 +62,7 @@ fn no_write_is_lost_when_a_primary_and_its_replica_change_roles() {
 }
 
 #[test]
-#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+#[ignore = "a variation; tests/long runs it"]
 fn other_replicas_resync_partially_with_the_new_primary() {
     for_neighbours(|kinds| {
         let [mut old, mut new, mut other] = kinds.map(|kind| kind.start(&FLAGS));
