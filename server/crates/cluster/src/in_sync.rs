@@ -50,6 +50,8 @@ pub struct InSyncTracker {
     lag_watches: BTreeMap<Id, LagWatch>,
     /// The same for connected replicas that are too far behind to be added.
     catching_up: BTreeMap<Id, LagWatch>,
+    /// The offsets at which replicas stopped. Writes wait for such a replica again only once it has moved on.
+    stalled_at: BTreeMap<Id, u64>,
     last_proposals: BTreeMap<Id, Duration>,
     last_update: Option<Duration>,
     /// The clock of the lag watches. It advances by at most [`UPDATE_GAP_MAX`] at each update.
@@ -63,6 +65,8 @@ struct SyncCandidate {
     /// to wait for it.
     min_offset: Option<u64>,
     is_proposed: bool,
+    /// When the primary started to wait for it, by the clock of the lag watches.
+    since: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -110,6 +114,7 @@ impl InSyncTracker {
         self.candidates.retain(|node, _| members.contains(node));
         self.lag_watches.retain(|node, _| members.contains(node));
         self.last_proposals.retain(|node, _| members.contains(node));
+        self.stalled_at.retain(|node, acked| replicas.iter().any(|one| one.node == *node && one.acked == *acked));
         let mut update = InSyncUpdate::default();
         for node in members {
             let data_epoch = topology.node(*node).map_or(0, |node| node.data_epoch);
@@ -159,7 +164,11 @@ impl InSyncTracker {
         if progress.acked >= watch.target_offset {
             (watch.target_offset, watch.target_set_at) = (end, now);
         }
-        now.saturating_sub(watch.target_set_at) > LAG_MAX
+        let is_stalled = now.saturating_sub(watch.target_set_at) > LAG_MAX;
+        if is_stalled {
+            self.stalled_at.insert(node, progress.acked);
+        }
+        is_stalled
     }
 
     /// Whether a replica should be added to the in-sync members.
@@ -171,6 +180,11 @@ impl InSyncTracker {
             // Keep waiting for a proposed replica until the proposal is confirmed, so that it can be removed again,
             // or until it cannot succeed any more because the replica has restarted.
             (Some(SyncCandidate { is_proposed: true, .. }), _) => true,
+            (Some(candidate), Some(progress)) if self.watched - candidate.since > LAG_MAX => {
+                self.candidates.remove(&node);
+                self.stalled_at.insert(node, progress.acked);
+                false
+            }
             (Some(SyncCandidate { min_offset: Some(min_offset), .. }), Some(progress)) => progress.acked >= min_offset,
             (Some(candidate), Some(_)) => {
                 self.candidates.insert(node, SyncCandidate { min_offset: Some(end), ..candidate });
@@ -180,8 +194,10 @@ impl InSyncTracker {
                 let now = self.watched;
                 let watch = watch.filter(|watch| now.saturating_sub(watch.target_set_at) <= ADDED_LAG_MAX);
                 let keeps_up = watch.is_some_and(|watch| progress.acked >= watch.target_offset);
-                if keeps_up || end.saturating_sub(progress.acked) <= LAG_BYTES_MAX {
-                    self.candidates.insert(node, SyncCandidate { data_epoch, min_offset: None, is_proposed: false });
+                let is_near = end.saturating_sub(progress.acked) <= LAG_BYTES_MAX;
+                if keeps_up || is_near && !self.stalled_at.contains_key(&node) {
+                    let candidate = SyncCandidate { data_epoch, min_offset: None, is_proposed: false, since: now };
+                    self.candidates.insert(node, candidate);
                 } else {
                     self.candidates.remove(&node);
                     let next = LagWatch { target_offset: end, target_set_at: now, last_connected: now };
@@ -334,6 +350,24 @@ mod tests {
             assert_eq!(is_removed(3), time > 500 && (time - 600).is_multiple_of(500), "after {time} ms");
             assert_eq!(is_removed(2), time > 2500 && (time - 2600).is_multiple_of(500), "after {time} ms");
             assert_eq!(update.required_acks, required(&[2, 3]), "until the topology confirms it");
+        }
+    }
+
+    #[test]
+    fn a_paused_replica_delays_writes_once_and_returns_when_it_resumes() {
+        for in_sync in [&[2, 3][..], &[3]] {
+            let mut tracker = InSyncTracker::default();
+            let mut log = Log::new(in_sync);
+            for time in (0..12_000).step_by(100) {
+                let end = 200 + time;
+                let acked = if time < 10_000 { 100 } else { end };
+                let update = tracker.update(ms(time), &log.0, SHARD, end, &[at(2, acked), at(3, end)]);
+                if (3000..10_000).contains(&time) {
+                    assert_eq!(update.required_acks, required(&[3]), "after {time} ms");
+                }
+                update.changes.into_iter().for_each(|change| log.make(change));
+            }
+            assert!(log.0.shards()[&SHARD].in_sync.contains(&id(2)));
         }
     }
 

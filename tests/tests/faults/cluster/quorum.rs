@@ -8,7 +8,8 @@ use std::thread;
 #[test]
 fn a_quorum_write_waits_for_each_replica_that_may_be_promoted() {
     let _permit = side_by_side();
-    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "2"), ("--durability-timeout", "1000")]);
+    let flags = [("--cluster-replicas", "2"), ("--durability-timeout", "1000"), ("--repl-timeout", "3600")];
+    let mut cluster = Cluster::start(3, &flags);
     let primary = cluster.primary_of("key");
     let mut client = cluster.client(primary);
     client.check("CLIENT DURABILITY quorum", "OK");
@@ -21,6 +22,10 @@ fn a_quorum_write_waits_for_each_replica_that_may_be_promoted() {
         // On a busy machine, the primary may give up on the replica before the write times out.
         let is_in_sync = cluster.status_of(primary).expect("the primary answers").in_sync.contains(&id);
         assert!(reply.starts_with("NOTDURABLE ") || !is_in_sync, "{reply}, though a replica in sync lacks the write");
+        cluster.wait_until("the paused replica is not in sync", |cluster| {
+            cluster.status_of(primary).is_some_and(|status| !status.in_sync.contains(&id))
+        });
+        cluster.wait_until("two copies of three suffice", |_| client.text("SET key most") == "OK");
         cluster.resume(replica);
     }
 }
