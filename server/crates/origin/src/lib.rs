@@ -43,5 +43,7 @@ pub use origin::Origin;
 pub use origin::audit_loads::{AuditLoads, AuditedKey};
 pub use origins::Origins;
 pub use source::Source;
+#[cfg(feature = "fuzzing")]
+pub use sql::fuzzing;
 pub use stats::OriginStats;
 pub use trigger::{TriggerError, trigger_script};

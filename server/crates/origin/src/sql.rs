@@ -13,6 +13,9 @@ mod sqlite;
 mod statement;
 mod tls;
 
+#[cfg(feature = "fuzzing")]
+pub use log::fuzzing;
+
 use crate::config::OriginFileProblem;
 use crate::error::{FailureKind, LoadError};
 use crate::host::Host;

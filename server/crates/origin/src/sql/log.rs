@@ -1,5 +1,7 @@
 //! The log of a database's changes, in one form for all kinds of databases.
 
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod mysql;
 mod postgres;
 mod sqlite;

@@ -11,6 +11,8 @@
 mod catalog;
 mod events;
 mod fence;
+#[cfg(feature = "fuzzing")]
+pub(super) mod fuzzing;
 mod gtid_set;
 mod prerequisites;
 mod rows;

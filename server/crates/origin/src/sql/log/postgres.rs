@@ -12,6 +12,8 @@
 
 mod catalog;
 mod fence;
+#[cfg(feature = "fuzzing")]
+pub(super) mod fuzzing;
 mod pgoutput;
 mod prerequisites;
 mod publication;

@@ -143,13 +143,13 @@ impl EventDecoder {
         if begins {
             self.take_layouts();
         }
+        let unreadable = || LogError::Unreadable(format!("an event of the type {}", event.kind));
         // A transaction is never split, so its file may outgrow the 32 bits of an offset.
         let step = event.end.wrapping_sub(self.offset as u32);
         let is_in_file = event.kind != HEARTBEAT || file_of(event.data) == Some(self.file);
         if event.end != 0 && step < 1 << 31 && is_in_file && !is_compressed {
-            self.offset += u64::from(step);
+            self.offset = self.offset.checked_add(u64::from(step)).ok_or_else(unreadable)?;
         }
-        let unreadable = || LogError::Unreadable(format!("an event of the type {}", event.kind));
         self.apply(event).ok_or_else(unreadable)?;
         if self.transaction.is_none() && !matches!(self.ready.back(), Some(LogEvent::Commit(_))) {
             self.ready.push_back(LogEvent::Progress(self.position()));
@@ -210,7 +210,7 @@ impl EventDecoder {
                 let offset = input.number(8)?;
                 let file = file_of(input.0);
                 // The server repeats the name of each file. The first time, a checksum may still be attached to it.
-                if event.flags & ARTIFICIAL == 0 || file == Some(self.file + 1) {
+                if event.flags & ARTIFICIAL == 0 || file == Some(self.file.saturating_add(1)) {
                     self.file = file.filter(|file| *file > self.file)?;
                     self.offset = offset;
                 }

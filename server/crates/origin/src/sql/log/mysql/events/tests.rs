@@ -165,3 +165,12 @@ fn offsets_go_on_beyond_32_bits() {
     }
     assert_eq!(feed.decoder.position(), position(1, (1 << 32) + 7));
 }
+
+#[test]
+fn a_position_that_overflows_is_an_error() {
+    let rotation = |offset: u64, file: u64| [&offset.to_le_bytes(), format!("log.{file}").as_bytes()].concat();
+    let mut feed = Feed::new(&ENCODINGS, 100);
+    feed.send(ROTATE, &rotation(u64::MAX, u64::MAX)).unwrap();
+    feed.decoder.read(&RawEvent { kind: ROTATE, flags: ARTIFICIAL, end: 0, data: &rotation(4, 0) }).unwrap();
+    assert!(matches!(feed.send(XID, &[]), Err(LogError::Unreadable(_))));
+}
