@@ -251,6 +251,16 @@ fn nothing_is_left_half_done() {
 }
 
 #[test]
+fn a_release_is_optimized() {
+    let manifest = read("Cargo.toml");
+    let profiles = manifest.split("\n[").filter(|table| table.starts_with("profile.release"));
+    let is_low = |line: &&str| line.contains("opt-level") && !line.contains("= 2") && !line.contains("= 3");
+    let low: Vec<_> = profiles.flat_map(str::lines).filter(is_low).filter_map(|line| line.split(' ').next()).collect();
+    let allowed = ["clap_builder", "crossterm", "sqlparser", "toml", "toml_parser", "protobuf"];
+    assert_eq!(low, allowed, "all that runs for a request, a load, a changed row or a backup has level 2 or 3");
+}
+
+#[test]
 fn recommended_subcommands_exist() {
     let flags = read("server/crates/config/src/flags.rs");
     let (_, group) = flags.split_once("fn cluster() -> Command").expect("the subcommands of `larder cluster`");

@@ -1,0 +1,107 @@
+#!/usr/bin/env python3
+"""The CPU time of a read-through miss, beside nginx as a proxy for the same HTTP origin.
+
+    benches/misses.py target/release/larder [OTHER_BUILD...]
+
+One caller reads keys that nobody has read before. The servers take turns on one core; the caller and the origin use another.
+"""
+
+import argparse
+import http.client
+import os
+import signal
+import sqlite3
+import statistics
+import sys
+import tempfile
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from functools import partial
+from pathlib import Path
+
+from capture import BenchmarkError, free_ports, progress, run_server, wait_until
+from compression import row, table
+from servers import CORES, Server, median_ratio, program
+
+ROUNDS = 7
+MISSES = 2000
+BODY = "x" * 300
+
+
+class Nginx:
+    """A single process, and a connection to it. Both end with the stack."""
+
+    def __init__(self, stack: ExitStack, core: int, location: str, upstream: str = "") -> None:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        self.port = free_ports(1)[0]
+        paths = "".join(f"{kind}_temp_path .;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+        (folder / "nginx.conf").write_text(
+            f"daemon off; master_process off; pid pid; events {{}} http {{ access_log off; {paths} {upstream}"
+            f"server {{ listen 127.0.0.1:{self.port}; location / {{ {location} }} }} }}"
+        )
+        command = ["taskset", "-c", str(core), program("nginx"), "-p", str(folder), "-c", "nginx.conf", "-e", "stderr"]
+        self.pid = stack.enter_context(run_server(command, folder / "log", signal.SIGKILL))
+        wait_until("nginx listens", (folder / "pid").exists)
+        self.connection = stack.enter_context(closing(http.client.HTTPConnection("127.0.0.1", self.port)))
+
+    def call(self, path: str) -> str:
+        self.connection.request("GET", path)
+        return self.connection.getresponse().read().decode()
+
+    def cpu_seconds(self) -> float:
+        return int(Path(f"/proc/{self.pid}/schedstat").read_text().split()[0]) / 1e9
+
+
+def microseconds(server: Nginx | Server, prefix: str, first: int) -> float:
+    before = server.cpu_seconds()
+    for number in range(first, first + MISSES):
+        if BODY not in str(reply := server.call(f"{prefix}{number}")):
+            raise BenchmarkError(f"{prefix}{number} has returned {reply!r}")
+    return (server.cpu_seconds() - before) / MISSES * 1e6
+
+
+def write_origins(folder: Path, http_port: int) -> Path:
+    with closing(sqlite3.connect(folder / "rows.db")) as database, database:
+        database.execute("CREATE TABLE rows (id INTEGER PRIMARY KEY, body TEXT)")
+        database.executemany("INSERT INTO rows VALUES (?, ?)", ((number, BODY) for number in range(ROUNDS * MISSES)))
+    file = folder / "origins.toml"
+    file.write_text(
+        f"[[rule]]\npattern = 'HTTP:{{id:int}}'\norigin = 'http://127.0.0.1:{http_port}/{{id}}'\nttl = '1h'\n"
+        "[[rule]]\npattern = 'SQLite:{id:int}'\norigin = 'sqlite:rows.db'\nttl = '1h'\n"
+        "query = 'SELECT * FROM rows WHERE id = {id}'\n"
+    )
+    return file
+
+
+def compare(stack: ExitStack, builds: list[str]) -> None:
+    origin = Nginx(stack, CORES[-1], f"return 200 {BODY};")
+    forward = "proxy_pass http://origin; proxy_http_version 1.1; proxy_set_header Connection '';"
+    proxy = Nginx(stack, CORES[0], forward, f"upstream origin {{ server 127.0.0.1:{origin.port}; keepalive 8; }}")
+    origins = write_origins(Path(stack.enter_context(tempfile.TemporaryDirectory())), origin.port)
+    loads: dict[str, Callable[[int], float]] = {"nginx": partial(microseconds, proxy, "/")}
+    for build in builds:
+        node = Server(stack, [program(build), "--workers", "1", "--origins", str(origins)])
+        loads |= {f"{build}, {kind}": partial(microseconds, node, f"GET {kind}:") for kind in ("HTTP", "SQLite")}
+    os.sched_setaffinity(0, CORES[-1:])
+    times: dict[str, list[float]] = {name: [] for name in loads}
+    for number in range(ROUNDS):
+        progress(f"round {number + 1} of {ROUNDS}")
+        for name, load in loads.items():
+            times[name].append(load(number * MISSES))
+    table("Server", "CPU for a miss", "Ratio to nginx")
+    for name, rounds in times.items():
+        row(name, f"{statistics.median(rounds):.0f} µs", median_ratio(rounds, times["nginx"]))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("larder", nargs="+")
+    try:
+        with ExitStack() as stack:
+            compare(stack, parser.parse_args().larder)
+    except (BenchmarkError, OSError) as error:
+        sys.exit(f"error: {error}")
+
+
+if __name__ == "__main__":
+    main()
