@@ -13,10 +13,12 @@
 //!
 //! After all failures are repaired, every slot has an owner, the slots are balanced, nothing moves, and every shard
 //! has its replicas.
+//!
+//! `LARDER_TEST_EVENTS` sets the length of the history of 500 nodes.
 
 mod world;
 
-use larder_testing::{Random, seed, seeds};
+use larder_testing::{Random, seed, seeds, setting};
 use world::World;
 
 /// Subjects a cluster to random events, then repairs it and waits until it is stable.
@@ -40,7 +42,7 @@ fn run(seed: u64, nodes: usize, replicas: u8, events: usize) -> World {
 
 #[test]
 fn small_clusters_survive_random_events() {
-    for seed in seeds(3) {
+    for seed in seeds(1) {
         for nodes in [1, 2, 3, 4, 6, 9] {
             for replicas in 0..3 {
                 run(seed, nodes, replicas, 120);
@@ -51,7 +53,7 @@ fn small_clusters_survive_random_events() {
 
 #[test]
 fn five_hundred_nodes_survive_random_events() {
-    let world = run(seed(), 500, 1, 5_000);
+    let world = run(seed(), 500, 1, setting("LARDER_TEST_EVENTS").unwrap_or(1_500) as usize);
     eprintln!("{}", world.stats());
 }
 

@@ -517,7 +517,7 @@ proptest! {
 
 #[test]
 #[ignore = "a measurement; run it alone with --release --nocapture"]
-fn planning_time() {
+fn measure_planning_time() {
     for shards in [3, 16, 64, 256, 1000] {
         let all = weights((1..=shards).map(|shard| (shard, 1)));
         let mut more = all.clone();

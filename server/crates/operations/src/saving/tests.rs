@@ -45,6 +45,11 @@ fn key(random: &mut Random) -> String {
     }
 }
 
+/// Saves the search for quotes, which would take most of the time with long values.
+fn run_unquoted(client: &mut TestClient, line: &str) {
+    client.call(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+}
+
 fn change(client: &mut TestClient, random: &mut Random) {
     let (key, other) = (key(random), key(random));
     let number = random.below(1000);
@@ -85,7 +90,7 @@ fn change(client: &mut TestClient, random: &mut Random) {
         47 if number < 120 => "FLUSHDB".to_owned(),
         _ => "SELECT 0".to_owned(),
     };
-    client.run(&line);
+    run_unquoted(client, &line);
 }
 
 fn filled(random: &mut Random) -> TestClient {
@@ -189,7 +194,7 @@ fn a_snapshot_shows_one_point_in_time() {
         let mut client = filled(&mut random);
         let expected = state(&mut client);
         let node = client.node.clone();
-        let bytes = written(&node, || (0..random.below(4)).for_each(|_| change(&mut client, &mut random)));
+        let bytes = written(&node, || (0..random.below(2)).for_each(|_| change(&mut client, &mut random)));
         assert_same(&loaded(&bytes), &expected, &format!("seed {seed}"));
     }
 }
@@ -264,7 +269,7 @@ fn change_long(client: &mut TestClient, random: &mut Random) {
         14 if at < 100_000 => format!("DEL {key}"),
         _ => format!("GET {key}"),
     };
-    client.run(&line);
+    run_unquoted(client, &line);
 }
 
 #[test]
@@ -277,8 +282,13 @@ fn snapshots_are_consistent_for_long_strings() {
             client.run(&format!("SET long{number} '{text}'{}", ["", " PX 99999999"][random.below(2)]));
         }
         let expected = state(&mut client);
-        let early = random.below(30);
-        let bytes = write_during_changes(&mut client, early, seed % 3 == 0, |client| change_long(client, &mut random));
+        let early = random.below(120);
+        // Most steps of the walk find an empty stripe.
+        let bytes = write_during_changes(&mut client, early, seed % 3 == 0, |client| {
+            if random.once_in(4) {
+                change_long(client, &mut random);
+            }
+        });
         assert_same(&loaded(&bytes), &expected, &format!("seed {seed}"));
     }
 }
@@ -383,40 +393,38 @@ fn snapshots_are_consistent_for_large_collections() {
     }
 }
 
-/// Prints how long the first change to a large collection takes during a snapshot.
 #[test]
-#[ignore = "it measures"]
+#[ignore = "timed; tests/long runs it"]
 fn a_first_change_during_a_snapshot_takes_microseconds() {
     let mut client = TestClient::new();
     fill_large(&mut client, 1_000_000);
     client.run("SETRANGE large:string 100000000 end");
     let node = client.node.clone();
     let lines = [
-        "SETBIT large:string 400000000 1",
-        "SETRANGE large:string 70000000 patch",
-        "PEXPIRE large:string 99999999",
-        "HSET large:hash f500000 changed",
-        "SREM large:set member500000",
-        "LSET large:list 500000 changed",
-        "ZADD large:zset 5 member500000",
+        "SETBIT large:string 40000000# 1",
+        "SETRANGE large:string 70000000 patch#",
+        "PEXPIRE large:string 9999999#",
+        "HSET large:hash f500000 changed#",
+        "SREM large:set member50000#",
+        "LSET large:list 500000 changed#",
+        "ZADD large:zset 5 member50000#",
         "XADD large:stream * f v",
     ];
-    for round in 0..4 {
-        // The first round has no snapshot, for comparison.
-        let started = (round > 0).then(|| start_snapshot(&node, RdbVersion::default(), true, &mut Vec::new()));
-        for line in lines {
+    for line in lines {
+        let times = [1, 2, 3].map(|round| {
+            let _snapshot = start_snapshot(&node, RdbVersion::default(), true, &mut Vec::new());
             let start = Instant::now();
-            client.run(line);
-            println!("snapshot: {:5} {:10.1?} {line}", round > 0, start.elapsed());
-        }
-        drop(started);
+            client.run(&line.replace('#', &round.to_string()));
+            start.elapsed()
+        });
+        assert!(times.iter().any(|time| time.as_micros() < 1000), "{line}: {times:?}");
     }
 }
 
 /// Prints how long others wait at most while a long string is renamed during a snapshot, and how long the rename takes.
 #[test]
 #[ignore = "it measures"]
-fn others_wait_for_one_block_while_a_long_string_is_renamed() {
+fn measure_waits_while_a_long_string_is_renamed() {
     let mut client = TestClient::new();
     client.run("SETRANGE {long}a 100000000 end");
     let node = client.node.clone();

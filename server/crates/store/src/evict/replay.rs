@@ -319,7 +319,7 @@ fn run(trace: &Trace, limit: u64, overhead: u32, stripes: usize, victim: Victim,
 
 #[test]
 #[ignore = "a measurement; needs LARDER_TRACE"]
-fn replay_a_trace() {
+fn measure_a_trace() {
     let path = setting("LARDER_TRACE").expect("LARDER_TRACE names a trace");
     let copies = setting("LARDER_COPIES").map_or(1, |n| n.parse().expect("LARDER_COPIES is a number"));
     let overhead = setting("LARDER_OVERHEAD").map_or(20, |n| n.parse().expect("LARDER_OVERHEAD is a number of bytes"));

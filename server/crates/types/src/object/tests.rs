@@ -226,10 +226,8 @@ fn shared_copies_can_be_read_and_dropped_on_another_thread() {
     }
 }
 
-/// Prints how long sharing takes, and the first change after it. `cargo test --release -- --ignored --nocapture
-/// first_change`
 #[test]
-#[ignore = "it measures"]
+#[ignore = "timed; tests/long runs it"]
 fn sharing_and_the_first_change_take_microseconds() {
     const COUNT: usize = 1_000_000;
     let limits = list::ListLimits::new(-2);
@@ -253,20 +251,15 @@ fn sharing_and_the_first_change_take_microseconds() {
             Object::Bloom(bloom) => bloom.add(ItemHashes::of(&name(number))).expect("it grows"),
         };
         (0..COUNT).for_each(|number| add(&mut object, number));
-        let mut worst = std::time::Duration::ZERO;
         let mut all = Vec::new();
         for round in 0..21 {
             let start = std::time::Instant::now();
             let share = object.share();
-            let shared = start.elapsed();
             add(&mut object, COUNT + round);
-            let changed = start.elapsed();
-            worst = worst.max(changed);
-            all.push((shared, changed - shared));
-            assert_eq!(share.len(), share.len());
+            all.push(start.elapsed());
+            drop(share);
         }
-        all.sort_by_key(|(shared, changed)| *shared + *changed);
-        let (shared, changed) = all[all.len() / 2];
-        println!("{:6} share {shared:?}, first change {changed:?}, worst of 21 together {worst:?}", object.type_name());
+        all.sort();
+        assert!(all[all.len() / 2].as_micros() < 1000, "{}: {all:?}", object.type_name());
     }
 }

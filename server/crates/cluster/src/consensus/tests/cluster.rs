@@ -185,7 +185,7 @@ fn a_learner_catches_up_although_the_first_snapshot_is_lost() {
 }
 
 #[test]
-#[ignore = "half a minute; cargo test -p larder-cluster --lib a_thousand_learners -- --ignored"]
+#[ignore = "half a minute; tests/long runs it"]
 fn a_thousand_learners_follow() {
     let mut network = Network::new(Random::new(seed()), &[1, 2, 3]);
     let leader = network.elect();

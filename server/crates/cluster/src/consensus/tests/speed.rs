@@ -139,7 +139,7 @@ impl ThreeNodes {
 
 #[test]
 #[ignore = "a measurement; cargo test -p larder-cluster --lib consensus::tests::speed -- --ignored --nocapture"]
-fn commits_per_second() {
+fn measure_commits_per_second() {
     let root = std::env::temp_dir().join(format!("larder-speed-{}", std::process::id()));
     for (is_synced, at_once, proposals) in
         [(false, 1, 20_000), (false, 64, 192_000), (true, 1, 300), (true, 64, 19_200)]

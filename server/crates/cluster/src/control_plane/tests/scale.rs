@@ -8,7 +8,7 @@ const MEASURED_SECONDS: u64 = 5;
 /// The time includes the encoding of sent messages, but no system calls.
 #[test]
 #[ignore = "a measurement that takes minutes; run it with --nocapture"]
-fn the_work_of_the_leader() {
+fn measure_the_work_of_the_leader() {
     println!("per second:\n nodes      sent  received  bytes sent  CPU");
     for nodes in [10, 100, 1000] {
         let mut world = SimulatedCluster::start(1, nodes, 1, &[]);

@@ -111,7 +111,7 @@ fn compare(trace: &Trace, limit: u64) -> [Savings; 2 + DISTRIBUTIONS.len()] {
 
 #[test]
 #[ignore = "a measurement; needs LARDER_TRACES"]
-fn compare_saved_time() {
+fn measure_saved_time() {
     let (mut times, mut ratios) = (String::new(), String::new());
     for path in setting("LARDER_TRACES").expect("LARDER_TRACES names traces").split(',') {
         let trace = read_trace(path, 1, false);
