@@ -4,7 +4,7 @@
 //! the sum with `%.17Lf` without trailing zeros. Clients can see every bit of this: `0.1 + 0.2` is `0.3`. So the result
 //! is the same on every machine.
 //!
-//! Typical numbers are handled in 128-bit integers. The rest use [`BigUint`], whose size is bounded by [`TEXT_MAX`] and
+//! Typical numbers are handled in 128-bit integers. The rest use `BigUint`, whose size is bounded by [`TEXT_MAX`] and
 //! the range of the type.
 
 use super::number::{Digits, FloatBody, FloatText, push_integer, shift_right_to_even};

@@ -8,7 +8,7 @@
 //! * **chosen by a hash ring** ([`ring`]): a slot goes to the next shard with room in ring order, the closest pairs
 //!   first. So slots move in long runs. A new cluster has one range for each shard, and clients fetch a short slot table.
 //!
-//! **A plan remains valid while it is carried out**: after any subset of its [`moves`], the same plan results again.
+//! **A plan remains valid while it is carried out**: after any subset of its [`moves()`], the same plan results again.
 //! So plans need no storage. Any node can compute them from the map and the weights within a few milliseconds.
 
 pub mod balance;

@@ -83,7 +83,7 @@ pub struct PromiseRequest {
 /// In which role a node has promised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Promise {
-    /// The [fingerprint](LeaseView::voters_fingerprint) of the voters, if the node is one of them. Otherwise 0.
+    /// The fingerprint of the voters, if the node is one of them. Otherwise 0.
     pub voters: u64,
     /// Whether all promises from before its last restart have expired.
     pub is_rested: bool,

@@ -1,13 +1,13 @@
 //! Reads of hot keys that this node answers for the primary which has them, as far as their rule (`hot-copies`) allows.
 //!
-//! * A node that forwards many reads of a key keeps a copy of the value ([`copies`]).
-//! * A replica answers from its own data once the primary has confirmed how current they are ([`replica_lag`]).
+//! * A node that forwards many reads of a key keeps a copy of the value (`copies`).
+//! * A replica answers from its own data once the primary has confirmed how current they are (`replica_lag`).
 //!
 //! Both measure the age of data from the moment *before* the primary was asked. So it is an upper limit, however long the
 //! reply took. The clock is that of leases, which continues while the machine is suspended.
 //!
 //! Clients read their own writes: data from before the end of a forwarded write to the same slot is not used after it
-//! ([`change_times`]).
+//! (`change_times`).
 
 mod change_times;
 mod copies;

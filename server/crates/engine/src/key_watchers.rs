@@ -1,6 +1,6 @@
 //! Clients that watch keys or wait for them: transactions, client-side caches, blocking commands and leases.
 //!
-//! Each stripe of the store has its own [`StripeWatchers`]. Clients are added under the stripe's lock, and may be
+//! Each stripe of the store has its own `StripeWatchers`. Clients are added under the stripe's lock, and may be
 //! removed without it. While there are any, the stripe records its changes ([`larder_store::KeyChange`]) and reports
 //! them to its listener (`operations::key_changes`) under its lock. So no change after a client's registration is missed.
 //!

@@ -107,7 +107,7 @@ pub struct Session {
 pub struct LeaseUse {
     /// Whether a `GET` may wait for a lease. The connection decides that by what has arrived behind it.
     pub may_await: bool,
-    /// The hash of the key whose lease a request of the current read got. 0 if none has, [`SEVERAL`] if more than one
+    /// The hash of the key whose lease a request of the current read got. 0 if none has, `SEVERAL` if more than one
     /// key was leased.
     pub granted_in_read: u64,
     /// The hash of the key that it has last written after a nil, and the token of that nil.

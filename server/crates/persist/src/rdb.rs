@@ -5,7 +5,7 @@
 //! A value consists of a type byte and its parts. All types are built from strings. A string is a length and bytes, or
 //! has a special encoding: an integer of 8, 16 or 32 bits, or LZF. A DUMP payload ends with the format version (2
 //! bytes) and the CRC-64 of everything before it (8 bytes), both little-endian. In a file the key is between the type
-//! and the value, and there is one checksum at the end. [`file`] reads files.
+//! and the value, and there is one checksum at the end. [`mod@file`] reads files.
 //!
 //! Redis 7.2 can read everything that is written, except for hashes whose fields have expiries. These are written as in
 //! Redis 7.4, since Redis 7.2 does not support them. Replicas that run Valkey 9 receive them in Valkey's own encoding.

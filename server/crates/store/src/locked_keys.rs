@@ -364,7 +364,7 @@ impl<'a> LockedKeys<'a> {
         true
     }
 
-    /// Updates an integer in place; see [`Stripe::change_int`]. Needs no memory, so it never evicts.
+    /// Updates an integer in place; see `Stripe::change_int`. Needs no memory, so it never evicts.
     #[inline]
     pub fn change_int(&mut self, key: Key<'_>, change: impl FnOnce(i64) -> Option<i64>) -> Option<i64> {
         let (db, context) = (self.db, self.context);
@@ -410,7 +410,7 @@ impl<'a> LockedKeys<'a> {
         }
     }
 
-    /// Makes a key look idle for `idle_ms`; see [`Stripe::set_idle`].
+    /// Makes a key look idle for `idle_ms`; see `Stripe::set_idle`.
     pub fn set_idle(&mut self, key: Key<'_>, idle_ms: u64) {
         let (db, context) = (self.db, self.context);
         self.held.stripe_mut(key.place.stripe()).set_idle(db, key, idle_ms, context);

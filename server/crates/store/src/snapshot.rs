@@ -9,7 +9,7 @@
 //! * Collections are shared with the snapshot, which takes microseconds whatever their size. They are shared when their
 //!   turn comes, or before a command edits them in place.
 //! * Buffers are copied block by block, and the lock is released in between. A command that edits one in place saves
-//!   the old content of the blocks that it changes ([`OriginalBuffer`]). If its record is deleted, the buffer itself
+//!   the old content of the blocks that it changes (`OriginalBuffer`). If its record is deleted, the buffer itself
 //!   goes to the snapshot.
 //! * If a buffer is about to move to another key, the command copies it for the snapshot before.
 //!

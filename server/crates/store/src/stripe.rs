@@ -83,8 +83,8 @@ pub struct StripeCounters {
     pub invalidated: u64,
 }
 
-/// The order of the fields keeps those of every look-up on two cache lines: the first [`HEAD_BYTES`] after the
-/// [lock](super::lock::StripeCell), and [`LOOKUP_FIELDS`]. Those of an insert are in [`INSERT_FIELDS`].
+/// The order of the fields keeps those of every look-up on two cache lines: the first `HEAD_BYTES` after the
+/// [lock](super::lock::StripeCell), and `LOOKUP_FIELDS`. Those of an insert are in `INSERT_FIELDS`.
 #[repr(C)]
 pub struct Stripe {
     /// Whether a record was deleted since the last accounting. Even a read may delete an expired one.

@@ -3,9 +3,9 @@
 //! A line has 64 bytes: ten 16-bit fingerprints, ten references, and the number of keys that overflowed to later lines.
 //! So a look-up usually touches one line and one record.
 //!
-//! A leaf is an array of lines that grows by an eighth to a quarter. If it needed more than [`LINES_MAX`] lines, it
+//! A leaf is an array of lines that grows by an eighth to a quarter. If it needed more than `LINES_MAX` lines, it
 //! splits in two by the low bits of the hash (extendible hashing, Fagin et al. 1979). So growing takes microseconds
-//! even if very many keys share a hash tag. A slot with up to three keys needs no line: see [`inline_refs`].
+//! even if very many keys share a hash tag. A slot with up to three keys needs no line: see `inline_refs`.
 //!
 //! Bits 32..64 of a hash choose the line (by multiplication, so the number of lines need not be a power of two). Bits
 //! 44..60 are the fingerprint, and the low bits choose the leaf.

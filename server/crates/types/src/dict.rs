@@ -1,7 +1,7 @@
 //! The hash table of large hashes and sets: keys with or without values, unordered.
 //!
 //! Extendible hashing (Fagin et al. 1979): the low bits of a key's hash index a directory of small
-//! [leaves](super::leaf), each of which is one heap block. A full leaf is split in two by one more bit. If the
+//! leaves, each of which is one heap block. A full leaf is split in two by one more bit. If the
 //! directory has no more bits, it doubles, at 4 bytes for each leaf. So there is no allocation for each element and no
 //! pause for rehashing, and growing never stores anything twice.
 //!

@@ -211,7 +211,7 @@ impl<'a> EncodedElement<'a> {
 
     /// The first offset at which `bytes` contain this encoded element, possibly inside another element.
     ///
-    /// Checks [`BLOCK`] offsets at once. The element can only start where its first byte and its last two bytes match.
+    /// Checks `BLOCK` offsets at once. The element can only start where its first byte and its last two bytes match.
     /// The compiler turns this check into vector instructions.
     #[inline]
     pub fn find_in(&self, bytes: &[u8]) -> Option<usize> {

@@ -1,4 +1,4 @@
-//! A list: one packed list while it is small, a [`Quicklist`] beyond that.
+//! A list: one packed list while it is small, a `Quicklist` beyond that.
 //!
 //! As in Redis 7.2, a packed list becomes a quicklist when the new elements might exceed `list-max-listpack-size`. A
 //! quicklist becomes a packed list when removals leave one chunk of at most half that size.

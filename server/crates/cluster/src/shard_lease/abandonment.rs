@@ -12,7 +12,7 @@ use crate::id::{Id, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The shortest `cluster-abandon-after`. Its [`reach`] exceeds the longest promise.
+/// The shortest `cluster-abandon-after`. Its `reach` exceeds the longest promise.
 pub const ABANDON_DELAY_MIN: Duration = Duration::from_secs(3);
 
 /// How long a primary with this `cluster-abandon-after` may serve without the voters.

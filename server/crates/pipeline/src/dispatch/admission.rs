@@ -1,7 +1,7 @@
 //! Admission: may this command run here, now, for this user?
 //!
 //! [`Call::admit`] is the only place that answers. A [`Caller`] says who asks, and thereby which of the
-//! [gates](super::gates) apply. A request passes all of them. What runs inside of it, such as the commands of a script,
+//! gates apply. A request passes all of them. What runs inside of it, such as the commands of a script,
 //! passes only those that cannot tear it apart: once a transaction or script is admitted, a change of the node's state
 //! refuses none of its later commands.
 

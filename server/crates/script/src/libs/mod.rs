@@ -3,7 +3,7 @@
 //!
 //! Lua raises errors with `longjmp`, which skips all destructors up to the nearest protected call. Even a failed
 //! allocation is such an error. So nothing in this directory may own memory. Strings are built in a
-//! [`Buffer`](buffer::Buffer), which uses Lua's memory and counts towards the limit of the script.
+//! `Buffer`, which uses Lua's memory and counts towards the limit of the script.
 
 mod base;
 pub mod bit;

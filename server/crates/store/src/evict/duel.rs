@@ -3,7 +3,7 @@
 //! How long a key should stay that was used only once depends on the workload. If keys tend to return, a single use
 //! should count fully. During a scan it should count little.
 //!
-//! Two [`ShadowCache`]s see the same sample of keys, with the weights 1.0 and 0.1. The stripes use the weight of the
+//! Two `ShadowCache`s see the same sample of keys, with the weights 1.0 and 0.1. The stripes use the weight of the
 //! cache whose hit ratio is ahead by more than 0.2 points, or 0.5 if neither is. Comparing real stripes with different
 //! weights would not work, since the distribution of hot keys would decide.
 //!

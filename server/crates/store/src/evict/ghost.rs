@@ -8,7 +8,7 @@
 //! ffffffffffffffff uuuu tttttttttttt      fingerprint, uses (0: free), time stamp
 //! ```
 //! Time stamps have 12 bits and wrap around. A cursor removes expired entries before that, in one round for every
-//! [`ROUND`] ticks.
+//! `ROUND` ticks.
 
 use crate::prefetch_hints::{address_of, prefetch_bytes};
 
