@@ -7,7 +7,7 @@ pub fn is_long() -> bool {
     std::env::var_os("LARDER_TEST_LONG").is_some()
 }
 
-/// How often to repeat the same fault: `count` times if [`is_long`], and otherwise a tenth of that, but at least once.
+/// How often to repeat a fault or a random case: `count` times if [`is_long`], and otherwise a tenth of that, but at least once.
 pub fn runs(count: u64) -> u64 {
     if is_long() { count } else { (count / 10).max(1) }
 }

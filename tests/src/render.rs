@@ -71,7 +71,7 @@ fn escape(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for &byte in bytes {
         match byte {
-            b'"' | b'\'' => text.push(char::from(byte)),
+            b' '..=b'~' if byte != b'\\' => text.push(char::from(byte)),
             _ => text.extend(byte.escape_ascii().map(char::from)),
         }
     }

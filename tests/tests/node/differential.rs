@@ -6,7 +6,8 @@
 //! `LARDER_TEST_REDIS8` names the reference. A group with a command that the server lacks is left out, with a note.
 //!
 //! * `LARDER_TEST_REPLAY=7` repeats a run; the seed of every run is printed.
-//! * `LARDER_TEST_COMMANDS=200000` runs that many commands instead of 20 000.
+//! * `LARDER_TEST_COMMANDS=200000` runs that many commands instead of 20 000. With compressed values, that default is a
+//!   tenth outside `tests/long`.
 //! * `LARDER_TEST_GROUPS=hash,transaction` tries these groups alone; the names stand in `groups/mod.rs`.
 //! * `LARDER_TEST_SERVER=$LARDER_TEST_REDIS8` compares the reference with itself, to check the harness.
 
@@ -44,7 +45,7 @@ const ACCIDENTS_MAX: usize = 2;
 #[test]
 #[cfg_attr(missing = "redis-8", ignore = "needs Redis 8")]
 fn random_commands_get_the_same_replies() {
-    compare_random_commands(Servers::start());
+    compare_random_commands(Servers::start(), COMMANDS);
 }
 
 #[test]
@@ -53,11 +54,11 @@ fn random_commands_get_the_same_replies_from_compressed_values() {
     if Node::larder().is_some() {
         let mut servers = Servers::start();
         servers.compresses = true;
-        compare_random_commands(servers);
+        compare_random_commands(servers, larder_tests::runs(COMMANDS));
     }
 }
 
-fn compare_random_commands(mut servers: Servers) {
+fn compare_random_commands(mut servers: Servers, commands: u64) {
     let groups = servers.known(&groups::chosen());
     assert!(
         groups.iter().any(|group| !group.lines.is_empty() || !group.waiting.is_empty()),
@@ -65,7 +66,7 @@ fn compare_random_commands(mut servers: Servers) {
     );
     let payloads = servers.payloads(&groups);
     let mut random = Random::new(seed());
-    let commands = setting("LARDER_TEST_COMMANDS").unwrap_or(COMMANDS);
+    let commands = setting("LARDER_TEST_COMMANDS").unwrap_or(commands);
     let mut left = commands as usize;
     let mut accidents = 0;
     while left > 0 {

@@ -143,9 +143,8 @@ fn overfill(node: &mut Node, policy: &str, ttl: &str) -> i64 {
     let value = "x".repeat(1000);
     let mut most = 0;
     for batch in 0..160 {
-        for number in 0..100 {
-            node.check(&format!("SET key:{batch}:{number} {value} {ttl}"), "OK");
-        }
+        node.send_raw((0..100).map(|number| format!("SET key:{batch}:{number} {value} {ttl}\r\n")).collect::<String>());
+        (0..100).for_each(|_| node.expect("OK"));
         most = most.max(used(node) - limit);
     }
     most

@@ -114,6 +114,7 @@ fn noeviction_rejects_writes_and_serves_reads() {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn volatile_policies_evict_only_keys_with_a_ttl() {
     for policy in ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"] {
         let mut node = start("10mb", policy);

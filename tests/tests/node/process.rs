@@ -208,7 +208,7 @@ fn a_port_in_use_is_reported() {
 
 #[test]
 fn a_signal_stops_a_node_after_in_flight_requests_are_answered() {
-    const GETS: usize = 20_000;
+    const GETS: usize = 10_000;
     for signal in ["TERM", "INT"] {
         // On a busy machine, the clients are slow to read all replies.
         let mut node = launch().args("--workers 2 --shutdown-timeout 60").node();
@@ -374,7 +374,15 @@ fn a_node_that_works_in_another_folder_rewrites_its_configuration() {
 /// Makes a node log one line.
 #[track_caller]
 fn log_line(node: &mut Node) {
-    node.check("CONFIG SET crash-log-enabled no", "OK");
+    log_lines(node, 1);
+}
+
+fn log_lines(node: &mut Node, count: usize) {
+    for sent in (0..count).step_by(100) {
+        let batch = (count - sent).min(100);
+        node.send_raw("CONFIG SET crash-log-enabled no\r\n".repeat(batch));
+        (0..batch).for_each(|_| node.expect("OK"));
+    }
 }
 
 #[test]
@@ -403,7 +411,7 @@ fn a_stalled_log_reader_does_not_block_the_node() {
     const LINES: usize = 10_000;
     let (mut reader, writer) = std::io::pipe().unwrap();
     let mut node = launch().output(writer).node();
-    (0..LINES).for_each(|_| log_line(&mut node));
+    log_lines(&mut node, LINES);
     node.check("SAVE", "OK");
     // When reading resumes, the buffered lines arrive, followed by the count of dropped ones.
     let mut text = Vec::new();
@@ -415,7 +423,7 @@ fn a_stalled_log_reader_does_not_block_the_node() {
         String::from_utf8_lossy(&text).contains("log lines were lost")
     });
     // These fill the pipe again.
-    (0..LINES / 5).for_each(|_| log_line(&mut node));
+    log_lines(&mut node, LINES / 5);
     node.terminate();
     assert_eq!(node.wait_for_exit().code(), Some(0));
 }

@@ -199,6 +199,7 @@ fn flood_with_misses(node: &Node, random_keys: usize) -> MissFlood {
 
 /// `LARDER_RANDOM_KEYS=1000000 cargo test -p larder-tests --test node rules:: -- --nocapture random_keys` asks for a million.
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn random_keys_never_reach_a_guarded_database() {
     const RATE: f64 = 1e-9;
     const MEMORY: &str = "20mb";
@@ -252,13 +253,17 @@ fn keys_that_are_set_together_do_not_expire_together() {
     let mut client = node.connect();
     client.check("CACHE.RULE SET page: ttl-jitter 20%", "OK");
     let mut per_second: BTreeMap<i64, usize> = BTreeMap::new();
-    for number in 0..KEYS {
+    for first in (0..KEYS).step_by(100) {
         let start = Instant::now();
-        client.check(&format!("SET page:{number} v PX {TTL_MS}"), "OK");
-        let left = client.int(&format!("PTTL page:{number}"));
-        let least = 0.8 * TTL_MS as f64 - 100.0 - start.elapsed().as_millis() as f64;
-        assert!((least..=TTL_MS as f64).contains(&(left as f64)), "{left}");
-        *per_second.entry(left / 1000).or_default() += 1;
+        let requests = (first..first + 100).map(|key| format!("SET page:{key} v PX {TTL_MS}\r\nPTTL page:{key}\r\n"));
+        client.send_raw(requests.collect::<String>());
+        for _ in 0..100 {
+            client.expect("OK");
+            let left = client.connection().receive().unwrap().as_int().expect("a TTL is a number");
+            let least = 0.8 * TTL_MS as f64 - 100.0 - start.elapsed().as_millis() as f64;
+            assert!((least..=TTL_MS as f64).contains(&(left as f64)), "{left}");
+            *per_second.entry(left / 1000).or_default() += 1;
+        }
     }
     let peak = per_second.values().max().copied().unwrap_or_default();
     // Spread evenly over a fifth of the TTL.

@@ -397,7 +397,7 @@ fn run(product: DatabaseKind, flags: &str) {
 }
 
 #[test]
-#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
+#[ignore = "a variation; tests/long runs it"]
 fn no_read_after_a_sync_differs_from_postgres() {
     run(DatabaseKind::Postgres, "-c log_statement=none -c deadlock_timeout=50ms -c jit=off");
 }

@@ -172,6 +172,7 @@ fn begin(server: SocketAddr) -> (Arc<ChaosWorkload>, JoinHandle<()>) {
 }
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
 fn values_stay_correct_and_fresh_through_failover_and_resharding() {
     let _alone = alone();
     let mut cluster = Cluster::start(6, &[("--cluster-replicas", "2"), ("--durability", "quorum")]);

@@ -1,6 +1,6 @@
 //! The certificates and keys that people have, as those of servers, clients and replicas, beside Redis.
 //!
-//! `LARDER_TEST_SLOW_KEYS=1` adds RSA with 8192 bits, which takes up to a minute to generate.
+//! `tests/long` adds RSA with 8192 bits, which takes up to a minute to generate.
 
 use crate::transport::certificates::free_port;
 use crate::transport::openssl_files::{ACCEPTED, KindFiles, PASSWORD, REFUSED, Workshop};
@@ -103,7 +103,7 @@ impl Server {
 }
 
 #[test]
-#[cfg_attr(any(missing = "openssl", missing = "redis-8", missing = "redis-cli"), ignore = "needs openssl and redis-8")]
+#[ignore = "a variation; tests/long runs it"]
 fn common_kinds_work_as_server_client_and_replica() {
     let workshop = Workshop::new("accepted");
     let usual = workshop.make("usual", "own");
@@ -257,7 +257,7 @@ fn the_command_in_an_error_mends_the_files() {
             "; mv NEW own.crt",
         ),
     ];
-    if std::env::var_os("LARDER_TEST_SLOW_KEYS").is_some() {
+    if larder_tests::is_long() {
         cases.push(("openssl genrsa -out own.key 8192; own", "RSA key of 8192 bits", "openssl req", NEW_KEY));
     }
     let workshop = Workshop::new("remedies");
