@@ -1,0 +1,95 @@
+#!/usr/bin/env python3
+"""Checks that `larder` and `larder-client` still have a recorded public API. Run it in the root of a checkout.
+
+    tests/released/api.py RECORD...    fails if a line of a record no longer holds
+    tests/released/api.py              prints the record of this checkout
+
+A record has a line for each declaration, method and trait implementation in rustdoc's pages. Unlike rustdoc's JSON, these
+need no nightly compiler and include what is re-exported from other crates, so an item may move between crates.
+"""
+
+import html
+import json
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+LIBRARIES = ["larder", "larder_client"]
+SIGNATURE = re.compile(
+    r'<(pre) class="rust item-decl">(.*?)</pre>|<(h[34]) class="code-header">(.*?)</h[34]>', re.DOTALL
+)
+UNSTABLE_TRAIT = re.compile(r"\b(Freeze|UnsafeUnpin|StructuralPartialEq) for ")
+
+
+def document(folder):
+    """Documents the libraries that the tests were built with, which saves compiling them again."""
+    build = ["cargo", "test", "--workspace", "--locked", "--no-run", "--quiet", "--message-format=json"]
+    flags = ["--edition=2024", "--cap-lints=allow", "--out-dir", folder]
+    for message in map(json.loads, subprocess.check_output(build).splitlines()):
+        for file in map(Path, message.get("filenames", [])):
+            if file.suffix == ".rlib" and (name := message["target"]["name"]) in LIBRARIES:
+                flags += ["--extern", f"{name}={file}", "-L", f"dependency={file.parent}"]
+    (folder / "api.rs").write_text("".join(f"#[doc(inline)] pub use {name};" for name in LIBRARIES))
+    subprocess.run(["rustdoc", folder / "api.rs", *flags], check=True)
+    return folder / "api"
+
+
+def plain(markup):
+    markup = re.sub(r"<summary.*?</summary>|ⓘ|// (Required|Provided) .*", "", markup).replace("<div", " <div")
+    text = " ".join(html.unescape(re.sub(r"<[^>]*>", "", markup.replace("</div>", " "))).split())
+    text = text.replace("( ", "(").replace(", )", ")").rstrip(",")
+    # Callers do not depend on the names of parameters.
+    return re.sub(r"(\(|, )[a-z_][a-z_0-9]*: ", r"\1", text) if "fn " in text else text
+
+
+def declaration(text):
+    """A declaration is one line if an addition breaks programs: a variant, a public field, or a required method."""
+    if "#[non_exhaustive] pub" in text or "/* private fields */ }" in text:
+        return text.split(" {")[0]
+    return re.sub(r" (async )?fn [^;{]*\{ \.\.\. \}", "", text)
+
+
+def lines_of(page):
+    page = page.split('id="blanket-implementations"')[0]
+    yield from map(plain, re.findall(r'id="structfield\.[^>]*>.*?<code>(.*?)</code>', page))
+    block = ""
+    for is_declaration, declared, level, header in SIGNATURE.findall(page):
+        text = plain(declared or header)
+        if is_declaration:
+            yield declaration(text)
+        elif level == "h3":
+            block = text
+            if not UNSTABLE_TRAIT.search(text) and not re.search(r" !\w+ for ", text):
+                yield text
+        elif " for " not in block or text.startswith("type "):
+            # The methods of a trait's implementation follow from the trait. Bounds of a block apply to its methods.
+            yield f"{block} {{ {text} }}" if "<" in block else text
+
+
+def current_api():
+    with tempfile.TemporaryDirectory() as folder:
+        root = document(Path(folder))
+        return {
+            f"{'::'.join(page.parent.relative_to(root).parts)}::{page.name.split('.')[1]}: {line}"
+            for page in root.rglob("*.*.html")
+            # rustdoc inlines this module although it is hidden. `program-c93947d` checks what programs use of it.
+            if not page.is_relative_to(root / "larder/config")
+            for line in lines_of(page.read_text())
+        }
+
+
+def main():
+    api = current_api()
+    if not sys.argv[1:]:
+        print(*sorted(api), sep="\n")
+    for record in sys.argv[1:]:
+        recorded = Path(record).read_text().splitlines()
+        if broken := [line for line in recorded if line not in api]:
+            sys.exit("\n".join([*broken, f"error: these lines of {record} no longer hold; restore the items"]))
+        print(f"{record}: all {len(recorded)} lines hold")
+
+
+if __name__ == "__main__":
+    main()
