@@ -62,10 +62,7 @@ step_packages() {
         as_root mkdir -p /etc/postgresql-common/createcluster.d
         echo 'create_main_cluster = false' | as_root tee /etc/postgresql-common/createcluster.d/larder-ci.conf >/dev/null
     fi
-    if [[ ${#missing[@]} -gt 0 ]]; then
-        as_root apt-get update
-        as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "${missing[@]}"
-    fi
+    if [[ ${#missing[@]} -gt 0 ]]; then install_packages "${missing[@]}"; fi
     fetch "$LARDER_TEST_VALKEY" valkey-server
     fetch "$LARDER_TEST_REDIS8" redis-server=8.8
     fetch "$LARDER_TEST_MINIO" minio-server
@@ -80,6 +77,11 @@ step_packages() {
     [[ -f $LARDER_TEST_GRAFANA ]] || unpack target/redis-exporter prometheus-redis-exporter
 }
 
+install_packages() {
+    as_root apt-get update
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "$@"
+}
+
 # Unpacks a package into a folder. Installing it would start its service.
 unpack() {
     local folder=$1 package=$2
@@ -88,7 +90,7 @@ unpack() {
     (cd "$folder" && apt-get download -qq "$package" && dpkg-deb -x "$package"_*.deb .)
 }
 
-# Installs a server from conda-forge. Distributions have older ones, if any.
+# Installs a program from conda-forge. Distributions have older ones, if any.
 fetch() {
     local program=$1 package=$2
     if [[ -x $program ]]; then return; fi
