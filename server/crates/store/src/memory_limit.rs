@@ -284,6 +284,11 @@ impl Store {
         }
     }
 
+    /// Whether a round of defragmentation is running.
+    pub fn is_defragmenting(&self) -> bool {
+        self.memory_limit.resident.is_in_round()
+    }
+
     /// Whether commands that need memory must wait a moment, because they outrun the defragmentation.
     pub fn delays_writes(&self) -> bool {
         let resident = &self.memory_limit.resident;

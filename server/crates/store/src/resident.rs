@@ -142,6 +142,11 @@ impl ResidentWatch {
         self.round.load(Relaxed)
     }
 
+    /// Whether a round has begun that some worker has yet to finish.
+    pub fn is_in_round(&self) -> bool {
+        self.state.lock().round.is_some()
+    }
+
     /// Adjusts the reserve to a sample.
     pub fn update_reserve(&self, sample: MemorySample, cause: SampleCause) {
         let mut state = self.state.lock();
@@ -254,5 +259,8 @@ mod tests {
         assert!(!watch.delays_writes(now + DELAY_MAX));
         watch.update_round(full(30), now + DELAY_MAX);
         assert!(!watch.is_delaying());
+        assert!(watch.is_in_round());
+        watch.finish_round(1, full(30));
+        assert!(!watch.is_in_round());
     }
 }

@@ -277,7 +277,7 @@ fn memory(source: &InfoSource<'_>, fields: &mut InfoText) {
         ("mem_cluster_links", "0"),
         ("mem_aof_buffer", "0"),
         ("mem_allocator", "mimalloc"),
-        ("active_defrag_running", "0"),
+        ("active_defrag_running", if source.engine.store.is_defragmenting() { "1" } else { "0" }),
         ("lazyfree_pending_objects", "0"),
     ]);
     fields.put("lazyfreed_objects", source.engine.store.lazily_freed());
