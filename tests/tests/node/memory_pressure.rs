@@ -3,12 +3,22 @@
 use larder_client::resp::Reply;
 use larder_tests::load::{peak_bytes, requests, resident_bytes};
 use larder_tests::memcached::MemcachedClient;
-use larder_tests::{Node, TestClient, free_address};
+use larder_tests::{Node, TestClient, free_address, wait_until};
+use std::time::{Duration, Instant};
 
 const LIMIT: usize = 64 << 20;
 
 /// Bytes of values that are sent before their replies are read.
 const BATCH_BYTES: usize = 200_000;
+
+/// How long the test keeps writing during defragmentation. The node holds such writes back for one second, and then
+/// lets its memory grow. On a busy machine defragmentation takes longer than that, so the test waits for its end.
+const WRITING_MAX: Duration = Duration::from_millis(800);
+
+fn is_defragmenting(client: &mut TestClient) -> bool {
+    let info = client.call("INFO memory");
+    !String::from_utf8_lossy(info.as_bytes().expect("INFO answers a text")).contains("active_defrag_running:0")
+}
 
 /// Sends the same command for some keys, and returns the replies. `KEY` and `VALUE` in the command are replaced.
 fn run_for_keys(client: &mut TestClient, command: &str, keys: &[String], value: &str) -> Vec<Reply> {
@@ -33,6 +43,7 @@ fn change_sizes(writes: &[&str], read: &str) {
     let mut clients = [node.connect(), node.connect()];
     let program_bytes = resident_bytes(node.process_id()).expect("Linux has /proc");
     let mut hot: Vec<String> = Vec::new();
+    let mut seen_idle_at = Instant::now();
     for (turn, len) in [2_000, 40_000, 700_000].into_iter().enumerate() {
         let client = &mut clients[turn % 2];
         let value = "v".repeat(len);
@@ -46,6 +57,14 @@ fn change_sizes(writes: &[&str], read: &str) {
                     let replies = run_for_keys(client, write, batch, &value);
                     assert!(!replies.iter().any(|reply| matches!(reply, Reply::Error(_))), "{replies:?}");
                 }
+                wait_until("defragmentation ends", || {
+                    let asked_at = Instant::now();
+                    let is_idle = !is_defragmenting(client);
+                    if is_idle {
+                        seen_idle_at = asked_at;
+                    }
+                    is_idle || seen_idle_at.elapsed() < WRITING_MAX
+                });
             }
         }
         hot.extend(keys.into_iter().step_by(10));
