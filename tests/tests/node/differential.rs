@@ -11,6 +11,7 @@
 //! * `LARDER_TEST_GROUPS=hash,transaction` tries these groups alone; the names stand in `groups/mod.rs`.
 //! * `LARDER_TEST_SERVER=$LARDER_TEST_REDIS8` compares the reference with itself, to check the harness.
 
+mod clocks;
 mod compare;
 mod frames;
 mod grammar;
@@ -26,21 +27,16 @@ mod words;
 
 use groups::Group;
 use larder_testing::{Random, seed, setting};
-use larder_tests::{Node, WAIT_MAX};
+use larder_tests::Node;
 use script::{ScriptGenerator, ScriptStep};
-use servers::{Mismatch, Servers};
+use servers::Servers;
 use shorten::{quoted, shorten, show};
-use std::time::Instant;
 
 /// Commands of a run.
 const COMMANDS: u64 = 20_000;
 
 /// Steps per script. Both servers are reset between scripts, which bounds the replay of a difference.
 const SCRIPT_STEPS: usize = 2_000;
-
-/// The most scripts of a run that may differ once, and be equal when they are replayed. If the machine stands still, a
-/// short timeout fires on one side only, or the servers' TTLs drift apart. A missing reply is never excused.
-const ACCIDENTS_MAX: usize = 2;
 
 #[test]
 #[cfg_attr(missing = "redis-8", ignore = "needs Redis 8")]
@@ -68,7 +64,6 @@ fn compare_random_commands(mut servers: Servers, commands: u64) {
     let mut random = Random::new(seed());
     let commands = setting("LARDER_TEST_COMMANDS").unwrap_or(commands);
     let mut left = commands as usize;
-    let mut accidents = 0;
     while left > 0 {
         let some = some_of(&groups, &mut random);
         let has_rule = random.percent(50);
@@ -79,19 +74,9 @@ fn compare_random_commands(mut servers: Servers, commands: u64) {
             script.push(generator.step());
             left = left.saturating_sub(script.last().map_or(1, ScriptStep::len));
         }
-        let started_at = Instant::now();
         if let Some(difference) = servers.run(&script) {
-            let has_hung = started_at.elapsed() >= WAIT_MAX;
-            let (script, difference) = match shorten(&mut servers, &script) {
-                Some(shortest) => shortest,
-                None if !has_hung && accidents < ACCIDENTS_MAX => {
-                    accidents += 1;
-                    let Mismatch { words, ours, theirs } = difference.mismatch;
-                    eprintln!("a difference did not recur: {}\n  ours: {ours}\ntheirs: {theirs}", quoted(&words));
-                    continue;
-                }
-                None => (script[..=difference.step].to_vec(), difference),
-            };
+            let (script, difference) =
+                shorten(&mut servers, &script).unwrap_or_else(|| (script[..=difference.step].to_vec(), difference));
             panic!(
                 "\nLarder differs from the reference (a rule for other keys: {has_rule}):\n{}\n    to: {}\n  ours: {}\ntheirs: {}\n",
                 show(&script[script.len().saturating_sub(50)..]),

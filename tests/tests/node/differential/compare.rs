@@ -1,12 +1,10 @@
 //! Compares replies, allowing for order, randomness and time. Intended differences are in `intended.rs`.
 
+use crate::differential::clocks;
 use crate::differential::intended::{self, is_intended};
 use crate::differential::words::Words;
 use larder_client::resp::Reply;
 use larder_tests::render;
-
-/// How far clocks may be apart, in milliseconds: the time between the two requests, on a busy machine.
-pub const CLOCKS_APART_MS: i64 = 2_000;
 
 /// Whether the replies of Larder and the reference to a request mean the same.
 pub fn is_same(words: &Words, ours: &Reply, theirs: &Reply) -> bool {
@@ -20,11 +18,13 @@ pub fn is_same(words: &Words, ours: &Reply, theirs: &Reply) -> bool {
         // The reference shares small integers between keys, along with their idle time. It does not share a copy.
         (b"object", b"idletime" | b"refcount", Reply::Int(_), Reply::Int(_)) => true,
         (b"expiretime" | b"ttl", _, Reply::Int(ours), Reply::Int(theirs)) => {
-            is_near(*ours, *theirs, CLOCKS_APART_MS / 1000)
+            is_near(*ours, *theirs, clocks::apart_ms() / 1000)
         }
-        (b"pexpiretime" | b"pttl", _, Reply::Int(ours), Reply::Int(theirs)) => is_near(*ours, *theirs, CLOCKS_APART_MS),
-        (b"hexpiretime" | b"httl", ..) => are_near(ours, theirs, CLOCKS_APART_MS / 1000),
-        (b"hpexpiretime" | b"hpttl", ..) => are_near(ours, theirs, CLOCKS_APART_MS),
+        (b"pexpiretime" | b"pttl", _, Reply::Int(ours), Reply::Int(theirs)) => {
+            is_near(*ours, *theirs, clocks::apart_ms())
+        }
+        (b"hexpiretime" | b"httl", ..) => are_near(ours, theirs, clocks::apart_ms() / 1000),
+        (b"hpexpiretime" | b"hpttl", ..) => are_near(ours, theirs, clocks::apart_ms()),
         (b"time", _, Reply::Array(_), Reply::Array(_)) => true,
         // Each server has its own replication offset. That of the reference may grow without a replica.
         (b"role", _, Reply::Array(ours), Reply::Array(theirs)) => {
@@ -111,7 +111,7 @@ fn near(ours: &Reply, theirs: &Reply, is_time: bool) -> bool {
         (Reply::Int(ours), Reply::Int(theirs)) => {
             let is_date = *ours > EARLIEST && *theirs > EARLIEST;
             ours == theirs
-                || is_date && is_near(*ours, *theirs, CLOCKS_APART_MS)
+                || is_date && is_near(*ours, *theirs, clocks::apart_ms())
                 || is_time && *ours >= 0 && *theirs >= 0
         }
         (Reply::Array(ours), Reply::Array(theirs)) => {

@@ -1,6 +1,7 @@
 //! Reads all data from both servers and compares it key by key.
 
-use crate::differential::compare::{CLOCKS_APART_MS, are_equivalent_replies, is_near, near_times};
+use crate::differential::clocks;
+use crate::differential::compare::{are_equivalent_replies, is_near, near_times};
 use crate::differential::groups::Group;
 use crate::differential::intended::is_same_encoding;
 use crate::differential::servers::Mismatch;
@@ -27,7 +28,7 @@ pub struct Value {
 impl Value {
     /// Whether another server's value is the same, apart from intended differences.
     pub fn is_like(&self, theirs: &Self) -> bool {
-        let is_same_time = self.ttl == theirs.ttl || is_near(self.ttl, theirs.ttl, CLOCKS_APART_MS);
+        let is_same_time = self.ttl == theirs.ttl || is_near(self.ttl, theirs.ttl, clocks::apart_ms());
         let is_same_content = match self.kind.as_str() {
             "zset" => are_equivalent_replies(&self.content, &theirs.content),
             "stream" => near_times(&self.content, &theirs.content),

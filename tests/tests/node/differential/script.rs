@@ -263,6 +263,16 @@ impl<'a> ScriptGenerator<'a> {
         {
             *index = i32::MAX.to_string().into();
         }
+        // Whether an entry has been idle for a few milliseconds would depend on timing.
+        let has_idle_min = is(&words, "XCLAIM")
+            || is(&words, "XAUTOCLAIM")
+            || is(&words, "XPENDING") && words.get(3..).is_some_and(|rest| is(rest, "IDLE"));
+        if has_idle_min
+            && let Some(idle_min) = words.get_mut(4)
+            && parse_i64(idle_min).is_some_and(|millis| (1..1_000_000).contains(&millis))
+        {
+            *idle_min = b"0".into();
+        }
         // A mutation may make this value the offset. Commands on a string of 256 MB would miss their time limit.
         if is(&words, "BITFIELD") {
             for at in 1..words.len() {

@@ -6,7 +6,7 @@ use crate::differential::intended::is_intended_divergence;
 use crate::differential::script::{CLIENTS, ScriptStep, is};
 use crate::differential::side::{ComparedServer, LISTENER, Unresponsive};
 use crate::differential::words::Words;
-use crate::differential::{keyspace, random_replies};
+use crate::differential::{clocks, keyspace, random_replies};
 use larder_client::resp::Reply;
 use larder_tests::{Node, render};
 
@@ -136,7 +136,9 @@ impl Servers {
         self.theirs.clear(self.listens);
         self.queues = vec![None; CLIENTS];
         self.subscribed = vec![false; CLIENTS];
+        clocks::start_script();
         let (index, mismatch) = script.iter().enumerate().find_map(|(index, step)| {
+            clocks::start_step();
             let is_time = (index + 1) % COMPARE_EVERY == 0 || index + 1 == script.len();
             let mismatch = self.step(step).or_else(|| is_time.then(|| self.compare_state()).flatten());
             mismatch.map(|mismatch| (index, mismatch))

@@ -14,9 +14,6 @@ pub const LISTENER: usize = CLIENTS;
 /// The scratch database for restoring DUMP payloads. Scripts do not use it.
 const SELECT_SCRATCH: &str = "SELECT 9";
 
-/// How long to wait for the reply to a blocking command with a short timeout.
-const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// A server neither replied to a request nor blocked the client.
 pub struct Unresponsive;
 
@@ -90,16 +87,14 @@ impl ComparedServer {
         self.sessions[client].until_pong()
     }
 
-    /// Returns the reply to a blocking command that was sent, or `None` as soon as it blocks.
+    /// Returns the reply to a blocking command that was sent, or `None` as soon as it blocks for long.
     ///
     /// # Errors
     ///
     /// [`Unresponsive`] if it neither replies nor blocks.
     pub fn receive_or_wait(&mut self, client: usize, words: &Words) -> Result<Option<Reply>, Unresponsive> {
-        if is_brief(words)
-            && let Some(reply) = self.sessions[client].receive_within(SHORT_TIMEOUT)
-        {
-            return Ok(Some(reply));
+        if is_brief(words) {
+            return self.receive(client).map(Some).ok_or(Unresponsive);
         }
         let deadline = Instant::now() + WAIT_MAX;
         while Instant::now() < deadline {
@@ -223,7 +218,16 @@ fn is_message(reply: &Reply) -> bool {
     matches!(parts.len(), 3 | 4) && parts[0].as_bytes().is_some_and(|kind| KINDS.contains(&kind))
 }
 
-/// Whether a request waits for a few milliseconds only; see `SECONDS` and `MILLIS` in `words.rs`.
+/// Whether a blocking command has a timeout that could end while its step runs. Mutations may move any word there.
 fn is_brief(words: &Words) -> bool {
-    words.iter().any(|word| word == b"0.01" || word == b"13")
+    let (timeout, per_second) = if is(words, "XREAD") || is(words, "XREADGROUP") {
+        let options = words.windows(2).take_while(|pair| !is(pair, "STREAMS"));
+        (options.filter(|pair| is(pair, "BLOCK")).last().map(|pair| &pair[1]), 1_000.0)
+    } else if is(words, "BLMPOP") || is(words, "BZMPOP") {
+        (words.get(1), 1.0)
+    } else {
+        (words.last(), 1.0)
+    };
+    let number = timeout.and_then(|word| str::from_utf8(word).ok()?.parse::<f64>().ok());
+    number.is_some_and(|number| number > 0.0 && number / per_second < 10.0)
 }
