@@ -3,9 +3,10 @@
 //! A test stops a server and starts it again on the same port. Meanwhile the system could give a port of its ephemeral
 //! range to any other socket, so the ports here lie below that range. Test programs that run at once claim separate blocks.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
+use tokio::net::TcpSocket;
 
 const PORTS: Range<u16> = 12_000..22_000;
 const BLOCK_LEN: u16 = 100;
@@ -46,11 +47,17 @@ impl ClaimedPorts {
 /// Returns an address that no other test has. Its default bus port is free, too.
 pub fn free_address() -> SocketAddr {
     static CLAIMED: Mutex<ClaimedPorts> = Mutex::new(ClaimedPorts { claims: Vec::new(), unused: 0..0 });
-    let is_free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     loop {
         let port = CLAIMED.lock().unwrap_or_else(PoisonError::into_inner).next();
         if is_free(port) && is_free(port + BUS_OFFSET) {
             return (Ipv4Addr::LOCALHOST, port).into();
         }
     }
+}
+
+/// Binds the port without listening. A child that another thread forks meanwhile holds a copy of the socket until its
+/// `exec`, and a listening copy would keep the server from starting.
+fn is_free(port: u16) -> bool {
+    let socket = TcpSocket::new_v4().expect("a socket can be created");
+    socket.set_reuseaddr(true).and_then(|()| socket.bind((Ipv4Addr::LOCALHOST, port).into())).is_ok()
 }

@@ -22,9 +22,6 @@ const OTHER_SERVER: &str = "LARDER_TEST_SERVER";
 /// Cargo sets this for the tests of the package with the binary.
 const OWN_SERVER: &str = "CARGO_BIN_EXE_larder-under-test";
 
-/// Attempts to start a server. Another process may take the free port first.
-const ATTEMPTS: usize = 5;
-
 /// Why a server did not become ready.
 #[derive(Debug)]
 pub(crate) enum StartError {
@@ -58,15 +55,11 @@ impl Process {
 
     /// Like [`Process::start`], for another program.
     pub(crate) fn start_program(program: &Path, flags: &[(&str, &str)]) -> Self {
-        let mut failures = String::new();
-        for _ in 0..ATTEMPTS {
-            let mut process = Self::spawn(program, flags);
-            match process.wait_until_ready() {
-                Ok(()) => return process,
-                Err(failure) => failures = format!("{failure}\n{}", process.log_tail()),
-            }
+        let mut process = Self::spawn(program, flags);
+        if let Err(failure) = process.wait_until_ready() {
+            panic!("the server did not start: {failure}\n{}", process.log_tail());
         }
-        panic!("the server did not start: {failures}");
+        process
     }
 
     fn spawn(program: &Path, flags: &[(&str, &str)]) -> Self {
@@ -74,6 +67,7 @@ impl Process {
         let address = free_address();
         let port = address.port().to_string();
         let mut command = Command::new(program);
+        remove_own_settings(&mut command);
         command.args(arguments(&port, &folder, flags));
         Self::run(command, folder, address)
     }
