@@ -237,12 +237,13 @@ impl Database {
         DatabaseLogin { product: self.product, url: self.url().replace("shop@", &format!("shop:{PASSWORD}@")) }
     }
 
-    /// How many prepared statements the server has run, by its own log. SQLite has none.
+    /// How many prepared queries the server has run, by its own log. SQLite has none.
     pub fn queries(&self) -> Option<usize> {
         let (file, mark) = match self.product {
             DatabaseKind::Sqlite => return None,
             DatabaseKind::Postgres => (self.log(), "; EXECUTE larder_load"),
-            DatabaseKind::MariaDb => (self.folder.0.join("data/queries"), " Execute\t"),
+            // MySQL also executes a `CREATE TABLE` of its own when it starts.
+            DatabaseKind::MariaDb => (self.folder.0.join("data/queries"), " Execute\tSELECT "),
         };
         Some(String::from_utf8_lossy(&fs::read(file).expect("the server has a log")).matches(mark).count())
     }
