@@ -10,7 +10,7 @@ mod meeting;
 mod reachability;
 mod recovery;
 #[cfg(all(test, not(miri)))]
-mod tests;
+pub(crate) mod tests;
 
 use super::acceptor::{Acceptor, ListeningSocket};
 use larder_cluster::bus::{ChangeOutcome, Message, PeerIdentity};
@@ -119,12 +119,31 @@ impl fmt::Display for BusError {
 
 impl std::error::Error for BusError {}
 
+/// The requests of commands, each with its ticket.
+pub type RequestQueue = Receiver<(u64, ClusterRequest)>;
+
+/// Starts to queue the requests of commands. Call it before clients are served, which may be before [`run`] begins.
+pub fn queue_requests(engine: &Engine) -> RequestQueue {
+    let (sender, requests) = channel(REQUESTS_MAX);
+    engine.cluster.set_request_handler(Box::new(move |ticket, request| {
+        // A full queue drops the request. Its sender gets a timeout.
+        let _ = sender.try_send((ticket, request));
+    }));
+    requests
+}
+
 /// Runs the node's part in the cluster until the node stops. `links` runs on another thread, which this starts.
 ///
 /// # Errors
 ///
 /// Why the node cannot go on. The caller must stop it.
-pub fn run(runtime: Runtime, links: Runtime, engine: &Arc<Engine>, mut options: BusOptions) -> Result<(), BusError> {
+pub fn run(
+    runtime: Runtime,
+    links: Runtime,
+    engine: &Arc<Engine>,
+    mut options: BusOptions,
+    requests: RequestQueue,
+) -> Result<(), BusError> {
     let (events, queued_events) = channel(EVENTS_MAX);
     let own = peer_identity(&options.identity, &options.facts);
     let keeper = LeaseKeeper::new(engine.clone(), links.handle().clone(), (own, options.secret.clone()), events);
@@ -142,7 +161,7 @@ pub fn run(runtime: Runtime, links: Runtime, engine: &Arc<Engine>, mut options: 
         links.shutdown_background();
     });
     let thread = thread.map_err(BusError::Listen)?;
-    let result = runtime.block_on(participate(engine, options, keeper, queued_events));
+    let result = runtime.block_on(participate(engine, options, keeper, queued_events, requests));
     drop(stop);
     let _ = thread.join();
     result
@@ -159,12 +178,8 @@ async fn participate(
     options: BusOptions,
     keeper: Arc<LeaseKeeper>,
     mut queued_events: Receiver<LinkEvent>,
+    mut requests: RequestQueue,
 ) -> Result<(), BusError> {
-    let (request_sender, mut requests) = channel(REQUESTS_MAX);
-    engine.cluster.set_request_handler(Box::new(move |ticket, request| {
-        // A full queue drops the request. Its sender gets a timeout.
-        let _ = request_sender.try_send((ticket, request));
-    }));
     let mut bus = Bus::new(engine.clone(), options, keeper)?;
     // This replays the log. Any event may need a write, and on a full disk the topology would then stay unknown.
     bus.step_control()?;
@@ -672,12 +687,7 @@ impl Bus {
     }
 
     /// Handles a request and all others that are queued, so that they share one write to the log.
-    fn handle_requests(
-        &mut self,
-        ticket: u64,
-        request: ClusterRequest,
-        requests: &mut Receiver<(u64, ClusterRequest)>,
-    ) {
+    fn handle_requests(&mut self, ticket: u64, request: ClusterRequest, requests: &mut RequestQueue) {
         let more = std::iter::from_fn(|| requests.try_recv().ok()).take(EVENTS_BATCH_MAX);
         std::iter::once((ticket, request))
             .chain(more)

@@ -115,10 +115,11 @@ impl ThreadPlan {
         breakpoint: Arc<SlotMoveBreakpoint>,
     ) -> io::Result<()> {
         engine.cluster.set_secret(&options.secret);
+        let requests = bus::queue_requests(engine);
         let links = PendingRuntime::new(LOOKUP_THREAD)?;
         let runtime = PendingRuntime::new(LOOKUP_THREAD)?;
         self.add_fallible("larder-bus", move |engine| {
-            bus::run(runtime.take(), links.take(), engine, options).inspect_err(|why| {
+            bus::run(runtime.take(), links.take(), engine, options, requests).inspect_err(|why| {
                 tracing::error!("this node can no longer take part in its cluster: {why}");
                 engine.stop();
             })
@@ -209,6 +210,17 @@ impl Drop for PendingRuntime {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[cfg(not(miri))]
+    fn cluster_requests_are_accepted_before_the_bus_runs() {
+        let engine = larder_pipeline::testing::TestClient::in_empty_cluster().node.clone();
+        let folder = std::env::temp_dir().join(format!("larder-threads-{}", std::process::id()));
+        let mut plan = ThreadPlan::default();
+        plan.add_cluster(&engine, bus::tests::founder_options(&folder), Arc::default()).unwrap();
+        std::fs::remove_dir_all(folder).unwrap();
+        assert!(engine.cluster.submit_request(larder_engine::cluster::ClusterRequest::PreviewRecovery).is_some());
+    }
 
     #[test]
     fn an_unused_runtime_may_be_dropped_in_async_code() {

@@ -4,6 +4,23 @@ use super::link::LinkSetup;
 use super::*;
 use larder_cluster::shard_lease::PrimaryContact;
 use larder_pipeline::testing::{TestClient, facts, id};
+use std::path::Path;
+
+pub(crate) fn founder_options(folder: &Path) -> BusOptions {
+    BusOptions {
+        listeners: Vec::new(),
+        secret: Vec::new(),
+        facts: facts(1),
+        seeds: Vec::new(),
+        founder_position: Some((1, 1)),
+        replicas: 0,
+        identity: NodeIdentity { node: id(1), membership: None },
+        identity_folder: LockedFolder::open(folder).unwrap(),
+        log_path: folder.join("log"),
+        recovered_log: None,
+        keeps_data: false,
+    }
+}
 
 /// The bus of node 1, which founds a cluster at its first tick. Dropping it removes its folder.
 struct Founder {
@@ -14,19 +31,7 @@ struct Founder {
 impl Founder {
     fn new(name: &str) -> Founder {
         let folder = std::env::temp_dir().join(format!("larder-bus-{}-{name}", std::process::id()));
-        let options = BusOptions {
-            listeners: Vec::new(),
-            secret: Vec::new(),
-            facts: facts(1),
-            seeds: Vec::new(),
-            founder_position: Some((1, 1)),
-            replicas: 0,
-            identity: NodeIdentity { node: id(1), membership: None },
-            identity_folder: LockedFolder::open(&folder).unwrap(),
-            log_path: folder.join("log"),
-            recovered_log: None,
-            keeps_data: false,
-        };
+        let options = founder_options(&folder);
         let engine = TestClient::in_empty_cluster().node.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let own = (peer_identity(&options.identity, &options.facts), Vec::new());
