@@ -463,7 +463,7 @@ impl Cluster {
                 return Some(format!("node {node} says that it is not in sync: {seen:?}"));
             }
             if !seen.is_up_to_date {
-                return Some(format!("node {node} has no link to its primary: {seen:?}"));
+                return Some(format!("node {node} has not taken its role, or has no link to its primary: {seen:?}"));
             }
             match &first {
                 None => first = Some(seen),

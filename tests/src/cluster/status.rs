@@ -9,8 +9,7 @@ use std::net::SocketAddr;
 pub struct ClusterStatus {
     /// Whether the cluster serves all slots.
     pub is_ok: bool,
-    /// Whether the node is a primary, or a replica that is connected to its primary and has finished its
-    /// resync.
+    /// Whether the node has taken the role that its topology gives it, and as a replica has finished its resync.
     pub is_up_to_date: bool,
     /// The lines of `CLUSTER NODES`, sorted by id.
     pub nodes: Vec<NodeLine>,
@@ -44,12 +43,19 @@ impl ClusterStatus {
         let mut connection = Connection::open_with(address, options).ok()?;
         // This has to come first. Otherwise a node that is about to discard its data might still be listed as
         // in sync.
-        let is_up_to_date = !text(connection.call(&["INFO", "replication"]).ok()?)?.contains("master_link_status:down");
+        let replication = text(connection.call(&["INFO", "replication"]).ok()?)?;
         let mut ask = |word: &str| text(connection.call(&["CLUSTER", word]).ok()?);
         let info = ask("INFO")?;
         let is_ok = info.contains("cluster_state:ok") && info.contains("cluster_slots_assigned:16384");
         let mut nodes: Vec<NodeLine> = ask("NODES")?.lines().map(NodeLine::parse).collect::<Option<_>>()?;
         nodes.sort_by(|one, other| one.id.cmp(&other.id));
+        // Replication changes a moment after the topology, in which a former primary stays in sync.
+        let own_id = ask("MYID")?;
+        let line_of = |id: &str| nodes.iter().find(|line| line.id == id);
+        let is_up_to_date = match line_of(&own_id).and_then(|own| line_of(own.primary.as_ref()?)) {
+            Some(primary) => replication.contains(&format!("master_port:{}\r\nmaster_link_status:up", primary.port)),
+            None => replication.contains("role:master"),
+        };
         let topology = ask("TOPOLOGY")?;
         for line in &mut nodes {
             let (_, own) = topology.split_once(&format!("{{\"id\":\"{}\"", line.id))?;

@@ -57,8 +57,6 @@ fn a_paused_primary_reports_the_writes_that_its_successor_lacks() {
     cluster.wait_until_healthy();
     assert_eq!((cluster.primary_of("key"), cluster.replicas_of(new)), (new, vec![old]));
 
-    // The former primary learns what is lost when it resyncs, which may be after the cluster counts as healthy.
-    cluster.wait_for_log(old, "full resync complete");
     let mut client = cluster.client(old);
     let mut lost_writes = |name: &str| field(&mut client, &format!("larder_lost_writes_{name}"));
     assert_eq!(lost_writes("total"), Some(WRITES.to_string()));
