@@ -28,6 +28,8 @@ fuzz_target!(|input: &[u8]| {
         node.store.expire(stripe, node.store.context(node.clock.now_ms()), 1000);
     }
     assert_eq!(node.store.totals().used_bytes as u64, node.store.used_bytes(), "the memory count matches the stripes");
+    // A node does this in the background. It frees the prefixes that `CACHE.CLEAR` has noted.
+    node.store.sweep_some(&mut 0, usize::MAX, node.store.context(node.clock.now_ms()));
     node.store.flush_all();
     assert_eq!(node.store.used_bytes(), 0, "an empty store takes no memory");
     peers.into_iter().for_each(|peer| maintenance::disconnect(&node, peer.connection.session));
