@@ -45,6 +45,9 @@ const KEPT_WORDS_MAX: usize = 64;
 /// word.
 const LONG_MISSING_MIN: usize = 16 * 1024;
 
+/// Bytes of input that are read while the node delays a request, for example during a failover.
+const READ_AHEAD_MAX: usize = 4 << 20;
+
 /// Room for short words after a long one, such as the options of SET.
 const SHORT_WORDS_BYTES: usize = 256;
 
@@ -125,6 +128,8 @@ pub struct Connection {
     input: Vec<u8>,
     consumed: usize,
     next_action: NextAction,
+    /// Whether the latest wait is a [`Wait::Backpressure`].
+    has_backpressure: bool,
     /// The requests that wait for a lease.
     waiting_reads: Option<Box<WaitingReads>>,
     /// The requests in the input that have run before their turn, in order.
@@ -150,6 +155,7 @@ impl Connection {
             input: Vec::new(),
             consumed: 0,
             next_action: NextAction::Read,
+            has_backpressure: false,
             waiting_reads: None,
             early_writes: Vec::new(),
             consumed_before: 0,
@@ -250,6 +256,12 @@ impl Connection {
     /// The number of received bytes that have not been processed.
     pub fn input_len(&self) -> usize {
         self.input.len() - self.consumed
+    }
+
+    /// Whether further requests must stay in the socket while the present one waits.
+    pub fn has_backpressure(&self) -> bool {
+        let is_polling = matches!(self.next_action, NextAction::Wait { is_woken: false, .. });
+        is_polling && (self.has_backpressure || self.session.pending.is_none() && self.input_len() > READ_AHEAD_MAX)
     }
 
     /// Whether there is nothing to do until more bytes arrive.
@@ -675,9 +687,12 @@ impl Connection {
                 Some(resume.max(from))
             }
             BatchEnd::Wait { from: resume, wait } => {
+                self.has_backpressure = matches!(wait, Wait::Backpressure(_));
                 self.next_action = match wait {
                     Wait::Until(until_ms) => NextAction::Wait { until_ms, is_woken: true },
-                    Wait::RetryAt(until_ms) => NextAction::Wait { until_ms, is_woken: false },
+                    Wait::RetryAt(until_ms) | Wait::Backpressure(until_ms) => {
+                        NextAction::Wait { until_ms, is_woken: false }
+                    }
                 };
                 self.parser.begin();
                 Some(resume.max(from))

@@ -33,6 +33,9 @@ pub enum Wait {
     Until(u64),
     /// A time in `Clock::steady_ms` at which to check again. Nothing wakes the connection earlier.
     RetryAt(u64),
+    /// Like [`Wait::RetryAt`], for a write that has outrun the node. The connection reads nothing meanwhile: further
+    /// requests would take the memory that is lacking, and those of a client that has left must still run.
+    Backpressure(u64),
 }
 
 /// Everything that a handler works with.

@@ -290,10 +290,14 @@ impl ServedConnection {
             && self.connection.session.pending.guard_scan().is_some()
     }
 
-    /// Whether to leave further requests in the socket, so that a client cannot send faster than its user's limits permit.
+    /// Whether to leave further requests in the socket, so that a client cannot send faster than the node and its user's
+    /// limits permit.
     fn has_enough_delayed_input(&self) -> bool {
         let delayed = self.connection.session.quota.as_ref().and_then(|quota| quota.delayed_bytes());
-        delayed.is_some_and(|bytes| self.connection.input_len() as u64 > bytes + READ_BYTES as u64)
+        match delayed {
+            Some(bytes) => self.connection.input_len() as u64 > bytes + READ_BYTES as u64,
+            None => self.connection.has_backpressure(),
+        }
     }
 
     /// Whether the connection moves to another worker now. That is only possible between two requests.

@@ -171,7 +171,7 @@ impl Call<'_> {
                     && (flags.contains(Flags::DENYOOM) || info.row.scope == LockScope::Script)
                     && engine.store.delays_writes() =>
             {
-                return Ok(self.retry_soon());
+                return Ok(self.push_back());
             }
             Gate::Memory => self.pass_memory_gate(caller, self.flags_of_call(caller, info, flags))?,
             Gate::Disk => self.pass_disk_gate(caller, self.flags_of_call(caller, info, flags))?,
@@ -206,6 +206,10 @@ impl Call<'_> {
 
     fn retry_soon(&self) -> CommandRoute {
         CommandRoute::Wait(Wait::RetryAt(self.engine.clock.steady_ms() + HANDOVER_RETRY_MS))
+    }
+
+    fn push_back(&self) -> CommandRoute {
+        CommandRoute::Wait(Wait::Backpressure(self.engine.clock.steady_ms() + HANDOVER_RETRY_MS))
     }
 
     fn pass_permissions(
@@ -291,7 +295,7 @@ impl Call<'_> {
         // Even a writable replica leaves its origins to its primary.
         let waits = caller.is_origin() && is_replica
             || is_write && matches!(caller, Caller::Request { .. } | Caller::Fill) && replication.is_aof_behind();
-        Ok(if waits { self.retry_soon() } else { CommandRoute::Local })
+        Ok(if waits { self.push_back() } else { CommandRoute::Local })
     }
 
     /// Checks that this node serves the keys, or finds the one that does.
