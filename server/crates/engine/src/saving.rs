@@ -129,6 +129,25 @@ impl fmt::Display for SaveError {
 
 impl std::error::Error for SaveError {}
 
+impl SaveError {
+    /// Whether the cause is a [`SnapshotOutrun`], so that nothing is wrong with the disk.
+    pub fn is_outrun(&self) -> bool {
+        matches!(self, SaveError::File(file) if file.error.get_ref().is_some_and(|cause| cause.is::<SnapshotOutrun>()))
+    }
+}
+
+/// Commands that could not wait, such as those of one script, have changed more than a snapshot may keep in memory.
+#[derive(Debug)]
+pub struct SnapshotOutrun;
+
+impl fmt::Display for SnapshotOutrun {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("keys changed faster than their old values could be written; try again when fewer change")
+    }
+}
+
+impl std::error::Error for SnapshotOutrun {}
+
 impl SnapshotSaver {
     pub fn new(clock: Arc<dyn Clock>) -> SnapshotSaver {
         let state = SaveState {
@@ -207,7 +226,7 @@ impl SnapshotSaver {
     /// scheduled.
     pub fn end(&self, result: &Result<u64, SaveError>) -> bool {
         let mut state = self.state.lock();
-        self.problems.set(DiskProblem::Snapshot, result.is_err());
+        self.problems.set(DiskProblem::Snapshot, result.as_ref().is_err_and(|error| !error.is_outrun()));
         state.took = state.running.take().map(|started| started.elapsed());
         match result {
             Ok(changes) => {

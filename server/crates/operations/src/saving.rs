@@ -8,7 +8,7 @@ mod schedule;
 #[cfg(test)]
 mod tests;
 
-use crate::snapshot::{self, StartSnapshot, StartedSnapshot, write_snapshot};
+use crate::snapshot::{self, SnapshotTarget, StartSnapshot, StartedSnapshot, write_snapshot};
 use larder_engine::Engine;
 use larder_engine::saving::{DiskProblem, SaveError, SaveInProgress, file};
 use larder_observe::process;
@@ -23,6 +23,9 @@ use std::time::{Duration, Instant};
 
 /// How long save points wait after a failed snapshot.
 const RETRY: Duration = Duration::from_secs(5);
+
+/// How often a snapshot starts if writes outrun it.
+const ATTEMPTS_MAX: usize = 3;
 
 const UNSAVED: ErrorReply = ErrorReply::text(
     "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. Commands that may \
@@ -84,15 +87,24 @@ pub fn save_in_background(engine: &Engine) -> Result<(), SaveInProgress> {
 /// runs.
 fn run_save<'a>(
     engine: &'a Engine,
-    exclusively: impl FnOnce(StartSnapshot<'a, '_>) -> Option<StartedSnapshot<'a>>,
+    mut exclusively: impl FnMut(StartSnapshot<'a, '_>) -> Option<StartedSnapshot<'a>>,
 ) -> (Result<(), SaveError>, bool) {
     let _span = tracing::info_span!("snapshot save").entered();
     let path = PathBuf::from(&engine.settings.dbfilename());
     let started = Instant::now();
     // A panic must not leave the snapshot marked as running. No other could start, and the node could not stop.
-    let result =
-        catch_unwind(AssertUnwindSafe(|| write_file(engine, &path, exclusively))).unwrap_or(Err(SaveError::Panicked));
-    *engine.saves.replacing.lock() = None;
+    let mut attempt = || {
+        let written = catch_unwind(AssertUnwindSafe(|| write_file(engine, &path, &mut exclusively)));
+        *engine.saves.replacing.lock() = None;
+        written.unwrap_or(Err(SaveError::Panicked))
+    };
+    let mut result = attempt();
+    for _ in 1..ATTEMPTS_MAX {
+        if result.as_ref().is_err_and(SaveError::is_outrun) {
+            tracing::info!("the snapshot starts again: too many keys have changed at once");
+            result = attempt();
+        }
+    }
     match &result {
         Ok(written) => tracing::info!(
             file = %path.display(), bytes = written.bytes, seconds = started.elapsed().as_secs_f64(), "snapshot written"
@@ -198,7 +210,7 @@ fn write_file<'a>(
         write_snapshot(
             engine,
             RdbVersion::default(),
-            Vec::new(),
+            SnapshotTarget::File,
             |begin| {
                 exclusively(&mut || {
                     let started = begin()?;

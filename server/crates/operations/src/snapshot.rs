@@ -4,6 +4,7 @@ use crate::origin_changes;
 use crate::sites::facts;
 use larder_engine::Engine;
 use larder_engine::replication::StreamPosition;
+use larder_engine::saving::SnapshotOutrun;
 use larder_persist::rdb::RdbVersion;
 use larder_persist::rdb::file_write::{self, AUX_HIDDEN_GUARDS, EntryEncoder, FileChecksum, SnapshotFormat};
 use larder_store::hot_keys::HotKey;
@@ -33,36 +34,55 @@ pub(super) struct StartedSnapshot<'a> {
     pub changes: u64,
 }
 
-/// Writes a file except for its end, with the keys in `first` ahead of all others. Returns the change count when the
-/// snapshot started.
+/// Where a snapshot goes.
+pub(super) enum SnapshotTarget {
+    /// Writers that outrun the disk wait for it.
+    File,
+    /// No client waits for a slow link. These keys go ahead of all others.
+    Replica { first: Vec<HotKey> },
+}
+
+/// Writes a file except for its end. Returns the change count when the snapshot started.
 pub(super) fn write_snapshot<'a>(
     engine: &'a Engine,
     version: RdbVersion,
-    first: Vec<HotKey>,
+    target: SnapshotTarget,
     exclusively: impl FnOnce(StartSnapshot<'a, '_>) -> Option<StartedSnapshot<'a>>,
     sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<u64> {
     let mut out = Vec::with_capacity(2 * WRITE_BYTES);
     file_write::push_header(&mut out, version, &file_metadata(engine, version));
     let compress = engine.settings.rdbcompression();
-    let StartedSnapshot { mut snapshot, form, changes } =
-        exclusively(&mut || start_snapshot(engine, version, compress, &mut out)).ok_or_else(busy)?;
-    snapshot.capture_first(first);
+    let is_file = matches!(target, SnapshotTarget::File);
+    let keep_pace = |snapshot: &Snapshot<'_>| {
+        if is_file {
+            snapshot.delay_writes();
+        }
+    };
+    let mut start = || start_snapshot(engine, version, compress, &mut out).inspect(|it| keep_pace(&it.snapshot));
+    let StartedSnapshot { mut snapshot, form, changes } = exclusively(&mut start).ok_or_else(busy)?;
+    if let SnapshotTarget::Replica { first } = target {
+        snapshot.capture_first(first);
+    }
     while let Some(step) = snapshot.next_step() {
         if snapshot.has_overflowed() {
-            return Err(io::Error::other(
-                "changes arrive faster than the disk can write them; try again when there are fewer",
-            ));
+            return Err(io::Error::other(SnapshotOutrun));
         }
+        let mut write_if_due = |out: &mut Vec<u8>| {
+            if out.len() >= WRITE_BYTES {
+                engine.saves.set_progress(snapshot.progress());
+                sink(out)?;
+                out.clear();
+            }
+            keep_pace(&snapshot);
+            io::Result::Ok(())
+        };
         file_write::push_captured(&mut out, &step.captured, &form);
-        for item in step.large_records() {
-            file_write::push_item(&mut out, &item, &form);
-        }
-        drop(step);
-        if out.len() >= WRITE_BYTES {
-            engine.saves.set_progress(snapshot.progress());
-            sink(&out)?;
-            out.clear();
+        drop(step.captured);
+        write_if_due(&mut out)?;
+        for record in step.large {
+            record.view(|item| file_write::push_item(&mut out, &item, &form));
+            write_if_due(&mut out)?;
         }
     }
     sink(&out)?;
@@ -127,7 +147,7 @@ pub fn send(
     write_snapshot(
         engine,
         version,
-        hottest,
+        SnapshotTarget::Replica { first: hottest },
         |begin| {
             engine.barrier.run_exclusive(|| {
                 let started = begin();

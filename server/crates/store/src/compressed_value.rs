@@ -84,10 +84,7 @@ impl<'a> CompressedValue<'a> {
             joined = stored.to_vec();
             joined.as_slice()
         };
-        let start = text.len();
-        text.resize(start + self.len(), 0);
-        let is_intact = self.shared_dictionary().decompressor.decompress(&bytes[HEAD_LEN..], &mut text[start..]);
-        assert!(is_intact, "a compressed value is corrupt");
+        decompress(self.shared_dictionary(), &bytes[HEAD_LEN..], self.len(), text);
     }
 
     /// The plain value in a new buffer.
@@ -100,7 +97,7 @@ impl<'a> CompressedValue<'a> {
     /// A copy of the compressed bytes that does not depend on the stripe.
     pub(super) fn detach(self) -> DetachedFrame {
         let bytes = self.stored().to_vec().split_off(HEAD_LEN);
-        DetachedFrame { dictionary: Arc::clone(self.shared_dictionary()), bytes }
+        DetachedFrame { dictionary: Arc::clone(self.shared_dictionary()), bytes, plain_len: self.len() }
     }
 
     fn shared_dictionary(self) -> &'a Arc<CompressionDictionary> {
@@ -135,10 +132,28 @@ impl<'a> CompressedValue<'a> {
     }
 }
 
-/// The compressed bytes of a value that moves to another key.
+/// The compressed bytes of a value that moves to another key, or into a snapshot.
 pub(super) struct DetachedFrame {
     pub dictionary: Arc<CompressionDictionary>,
     pub bytes: Vec<u8>,
+    plain_len: usize,
+}
+
+impl DetachedFrame {
+    /// The plain value in a new buffer.
+    pub fn to_plain(&self) -> Vec<u8> {
+        let mut text = Vec::new();
+        decompress(&self.dictionary, &self.bytes, self.plain_len, &mut text);
+        text
+    }
+}
+
+/// Appends the plain value of a frame to `text`.
+fn decompress(dictionary: &CompressionDictionary, frame: &[u8], plain_len: usize, text: &mut Vec<u8>) {
+    let start = text.len();
+    text.resize(start + plain_len, 0);
+    let is_intact = dictionary.decompressor.decompress(frame, &mut text[start..]);
+    assert!(is_intact, "a compressed value is corrupt");
 }
 
 fn usage_of(plain_len: usize, stored_len: usize) -> CompressionUsage {

@@ -12,15 +12,17 @@
 //!   the old content of the blocks that it changes (`OriginalBuffer`). If its record is deleted, the buffer itself
 //!   goes to the snapshot.
 //! * If a buffer is about to move to another key, the command copies it for the snapshot before.
+//! * Compressed strings stay compressed until the owner writes them.
 //!
 //! The owner may ask for some keys first. So the receiver of a snapshot can get the hottest keys early.
 //!
-//! Records that commands captured wait for the owner to collect them. Their size is limited: if the owner cannot keep
-//! up with the writes, the snapshot fails. Shared collections do not count. They take only as much memory as later
-//! edits copied, which is never more than the collections themselves.
+//! Records that commands captured wait for the owner to collect them. Their size is limited. From half of the limit,
+//! the owner may have writers wait for it; beyond the limit, the snapshot fails. Shared collections do not count. They
+//! take only as much memory as later edits copied, which is never more than the collections themselves.
 //!
 //! Keys that expire or are evicted before their turn are left out. The receiver would delete them at once anyway.
 
+use super::compressed_value::DetachedFrame;
 use super::header::PolicyBits;
 use super::hot_keys::HotKey;
 use super::key_labels::KeyLabels;
@@ -29,10 +31,15 @@ use super::record::{ValueRef, WriteTime};
 use super::store::Store;
 use super::stripe::{Key, Stripe};
 use larder_types::object::Object;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+/// Writers stop waiting for an owner that has not taken a step for this long.
+const STALL_MAX: Duration = Duration::from_secs(1);
 
 /// A record with its metadata, for reading.
 #[derive(Clone, Copy)]
@@ -63,15 +70,28 @@ pub trait SnapshotEncoder: Send {
 }
 
 /// The size of all captured records that were not collected yet, in all stripes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct UncollectedBytes {
     bytes: AtomicUsize,
-    bytes_max: usize,
+    bytes_max: AtomicUsize,
+    /// When the owner took its last step, if writers wait for it.
+    stepped_at: Mutex<Option<Instant>>,
 }
 
 impl UncollectedBytes {
-    pub fn new(bytes_max: usize) -> UncollectedBytes {
-        UncollectedBytes { bytes: AtomicUsize::new(0), bytes_max }
+    fn reset(&self, bytes_max: usize) {
+        self.bytes.store(0, Ordering::Relaxed);
+        self.bytes_max.store(bytes_max, Ordering::Relaxed);
+        *self.stepped_at.lock() = None;
+    }
+
+    fn bytes_max(&self) -> usize {
+        self.bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Whether the owner must catch up for the snapshot to succeed.
+    fn is_urgent(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) > self.bytes_max() / 2 && !self.is_exceeded()
     }
 
     pub fn add(&self, bytes: usize) {
@@ -81,13 +101,13 @@ impl UncollectedBytes {
     /// Subtracts what was collected, unless the limit was exceeded before.
     pub fn remove(&self, bytes: usize) {
         // Once exceeded, the limit stays exceeded, because records were left out.
-        let down = |now: usize| (now <= self.bytes_max).then(|| now.saturating_sub(bytes));
+        let down = |now: usize| (now <= self.bytes_max()).then(|| now.saturating_sub(bytes));
         let _ = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, down);
     }
 
     /// Whether the limit was exceeded. Then no more records are captured.
     pub fn is_exceeded(&self) -> bool {
-        self.bytes.load(Ordering::Relaxed) > self.bytes_max
+        self.bytes.load(Ordering::Relaxed) > self.bytes_max()
     }
 }
 
@@ -113,24 +133,25 @@ pub(super) enum LargeValue {
     Buffer(LongString),
     /// A buffer that was edited since, with its original content.
     Edited(LongString, OriginalBuffer),
+    Compressed(DetachedFrame),
     /// A shared collection, or the collection itself after its record was deleted.
     Object(Box<Object>),
 }
 
 impl LargeRecord {
-    pub fn item(&self) -> RecordView<'_> {
+    /// Calls `visit` with the record as it was when the snapshot began.
+    pub fn view<R>(self, visit: impl FnOnce(RecordView<'_>) -> R) -> R {
         let LargeRecord { db, key, expiry, date, labels, policy, value } = self;
-        let value = match value {
-            LargeValue::Buffer(bytes) | LargeValue::Edited(bytes, _) => ValueRef::Bytes(bytes),
-            LargeValue::Object(object) => ValueRef::Object(object),
-        };
-        RecordView { db: *db, key, expiry: *expiry, date: *date, labels, policy: *policy, value }
-    }
-
-    /// Restores the original content of an edited buffer.
-    fn restore(&mut self) {
-        if let LargeValue::Edited(bytes, original) = &mut self.value {
-            bytes.change(|bytes| original.restore(bytes));
+        let visit =
+            |value: ValueRef<'_>| visit(RecordView { db, key: &key, expiry, date, labels: &labels, policy, value });
+        match value {
+            LargeValue::Buffer(bytes) => visit(ValueRef::Bytes(&bytes)),
+            LargeValue::Edited(mut bytes, original) => {
+                bytes.change(|bytes| original.restore(bytes));
+                visit(ValueRef::Bytes(&bytes))
+            }
+            LargeValue::Compressed(frame) => visit(ValueRef::Bytes(&frame.to_plain())),
+            LargeValue::Object(object) => visit(ValueRef::Object(&object)),
         }
     }
 }
@@ -229,17 +250,10 @@ pub(super) enum CopyProgress {
 #[derive(Default)]
 pub struct SnapshotStep {
     pub captured: EncodedRecords,
-    /// Shared collections, and large values of deleted records.
-    pub(super) large: Vec<LargeRecord>,
+    /// The records that would take too long to encode under the lock.
+    pub large: Vec<LargeRecord>,
     /// A buffer that must be copied block by block before the snapshot continues.
     pub(super) unfinished: Option<BufferCopy>,
-}
-
-impl SnapshotStep {
-    /// The records that were too large to be encoded under the lock.
-    pub fn large_records(&self) -> impl Iterator<Item = RecordView<'_>> {
-        self.large.iter().map(LargeRecord::item)
-    }
 }
 
 /// A snapshot in progress. If it is dropped early, the remaining records are skipped.
@@ -251,7 +265,6 @@ pub struct Snapshot<'a> {
     stripe: usize,
     /// Later stripes below this number were not asked yet for the records that commands captured there.
     uncollected_end: usize,
-    uncollected: Arc<UncollectedBytes>,
 }
 
 impl Store {
@@ -267,16 +280,22 @@ impl Store {
         if self.snapshotting.swap(true, Ordering::Acquire) {
             return None;
         }
-        let uncollected = Arc::new(UncollectedBytes::new(uncollected_max));
+        self.uncollected.reset(uncollected_max);
         self.snapshots.fetch_add(1, Ordering::Relaxed);
-        self.each_stripe(|stripe| stripe.begin_snapshot(encoder(), uncollected.clone()));
-        Some(Snapshot { store: self, first: Vec::new().into_iter(), stripe: 0, uncollected_end: 0, uncollected })
+        self.each_stripe(|stripe| stripe.begin_snapshot(encoder(), Arc::clone(&self.uncollected)));
+        Some(Snapshot { store: self, first: Vec::new().into_iter(), stripe: 0, uncollected_end: 0 })
     }
 
     /// Whether a snapshot is in progress.
     #[inline]
     pub fn has_snapshot(&self) -> bool {
         self.snapshotting.load(Ordering::Relaxed)
+    }
+
+    /// Whether writes must wait a moment, because they outrun a snapshot that [delays them](Snapshot::delay_writes).
+    pub fn is_snapshot_behind(&self) -> bool {
+        let uncollected = &self.uncollected;
+        uncollected.is_urgent() && uncollected.stepped_at.lock().is_some_and(|at| at.elapsed() < STALL_MAX)
     }
 
     /// Copies a large buffer for the snapshot in progress before a command moves it to another key.
@@ -310,6 +329,11 @@ impl Snapshot<'_> {
         self.first = keys.into_iter();
     }
 
+    /// Has writers wait instead of outrunning the snapshot. It holds for a second, so the owner repeats it at each step.
+    pub fn delay_writes(&self) {
+        *self.store.uncollected.stepped_at.lock() = Some(Instant::now());
+    }
+
     /// The progress from 0 to 1.
     pub fn progress(&self) -> f64 {
         self.stripe as f64 / self.store.stripes().len() as f64
@@ -317,7 +341,7 @@ impl Snapshot<'_> {
 
     /// Whether the snapshot failed, because too many captured records were waiting.
     pub fn has_overflowed(&self) -> bool {
-        self.uncollected.is_exceeded()
+        self.store.uncollected.is_exceeded()
     }
 
     /// Captures one line of a table under the lock of its stripe. `None` at the end.
@@ -326,7 +350,6 @@ impl Snapshot<'_> {
         if let Some(copy) = step.unfinished.take() {
             step.large.extend(self.copy_buffer(copy));
         }
-        step.large.iter_mut().for_each(LargeRecord::restore);
         Some(step)
     }
 
@@ -365,7 +388,12 @@ impl Snapshot<'_> {
             }
             if self.stripe < self.store.stripes().len() {
                 match self.store.with_stripe(self.stripe, Stripe::next_snapshot_step) {
-                    Some(step) => return Some(step),
+                    Some(step) => {
+                        if self.store.uncollected.is_urgent() {
+                            self.uncollected_end = self.store.stripes().len();
+                        }
+                        return Some(step);
+                    }
                     None => {
                         self.stripe += 1;
                         self.uncollected_end = self.store.stripes().len();

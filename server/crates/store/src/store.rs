@@ -15,6 +15,7 @@ use super::policy::lfu::random;
 use super::prefetch_hints::PrefetchHints;
 use super::prefix_invalidation::PendingPrefixes;
 use super::record::{self, ValueRef};
+use super::snapshot::UncollectedBytes;
 use super::stripe::{
     self, AccessContext, CacheEntry, DATABASES_MAX, DATABASES_USUAL, ExpiryMode, Key, Stripe, StripeCounters,
 };
@@ -97,6 +98,7 @@ pub struct Store {
     lazily_freed: AtomicU64,
     /// Whether a snapshot is in progress.
     pub(super) snapshotting: AtomicBool,
+    pub(super) uncollected: Arc<UncollectedBytes>,
     /// The number of snapshots since the start.
     pub(super) snapshots: AtomicU32,
     /// Key prefixes with their own usage counts and limits.
@@ -172,6 +174,7 @@ impl Store {
             is_replica: AtomicBool::new(false),
             lazily_freed: AtomicU64::new(0),
             snapshotting: AtomicBool::new(false),
+            uncollected: Arc::default(),
             snapshots: AtomicU32::new(0),
             tenants: Mutex::default(),
             pending_prefixes: PendingPrefixes::default(),

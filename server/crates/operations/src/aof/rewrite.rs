@@ -1,6 +1,6 @@
 //! Rewriting the append-only file: a new base with all data replaces the base and the files before it.
 
-use crate::snapshot::write_snapshot;
+use crate::snapshot::{SnapshotTarget, write_snapshot};
 use larder_base::files::FileIoError;
 use larder_engine::Engine;
 use larder_engine::aof::{AofError, AofFolder, AofSizes, AofState, StartedFile};
@@ -202,7 +202,7 @@ fn write_base<T>(
                 write_snapshot(
                     engine,
                     RdbVersion::AofBase,
-                    Vec::new(),
+                    SnapshotTarget::File,
                     |begin| {
                         engine.barrier.run_exclusive(|| {
                             if is_resyncing(engine) {

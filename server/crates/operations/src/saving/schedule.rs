@@ -2,7 +2,7 @@
 //!
 //! They are independent of `save`. A node never loads one by itself, and a failure does not stop writes.
 
-use crate::snapshot::{self, write_snapshot};
+use crate::snapshot::{self, SnapshotTarget, write_snapshot};
 use larder_backup::retention;
 use larder_base::files::{self, FileIoError};
 use larder_engine::Engine;
@@ -47,7 +47,7 @@ fn write_scheduled(engine: &Engine, now_s: u64) -> Result<(), FileIoError> {
         write_snapshot(
             engine,
             RdbVersion::default(),
-            Vec::new(),
+            SnapshotTarget::File,
             |begin| snapshot::begin_when_free(engine, begin),
             &mut sink,
         )

@@ -141,8 +141,7 @@ fn finish_snapshot(
     snapshot.capture_first(node.store.hottest(30, u64::MAX, form.moment));
     while let Some(step) = snapshot.next_step() {
         file_write::push_captured(&mut out, &step.captured, &form);
-        step.large_records().for_each(|item| file_write::push_item(&mut out, &item, &form));
-        drop(step);
+        step.large.into_iter().for_each(|record| record.view(|item| file_write::push_item(&mut out, &item, &form)));
         between();
     }
     let mut sum = FileChecksum::default();

@@ -188,6 +188,11 @@ impl Call<'_> {
             Gate::Transaction if session.kind != SessionKind::SlotImport => {
                 value_size::check_queued(&engine.store, info, self.words)?;
             }
+            Gate::Snapshot
+                if flags.intersects(Flags::WRITE | Flags::RUNS_COMMANDS) && engine.store.is_snapshot_behind() =>
+            {
+                return Ok(self.push_back());
+            }
             // These refuse nothing. They keep a request off the fast path, as `pass_gates` and `finish` have work to do.
             Gate::Peer
             | Gate::Pause

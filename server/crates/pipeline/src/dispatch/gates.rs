@@ -79,7 +79,7 @@ gates! { |engine, session, slot_access|
     Transaction: session.queue.is_some(),
     /// A command of the connection waits, here or for other nodes.
     Waiting: waits_here(session) || session.forwarding.as_ref().is_some_and(|forwarding| !forwarding.is_idle()),
-    /// A snapshot is being written, and captures long strings before they change.
+    /// A snapshot is being written. It captures long strings before they change, and delays writes that outrun it.
     Snapshot: engine.store.has_snapshot(),
     /// Connections in `MONITOR` see all commands.
     Monitors: engine.monitors.count() > 0,

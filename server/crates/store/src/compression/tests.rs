@@ -1,6 +1,7 @@
 //! Tests of compressed values, with two toy algorithms.
 
 use super::*;
+use crate::Eviction;
 use crate::hash::KeyHasher;
 use crate::header::BlockKind;
 use crate::snapshot::{EncodedRecords, RecordView, SnapshotEncoder};
@@ -258,14 +259,17 @@ fn a_snapshot_reads_values_that_were_compressed_and_flushed_since_it_began() {
     let (store, dictionary) = (new_store(StoreOptions::default()), ToyCodec::Runs.dictionary());
     set(&store, "kept", &[b'x'; 300]);
     set(&store, "overwritten", &[b'x'; 5_000]);
-    let mut snapshot = store.begin_snapshot(usize::MAX, || Box::new(JoinedValues::default())).unwrap();
+    let mut snapshot = store.begin_snapshot(2_000, || Box::new(JoinedValues::default())).unwrap();
     set(&store, "later", &[b'y'; 300]);
     assert_eq!(ToyCodec::Runs.run(&store, &dictionary, CompressionScope::All, NOW_MS), 3);
     set(&store, "overwritten", &[b'y'; 5_000]);
     store.flush_all();
     assert_eq!(dictionary.usage(), CompressionUsage::default());
     drop(dictionary);
-    let captured: Vec<u8> = std::iter::from_fn(|| snapshot.next_step()).flat_map(|step| step.captured.bytes).collect();
+    let mut captured = Vec::new();
+    for record in std::iter::from_fn(|| snapshot.next_step()).flat_map(|step| step.large) {
+        record.view(|item| item.value.append_to(&mut captured));
+    }
     assert!(captured == [b'x'; 5_300]);
 }
 

@@ -25,6 +25,9 @@ const READ_MIN: usize = 64 * 1024;
 /// about ten microseconds, sharing less than one.
 const SHARED_MIN: usize = 4 * 1024;
 
+/// Longer strings are captured as they are stored. For shorter ones, that would take more memory.
+const DECOMPRESSED_MAX: usize = size_of::<LargeRecord>();
+
 /// The state of a snapshot in a stripe.
 pub(crate) struct StripeSnapshot {
     encoder: Box<dyn SnapshotEncoder>,
@@ -208,6 +211,19 @@ impl Stripe {
                     labels,
                     policy,
                     value: ValueRef::Bytes(&bytes),
+                });
+            }
+            (_, ValueRef::Compressed(value)) if value.len() > DECOMPRESSED_MAX => {
+                let frame = value.detach();
+                snapshot.add_uncollected(size_of::<LargeRecord>() + key.len() + frame.bytes.len());
+                snapshot.large.push(LargeRecord {
+                    db,
+                    key: key.into(),
+                    expiry: record::expiry(at),
+                    date,
+                    labels: labels.clone(),
+                    policy,
+                    value: LargeValue::Compressed(frame),
                 });
             }
             _ => {
