@@ -20,7 +20,7 @@ use larder_engine::session::{Session, SessionKind};
 use larder_observe::spans;
 use larder_operations::full_resync::{SnapshotReceiveError, SnapshotReceiver};
 use larder_operations::loading::SnapshotLoadError;
-use larder_operations::{compression, failover};
+use larder_operations::{failover, room};
 use larder_replication::command_encoding::push_command;
 use larder_replication::handshake::{
     HandshakeAction, HandshakeError, HandshakeOptions, SnapshotFraming, SyncHandshake,
@@ -488,7 +488,7 @@ impl PrimaryLink<'_> {
                         if applier.take_ack_request() {
                             self.acknowledge(offset).await?;
                         }
-                        compression::catch_up(self.engine, read as u64);
+                        room::make_after_inflow(self.engine);
                         defragmenter.run_for(&self.engine.store, DEFRAGMENT_AFTER_READ);
                     }
                 },

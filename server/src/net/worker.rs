@@ -13,6 +13,7 @@ use larder_base::while_blocked;
 use larder_engine::Engine;
 use larder_engine::cache::reset_sampling;
 use larder_engine::usage_survey::SurveyPart;
+use larder_operations::room::{self, Room};
 use larder_operations::{tick, tracking_broadcast};
 use larder_pipeline::{delayed_flush, maintenance};
 use larder_store::{Defragmenter, StripeSet, event_sampler, wheel};
@@ -262,10 +263,12 @@ async fn background_tasks(worker: Rc<Worker>) {
             has_work = true;
             yield_to_connections().await;
         }
+        let began = Instant::now();
         for _ in 0..EVICT_SLICES {
             if engine.barrier.is_busy()
+                || began.elapsed() >= TICK
                 || !maintenance::run(engine, worker.number, |moment| {
-                    engine.store.is_over() && engine.store.make_some_room(moment, EVICT_KEYS)
+                    engine.store.is_over() && room::make(engine, moment, EVICT_KEYS) != Room::Lacking
                 })
             {
                 break;

@@ -10,19 +10,29 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread::Thread;
 
-/// What only the thread that compresses needs. It is created with the first value, and dropped with the last.
+/// The compressor, and what it needs to choose a dictionary. It is created with the first value, and dropped with the last.
 #[derive(Default)]
 pub struct CompressionWork {
     pub compressor: Compressor<Arc<CompressionDictionary>>,
-    pub backoff: Backoff,
     pub audiences: KeyAudiences,
+}
+
+/// The search for values to compress.
+#[derive(Default)]
+pub struct CompressionSearch {
     /// The pass over the store that is under way.
     pub walk: Option<CompressionWalk>,
+    pub backoff: Backoff,
+    /// The steps that writers have taken since compression last paid off, and the bytes saved since then.
+    pub steps: u32,
+    pub saved_bytes: u64,
 }
 
 /// The part of the engine that compresses cold values.
 pub struct ValueCompression {
     /// Taken before any stripe.
+    pub search: Mutex<CompressionSearch>,
+    /// No stripe is locked while this is held.
     pub work: Mutex<Option<CompressionWork>>,
     /// Stands for the values that were compressed without a dictionary.
     pub no_dictionary: Arc<CompressionDictionary>,
@@ -34,8 +44,6 @@ pub struct ValueCompression {
     flushed: Mutex<BTreeSet<Option<usize>>>,
     /// Whether values that were declined deserve another try.
     is_rescan_due: AtomicBool,
-    /// See [`ValueCompression::count_inflow`].
-    inflow_bytes: AtomicU64,
     thread: OnceLock<Thread>,
 }
 
@@ -50,13 +58,13 @@ impl Decompressor for StoredDecoder {
 impl Default for ValueCompression {
     fn default() -> ValueCompression {
         ValueCompression {
+            search: Mutex::default(),
             work: Mutex::default(),
             no_dictionary: CompressionDictionary::new(Box::new(StoredDecoder(Decoder::default()))),
             dictionaries: Mutex::default(),
             reserved_bytes: AtomicU64::default(),
             flushed: Mutex::default(),
             is_rescan_due: AtomicBool::default(),
-            inflow_bytes: AtomicU64::default(),
             thread: OnceLock::new(),
         }
     }
@@ -115,11 +123,6 @@ impl ValueCompression {
     /// Whether [`ValueCompression::request_rescan`] was called since the last call.
     pub fn take_rescan(&self) -> bool {
         self.is_rescan_due.swap(false, Relaxed)
-    }
-
-    /// Counts bytes from files or other nodes that have arrived while memory was short. Returns the sum before them.
-    pub fn count_inflow(&self, bytes: u64) -> u64 {
-        self.inflow_bytes.fetch_add(bytes, Relaxed)
     }
 
     /// Whether there is anything that may have to be freed. Never waits.

@@ -2,16 +2,18 @@
 //!
 //! The thread is parked until the periodic tick finds the node near its limit. It then works in short slices with a sleep
 //! after each. So it seldom loses its core in the middle of a slice, though its priority is low. It holds a stripe only to
-//! copy values out and to put one back, and never the barrier.
+//! copy values out and to put one back, and never the barrier. Writers that outrun it continue its search themselves:
+//! see [`crate::room`].
 
 use larder_compress::{Backoff, GroupPath, Rejection};
 use larder_engine::Engine;
-use larder_engine::compression::CompressionWork;
+use larder_engine::compression::{CompressionSearch, CompressionWork};
 use larder_observe::process;
 use larder_store::{
-    AccessContext, CandidateChoice, CompressionCandidate, CompressionScope, CompressionWalk, Eviction, PlainValue,
-    each_prefix,
+    CandidateChoice, CompressionCandidate, CompressionDictionary, CompressionScope, CompressionWalk, Eviction, Key,
+    LockedKeys, PlainValue, each_prefix,
 };
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Values are compressed while this part of the memory limit is taken. The rest absorbs bursts of writes.
@@ -21,16 +23,12 @@ const PRESSURE_MIN: f64 = 0.75;
 const SLICE: Duration = Duration::from_micros(500);
 const PAUSE: Duration = Duration::from_micros(100);
 
-/// A thread that takes in data from a file or another node may spend one slice on each so many bytes of it.
-const INFLOW_BYTES_PER_SLICE: u64 = 8 * 1024;
+/// Writers give up after this many steps, which are two passes if no stripe has anything to offer.
+const STEPS_MAX: u32 = 2 * (larder_store::hash::STRIPES as u32 + 1);
 
-/// The pressures from which the target of a slot move and a replica do so. The target has to act before it evicts. A replica
-/// is as full as its primary, and delays its acknowledgements only if it has outgrown that.
-const IMPORT_PRESSURE_MIN: f64 = 0.85;
-const REPLICA_PRESSURE_MIN: f64 = 1.1;
-
-/// After this long without an access, a value is cold under every policy.
-const COLD_AFTER_MS: u64 = 60_000;
+/// They start to count again once they have saved this part of the limit, as 1/n, or this many bytes.
+const PAYOFF_PART: u64 = 512;
+const PAYOFF_BYTES_MAX: u64 = 256 << 10;
 
 /// A prefix may have its own dictionary for each so many bytes of the limit. That bounds dictionaries to 8 % of it.
 const LIMIT_BYTES_PER_GROUP: u64 = 8 << 20;
@@ -72,7 +70,8 @@ pub fn run(engine: &Engine) {
     let mut floods = FloodDetector::default();
     while !engine.is_stopping() {
         let is_due = is_wanted(engine);
-        if is_due && !floods.is_flooded(engine) && work_on(engine, |work| run_slice(engine, work)) {
+        // Writers that need room must not wait for a thread of low priority.
+        if is_due && !engine.store.awaits_compression() && !floods.is_flooded(engine) && run_slice(engine) {
             std::thread::sleep(PAUSE);
             continue;
         }
@@ -84,33 +83,42 @@ pub fn run(engine: &Engine) {
     }
 }
 
-/// Compresses on the calling thread while memory is short, after it has taken in `bytes` from a file or another node. That
-/// data is plain, so it may be several times the limit that it once fitted into. The caller holds no stripe.
-pub fn catch_up(engine: &Engine, bytes: u64) {
-    let pressure_min = if engine.loading.is_on() {
-        PRESSURE_MIN
-    } else if engine.store.is_replica() {
-        REPLICA_PRESSURE_MIN
-    } else {
-        IMPORT_PRESSURE_MIN
-    };
-    if engine.store.memory_pressure() < pressure_min {
-        return;
+/// Compresses for one slice on the calling thread while the store awaits that, and ends the turn if too little shrinks.
+/// Does nothing while another thread searches. The caller holds no stripe.
+pub(crate) fn take_turn(engine: &Engine) {
+    let store = &engine.store;
+    if !is_wanted(engine) {
+        return store.end_compression_turn();
     }
-    let before = engine.compression.count_inflow(bytes);
-    for _ in before / INFLOW_BYTES_PER_SLICE..(before + bytes) / INFLOW_BYTES_PER_SLICE {
-        if !is_wanted(engine) || !work_on(engine, |work| run_slice(engine, work)) {
-            return;
+    let Some(mut search) = engine.compression.search.try_lock_for(SLICE) else { return };
+    let payoff_bytes = (store.memory_max() / PAYOFF_PART).min(PAYOFF_BYTES_MAX);
+    let started = Instant::now();
+    while store.awaits_compression() && started.elapsed() < SLICE {
+        advance(engine, &mut search);
+        search.steps += 1;
+        let has_paid_off = search.saved_bytes > payoff_bytes;
+        if has_paid_off || search.steps == STEPS_MAX {
+            search.steps = 0;
+            search.saved_bytes = 0;
+            if !has_paid_off {
+                store.end_compression_turn();
+            }
         }
+    }
+}
+
+/// Compresses the value of a locked key in the database `db`, if that is allowed and pays.
+pub(crate) fn compress_locked(engine: &Engine, keys: &mut LockedKeys<'_>, db: usize, key: Key<'_>) {
+    if is_wanted(engine) && !is_exempt(engine, key.bytes) {
+        keys.compress(key, |value| work_on(engine, |work| encode(engine, work, db, value, false)).ok());
     }
 }
 
 /// Compresses every string that no rule exempts, even if it is hot or grows. Returns their number. The caller holds no stripe.
 pub fn compress_all(engine: &Engine) -> u64 {
-    work_on(engine, |work| {
-        let mut walk = CompressionWalk::new(CompressionScope::All);
-        std::iter::from_fn(|| step(engine, work, &mut walk, true)).sum()
-    })
+    let mut search = engine.compression.search.lock();
+    let mut walk = CompressionWalk::new(CompressionScope::All);
+    std::iter::from_fn(|| step(engine, &mut search, &mut walk, true)).sum()
 }
 
 /// Runs a closure on the compressor, after bringing that up to date with flushes, users and the memory limit.
@@ -144,10 +152,12 @@ fn forget_flushed(engine: &Engine, held: &mut Option<CompressionWork>) {
 /// Frees the dictionaries that have lost their last value, and the whole compressor if it has no more use.
 fn free_unused(engine: &Engine) {
     let compression = &engine.compression;
+    let Some(mut search) = compression.search.try_lock() else { return };
     let mut held = compression.work.lock();
     forget_flushed(engine, &mut held);
     if !engine.settings.compress_values() || (!is_wanted(engine) && compression.usage().values == 0) {
         *held = None;
+        *search = CompressionSearch::default();
     }
     if let Some(work) = held.as_mut() {
         work.compressor.drop_unused(|dictionary| dictionary.usage().values > 0);
@@ -156,74 +166,87 @@ fn free_unused(engine: &Engine) {
 }
 
 /// Continues the pass over the store for one slice. Returns whether it has more to do.
-fn run_slice(engine: &Engine, work: &mut CompressionWork) -> bool {
-    let mut walk = work.walk.take().unwrap_or_else(|| {
-        let is_rescan = engine.compression.take_rescan();
-        CompressionWalk::new(if is_rescan { CompressionScope::Cold } else { CompressionScope::Untried })
-    });
+fn run_slice(engine: &Engine) -> bool {
+    let mut search = engine.compression.search.lock();
     let started = Instant::now();
-    while step(engine, work, &mut walk, false).is_some() {
+    while advance(engine, &mut search) {
         if started.elapsed() >= SLICE {
-            work.walk = Some(walk);
             return true;
         }
     }
     false
 }
 
+/// Takes a step of the pass over the store, or of a new one. Returns whether the pass goes on.
+fn advance(engine: &Engine, search: &mut CompressionSearch) -> bool {
+    let mut walk = search.walk.take().unwrap_or_else(|| {
+        let is_rescan = engine.compression.take_rescan();
+        CompressionWalk::new(if is_rescan { CompressionScope::Cold } else { CompressionScope::Untried })
+    });
+    search.walk = step(engine, search, &mut walk, false).map(|_| walk);
+    search.walk.is_some()
+}
+
+fn is_exempt(engine: &Engine, key: &[u8]) -> bool {
+    engine.rules.has_any() && engine.rules.with_rule(key, |rule| rule.policy.compress) == Some(false)
+}
+
 /// Compresses the next few values of a walk. Returns how many were replaced, or `None` at its end.
-fn step(engine: &Engine, work: &mut CompressionWork, walk: &mut CompressionWalk, is_forced: bool) -> Option<u64> {
-    let compression = &engine.compression;
+fn step(engine: &Engine, search: &mut CompressionSearch, walk: &mut CompressionWalk, is_forced: bool) -> Option<u64> {
+    let Engine { store, compression, .. } = engine;
     let mut databases = Vec::new();
     let choose = |CompressionCandidate { db, key, .. }: CompressionCandidate<'_>| {
-        let is_exempt =
-            engine.rules.has_any() && engine.rules.with_rule(key, |rule| rule.policy.compress) == Some(false);
-        if is_exempt || (!is_forced && work.backoff.skips(db, longest_prefix(key))) {
+        if is_exempt(engine, key) || (!is_forced && search.backoff.skips(db, longest_prefix(key))) {
             return CandidateChoice::Decline;
         }
         databases.push(db);
         CandidateChoice::Copy
     };
-    let values = walk.step(&engine.store, heat_context(engine), choose)?;
-    let mut count = 0;
-    for (value, db) in values.iter().zip(databases) {
-        count += u64::from(compress_value(engine, work, db, value, is_forced));
+    let context = || store.context(engine.clock.now_ms());
+    let values = walk.step(store, context(), choose)?;
+    if values.is_empty() {
+        return Some(0);
     }
-    if !values.is_empty() {
+    let (results, has_trained) = work_on(engine, |work| {
+        let results = values.iter().zip(&databases).map(|(value, db)| encode(engine, work, *db, value, is_forced));
+        let results: Vec<_> = results.collect();
         let has_room = compression.dictionary_count() < groups_max(engine) * DICTIONARIES_PER_GROUP;
-        if work.compressor.train(has_room, |decoder| compression.register(decoder)) {
-            // Values that did not shrink may do so now.
-            work.backoff = Backoff::default();
-            compression.request_rescan();
+        (results, work.compressor.train(has_room, |decoder| compression.register(decoder)))
+    });
+    let mut count = 0;
+    for ((value, db), result) in values.iter().zip(databases).zip(results) {
+        // Backing off from samples would delay the dictionary that they need.
+        search.backoff.record(db, longest_prefix(value.key()), !matches!(result, Err(Rejection::Incompressible)));
+        match result {
+            Ok((dictionary, frame)) if store.install_compressed(value, &dictionary, &frame, context()) => {
+                count += 1;
+                search.saved_bytes += value.bytes().len().saturating_sub(frame.len()) as u64;
+            }
+            Ok(_) => {}
+            Err(_) => store.decline_compression(value),
         }
+    }
+    if has_trained {
+        // Values that did not shrink may do so now.
+        search.backoff = Backoff::default();
+        search.steps = 0;
+        compression.request_rescan();
     }
     Some(count)
 }
 
-/// Replaces a value by its compressed form or declines it. Returns whether it was replaced.
-fn compress_value(engine: &Engine, work: &mut CompressionWork, db: usize, value: &PlainValue, is_forced: bool) -> bool {
-    let (store, key) = (&engine.store, value.key());
-    let mut path = GroupPath::new(db, work.audiences.of(key));
-    each_prefix(key, |prefix| path.push(prefix));
-    match work.compressor.compress(&path, value.bytes(), is_forced) {
-        Ok(compressed) => {
-            work.backoff.record(db, longest_prefix(key), true);
-            let dictionary = compressed.dictionary.unwrap_or(&engine.compression.no_dictionary);
-            store.install_compressed(value, dictionary, compressed.frame, heat_context(engine))
-        }
-        Err(rejection) => {
-            // Backing off from samples would delay the dictionary that they need.
-            work.backoff.record(db, longest_prefix(key), rejection == Rejection::Sampled);
-            store.decline_compression(value);
-            false
-        }
-    }
-}
-
-/// The context that decides which values are cold. While the node loads, all are, though they look as if they were just used.
-fn heat_context(engine: &Engine) -> AccessContext {
-    let ahead_ms = if engine.loading.is_on() { COLD_AFTER_MS } else { 0 };
-    engine.store.context(engine.clock.now_ms() + ahead_ms)
+/// The dictionary for a value of the database `db`, and its compressed bytes.
+fn encode(
+    engine: &Engine,
+    work: &mut CompressionWork,
+    db: usize,
+    value: &PlainValue,
+    is_forced: bool,
+) -> Result<(Arc<CompressionDictionary>, Vec<u8>), Rejection> {
+    let mut path = GroupPath::new(db, work.audiences.of(value.key()));
+    each_prefix(value.key(), |prefix| path.push(prefix));
+    let compressed = work.compressor.compress(&path, value.bytes(), is_forced)?;
+    Ok((Arc::clone(compressed.dictionary.unwrap_or(&engine.compression.no_dictionary)), compressed.frame.to_vec()))
 }
 
 fn longest_prefix(key: &[u8]) -> &[u8] {
@@ -288,36 +311,6 @@ mod tests {
         assert!(at(300, 105_000, 90_000));
         assert!(at(400, 105_000, 90_000), "a short gap does not end it");
         assert!(!at(900, 105_000, 0));
-    }
-
-    #[test]
-    fn inflow_is_compressed_from_the_pressure_of_its_kind() {
-        for (is_loading, is_replica, pressure, idle_ms, is_compressed) in [
-            (true, false, 0.8, 0, true),
-            (false, false, 0.8, 5_000, false),
-            (false, false, 0.95, 5_000, true),
-            (false, false, 0.95, 0, false),
-            (false, true, 0.95, 5_000, false),
-            (false, true, 1.3, 5_000, true),
-        ] {
-            let mut client = TestClient::new();
-            client.clock.stop_at(1_000_000);
-            client.check("CONFIG SET maxmemory-policy noeviction maxmemory 1gb", "+OK");
-            for number in 0..500 {
-                client.check(&format!("SET page:{number} {}", "text".repeat(500)), "+OK");
-            }
-            client.clock.stop_at(1_000_000 + idle_ms);
-            let engine = &client.node;
-            let taken_bytes = engine.store.memory_pressure() * engine.store.memory_max() as f64;
-            engine.store.set_memory_max((taken_bytes / pressure) as u64);
-            engine.store.set_replica(is_replica);
-            if is_loading {
-                engine.loading.begin(0);
-            }
-            catch_up(engine, 4 << 20);
-            let count = engine.compression.usage().values;
-            assert_eq!(count > 0, is_compressed, "loading {is_loading}, replica {is_replica}, pressure {pressure}");
-        }
     }
 
     /// The length of a value's frame shows whether a secret is in the dictionary.

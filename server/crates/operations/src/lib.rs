@@ -22,6 +22,7 @@ pub mod origins;
 pub mod publishing;
 pub mod recording;
 pub mod roles;
+pub mod room;
 pub mod rules;
 pub mod saving;
 pub mod settings;

@@ -1,6 +1,6 @@
 //! Loading a snapshot from disk, while clients get the error `LOADING`.
 
-use crate::compression;
+use crate::room;
 use crate::sites::facts::{self, AUX_FACTS};
 use larder_base::files;
 use larder_engine::Engine;
@@ -236,7 +236,6 @@ impl SnapshotLoader {
     ///
     /// [`SnapshotLoadError`]. Keys before the error stay in the store.
     pub fn load_available(&mut self, engine: &Engine) -> Result<bool, SnapshotLoadError> {
-        let start = self.reader.offset();
         loop {
             let event = self.reader.next().map_err(SnapshotLoadError::Corrupt)?;
             self.findings.take(&event);
@@ -246,7 +245,7 @@ impl SnapshotLoader {
                 RdbEvent::Aux { name, value } if name == AUX_FACTS.as_bytes() => _ = facts::learn(engine, &value),
                 step => {
                     if let Some(is_over) = self.handle_metadata(step) {
-                        compression::catch_up(engine, self.reader.offset() - start);
+                        room::make_after_inflow(engine);
                         if is_over {
                             self.log_findings();
                         }

@@ -27,6 +27,7 @@ pub fn apply(engine: &Engine) {
         keepalive_s: live.tcp_keepalive().map_or(0, |time| time.as_secs()),
     });
     engine.store.set_memory_max(live.maxmemory().0);
+    engine.store.set_compression(live.compress_values());
     engine.store.set_evict_by_load_time(live.evict_by_load_time());
     engine.store.set_samples(live.maxmemory_samples());
     let decay_minutes = live.lfu_decay_time().map_or(0, |time| time.as_secs() / 60);

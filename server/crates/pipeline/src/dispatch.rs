@@ -19,6 +19,7 @@ use larder_engine::replication::{HeldReply, StreamMark};
 use larder_engine::row::{CommandGroup, Flags, LockScope};
 use larder_engine::session::{Pending, ReplyMode, Session, SessionKind};
 use larder_engine::{Engine, key_watchers, replication};
+use larder_operations::room::{self, Room};
 use larder_operations::{blocked_commands, recording, soft_expiry, tracking};
 use larder_request::error_reply::{BUSY, ErrorReply};
 use larder_request::reply::Reply;
@@ -678,6 +679,9 @@ impl Call<'_> {
         if is_recorded {
             recording::record_command(&mut cx, changes, outcome.is_ok());
         }
+        if cx.session.atomic.is_some() && engine.store.is_over() {
+            room::make_in_atomic_run(&mut cx);
+        }
         // `CLIENT CACHING` applies to one command or one transaction.
         let Session { tracking, queue, atomic, joined_loads, .. } = &mut *cx.session;
         if let Some(tracking) = tracking
@@ -723,10 +727,17 @@ impl Call<'_> {
         place(info, words, engine, places);
     }
 
-    /// Whether the node is over its memory limit and eviction cannot help. The caller holds no stripe.
+    /// Whether the node is over its memory limit and no room can be made. The caller holds no stripe.
     pub fn lacks_memory(&self) -> bool {
-        let store = &self.engine.store;
-        store.is_over() && !store.make_some_room(self.context, EVICTIONS_MAX) && !self.has_holes()
+        self.engine.store.is_over() && self.make_room() == Room::Lacking
+    }
+
+    /// Makes room for the request. The caller holds no stripe.
+    fn make_room(&self) -> Room {
+        match room::make(self.engine, self.context, EVICTIONS_MAX) {
+            Room::Lacking if self.has_holes() => Room::Made,
+            room => room,
+        }
     }
 
     /// Whether the request fits into free space inside segments. It needs at most one value of its longest word for

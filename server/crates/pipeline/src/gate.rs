@@ -80,12 +80,6 @@ pub fn subscriber(is_subscriber: bool, info: &CommandInfo) -> Result<(), ErrorRe
     )))
 }
 
-/// Whether there is memory for the command. `make_room` evicts keys if needed, and returns whether there is room.
-#[inline]
-pub fn memory(over: bool, flags: Flags, make_room: impl FnOnce() -> bool) -> Result<(), ErrorReply> {
-    if !over || make_room() || !flags.contains(Flags::DENYOOM) { Ok(()) } else { Err(ErrorReply::OutOfMemory) }
-}
-
 /// Whether the command may run while data is loading.
 #[inline]
 pub fn loading(is_loading: bool, flags: Flags) -> Result<(), ErrorReply> {
@@ -184,14 +178,6 @@ mod tests {
         assert_eq!(login(false, Flags::FAST), Err(ErrorReply::NoAuth));
         assert_eq!(login(false, Flags::FAST.union(Flags::NO_AUTH)), Ok(()));
         assert_eq!(login(true, Flags::FAST), Ok(()));
-    }
-
-    #[test]
-    fn keys_are_evicted_before_a_command_is_refused() {
-        assert_eq!(memory(false, Flags::DENYOOM, || unreachable!()), Ok(()));
-        assert_eq!(memory(true, Flags::DENYOOM, || true), Ok(()));
-        assert_eq!(memory(true, Flags::DENYOOM, || false), Err(ErrorReply::OutOfMemory));
-        assert_eq!(memory(true, Flags::FAST, || false), Ok(()));
     }
 
     #[test]

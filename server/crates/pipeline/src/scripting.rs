@@ -246,8 +246,10 @@ pub fn eval(cx: &mut Ctx<'_>) -> Outcome {
     with_runner(engine, |runner| {
         let (script, counts) = find_with_counts(runner, engine, cx.info, cx.words)?;
         // The stripes are locked, so nothing can be evicted now.
-        let is_over =
-            engine.store.is_over() && engine.store.eviction() == Eviction::NoEviction && !engine.store.delays_writes();
+        let is_over = engine.store.is_over()
+            && engine.store.eviction() == Eviction::NoEviction
+            && !engine.store.delays_writes()
+            && !engine.store.awaits_compression();
         let transaction = cx.session.atomic;
         let start = ScriptStart { info: cx.info, is_over, has_lease: transaction.is_some_and(|run| run.has_lease) };
         // Only a cluster still needs to know where the keys are.

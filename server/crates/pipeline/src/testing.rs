@@ -10,6 +10,7 @@ use larder_config::{Config, HostResources, LiveSettings, RawConfig, table};
 use larder_engine::barrier::BarrierPass;
 use larder_engine::clients::Client;
 pub use larder_engine::clock::testing::TestClock;
+use larder_engine::context::Wait;
 use larder_engine::replication::ReplicaInfo;
 use larder_engine::session::{Session, SessionKind};
 use larder_engine::tls::NodeTls;
@@ -210,9 +211,18 @@ impl TestClient {
             }
             starts.push((spans, start));
         }
-        starts.iter().for_each(|(spans, start)| batch.add(&buffer, &node, spans, *start));
         self.session.leases.granted_in_read = 0;
-        self.ended = batch.run(None, &buffer, &node, &mut self.session, &mut self.reply, pass);
+        loop {
+            starts.iter().for_each(|(spans, start)| batch.add(&buffer, &node, spans, *start));
+            self.ended = batch.run(None, &buffer, &node, &mut self.session, &mut self.reply, pass);
+            match self.ended {
+                BatchEnd::Wait { from, wait: Wait::Backpressure(_) } if node.store.awaits_compression() => {
+                    starts.retain(|(_, start)| *start >= from);
+                    batch.begin_range(&self.session);
+                }
+                _ => break,
+            }
+        }
         std::mem::take(&mut self.reply.out)
     }
 

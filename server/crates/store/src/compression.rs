@@ -15,8 +15,8 @@
 
 use super::arena::BlockRef;
 use super::hash::STRIPES;
+use super::locked_keys::LockedKeys;
 use super::pieces::PIECES_MAX;
-use super::policy::Eviction;
 use super::store::Store;
 use super::stripe::compression::CompressionCursor;
 use super::stripe::{AccessContext, Key, Stripe};
@@ -32,8 +32,8 @@ pub const COMPRESSIBLE_LEN_MIN: usize = 96;
 /// The longest value that can be compressed, in bytes. Reading it holds its stripe's lock for some hundred microseconds.
 pub const COMPRESSIBLE_LEN_MAX: usize = PIECES_MAX;
 
-/// The most segments that are released after a value has shrunk. Each takes some microseconds.
-const RELEASED_SEGMENTS_MAX: usize = 4;
+/// When the store awaits compression, hot values stay plain up to this part of the limit, as 1/n.
+const HOT_PART: u64 = 16;
 
 /// Restores the values that were compressed with one dictionary.
 pub trait Decompressor: Send + Sync {
@@ -166,6 +166,8 @@ pub struct PlainValue {
     pub(super) key: Box<[u8]>,
     pub(super) bytes: Vec<u8>,
     pub(super) scope: CompressionScope,
+    /// Whether it is compressed even if it is hot.
+    pub(super) is_urgent: bool,
 }
 
 impl PlainValue {
@@ -181,17 +183,21 @@ impl PlainValue {
 }
 
 /// One pass over all stripes in search of values to compress. It may be paused or dropped at any time.
+///
+/// While the store [awaits compression](Store::awaits_compression), the walk makes no pauses, and offers hot values, too.
 pub struct CompressionWalk {
     scope: CompressionScope,
     stripe: usize,
     /// The position in that stripe, `None` before its start.
     cursor: Option<CompressionCursor>,
+    /// The bytes of hot values that it may still leave plain although the store needs room.
+    hot_bytes_left: usize,
 }
 
 impl CompressionWalk {
     /// A walk that starts at the first stripe.
     pub fn new(scope: CompressionScope) -> CompressionWalk {
-        CompressionWalk { scope, stripe: 0, cursor: None }
+        CompressionWalk { scope, stripe: 0, cursor: None, hot_bytes_left: 0 }
     }
 
     /// Visits some records under one lock, for some microseconds. Returns the copies, which may be none, or `None` if
@@ -211,9 +217,20 @@ impl CompressionWalk {
         let mut copies = Vec::new();
         let mut choose =
             |db: usize, key: &[u8], len: usize| choose(CompressionCandidate { db: store.logical(db), key, len });
+        let is_urgent = store.awaits_compression();
         self.cursor = store.with_stripe(self.stripe, |stripe| {
-            let cursor = cursor.or_else(|| stripe.begin_compression(scope, context.now_ms))?;
-            stripe.offer_values(cursor, context, &mut choose, &mut copies)
+            let cursor = cursor.or_else(|| {
+                let cursor = stripe.begin_compression(scope, is_urgent, context.now_ms)?;
+                self.hot_bytes_left += usize::from(is_urgent) * (store.memory_max() / HOT_PART) as usize / STRIPES;
+                Some(cursor)
+            })?;
+            stripe.offer_values(
+                cursor,
+                is_urgent.then_some(&mut self.hot_bytes_left),
+                context,
+                &mut choose,
+                &mut copies,
+            )
         });
         self.stripe += usize::from(self.cursor.is_none());
         Some(copies)
@@ -234,13 +251,7 @@ impl Store {
     ) -> bool {
         let key = self.key(&plain.key);
         self.with_stripe(key.place.stripe(), |stripe| {
-            let is_installed = stripe.install_compressed(key, plain, dictionary, compressed, context);
-            for _ in 0..RELEASED_SEGMENTS_MAX {
-                if !(is_installed && stripe.arena.is_sparse() && stripe.release_segment()) {
-                    break;
-                }
-            }
-            is_installed
+            stripe.install_compressed(key, plain, dictionary, compressed, context)
         })
     }
 
@@ -251,10 +262,7 @@ impl Store {
         self.with_stripe(key.place.stripe(), |stripe| stripe.decline_compression(key, plain));
     }
 
-    /// Counts a read of a compressed value, and makes it plain if it is hot and there is room. Returns its record.
-    ///
-    /// A read evicts nothing itself. If the policy can evict, the value may take the store over its limit, and no other
-    /// follows until the excess is evicted.
+    /// Counts a read of a compressed value, and makes it plain if it is hot and fits into free room. Returns its record.
     #[cold]
     pub(super) fn read_compressed(
         &self,
@@ -268,17 +276,35 @@ impl Store {
         if !is_counted || !stripe.count_compressed_read(found) {
             return found;
         }
-        let entry = stripe.entry(found);
-        let can_evict = context.is_authoritative()
-            && eviction != Eviction::NoEviction
-            && (!eviction.volatile_only() || entry.expiry().is_some());
-        let is_full = if can_evict { self.is_over() } else { self.memory_limit.is_near_limit_for(entry.value().len()) };
-        if is_full {
+        let len = stripe.entry(found).value().len();
+        // Pieces take a little more than their bytes.
+        if self.memory_limit.is_near_limit_for(len + len / 8 + self.memory_limit.turn.headroom()) {
             return found;
         }
         let block = stripe.make_plain(key, found, context);
         self.update_accounting(stripe);
         block
+    }
+}
+
+impl LockedKeys<'_> {
+    /// Compresses the value of a locked key at once, if it is a plain string that was not declined.
+    ///
+    /// `compress` returns the dictionary and the compressed bytes, or `None` to decline. It must not use the store.
+    pub fn compress(
+        &mut self,
+        key: Key<'_>,
+        compress: impl FnOnce(&PlainValue) -> Option<(Arc<CompressionDictionary>, Vec<u8>)>,
+    ) {
+        let scope = CompressionScope::Untried;
+        let Some(entry) = self.entry(key).filter(|entry| entry.candidate_len(scope).is_some()) else { return };
+        let plain = entry.plain_value(self.db, scope, true);
+        self.wrote = true;
+        let stripe = self.held.stripe_mut(key.place.stripe());
+        match compress(&plain) {
+            Some((dictionary, frame)) => _ = stripe.install_compressed(key, &plain, &dictionary, &frame, self.context),
+            None => stripe.decline_compression(key, &plain),
+        }
     }
 }
 

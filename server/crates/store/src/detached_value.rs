@@ -54,6 +54,10 @@ impl DetachedValue {
         DetachedValue { frame, ..DetachedValue::copy_of(entry) }
     }
 
+    pub(super) fn is_compressed(&self) -> bool {
+        self.frame.is_some()
+    }
+
     /// The plain bytes and the compressed form, if the value has one.
     pub(super) fn into_compressed(self) -> Option<(Vec<u8>, DetachedFrame)> {
         match self.value {

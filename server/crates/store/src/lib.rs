@@ -5,6 +5,7 @@ mod access_context;
 pub mod arena;
 mod compressed_value;
 mod compression;
+mod compression_turn;
 mod defragmenter;
 mod detached_value;
 mod edit;

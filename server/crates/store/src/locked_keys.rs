@@ -388,10 +388,16 @@ impl<'a> LockedKeys<'a> {
     pub fn put(&mut self, key: Key<'_>, mut taken: DetachedValue) {
         let (expiry, date, frequency) = (taken.expiry, taken.date, taken.frequency);
         let labels = std::mem::take(&mut taken.labels);
+        let eviction = self.context.eviction;
+        if taken.is_compressed() {
+            // The value is plain only for a moment.
+            self.context.eviction = Eviction::NoEviction;
+        }
         match taken.value() {
             NewValue::Object(object) => self.set_object(key, object, expiry),
             value => self.set(key, value, expiry),
         }
+        self.context.eviction = eviction;
         if let Some(date) = date {
             self.set_write_time(key, date);
         }
@@ -403,7 +409,8 @@ impl<'a> LockedKeys<'a> {
             self.set_frequency(key, frequency);
         }
         if let Some((bytes, frame)) = taken.into_compressed() {
-            let plain = PlainValue { db: self.db, key: key.bytes.into(), bytes, scope: CompressionScope::All };
+            let plain =
+                PlainValue { db: self.db, key: key.bytes.into(), bytes, scope: CompressionScope::All, is_urgent: true };
             let context = self.context;
             let stripe = self.held.stripe_mut(key.place.stripe());
             stripe.install_compressed(key, &plain, &frame.dictionary, &frame.bytes, context);

@@ -6,8 +6,11 @@
 //! Any other insert near the limit evicts from its own stripe, or from one of a few random ones whose queue age is
 //! clearly lower, because its records are worth less. The stripe gives up records and, once it is sparse enough, a
 //! segment. So the stripes behave like one cache without a shared queue.
+//!
+//! Nothing is evicted while [compression has the turn](super::compression_turn).
 
 use super::arena::BlockRef;
+use super::compression_turn::CompressionTurn;
 use super::evict::duel::{self, Duel};
 use super::filled_stripes::FilledStripes;
 use super::hash::{KeyPlace, STRIPES};
@@ -38,6 +41,10 @@ const INDEX_PART: u64 = 16;
 /// Values below this part of the smallest limit, as 1/n, are not compared with any limit.
 const CHECKED_PART: u64 = 16;
 
+/// While compression has the turn, one command may exceed the limit by this part, as 1/n, before it evicts. A store
+/// that is as far below its limit has room again.
+const OVERDRAFT_PART: u64 = 8;
+
 /// The most evictions in one call, which bounds the caller's delay.
 const EVICTIONS_MAX: usize = 4096;
 
@@ -54,6 +61,9 @@ pub(super) struct MemoryLimit {
     age: AtomicU64,
     pub filled: FilledStripes,
     pub resident: ResidentWatch,
+    pub turn: CompressionTurn,
+    /// The least excess since the limit was set. It is 0, except while the store shrinks to a lower limit.
+    excess_min: AtomicU64,
     /// Measures the resident memory of the process.
     resident_bytes: OnceLock<fn() -> u64>,
     /// Bytes by which stripes have grown since the last measurement that growth has caused.
@@ -83,6 +93,8 @@ impl MemoryLimit {
             age: AtomicU64::new(0f64.to_bits()),
             filled: FilledStripes::default(),
             resident: ResidentWatch::default(),
+            turn: CompressionTurn::default(),
+            excess_min: AtomicU64::new(0),
             resident_bytes: OnceLock::new(),
             grown: AtomicU64::new(0),
             quota_min: Mutex::new(0),
@@ -107,6 +119,10 @@ impl MemoryLimit {
             if grown >= resident::measurement_step(limit) {
                 self.grown.store(0, Relaxed);
                 self.watch_resident(SampleCause::Growth);
+                if self.excess((limit / OVERDRAFT_PART) as usize) == 0 {
+                    self.excess_min.store(0, Relaxed);
+                    self.turn.restart(limit);
+                }
             }
         }
     }
@@ -130,6 +146,7 @@ impl MemoryLimit {
     pub fn set_memory_max(&self, bytes: u64) {
         let quota_min = self.quota_min.lock();
         self.limit.store(bytes, Relaxed);
+        self.excess_min.store(self.excess(0), Relaxed);
         self.checked_bytes_min.store(checked_bytes_min(bytes, *quota_min), Relaxed);
         drop(quota_min);
         let mut duel = self.duel.lock();
@@ -194,6 +211,11 @@ impl MemoryLimit {
             return 0;
         }
         (self.bound_bytes() + more as u64).saturating_sub(limit)
+    }
+
+    /// Whether a command that needs `more` bytes leaves it to compression to make room afterwards.
+    fn may_overdraw(&self, more: usize) -> bool {
+        self.turn.is_on() && self.excess(more) <= self.excess_min.load(Relaxed) + self.memory_max() / OVERDRAFT_PART
     }
 
     /// Measures the resident memory. `None` before the first tick.
@@ -337,7 +359,7 @@ impl Store {
             if held.stripe_mut(number).compact() {
                 continue;
             }
-            if !self.evict_one(held, number, context) {
+            if self.memory_limit.may_overdraw(lacking) || !self.evict_one(held, number, context) {
                 return;
             }
         }
@@ -347,9 +369,10 @@ impl Store {
     /// between.
     ///
     /// Returns `false` if nothing could be evicted although the limit is exceeded.
-    pub fn make_some_room(&self, context: AccessContext, keys_max: usize) -> bool {
+    pub fn evict_excess(&self, context: AccessContext, keys_max: usize) -> bool {
         for evicted in 0..keys_max {
             if self.memory_limit.excess(0) == 0 {
+                self.memory_limit.excess_min.store(0, Relaxed);
                 return true;
             }
             let number = self.lowest_age_stripe(self.memory_limit.filled.random());
@@ -384,11 +407,42 @@ impl Store {
         holes as u64
     }
 
-    /// Whether the store is over its limit: by its own count, or by so much resident memory that it
+    /// Says whether the store's owner compresses values when [`Store::awaits_compression`]. Follows each change of the limit.
+    pub fn set_compression(&self, is_enabled: bool) {
+        self.memory_limit.turn.set_enabled(is_enabled, self.memory_max());
+    }
+
+    /// Whether the store needs room, and evicts nothing before [`Store::end_compression_turn`].
+    pub fn awaits_compression(&self) -> bool {
+        let headroom = self.memory_limit.turn.headroom();
+        headroom > 0 && self.memory_limit.excess(headroom) > 0
+    }
+
+    /// Notes that no more values shrink, so that keys may be evicted.
+    pub fn end_compression_turn(&self) {
+        self.memory_limit.turn.end(self.memory_max());
+    }
+
+    /// Gives compression its turns back if they were left out because the store evicts in any case. Returns whether so.
+    pub fn resume_compression_turns(&self) -> bool {
+        let overflows = self.memory_limit.turn.overflows();
+        if overflows {
+            self.memory_limit.turn.restart(self.memory_max());
+        }
+        overflows
+    }
+
+    /// Whether the store is within its limit, or closer to it than at any earlier call since the limit was lowered.
+    pub fn has_gained_room(&self) -> bool {
+        let excess = self.memory_limit.excess(0);
+        excess < self.memory_limit.excess_min.fetch_min(excess, Relaxed) || excess == 0
+    }
+
+    /// Whether the store needs room: by its own count, or by so much resident memory that it
     /// [delays writes](Store::delays_writes).
     #[inline]
     pub fn is_over(&self) -> bool {
-        self.memory_limit.excess(0) > 0 || self.memory_limit.resident.is_delaying()
+        self.memory_limit.excess(self.memory_limit.turn.headroom()) > 0 || self.memory_limit.resident.is_delaying()
     }
 
     /// Evicts one record from a locked stripe or from a better candidate.

@@ -646,6 +646,10 @@ impl Store {
             self.memory_limit.add_reserved(reserve - stripe.accounted_reserve);
             stripe.accounted_reserve = reserve;
         }
+        if stripe.compression.unreported_bytes > 0 {
+            let bytes = std::mem::take(&mut stripe.compression.unreported_bytes);
+            self.memory_limit.turn.count_written(bytes, self.memory_max());
+        }
         if !stripe.discarded.is_empty() {
             let values = std::mem::take(&mut stripe.discarded);
             self.lazily_freed.fetch_add(values.len() as u64, Relaxed);

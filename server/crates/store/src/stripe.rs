@@ -133,7 +133,7 @@ pub struct Stripe {
     hits_taken: u64,
     /// The records that hold a collection, in all databases.
     pub(super) collections: usize,
-    compression: CompressionSchedule,
+    pub(super) compression: CompressionSchedule,
     /// The fields of hashes that were removed because they had expired.
     pub(super) expired_fields: u64,
     insert_hints: InsertHints,

@@ -322,7 +322,7 @@ impl StoreCheck {
 
     /// Brings the store under its limit, as the dispatcher does before each command. Returns whether there is room.
     fn make_room(&self) -> bool {
-        self.store.make_some_room(self.context(), 4096);
+        self.store.evict_excess(self.context(), 4096);
         !self.store.is_over()
     }
 

@@ -13,8 +13,8 @@ use larder_engine::databases::{self, MissingDatabase};
 use larder_engine::replication::RestoredStream;
 use larder_engine::row::Flags;
 use larder_operations::aof::AofStart;
-use larder_operations::compression;
 use larder_operations::loading::{SnapshotLoadError, SnapshotLoader};
+use larder_operations::room;
 use larder_persist::aof::command_reader::{AofCommand, AofFormatError, CommandReader};
 use larder_replication::history::ReplicationHistory;
 use std::fmt;
@@ -344,7 +344,7 @@ impl<'a> AofLoader<'a> {
         let mut commands = Vec::new();
         let collected = self.collect_commands(reader, &mut commands, transaction);
         let ran = if commands.is_empty() { Ok(()) } else { replay.run(&commands) };
-        compression::catch_up(self.engine, commands.len() as u64);
+        room::make_after_inflow(self.engine);
         ran.map_err(|_| AofLoadProblem::TooLarge { offset: reader.offset() }).and(collected)
     }
 

@@ -126,7 +126,8 @@ impl<'a> SiteKey<'a> {
             self.all.engine.rules.with_rule(self.key.bytes, |rule| rule.policy.memory_max).filter(|max| *max > 0);
         // Under a policy that finds nothing to evict, the excess would grow without end.
         let excess_max = if self.all.context.eviction == Eviction::NoEviction { 0 } else { store.memory_max() / 16 };
-        let is_full = store.is_over() && store.used_bytes() >= store.memory_max() + excess_max;
+        let is_full =
+            store.is_over() && !store.awaits_compression() && store.used_bytes() >= store.memory_max() + excess_max;
         bytes <= store.value_bytes_max()
             && limit.is_none_or(|limit| bytes as u64 <= limit)
             && (!is_full || bytes <= self.size)

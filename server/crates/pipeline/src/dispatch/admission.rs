@@ -18,7 +18,8 @@ use larder_engine::saving::DiskProblem;
 use larder_engine::session::{Session, SessionKind};
 use larder_engine::transaction::TransactionQueue;
 use larder_engine::value_size;
-use larder_operations::{compression, saving};
+use larder_operations::room::{self, Room};
+use larder_operations::saving;
 use larder_request::error_reply::ErrorReply;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
@@ -50,7 +51,7 @@ pub enum Caller<'a> {
 /// What the admission of a script's commands depends on.
 pub struct ScriptState {
     pub is_read_only: bool,
-    /// Whether the node was over its memory limit at the start, eviction could not help, and the script does not allow that.
+    /// Whether the node was over its memory limit at the start, no room could be made, and the script does not allow that.
     pub lacks_memory: bool,
     pub has_written: bool,
     pub may_cross_slots: bool,
@@ -161,19 +162,9 @@ impl Call<'_> {
             Gate::Login => gate::login(!engine.users.need_login(), info.row.flags)?,
             Gate::UserLimits => return self.pass_user_limits(info, session),
             Gate::Permissions => return self.pass_permissions(caller, info, session),
-            Gate::Peer if session.kind == SessionKind::SlotImport => {
-                compression::catch_up(engine, self.words.byte_len() as u64);
-            }
             Gate::ConnectionLimits => self.admit_connection(info, session)?,
             Gate::Cluster => return self.pass_cluster_gate(caller, info, flags, session),
-            Gate::Memory
-                if matches!(caller, Caller::Request { .. })
-                    && (flags.contains(Flags::DENYOOM) || info.row.scope == LockScope::Script)
-                    && engine.store.delays_writes() =>
-            {
-                return Ok(self.push_back());
-            }
-            Gate::Memory => self.pass_memory_gate(caller, self.flags_of_call(caller, info, flags))?,
+            Gate::Memory => return self.pass_memory_gate(caller, info, flags),
             Gate::Disk => self.pass_disk_gate(caller, self.flags_of_call(caller, info, flags))?,
             Gate::Replication => {
                 let flags = self.flags_of_call(caller, info, flags);
@@ -237,20 +228,35 @@ impl Call<'_> {
         Ok(CommandRoute::Local)
     }
 
-    fn pass_memory_gate(&self, caller: Caller<'_>, flags: Flags) -> Result<(), ErrorReply> {
-        let evict = || self.engine.store.make_some_room(self.context, EVICTIONS_MAX);
-        match caller {
-            // A script holds locks, so keys were evicted before its start.
-            Caller::Script(_) => gate::memory(true, flags, || false),
-            Caller::ScriptStart { .. } => gate::memory(true, flags, || false).map_err(|_| {
-                ErrorReply::text(
-                    "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'",
-                )
-            }),
-            Caller::Fill => gate::memory(true, flags, evict),
+    fn pass_memory_gate(
+        &self,
+        caller: Caller<'_>,
+        info: &CommandInfo,
+        flags: Flags,
+    ) -> Result<CommandRoute, ErrorReply> {
+        let store = &self.engine.store;
+        let is_script = info.row.scope == LockScope::Script;
+        let may_write = is_script || flags.intersects(Flags::WRITE | Flags::DENYOOM | Flags::RUNS_COMMANDS);
+        let flags = self.flags_of_call(caller, info, flags);
+        let needs_memory = flags.contains(Flags::DENYOOM);
+        let room = match caller {
+            // A script holds locks, so room was made before its start.
+            Caller::Script(_) | Caller::ScriptStart { .. } => Room::Lacking,
+            Caller::Fill => room::make(self.engine, self.context, EVICTIONS_MAX),
+            _ if (needs_memory || is_script) && store.delays_writes() => Room::Pending,
             // Nothing is evicted during a pause. Commands that need memory wait for its end.
-            _ if self.engine.clients.paused().is_some() => Ok(()),
-            _ => gate::memory(true, flags, || evict() || self.has_holes()),
+            _ if self.engine.clients.paused().is_some() => Room::Made,
+            // Compression would make reads slow.
+            _ if !may_write && store.awaits_compression() => Room::Made,
+            _ => self.make_room(),
+        };
+        match (room, caller) {
+            (Room::Pending, _) if may_write => Ok(self.push_back()),
+            (Room::Lacking, Caller::ScriptStart { .. }) if needs_memory => Err(ErrorReply::text(
+                "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'",
+            )),
+            (Room::Lacking, _) if needs_memory => Err(ErrorReply::OutOfMemory),
+            _ => Ok(CommandRoute::Local),
         }
     }
 

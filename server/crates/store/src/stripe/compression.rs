@@ -12,6 +12,7 @@ use super::super::compression::{
     COMPRESSIBLE_LEN_MIN, CandidateChoice, CompressionDictionary, CompressionScope, PlainValue,
 };
 use super::super::header::{BlockKind, CLOCK_STEP_MS, Header};
+use super::super::pages::SEGMENT_BYTES;
 use super::super::pieces::{self, PIECE_LEN};
 use super::super::policy::{PolicyFamily, lfu};
 use super::super::record::{self, NewValue, PlacedValue, ValueRef};
@@ -37,9 +38,15 @@ const STEP_RECORDS: usize = 256;
 /// A step ends once it has copied this many bytes.
 const STEP_BYTES: usize = 32 * 1024;
 
+/// The segments that may be released after a value has shrunk, beyond those that it took. Each takes some microseconds.
+const RELEASED_SEGMENTS_MIN: usize = 4;
+
 /// A pass is due when new values make up this part of the stripe, as 1/n. Each fruitless pass doubles the amount.
 const WRITTEN_PART: usize = 16;
 const FRUITLESS_PASSES_MAX: u32 = 6;
+
+/// For a store that awaits compression, a pass is due when this part of the stripe is untried, as 1/n.
+const URGENT_PART: usize = 64;
 
 /// Otherwise passes are this far apart, for each key of the stripe and at least. That is below 1 % of a core for a node.
 const PAUSE_MS_PER_KEY: u64 = 2;
@@ -47,15 +54,29 @@ const PAUSE_MS_MIN: u64 = 1_000;
 
 /// Decides when a stripe is worth another pass.
 #[derive(Default)]
-pub(super) struct CompressionSchedule {
+pub(crate) struct CompressionSchedule {
     /// Bytes of compressible values that were written since the last pass began.
-    pub written_bytes: usize,
+    written_bytes: usize,
+    /// The same since the store last asked.
+    pub unreported_bytes: usize,
+    /// Bytes of values that are plain because they were hot while the store had room.
+    hot_bytes: usize,
+    /// The stripe's hits when the last pass began.
+    hits: u64,
     /// Whether the last pass may have left values that were neither compressed nor declined.
     has_untried: bool,
     /// Passes that began since a value was compressed.
     fruitless_passes: u32,
     /// When the last pass began, as Unix time in milliseconds.
     began_ms: u64,
+}
+
+impl CompressionSchedule {
+    #[inline]
+    pub fn count_written(&mut self, bytes: usize) {
+        self.written_bytes += bytes;
+        self.unreported_bytes += bytes;
+    }
 }
 
 /// The position of a pass over a stripe.
@@ -69,6 +90,8 @@ pub(crate) struct CompressionCursor {
     visited: usize,
     /// Whether the pass has met a value that it did not decline.
     has_untried: bool,
+    /// Whether the stripe was read since the pass before. If not, its values only look hot because they are new.
+    is_read: bool,
 }
 
 impl CacheEntry<'_> {
@@ -96,8 +119,15 @@ impl CacheEntry<'_> {
         }
     }
 
+    /// A copy of the value, which is a plain string in the physical database `db`.
+    pub(crate) fn plain_value(self, db: usize, scope: CompressionScope, is_urgent: bool) -> PlainValue {
+        let mut bytes = Vec::with_capacity(self.value().len());
+        self.value().append_to(&mut bytes);
+        PlainValue { db, key: self.key().into(), bytes, scope, is_urgent }
+    }
+
     /// The length of the value, if it is a plain string within the scope, be it hot or cold.
-    fn candidate_len(self, scope: CompressionScope) -> Option<usize> {
+    pub(crate) fn candidate_len(self, scope: CompressionScope) -> Option<usize> {
         let header = record::header(self.at);
         let (len, is_declined) = match header.kind() {
             BlockKind::Bytes => (header.value_len(), false),
@@ -130,13 +160,23 @@ impl CacheEntry<'_> {
 
 impl Stripe {
     /// Begins a pass, unless it would find too little.
-    pub(crate) fn begin_compression(&mut self, scope: CompressionScope, now_ms: u64) -> Option<CompressionCursor> {
-        if scope == CompressionScope::Untried && !self.is_compression_due(now_ms) {
+    pub(crate) fn begin_compression(
+        &mut self,
+        scope: CompressionScope,
+        is_urgent: bool,
+        now_ms: u64,
+    ) -> Option<CompressionCursor> {
+        if scope == CompressionScope::Untried && !self.is_compression_due(is_urgent, now_ms) {
             return None;
         }
-        let fruitless_passes = (self.compression.fruitless_passes + 1).min(FRUITLESS_PASSES_MAX);
-        self.compression =
-            CompressionSchedule { written_bytes: 0, has_untried: true, fruitless_passes, began_ms: now_ms };
+        let is_read = self.compression.hits != self.counters.hits;
+        self.compression = CompressionSchedule {
+            hits: self.counters.hits,
+            has_untried: true,
+            fruitless_passes: (self.compression.fruitless_passes + 1).min(FRUITLESS_PASSES_MAX),
+            began_ms: now_ms,
+            ..CompressionSchedule::default()
+        };
         Some(CompressionCursor {
             scope,
             db: 0,
@@ -144,11 +184,16 @@ impl Stripe {
             leaf: LeafPosition::default(),
             visited: 0,
             has_untried: false,
+            is_read,
         })
     }
 
-    fn is_compression_due(&self, now_ms: u64) -> bool {
-        let CompressionSchedule { written_bytes, has_untried, fruitless_passes, began_ms } = self.compression;
+    fn is_compression_due(&self, is_urgent: bool, now_ms: u64) -> bool {
+        let CompressionSchedule { written_bytes, hot_bytes, has_untried, fruitless_passes, began_ms, .. } =
+            self.compression;
+        if is_urgent {
+            return written_bytes + hot_bytes > self.live_bytes() / URGENT_PART;
+        }
         if written_bytes == 0 && !has_untried {
             return false;
         }
@@ -158,9 +203,12 @@ impl Stripe {
 
     /// Offers the next values to `choose`, with their database, key and length, and adds those that it wants to
     /// `copies`. Returns where to go on, or `None` at the end of the stripe.
+    ///
+    /// With `hot_bytes_left`, only so many more bytes of hot values stay plain.
     pub(crate) fn offer_values(
         &mut self,
         mut cursor: CompressionCursor,
+        mut hot_bytes_left: Option<&mut usize>,
         context: AccessContext,
         choose: &mut impl FnMut(usize, &[u8], usize) -> CandidateChoice,
         copies: &mut Vec<PlainValue>,
@@ -179,7 +227,8 @@ impl Stripe {
                 }
                 records += 1;
                 cursor.visited += 1;
-                if let Some(copy) = self.offer_value(found, &mut cursor, context, choose) {
+                if let Some(copy) = self.offer_value(found, &mut cursor, hot_bytes_left.as_deref_mut(), context, choose)
+                {
                     bytes += copy.bytes.len();
                     copies.push(copy);
                 }
@@ -212,22 +261,26 @@ impl Stripe {
         &mut self,
         found: BlockRef,
         cursor: &mut CompressionCursor,
+        hot_bytes_left: Option<&mut usize>,
         context: AccessContext,
         choose: &mut impl FnMut(usize, &[u8], usize) -> CandidateChoice,
     ) -> Option<PlainValue> {
         let (entry, scope) = (self.entry(found), cursor.scope);
         let len = entry.candidate_len(scope)?;
-        let is_offered = scope == CompressionScope::All || entry.is_cold(context);
+        let is_urgent = hot_bytes_left.is_some();
+        let mut is_offered = scope == CompressionScope::All || entry.is_cold(context);
+        match hot_bytes_left {
+            Some(left) if !is_offered && cursor.is_read && *left >= len => *left -= len,
+            Some(_) => is_offered = true,
+            None => {}
+        }
         let choice = if is_offered { choose(cursor.db, entry.key(), len) } else { CandidateChoice::Postpone };
         cursor.has_untried |= choice != CandidateChoice::Decline;
         match choice {
-            CandidateChoice::Copy => {
-                let mut bytes = Vec::with_capacity(len);
-                entry.value().append_to(&mut bytes);
-                return Some(PlainValue { db: cursor.db, key: entry.key().into(), bytes, scope });
-            }
+            CandidateChoice::Copy => return Some(entry.plain_value(cursor.db, scope, is_urgent)),
             CandidateChoice::Decline => self.decline(found),
-            CandidateChoice::Postpone => {}
+            CandidateChoice::Postpone if is_urgent => {}
+            CandidateChoice::Postpone => self.compression.hot_bytes += len,
         }
         None
     }
@@ -269,7 +322,7 @@ impl Stripe {
         let Some(found) = self.find_unchanged(key, plain) else { return false };
         let len = plain.bytes.len();
         if plain.scope != CompressionScope::All {
-            if !self.entry(found).is_cold(context) {
+            if !plain.is_urgent && !self.entry(found).is_cold(context) {
                 return false;
             }
             if compressed.len() + OVERHEAD_BYTES >= len {
@@ -282,6 +335,11 @@ impl Stripe {
         let block = self.replace_stored_form(key, found, record::place_in_pieces(&stored));
         pieces::set_marks(self.arena.at(block), if is_edited { COMPRESSED | EDITED } else { COMPRESSED });
         self.compression.fruitless_passes = 0;
+        for _ in 0..RELEASED_SEGMENTS_MIN + len / SEGMENT_BYTES {
+            if !(self.arena.is_sparse() && self.release_segment()) {
+                break;
+            }
+        }
         true
     }
 
@@ -302,6 +360,8 @@ impl Stripe {
             self.decline(block);
         } else {
             self.compression.has_untried = true;
+            self.compression.hot_bytes += bytes.len();
+            self.compression.unreported_bytes += bytes.len();
         }
         block
     }

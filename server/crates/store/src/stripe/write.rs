@@ -1,6 +1,7 @@
 //! Writes to the records of a stripe: set, edit, change the expiry, delete.
 
 use super::super::compressed_value::is_compressed;
+use super::super::compression::{COMPRESSIBLE_LEN_MAX, COMPRESSIBLE_LEN_MIN};
 use super::super::edit::TouchedRanges;
 use super::super::evict::load_cost::LoadCost;
 use super::super::header::{BlockKind, Header};
@@ -31,7 +32,7 @@ impl Stripe {
             self.collections += 1;
         }
         if let Some(len) = placed.compressible_len() {
-            self.compression.written_bytes += len;
+            self.compression.count_written(len);
         }
         let units = placed.units(db, key.bytes.len(), expiry.is_some());
         match self.find(db, key) {
@@ -360,7 +361,7 @@ impl Stripe {
         change: impl FnOnce(&mut [u8]),
     ) {
         let (_, found) = self.find_live(db, key, context).expect("only existing keys are edited");
-        let found = if is_compressed(self.arena.at(found)) { self.make_plain(key, found, context) } else { found };
+        let was_compressed = is_compressed(self.arena.at(found));
         self.capture_before_edit(found, touches);
         let at = self.arena.at(found);
         let header = record::header(at);
@@ -380,7 +381,13 @@ impl Stripe {
         }
         change(&mut text);
         let (expiry, date) = (record::expiry(at), record::date(at));
-        self.put(db, key, NewValue::built(&mut text).place().dated(date), expiry, context);
+        // A buffer is never compressed, so a cold value gets one only with its second edit.
+        let is_compressible = was_compressed && (COMPRESSIBLE_LEN_MIN..=COMPRESSIBLE_LEN_MAX).contains(&text.len());
+        let placed = if is_compressible { NewValue::Verbatim(&text) } else { NewValue::built(&mut text) }.place();
+        if placed.shape == BlockKind::Pieces && !self.begin_chain(db, key, placed.pieces()) {
+            placed.pieces().rchunks_exact(pieces::PIECE_LEN).for_each(|piece| self.add_piece(piece));
+        }
+        self.put(db, key, placed.dated(date), expiry, context);
     }
 
     /// The bytes by which memory grows when a string is [edited](Stripe::edit) at a length of `len_min` bytes; 0 if it
