@@ -4,15 +4,18 @@
 //! takes it far beyond its limit.
 
 use crate::compression;
+use larder_base::user_data::UserData;
 use larder_engine::Engine;
 use larder_engine::context::Ctx;
-use larder_store::{AccessContext, ExpiryMode};
+use larder_store::{AccessContext, ExpiryMode, each_prefix};
 
 /// A replica is as full as its primary. It delays its acknowledgements only from this pressure, when it has outgrown that.
 const REPLICA_PRESSURE_MIN: f64 = 1.1;
 
 /// Only a transaction or script that writes much takes a node beyond this pressure.
 const ATOMIC_PRESSURE_MIN: f64 = 1.02;
+
+const LOGGED_KEY_LEN_MAX: usize = 128;
 
 /// What [`make`] has achieved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +71,20 @@ pub fn make_in_atomic_run(cx: &mut Ctx<'_>) {
             }
         }
     }
+}
+
+/// Warns once if a key was evicted that looks like a queue, which no application can load again. Called at every tick.
+pub fn log_evicted_queue(engine: &Engine) {
+    let Some(mut key) = engine.store.activity.take_evicted_queue() else { return };
+    key.truncate(LOGGED_KEY_LEN_MAX);
+    let mut prefix_len = key.len();
+    each_prefix(&key, |prefix| prefix_len = prefix_len.min(prefix.len()));
+    tracing::warn!(
+        "the list or stream '{}' has no TTL, and was evicted for lack of memory. To keep such keys, run: \
+         CACHE.RULE SET {} evict off",
+        UserData(key.escape_ascii()),
+        UserData(key[..prefix_len].escape_ascii()),
+    );
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The node's periodic work.
 
-use crate::{aof, compression, saving, soft_expiry, tracking};
+use crate::{aof, compression, room, saving, soft_expiry, tracking};
 use larder_base::ticks;
 use larder_engine::Engine;
 use larder_observe::process;
@@ -17,6 +17,7 @@ pub fn run(engine: &Engine, now_ms: u64, second: Option<u64>) {
     engine.stats.memory_peak.fetch_max(used_bytes, Relaxed);
     engine.store.watch_resident(process::anonymous_bytes);
     compression::wake_if_needed(engine, second.is_some());
+    room::log_evicted_queue(engine);
     crate::client_eviction::evict_clients(engine);
     tracking::trim(engine);
     soft_expiry::invalidate_stale(engine, now_ms);

@@ -37,6 +37,8 @@ pub struct RulePolicy {
     pub warm: bool,
     /// Whether cold values may be compressed.
     pub compress: bool,
+    /// Whether the keys may be evicted to make room.
+    pub evict: bool,
     /// The maximum age of the copies from which other nodes of the cluster answer reads. 0 means no copies.
     pub hot_copies: Duration,
     /// What other sites learn of changes. `None` if the keys are local.
@@ -71,6 +73,7 @@ impl Default for RulePolicy {
             circuit_breaker: None,
             warm: true,
             compress: true,
+            evict: true,
             hot_copies: Duration::ZERO,
             sites: None,
             entries_max: 0,
@@ -249,6 +252,12 @@ pub const RULE_FIELDS: &[RuleField] = &[
         format: |policy| (!policy.compress).then(|| "off".to_owned()),
     },
     RuleField {
+        name: "evict",
+        doc: "on or off: whether a full node may evict the keys. Turn it off for queues and locks. The default is on.",
+        parse: |policy, text| switch(text).map(|on| policy.evict = on),
+        format: |policy| (!policy.evict).then(|| "off".to_owned()),
+    },
+    RuleField {
         name: "hot-copies",
         doc: "In a cluster: lets nodes that forward many reads of a key answer them from a copy, and replicas from \
               their own data, if the data is at most this old, such as 100ms. 0s turns that off, which is the default.",
@@ -401,6 +410,9 @@ impl RulePolicy {
         }
         if self.lease_blocking && lease_wait(self).is_zero() {
             return Err(RuleError::Incompatible("lease-blocking needs a lease-wait above zero, or no read waits"));
+        }
+        if !self.evict && (self.entries_max > 0 || self.memory_max > 0) {
+            return Err(RuleError::Incompatible("max-entries and max-memory evict keys, which 'evict off' forbids"));
         }
         if self.lease_time.is_zero() {
             return Err(RuleError::Incompatible(
@@ -555,6 +567,9 @@ impl RulePolicy {
         }
         if !self.compress {
             sentences.push("Its value is not compressed when memory is short.".to_owned());
+        }
+        if !self.evict {
+            sentences.push("It is never evicted. A node that is full of such keys refuses writes.".to_owned());
         }
         if self.hot_copies > Duration::ZERO {
             sentences.push(format!(

@@ -31,13 +31,6 @@ impl<'a> CacheEntry<'a> {
         self.object().and_then(K::of).ok_or(WrongType)
     }
 
-    /// Whether eviction must spare the entry. A Bloom filter that was evicted would deny all of its items.
-    pub(super) fn is_protected(self) -> bool {
-        self.block_kind() == super::header::BlockKind::Object
-            && self.expiry().is_none()
-            && matches!(self.object(), Some(Object::Bloom(_)))
-    }
-
     /// The collection, or `None` for a string.
     pub fn object(self) -> Option<&'a Object> {
         if let ValueRef::Object(object) = self.value() { Some(object) } else { None }

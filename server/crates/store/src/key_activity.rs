@@ -5,11 +5,14 @@
 use super::prefix_stats::{KeyStats, PrefixStats};
 use super::request_rates::{RequestRates, RequestedKey};
 use parking_lot::Mutex;
+use std::sync::OnceLock;
 
 /// Sampled activity. Stripes report to it under their locks, so its own lock is held for a moment only.
 #[derive(Default)]
 pub struct KeyActivity {
     state: Mutex<ActivityState>,
+    /// The first list or stream without an expiry that was evicted, until it is taken.
+    evicted_queue: OnceLock<Mutex<Option<Vec<u8>>>>,
 }
 
 #[derive(Default)]
@@ -22,6 +25,15 @@ impl KeyActivity {
     /// Counts what happened to a key.
     pub(crate) fn count(&self, key: &[u8], stats: KeyStats) {
         self.state.lock().prefixes.add(key, stats);
+    }
+
+    pub(crate) fn note_evicted_queue(&self, key: &[u8]) {
+        self.evicted_queue.get_or_init(|| Mutex::new(Some(key.into())));
+    }
+
+    /// The key of the first list or stream without an expiry that was evicted. Only one call gets it.
+    pub fn take_evicted_queue(&self) -> Option<Vec<u8>> {
+        self.evicted_queue.get()?.lock().take()
     }
 
     /// Counts a sampled read, which stands for `weight` reads.

@@ -538,7 +538,7 @@ impl Store {
             return true;
         }
         let evicted = stripe.evict_lowest(self.memory_limit.single_use_weight()).is_some();
-        let age = if stripe.queues.is_empty() { f64::INFINITY } else { stripe.queues.age() };
+        let age = if stripe.queues.has_candidates() { stripe.queues.age() } else { f64::INFINITY };
         self.memory_limit.set_age(number, age);
         self.update_accounting(stripe);
         self.notify_listener(stripe, number, 0);

@@ -22,6 +22,7 @@ pub(super) fn worst_of<const N: usize>(
     context: AccessContext,
     samples: usize,
 ) -> Option<(usize, BlockRef)> {
+    let stripes = stripes.map(|stripe| stripe.filter(|stripe| !stripe.is_all_exempt()));
     let mut worst = None;
     // Records are drawn several at a time, so the last step exceeds this by about as much.
     let mut missing = [samples.saturating_sub(LINE_SAMPLES / 2).max(1); N];
@@ -60,7 +61,7 @@ pub(super) fn worst_of<const N: usize>(
             let Some(stripe) = stripes[index] else { continue };
             for &found in &blocks[..*len] {
                 let entry = stripe.entry(found);
-                if entry.expiry().is_some() || !context.eviction.volatile_only() && !entry.is_protected() {
+                if (entry.expiry().is_some() || !context.eviction.volatile_only()) && !stripe.is_protected(found) {
                     missing[index] = missing[index].saturating_sub(1);
                     let rank = rank(entry, context);
                     if worst.is_none_or(|(most, ..)| rank > most) {

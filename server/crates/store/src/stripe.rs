@@ -570,6 +570,9 @@ impl Stripe {
     /// Counts and reports a record that is about to be evicted.
     pub(super) fn evicted(&mut self, found: BlockRef) {
         self.counters.evicted += 1;
+        if matches!(self.lasting_object(found), Some(Object::List(_) | Object::Stream(_))) {
+            self.activity.note_evicted_queue(self.entry(found).key());
+        }
         self.sample_removal(found, |evicted| KeyStats { evicted, ..KeyStats::default() });
         self.count_for_tenant(found, false);
         self.report_record(found, ChangeKind::Evicted);

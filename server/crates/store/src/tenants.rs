@@ -1,4 +1,4 @@
-//! Tenants: key prefixes with their own usage counts. Some have a quota.
+//! Tenants: key prefixes with their own usage counts. Some have a quota, or are exempt from eviction.
 //!
 //! Each stripe counts the usage of each tenant (`stripe/tenant_usage`). For tenants with a quota, the total of the node
 //! is known too. If it exceeds the quota, keys of the tenant itself are evicted: the least valuable of samples from a
@@ -33,11 +33,13 @@ pub struct TenantLimits {
     pub keys_max: u64,
     /// Bytes as reported by `MEMORY USAGE`.
     pub bytes_max: u64,
+    /// Whether its keys are never evicted.
+    pub is_exempt: bool,
 }
 
 impl TenantLimits {
     fn is_any(self) -> bool {
-        self != TenantLimits::default()
+        self.keys_max > 0 || self.bytes_max > 0
     }
 }
 
@@ -67,6 +69,7 @@ pub(super) struct Tenant {
     pub counters: Arc<TenantCounters>,
     /// `None` if the tenant has no quota.
     pub quota: Option<TenantQuota>,
+    pub is_exempt: bool,
 }
 
 /// The quota of a tenant, and its usage on the whole node. Negative entries do not count, as they have a limit of their
@@ -147,6 +150,8 @@ pub(super) struct Tenants {
     numbers: PrefixMap<u32>,
     /// The tenants by number. All pages but the last are full.
     pages: Vec<Arc<Vec<Arc<Tenant>>>>,
+    /// Whether any tenant has been exempt from eviction.
+    has_exempt: bool,
 }
 
 impl Tenants {
@@ -154,6 +159,12 @@ impl Tenants {
     #[inline]
     pub fn find(&self, key: &[u8]) -> Option<u32> {
         self.numbers.longest_match(key).copied()
+    }
+
+    /// Whether a key is exempt from eviction.
+    #[inline]
+    pub fn exempts(&self, key: &[u8]) -> bool {
+        self.has_exempt && self.find(key).is_some_and(|number| self.get(number).is_exempt)
     }
 
     #[inline]
@@ -170,7 +181,8 @@ impl Tenants {
     fn set(&mut self, prefix: &[u8], limits: TenantLimits) -> bool {
         let number = self.numbers.get(prefix).copied();
         let old = number.map(|number| self.get(number));
-        if let Some(old) = old.filter(|old| old.quota.is_some() == limits.is_any()) {
+        if let Some(old) = old.filter(|old| old.quota.is_some() == limits.is_any() && old.is_exempt == limits.is_exempt)
+        {
             if let Some(quota) = &old.quota {
                 quota.set(limits);
             }
@@ -180,7 +192,9 @@ impl Tenants {
             prefix: prefix.into(),
             counters: old.map(|old| old.counters.clone()).unwrap_or_default(),
             quota: limits.is_any().then(|| TenantQuota::new(limits)),
+            is_exempt: limits.is_exempt,
         };
+        self.has_exempt |= limits.is_exempt;
         self.put(number.unwrap_or(self.numbers.len() as u32), Arc::new(tenant));
         true
     }

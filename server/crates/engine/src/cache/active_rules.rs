@@ -96,7 +96,7 @@ impl FeatureCounts {
 }
 
 fn tenant_limits(policy: &RulePolicy) -> TenantLimits {
-    TenantLimits { keys_max: policy.entries_max, bytes_max: policy.memory_max }
+    TenantLimits { keys_max: policy.entries_max, bytes_max: policy.memory_max, is_exempt: !policy.evict }
 }
 
 impl RuleSources {

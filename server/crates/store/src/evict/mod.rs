@@ -44,6 +44,9 @@ mod replay;
 /// The highest number of uses, and of hits: four bits each.
 pub const USES_MAX: u8 = 15;
 
+/// The size with which a record is queued that must not be evicted. It is **parked**: its queue is never chosen.
+pub const PARKED_SIZE: u32 = 0;
+
 /// Identifies a record by slot and hash instead of its address, so that the record may move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RecordHash {
@@ -139,6 +142,9 @@ pub fn uses(remembered: Option<u8>) -> u8 {
 
 /// The queue for a record: one for each power of two of its scaled size, and each level of use (1, 2, 3-4, 5-8, 9+).
 pub fn queue_of(size: u32, f: u8) -> u8 {
+    if size == PARKED_SIZE {
+        return queues::PARKED;
+    }
     let bits = 32 - size.leading_zeros();
     let class = bits.saturating_sub(queues::SMALLEST_BITS).min(queues::CLASSES - 1);
     let level = match f {

@@ -29,6 +29,9 @@ pub(super) const CLASSES: u32 = 25;
 /// The first size class is for scaled sizes below 2^6: small records that took long to load.
 pub(super) const SMALLEST_BITS: u32 = 6;
 
+/// The queue for [`super::PARKED_SIZE`].
+pub(super) const PARKED: u8 = CLASSES as u8 * LEVELS;
+
 /// The entries that a call of [`Queues::sweep`] examines.
 pub const SWEEP_STEPS: usize = 4;
 /// Stale entries that are tolerated in addition to half of the live ones.
@@ -39,7 +42,7 @@ const PARTS_PUSHED: f64 = 16.0;
 /// and by another 1024th after each sweep.
 const PARTS_SWEPT: f64 = 1024.0;
 
-const _: () = assert!(CLASSES as usize * LEVELS as usize <= QUEUES_MAX);
+const _: () = assert!((PARKED as usize) < QUEUES_MAX);
 
 /// The queues of a stripe. Without memory of its own while empty.
 pub struct Queues {
@@ -190,7 +193,7 @@ impl Queues {
     /// Eviction chooses the stripe with the lowest age. A stripe that starts with a low age would be emptied until it
     /// has caught up.
     pub fn catch_up(&mut self, age: f64) {
-        if self.is_empty() {
+        if !self.has_candidates() {
             self.age = self.age.max(age);
         }
     }
@@ -255,6 +258,16 @@ impl Queues {
     /// Whether no record is queued.
     pub fn is_empty(&self) -> bool {
         self.live == 0
+    }
+
+    /// Whether any record is parked.
+    pub fn has_parked(&self) -> bool {
+        self.row(PARKED).is_some()
+    }
+
+    /// Whether any record is queued that is not parked.
+    pub fn has_candidates(&self) -> bool {
+        !self.is_empty() && self.ids != [PARKED]
     }
 
     /// The number of entries, including stale ones.
@@ -435,6 +448,9 @@ fn worth(size: u32, f: u8, first: f32) -> f64 {
 
 /// The least possible value of the queue's records relative to their ages.
 fn least_worth(queue: u8, first: f32) -> f64 {
+    if queue == PARKED {
+        return f64::INFINITY;
+    }
     let (class, level) = (u32::from(queue / LEVELS), queue % LEVELS);
     let least_f = [1, 2, 3, 5, 9][usize::from(level)];
     let largest = if class + 1 < CLASSES { (1 << (class + SMALLEST_BITS)) - 1 } else { u32::MAX };

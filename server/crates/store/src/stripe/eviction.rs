@@ -7,7 +7,7 @@ use super::super::policy::{PolicyFamily, lfu, lru};
 use super::super::{record, table};
 use super::*;
 
-/// The most protected records that are skipped, which takes some microseconds, before an eviction gives up.
+/// The most protected records that are parked in place of one eviction, which takes some microseconds.
 const SPARED_MAX: usize = 256;
 
 impl Stripe {
@@ -93,7 +93,8 @@ impl Stripe {
             PolicyFamily::Lfu => lfu::fresh(context),
             PolicyFamily::Larder => {
                 let f = evict::uses(self.ghost.recall(place.hash));
-                let position = self.push(db, place, cost.scale(self.footprint(block)), f);
+                let size = if self.is_exempt(block) { evict::PARKED_SIZE } else { cost.scale(self.footprint(block)) };
+                let position = self.push(db, place, size, f);
                 PolicyBits::larder(f, position, cost)
             }
         };
@@ -103,7 +104,7 @@ impl Stripe {
         }
     }
 
-    /// Moves a record to another queue if its size class or its load time changed.
+    /// Moves a record to another queue if its size class, its load time or its protection changed.
     pub(super) fn requeue(&mut self, db: usize, place: KeyPlace, block: BlockRef) {
         if self.family != PolicyFamily::Larder {
             return;
@@ -127,7 +128,19 @@ impl Stripe {
 
     /// The size of a record for the eviction queues.
     fn scaled_size(&self, found: BlockRef) -> u32 {
-        self.entry(found).scaled_size()
+        if self.is_exempt(found) { evict::PARKED_SIZE } else { self.entry(found).scaled_size() }
+    }
+
+    /// Whether eviction must spare a record. A Bloom filter that was evicted would deny all of its items.
+    pub(crate) fn is_protected(&self, found: BlockRef) -> bool {
+        matches!(self.lasting_object(found), Some(Object::Bloom(_))) || self.is_exempt(found)
+    }
+
+    /// The collection of a record that has no expiry.
+    #[inline]
+    pub(super) fn lasting_object(&self, found: BlockRef) -> Option<&Object> {
+        let entry = self.entry(found);
+        if entry.block_kind() == BlockKind::Object && entry.expiry().is_none() { entry.object() } else { None }
     }
 
     /// Removes a deleted record from the queues, given its policy bits.
@@ -181,7 +194,7 @@ impl Stripe {
         self.ghost.resize(live / 10 * 9, records / 10 * 9);
     }
 
-    /// Evicts the least valuable record. `None` if there is none to evict.
+    /// Evicts the least valuable record, or parks some protected ones. `None` if there is none to evict.
     pub(crate) fn evict_lowest(&mut self, first: f32) -> Option<()> {
         let mut spared = 0;
         loop {
@@ -196,11 +209,11 @@ impl Stripe {
             let place = self.hasher.place(record::key(at));
             match lowest.record.decide() {
                 evict::EvictionDecision::Requeue { f } => self.push_again(place, found, lowest.record.size, f),
-                evict::EvictionDecision::Evict if self.entry(found).is_protected() => {
-                    self.push_again(place, found, lowest.record.size, lowest.record.uses);
+                evict::EvictionDecision::Evict if self.is_protected(found) => {
+                    self.push_again(place, found, evict::PARKED_SIZE, lowest.record.uses);
                     spared += 1;
                     if spared == SPARED_MAX {
-                        return None;
+                        return Some(());
                     }
                 }
                 evict::EvictionDecision::Evict => {

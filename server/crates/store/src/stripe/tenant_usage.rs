@@ -27,6 +27,8 @@ pub(crate) struct TenantShares {
     over: Vec<u32>,
     /// The size of all member sets.
     member_bytes: usize,
+    /// The keys that are exempt from eviction.
+    exempt_keys: usize,
 }
 
 /// The usage of one tenant in the stripe.
@@ -102,6 +104,9 @@ impl TenantShares {
         let share = self.by_tenant.entry(tenant).or_default();
         share.keys = share.keys.wrapping_add_signed(keys as isize);
         share.bytes = share.bytes.wrapping_add_signed(bytes as isize);
+        if tenants.get(tenant).is_exempt {
+            self.exempt_keys = self.exempt_keys.wrapping_add_signed(keys as isize);
+        }
         if let Some(quota) = &tenants.get(tenant).quota {
             let before = share.members.as_ref().map_or(0, |members| members.bytes());
             let members = share.members.get_or_insert_with(|| Box::new(Dict::new()));
@@ -133,9 +138,20 @@ impl Stripe {
     /// Sets the tenants, and starts to count the records that exist.
     pub(crate) fn set_tenants(&mut self, number: usize, tenants: Option<Arc<Tenants>>) {
         self.tenant_shares.clear();
-        let next = tenants.is_some().then(CountingCursor::default);
+        let next = (tenants.is_some() || self.queues.has_parked()).then(CountingCursor::default);
         self.tenant_shares = TenantShares { tenants, number, next, ..TenantShares::default() };
         self.count_next();
+    }
+
+    /// Whether the tenant of a record is exempt from eviction.
+    #[inline]
+    pub(super) fn is_exempt(&self, found: BlockRef) -> bool {
+        self.tenant_shares.tenants.as_ref().is_some_and(|tenants| tenants.exempts(record::key(self.arena.at(found))))
+    }
+
+    /// Whether the stripe has keys, and all are exempt from eviction.
+    pub(crate) fn is_all_exempt(&self) -> bool {
+        self.tenant_shares.exempt_keys > 0 && self.tenant_shares.exempt_keys == self.all_keys()
     }
 
     /// Clears all counts after the records were deleted.
@@ -220,6 +236,7 @@ impl Stripe {
                 if is_new && !record::cache_meta(self.arena.at(found)).is_uncounted() {
                     self.count_added(place, found);
                 }
+                self.requeue(db, place, found);
             }
         }
         self.tenant_shares.next.is_some()
@@ -284,7 +301,7 @@ impl Stripe {
             let Element::Int(id) = members.key(members.random(&mut lfu::random)?) else { return None };
             let found = self.member(id as u64)?;
             let entry = self.entry(found);
-            (!entry.is_protected()).then(|| (entry.tenant_rank(context), found))
+            (!self.is_protected(found)).then(|| (entry.tenant_rank(context), found))
         };
         // With two members, both samples may hit the same key. With more, that is rare.
         (0..samples.min(2 * members.len() as u32)).filter_map(draw).max_by_key(|(rank, _)| *rank)

@@ -12,6 +12,7 @@ use super::super::record::{self, NewValue, PlacedValue, ValueRef, WriteTime};
 use super::{
     AccessContext, BlockRef, DISCARD_MIN, DISCARD_OBJECT_MIN, Db, DiscardedValue, Key, KeyPlace, Stripe, TablePosition,
 };
+use larder_types::object::Object;
 
 impl Stripe {
     /// Sets a key to a value and replaces whatever it held.
@@ -270,6 +271,10 @@ impl Stripe {
             return true;
         }
         self.unhide(found);
+        if matches!(self.lasting_object(found), Some(Object::Bloom(_))) {
+            // It may be parked.
+            self.requeue(db, key.place, found);
+        }
         self.change_expiry(db, key, at, found, expiry);
         if meta.is_expired() && expiry.is_some_and(|expiry| expiry <= context.now_ms) {
             // The primary invalidated the value, and this is its expiry. The value can still be served stale.

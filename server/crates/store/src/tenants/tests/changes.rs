@@ -16,7 +16,7 @@ proptest! {
             let prefix = format!("t{name}").into_bytes();
             match keys_max {
                 Some(keys_max) => {
-                    let needs_recount = tenants.set(&prefix, TenantLimits { keys_max, bytes_max: 0 });
+                    let needs_recount = tenants.set(&prefix, TenantLimits { keys_max, ..TenantLimits::default() });
                     let old = model.insert(prefix, keys_max);
                     prop_assert_eq!(needs_recount, old.map(|old| old > 0) != Some(keys_max > 0));
                 }
