@@ -25,6 +25,7 @@ mod growth;
 mod habits;
 mod json;
 mod limits;
+mod making_room;
 mod manual;
 mod memcached;
 mod memcached_binary;
