@@ -99,9 +99,10 @@ impl ClusterClient {
         }
     }
 
-    /// Sends a command once, to the node that serves its key. The second word has to be the key.
+    /// Sends a command once, to the node that serves its key: the second word, or the first key of `EVAL`.
     pub fn attempt(&mut self, words: &[&str]) -> AttemptResult {
-        let slot = slot::of(words[1].as_bytes()).number();
+        let key = if words[0] == "EVAL" { words[3] } else { words[1] };
+        let slot = slot::of(key.as_bytes()).number();
         let mut why = String::new();
         for _ in 0..REDIRECTS_MAX {
             let address = self.nodes_by_slot.get(&slot).copied().unwrap_or_else(|| self.next_node());

@@ -12,6 +12,10 @@ use std::time::{Duration, Instant};
 /// Pause after a rejected write, to limit the load on a cluster that is down.
 const PAUSE: Duration = Duration::from_millis(2);
 
+/// Appends, and renews a TTL in its last millisecond. A node that replays this by its own clock loses the list.
+const APPEND_AND_RENEW: &str = "redis.call('RPUSH', KEYS[1], ARGV[1]) redis.call('PEXPIRE', KEYS[1], 1) \
+                                return redis.call('EXPIRE', KEYS[1], 86400)";
+
 /// The results of all writes to one key. A single writer makes them one after the other.
 #[derive(Debug)]
 pub struct WriteHistory {
@@ -19,6 +23,7 @@ pub struct WriteHistory {
     /// The possible elements of the list, in order. Rejected ones are not included.
     appended: Vec<Append>,
     refused: Vec<String>,
+    has_ttl: bool,
 }
 
 /// An element that may be in the list.
@@ -32,14 +37,22 @@ pub(super) struct Append {
 
 impl WriteHistory {
     pub fn new(key: String) -> Self {
-        Self { key, appended: Vec::new(), refused: Vec::new() }
+        Self { key, appended: Vec::new(), refused: Vec::new(), has_ttl: false }
+    }
+
+    /// A history for each key. Every third key gets a TTL, which each write renews.
+    pub fn for_keys(keys: Vec<String>) -> Vec<Self> {
+        keys.into_iter().enumerate().map(|(at, key)| Self { has_ttl: at % 3 == 1, ..Self::new(key) }).collect()
     }
 
     /// Appends another element, and records the result. Returns whether the write was acknowledged.
     pub fn append(&mut self, client: &mut ClusterClient) -> bool {
         let element = format!("{}", self.appended.len() + self.refused.len());
         let begin = Instant::now();
-        let attempt = client.attempt(&["RPUSH", &self.key, &element]);
+        let attempt = match self.has_ttl {
+            true => client.attempt(&["EVAL", APPEND_AND_RENEW, "1", &self.key, &element]),
+            false => client.attempt(&["RPUSH", &self.key, &element]),
+        };
         let acknowledged = matches!(attempt, AttemptResult::Answered(_)).then(Instant::now);
         if let AttemptResult::Refused(_) = attempt {
             self.refused.push(element);

@@ -20,6 +20,7 @@ mod commands;
 mod databases;
 mod disks;
 mod emptied;
+mod exact_moves;
 mod faults;
 mod hot;
 mod invalidation;

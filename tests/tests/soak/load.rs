@@ -41,7 +41,7 @@ pub fn write(
     is_over: &AtomicBool,
     acknowledged: &AtomicUsize,
 ) -> WriterResult {
-    let mut histories: Vec<_> = keys.into_iter().map(WriteHistory::new).collect();
+    let mut histories = WriteHistory::for_keys(keys);
     let mut longest = ReplyWait::default();
     while !is_over.load(Relaxed) {
         for history in &mut histories {

@@ -30,7 +30,8 @@ pub struct KeyCopy {
 /// depend on their size. The caller holds no stripe.
 pub fn copy_keys(engine: &Engine, names: &[(usize, &[u8])]) -> Vec<KeyCopy> {
     let Some(&(db, first)) = names.first() else { return Vec::new() };
-    let context = engine.store.context(engine.clock.now_ms());
+    // A command that has read the clock earlier may still renew an expired key.
+    let context = context_with_expired_keys(engine);
     let mut keys = engine.store.lock_one(engine.store.key(first).place.stripe(), db, context);
     let mut copies = Vec::with_capacity(names.len());
     for &(db, name) in names {
@@ -43,7 +44,7 @@ pub fn copy_keys(engine: &Engine, names: &[(usize, &[u8])]) -> Vec<KeyCopy> {
 fn copy_locked(engine: &Engine, keys: &mut LockedKeys<'_>, key: Key<'_>) -> KeyCopy {
     let context = keys.context();
     let labels = keys.labels(key);
-    let entry = keys.entry(key);
+    let entry = keys.entry(key).filter(|entry| !entry.cache_meta().is_absent());
     let usage = entry.and_then(|entry| context.access_history(entry.policy())).map(AccessHistory::option);
     let date =
         entry.and_then(CacheEntry::write_time).filter(|date| engine.rules.has_soft_ttls() || date.version().is_some());

@@ -9,7 +9,7 @@ use crate::{blocked_commands, notifications, origin_changes, rules, sites, track
 use larder_base::number::push_integer;
 use larder_cluster::topology::Topology;
 use larder_engine::Engine;
-use larder_engine::cluster::{AccessNeeded, ClusterView, SlotAccess};
+use larder_engine::cluster::{AccessNeeded, ClusterView, SlotAccess, SlotState};
 use larder_wire::slot;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -37,6 +37,11 @@ pub fn install(engine: &Engine, view: ClusterView) {
     engine.cluster.install(view);
     engine.hot_reads.forget_all();
     let view = engine.cluster.view();
+    for slot in before.topology.moves().keys().chain(view.topology.moves().keys()).map(|slot| slot.number()) {
+        if before.slot_state(slot) != view.slot_state(slot) {
+            engine.store.set_importing(slot, view.slot_state(slot) == SlotState::Importing);
+        }
+    }
     redirect_waiting_clients(engine, &view);
     notifications::announce_topology(engine, &before, &view);
     if before.topology.rules() != view.topology.rules() {

@@ -298,7 +298,11 @@ impl BatchEnd {
 #[inline]
 fn context_of(engine: &Engine, session: &Session) -> AccessContext {
     let context = AccessContext { client_id: session.client.id, ..engine.store.context(engine.clock.now_ms()) };
-    if session.is_primary() { AccessContext { expiry_mode: ExpiryMode::PrimaryStream, ..context } } else { context }
+    match session.kind {
+        SessionKind::Primary => AccessContext { expiry_mode: ExpiryMode::PrimaryStream, ..context },
+        SessionKind::SlotImport => AccessContext { expiry_mode: ExpiryMode::SlotImport, ..context },
+        _ => context,
+    }
 }
 
 /// Whether the request after this one is for the same command.

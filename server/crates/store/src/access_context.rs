@@ -29,22 +29,24 @@ pub enum ExpiryMode {
     Authoritative,
     /// The node is a replica and a client reads: expired keys are invisible. Only the primary deletes them.
     ReplicaRead,
+    /// The commands come from the old owner of a slot: a key exists until that deletes it. Keys may be evicted.
+    SlotImport,
     /// The commands come from the primary: a key exists until the primary deletes it.
     PrimaryStream,
 }
 
 impl AccessContext {
-    /// The time to compare expiry times with, in Unix milliseconds. 0 for commands of the primary, so that nothing has
+    /// The time to compare expiry times with, in Unix milliseconds. 0 for commands of another node, so that nothing has
     /// expired.
     #[inline]
     pub fn expiry_now_ms(self) -> u64 {
-        if self.expiry_mode == ExpiryMode::PrimaryStream { 0 } else { self.now_ms }
+        if matches!(self.expiry_mode, ExpiryMode::SlotImport | ExpiryMode::PrimaryStream) { 0 } else { self.now_ms }
     }
 
     /// Whether the node itself deletes expired keys and evicts others.
     #[inline]
     pub fn is_authoritative(self) -> bool {
-        self.expiry_mode == ExpiryMode::Authoritative
+        matches!(self.expiry_mode, ExpiryMode::Authoritative | ExpiryMode::SlotImport)
     }
 
     /// The access clock, in 12 bits.

@@ -1,7 +1,7 @@
 //! The store of a node: its stripes, its memory limit, and a command's view of the stripes that it has locked.
 
 use super::arena::RecordHint;
-use super::hash::{KeyHasher, KeyPlace, STRIPES};
+use super::hash::{KeyHasher, KeyPlace, SLOTS_PER_STRIPE, STRIPES};
 use super::key_activity::KeyActivity;
 use super::key_changes::{KeyChangeListener, ReportedChanges};
 use super::load_times::LoadTimes;
@@ -238,6 +238,12 @@ impl Store {
     /// Sets whether the node is a replica, whose primary decides on expiry and eviction. The caller holds the barrier.
     pub fn set_replica(&self, is_replica: bool) {
         self.is_replica.store(is_replica, Relaxed);
+    }
+
+    /// Sets whether a slot is being imported, so that its old owner decides on expiry. The caller holds no stripe.
+    pub fn set_importing(&self, slot: u16, is_on: bool) {
+        let slot = usize::from(slot);
+        self.with_stripe(slot / SLOTS_PER_STRIPE, |stripe| stripe.set_importing(slot % SLOTS_PER_STRIPE, is_on));
     }
 
     /// Whether the node is a replica.
@@ -768,5 +774,25 @@ mod tests {
             flush(&store);
             assert_eq!(store.used_bytes(), 0);
         }
+    }
+
+    #[test]
+    fn keys_of_an_imported_slot_expire_only_after_the_import() {
+        let store = Store::with_hasher(StoreOptions::default(), KeyHasher::seeded(1));
+        let key = store.key(b"key");
+        let stripe = key.place.stripe();
+        store.set_importing(key.place.slot, true);
+        set(&store, 0, "key");
+        store.flush_all();
+        store.lock_one(stripe, 0, store.context(1)).set(key, NewValue::Set(b"value"), Some(20_000));
+        for now_ms in [17_000, 21_000, 22_000] {
+            while store.expire(stripe, store.context(now_ms), 8) {}
+        }
+        assert_eq!(store.random_key(0, store.context(22_000)), None);
+        store.remove_stale(0, key, store.context(22_000));
+        assert_eq!(store.keys(0), 1);
+        store.set_importing(key.place.slot, false);
+        while store.expire(stripe, store.context(23_000), 8) {}
+        assert_eq!(store.keys(0), 0);
     }
 }

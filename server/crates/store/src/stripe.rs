@@ -136,6 +136,8 @@ pub struct Stripe {
     pub(super) compression: CompressionSchedule,
     /// The fields of hashes that were removed because they had expired.
     pub(super) expired_fields: u64,
+    /// A bit for each slot that is being imported.
+    importing: u64,
     insert_hints: InsertHints,
     recent_misses: RecentMisses,
     eviction_hints: EvictionHints,
@@ -292,6 +294,7 @@ impl Stripe {
             collections: 0,
             compression: CompressionSchedule::default(),
             expired_fields: 0,
+            importing: 0,
             accounted_bytes: 0,
             accounted_reserve: 0,
             has_shrunk: false,
@@ -665,6 +668,7 @@ impl Stripe {
         empty.accounted_reserve = self.accounted_reserve;
         empty.reported = self.reported;
         empty.era = self.era;
+        empty.importing = self.importing;
         empty.queues.catch_up(self.queues.age());
         self.clear_tenant_usage();
         self.arena.dictionaries.uncount_all();

@@ -1,8 +1,8 @@
 //! The writes to a large key that wait until the target has all its pieces.
 //!
-//! They reach the target late, when an expiry among them may have passed although a later write has extended it. So
-//! their keys have no expiry at the target until all writes are sent. Of the expiries of a hash field, only the last
-//! one is sent.
+//! They reach the target late, when an expiry among them may have passed although a later write has extended it. Targets
+//! of earlier versions expire imported keys. So the keys have no expiry at the target until all writes are sent. Of the
+//! expiries of a hash field, only the last one is sent.
 
 use super::copy_tracker::DbKey;
 use larder_request::words::{OwnedWords, RequestWords};

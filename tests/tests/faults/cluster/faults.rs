@@ -632,7 +632,7 @@ fn write(
     stop: &AtomicBool,
     acknowledged: &AtomicUsize,
 ) -> Vec<WriteHistory> {
-    let mut histories: Vec<_> = keys.into_iter().map(WriteHistory::new).collect();
+    let mut histories = WriteHistory::for_keys(keys);
     while !stop.load(Relaxed) {
         for history in &mut histories {
             acknowledged.fetch_add(usize::from(history.append(&mut router)), Relaxed);

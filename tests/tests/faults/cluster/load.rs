@@ -30,7 +30,7 @@ pub fn append_to_the_end(
     stop: &AtomicBool,
     acknowledged: &AtomicUsize,
 ) -> Vec<WriteHistory> {
-    let mut histories: Vec<_> = keys.into_iter().map(WriteHistory::new).collect();
+    let mut histories = WriteHistory::for_keys(keys);
     while !stop.load(Relaxed) {
         for history in &mut histories {
             acknowledged.fetch_add(usize::from(history.append(&mut router)), Relaxed);

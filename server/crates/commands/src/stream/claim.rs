@@ -37,14 +37,14 @@ pub const XCLAIM: Command = Command {
 
 fn xclaim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (key, name, consumer) = (args.key()?, args.word()?, args.word()?);
-    let (mut now, is_primary) = (cx.now_ms() as i64, cx.session.is_primary());
+    let (mut now, is_replay) = (cx.now_ms() as i64, cx.session.kind.is_replay());
     let (is_noted, mut changes) = (cx.is_recorded(), GroupChanges::default());
     let claimed = with_group(cx, key, name, |group, reply| {
         let mut ids = args.clone();
         ids.word()?;
         let claim = XclaimArgs::parse(args, now)?;
-        if is_primary {
-            // The primary's clock may be ahead of this node's, so its time is not limited to the present.
+        if is_replay {
+            // The other node's clock may be ahead of this node's, so its time is not limited to the present.
             now = claim.options.time_ms.map_or(now, |time| time.max(now));
         }
         if let Some(last) = claim.last_id {

@@ -31,6 +31,11 @@ pub struct ForwardedClients {
 }
 
 impl SessionKind {
+    /// Whether the session repeats writes that a node has accepted earlier, by its own clock.
+    pub fn is_replay(self) -> bool {
+        matches!(self, SessionKind::Primary | SessionKind::SlotImport)
+    }
+
     /// Whether the session's commands need no user, since a node of the cluster is responsible for them.
     pub(super) fn is_trusted(self) -> bool {
         match self {

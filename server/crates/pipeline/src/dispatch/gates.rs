@@ -177,7 +177,7 @@ impl Call<'_> {
         reply: &mut Reply,
         pass: &mut BarrierPass<'_>,
     ) -> Result<Outcome, ErrorReply> {
-        if self.engine.clients.paused().is_none() || session.is_primary() {
+        if self.engine.clients.paused().is_none() || session.kind.is_replay() {
             return self.admit_and_run(info, slot_access, session, reply, pass);
         }
         // During a pause nothing may change, so expired keys stay, and nothing is evicted.

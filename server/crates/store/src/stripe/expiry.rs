@@ -2,6 +2,8 @@
 //!
 //! The wheel has an entry for the expiry of each key, and one for the next field of a hash that expires. A new time
 //! adds a new entry. The old one becomes stale and is dropped when it is due.
+//!
+//! Nothing expires in a slot that is being imported. Its owner sends the deletions, and a renewal may be on its way.
 
 use super::super::header::BlockKind;
 use super::super::key_changes::{ChangeKind, ReportedChanges};
@@ -95,7 +97,17 @@ impl CacheEntry<'_> {
 }
 
 impl Stripe {
-    /// Deletes an expired record and reports the reason.
+    /// Suspends or resumes expiry in a slot, given by its number inside the stripe.
+    pub(crate) fn set_importing(&mut self, local: usize, is_on: bool) {
+        self.importing = (self.importing & !(1 << local)) | (u64::from(is_on) << local);
+    }
+
+    #[inline]
+    pub(super) fn is_importing(&self, local: usize) -> bool {
+        self.importing & (1 << local) != 0
+    }
+
+    /// Deletes an expired record and reports the reason, unless its slot is being imported.
     pub(crate) fn remove_expired(
         &mut self,
         db: usize,
@@ -104,6 +116,9 @@ impl Stripe {
         found: BlockRef,
         now_ms: u64,
     ) {
+        if self.is_importing(place.local()) {
+            return;
+        }
         if record::has_expired(self.arena.at(found), now_ms) {
             self.expired(found);
         } else {
@@ -179,6 +194,7 @@ impl Stripe {
     ) {
         if context.is_authoritative()
             && next_field_expiry(self.arena.at(found)).is_some_and(|due| due <= context.now_ms)
+            && !self.is_importing(place.local())
         {
             self.remove_fields_due(found, context, FIELDS_PER_COMMAND);
             self.schedule_field_expiry(db, place, None, found, context);
@@ -338,6 +354,12 @@ impl Stripe {
         let &ExpiryCandidate { found, expiry, fields } = candidate;
         let is_due = |time: Option<u64>| time.is_some_and(|time| time <= context.now_ms);
         let in_bucket = |time: &u64| (bucket.from_ms..bucket.to_ms).contains(time);
+        if self.importing != 0 && self.is_importing(self.key_place_of(found).local()) {
+            // A time that has passed is due again at the next tick.
+            let times = [record::expiry(self.arena.at(found)), expiry, fields].into_iter().flatten();
+            times.filter(|time| *time < bucket.to_ms).for_each(|time| self.reschedule(found, time));
+            return true;
+        }
         if is_due(expiry) {
             self.expired(found);
             self.remove_ref(found);

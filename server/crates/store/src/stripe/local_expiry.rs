@@ -73,7 +73,7 @@ impl Stripe {
         match context.expiry_mode {
             ExpiryMode::ReplicaRead if context.client_id != 0 => self.local_expiries.set(id, time),
             ExpiryMode::PrimaryStream => self.local_expiries.set(id, None),
-            ExpiryMode::ReplicaRead | ExpiryMode::Authoritative => {}
+            ExpiryMode::ReplicaRead | ExpiryMode::Authoritative | ExpiryMode::SlotImport => {}
         }
     }
 

@@ -75,7 +75,10 @@ impl Stripe {
         let old_units = record::units(old_at);
         let old_expiry = record::expiry(old_at);
         let mut policy = old.policy();
-        if context.is_authoritative() && old_expiry.is_some_and(|expiry| expiry <= context.now_ms) {
+        if context.is_authoritative()
+            && old_expiry.is_some_and(|expiry| expiry <= context.now_ms)
+            && !self.is_importing(key.place.local())
+        {
             // The old value may still be served stale. It ends here.
             self.expired(found);
             self.forget_labels(db, key.place);

@@ -1,0 +1,85 @@
+//! A slot arrives as its old owner had it, whatever happens to its keys and its target meanwhile.
+
+use crate::cluster::moves::wait_until_even;
+use crate::cluster::side_by_side;
+use larder_tests::cluster::Cluster;
+use larder_tests::wait_until;
+
+/// Two shards, and a slot that is going to move between them.
+struct SlotMove {
+    cluster: Cluster,
+    source: usize,
+    target: usize,
+}
+
+impl SlotMove {
+    /// The source is the owner of `{b}`.
+    fn prepare(replicas: usize) -> SlotMove {
+        let count = replicas.to_string();
+        let flags = [("--cluster-replicas", count.as_str()), ("--enable-debug-command", "local")];
+        let cluster = Cluster::start(2 + 2 * replicas, &flags);
+        wait_until_even(&cluster, 2);
+        cluster.wait_until_healthy();
+        let source = cluster.primary_of("{b}");
+        let mut owners = (0..).map(|number| cluster.primary_of(&format!("key:{number}")));
+        let target = owners.find(|owner| *owner != source).expect("there is another shard");
+        SlotMove { cluster, source, target }
+    }
+
+    /// Starts to move the slot of a key.
+    fn start(&self, key: &str) {
+        let mut target = self.cluster.client(self.target);
+        let slot = target.int(&format!("CLUSTER KEYSLOT {key}"));
+        target.check(&format!("CLUSTER SETSLOT {slot} NODE {}", self.cluster.id(self.target)), "OK");
+    }
+
+    /// Moves the slot of `{b}`. Calls `meanwhile` when the target has its keys, and gets no further writes for now.
+    fn run_stalled(&self, meanwhile: impl FnOnce()) {
+        let mut source = self.cluster.client(self.source);
+        source.check("DEBUG MOVE-STOP confirmed", "OK");
+        self.start("{b}");
+        self.cluster.wait_for_log(self.source, "MOVE-STOP: the move to ");
+        meanwhile();
+        source.check("DEBUG MOVE-STOP off", "OK");
+        let mut target = self.cluster.client(self.target);
+        wait_until("the target serves the slot", || !target.call("EXISTS {b}").is_error());
+    }
+}
+
+#[test]
+fn renewals_that_reach_the_target_late_keep_their_keys_and_fields() {
+    let _permit = side_by_side();
+    let moving = SlotMove::prepare(1);
+    let mut source = moving.cluster.client(moving.source);
+    source.check("MSET {b}counter 1 {b}ended 1", "OK");
+    source.check("HSET {b}hash renewed 1 ended 1", "2");
+    moving.run_stalled(|| {
+        // The clock stands still in a transaction, so these renewals are in time.
+        source.check("MULTI", "OK");
+        for command in [
+            "SET {b}lock mine NX PX 1",
+            "PEXPIRE {b}counter 1",
+            "PEXPIRE {b}ended 1",
+            "HPEXPIRE {b}hash 1 FIELDS 2 renewed ended",
+            "INCR {b}counter",
+            "HINCRBY {b}hash renewed 1",
+            "PEXPIREAT {b}lock 4000000000000",
+            "PERSIST {b}counter",
+            "HEXPIRE {b}hash 9000 FIELDS 1 renewed",
+        ] {
+            source.check(command, "QUEUED");
+        }
+        assert!(!source.call("EXEC").is_error());
+        wait_until("the first TTLs are over", || source.int("EXISTS {b}ended") == 0);
+    });
+    for node in moving.cluster.replicas_of(moving.target).into_iter().chain([moving.target]) {
+        let mut client = moving.cluster.client(node);
+        client.check("READONLY", "OK");
+        wait_until("the node knows the new owner", || !client.call("EXISTS {b}").is_error());
+        client.check("PEXPIRETIME {b}lock", "4000000000000");
+        assert_eq!(client.call("GET {b}counter").as_int(), Some(2));
+        assert_eq!(client.call("HGET {b}hash renewed").as_int(), Some(2));
+        client.check("HEXISTS {b}hash ended", "0");
+        client.check("EXISTS {b}ended", "0");
+    }
+}
