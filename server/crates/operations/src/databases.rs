@@ -18,6 +18,7 @@ pub fn index(engine: &Engine, session: &Session, number: i64) -> Result<usize, E
 
 /// Deletes every key of one database, or of all. The caller holds the barrier.
 pub fn flush(engine: &Engine, db: Option<usize>) {
+    engine.cluster.restart_imports();
     tracking::invalidate_all(engine);
     engine.hot_reads.forget_all();
     engine.warm.record_flush();
@@ -41,6 +42,7 @@ pub fn discard(engine: &Engine) {
 ///
 /// The background sweep reports and replicates each deletion, so replicas that lack this command follow, too.
 pub fn flush_strings(engine: &Engine, db: usize) {
+    engine.cluster.restart_imports();
     tracking::invalidate_all(engine);
     engine.hot_reads.forget_all();
     engine.warm.record_flush();
@@ -55,6 +57,7 @@ pub fn swap(engine: &Engine, one: usize, other: usize) {
     if one == other {
         return;
     }
+    engine.cluster.restart_imports();
     engine.store.swap_databases(one, other);
     engine.warm.record_flush();
     engine.compression.record_flush(Some(one));

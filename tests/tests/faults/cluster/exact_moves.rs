@@ -83,3 +83,17 @@ fn renewals_that_reach_the_target_late_keep_their_keys_and_fields() {
         client.check("EXISTS {b}ended", "0");
     }
 }
+
+#[test]
+fn a_flush_of_the_target_spares_the_slots_that_it_does_not_own_yet() {
+    let _permit = side_by_side();
+    let moving = SlotMove::prepare(0);
+    let mut source = moving.cluster.client(moving.source);
+    let mut target = moving.cluster.client(moving.target);
+    source.check("RPUSH {b}list before", "1");
+    moving.run_stalled(|| {
+        target.check("FLUSHALL", "OK");
+        source.check("RPUSH {b}list after", "2");
+    });
+    target.check("LLEN {b}list", "2");
+}

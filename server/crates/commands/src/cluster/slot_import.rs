@@ -17,6 +17,7 @@ pub fn import(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return Err(refusal);
     }
     cx.session.log_in_node(SessionKind::SlotImport);
+    cx.engine.cluster.add_import(&cx.session.client);
     cx.session.durable.chosen = Some(Durability::Quorum);
     cx.reply.ok();
     REPLIED

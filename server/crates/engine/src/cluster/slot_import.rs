@@ -7,10 +7,13 @@
 
 use super::slot_access::{KeySlots, SlotAccess};
 use super::view::{Cluster, SlotState};
+use crate::clients::Client;
 use larder_request::error_reply::ErrorReply;
 use larder_wire::slot::{SLOTS, Slot};
+use parking_lot::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Weak};
 
 /// The error for commands on slots that are not being imported.
 pub const NOT_IMPORTING: &str = "ERR the slot is not being imported, or this node is not the primary of its shard";
@@ -24,6 +27,8 @@ pub struct SlotMoves {
     frozen_count: AtomicUsize,
     /// Whether their reads are held, too.
     holds_reads_back: AtomicBool,
+    /// The connections over which slots arrive.
+    imports: Mutex<Vec<Weak<Client>>>,
 }
 
 struct SlotBits([AtomicU64; SLOTS as usize / 64]);
@@ -35,6 +40,21 @@ impl Default for SlotBits {
 }
 
 impl Cluster {
+    /// Records that slots arrive over a connection.
+    pub fn add_import(&self, client: &Arc<Client>) {
+        let mut imports = self.slot_moves.imports.lock();
+        imports.retain(|import| import.strong_count() > 0);
+        imports.push(Arc::downgrade(client));
+    }
+
+    /// Makes the old owners start over, because keys that they have sent are gone.
+    pub fn restart_imports(&self) {
+        let imports = std::mem::take(&mut *self.slot_moves.imports.lock());
+        for client in imports.iter().filter_map(Weak::upgrade) {
+            client.kill();
+        }
+    }
+
     /// Whether writes to a slot are held.
     #[inline]
     pub fn is_frozen(&self, slot: u16) -> bool {
