@@ -71,9 +71,12 @@ const PAUSE_FACTOR: u32 = 3;
 /// Writes are held once at most this many bytes of the stream are missing.
 const REMAINDER_BYTES_MAX: u64 = 64 * 1024;
 
-/// How long writes may be held before the cluster is asked to end the move. After that, the move is aborted and
-/// restarted. A target that was slow to confirm the copied data gets more time.
+/// How long writes may be held to copy the rest. After that, they are released until the next attempt.
 const HOLD_MAX: Duration = Duration::from_secs(1);
+
+/// How often writes are released because too much is missing. Then clients evidently outdate keys faster than these are
+/// copied, and have to wait for all of them, as they do for `MIGRATE` in Redis.
+const RELEASES_MAX: u32 = 4;
 
 /// How long the target's quorum may take to confirm the copied data.
 const CONFIRM_MAX: Duration = Duration::from_secs(5);
@@ -116,8 +119,6 @@ enum MoveError {
     Stopping,
     TopologyChanged,
     AllKeysDeleted,
-    /// Copying the rest took longer than [`HOLD_MAX`].
-    RestTooSlow,
     Cancelled,
     /// The node's own stream grows faster than this thread reads it.
     StreamTooFast,
@@ -136,7 +137,6 @@ impl fmt::Display for MoveError {
             MoveError::Stopping => "the node is stopping",
             MoveError::TopologyChanged => "the topology changed in the meantime",
             MoveError::AllKeysDeleted => "all keys were deleted meanwhile",
-            MoveError::RestTooSlow => "copying the rest takes too long",
             MoveError::Cancelled => "it was cancelled",
             MoveError::StreamTooFast => "writes arrive faster than they can be replayed (client-output-buffer-limit)",
             MoveError::LargeKeyTooBusy => "a large key got more writes during its copy than can be buffered",
@@ -310,6 +310,8 @@ struct OutgoingMove<'a> {
     deferred: DeferredWrites,
     /// The number of copied keys. Keys that were copied again count again.
     keys: u64,
+    /// How often writes were held and released again.
+    releases: u32,
 }
 
 impl<'a> OutgoingMove<'a> {
@@ -366,6 +368,7 @@ impl<'a> OutgoingMove<'a> {
             tracker,
             deferred: DeferredWrites::default(),
             keys: 0,
+            releases: 0,
         };
         moving.step_done(SlotMoveStep::Cleared);
         Ok(moving)
@@ -398,43 +401,54 @@ impl<'a> OutgoingMove<'a> {
                 self.hand_over(held_slots)?;
                 return Ok(self.keys);
             }
+            self.releases += 1;
         }
     }
 
-    /// Copies keys and replays writes until little is missing.
+    /// Copies keys and replays writes until little is missing, or a round has gained little.
     fn copy_most(&mut self) -> Result<(), MoveError> {
+        let mut missing = self.tracker.start_round();
         loop {
             self.check()?;
             let behind = self.replay(u64::MAX)?;
             let began = Instant::now();
-            let batch = self.copy()?;
+            let batch = self.copy(true)?;
             self.connection.flush()?;
             self.step_done(SlotMoveStep::Copied);
             if batch == BatchKind::Large {
                 // Its pieces had their own pauses, and the stream has grown meanwhile.
                 continue;
             }
-            if self.tracker.has_more() {
+            if !self.tracker.is_round_over() {
                 pause(began, PAUSE_MIN);
             } else if behind <= REMAINDER_BYTES_MAX {
-                return Ok(());
+                let before = std::mem::replace(&mut missing, self.tracker.start_round());
+                if missing == 0 || 10 * missing >= 9 * before {
+                    return Ok(());
+                }
             }
         }
     }
 
-    /// Copies the rest while writes are held. Returns `false` if it has a large key, for which they must be released.
+    /// Copies the rest while writes are held. Returns `false` if they must be released, as it would take long.
     ///
     /// `statements` follow the last key. They say which changes of origins the keys reflect. The target has `confirm_max`
     /// to confirm everything.
     fn copy_rest(&mut self, end: u64, statements: &[String], confirm_max: Duration) -> Result<bool, MoveError> {
         let until = Instant::now() + HOLD_MAX;
         self.replay(end)?;
-        while self.tracker.has_more() {
-            if self.copy()? == BatchKind::Large {
+        let must_end = self.releases >= RELEASES_MAX;
+        if must_end {
+            tracing::warn!(
+                shard = %self.target,
+                "writes to the moving slots wait until all their keys are copied: commands on several keys, such as \
+                 RENAME or SUNIONSTORE, keep outdating the copies"
+            );
+        }
+        while self.tracker.start_round() > 0 {
+            let is_slow = self.copy(must_end)? == BatchKind::Large || Instant::now() > until;
+            if is_slow && !must_end {
                 return Ok(false);
-            }
-            if Instant::now() > until {
-                return Err(MoveError::RestTooSlow);
             }
         }
         let of_site = sites::facts::of_slots(self.engine, self.slots.iter().map(|slot| slot.number()));
@@ -594,7 +608,7 @@ impl Drop for FrozenSlots<'_> {
 enum AffectedKeys {
     All,
     Keys {
-        /// The keys in the moving slots.
+        /// The keys in the moving slots. With `has_others`, only those that it may change.
         moving: Vec<DbKey>,
         /// Whether it may also use keys that stay, or keys of several slots.
         has_others: bool,
@@ -609,15 +623,22 @@ fn affected_keys(command: &StreamCommand<'_>, is_moving: &[bool; SLOTS as usize]
     if ["FLUSHALL", "FLUSHDB", "SWAPDB"].contains(&found.row.name) {
         return AffectedKeys::All;
     }
-    let mut keys: Vec<&[u8]> = found.key_positions(words).into_iter().map(|at| words.get(at)).collect();
+    let mut positions = found.key_positions(words);
     // `SORT` also reads the keys that its patterns name, so its destination is copied instead.
     let is_sort = found.row.name == "SORT";
     if is_sort {
-        keys = keys.pop().into_iter().collect();
+        positions = positions.pop().into_iter().collect();
     }
-    let crosses_slots = keys.windows(2).any(|pair| slot::of(pair[0]) != slot::of(pair[1]));
+    let crosses_slots = positions.windows(2).any(|pair| slot::of(words.get(pair[0])) != slot::of(words.get(pair[1])));
+    if crosses_slots {
+        // The command is not replayed, so the keys that it only reads do not matter.
+        let words: Vec<&[u8]> = words.iter().collect();
+        let written = found.row.key_specs(found.depth).into_iter().filter(|spec| !spec.flags.contains(&"RO"));
+        positions = written.flat_map(|spec| spec.positions(&words)).collect();
+    }
+    let keys = positions.into_iter().map(|at| words.get(at));
     let other_db = found.row.databases.numbered(words).map(|(_, db)| db).find(|db| *db < larder_store::DATABASES_MAX);
-    let (moving, others): (Vec<&[u8]>, Vec<&[u8]>) = keys.into_iter().partition(|key| is_moving[slot::of(key).index()]);
+    let (moving, others): (Vec<&[u8]>, Vec<&[u8]>) = keys.partition(|key| is_moving[slot::of(key).index()]);
     let in_db = |db| moving.iter().map(move |name| DbKey { db, name: name.to_vec() });
     let mut moving: Vec<DbKey> = in_db(db).chain(other_db.into_iter().flat_map(in_db)).collect();
     moving.sort_unstable();
@@ -762,7 +783,11 @@ mod tests {
             ("COPY a a DB 3 REPLACE", Some((2, false))),
             ("COPY a {a}1", Some((2, false))),
             ("COPY a {a}1 DB 0", Some((4, false))),
-            ("SUNIONSTORE b c {a}d", Some((1, true))),
+            ("SUNIONSTORE b c {a}d", Some((0, true))),
+            ("ZUNIONSTORE a 3 a b {a}d", Some((1, true))),
+            ("COPY a b", Some((0, true))),
+            ("PFMERGE a b", Some((1, true))),
+            ("BITOP OR a b {a}d", Some((1, true))),
             ("SORT {a}list BY {a}* STORE a", Some((1, true))),
             ("MULTI", Some((0, false))),
             ("FLUSHALL", None),
@@ -782,6 +807,7 @@ mod tests {
         let slots: Vec<Slot> = names.iter().map(|name| slot::of(name.as_bytes())).collect();
         let mut tracker = CopyTracker::default();
         tracker.enqueue(coldest_first(&client.node, &slots));
+        tracker.start_round();
         let order: Vec<Vec<u8>> = std::iter::from_fn(|| tracker.next()).map(|key| key.name).collect();
         assert_eq!(order[..3], [&b"k7"[..], b"k21", b"k4"]);
         assert_eq!(order.len(), names.len());

@@ -7,6 +7,7 @@ use super::*;
 use crate::scan::{ScanOptions, read_cursor};
 use larder_base::number::Digits;
 use larder_operations::key_events::EmitEvents;
+use larder_operations::recording::Replicate;
 use larder_store::Key;
 use larder_types::set::Set;
 
@@ -136,6 +137,10 @@ fn smove(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     }
     drop(set);
     cx.event_if(is_new, EventClass::Set, "sadd", destination.bytes);
+    if cx.is_split_by_move(source, destination) {
+        cx.replicate(&[b"SREM", source.bytes, member]);
+        cx.replicate(&[b"SADD", destination.bytes, member]);
+    }
     REPLIED
 }
 

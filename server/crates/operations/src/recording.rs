@@ -4,6 +4,7 @@
 
 use larder_base::number::Digits;
 use larder_engine::Engine;
+use larder_engine::cluster::SlotState;
 use larder_engine::context::{Ctx, FastCall};
 use larder_engine::replication::{
     begin_recording, end_recording, record, record_addition, record_also, record_nothing, take_evicted,
@@ -103,6 +104,10 @@ pub trait Replicate {
     /// Whether the command is recorded. Handlers use it to skip costly work for [`Replicate::replicate`].
     fn is_recorded(&self) -> bool;
 
+    /// Whether a slot move may separate two keys. The target then cannot replay a command on both, and gets a new copy of
+    /// its key, unless the handler records its effect on each key.
+    fn is_split_by_move(&self, one: Key<'_>, other: Key<'_>) -> bool;
+
     /// Records these words in place of the command's own. Several calls add up.
     fn replicate(&self, words: &[&[u8]]);
 
@@ -133,6 +138,15 @@ impl Replicate for Ctx<'_> {
     #[inline]
     fn is_recorded(&self) -> bool {
         self.engine.replication.records_writes() && !self.session.is_primary()
+    }
+
+    #[inline]
+    fn is_split_by_move(&self, one: Key<'_>, other: Key<'_>) -> bool {
+        if one.place.slot == other.place.slot || !self.engine.cluster.is_on() {
+            return false;
+        }
+        let view = self.engine.cluster.view();
+        [one.place.slot, other.place.slot].into_iter().any(|slot| view.slot_state(slot) == SlotState::Migrating)
     }
 
     #[inline]

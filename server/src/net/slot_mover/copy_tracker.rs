@@ -13,6 +13,9 @@
 //!   the same offset, and count as large.
 //!
 //! So each key ends up as its last copy plus all later commands.
+//!
+//! Keys are copied in **rounds**. A key that has to be copied again waits for the next round, so each round ends however
+//! fast clients write.
 
 use std::collections::{HashMap, HashSet};
 
@@ -37,11 +40,11 @@ pub struct DbKey {
 pub struct CopyTracker {
     /// Keys that have to be copied, some of them again.
     waiting: HashSet<DbKey>,
-    /// The same keys in order. It may also contain keys that were copied since.
+    /// Those of this round, in order. It may also contain keys that were copied since.
     order: Vec<DbKey>,
-    /// Like `order`, for the large keys. These are copied again only after all others.
-    order_of_large: Vec<DbKey>,
-    /// Whether all other keys have been copied once. Before that, a skipped command is no reason to link its keys.
+    /// Like `order`, for the next round.
+    next_round: Vec<DbKey>,
+    /// Whether all keys have been copied once. Before that, a skipped command is no reason to link its keys.
     is_linking: bool,
     /// The large keys, each with the keys that are linked to it.
     links: HashMap<DbKey, HashSet<DbKey>>,
@@ -50,21 +53,26 @@ pub struct CopyTracker {
 }
 
 impl CopyTracker {
-    /// Adds keys that have to be copied.
+    /// Adds keys that have to be copied in the next round.
     pub fn enqueue(&mut self, keys: impl IntoIterator<Item = DbKey>) {
         for key in keys {
             if self.waiting.insert(key.clone()) {
-                let order = if self.links.contains_key(&key) { &mut self.order_of_large } else { &mut self.order };
-                order.push(key);
+                self.next_round.push(key);
             }
         }
     }
 
-    /// The next key to copy. The caller then has to call [`CopyTracker::copied`], unless the move fails.
+    /// Starts a round of all keys that are waiting. Returns their number.
+    pub fn start_round(&mut self) -> usize {
+        self.order.append(&mut self.next_round);
+        self.waiting.len()
+    }
+
+    /// The next key of the round. The caller then has to call [`CopyTracker::copied`], unless the move fails.
     pub fn next(&mut self) -> Option<DbKey> {
         loop {
+            let key = self.order.pop()?;
             self.is_linking |= self.order.is_empty();
-            let key = self.order.pop().or_else(|| self.order_of_large.pop())?;
             if self.waiting.remove(&key) {
                 return Some(key);
             }
@@ -102,9 +110,9 @@ impl CopyTracker {
         self.copied.insert(key, offset);
     }
 
-    /// Whether keys are waiting to be copied.
-    pub fn has_more(&self) -> bool {
-        !self.waiting.is_empty()
+    /// Whether all keys of the round have been taken.
+    pub fn is_round_over(&self) -> bool {
+        self.order.is_empty()
     }
 
     /// Handles the next command of the stream. `keys` are those of its keys that are in moving slots. `has_others` says
@@ -227,6 +235,9 @@ mod tests {
         }
 
         fn copy(&mut self) {
+            if self.tracker.is_round_over() {
+                self.tracker.start_round();
+            }
             let Some(key) = self.tracker.next() else { return };
             for key in self.tracker.take_linked(key) {
                 let number = number(&key);
@@ -259,7 +270,7 @@ mod tests {
             }
             moving.write(Command::AddTo(1, 20));
             (0..3).for_each(|_| moving.follow());
-            assert!(round < 5 || !moving.tracker.has_more(), "round {round}");
+            assert!(round < 5 || moving.tracker.waiting.is_empty(), "round {round}");
         }
         assert_eq!(moving.target, moving.source);
     }
@@ -278,7 +289,7 @@ mod tests {
                     _ => moving.copy(),
                 }
             }
-            while moving.followed < moving.stream.len() || moving.tracker.has_more() {
+            while moving.followed < moving.stream.len() || !moving.tracker.waiting.is_empty() {
                 moving.follow();
                 moving.copy();
             }

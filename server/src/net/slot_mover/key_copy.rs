@@ -52,8 +52,8 @@ impl From<TargetError> for Interruption {
 }
 
 impl OutgoingMove<'_> {
-    /// Copies a batch of the keys that are waiting. While writes are held, a large key stays waiting.
-    pub(super) fn copy(&mut self) -> Result<BatchKind, MoveError> {
+    /// Copies a batch of the round's keys. A large key stays waiting unless `takes_large` is set.
+    pub(super) fn copy(&mut self, takes_large: bool) -> Result<BatchKind, MoveError> {
         let mut bytes = 0;
         for _ in 0..KEYS_BATCH_MAX {
             let Some(key) = self.tracker.next() else { break };
@@ -64,7 +64,7 @@ impl OutgoingMove<'_> {
             if has_large {
                 keys.iter().for_each(|key| self.tracker.mark_large(key));
             }
-            if has_large && self.engine.cluster.has_frozen_slots() {
+            if has_large && !takes_large {
                 self.tracker.enqueue(keys);
                 return Ok(BatchKind::Large);
             }

@@ -1,9 +1,11 @@
 //! A slot arrives as its old owner had it, whatever happens to its keys and its target meanwhile.
 
+use crate::cluster::load::pause;
 use crate::cluster::moves::wait_until_even;
-use crate::cluster::side_by_side;
-use larder_tests::cluster::Cluster;
+use crate::cluster::{side_by_side, under_load};
+use larder_tests::cluster::{Cluster, WAIT_MAX};
 use larder_tests::wait_until;
+use std::time::Instant;
 
 /// Two shards, and a slot that is going to move between them.
 struct SlotMove {
@@ -96,4 +98,47 @@ fn a_flush_of_the_target_spares_the_slots_that_it_does_not_own_yet() {
         source.check("RPUSH {b}list after", "2");
     });
     target.check("LLEN {b}list", "2");
+}
+
+#[test]
+fn large_keys_move_under_steady_commands_that_also_use_another_slot() {
+    let _permit = under_load();
+    let moving = SlotMove::prepare(0);
+    let mut source = moving.cluster.client(moving.source);
+    let mut target = moving.cluster.client(moving.target);
+    source.check("CONFIG SET routing auto", "OK");
+    let tags = (0..).map(|number| format!("{{t{number}}}"));
+    let mut tags = tags.filter(|tag| moving.cluster.primary_of(tag) == moving.source);
+    // `@` moves and `#` stays. Only the last case needs new copies.
+    for (fill, commands, is_replayed) in [
+        ("RPUSH", ["LMOVE @ # LEFT RIGHT", "BLMOVE # @ LEFT RIGHT 0"], true),
+        ("SADD", ["SMOVE @ # member", "SMOVE # @ member"], true),
+        ("SADD", ["SADD # member", "SINTERSTORE # # @"], true),
+        ("RPUSH", ["RENAME @ #", "RENAME # @"], false),
+    ] {
+        let key = tags.next().expect("a tag");
+        let other = tags.next().expect("a tag");
+        let elements: String = (0..3000).map(|number| format!(" {number:01000}")).collect();
+        source.check(&format!("{fill} {key}{elements} member"), "3001");
+        let read = if fill == "SADD" { format!("SCARD {key}") } else { format!("LPOS {key} member") };
+        let mut expected = source.int(&read);
+        moving.start(&key);
+        let until = Instant::now() + WAIT_MAX;
+        while target.call(&format!("EXISTS {key}")).is_error() {
+            assert!(Instant::now() < until, "the slot does not move under {commands:?}");
+            source.check("MULTI", "OK");
+            for command in commands {
+                source.call(&command.replace('@', &key).replace('#', &other));
+            }
+            source.call(&read);
+            // Once the keys are on two nodes, the transaction is refused.
+            if let Some([.., last]) = source.call("EXEC").as_slice() {
+                expected = last.as_int().expect("the key has the member");
+            }
+            pause();
+        }
+        assert_eq!(target.int(&read), expected, "{commands:?}");
+        target.check(&format!("{} {key}", if fill == "SADD" { "SCARD" } else { "LLEN" }), "3001");
+        assert!(!is_replayed || !moving.cluster.log(moving.source).contains("keep outdating"), "{commands:?}");
+    }
 }

@@ -237,7 +237,7 @@ fn blocking_pop(cx: &mut Ctx<'_>, args: &mut Args<'_>, end: ListEnd) -> Outcome 
 }
 
 /// The non-blocking command that pops from this end. Replicas receive it.
-fn pop_command(end: ListEnd) -> &'static [u8] {
+pub(super) fn pop_command(end: ListEnd) -> &'static [u8] {
     if end == ListEnd::Head { b"LPOP" } else { b"RPOP" }
 }
 

@@ -1,6 +1,6 @@
 //! Moving an element between lists: `LMOVE`, `RPOPLPUSH`, and their blocking variants `BLMOVE`, `BRPOPLPUSH`.
 
-use super::pop::pop_one;
+use super::pop::{pop_command, pop_one};
 use super::*;
 use larder_engine::blocking::{BlockedOn, BlockingWait, parse_timeout_seconds};
 use larder_operations::blocked_commands::BlockOnKeys;
@@ -95,7 +95,7 @@ struct ListMove<'a> {
 
 impl ListMove<'_> {
     fn run(&self, cx: &mut Ctx<'_>) -> Outcome {
-        if !self.move_element(cx)? {
+        if !self.move_element(cx, None)? {
             cx.reply.null();
         }
         REPLIED
@@ -105,8 +105,7 @@ impl ListMove<'_> {
     fn run_or_block(&self, cx: &mut Ctx<'_>, timeout: &[u8], replicated: &[&[u8]]) -> Outcome {
         let for_ms = parse_timeout_seconds(timeout, cx.now_ms())?;
         let is_behind = cx.has_earlier_waiters::<List>(std::iter::once(self.source), BlockedOn::List);
-        if !is_behind && self.move_element(cx)? {
-            cx.replicate(replicated);
+        if !is_behind && self.move_element(cx, Some(replicated))? {
             return REPLIED;
         }
         // On a timeout, Redis replies with a null array, although the regular reply is a string.
@@ -122,7 +121,7 @@ impl ListMove<'_> {
     }
 
     /// Moves an element and replies with it. Returns `false` if the source is empty.
-    fn move_element(&self, cx: &mut Ctx<'_>) -> Result<bool, ErrorReply> {
+    fn move_element(&self, cx: &mut Ctx<'_>, replicated: Option<&[&[u8]]>) -> Result<bool, ErrorReply> {
         let limits = cx.engine.limits.of_list();
         let is_round = self.source.bytes == self.destination.bytes;
         // The type of the destination matters only if the source has an element.
@@ -139,6 +138,13 @@ impl ListMove<'_> {
         drop(list);
         if !is_round {
             cx.store.open_or_new::<List>(self.destination)?.push(self.to, element, &limits);
+        }
+        if cx.is_split_by_move(self.source, self.destination) {
+            let push: &[u8] = if self.to == ListEnd::Head { b"LPUSH" } else { b"RPUSH" };
+            cx.replicate(&[push, self.destination.bytes, bulk_text(&cx.reply.out[start..])]);
+            cx.replicate(&[pop_command(self.from), self.source.bytes]);
+        } else if let Some(words) = replicated {
+            cx.replicate(words);
         }
         notify_pushed(cx, self.destination.bytes, self.to);
         notify_popped(cx, self.source.bytes, self.from, is_now_empty);
