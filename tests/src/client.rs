@@ -6,7 +6,7 @@ use crate::render::render;
 use crate::wait::WAIT_MAX;
 use crate::words::split;
 use larder_client::connection::{Connection, Error, Options};
-use larder_client::resp::{Limits, Reply};
+use larder_client::resp::Reply;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -29,8 +29,6 @@ impl TestClient {
             connect_timeout: Some(WAIT_MAX),
             read_timeout: Some(WAIT_MAX),
             write_timeout: Some(WAIT_MAX),
-            // Tests should hit the server's limits, not those of the client.
-            limits: Limits { line_bytes_max: 64 << 20, ..Limits::DEFAULT },
             ..Options::default()
         };
         match Connection::open_with(address, options) {

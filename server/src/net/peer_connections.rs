@@ -202,7 +202,11 @@ async fn run(connection: Rc<PeerConnection>, idle: IdleConnections, engine: Arc<
         timeouts.retain(|_, at| at.elapsed() < TIMEOUT_PROOF_MAX);
         timeouts.insert(connection.to, Instant::now());
     }
-    tracing::debug!(to = %connection.to, "closed a connection to another node: {why}");
+    if matches!(why, PeerConnectionError::Malformed(_) | PeerConnectionError::UnexpectedReply) {
+        tracing::warn!(to = %connection.to, "closed a connection to another node: {why}");
+    } else {
+        tracing::debug!(to = %connection.to, "closed a connection to another node: {why}");
+    }
     let error = format!("-CLUSTERDOWN The node that serves the key is unreachable: {why}\r\n");
     for request in connection.queue.borrow_mut().drain(..) {
         if let Some(answer) = &request.reply_handle {

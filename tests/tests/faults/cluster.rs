@@ -40,6 +40,7 @@ mod repairs;
 mod reporting;
 mod restarts;
 mod rules;
+mod shared_links;
 mod start;
 mod status;
 mod steps;

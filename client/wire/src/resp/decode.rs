@@ -7,7 +7,7 @@ use redis_protocol::error::RedisProtocolError;
 use redis_protocol::resp2::decode::decode_range as decode_resp2;
 use redis_protocol::resp2::types::RangeFrame as Resp2;
 use redis_protocol::resp3::decode::complete::decode_range as decode_resp3;
-use redis_protocol::resp3::types::{RangeFrame as Resp3, VerbatimStringFormat};
+use redis_protocol::resp3::types::RangeFrame as Resp3;
 
 /// Decodes replies from a stream of bytes that may be split anywhere.
 ///
@@ -111,26 +111,56 @@ struct Frame<'a> {
     at: usize,
 }
 
-impl Frame<'_> {
-    /// Decodes the value at the cursor. Recurses into aggregates, up to the depth that the scan permits.
-    fn reply(&mut self) -> Result<Reply, Malformed> {
-        let kind = self.bytes[self.at];
-        if Shape::of(kind)? == Shape::Line || matches!(kind, b'$' | b'!' | b'=') {
-            return self.value(kind);
-        }
-        let Some(items) = self.count()? else {
-            return Ok(Reply::Null);
-        };
-        match kind {
-            b'*' => self.elements(items).map(Reply::Array),
-            b'~' => self.elements(items).map(Reply::Set),
-            b'>' => self.elements(items).map(Reply::Push),
-            b'%' => self.pairs(items).map(Reply::Map),
+/// An aggregate whose elements are being decoded.
+struct OpenAggregate {
+    kind: u8,
+    len: usize,
+    elements: Vec<Reply>,
+}
+
+impl OpenAggregate {
+    fn into_reply(mut self) -> Reply {
+        match self.kind {
+            b'*' => Reply::Array(self.elements),
+            b'~' => Reply::Set(self.elements),
+            b'>' => Reply::Push(self.elements),
+            b'%' => Reply::Map(pairs_of(self.elements)),
             _ => {
-                let attributes = self.pairs(items)?;
-                Ok(Reply::Attributed { attributes, reply: Box::new(self.reply()?) })
+                let reply = Box::new(self.elements.pop().unwrap_or(Reply::Null));
+                Reply::Attributed { attributes: pairs_of(self.elements), reply }
             }
         }
+    }
+}
+
+fn pairs_of(elements: Vec<Reply>) -> Vec<(Reply, Reply)> {
+    let mut elements = elements.into_iter();
+    std::iter::from_fn(|| elements.next().zip(elements.next())).collect()
+}
+
+impl Frame<'_> {
+    /// Decodes the value at the cursor. It does not recurse, so that deep replies fit small stacks.
+    fn reply(&mut self) -> Result<Reply, Malformed> {
+        let mut open: Vec<OpenAggregate> = Vec::new();
+        loop {
+            let reply = match open.pop_if(|innermost| innermost.elements.len() == innermost.len) {
+                Some(aggregate) => Some(aggregate.into_reply()),
+                None => self.value_or_open(&mut open)?,
+            };
+            let Some(reply) = reply else { continue };
+            let Some(innermost) = open.last_mut() else { return Ok(reply) };
+            innermost.elements.push(reply);
+        }
+    }
+
+    /// Decodes a value without elements, or opens an aggregate.
+    fn value_or_open(&mut self, open: &mut Vec<OpenAggregate>) -> Result<Option<Reply>, Malformed> {
+        let kind = self.bytes[self.at];
+        let Shape::Aggregate { per_item, extra } = Shape::of(kind)? else { return self.value(kind).map(Some) };
+        let Some(items) = self.count()? else { return Ok(Some(Reply::Null)) };
+        let len = (items * per_item + extra) as usize;
+        open.push(OpenAggregate { kind, len, elements: Vec::with_capacity(len) });
+        Ok(None)
     }
 
     /// Reads the length of an aggregate, and moves past its first line. Returns `None` for a null array.
@@ -139,14 +169,6 @@ impl Frame<'_> {
         let len = line.iter().position(|&byte| byte == b'\r').ok_or(Malformed::LineEnd)?;
         self.at += 1 + len + 2;
         length(&line[..len])
-    }
-
-    fn elements(&mut self, count: u64) -> Result<Vec<Reply>, Malformed> {
-        (0..count).map(|_| self.reply()).collect()
-    }
-
-    fn pairs(&mut self, count: u64) -> Result<Vec<(Reply, Reply)>, Malformed> {
-        (0..count).map(|_| Ok((self.reply()?, self.reply()?))).collect()
     }
 
     /// A fast path for common strings, statuses, errors and integers. `redis-protocol` takes several times as long.
@@ -162,6 +184,17 @@ impl Frame<'_> {
             b'$' => {
                 let (start, len) = (end + 2, length(&line[..len]).ok()?? as usize);
                 (Reply::Bulk(self.bytes.slice(start..start + len)), start + len + 2)
+            }
+            // A script may return any digits and any format, which `redis-protocol` rejects.
+            b'(' => (Reply::BigNumber(self.bytes.slice(start..end)), end + 2),
+            b'=' => {
+                let text_end = end + 2 + length(&line[..len]).ok()?? as usize;
+                let format = match &self.bytes[end + 2..text_end] {
+                    [b'm', b'k', b'd', b':', ..] => TextFormat::Markdown,
+                    [_, _, _, b':', ..] => TextFormat::Plain,
+                    _ => return None,
+                };
+                (Reply::Verbatim { format, text: self.bytes.slice(end + 6..text_end) }, text_end + 2)
             }
             _ => return None,
         };
@@ -203,15 +236,7 @@ impl Frame<'_> {
             Resp3::Null => Reply::Null,
             Resp3::Double { data, .. } => Reply::Double(data),
             Resp3::Boolean { data, .. } => Reply::Bool(data),
-            Resp3::BigNumber { data, .. } => Reply::BigNumber(self.slice(data)),
             Resp3::BlobError { data, .. } => Reply::Error(self.slice(data)),
-            Resp3::VerbatimString { data, format, .. } => {
-                let format = match format {
-                    VerbatimStringFormat::Text => TextFormat::Plain,
-                    VerbatimStringFormat::Markdown => TextFormat::Markdown,
-                };
-                Reply::Verbatim { format, text: self.slice(data) }
-            }
             other => return Err(unexpected(&other)),
         })
     }
@@ -256,6 +281,8 @@ pub fn decode_request(bytes: &[u8], limits: Limits) -> Result<Option<(Vec<Bytes>
         Some(b'*') => {}
         Some(_) => return Err(Malformed::Request),
     }
+    // `redis-protocol` recurses.
+    let limits = Limits { depth_max: limits.depth_max.min(32), ..limits };
     let Some(len) = Scan::new(limits).advance(bytes)? else {
         return Ok(None);
     };
@@ -313,6 +340,7 @@ mod tests {
             ("#f\r\n", Reply::Bool(false)),
             ("(123456789012345678901\r\n", Reply::BigNumber("123456789012345678901".into())),
             ("=5\r\nmkd:#\r\n", Reply::Verbatim { format: TextFormat::Markdown, text: "#".into() }),
+            ("=5\r\nxml:1\r\n", Reply::Verbatim { format: TextFormat::Plain, text: "1".into() }),
         ];
         for (bytes, reply) in known {
             assert_eq!(decode(bytes.as_bytes()), Ok(Some(reply)), "{bytes:?}");
@@ -342,9 +370,7 @@ mod tests {
 
     #[test]
     fn invalid_values_are_permanent_errors() {
-        for bytes in
-            [":1x\r\n", ":\r\n", ",1.5.1\r\n", "#x\r\n", "=3\r\nabc\r\n", "=5\r\nxml:1\r\n", ":9223372036854775808\r\n"]
-        {
+        for bytes in [":1x\r\n", ":\r\n", ",1.5.1\r\n", "#x\r\n", "=3\r\nabc\r\n", ":9223372036854775808\r\n"] {
             let mut decoder = Decoder::default();
             decoder.extend(bytes.as_bytes());
             let failed = decoder.next();
@@ -358,7 +384,7 @@ mod tests {
     fn deep_nesting_is_rejected_and_does_not_overflow_the_stack() {
         for header in ["*1\r\n", "%1\r\n", "|1\r\n", "~1\r\n"] {
             let refused = decode(header.repeat(100_000).as_bytes());
-            assert_eq!(refused, Err(Malformed::TooLarge { what: "levels of nesting", max: 32 }));
+            assert_eq!(refused, Err(Malformed::TooLarge { what: "levels of nesting", max: 1024 }));
         }
     }
 

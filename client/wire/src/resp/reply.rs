@@ -66,7 +66,7 @@ pub enum Reply {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TextFormat {
-    /// Plain text, `txt` on the wire.
+    /// Plain text, `txt` on the wire. Also stands for formats that RESP3 does not define.
     Plain,
     /// Markdown, `mkd` on the wire.
     Markdown,

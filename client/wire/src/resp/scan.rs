@@ -29,13 +29,23 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The default limits: strings up to 512 MiB, like the maximum of Redis, and frames that can hold two of them.
+    /// The default limits: strings up to 512 MiB, like the maximum of Redis, and frames that can hold two of them. The
+    /// depth suffices for every document and script reply of a Larder node.
     pub const DEFAULT: Self = Self {
-        depth_max: 32,
+        depth_max: 1024,
         elements_max: 1 << 26,
         bulk_bytes_max: 512 << 20,
-        line_bytes_max: 1 << 20,
+        line_bytes_max: 512 << 20,
         frame_bytes_max: (1 << 30) + (1 << 20),
+    };
+
+    /// No limits, for passing on the replies of a trusted server without decoding them.
+    pub const NONE: Self = Self {
+        depth_max: usize::MAX,
+        elements_max: u64::MAX,
+        bulk_bytes_max: u64::MAX,
+        line_bytes_max: usize::MAX,
+        frame_bytes_max: isize::MAX as usize,
     };
 }
 
@@ -326,10 +336,10 @@ mod tests {
 
     #[test]
     fn nesting_is_rejected_at_the_first_excessive_level() {
-        let mut frame = b"*1\r\n".repeat(32);
+        let mut frame = b"*1\r\n".repeat(1024);
         assert_eq!(scan(&frame), Ok(None));
         frame.extend_from_slice(b"*1\r\n");
-        assert_eq!(scan(&frame), Err(Malformed::TooLarge { what: "levels of nesting", max: 32 }));
+        assert_eq!(scan(&frame), Err(Malformed::TooLarge { what: "levels of nesting", max: 1024 }));
     }
 
     #[test]
@@ -338,7 +348,8 @@ mod tests {
         assert_eq!(scan(b"$536870913\r\n"), max("bytes in a string", 512 << 20));
         assert_eq!(scan(b"*4611686018427387904\r\n"), max("elements in a frame", 1 << 26));
         assert_eq!(scan(b"%9223372036854775807\r\n"), max("elements in a frame", 1 << 26));
-        assert_eq!(scan(&[b'+'; (1 << 20) + 1]), max("bytes in a line", 1 << 20));
+        let mut short_lines = Scan::new(Limits { line_bytes_max: 100, ..Limits::DEFAULT });
+        assert_eq!(short_lines.advance(&[b'+'; 101]), max("bytes in a line", 100));
     }
 
     #[test]

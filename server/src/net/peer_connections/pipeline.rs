@@ -163,7 +163,7 @@ impl RequestPipeline {
         let stream =
             Transport::connect_with((&address.host, address.port), source, engine.tls.for_cluster().as_ref()).await?;
         let (out, input, pending) = Default::default();
-        let (scan, last_reply) = (Scan::new(Limits::DEFAULT), Instant::now());
+        let (scan, last_reply) = (Scan::new(Limits::NONE), Instant::now());
         let selected_db = Some(0);
         let databases = PeerDatabases { present: DATABASES_USUAL, absent: usize::MAX, is_asking: false };
         let mut pipeline = RequestPipeline {

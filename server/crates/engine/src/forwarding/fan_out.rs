@@ -66,7 +66,7 @@ fn array(reply: &[u8]) -> Option<(usize, &[u8])> {
 
 /// The encoded length of the first value.
 fn element_len(bytes: &[u8]) -> Option<usize> {
-    Scan::new(Limits::DEFAULT).advance(bytes).ok()?
+    Scan::new(Limits::NONE).advance(bytes).ok()?
 }
 
 fn concat(replies: &[NodeReply<'_>]) -> Option<Vec<u8>> {
