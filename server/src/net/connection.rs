@@ -332,7 +332,7 @@ impl Connection {
         // The queued commands of a transaction count, too.
         // A primary may forward many client commands in one transaction, up to what positions in a buffer can
         // address.
-        let input_max = match self.session.is_primary() {
+        let input_max = match self.session.is_primary() || self.session.kind.is_relayed() {
             true => INPUT_MAX as usize,
             false if self.session.awaits_login(engine) => engine.tuning.input_max().min(unauthenticated::INPUT_MAX),
             false => engine.tuning.input_max(),
@@ -567,7 +567,9 @@ impl Connection {
         let mut ends_part = false;
         // Before login, each request may change the limits for the next.
         let one_by_one = self.session.awaits_login(engine);
-        let limits = RequestLimits { bulk_len_max: engine.tuning.bulk_len_max(), logged_in: !one_by_one };
+        let bulk_len_max =
+            if self.session.kind.is_relayed() { INPUT_MAX as usize } else { engine.tuning.bulk_len_max() };
+        let limits = RequestLimits { bulk_len_max, logged_in: !one_by_one };
         if self.may_use_fast_parser() {
             start = self.add_fast(input, start, engine, scratch);
         }

@@ -222,19 +222,22 @@ impl ServedConnection {
             let sent = self.poll_send(cx);
             let is_socket_full = sent.is_pending();
             let sent_all = match sent {
-                _ if self.exceeds_held_limit() => return Poll::Ready(()),
+                _ if self.exceeds_held_limit() && !self.connection.session.is_forwarder() => return Poll::Ready(()),
                 Poll::Ready(Ok(())) => !has_held_replies,
                 Poll::Ready(Err(_)) if self.is_between_steps() => false,
                 Poll::Ready(Err(_)) => return Poll::Ready(()),
-                Poll::Pending if self.exceeds_output_limit(cx) => return Poll::Ready(()),
+                Poll::Pending if !self.connection.session.is_forwarder() && self.exceeds_output_limit(cx) => {
+                    return Poll::Ready(());
+                }
                 Poll::Pending => false,
             };
             // Publishing after the replies are sent shows no pending output for a peer that reads its replies.
             if std::mem::take(&mut self.is_unpublished) {
                 self.connection.publish(self.worker.engine.clock.now_ms());
             }
-            if is_socket_full && self.connection.session.is_forwarder() && !self.worker.engine.is_stopping() {
-                // No user's limit bounds these replies in sum. Unlike a client, a node reads while it still has requests
+            let is_backed_up = is_socket_full || has_held_replies && self.exceeds_held_limit();
+            if is_backed_up && self.connection.session.is_forwarder() && !self.worker.engine.is_stopping() {
+                // No limit bounds these replies in sum. Unlike a client, a node reads while it still has requests
                 // to send, so its requests can wait for that.
                 return Poll::Pending;
             }
@@ -291,8 +294,13 @@ impl ServedConnection {
     }
 
     /// Whether to leave further requests in the socket, so that a client cannot send faster than the node and its user's
-    /// limits permit.
+    /// limits permit. Another node has to wait in the same way where a client would be closed for its input.
     fn has_enough_delayed_input(&self) -> bool {
+        if self.connection.session.kind.is_relayed()
+            && self.connection.input_len() > self.worker.engine.tuning.input_max()
+        {
+            return true;
+        }
         let delayed = self.connection.session.quota.as_ref().and_then(|quota| quota.delayed_bytes());
         match delayed {
             Some(bytes) => self.connection.input_len() as u64 > bytes + READ_BYTES as u64,

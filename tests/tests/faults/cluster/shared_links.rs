@@ -34,3 +34,14 @@ fn every_reply_of_the_owner_is_relayed_and_decoded() {
         }
     }
 }
+
+#[test]
+fn the_buffer_limits_of_the_owner_do_not_close_the_link() {
+    let _permit = side_by_side();
+    let (_cluster, mut direct, mut relayed) = start();
+    direct.check("CONFIG SET proto-max-bulk-len 1mb client-query-buffer-limit 1mb", "OK");
+    assert!(!direct.call_words(&["CONFIG", "SET", "client-output-buffer-limit", "normal 20mb 1mb 0"]).is_error());
+    let value = "x".repeat(16 << 20);
+    assert_eq!(relayed.call_words(&["RPUSH", "{k}", value.as_str()]).as_int(), Some(1));
+    assert_eq!(relayed.call("LPOP {k}").as_bytes().map(<[u8]>::len), Some(value.len()));
+}

@@ -31,6 +31,11 @@ pub struct ForwardedClients {
 }
 
 impl SessionKind {
+    /// Whether another node of the cluster has already applied its size limits to the session's requests.
+    pub fn is_relayed(self) -> bool {
+        matches!(self, SessionKind::Forwarder(_) | SessionKind::SlotImport)
+    }
+
     /// Whether the session repeats writes that a node has accepted earlier, by its own clock.
     pub fn is_replay(self) -> bool {
         matches!(self, SessionKind::Primary | SessionKind::SlotImport)
