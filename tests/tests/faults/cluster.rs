@@ -47,6 +47,7 @@ mod steps;
 mod unequal_databases;
 mod user_changes;
 mod users;
+mod voters;
 
 use larder_tests::concurrency::{TestLoad, TestPermit};
 use larder_tests::is_long;
