@@ -343,6 +343,7 @@ impl AdminConnection {
             "The node holds no data any more. To remove it from the cluster: larder cluster remove {}\n",
             &id[..8]
         ));
+        print(self.details()?.voter_warning(&self.nodes()?));
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 /// Runs `larder cluster` against a node and returns its output.
-fn run_cluster_command(cluster: &Cluster, node: usize, words: &str) -> String {
+pub fn run_cluster_command(cluster: &Cluster, node: usize, words: &str) -> String {
     let ended = Launch::new().args(&format!("cluster {words} --at {}", cluster.address(node))).run();
     ended.stdout + &ended.stderr
 }

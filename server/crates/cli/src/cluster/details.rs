@@ -62,6 +62,17 @@ impl TopologyDetails {
         details
     }
 
+    /// A line that warns if two nodes are left once the drained ones are gone. It is empty otherwise.
+    pub fn voter_warning(&self, nodes: &[NodeStatus]) -> &'static str {
+        match nodes.iter().filter(|node| !self.leaving.contains(&node.id)).count() {
+            2 => {
+                "warning: with two nodes left, only one votes, and its loss stops the cluster. Keep a third node \
+                 running, or add one with cluster-witness yes\n"
+            }
+            _ => "",
+        }
+    }
+
     /// The state of a node for the status table.
     pub fn state(&self, node: &NodeStatus) -> &'static str {
         match () {

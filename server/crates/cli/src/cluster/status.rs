@@ -212,6 +212,8 @@ impl StatusReport {
         text.push_str(&format!("\n{}\n", self.source(queried)));
         if self.lacks_majority() {
             text.push_str("warning: most voters are unreachable. If they are lost for good: larder cluster recover\n");
+        } else {
+            text.push_str(self.details.voter_warning(&self.nodes));
         }
         text
     }

@@ -105,6 +105,7 @@ fn is_gone(view: &OrchestratorView<'_>, number: u64) -> bool {
 fn choose_voters(view: &OrchestratorView<'_>, members: &MemberNumbers) -> BTreeSet<u64> {
     let mut alive: Vec<VoterCandidate<'_>> = Vec::new();
     let mut silent: Vec<u64> = Vec::new();
+    let mut drained: Option<u64> = None;
     let numbered: BTreeMap<u64, _> =
         view.topology.nodes().iter().map(|(id, node)| (node.number, (*id, node))).collect();
     for number in members.voters.union(&members.learners).copied() {
@@ -120,10 +121,15 @@ fn choose_voters(view: &OrchestratorView<'_>, members: &MemberNumbers) -> BTreeS
                 let candidate = VoterCandidate { number, zone, is_witness, is_voter, is_flapping };
                 alive.extend((is_voter || is_up_to_date).then_some(candidate));
             }
+            Some((id, _)) if is_voter && view.is_alive(id) && !view.is_stopping(id) => drained = Some(number),
             Some((_, node)) => silent.extend((is_voter && !node.is_leaving).then_some(number)),
             // Founding nodes vote before they register.
             None => silent.extend((is_voter && !is_gone(view, number)).then_some(number)),
         }
+    }
+    if drained.is_some() && !alive.is_empty() && alive.len() + silent.len() == 2 {
+        // Only one of two nodes would vote. With a drained node, the cluster survives the loss of any of the three.
+        return alive.iter().map(|voter| voter.number).chain(silent).chain(drained).collect();
     }
     let count = (alive.len() + silent.len()).min(view.settings().voters_max);
     let count = count - usize::from(count.is_multiple_of(2) && count > 0);
@@ -289,5 +295,16 @@ mod tests {
         assert_eq!(cluster.changes, changes);
         cluster.run(11, "");
         assert_eq!(cluster.spread(), [3, 2, 2]);
+    }
+
+    #[test]
+    fn a_drained_node_keeps_its_vote_only_beside_two_others() {
+        let mut cluster = ZonedCluster::start("abcd");
+        for (number, voters) in [(1_u8, vec![2, 3, 4]), (2, vec![2, 3, 4]), (3, vec![4])] {
+            let drain = TopologyChange::SetLeaving { node: Id::new([number; 20]), is_leaving: true };
+            cluster.topology.apply(10 + u64::from(number), &drain).unwrap();
+            cluster.run(5, "");
+            assert_eq!(cluster.members.voters, BTreeSet::from_iter(voters));
+        }
     }
 }
