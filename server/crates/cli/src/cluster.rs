@@ -7,7 +7,7 @@ mod recovery;
 mod status;
 
 use super::connect::{self, ConnectError};
-use details::{TopologyDetails, find_obstacle};
+use details::{TopologyDetails, find_obstacle, items};
 use larder_base::progress::ProgressBar;
 use larder_config::{ClusterAction, ClusterCommand, Config, ConnectOptions};
 use larder_wire::connection::{self, Connection};
@@ -158,7 +158,10 @@ pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
     let mut cluster = AdminConnection::open(&at, &job.connect, config)?;
     match &job.action {
         ClusterAction::Status => status::show(&mut cluster, job, config)?,
-        ClusterAction::Slots => print(&slots(&cluster.nodes()?)),
+        ClusterAction::Slots => {
+            let topology = cluster.topology().unwrap_or_default();
+            print(&slots(&cluster.nodes_with_moves(&topology)?));
+        }
         ClusterAction::Add => {}
         ClusterAction::Drain { node, cancel: true } => {
             cluster.change("stay", node, &[])?;
@@ -252,6 +255,19 @@ impl AdminConnection {
         let text = self.call(&["CLUSTER", "NODES"])?;
         let nodes: Option<Vec<NodeStatus>> = text.lines().map(parse_node).collect();
         nodes.ok_or(AdminError::UnknownFormat)
+    }
+
+    /// Like `nodes`, with the moves of all primaries. `CLUSTER NODES` has only those of the queried node.
+    fn nodes_with_moves(&mut self, topology: &Value) -> Result<Vec<NodeStatus>, AdminError> {
+        let mut nodes = self.nodes()?;
+        for shard in items(&topology["shards"]) {
+            let Some(primary) = nodes.iter_mut().find(|node| shard["primary"] == node.id.as_str()) else { continue };
+            let moves = items(&topology["moves"]).filter(|slot_move| slot_move["from"] == shard["number"]);
+            let runs = moves.flat_map(|slot_move| items(&slot_move["slots"]));
+            let count: u64 = runs.filter_map(|run| (run[1].as_u64()? + 1).checked_sub(run[0].as_u64()?)).sum();
+            primary.leaving = primary.leaving.max(count as usize);
+        }
+        Ok(nodes)
     }
 
     /// The sorted addresses of the primaries that have slots. There are none outside a cluster.

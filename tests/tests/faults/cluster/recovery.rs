@@ -74,3 +74,15 @@ fn a_node_without_a_vote_recovers_when_the_only_voter_has_lost_its_folder() {
     assert!(done.status.success() && done.stdout.contains("\"recovered\":true"), "{}{}", done.stdout, done.stderr);
     check_keys(&cluster);
 }
+
+#[test]
+fn the_plan_says_that_shards_without_a_survivor_will_be_abandoned() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--cluster-abandon-after", "10s")]);
+    cluster.wait_for_log(0, &format!("{} has cluster-abandon-after", cluster.address(1)));
+    cluster.kill(1);
+    cluster.kill(2);
+    cluster.wait_until("the leader is gone", |cluster| preview(cluster, 0).contains("\"hears_leader\":false"));
+    let plan = recover(&cluster, 0, "").stdout;
+    assert!(plan.contains("LOSES ITS KEYS unless a member returns within cluster-abandon-after"), "{plan}");
+}

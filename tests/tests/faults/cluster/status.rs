@@ -126,3 +126,24 @@ fn a_node_that_is_stopped_during_an_election_learns_from_the_new_leader_that_its
     cluster.resume(leader);
     wait_until("the node stops, as it is not needed any longer", || cluster.has_exited(stopping));
 }
+
+#[test]
+#[ignore = "a variation; tests/long runs it"]
+fn a_restarted_replica_is_offered_in_place_of_a_primary_that_stays_away() {
+    let _permit = side_by_side();
+    let flags = [("--cluster-replicas", "1"), ("--appendonly", "yes"), ("--appendfsync", "always")];
+    let mut cluster = Cluster::prepare(3, &flags);
+    cluster.set(2, "--cluster-witness", "yes");
+    cluster.run_until_settled();
+    let primary = cluster.primary_of("key");
+    let replica = 1 - primary;
+    let mut client = cluster.client(primary);
+    client.check("RPUSH key element", "1");
+    client.check("WAITAOF 1 1 0", "[1, 1]");
+    cluster.kill_all();
+    [replica, 2].into_iter().for_each(|node| cluster.run(node));
+    let advice = format!("failover {} --force", cluster.address(replica));
+    cluster.wait_until("it is offered", |cluster| run_cluster_command(cluster, replica, "status").contains(&advice));
+    run_cluster_command(&cluster, replica, &advice);
+    cluster.wait_until("it serves", |cluster| cluster.client(replica).call("LLEN key").as_int() == Some(1));
+}

@@ -102,8 +102,11 @@ impl ShardOutlook {
         }
     }
 
-    fn explanation(self) -> &'static str {
+    fn explanation(self, shard: &Value) -> &'static str {
         match self {
+            ShardOutlook::NoSurvivor if shard["abandon_after_ms"].is_u64() => {
+                "has no survivor. It LOSES ITS KEYS unless a member returns within cluster-abandon-after"
+            }
             ShardOutlook::Intact => "keeps its primary and its data",
             ShardOutlook::FailsOver => "fails over to a replica, and loses the writes that have not reached it",
             ShardOutlook::Incomplete => {
@@ -219,7 +222,7 @@ impl Survey {
             source.address, source.report["last_index"]
         ));
         for shard in items(&source.report["shards"]) {
-            let explanation = self.outlook(shard).explanation();
+            let explanation = self.outlook(shard).explanation(shard);
             plan.push_str(&format!("  shard {} ({} slots) {explanation}\n", shard["number"], shard["slots"]));
         }
         plan + "\n"
@@ -229,7 +232,12 @@ impl Survey {
         let survivors = self.survivors.iter().map(|(id, survivor)| json!({ "id": id, "address": survivor.address }));
         let lost = self.lost.iter().map(|(id, address)| json!({ "id": id, "address": address }));
         let shards = items(&source.report["shards"]).iter().map(|shard| {
-            json!({ "number": shard["number"], "slots": shard["slots"], "outlook": self.outlook(shard).name() })
+            json!({
+                "number": shard["number"],
+                "slots": shard["slots"],
+                "outlook": self.outlook(shard).name(),
+                "abandon_after_ms": shard["abandon_after_ms"],
+            })
         });
         json!({
             "recovered": is_recovered,

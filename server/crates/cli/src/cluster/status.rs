@@ -25,6 +25,8 @@ pub enum Outage {
     NoMajority,
     /// The primaries at these addresses are unreachable, and no replica can take over.
     PrimariesLost(Vec<String>),
+    /// A primary is unreachable, and its replica is not known to have all writes. Both are addresses.
+    ReplicaNotInSync { primary: String, replica: String },
     /// An operator has left slots without an owner.
     Unassigned,
 }
@@ -42,6 +44,11 @@ impl fmt::Display for Outage {
                 f,
                 "Start {}; if a node is lost for good, with its data: larder cluster remove NODE --force",
                 addresses.join(", ")
+            ),
+            Outage::ReplicaNotInSync { primary, replica } => write!(
+                f,
+                "Start {primary}. Its replica has restarted or fallen behind, and may lack writes. To continue with \
+                 the replica's data: larder cluster failover {replica} --force"
             ),
             Outage::Unassigned => f.write_str("Some have no owner; to assign them: larder cluster rebalance"),
         }
@@ -76,7 +83,8 @@ pub fn show(cluster: &mut AdminConnection, job: &ClusterCommand, config: &Config
     let info = cluster.call(&["CLUSTER", "INFO"])?;
     let queried = cluster.call(&["CLUSTER", "MYID"])?;
     let topology = cluster.topology()?;
-    let mut report = StatusReport { nodes: cluster.nodes()?, details: TopologyDetails::of(&topology), info };
+    let mut report =
+        StatusReport { nodes: cluster.nodes_with_moves(&topology)?, details: TopologyDetails::of(&topology), info };
     // The queried node is known to run, so it shows whether announced addresses work from here.
     let asked: Vec<&NodeStatus> =
         report.nodes.iter().filter(|node| !node.slots.is_empty() || node.id == queried).collect();
@@ -185,10 +193,19 @@ impl StatusReport {
             self.down().filter(|node| !node.is_up && !has_successor(node)).map(|node| node.address.clone()).collect();
         Some(match () {
             () if self.lacks_majority() => Outage::NoMajority,
-            () if self.details.leader.is_some() && !lost.is_empty() => Outage::PrimariesLost(lost),
+            () if self.details.leader.is_some() && !lost.is_empty() => self.outage_without(lost),
             () if !is_assigned && self.details.manual_slots > 0 => Outage::Unassigned,
             () => Outage::Passing,
         })
+    }
+
+    /// The outage if the primaries at these addresses have no successor.
+    fn outage_without(&self, lost: Vec<String>) -> Outage {
+        let with_replica = self.down().filter(|node| lost.contains(&node.address)).find_map(|primary| {
+            let replica = self.nodes.iter().find(|node| node.is_up && node.follows.as_ref() == Some(&primary.id))?;
+            Some(Outage::ReplicaNotInSync { primary: primary.address.clone(), replica: replica.address.clone() })
+        });
+        with_replica.unwrap_or(Outage::PrimariesLost(lost))
     }
 
     fn text(&self, queried: &str) -> String {

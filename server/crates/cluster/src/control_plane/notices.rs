@@ -61,6 +61,14 @@ impl ClusterNotice {
             slots => {
                 let why =
                     if came_back { "came back with an empty data folder" } else { "was removed from the cluster" };
+                let shard = topology.shard(node.shard?)?;
+                if shard.quorum_members.iter().any(|member| *member != id) {
+                    let text = format!(
+                        "POSSIBLE DATA LOSS: the node at {host}:{port} {why}. Its {slots} slots are served again by a \
+                         replica that has restarted or fallen behind, with the keys that this replica has"
+                    );
+                    return Some(ClusterNotice { is_warning: true, text });
+                }
                 let text = format!(
                     "DATA LOST: the node at {host}:{port} held the only complete copy of {slots} slots and {why}. \
                      These slots are served again, without the keys that no other node has"

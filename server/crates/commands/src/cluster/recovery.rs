@@ -51,6 +51,7 @@ fn preview_json(preview: &RecoveryPreview, me: Id, uses_tls: bool) -> Value {
             "primary": shard.primary.to_string(),
             "members": members,
             "complete": complete,
+            "abandon_after_ms": topology.abandon_delay(shard).map(|delay| delay.as_millis() as u64),
         })
     });
     let electorates: Vec<Vec<u64>> =
