@@ -142,7 +142,7 @@ fn serve_logged(
     if let Ok(folder) = std::env::current_dir() {
         run.config.dir = folder;
     }
-    wait_for_own_address(&run.config);
+    let position = wait_for_own_address(&run.config);
     let banner = Banner::of(&run.config);
     let service_manager = ServiceManager::new(run.config.supervised);
     // As in Redis, the node also runs without this file.
@@ -152,7 +152,7 @@ fn serve_logged(
     });
     // This comes before the node listens, so that any signal after the first connection stops it cleanly.
     let signals = Signals::listen().map_err(LaunchError::system("cannot handle signals"))?;
-    let node = Node::start_with_rules(run, Some(Path::new(RULES_FILE)))?;
+    let node = Node::start_with_rules(run, Some(Path::new(RULES_FILE)), position)?;
     node.engine().settings.observe(|config| {
         telemetry::set_level(config.loglevel);
         scheduling::adjust_oom_score(config);

@@ -62,11 +62,16 @@ impl Node {
     ///
     /// [`StartError`], in which case nothing is running.
     pub fn start(config: NodeConfig) -> Result<Node, StartError> {
-        Node::start_with_rules(config, None)
+        Node::start_with_rules(config, None, None)
     }
 
     /// Like [`Node::start`]. Rules that commands change are saved in a file, if there is one, and restored from it.
-    pub(crate) fn start_with_rules(run: NodeConfig, rules_file: Option<&Path>) -> Result<Node, StartError> {
+    /// `position` is that of the node in `cluster-nodes`, if it is known already.
+    pub(crate) fn start_with_rules(
+        run: NodeConfig,
+        rules_file: Option<&Path>,
+        position: Option<usize>,
+    ) -> Result<Node, StartError> {
         let NodeConfig { mut config, raw, machine, .. } = run;
         let bytes_before = process::anonymous_bytes();
         table::rename(&config.rename_command).map_err(StartError::Rename)?;
@@ -119,7 +124,7 @@ impl Node {
         let may_load = membership.as_ref().is_none_or(|membership| membership.may_load_data(&config));
         let awaited = membership.as_ref().and_then(|membership| membership.awaited(&config));
         let incarnation = engine.cluster.incarnation();
-        let bus = membership.map(|membership| membership.into_options(&config, port, incarnation));
+        let bus = membership.map(|membership| membership.into_options(&config, port, incarnation, position));
         let bus = bus.transpose().map_err(cannot_join)?;
         preload::prepare(&engine, &config, may_load, Path::new(warm::FILE));
         // A program that embeds the node may have used memory before.

@@ -154,7 +154,7 @@ impl Membership {
         self.recovered_log.is_some() || config.seeds().is_empty() && config.initial_nodes().len() <= 1
     }
 
-    /// The options for the cluster bus.
+    /// The options for the cluster bus. `position` is that of this node in `cluster-nodes`, if it is known already.
     ///
     /// # Errors
     ///
@@ -164,9 +164,10 @@ impl Membership {
         config: &Config,
         port: u16,
         incarnation: u64,
+        position: Option<usize>,
     ) -> Result<bus::BusOptions, MembershipError> {
         let founders = config.initial_nodes();
-        let own = self.own_position(config, port, &founders)?;
+        let own = if position.is_some() { position } else { own_position(config, port)? };
         let founder_position = match (own, config.seeds().is_empty(), founders.is_empty()) {
             (Some(at), true, _) => Some((at as u64 + 1, founders.len())),
             (None, true, true) => Some((1, 1)),
@@ -204,29 +205,26 @@ impl Membership {
             keeps_data: may_load_data,
         })
     }
+}
 
-    /// This node's position in the list of founders.
-    fn own_position(
-        &self,
-        config: &Config,
-        port: u16,
-        founders: &[NodeAddress],
-    ) -> Result<Option<usize>, MembershipError> {
-        if founders.is_empty() {
-            return Ok(None);
-        }
-        let (port, announced_port) = (port_for_nodes(config, port), announced_ports(config, port).0);
-        let is_here = |peer: &NodeAddress| {
-            let is_port = peer.port == port || peer.port == announced_port;
-            is_port && (peer.host == config.cluster_announce_ip || is_local_host(&peer.host))
-        };
-        let at: Vec<usize> = founders.iter().enumerate().filter(|(_, peer)| is_here(peer)).map(|(at, _)| at).collect();
-        match at[..] {
-            [at] => Ok(Some(at)),
-            [] => Err(MembershipError::NotListed { port }),
-            _ => Err(MembershipError::ListedTwice),
-        }
+/// This node's position in the list of founders.
+fn own_position(config: &Config, port: u16) -> Result<Option<usize>, MembershipError> {
+    match own_entries(config, port, is_local_host)[..] {
+        [(at, _)] => Ok(Some(at)),
+        [] if config.initial_nodes().is_empty() => Ok(None),
+        [] => Err(MembershipError::NotListed { port: port_for_nodes(config, port) }),
+        _ => Err(MembershipError::ListedTwice),
     }
+}
+
+/// The positions and hosts of the founders that may be this node. `cluster-announce-ip` decides if it names one.
+pub(super) fn own_entries(config: &Config, port: u16, is_local: impl Fn(&str) -> bool) -> Vec<(usize, String)> {
+    let ports = [port_for_nodes(config, port), announced_ports(config, port).0];
+    let at_port = config.initial_nodes().into_iter().enumerate().filter(|(_, peer)| ports.contains(&peer.port));
+    let mut entries: Vec<(usize, String)> = at_port.map(|(at, peer)| (at, peer.host)).collect();
+    let is_announced = entries.iter().any(|(_, host)| *host == config.cluster_announce_ip);
+    entries.retain(|(_, host)| if is_announced { *host == config.cluster_announce_ip } else { is_local(host) });
+    entries
 }
 
 fn value_or(set: u16, default: u16) -> u16 {
@@ -234,12 +232,12 @@ fn value_or(set: u16, default: u16) -> u16 {
 }
 
 /// The port on which other nodes connect as clients. `port` is the first that the node has opened.
-pub(super) fn port_for_nodes(config: &Config, port: u16) -> u16 {
+fn port_for_nodes(config: &Config, port: u16) -> u16 {
     if config.tls_cluster { config.tls_port } else { port }
 }
 
 /// The port that is announced to other nodes, and those for clients if the node has TLS.
-pub(super) fn announced_ports(config: &Config, port: u16) -> (u16, Option<ClientPorts>) {
+fn announced_ports(config: &Config, port: u16) -> (u16, Option<ClientPorts>) {
     let (plain, tls) = match (config.cluster_announce_port, config.cluster_announce_tls_port) {
         // As in Redis, a single announced port is that of the protocol between the nodes.
         (announced, 0) if config.tls_cluster => (port, value_or(announced, config.tls_port)),

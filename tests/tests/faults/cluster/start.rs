@@ -2,7 +2,9 @@
 
 use crate::cluster::side_by_side;
 use larder_tests::cluster::{Cluster, WAIT_MAX};
-use larder_tests::programs;
+use larder_tests::{Launch, free_address, poll, program, programs};
+use std::fs::{self, File};
+use std::process::Command;
 use std::time::Duration;
 
 /// Runs `redis-cli --cluster check`.
@@ -97,4 +99,25 @@ fn an_extra_node_that_joins_becomes_another_replica() {
     let keys = cluster.client(cluster.at_port(primary.port)).int("DBSIZE");
     assert!(keys > 0);
     assert_eq!(cluster.client(seventh).int("DBSIZE"), keys, "a replica in sync has what its primary has");
+}
+
+#[test]
+fn a_node_waits_while_the_name_of_a_neighbour_resolves_to_it() {
+    let launch = Launch::new();
+    let port = launch.port();
+    let bus = free_address().port();
+    // The resolver turns `127.1` into 127.0.0.1 without a name server.
+    let nodes = format!("127.0.0.1:{port}@{bus},127.1:{port}@{bus}");
+    let args = format!("--bind 127.0.0.1 --port {port} --bus-port {bus} --cluster-nodes {nodes}");
+    let path = launch.folder().join("waiting.log");
+    let file = File::create(&path).expect("a file can be created");
+    let mut command = Command::new(program());
+    command.args(args.split(' ')).current_dir(launch.folder());
+    command.stdout(file.try_clone().expect("a file handle can be copied")).stderr(file);
+    let mut child = command.spawn().expect("the program can be started");
+    let log = poll(|| fs::read_to_string(&path).ok().filter(|log| log.contains("cluster-announce-ip")));
+    let _ = child.kill();
+    let _ = child.wait();
+    assert!(log.as_ref().is_some_and(|log| log.contains("waiting for DNS")), "{log:?}");
+    launch.args(&format!("{args} --cluster-announce-ip 127.0.0.1")).reachable_node().check("PING", "PONG");
 }
