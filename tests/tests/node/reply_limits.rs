@@ -169,3 +169,13 @@ fn a_result_that_is_stored_or_passed_to_a_script_is_limited_too() {
     node.check_matches(&script, "ERR the command has run, but its reply exceeds the memory of a script*");
     assert!(peak(&node) - before < 500 << 20);
 }
+
+#[test]
+fn sort_copies_a_long_weight_once() {
+    let mut node = Node::start();
+    node.call_words(&["MSET", "w1", &"b".repeat(1_000_000), "w2", &"a".repeat(1_000_000)]);
+    node.call(&format!("RPUSH l{}", " 1 2".repeat(100)));
+    let before = peak(&node);
+    node.check("SORT_RO l BY w* ALPHA LIMIT 99 2", r#"["2", "1"]"#);
+    assert!(peak(&node) - before < GROWTH_MAX);
+}

@@ -7,7 +7,11 @@ use larder_request::error_reply::ErrorReply;
 use larder_types::element::Element;
 use larder_types::object::Object;
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::ops::Range;
+
+/// A longer weight is copied only once, however often a list repeats its element.
+const REPEATED_WEIGHT_BYTES_MAX: usize = 64;
 
 /// What the elements are sorted by.
 #[derive(Clone, Copy)]
@@ -135,6 +139,7 @@ impl SortElements {
     /// If a weight is not a number and `alpha` is not set.
     pub(super) fn weigh(&mut self, cx: &mut Ctx<'_>, by: SortBy<'_>, alpha: bool) -> Result<(), ErrorReply> {
         let (mut name, mut text) = (Vec::new(), Vec::new());
+        let mut long_weights: BTreeMap<Vec<u8>, SortWeight> = BTreeMap::new();
         for index in 0..self.rows.len() {
             let row = &self.rows[index];
             let weight = match by {
@@ -147,13 +152,20 @@ impl SortElements {
                     text.clear();
                     let element = &self.texts[row.text.clone()];
                     let found = pattern.resolve(&mut cx.store, cx.engine, element, &mut name);
+                    if let Some(known) = long_weights.get(element) {
+                        self.rows[index].weight = known.clone();
+                        continue;
+                    }
                     let is_found = found.is_some();
                     found.into_iter().for_each(|found| found.append_to(&mut text));
-                    match (alpha, is_found) {
+                    let remembered = (text.len() > REPEATED_WEIGHT_BYTES_MAX).then(|| element.to_vec());
+                    let weight = match (alpha, is_found) {
                         (true, _) => SortWeight::Text(is_found.then(|| self.append(&text))),
                         (false, true) => SortWeight::Number(number(&text)?),
                         (false, false) => SortWeight::Number(0.0),
-                    }
+                    };
+                    long_weights.extend(remembered.map(|element| (element, weight.clone())));
+                    weight
                 }
             };
             self.rows[index].weight = weight;
@@ -189,6 +201,7 @@ fn compare(texts: &[u8], one: &SortElement, other: &SortElement, alpha: bool) ->
         (SortWeight::Number(a), SortWeight::Number(b)) if !alpha => {
             a.partial_cmp(b).unwrap_or(Ordering::Equal).then_with(|| texts[text(one)].cmp(&texts[text(other)]))
         }
+        (SortWeight::Text(a), SortWeight::Text(b)) if a == b => Ordering::Equal,
         (SortWeight::Text(a), SortWeight::Text(b)) => {
             a.clone().map(|at| &texts[at]).cmp(&b.clone().map(|at| &texts[at]))
         }
