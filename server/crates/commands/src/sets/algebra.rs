@@ -8,6 +8,7 @@ use larder_store::LockedKeys;
 use larder_types::object::CollectionType as _;
 use larder_types::set::SetLimits;
 use larder_types::set_algebra;
+use std::collections::BTreeSet;
 
 const TIPS: &[&str] = &["nondeterministic_output_order"];
 
@@ -193,13 +194,22 @@ fn count_reads(cx: &mut Ctx<'_>, mut keys: Args<'_>, count: usize) -> Result<(),
     Ok(())
 }
 
-/// The sets of the next `count` keys.
+/// The sets of the next `count` keys. Of many keys, those that repeat are left out, as they cannot change the result.
 fn source_sets<'s>(
     store: &'s LockedKeys<'_>,
     keys: &mut Args<'_>,
     count: usize,
 ) -> Result<Vec<Option<&'s Set>>, ErrorReply> {
-    (0..count).map(|_| Ok(store.peek_collection::<Set>(keys.key()?)?)).collect()
+    let mut sets = Vec::with_capacity(count);
+    let mut seen = BTreeSet::new();
+    for position in 0..count {
+        let key = keys.key()?;
+        // The first key has its own role in a difference, and a few more are not worth remembering.
+        if position < 4 || seen.insert(key.bytes) {
+            sets.push(store.peek_collection::<Set>(key)?);
+        }
+    }
+    Ok(sets)
 }
 
 #[cfg(test)]
