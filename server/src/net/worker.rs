@@ -214,6 +214,12 @@ async fn background_tasks(worker: Rc<Worker>) {
     let mut seconds = SecondCounter::new(Instant::now());
     let mut compacted = StripeSet::NONE;
     loop {
+        // Waiting for the lock of a long command would stall this worker's connections, also one that wants to kill it.
+        for stripe in own_stripes(&worker) {
+            while !engine.barrier.is_busy() && engine.store.stays_locked(stripe) {
+                yield_to_connections().await;
+            }
+        }
         let tick_began = Instant::now();
         let second = seconds.take_due(tick_began);
         reset_sampling();

@@ -96,6 +96,12 @@ impl StripeCell {
         StripeGuard(self)
     }
 
+    /// Whether another thread holds the stripe for all of [`LOCK_WAIT`].
+    pub fn stays_locked(&self) -> bool {
+        let guard = self.lock.try_lock_for(LOCK_WAIT).then(|| StripeGuard(self));
+        guard.is_none()
+    }
+
     /// The stripe, unless another thread holds it.
     #[inline(always)]
     pub fn try_lock(&self) -> Option<StripeGuard<'_>> {

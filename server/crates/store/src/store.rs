@@ -460,6 +460,11 @@ impl Store {
         self.logical[a].store(other as u16, Relaxed);
     }
 
+    /// Whether a long command holds a stripe. Waits some milliseconds to find out.
+    pub fn stays_locked(&self, number: usize) -> bool {
+        self.cells[number].stays_locked()
+    }
+
     /// Whether [`Store::sweep`] or [`Store::compact`] has something to do in a stripe, or [`Store::expire`] if `expires`
     /// is set. This costs much less than calling them.
     pub fn has_background_work(&self, number: usize, context: AccessContext, expires: bool) -> bool {
