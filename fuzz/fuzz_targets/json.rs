@@ -5,7 +5,7 @@
 
 #![no_main]
 
-use larder_json::{Arithmetic, Condition, Document, Error, Format, Path};
+use larder_json::{Arithmetic, Budget, Condition, Document, Error, Format, Path};
 use libfuzzer_sys::fuzz_target;
 
 /// Edits of many matches multiply a document's size.
@@ -21,7 +21,8 @@ fuzz_target!(|input: &[u8]| {
     let value = Document::parse(operand).unwrap_or_default();
     check(&document);
     for (&choice, path) in parts.filter_map(<[u8]>::split_first).take(8) {
-        let path = Path::new(path);
+        let budget = Budget::default();
+        let path = Path::new(path, &budget);
         let before = document.to_text();
         if edit(&mut document, choice, &path, &value, operand).is_err() {
             assert_eq!(document.to_text(), before);
@@ -56,6 +57,6 @@ fn edit(document: &mut Document, choice: u8, path: &Path<'_>, value: &Document, 
         11 => document.pop_from_arrays(path, index).map(drop),
         12 => document.trim_arrays(path, index % 3, index).map(drop),
         13 => document.root().select(path).map(drop),
-        _ => Format::default().write_paths(document.root(), std::slice::from_ref(path), &mut Vec::new()),
+        _ => Format::default().write_paths(document.root(), std::slice::from_ref(path), &mut Vec::new(), usize::MAX),
     }
 }

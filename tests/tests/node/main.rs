@@ -24,6 +24,7 @@ mod generic;
 mod growth;
 mod habits;
 mod json;
+mod json_budget;
 mod limits;
 mod making_room;
 mod manual;

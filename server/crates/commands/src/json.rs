@@ -10,15 +10,17 @@ mod edit;
 mod encode;
 mod get;
 mod inspect;
+mod limits;
 mod set;
 #[cfg(test)]
 mod tests;
 
 use super::*;
-use larder_json::{Document, Path, Value, View};
+use larder_json::{Budget, Document, Error, Path, Value, View};
 use larder_operations::key_events::EmitEvents;
 use larder_store::Key;
 use larder_types::json::Json;
+use limits::{budgeted, with_room};
 
 pub const COMMANDS: &[Command] = &[
     edit::ARRAPPEND,
@@ -79,13 +81,17 @@ fn next_text<'a>(cx: &Ctx<'_>, args: &mut Args<'a>) -> Result<&'a [u8], ErrorRep
     str::from_utf8(word).map(str::as_bytes).map_err(|_| ErrorReply::text("Couldn't parse as UTF-8 string"))
 }
 
-fn next_path<'a>(cx: &Ctx<'_>, args: &mut Args<'a>) -> Result<Path<'a>, ErrorReply> {
-    next_text(cx, args).map(Path::new)
+fn next_path<'a, 'w: 'a>(cx: &Ctx<'_>, args: &mut Args<'w>, budget: &'a Budget<'a>) -> Result<Path<'a>, ErrorReply> {
+    Ok(Path::new(next_text(cx, args)?, budget))
 }
 
 /// The next word as a path, or the root if there is none.
-fn optional_path<'a>(cx: &Ctx<'_>, args: &mut Args<'a>) -> Result<Path<'a>, ErrorReply> {
-    if args.is_empty() { Ok(Path::root()) } else { next_path(cx, args) }
+fn optional_path<'a, 'w: 'a>(
+    cx: &Ctx<'_>,
+    args: &mut Args<'w>,
+    budget: &'a Budget<'a>,
+) -> Result<Path<'a>, ErrorReply> {
+    if args.is_empty() { Ok(Path::root(budget)) } else { next_path(cx, args, budget) }
 }
 
 fn next_int(args: &mut Args<'_>) -> Result<i64, ErrorReply> {
@@ -112,38 +118,22 @@ fn read_document(
 fn edit_document<T>(
     cx: &mut Ctx<'_>,
     key: Key<'_>,
+    budget: &Budget<'_>,
     event: &'static str,
-    change: impl FnOnce(&mut Document) -> Result<T, larder_json::Error>,
-    has_changed: impl FnOnce(&T) -> bool,
+    change: impl Fn(&mut Document) -> Result<T, Error>,
+    has_changed: impl Fn(&T) -> bool,
 ) -> Result<Option<T>, ErrorReply> {
-    let Some(mut opened) = cx.store.open::<Json>(key).map_err(|_| WRONG_TYPE)? else { return Ok(None) };
-    let document: &mut Document = &mut opened;
-    let result = change(document);
-    let is_changed = result.as_ref().is_ok_and(has_changed);
-    if !is_changed {
-        opened.unchanged();
-    }
-    drop(opened);
-    cx.event_if(is_changed, EventClass::Module, event, key.bytes);
-    Ok(Some(result?))
-}
-
-/// What an edit does with the matches of its path.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Growth {
-    Replaces,
-    Extends,
-}
-
-/// Refuses an edit that writes `bytes` bytes for each match, if the document cannot fit under the memory limit then.
-fn check_growth(cx: &Ctx<'_>, key: Key<'_>, path: &Path<'_>, bytes: usize, growth: Growth) -> Result<(), ErrorReply> {
-    let Ok(Some(json)) = cx.store.peek_collection::<Json>(key) else { return cx.check_value_size(key, bytes) };
-    let held = json.root().encoded_bytes();
-    // A value takes at least a byte, which bounds the number of distinct matches.
-    if cx.check_value_size(key, held.saturating_mul(bytes + 1)).is_ok() {
-        return Ok(());
-    }
-    let matches = json.root().select(path).unwrap_or_default();
-    let replaced: usize = matches.iter().filter(|_| growth == Growth::Replaces).map(|old| old.encoded_bytes()).sum();
-    cx.check_value_size(key, held.saturating_sub(replaced) + matches.len().max(1) * bytes)
+    let held = cx.store.peek_collection::<Json>(key).map_err(|_| WRONG_TYPE)?.map_or(0, |json| json.as_bytes().len());
+    with_room(cx, key, held, budget, |cx| {
+        let Ok(Some(mut opened)) = cx.store.open::<Json>(key) else { return Ok(None) };
+        let document: &mut Document = &mut opened;
+        let result = change(document);
+        let is_changed = result.as_ref().is_ok_and(&has_changed);
+        if !is_changed {
+            opened.unchanged();
+        }
+        drop(opened);
+        cx.event_if(is_changed, EventClass::Module, event, key.bytes);
+        result.map(Some)
+    })
 }

@@ -12,11 +12,14 @@ use larder_base::number::parse_f64;
 use larder_request::error_reply::ErrorReply;
 use larder_request::words::RequestWords;
 use larder_store::pieces::PIECES_MAX;
-use larder_store::{Key, Store};
+use larder_store::{Eviction, Key, Store};
 use larder_types::object::Object;
 
 /// The longest word that a collection may store as a number.
 const NUMBER_LEN_MAX: usize = 32;
+
+/// Like any short write, one that adds no more than this may cross the limit.
+const SHORT_GROWTH_MAX: usize = 64 << 10;
 
 /// A key of a request, and the words up to the next key.
 struct KeyedWords<'a> {
@@ -147,6 +150,24 @@ impl Ctx<'_> {
         if is_too_large { Err(too_large(self.info)) } else { Ok(()) }
     }
 
+    /// Asks for room for `bytes` more bytes, before a write whose effect is much larger than its request. Admission has
+    /// not foreseen them, and does not run again between the commands of a transaction or script.
+    ///
+    /// # Errors
+    ///
+    /// If they do not fit and nothing will be evicted for them, or the node is far over its limit already.
+    pub fn reserve_growth(&mut self, bytes: usize) -> Result<(), ErrorReply> {
+        self.check_total_size(bytes)?;
+        let store = &self.engine.store;
+        let limit = store.memory_max();
+        let has_room = if store.eviction() == Eviction::NoEviction && bytes > SHORT_GROWTH_MAX {
+            store.used_bytes() + bytes as u64 <= limit
+        } else {
+            store.used_bytes().saturating_sub(limit) <= limit / 8
+        };
+        if limit == 0 || has_room || !self.may_refuse_values() { Ok(()) } else { Err(too_large(self.info)) }
+    }
+
     /// Checks a copy of a value of `bytes` bytes.
     ///
     /// # Errors
@@ -173,7 +194,7 @@ impl Ctx<'_> {
     }
 
     /// Whether this node decides on the write. What another node, or this one before a restart, has accepted is stored.
-    fn may_refuse_values(&self) -> bool {
+    pub fn may_refuse_values(&self) -> bool {
         !matches!(self.session.kind, SessionKind::Primary | SessionKind::SlotImport)
     }
 }

@@ -3,9 +3,8 @@
 //! An edit that returns a `Vec<Option<T>>` has one entry for each match, which is `None` if the match has another type.
 //! The reply to a legacy path is the last `Some`.
 
-use crate::DOCUMENT_BYTES_MAX;
 use crate::builder::Builder;
-use crate::document::Document;
+use crate::document::{Document, STORED_BYTES_MAX};
 use crate::encoding::{self, ARRAY, FALSE, OBJECT, TRUE, Token};
 use crate::error::Error;
 use crate::number::{Arithmetic, Number};
@@ -38,19 +37,20 @@ impl Document {
     pub fn set(&mut self, path: &Path<'_>, value: &Document, condition: Condition) -> Result<bool, Error> {
         let steps = path.steps()?;
         if condition == Condition::IfMissing {
-            return self.add_member(steps, value);
+            return self.add_member(path, value);
         }
         if steps.is_empty() {
             *self = value.clone();
             return Ok(true);
         }
-        let mut targets = Targets::find(self.root(), steps, |_| true)?;
+        let mut targets = Targets::find(self.root(), path, |_| true)?;
         if targets.list.is_empty() {
-            return if condition == Condition::Always { self.add_member(steps, value) } else { Ok(false) };
+            return if condition == Condition::Always { self.add_member(path, value) } else { Ok(false) };
         }
         targets.keep_outermost(self);
         let insertion = self.insertion(None, std::slice::from_ref(value))?;
-        self.edit(&targets, |node, _| {
+        let replaced: usize = targets.list.iter().map(|target| self.value_of(target).encoded_bytes()).sum();
+        self.edit(&targets, targets.times(insertion.encoded.len()).saturating_sub(replaced), |node, _| {
             node.check_depth(insertion.levels)?;
             node.replace(&insertion.encoded)
         })?;
@@ -60,41 +60,43 @@ impl Document {
     /// The error that [`Document::set`] would give for this path, whatever the value.
     pub fn check_set(&self, path: &Path<'_>) -> Result<(), Error> {
         if self.root().first(path)?.is_none() {
-            self.new_member(path.steps()?)?;
+            self.new_member(path)?;
         }
         Ok(())
     }
 
     /// The object that lacks the last key of a path, and that key.
-    fn new_member<'p>(&self, steps: &'p [Step<'_>]) -> Result<Option<(Targets, &'p [u8])>, Error> {
-        if !steps.iter().all(|step| matches!(step, Step::Key(_) | Step::Index(_))) {
+    fn new_member<'p>(&self, path: &'p Path<'p>) -> Result<Option<(Targets<'p>, &'p [u8])>, Error> {
+        let steps = path.steps()?;
+        if !path.is_static() {
             return Err(Error::NotStatic);
         }
         if let Some((Step::Key(key), parent)) = steps.split_last() {
             let key: &[u8] = key;
-            let targets = Targets::find(
+            let targets = Targets::of_steps(
                 self.root(),
                 parent,
+                path,
                 |view| matches!(view, View::Object(object) if object.get(key).is_none()),
             )?;
             return Ok((!targets.list.is_empty()).then_some((targets, key)));
         }
-        if Targets::find(self.root(), steps, |_| true)?.list.is_empty() {
-            Err(Error::IndexOutOfRange)
-        } else {
-            Ok(None)
-        }
+        if Targets::find(self.root(), path, |_| true)?.list.is_empty() { Err(Error::IndexOutOfRange) } else { Ok(None) }
     }
 
-    pub(crate) fn add_member(&mut self, steps: &[Step<'_>], value: &Document) -> Result<bool, Error> {
-        let Some((targets, key)) = self.new_member(steps)? else { return Ok(false) };
+    pub(crate) fn add_member(&mut self, path: &Path<'_>, value: &Document) -> Result<bool, Error> {
+        let Some((targets, key)) = self.new_member(path)? else { return Ok(false) };
         let insertion = self.insertion(Some(key), std::slice::from_ref(value))?;
-        self.edit(&targets, |node, _| {
+        self.edit(&targets, insertion.encoded.len(), |node, _| {
             insertion.check_depth_in(node)?;
             let end = node.value().end();
             node.splice(end..end, &insertion.encoded, child_count(node) + 1)
         })?;
         Ok(true)
+    }
+
+    pub(crate) fn value_of(&self, target: &Target) -> Value<'_> {
+        Value::new(&self.bytes, target.at)
     }
 
     fn insertion<'v>(&self, key: Option<&[u8]>, values: &'v [Document]) -> Result<Insertion<'v>, Error> {
@@ -103,7 +105,7 @@ impl Document {
         {
             return Ok(Insertion { encoded: Cow::Borrowed(value.root().encoded()), levels: 0 });
         }
-        let mut builder = Builder::with_table(encoding::table(&self.bytes), DOCUMENT_BYTES_MAX);
+        let mut builder = Builder::with_table(encoding::table(&self.bytes), STORED_BYTES_MAX);
         if let Some(key) = key {
             builder.key(key)?;
         }
@@ -119,9 +121,9 @@ impl Document {
     /// The root is not removed. Redis deletes the key for the root path, and also if a removal leaves the root
     /// [empty](Value::is_empty).
     pub fn delete(&mut self, path: &Path<'_>) -> Result<usize, Error> {
-        let mut targets = Targets::find(self.root(), path.steps()?, |_| true)?;
+        let mut targets = Targets::find(self.root(), path, |_| true)?;
         targets.keep_outermost(self);
-        let Targets { list: mut children, mut ancestors, .. } = targets;
+        let Targets { budget, list: mut children, mut ancestors, .. } = targets;
         children.retain(|child| child.depth > 0);
         children.sort_by_key(|child| child.parent_at);
         let families: Vec<&[Target]> = children.chunk_by(|left, right| left.parent_at == right.parent_at).collect();
@@ -134,8 +136,8 @@ impl Document {
         if let Some(ancestors) = ancestors.as_mut().filter(|ancestors| !ancestors.is_empty()) {
             ancestors.remove(0);
         }
-        let parents = Targets { list: parents.collect(), match_count: families.len(), ancestors };
-        self.edit(&parents, |node, parent| {
+        let parents = Targets { budget, list: parents.collect(), match_count: families.len(), ancestors };
+        self.edit(&parents, 0, |node, parent| {
             let indexes: Vec<usize> = families[parent.rank].iter().map(|child| child.index).collect();
             if node.value().kind() == ARRAY { remove_elements(node, &indexes) } else { remove_members(node, indexes) }
         })?;
@@ -145,14 +147,14 @@ impl Document {
     /// JSON.CLEAR: empties containers and sets numbers to 0. Returns how many were not so already, without those inside
     /// of others.
     pub fn clear(&mut self, path: &Path<'_>) -> Result<usize, Error> {
-        let mut targets = Targets::find(self.root(), path.steps()?, |view| match view {
+        let mut targets = Targets::find(self.root(), path, |view| match view {
             View::Array(array) => !array.is_empty(),
             View::Object(object) => !object.is_empty(),
             View::Number(number) => number.to_f64() != 0.0,
             _ => false,
         })?;
         targets.remove_nested(self);
-        self.edit(&targets, |node, _| match node.value().kind() {
+        self.edit(&targets, 0, |node, _| match node.value().kind() {
             kind @ (ARRAY | OBJECT) => node.replace(Token::container(kind, 0, 0).bytes()),
             _ => node.replace(Token::number(Number::Integer(0)).bytes()),
         })?;
@@ -161,8 +163,8 @@ impl Document {
 
     /// JSON.TOGGLE: negates booleans, and returns their new values.
     pub fn toggle(&mut self, path: &Path<'_>) -> Result<Vec<Option<bool>>, Error> {
-        let targets = Targets::find(self.root(), path.steps()?, |view| matches!(view, View::Bool(_)))?;
-        self.edit_each(&targets, |node| {
+        let targets = Targets::find(self.root(), path, |view| matches!(view, View::Bool(_)))?;
+        self.edit_each(&targets, 0, |node| {
             let toggled = matches!(node.value().view(), View::Bool(false));
             node.replace(&[if toggled { TRUE } else { FALSE }]).map(|()| toggled)
         })
@@ -176,36 +178,44 @@ impl Document {
         operation: Arithmetic,
         operand: &[u8],
     ) -> Result<Vec<Option<Number>>, Error> {
-        let targets = Targets::find(self.root(), path.steps()?, |view| matches!(view, View::Number(_)))?;
+        let targets = Targets::find(self.root(), path, |view| matches!(view, View::Number(_)))?;
         if targets.list.is_empty() {
             return Ok(vec![None; targets.match_count]);
         }
         let operand = Document::parse_operand(operand)?;
-        self.edit_each(&targets, |node| {
-            let (View::Number(left), View::Number(right)) = (node.value().view(), operand.root().view()) else {
-                return Err(Error::BadNumber);
-            };
-            let result = operation.apply(left, right)?;
+        let result_for = |value: Value<'_>| match (value.view(), operand.root().view()) {
+            (View::Number(left), View::Number(right)) => operation.apply(left, right),
+            _ => Err(Error::BadNumber),
+        };
+        // One number may always grow, as a counter does.
+        let mut growth = 0;
+        for old in targets.list[1..].iter().map(|target| self.value_of(target)) {
+            let bytes = result_for(old).map_or(0, |result| Token::number(result).bytes().len());
+            growth += bytes.saturating_sub(old.encoded_bytes());
+        }
+        self.edit_each(&targets, growth, |node| {
+            let result = result_for(node.value())?;
             node.replace(Token::number(result).bytes()).map(|()| result)
         })
     }
 
     /// JSON.STRAPPEND: returns the new lengths in bytes. `suffix` is JSON text, which is parsed only if a string matches.
     pub fn append_to_strings(&mut self, path: &Path<'_>, suffix: &[u8]) -> Result<Vec<Option<usize>>, Error> {
-        let targets = Targets::find(self.root(), path.steps()?, |view| matches!(view, View::String(_)))?;
+        let targets = Targets::find(self.root(), path, |view| matches!(view, View::String(_)))?;
         if targets.list.is_empty() {
             return Ok(vec![None; targets.match_count]);
         }
         let suffix = Document::parse_operand(suffix)?;
         let View::String(suffix) = suffix.root().view() else { return Err(Error::NotAString) };
-        self.edit_each(&targets, |node| node.extend_string(suffix))
+        self.edit_each(&targets, targets.times(suffix.len()), |node| node.extend_string(suffix))
     }
 
     /// JSON.ARRAPPEND: returns the new lengths.
     pub fn append_to_arrays(&mut self, path: &Path<'_>, values: &[Document]) -> Result<Vec<Option<usize>>, Error> {
         let targets = self.arrays(path)?;
         let insertion = self.insertion(None, values)?;
-        self.edit_each(&targets, |node| insertion.insert(node, child_count(node), values.len()))
+        let growth = targets.times(insertion.encoded.len());
+        self.edit_each(&targets, growth, |node| insertion.insert(node, child_count(node), values.len()))
     }
 
     /// JSON.ARRINSERT: inserts before `index`, which counts from the end if negative. Returns the new lengths.
@@ -216,7 +226,7 @@ impl Document {
         values: &[Document],
     ) -> Result<Vec<Option<usize>>, Error> {
         let insertion = self.insertion(None, values)?;
-        self.reshape_arrays(path, |node| {
+        self.reshape_arrays(path, insertion.encoded.len(), |node| {
             let length = child_count(node);
             if index.unsigned_abs() > length as u64 {
                 return Err(Error::IndexOutOfBounds);
@@ -227,7 +237,7 @@ impl Document {
 
     /// JSON.ARRPOP: removes and returns the element at `index`, or the nearest one. An empty array gives `Some(None)`.
     pub fn pop_from_arrays(&mut self, path: &Path<'_>, index: i64) -> Result<Vec<Option<Option<Document>>>, Error> {
-        self.reshape_arrays(path, |node| {
+        self.reshape_arrays(path, 0, |node| {
             let Some(last) = child_count(node).checked_sub(1) else { return Ok(None) };
             let index = clamp_index(index, last + 1).min(last);
             let range = node.elements(index..index + 1);
@@ -238,7 +248,7 @@ impl Document {
 
     /// JSON.ARRTRIM: keeps the elements from `start` to `stop`, both included. Returns the new lengths.
     pub fn trim_arrays(&mut self, path: &Path<'_>, start: i64, stop: i64) -> Result<Vec<Option<usize>>, Error> {
-        self.reshape_arrays(path, |node| {
+        self.reshape_arrays(path, 0, |node| {
             let length = child_count(node);
             let end = (clamp_index(stop, length) + 1).min(length);
             let start = clamp_index(start, length).min(end);
@@ -248,17 +258,18 @@ impl Document {
         })
     }
 
-    fn arrays(&self, path: &Path<'_>) -> Result<Targets, Error> {
-        Targets::find(self.root(), path.steps()?, |view| matches!(view, View::Array(_)))
+    fn arrays<'p>(&self, path: &Path<'p>) -> Result<Targets<'p>, Error> {
+        Targets::find(self.root(), path, |view| matches!(view, View::Array(_)))
     }
 
     fn edit_each<T>(
         &mut self,
-        targets: &Targets,
+        targets: &Targets<'_>,
+        growth: usize,
         mut edit: impl FnMut(&mut Node<'_>) -> Result<T, Error>,
     ) -> Result<Vec<Option<T>>, Error> {
         let mut results: Vec<Option<T>> = (0..targets.match_count).map(|_| None).collect();
-        self.edit(targets, |node, target| {
+        self.edit(targets, growth, |node, target| {
             results[target.rank] = Some(edit(node)?);
             Ok(())
         })?;
@@ -269,11 +280,12 @@ impl Document {
     fn reshape_arrays<T>(
         &mut self,
         path: &Path<'_>,
+        growth_of_each: usize,
         edit: impl FnMut(&mut Node<'_>) -> Result<T, Error>,
     ) -> Result<Vec<Option<T>>, Error> {
         let targets = self.arrays(path)?;
         let answering = if path.is_legacy() { changed_last(self.root(), &targets.list) } else { None };
-        let mut results = self.edit_each(&targets, edit)?;
+        let mut results = self.edit_each(&targets, targets.times(growth_of_each), edit)?;
         if let Some(rank) = answering {
             results.swap(rank, targets.match_count - 1);
         }

@@ -44,10 +44,25 @@ pub enum Error {
     PathTooLarge,
     /// A path exceeds [`MATCHES_MAX`].
     TooManyMatches,
-    /// A path exceeds [`VISITS_MAX`](crate::VISITS_MAX), or its matches overlap too often.
+    /// A command exceeds the work of its [`Budget`](crate::Budget).
     TooMuchWork,
+    /// The paths, matches and texts of a command exceed the bytes of its budget.
+    TooMuchMemory,
+    /// An edit would add this many bytes, more than [`Budget::allow_growth`](crate::Budget::allow_growth) has allowed.
+    NeedsRoom(usize),
+    /// A result cannot fit into the memory of the node.
+    OutOfMemory,
+    /// The client or the script of the command was killed.
+    Killed,
     /// The pattern of `=~` compiles to too large a program.
     PatternTooLarge,
+}
+
+impl Error {
+    /// Whether a path is malformed or leads nowhere. Some commands take that for a missing value, as in Redis.
+    pub fn is_bad_path(&self) -> bool {
+        matches!(self, Error::NotUtf8 | Error::Path { .. } | Error::NoMatch | Error::NotStatic | Error::IndexOutOfRange)
+    }
 }
 
 impl fmt::Display for Error {
@@ -88,6 +103,11 @@ impl fmt::Display for Error {
                 write!(out, "ERR the JSON path matches more than {MATCHES_MAX} values; use a narrower path")
             }
             Error::TooMuchWork => out.write_str("ERR the JSON path visits too many values; use a narrower path"),
+            Error::TooMuchMemory => {
+                out.write_str("ERR the JSON paths and their matches take too much memory; use fewer or narrower paths")
+            }
+            Error::NeedsRoom(_) | Error::OutOfMemory => out.write_str("OOM there is no room for the JSON value"),
+            Error::Killed => out.write_str("ERR the command was killed"),
             Error::PatternTooLarge => {
                 out.write_str("ERR the regular expression in the JSON path is too large; use fewer repetitions")
             }

@@ -1,11 +1,15 @@
 //! Writes values as JSON text, compact or with the white space that a client asks for.
 
-use crate::TEXT_BYTES_MAX;
+use crate::budget::{COMPARISON, Meter, VISIT};
 use crate::error::Error;
+use crate::number::Number;
 use crate::path::{Evaluator, Path};
 use crate::value::{Value, View};
 use std::collections::BTreeSet;
 use std::fmt;
+
+/// Room for a number, or for the punctuation around a string.
+const TOKEN_BYTES_MAX: usize = 32;
 
 /// INDENT, NEWLINE and SPACE of JSON.GET. The default is compact.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,21 +27,27 @@ impl Format<'_> {
     ///
     /// One path gives an array of its matches, and several give an object of such arrays, without malformed paths. If
     /// all are legacy paths, each gives its first match instead of an array, and one without a match is
-    /// [`Error::NoMatch`].
-    pub fn write_paths(&self, root: Value<'_>, paths: &[Path<'_>], out: &mut Vec<u8>) -> Result<(), Error> {
+    /// [`Error::NoMatch`]. A text of more than about `bytes_max` bytes is [`Error::TextTooLarge`].
+    pub fn write_paths(
+        &self,
+        root: Value<'_>,
+        paths: &[Path<'_>],
+        out: &mut Vec<u8>,
+        bytes_max: usize,
+    ) -> Result<(), Error> {
         let is_legacy = paths.iter().all(Path::is_legacy);
-        let evaluator = Evaluator::default();
-        let mut writer = Writer::new(*self, out, TEXT_BYTES_MAX);
+        let meter = paths.first().map(|path| path.meter(root));
+        let mut writer = Writer::new(*self, out, bytes_max, meter);
         if let [path] = paths {
-            return writer.matches(&evaluator, root, path, is_legacy);
+            return writer.matches(root, path, is_legacy);
         }
         let mut written = BTreeSet::new();
         writer.open(b'{');
-        for path in paths.iter().filter(|path| path.check().is_ok()) {
+        for path in paths.iter().filter(|path| !path.check().is_err_and(|error| error.is_bad_path())) {
             if written.insert(path.text()) {
                 writer.child(written.len() == 1)?;
-                writer.key(path.text());
-                writer.matches(&evaluator, root, path, is_legacy)?;
+                writer.key(path.text())?;
+                writer.matches(root, path, is_legacy)?;
             }
         }
         writer.close(b'}', written.is_empty())
@@ -45,9 +55,15 @@ impl Format<'_> {
 }
 
 impl Value<'_> {
-    /// Appends its text. Fails once `out` is longer than [`TEXT_BYTES_MAX`].
-    pub fn write(self, format: &Format<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
-        Writer::new(*format, out, TEXT_BYTES_MAX).value(self)
+    /// Appends its text. Fails once `out` is longer than about `bytes_max`.
+    pub fn write(
+        self,
+        format: &Format<'_>,
+        out: &mut Vec<u8>,
+        bytes_max: usize,
+        meter: Option<Meter<'_>>,
+    ) -> Result<(), Error> {
+        Writer::new(*format, out, bytes_max, meter).value(self)
     }
 }
 
@@ -65,7 +81,8 @@ impl fmt::Debug for Value<'_> {
 
 pub(crate) fn compact_text(value: Value<'_>) -> Vec<u8> {
     let mut out = Vec::with_capacity(2 * value.encoded_bytes());
-    let written = Writer::new(Format::default(), &mut out, usize::MAX).value(value);
+    let written =
+        Writer { room_end: usize::MAX, ..Writer::new(Format::default(), &mut out, usize::MAX, None) }.value(value);
     debug_assert!(written.is_ok(), "only the limit makes a writer fail");
     out
 }
@@ -87,28 +104,50 @@ struct Writer<'a> {
     has_lines: bool,
     out: &'a mut Vec<u8>,
     bytes_max: usize,
+    meter: Option<Meter<'a>>,
+    /// The length up to which `out` is allocated and paid for.
+    room_end: usize,
     depth: usize,
 }
 
 impl<'a> Writer<'a> {
-    fn new(format: Format<'a>, out: &'a mut Vec<u8>, bytes_max: usize) -> Writer<'a> {
+    fn new(format: Format<'a>, out: &'a mut Vec<u8>, bytes_max: usize, meter: Option<Meter<'a>>) -> Writer<'a> {
         let has_lines = !format.newline.is_empty() || !format.indent.is_empty();
-        Writer { format, has_lines, out, bytes_max, depth: 0 }
+        Writer { format, has_lines, room_end: out.len(), out, bytes_max, meter, depth: 0 }
     }
 
-    fn matches(
-        &mut self,
-        evaluator: &Evaluator,
-        root: Value<'_>,
-        path: &Path<'_>,
-        is_legacy: bool,
-    ) -> Result<(), Error> {
+    #[inline]
+    fn spend(&self, work: usize) -> Result<(), Error> {
+        self.meter.as_ref().map_or(Ok(()), |meter| meter.spend(work))
+    }
+
+    /// Makes room for some bytes and a token.
+    #[inline]
+    fn make_room(&mut self, bytes: usize) -> Result<(), Error> {
+        let length = self.out.len().saturating_add(bytes);
+        if length.saturating_add(TOKEN_BYTES_MAX) <= self.room_end { Ok(()) } else { self.grow(length) }
+    }
+
+    fn grow(&mut self, length: usize) -> Result<(), Error> {
+        if length > self.bytes_max {
+            return Err(Error::TextTooLarge);
+        }
+        let room_end = length + TOKEN_BYTES_MAX + self.out.len().min(4096);
+        if let Some(meter) = &self.meter {
+            meter.allocate(room_end - self.room_end)?;
+        }
+        self.room_end = room_end;
+        let more = room_end - self.out.len();
+        self.out.try_reserve(more).map_err(|_| Error::OutOfMemory)
+    }
+
+    fn matches(&mut self, root: Value<'_>, path: &Path<'_>, is_legacy: bool) -> Result<(), Error> {
         if is_legacy {
-            return self.value(evaluator.first(root, path)?.ok_or(Error::NoMatch)?);
+            return self.value(root.first(path)?.ok_or(Error::NoMatch)?);
         }
         let mut is_empty = true;
         self.open(b'[');
-        evaluator.for_each(root, path.steps()?, |value, _| {
+        Evaluator::new(path.meter(root)).for_each(root, path.steps()?, |value, _| {
             self.child(is_empty)?;
             is_empty = false;
             self.value(value)
@@ -117,12 +156,15 @@ impl<'a> Writer<'a> {
     }
 
     fn value(&mut self, value: Value<'_>) -> Result<(), Error> {
-        match value.view() {
+        let view = value.view();
+        self.spend(if matches!(view, View::Number(Number::Float(_))) { 2 * VISIT } else { VISIT })?;
+        self.make_room(0)?;
+        match view {
             View::Null => self.out.extend_from_slice(b"null"),
             View::Bool(true) => self.out.extend_from_slice(b"true"),
             View::Bool(false) => self.out.extend_from_slice(b"false"),
             View::Number(number) => number.write(self.out),
-            View::String(text) => self.string(text),
+            View::String(text) => self.string(text)?,
             View::Array(array) => {
                 self.open(b'[');
                 for (index, element) in array.iter().enumerate() {
@@ -135,13 +177,13 @@ impl<'a> Writer<'a> {
                 self.open(b'{');
                 for (index, (key, member)) in object.iter().enumerate() {
                     self.child(index == 0)?;
-                    self.key(key);
+                    self.key(key)?;
                     self.value(member)?;
                 }
                 self.close(b'}', object.is_empty())?;
             }
         }
-        if self.out.len() > self.bytes_max { Err(Error::TextTooLarge) } else { Ok(()) }
+        Ok(())
     }
 
     fn open(&mut self, bracket: u8) {
@@ -168,27 +210,31 @@ impl<'a> Writer<'a> {
 
     fn new_line(&mut self) -> Result<(), Error> {
         let Format { indent, newline, .. } = self.format;
-        if indent.len().saturating_mul(self.depth).saturating_add(self.out.len() + newline.len()) > self.bytes_max {
-            return Err(Error::TextTooLarge);
-        }
+        self.make_room(indent.len().saturating_mul(self.depth).saturating_add(newline.len()))?;
         self.out.extend_from_slice(newline);
-        for _ in 0..self.depth {
-            self.out.extend_from_slice(indent);
+        if !indent.is_empty() {
+            for _ in 0..self.depth {
+                self.out.extend_from_slice(indent);
+            }
         }
         Ok(())
     }
 
-    fn key(&mut self, key: &[u8]) {
-        self.string(key);
+    fn key(&mut self, key: &[u8]) -> Result<(), Error> {
+        self.spend(COMPARISON)?;
+        self.string(key)?;
         self.out.push(b':');
         if !self.format.space.is_empty() {
+            self.make_room(self.format.space.len())?;
             self.out.extend_from_slice(self.format.space);
         }
+        Ok(())
     }
 
-    fn string(&mut self, mut text: &[u8]) {
+    fn string(&mut self, mut text: &[u8]) -> Result<(), Error> {
         self.out.push(b'"');
         loop {
+            self.make_room(text.len())?;
             let (plain, rest) = text.split_at(plain_prefix(text));
             self.out.extend_from_slice(plain);
             let Some((&byte, rest)) = rest.split_first() else { break };
@@ -196,6 +242,7 @@ impl<'a> Writer<'a> {
             text = rest;
         }
         self.out.push(b'"');
+        Ok(())
     }
 
     fn escape(&mut self, byte: u8) {

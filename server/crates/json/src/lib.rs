@@ -8,9 +8,11 @@
 //! | `value`, `number` | reading and comparing values; arithmetic |
 //! | `parser`, `format`, `cbor` | from and to text, and from the files of Redis 8.8 |
 //! | `path` | both dialects of paths: their syntax and their evaluation |
+//! | `budget` | the work and the memory that a command may use |
 //! | `edits`, `merge` | what the commands change |
 //! | `splice` | how a change gets into the buffer |
 
+mod budget;
 mod builder;
 mod cbor;
 mod document;
@@ -28,6 +30,7 @@ mod value;
 #[cfg(test)]
 mod tests;
 
+pub use budget::{Budget, Meter};
 pub use document::Document;
 pub use edits::Condition;
 pub use error::{Error, Expected, SyntaxError};
@@ -56,6 +59,3 @@ pub const PATH_DEPTH_MAX: usize = 64;
 
 /// How many values a path may match.
 pub const MATCHES_MAX: usize = 1 << 22;
-
-/// How many values a path may visit. Long strings and regular expressions count as several.
-pub const VISITS_MAX: usize = 1 << 26;

@@ -1,8 +1,8 @@
 //! JSON Merge Patch (RFC 7386), as JSON.MERGE applies it to the matches of a path.
 
-use crate::DOCUMENT_BYTES_MAX;
+use crate::budget::{COMPARISON, Meter, VISIT};
 use crate::builder::Builder;
-use crate::document::Document;
+use crate::document::{Document, STORED_BYTES_MAX};
 use crate::encoding::{self, OBJECT};
 use crate::error::Error;
 use crate::path::Path;
@@ -14,41 +14,54 @@ use std::collections::HashMap;
 /// For a patch with more members than this, the keys of the object are indexed.
 const SCANNED_MEMBERS_MAX: usize = 8;
 
-/// Matches inside of others are merged one by one. This limits their number times the size of the document.
-const NESTED_BYTES_MAX: usize = 1 << 29;
-
-/// How many bytes of the patch may be read for all matches together.
-const PATCH_BYTES_MAX: usize = DOCUMENT_BYTES_MAX;
+/// The work to apply a small patch, which is free for each match.
+const SMALL_PATCH_WORK: usize = 64 * VISIT;
 
 impl Document {
     /// JSON.MERGE. Without a match, it adds the patch as a new member, like [`Document::set`]. Returns whether it did
     /// either.
     pub fn merge(&mut self, path: &Path<'_>, patch: &Document) -> Result<bool, Error> {
-        let mut targets = Targets::find(self.root(), path.steps()?, |_| true)?;
+        let mut targets = Targets::find(self.root(), path, |_| true)?;
         if targets.list.is_empty() {
-            return self.add_member(path.steps()?, patch);
+            return self.add_member(path, patch);
         }
-        if targets.list.len().saturating_mul(patch.root().encoded_bytes()) > PATCH_BYTES_MAX {
-            return Err(Error::TooMuchWork);
+        let mut builder = Builder::with_table(encoding::table(&self.bytes), STORED_BYTES_MAX);
+        builder.copy(patch.root())?;
+        let patch_bytes = builder.bytes().len();
+        let patch_work = 2 * VISIT * patch.root().value_count() + patch_bytes / 4;
+        let meter = path.meter(self.root());
+        meter.spend((targets.list.len() - 1).saturating_mul(patch_work.saturating_sub(SMALL_PATCH_WORK)))?;
+        let mut growth = targets.times(patch_bytes);
+        let nested = targets.remove_nested(self);
+        if growth > self.bytes.len().max(patch_bytes) || meter.budget.check_growth(self.bytes.len(), growth).is_err() {
+            // The patch may replace as much as it adds, which only a trial shows.
+            growth = nested.len().saturating_mul(patch_bytes);
+            for repeated in targets.list.chunk_by(|left, right| left.at == right.at) {
+                let old = self.value_of(&repeated[0]);
+                builder.clear();
+                write_merged(&mut builder, Some(old), patch.root())?;
+                growth += builder.bytes().len().saturating_sub(old.encoded_bytes());
+                meter.budget.poll(patch_work)?;
+                meter.budget.check_size(self.bytes.len(), growth)?;
+            }
         }
-        let mut builder = Builder::with_table(encoding::table(&self.bytes), DOCUMENT_BYTES_MAX);
         let mut edit = |node: &mut Node<'_>, _: &Target| {
             builder.clear();
             write_merged(&mut builder, Some(node.value()), patch.root())?;
             node.check_depth(builder.deepest())?;
             node.replace(builder.bytes())
         };
-        let nested = targets.remove_nested(self);
         if nested.is_empty() {
-            self.edit(&targets, edit)?;
+            self.edit(&targets, growth, edit)?;
             return Ok(true);
         }
         // Outer matches come first, and an inner one is merged if its place still exists.
+        meter.budget.check_growth(self.bytes.len(), growth)?;
         let mut merged = self.clone();
-        let mut bytes_left = NESTED_BYTES_MAX;
         for target in targets.list.iter().chain(&nested) {
-            bytes_left = bytes_left.checked_sub(merged.bytes.len().max(self.bytes.len())).ok_or(Error::TooMuchWork)?;
-            if let Some((at, ancestors)) = same_place(self.root(), target.at, merged.root()) {
+            if let Some((at, ancestors)) = same_place(self.root(), target.at, merged.root(), &meter)? {
+                let old_bytes = merged.root().value_at(at).encoded_bytes();
+                meter.spend(patch_work + old_bytes.saturating_mul(COMPARISON) + merged.bytes.len() / 16)?;
                 merged.edit_in_place(&Target { at, ..*target }, &ancestors, &mut edit)?;
             }
         }
@@ -60,20 +73,29 @@ impl Document {
 
 /// Follows the keys and indexes that lead from `old` to its value at `at`, in `new`. Returns where they end, and the
 /// containers around that place from the inside out.
-fn same_place(mut old: Value<'_>, at: usize, mut new: Value<'_>) -> Option<(usize, Vec<usize>)> {
+fn same_place(
+    mut old: Value<'_>,
+    at: usize,
+    mut new: Value<'_>,
+    meter: &Meter<'_>,
+) -> Result<Option<(usize, Vec<usize>)>, Error> {
     let mut ancestors = Vec::new();
     while old.at != at {
-        let (index, (key, child)) = old.children().iter().enumerate().find(|(_, (_, child))| at < child.end())?;
+        meter.spend(VISIT + (old.children().count + new.children().count) * COMPARISON / 2)?;
+        let around = old.children().iter().enumerate().find(|(_, (_, child))| at < child.end());
+        let Some((index, (key, child))) = around else { return Ok(None) };
         ancestors.push(new.at);
-        new = match (old.view(), new.view()) {
-            (View::Object(_), View::Object(object)) => object.get(key)?,
-            (View::Array(_), View::Array(array)) => array.iter().nth(index)?,
-            _ => return None,
+        let same = match (old.view(), new.view()) {
+            (View::Object(_), View::Object(object)) => object.get(key),
+            (View::Array(_), View::Array(array)) => array.iter().nth(index),
+            _ => None,
         };
+        let Some(same) = same else { return Ok(None) };
+        new = same;
         old = child;
     }
     ancestors.reverse();
-    Some((new.at, ancestors))
+    Ok(Some((new.at, ancestors)))
 }
 
 struct Member<'a> {

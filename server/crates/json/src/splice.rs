@@ -4,13 +4,16 @@
 //! place, and the lengths of the containers around it are corrected. Several matches are edited while the document is
 //! copied once: each is at the end of the copy when its turn comes, after the matches inside of it, so nothing has to
 //! move. The copy replaces the document only if all edits succeed.
+//!
+//! Each edit states beforehand how much the document will grow, so that nothing is allocated without room for it.
 
+use crate::DEPTH_MAX;
+use crate::budget::{Budget, COMPARISON, Meter, VISIT};
 use crate::document::Document;
 use crate::encoding::{self, ARRAY, Token};
 use crate::error::Error;
-use crate::path::{Evaluator, Step, Trail};
+use crate::path::{Evaluator, Path, Step, Trail};
 use crate::value::{Value, View};
-use crate::{DEPTH_MAX, DOCUMENT_BYTES_MAX};
 use std::ops::Range;
 
 /// Documents up to this size have no spare capacity. Larger ones grow by a sixteenth at least.
@@ -19,8 +22,8 @@ const EXACT_BYTES_MAX: usize = 4096;
 /// Smaller documents gain nothing from a new key table. For larger ones it would take too long to choose.
 const REPACKED_BYTES: Range<usize> = 256..1 << 20;
 
-/// How many bytes the edits of one command may read again because values match more than once.
-const REPEATED_BYTES_MAX: usize = 1 << 28;
+/// The memory for a match: its [`Target`], room to sort it, and its result.
+const MATCH_BYTES: usize = 96;
 
 /// A match of a path.
 #[derive(Clone, Copy)]
@@ -36,8 +39,8 @@ pub(crate) struct Target {
 }
 
 /// The matches of a path that an edit applies to.
-#[derive(Default)]
-pub(crate) struct Targets {
+pub(crate) struct Targets<'p> {
+    pub(crate) budget: &'p Budget<'p>,
     /// In the order of the document.
     pub(crate) list: Vec<Target>,
     /// The number of all matches, also of those that the edit does not apply to.
@@ -46,14 +49,29 @@ pub(crate) struct Targets {
     pub(crate) ancestors: Option<Vec<usize>>,
 }
 
-impl Targets {
+impl<'p> Targets<'p> {
     pub(crate) fn find(
         root: Value<'_>,
-        steps: &[Step<'_>],
+        path: &Path<'p>,
         applies: impl Fn(View<'_>) -> bool,
-    ) -> Result<Targets, Error> {
-        let mut targets = Targets::default();
-        Evaluator::default().for_each(root, steps, |value, trail| {
+    ) -> Result<Targets<'p>, Error> {
+        Targets::of_steps(root, path.steps()?, path, applies)
+    }
+
+    /// The matches of the first steps of a path.
+    pub(crate) fn of_steps(
+        root: Value<'_>,
+        steps: &[Step<'_>],
+        path: &Path<'p>,
+        applies: impl Fn(View<'_>) -> bool,
+    ) -> Result<Targets<'p>, Error> {
+        let budget = path.budget();
+        let mut targets = Targets { budget, list: Vec::new(), match_count: 0, ancestors: None };
+        let meter = path.meter(root);
+        Evaluator::new(meter).for_each(root, steps, |value, trail| {
+            meter.allocate(MATCH_BYTES)?;
+            budget.check_list(targets.match_count * MATCH_BYTES)?;
+
             if applies(value.view()) {
                 targets.add(value.at, trail);
             }
@@ -69,6 +87,11 @@ impl Targets {
         self.ancestors = self.list.is_empty().then(|| ancestors.collect());
         let (depth, parent_at, index) = trail.map_or((0, 0, 0), |trail| (trail.depth, trail.parent_at, trail.index));
         self.list.push(Target { at, depth, parent_at, index, rank: self.match_count });
+    }
+
+    /// The bytes that it takes to add `bytes` to each target.
+    pub(crate) fn times(&self, bytes: usize) -> usize {
+        self.list.len().saturating_mul(bytes)
     }
 
     /// Removes and returns the targets that are inside of others.
@@ -95,8 +118,6 @@ pub(crate) struct Node<'a> {
     bytes: &'a mut Vec<u8>,
     at: usize,
     depth: usize,
-    /// The size of the rest of the document, which is not in `bytes` yet.
-    bytes_elsewhere: usize,
 }
 
 impl Node<'_> {
@@ -116,7 +137,7 @@ impl Node<'_> {
 
     pub(crate) fn replace(&mut self, encoded: &[u8]) -> Result<(), Error> {
         let range = self.at..self.value().end();
-        self.make_room(encoded.len().saturating_sub(range.len()))?;
+        reserve(self.bytes, encoded.len().saturating_sub(range.len()))?;
         encoding::replace_range(self.bytes, range, encoded);
         Ok(())
     }
@@ -127,7 +148,7 @@ impl Node<'_> {
         let end = text_at + length as usize;
         let length = length as usize + suffix.len();
         let head = Token::head(kind, length as u64);
-        self.make_room(suffix.len() + head.bytes().len() - (text_at - self.at))?;
+        reserve(self.bytes, suffix.len() + head.bytes().len() - (text_at - self.at))?;
         encoding::replace_range(self.bytes, end..end, suffix);
         encoding::replace_range(self.bytes, self.at..text_at, head.bytes());
         Ok(length)
@@ -138,7 +159,7 @@ impl Node<'_> {
         let body = self.value().body();
         let body_bytes = body.len() - range.len() + encoded.len();
         let start = Token::container(self.value().kind(), count, body_bytes);
-        self.make_room((start.bytes().len() + body_bytes).saturating_sub(body.end - self.at))?;
+        reserve(self.bytes, (start.bytes().len() + body_bytes).saturating_sub(body.end - self.at))?;
         encoding::replace_range(self.bytes, range, encoded);
         encoding::replace_range(self.bytes, self.at..body.start, start.bytes());
         Ok(())
@@ -156,38 +177,44 @@ impl Node<'_> {
         let start = advance(body.start, 0..indexes.start);
         start..advance(start, indexes)
     }
-
-    fn make_room(&mut self, growth: usize) -> Result<(), Error> {
-        if growth > 0 && self.bytes.len() + self.bytes_elsewhere + growth > DOCUMENT_BYTES_MAX {
-            return Err(Error::TooLarge);
-        }
-        reserve(self.bytes, growth);
-        Ok(())
-    }
 }
 
-fn reserve(bytes: &mut Vec<u8>, growth: usize) {
+fn reserve(bytes: &mut Vec<u8>, growth: usize) -> Result<(), Error> {
     let length = bytes.len() + growth;
-    if length > bytes.capacity() {
-        bytes.reserve_exact(if length <= EXACT_BYTES_MAX { growth } else { growth.max(length / 16) });
+    if length <= bytes.capacity() {
+        return Ok(());
     }
+    bytes.try_reserve_exact(spare_bytes(length, growth)).map_err(|_| Error::OutOfMemory)
+}
+
+/// What to allocate for a buffer that grows to `length`.
+fn spare_bytes(length: usize, growth: usize) -> usize {
+    if length <= EXACT_BYTES_MAX { growth } else { growth.max(length / 16) }
 }
 
 impl Document {
     /// Calls `edit` for each target: for inner ones before outer ones, and for repeated ones in the order of the matches.
+    /// `growth` is what they add in all, without the longer heads of containers.
     pub(crate) fn edit(
         &mut self,
-        targets: &Targets,
+        targets: &Targets<'_>,
+        growth: usize,
         mut edit: impl FnMut(&mut Node<'_>, &Target) -> Result<(), Error>,
     ) -> Result<(), Error> {
+        targets.budget.check_growth(self.bytes.len(), growth)?;
         match (targets.list.as_slice(), &targets.ancestors) {
             ([], _) => return Ok(()),
             ([target], Some(ancestors)) => self.edit_in_place(target, ancestors, edit)?,
             (list, _) => {
                 let root = self.root();
-                let mut out = Vec::with_capacity(self.bytes.len());
+                let meter = Meter::new(targets.budget, root, 0);
+                meter.spend(self.bytes.len())?;
+                let mut out = Vec::new();
+                // Most heads keep their length. Without room for the others, the buffer would double.
+                let length = self.bytes.len().saturating_add(growth);
+                reserve(&mut out, length.saturating_add(spare_bytes(length, 0).min(targets.times(8))))?;
                 out.extend_from_slice(&self.bytes[..root.at]);
-                let mut copier = Copier { source: &self.bytes, out, targets: list, repeated_bytes: 0, edit: &mut edit };
+                let mut copier = Copier { source: &self.bytes, out, targets: list, meter, edit: &mut edit };
                 copier.copy(root)?;
                 self.bytes = copier.out;
             }
@@ -205,7 +232,7 @@ impl Document {
     ) -> Result<(), Error> {
         let bytes = &mut self.bytes;
         let old_length = bytes.len();
-        edit(&mut Node { bytes: &mut *bytes, at: target.at, depth: target.depth, bytes_elsewhere: 0 }, target)?;
+        edit(&mut Node { bytes: &mut *bytes, at: target.at, depth: target.depth }, target)?;
         if bytes.len() == old_length {
             return Ok(());
         }
@@ -214,7 +241,10 @@ impl Document {
             let (kind, count, next) = encoding::read_head(bytes, at);
             let body = encoding::read_body(bytes, next);
             let start = Token::container(kind, count as usize, body.len() + bytes.len() - old_length);
-            reserve(bytes, start.bytes().len().saturating_sub(body.start - at));
+            let growth = start.bytes().len().saturating_sub(body.start - at);
+            if bytes.len() + growth > bytes.capacity() {
+                bytes.reserve_exact(spare_bytes(bytes.len() + growth, growth));
+            }
             encoding::replace_range(bytes, at..body.start, start.bytes());
         }
         Ok(())
@@ -246,7 +276,7 @@ struct Copier<'a, 'e> {
     out: Vec<u8>,
     /// Those that the copy has not reached.
     targets: &'a [Target],
-    repeated_bytes: usize,
+    meter: Meter<'a>,
     edit: &'a mut Edit<'e>,
 }
 
@@ -279,14 +309,10 @@ impl Copier<'_, '_> {
             encoding::replace_range(&mut self.out, at..body_at, start.bytes());
         }
         for (repetition, target) in own.iter().enumerate() {
-            if repetition > 0 {
-                self.repeated_bytes += self.out.len() - at;
-                if self.repeated_bytes > REPEATED_BYTES_MAX {
-                    return Err(Error::TooMuchWork);
-                }
-            }
-            let bytes_elsewhere = self.source.len() - end;
-            (self.edit)(&mut Node { bytes: &mut self.out, at, depth: target.depth, bytes_elsewhere }, target)?;
+            let bytes = self.out.len() - at;
+            // An edit moves the bytes of its value, and may scan them. The first scans add up to one pass.
+            self.meter.spend(2 * VISIT + if repetition > 0 { bytes.saturating_mul(COMPARISON) } else { bytes / 8 })?;
+            (self.edit)(&mut Node { bytes: &mut self.out, at, depth: target.depth }, target)?;
         }
         Ok(())
     }

@@ -3,21 +3,22 @@
 mod answers;
 mod model;
 
-use crate::{Arithmetic, Condition, DEPTH_MAX, Document, Error, Format, Number, Path, View};
+use crate::{Arithmetic, Budget, Condition, DEPTH_MAX, Document, Error, Format, Number, Path, View};
 use larder_testing::Random;
 
 fn document(text: &str) -> Document {
     Document::parse(text.as_bytes()).unwrap()
 }
 
+/// A path with a budget of its own.
 fn path(text: &str) -> Path<'_> {
-    Path::new(text.as_bytes())
+    Path::new(text.as_bytes(), Box::leak(Box::<Budget<'_>>::default()))
 }
 
 /// The reply of JSON.GET, or its error.
 fn get(document: &Document, text: &str) -> String {
     let mut out = Vec::new();
-    match Format::default().write_paths(document.root(), &[path(text)], &mut out) {
+    match Format::default().write_paths(document.root(), &[path(text)], &mut out, usize::MAX) {
         Ok(()) => String::from_utf8(out).unwrap(),
         Err(error) => error.to_string(),
     }
@@ -49,7 +50,7 @@ fn white_space_and_several_paths() {
     let stored = document(r#"{"a":[1,{}],"b":2}"#);
     let format = Format { indent: b"-", newline: b"|", space: b"_" };
     let mut out = Vec::new();
-    format.write_paths(stored.root(), &[path("a"), path("["), path(".b"), path("a")], &mut out).unwrap();
+    format.write_paths(stored.root(), &[path("a"), path("["), path(".b"), path("a")], &mut out, usize::MAX).unwrap();
     assert_eq!(String::from_utf8(out).unwrap(), r#"{|-"a":_[|--1,|--{}|-],|-".b":_2|}"#);
 }
 
@@ -87,21 +88,62 @@ fn hostile_paths_end_with_an_error() {
     assert_eq!(error(&format!("$[?{}@{}]", "(".repeat(50_000), ")".repeat(50_000))), Some(Error::PathTooLarge));
     assert_eq!(error(&format!("${}", "[?@".repeat(50_000))), Some(Error::PathTooLarge));
     assert_eq!(error(&format!("$[?{}{}]", "$..*[?".repeat(60) + "1==2", "]".repeat(60))), Some(Error::TooMuchWork));
-    assert_eq!(error("$..*..*..*..*..*"), Some(Error::TooManyMatches));
+    assert_eq!(error("$..*..*..*..*..*"), Some(Error::TooMuchMemory));
     assert_eq!(error("$[?('a' =~ '(a{1000}){1000}')]"), Some(Error::PatternTooLarge));
 }
 
 #[test]
-fn the_work_of_a_pattern_is_limited_before_it_starts() {
+fn a_pattern_pays_for_the_work_that_it_takes() {
     let stored = document(&format!(r#"["{}","tea@shop.example"]"#, "a".repeat(50_000)));
     let count = |pattern: &str| {
         let filter = format!("$[?(@ =~ '{}')]", pattern.replace('\\', r"\\"));
         stored.root().select(&path(&filter)).map(|found| found.len())
     };
     assert_eq!(count(r"(?i)^[a-z]+@\w+\.EXAMPLE$"), Ok(1));
-    assert_eq!(count("[ab]{3000}"), Err(Error::TooMuchWork));
-    assert_eq!(count(&"a".repeat(3000)), Err(Error::TooMuchWork));
+    assert_eq!(count("[a-z]{1,64}@[a-z.]{1,255}$"), Ok(1));
+    assert_eq!(count("[ab]{40000}"), Err(Error::TooMuchWork));
     assert_eq!(count(&format!("(?i){}", r"\p{Any}".repeat(200))), Err(Error::TooMuchWork));
+}
+
+#[test]
+fn patterns_find_the_ends_of_texts_and_words() {
+    let stored = document(r#"["","thé","thés","un thé vert","the"]"#);
+    for (pattern, expected) in [
+        ("^$", r#"[""]"#),
+        ("é$", r#"["thé"]"#),
+        (r"\\bthé\\b", r#"["thé","un thé vert"]"#),
+        (r"\\b(\\w{4}|x+|the)$", r#"["thés","un thé vert","the"]"#),
+    ] {
+        assert_eq!(get(&stored, &format!("$[?(@ =~ '{pattern}')]")), expected, "{pattern}");
+    }
+}
+
+#[test]
+fn linear_work_needs_no_reserve() {
+    let row = |id: usize| format!(r#"{{"id":{id},"price":1.5,"tags":["a","b"],"owner":{{"name":"user {id}"}}}}"#);
+    let many_tests = format!("$[?({}@.id==7)]", "@.id==-1||".repeat(100));
+    for stored in [joined(5000, row), joined(20_000, |_| "0".to_owned())].map(|all| document(&format!("[{all}]"))) {
+        for text in ["$", "$[*]", "$..*", "$..owner..name", "$[?(@.id<$[-1].id)]", "$..[?(@>=0)]", &many_tests] {
+            let budget = Budget::new(usize::MAX, usize::MAX, &|| false);
+            let paths = [Path::new(text.as_bytes(), &budget)];
+            let written = Format::default().write_paths(stored.root(), &paths, &mut Vec::new(), usize::MAX);
+            assert_eq!(written, Ok(()), "{text}");
+            budget.next_document();
+            assert_eq!(stored.clone().calculate(&paths[0], Arithmetic::Add, b"1").err(), None, "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_killed_edit_changes_nothing_and_a_lifted_budget_refuses_nothing() {
+    let mut stored = document(&nested(60));
+    let budget = Budget::new(usize::MAX, 0, &|| true);
+    let costly = Path::new(b"$..*..*..*", &budget);
+    assert_eq!(stored.clear(&costly), Err(Error::Killed));
+    assert_eq!(stored.to_string(), nested(60));
+    budget.lift();
+    assert_eq!(stored.set(&costly, &document("1"), Condition::Always), Ok(true));
+    assert_eq!(stored.to_string(), "[[[1]]]");
 }
 
 #[test]
@@ -120,11 +162,11 @@ fn repeated_keys_are_stored_once_also_when_appended() {
     assert!(document(&text).heap_bytes() < text.len() / 4);
     let mut grown = document("[]");
     for id in 0..500 {
-        grown.append_to_arrays(&Path::root(), &[document(&row(id))]).unwrap();
+        grown.append_to_arrays(&path("."), &[document(&row(id))]).unwrap();
     }
     assert_eq!(grown.to_string(), text);
     assert!(grown.heap_bytes() < text.len() / 3);
-    grown.clear(&Path::root()).unwrap();
+    grown.clear(&path(".")).unwrap();
     assert_eq!(grown.heap_bytes(), document("[]").heap_bytes());
 }
 
@@ -134,7 +176,7 @@ fn a_growing_array_is_rarely_reallocated() {
     let mut reallocations = 0;
     for _ in 0..20_000 {
         let before = stored.heap_bytes();
-        stored.append_to_arrays(&Path::root(), &[document("1")]).unwrap();
+        stored.append_to_arrays(&path("."), &[document("1")]).unwrap();
         reallocations += usize::from(stored.heap_bytes() != before);
     }
     assert!(reallocations < 50, "{reallocations}");
@@ -145,7 +187,7 @@ fn wide_containers_are_parsed_merged_and_thinned_out() {
     let mut object = document(&format!("{{{}}}", joined(100_000, |index| format!("\"k{}\":{index}", index % 50_000))));
     assert_eq!(get(&object, "k7"), "50007");
     let patch = document(&format!("{{{}}}", joined(49_999, |index| format!("\"k{index}\":null"))));
-    assert_eq!(object.merge(&Path::root(), &patch), Ok(true));
+    assert_eq!(object.merge(&path("."), &patch), Ok(true));
     assert_eq!(object.to_string(), r#"{"k49999":99999}"#);
     let mut array = document(&format!("[{}]", joined(200_000, |index| (index % 2).to_string())));
     assert_eq!(array.delete(&path("$[?(@ == 0)]")), Ok(100_000));

@@ -1,6 +1,8 @@
 //! Borrowed values of a document: reading them and comparing them.
 
+use crate::budget::{COMPARISON, Meter, SKIP};
 use crate::encoding::{self, ARRAY, DECIMAL, FALSE, NEGATIVE, NULL, OBJECT, POSITIVE, STRING, TABLE_AT, TRUE};
+use crate::error::Error;
 use crate::number::Number;
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -62,6 +64,21 @@ impl<'a> Value<'a> {
     #[inline]
     pub(crate) fn new(bytes: &'a [u8], at: usize) -> Value<'a> {
         Value { bytes, at }
+    }
+
+    /// Another value of the same document.
+    pub(crate) fn value_at(self, at: usize) -> Value<'a> {
+        Value { at, ..self }
+    }
+
+    /// The number of values in it, including itself.
+    pub(crate) fn value_count(self) -> usize {
+        1 + self.children().iter().map(|(_, child)| child.value_count()).sum::<usize>()
+    }
+
+    /// How many containers it nests.
+    pub(crate) fn levels(self) -> usize {
+        usize::from(self.is_container()) + self.children().iter().map(|(_, child)| child.levels()).max().unwrap_or(0)
     }
 
     /// Its type and content.
@@ -171,18 +188,37 @@ impl<'a> Array<'a> {
         Value { bytes, at: (0..index).fold(at, |at, _| encoding::skip(bytes, at)) }
     }
 
+    /// The elements at ascending indexes, which must exist, in one pass.
+    pub(crate) fn elements(self, indexes: &[usize]) -> Vec<Value<'a>> {
+        let Children { bytes, mut at, .. } = self.0;
+        let mut reached = 0;
+        let advance = |&index: &usize| {
+            at = (reached..index).fold(at, |at, _| encoding::skip(bytes, at));
+            reached = index;
+            Value { bytes, at }
+        };
+        indexes.iter().map(advance).collect()
+    }
+
     /// The index of the first element that equals `wanted`, from `start` to before `stop`, as JSON.ARRINDEX finds it.
     ///
     /// Negative indexes count from the end, and a `stop` of 0 is the end. A `start` beyond the end is the last element.
     /// `1` does not equal `1.0`.
-    pub fn position(self, wanted: Value<'_>, start: i64, stop: i64) -> Option<usize> {
+    pub fn position(self, wanted: Value<'_>, start: i64, stop: i64, meter: &Meter<'_>) -> Result<Option<usize>, Error> {
         let length = self.len();
-        let start = clamp_index(start, length).min(length.checked_sub(1)?);
+        let start = clamp_index(start, length).min(length.saturating_sub(1));
         let stop = if stop == 0 { length } else { clamp_index(stop, length) };
         let wanted = wanted.view();
-        let mut equality = Equality { is_strict: true, visits: 0 };
-        let found = self.iter().take(stop).skip(start).position(|element| equality.holds(element.view(), wanted));
-        found.map(|offset| start + offset)
+        meter.spend(start * SKIP)?;
+        for (index, element) in self.iter().enumerate().take(stop).skip(start) {
+            let mut equality = Equality { is_strict: true, visits: 0 };
+            let is_equal = equality.holds(element.view(), wanted);
+            meter.spend(equality.visits * COMPARISON)?;
+            if is_equal {
+                return Ok(Some(index));
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -265,6 +301,7 @@ impl Equality {
 
     fn sorted<'a>(&mut self, object: Object<'a>) -> Vec<(&'a [u8], Value<'a>)> {
         let mut members: Vec<_> = object.iter().collect();
+        self.visits += 2 + members.len();
         members.sort_unstable_by(|left, right| {
             self.visits += 1 + left.0.len().min(right.0.len()) / BYTES_PER_VISIT;
             left.0.cmp(right.0)

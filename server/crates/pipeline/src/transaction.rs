@@ -132,8 +132,7 @@ pub fn exec(
             true => {
                 let done = pass.run_exclusive(|| match call.admit_again(info, Some(&queue), session) {
                     Ok(Readmission::Run { has_lease }) => {
-                        session.atomic =
-                            Some(AtomicRun { is_script: false, holds_barrier: true, has_lease, time: None });
+                        session.atomic = Some(AtomicRun { holds_barrier: true, has_lease, ..AtomicRun::default() });
                         run.run_with_barrier(session, reply)
                     }
                     Ok(Readmission::Stop(done)) => Ok(done),
@@ -142,7 +141,7 @@ pub fn exec(
                 done.unwrap_or_else(|| Err(exec_aborted(BUSY, call.engine)))
             }
             false => {
-                session.atomic = Some(AtomicRun { is_script: false, holds_barrier: false, has_lease, time: None });
+                session.atomic = Some(AtomicRun { has_lease, ..AtomicRun::default() });
                 run.run_with_locks(session, reply)
             }
         });

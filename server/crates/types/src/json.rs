@@ -87,7 +87,7 @@ impl DerefMut for Json {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use larder_json::Path;
+    use larder_json::{Budget, Path};
 
     fn with_padding(bytes: usize) -> Json {
         Document::parse(format!(r#"[true,"{}"]"#, "x".repeat(bytes)).as_bytes()).unwrap().into()
@@ -99,7 +99,7 @@ mod tests {
         let bytes = json.heap_bytes();
         let copy = json.share();
         assert_eq!((json.prefetch_ptr(), json.heap_bytes()), (copy.prefetch_ptr(), bytes));
-        json.toggle(&Path::new(b"$[0]")).unwrap();
+        json.toggle(&Path::new(b"$[0]", &Budget::default())).unwrap();
         assert!(json.to_text().starts_with(b"[false,") && copy.to_text().starts_with(b"[true,"));
     }
 

@@ -12,10 +12,11 @@ type MatchResults<T> = Vec<Option<T>>;
 fn edit_matches<T>(
     cx: &mut Ctx<'_>,
     key: Key<'_>,
+    budget: &Budget<'_>,
     event: &'static str,
-    change: impl FnOnce(&mut Document) -> Result<MatchResults<T>, larder_json::Error>,
+    change: impl Fn(&mut Document) -> Result<MatchResults<T>, Error>,
 ) -> Result<MatchResults<T>, ErrorReply> {
-    edit_document(cx, key, event, change, |results| results.iter().any(Option::is_some))?.ok_or(NO_KEY)
+    edit_document(cx, key, budget, event, change, |results| results.iter().any(Option::is_some))?.ok_or(NO_KEY)
 }
 
 /// The result that a legacy path gets.
@@ -44,64 +45,64 @@ fn reply_lengths(cx: &mut Ctx<'_>, path: &Path<'_>, lengths: MatchResults<usize>
 }
 
 /// Parses the remaining words, which are to be added to the arrays at a path.
-fn new_elements(cx: &Ctx<'_>, args: &mut Args<'_>, key: Key<'_>, path: &Path<'_>) -> Result<Vec<Document>, ErrorReply> {
+fn new_elements(cx: &Ctx<'_>, args: &mut Args<'_>) -> Result<Vec<Document>, ErrorReply> {
     let mut values = Vec::with_capacity(args.len());
     while !args.is_empty() {
         values.push(Document::parse(next_text(cx, args)?)?);
     }
-    check_growth(cx, key, path, values.iter().map(Document::heap_bytes).sum(), Growth::Extends)?;
     Ok(values)
 }
 
 pub(super) const ARRAPPEND: Command = Command {
     name: "JSON.ARRAPPEND",
-    run: arrappend,
+    run: |cx, args| budgeted(cx, args, arrappend),
     summary: "Appends values to the arrays at a path. Returns their lengths.",
     args: &[EDITED_KEY, PATH, text("value").many()],
     ..GROWS
 };
 
-fn arrappend(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    let (key, path) = (args.key()?, next_path(cx, args)?);
-    let values = new_elements(cx, args, key, &path)?;
-    let lengths = edit_matches(cx, key, "json.arrappend", |document| document.append_to_arrays(&path, &values))?;
+fn arrappend(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
+    let (key, path) = (args.key()?, next_path(cx, args, budget)?);
+    let values = new_elements(cx, args)?;
+    let lengths =
+        edit_matches(cx, key, budget, "json.arrappend", |document| document.append_to_arrays(&path, &values))?;
     reply_lengths(cx, &path, lengths, NO_ARRAY)
 }
 
 pub(super) const ARRINSERT: Command = Command {
     name: "JSON.ARRINSERT",
-    run: arrinsert,
+    run: |cx, args| budgeted(cx, args, arrinsert),
     summary: "Inserts values before an index of the arrays at a path. Returns their lengths.",
     args: &[EDITED_KEY, PATH, int("index"), text("value").many()],
     ..GROWS
 };
 
-fn arrinsert(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    let (key, path, index) = (args.key()?, next_path(cx, args)?, next_int(args)?);
-    let values = new_elements(cx, args, key, &path)?;
+fn arrinsert(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
+    let (key, path, index) = (args.key()?, next_path(cx, args, budget)?, next_int(args)?);
+    let values = new_elements(cx, args)?;
     let lengths =
-        edit_matches(cx, key, "json.arrinsert", |document| document.insert_into_arrays(&path, index, &values))?;
+        edit_matches(cx, key, budget, "json.arrinsert", |document| document.insert_into_arrays(&path, index, &values))?;
     reply_lengths(cx, &path, lengths, NO_ARRAY)
 }
 
 pub(super) const ARRTRIM: Command = Command {
     name: "JSON.ARRTRIM",
-    run: arrtrim,
+    run: |cx, args| budgeted(cx, args, arrtrim),
     summary: "Keeps only a range of the arrays at a path. Returns their lengths.",
     args: &[EDITED_KEY, PATH, int("start"), int("stop")],
     ..WRITES
 };
 
-fn arrtrim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    let (key, path) = (args.key()?, next_path(cx, args)?);
+fn arrtrim(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
+    let (key, path) = (args.key()?, next_path(cx, args, budget)?);
     let (start, stop) = (next_int(args)?, next_int(args)?);
-    let lengths = edit_matches(cx, key, "json.arrtrim", |document| document.trim_arrays(&path, start, stop))?;
+    let lengths = edit_matches(cx, key, budget, "json.arrtrim", |document| document.trim_arrays(&path, start, stop))?;
     reply_lengths(cx, &path, lengths, NO_ARRAY)
 }
 
 pub(super) const ARRPOP: Command = Command {
     name: "JSON.ARRPOP",
-    run: arrpop,
+    run: |cx, args| budgeted(cx, args, arrpop),
     summary: "Removes and returns the last elements of the arrays at a path, or those at an index.",
     args: &[
         EDITED_KEY,
@@ -111,19 +112,19 @@ pub(super) const ARRPOP: Command = Command {
     ..WRITES
 };
 
-fn arrpop(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+fn arrpop(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
     let key = args.key()?;
     let word_count = args.len();
     let format = parse_pop_format(cx, args)?;
     let has_format = args.len() < word_count;
-    let path = optional_path(cx, args)?;
+    let path = optional_path(cx, args, budget)?;
     let index = args.int().unwrap_or(-1);
     if path.is_legacy() && format != ReplyFormat::Strings {
         return Err(ErrorReply::text("Legacy paths are supported only with FORMAT STRINGS"));
     }
     let pop = |document: &mut Document| document.pop_from_arrays(&path, index);
     let has_popped = |all: &MatchResults<Option<Document>>| all.iter().flatten().any(Option::is_some);
-    let mut popped = edit_document(cx, key, "json.arrpop", pop, has_popped)?.ok_or(NO_KEY)?;
+    let mut popped = edit_document(cx, key, budget, "json.arrpop", pop, has_popped)?.ok_or(NO_KEY)?;
     // Redis reads the stream as RESP2, where it refuses `FORMAT`.
     if has_format && has_popped(&popped) {
         cx.replicate(&[b"JSON.ARRPOP", key.bytes, path.text(), index.to_string().as_bytes()]);
@@ -135,7 +136,7 @@ fn arrpop(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     }
     for element in popped {
         match element.flatten() {
-            Some(element) => format.reply(cx.reply, element.root(), &Format::default())?,
+            Some(element) => format.reply(cx.reply, element.root(), &Format::default(), None)?,
             None => cx.reply.null(),
         }
     }
@@ -157,32 +158,32 @@ fn parse_pop_format(cx: &Ctx<'_>, args: &mut Args<'_>) -> Result<ReplyFormat, Er
 
 pub(super) const STRAPPEND: Command = Command {
     name: "JSON.STRAPPEND",
-    run: strappend,
+    run: |cx, args| budgeted(cx, args, strappend),
     summary: "Appends a JSON string to the strings at a path. Returns their lengths.",
     args: &[EDITED_KEY, PATH.optional(), text("value")],
     ..GROWS
 };
 
-fn strappend(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+fn strappend(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
     let key = args.key()?;
-    let path = if args.len() > 1 { next_path(cx, args)? } else { Path::root() };
+    let path = if args.len() > 1 { next_path(cx, args, budget)? } else { Path::root(budget) };
     let suffix = next_text(cx, args)?;
-    check_growth(cx, key, &path, suffix.len(), Growth::Extends)?;
-    let lengths = edit_matches(cx, key, "json.strappend", |document| document.append_to_strings(&path, suffix))?;
+    let lengths =
+        edit_matches(cx, key, budget, "json.strappend", |document| document.append_to_strings(&path, suffix))?;
     reply_lengths(cx, &path, lengths, ErrorReply::text("ERR Path does not exist or not a string"))
 }
 
 pub(super) const TOGGLE: Command = Command {
     name: "JSON.TOGGLE",
-    run: toggle,
+    run: |cx, args| budgeted(cx, args, toggle),
     summary: "Negates the booleans at a path. Returns the new values.",
     args: &[EDITED_KEY, PATH],
     ..GROWS
 };
 
-fn toggle(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    let (key, path) = (args.key()?, next_path(cx, args)?);
-    let values = edit_matches(cx, key, "json.toggle", |document| document.toggle(&path))?;
+fn toggle(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
+    let (key, path) = (args.key()?, next_path(cx, args, budget)?);
+    let values = edit_matches(cx, key, budget, "json.toggle", |document| document.toggle(&path))?;
     if path.is_legacy() {
         let value = last_result(values).ok_or(ErrorReply::text("ERR Path does not exist or not a bool"))?;
         cx.reply.text(if value { "true" } else { "false" });
@@ -194,22 +195,24 @@ fn toggle(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 pub(super) const CLEAR: Command = Command {
     name: "JSON.CLEAR",
-    run: clear,
+    run: |cx, args| budgeted(cx, args, clear),
     summary: "Empties the arrays and objects at a path, and sets numbers to 0. Returns how many have changed.",
     args: &[EDITED_KEY, PATH.optional()],
     ..WRITES
 };
 
-fn clear(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    let (key, path) = (args.key()?, optional_path(cx, args)?);
-    let cleared = edit_document(cx, key, "json.clear", |document| document.clear(&path), |count| *count > 0)?;
+fn clear(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
+    let (key, path) = (args.key()?, optional_path(cx, args, budget)?);
+    let cleared = edit_document(cx, key, budget, "json.clear", |document| document.clear(&path), |count| *count > 0)?;
     cx.reply.count(cleared.ok_or(NO_KEY)?);
     REPLIED
 }
 
 pub(super) const NUMINCRBY: Command = Command {
     name: "JSON.NUMINCRBY",
-    run: |cx, args| calculate(cx, args, Arithmetic::Add, "json.numincrby"),
+    run: |cx, args| {
+        budgeted(cx, args, |cx, args, budget| calculate(cx, args, budget, Arithmetic::Add, "json.numincrby"))
+    },
     summary: "Adds a number to those at a path. Returns the results.",
     args: &[EDITED_KEY, PATH, double("value")],
     sites: SiteEffect::Counter,
@@ -218,21 +221,31 @@ pub(super) const NUMINCRBY: Command = Command {
 
 pub(super) const NUMMULTBY: Command = Command {
     name: "JSON.NUMMULTBY",
-    run: |cx, args| calculate(cx, args, Arithmetic::Multiply, "json.nummultby"),
+    run: |cx, args| {
+        budgeted(cx, args, |cx, args, budget| calculate(cx, args, budget, Arithmetic::Multiply, "json.nummultby"))
+    },
     summary: "Multiplies the numbers at a path. Returns the results.",
     ..NUMINCRBY
 };
 
 pub(super) const NUMPOWBY: Command = Command {
     name: "JSON.NUMPOWBY",
-    run: |cx, args| calculate(cx, args, Arithmetic::Power, "json.numpowby"),
+    run: |cx, args| {
+        budgeted(cx, args, |cx, args, budget| calculate(cx, args, budget, Arithmetic::Power, "json.numpowby"))
+    },
     summary: "Raises the numbers at a path to a power. Returns the results.",
     ..NUMINCRBY
 };
 
-fn calculate(cx: &mut Ctx<'_>, args: &mut Args<'_>, operation: Arithmetic, event: &'static str) -> Outcome {
-    let (key, path, operand) = (args.key()?, next_path(cx, args)?, next_text(cx, args)?);
-    let results = edit_matches(cx, key, event, |document| document.calculate(&path, operation, operand))?;
+fn calculate(
+    cx: &mut Ctx<'_>,
+    args: &mut Args<'_>,
+    budget: &Budget<'_>,
+    operation: Arithmetic,
+    event: &'static str,
+) -> Outcome {
+    let (key, path, operand) = (args.key()?, next_path(cx, args, budget)?, next_text(cx, args)?);
+    let results = edit_matches(cx, key, budget, event, |document| document.calculate(&path, operation, operand))?;
     if cx.reply.protocol() == 3 {
         reply_all(cx.reply, results, reply_number);
     } else if path.is_legacy() {

@@ -1,7 +1,10 @@
 //! JSON values as replies: as text, or as the types of RESP.
 
 use super::*;
-use larder_json::{Format, Number};
+use larder_json::{Format, Meter, Number, TEXT_BYTES_MAX};
+
+/// The first capacity for the text of a reply, which is enough for most single fields.
+const TEXT_BYTES_USUAL: usize = 128;
 
 /// The option `FORMAT`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,21 +33,39 @@ impl ReplyFormat {
         }
     }
 
-    /// Replies with one value. `layout` applies to texts.
-    pub(super) fn reply(self, reply: &mut Reply, value: Value<'_>, layout: &Format<'_>) -> Result<(), ErrorReply> {
+    /// Replies with one value. `layout` applies to texts. The result of a write has no meter, as it cannot be refused.
+    pub(super) fn reply(
+        self,
+        reply: &mut Reply,
+        value: Value<'_>,
+        layout: &Format<'_>,
+        meter: Option<Meter<'_>>,
+    ) -> Result<(), Error> {
         match (self, value.view()) {
-            _ if reply.is_cut() => {}
+            _ if reply.is_cut() => Ok(()),
             (ReplyFormat::Expand, _) | (ReplyFormat::ExpandScalars, View::Null | View::Bool(_) | View::Number(_)) => {
+                let start = reply.out.len();
                 reply_expanded(reply, value);
+                meter.map_or(Ok(()), |meter| meter.spend_on_reply(reply.out.len() - start))
             }
-            _ => {
-                let mut written = Vec::new();
-                value.write(layout, &mut written)?;
-                reply.bulk(&written);
-            }
+            _ => reply_text(reply, |out, bytes_max| value.write(layout, out, bytes_max, meter)),
         }
-        Ok(())
     }
+}
+
+/// Replies with a text. `write` gets the length at which it must give up, so the limit of the reply also holds for it.
+pub(super) fn reply_text(
+    reply: &mut Reply,
+    write: impl FnOnce(&mut Vec<u8>, usize) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let bytes_max = if reply.is_cut() { 0 } else { reply.bytes_left().min(TEXT_BYTES_MAX) };
+    let mut written = Vec::with_capacity(TEXT_BYTES_USUAL);
+    match write(&mut written, bytes_max) {
+        Ok(()) => reply.bulk(&written),
+        Err(Error::TextTooLarge) if bytes_max < TEXT_BYTES_MAX => reply.cut(),
+        Err(error) => return Err(error),
+    }
+    Ok(())
 }
 
 pub(super) fn reply_number(reply: &mut Reply, number: Number) {

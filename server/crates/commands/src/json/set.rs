@@ -1,10 +1,11 @@
 //! Commands that can create, replace or delete a key. Under a rule, setting the root is a fill, as `SET` is.
 
+use super::limits::ordinary_growth;
 use super::*;
 use crate::cache::{self, ExpirySpec, WrittenValue};
 use crate::string::{self, ExpiryOption, SetMode};
 use larder_engine::row::{FanOut, ReplyMerge};
-use larder_json::Condition;
+use larder_json::{Condition, DOCUMENT_BYTES_MAX};
 use larder_operations::recording::Replicate;
 use larder_store::{CacheEntry, WriteTime};
 use larder_types::object::Object;
@@ -48,7 +49,7 @@ impl<'a> Assignment<'a> {
     fn new(cx: &mut Ctx<'_>, key: Key<'a>, path: Path<'a>, text: &'a [u8]) -> Result<Assignment<'a>, ErrorReply> {
         let content = content_of(cx, key, &path)?;
         let value = Document::parse(text)?;
-        check_growth(cx, key, &path, value.heap_bytes(), Growth::Replaces)?;
+        cx.check_value_size(key, value.heap_bytes())?;
         Ok(Assignment { key, path, text, value, content })
     }
 
@@ -58,7 +59,7 @@ impl<'a> Assignment<'a> {
             return Ok(self.set_root(cx, condition, event));
         }
         let set = |document: &mut Document| document.set(&self.path, &self.value, condition);
-        match edit_document(cx, self.key, event, set, |is_set| *is_set)? {
+        match edit_document(cx, self.key, self.path.budget(), event, set, |is_set| *is_set)? {
             None if condition != Condition::IfPresent => Err(NOT_AT_ROOT),
             is_set => Ok(is_set == Some(true)),
         }
@@ -155,14 +156,14 @@ fn take_input_format(cx: &Ctx<'_>, args: &mut Args<'_>) -> Result<bool, ErrorRep
 
 pub(super) const SET: Command = Command {
     name: "JSON.SET",
-    run: set,
+    run: |cx, args| budgeted(cx, args, set),
     summary: "Sets the values at a path. Only the root path creates a key.",
     args: &[EDITED_KEY, PATH, text("value"), one_of("condition", &[token("nx", "NX"), token("xx", "XX")]).optional()],
     ..GROWS
 };
 
-fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    let (key, path, value) = (args.key()?, next_path(cx, args)?, next_text(cx, args)?);
+fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
+    let (key, path, value) = (args.key()?, next_path(cx, args, budget)?, next_text(cx, args)?);
     let mut condition = Condition::Always;
     while !args.is_empty() {
         if condition == Condition::Always && args.take("NX") {
@@ -179,7 +180,7 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 pub(super) const MSET: Command = Command {
     name: "JSON.MSET",
-    run: mset,
+    run: |cx, args| budgeted(cx, args, mset),
     summary: "Sets values at paths of several keys.",
     complexity: "O(N) for N bytes of the documents",
     args: &[block("triplet", &[EDITED_KEY, PATH, text("value")]).many()],
@@ -187,20 +188,19 @@ pub(super) const MSET: Command = Command {
     ..GROWS
 };
 
-fn mset(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+fn mset(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
     if !args.len().is_multiple_of(3) {
         return Err(arity_error(cx));
     }
     let mut assignments = Vec::with_capacity(args.len() / 3);
     while !args.is_empty() {
-        let (key, path) = (args.key()?, next_path(cx, args)?);
+        let (key, path) = (args.key()?, next_path(cx, args, budget)?);
         check_place(cx, key, &path)?;
         let value = next_text(cx, args)?;
         assignments.push(Assignment::new(cx, key, path, value)?);
     }
-    let total: usize = assignments.iter().map(|assignment| assignment.value.heap_bytes()).sum();
-    cx.check_total_size(total)?;
-    let mut refusal = None;
+    rehearse(cx, &assignments, budget)?;
+    budget.lift();
     for assignment in assignments {
         let (key, path) = (assignment.key, assignment.path.text());
         let words = [&b"JSON.SET"[..], key.bytes, path, assignment.text];
@@ -209,16 +209,60 @@ fn mset(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         // get what has taken effect.
         match assignment.apply(cx, Condition::Always, "json.mset") {
             Ok(true) if !is_fill => cx.replicate(&words),
-            // The place is still there, so the value exceeds a limit.
-            Err(error) if check_place(cx, key, &Path::new(path)).is_ok() => refusal = Some(error),
+            // The system has refused memory that the node's limit allows.
+            Err(ErrorReply::OutOfMemory) => return Err(ErrorReply::OutOfMemory),
             _ => {}
         }
     }
-    refusal.map_or_else(|| reply_whether_set(cx, true), Err)
+    reply_whether_set(cx, true)
+}
+
+/// Finds the limits that `JSON.MSET` would exceed, before it changes anything. Where the words do not rule that out, the
+/// assignments to a key are tried on a copy of its document.
+fn rehearse(cx: &mut Ctx<'_>, assignments: &[Assignment<'_>], budget: &Budget<'_>) -> Result<(), ErrorReply> {
+    cx.check_total_size(assignments.iter().map(|it| it.value.heap_bytes()).sum())?;
+    if !cx.may_refuse_values() || assignments.iter().all(|it| it.path.is_root()) {
+        return Ok(());
+    }
+    let mut by_key: Vec<&Assignment<'_>> = assignments.iter().collect();
+    by_key.sort_by_key(|it| it.key.bytes);
+    let mut growth = 0;
+    for of_key in by_key.chunk_by(|left, right| left.key.bytes == right.key.bytes) {
+        let key = of_key[0].key;
+        // Without a document, the key has only root paths.
+        let Ok(Some(json)) = cx.store.peek_collection::<Json>(key) else { continue };
+        let held = json.as_bytes().len();
+        let bytes_max = held + ordinary_growth(of_key.iter().map(|it| it.path.text().len() + it.text.len()).sum());
+        if bytes_max <= DOCUMENT_BYTES_MAX
+            && cx.check_value_size(key, bytes_max).is_ok()
+            && of_key.iter().all(|it| it.path.is_static_place_for(it.value.root()))
+        {
+            continue;
+        }
+        let mut copy = Document::clone(json);
+        budget.next_document();
+        for it in of_key {
+            next_key(key.bytes, &it.path);
+            let bytes = copy.as_bytes().len();
+            with_room(cx, key, bytes, budget, |_| match copy.set(&it.path, &it.value, Condition::Always) {
+                Err(error) if error.is_bad_path() => Ok(false),
+                result => result,
+            })?;
+        }
+        growth += copy.as_bytes().len().saturating_sub(held);
+        cx.check_total_size(growth)?;
+    }
+    if growth > ordinary_growth(cx.words.byte_len()) { cx.reserve_growth(growth) } else { Ok(()) }
+}
+
+/// Turns to the next key of `JSON.MSET`. A static path sets one value, so it always gets credit, as in a pipeline.
+fn next_key(key: &[u8], path: &Path<'_>) {
+    if path.is_static() { path.budget().next_document() } else { path.budget().open(key) }
 }
 
 /// The error for setting any value at a path.
 fn check_place(cx: &Ctx<'_>, key: Key<'_>, path: &Path<'_>) -> Result<(), ErrorReply> {
+    next_key(key.bytes, path);
     if !path.is_root() {
         cx.store.peek_collection::<Json>(key).map_err(|_| WRONG_TYPE)?.ok_or(NOT_AT_ROOT)?.check_set(path)?;
     }
@@ -227,14 +271,14 @@ fn check_place(cx: &Ctx<'_>, key: Key<'_>, path: &Path<'_>) -> Result<(), ErrorR
 
 pub(super) const MERGE: Command = Command {
     name: "JSON.MERGE",
-    run: merge,
+    run: |cx, args| budgeted(cx, args, merge),
     summary: "Applies a merge patch (RFC 7396) to the values at a path.",
     args: &[EDITED_KEY, PATH, text("value")],
     ..GROWS
 };
 
-fn merge(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    let (key, path, patch) = (args.key()?, next_path(cx, args)?, next_text(cx, args)?);
+fn merge(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
+    let (key, path, patch) = (args.key()?, next_path(cx, args, budget)?, next_text(cx, args)?);
     while !args.is_empty() {
         if !take_input_format(cx, args)? {
             return Err(ErrorReply::Syntax);
@@ -245,14 +289,14 @@ fn merge(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         patch.apply(cx, Condition::Always, "json.merge")?
     } else {
         let change = |document: &mut Document| document.merge(&patch.path, &patch.value);
-        edit_document(cx, key, "json.merge", change, |is_set| *is_set)? == Some(true)
+        edit_document(cx, key, budget, "json.merge", change, |is_set| *is_set)? == Some(true)
     };
     reply_whether_set(cx, is_set)
 }
 
 pub(super) const DEL: Command = Command {
     name: "JSON.DEL",
-    run: del,
+    run: |cx, args| budgeted(cx, args, del),
     summary: "Deletes the values at a path, and the key if that empties its document. Returns their number.",
     args: &[EDITED_KEY, PATH.optional()],
     ..WRITES
@@ -260,8 +304,8 @@ pub(super) const DEL: Command = Command {
 
 pub(super) const FORGET: Command = Command { name: "JSON.FORGET", summary: "Another name for JSON.DEL.", ..DEL };
 
-fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    let (key, path) = (args.key()?, optional_path(cx, args)?);
+fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
+    let (key, path) = (args.key()?, optional_path(cx, args, budget)?);
     let deleted = match content_of(cx, key, &path)? {
         KeyContent::Missing => {
             let changes = cx.store.changes();
@@ -280,7 +324,8 @@ fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             }
             1
         }
-        _ => edit_document(cx, key, "json.del", |document| document.delete(&path), |count| *count > 0)?.unwrap_or(0),
+        _ => edit_document(cx, key, budget, "json.del", |document| document.delete(&path), |count| *count > 0)?
+            .unwrap_or(0),
     };
     if deleted > 0 && matches!(cx.store.peek_collection::<Json>(key), Ok(Some(json)) if json.root().is_empty()) {
         cx.store.remove(key);

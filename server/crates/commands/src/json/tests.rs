@@ -110,12 +110,12 @@ fn a_document_cannot_outgrow_the_memory_limit() {
 }
 
 #[test]
-fn mset_reports_a_value_that_exceeds_a_limit() {
+fn mset_sets_nothing_if_a_value_exceeds_a_limit() {
     let mut client = TestClient::new();
     client.check("JSON.SET k $ [1]", "+OK");
     let deepest = "[".repeat(127) + &"]".repeat(127);
     client.check(&format!("JSON.MSET k $[0] {deepest} other $ 2"), "-ERR recursion limit exceeded");
-    client.check("JSON.MGET k other .", "*2 $3 [1] $1 2");
+    client.check("JSON.MGET k other .", "*2 $3 [1] $-1");
     client.check("JSON.MSET k $ [] k $[0] 3", "+OK");
 }
 

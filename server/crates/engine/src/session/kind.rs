@@ -54,7 +54,7 @@ impl SessionKind {
 }
 
 /// A running `EXEC` or script. It was admitted once, and its commands neither block nor wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AtomicRun {
     /// Whether the commands are those of a script, which may itself be part of a transaction.
     pub is_script: bool,
@@ -64,4 +64,8 @@ pub struct AtomicRun {
     pub has_lease: bool,
     /// The reply to its first `TIME`, since 1970. The clock stands still for the rest of the run.
     pub time: Option<std::time::Duration>,
+    /// Whether it can still end without leaving a part of its writes: a script outside of a transaction, until it writes.
+    pub is_abortable: bool,
+    /// What its commands have spent of the work that they share.
+    pub work_spent: usize,
 }

@@ -1,15 +1,13 @@
 //! Finds the matches of a path, depth first, within limits on work and recursion.
-//!
-//! Work is counted in values, not in bytes or time, so that a replica accepts every path that its primary did.
 
-use super::Path;
-use super::patterns::Patterns;
 use super::syntax::{Filter, Operator, Step, Term, Test};
+use crate::budget::{COMPARISON, Meter, SKIP, VISIT};
 use crate::error::Error;
 use crate::value::{Array, BYTES_PER_VISIT, Equality, Value, View, clamp_index};
-use crate::{MATCHES_MAX, STORED_DEPTH_MAX, VISITS_MAX};
+use crate::{MATCHES_MAX, STORED_DEPTH_MAX};
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 /// Enough to descend through the deepest document, with some steps to spare.
 const RECURSION_MAX: usize = STORED_DEPTH_MAX + 64;
@@ -31,15 +29,19 @@ type Sink<'s, 'a> = dyn FnMut(Value<'a>, Option<&Trail<'_>>) -> Result<bool, Err
 /// Receives a value of a term, and returns whether it satisfies a test.
 type Predicate<'p> = dyn FnMut(View<'_>) -> Result<bool, Error> + 'p;
 
-/// Evaluates the paths of one command, which share its limits.
-#[derive(Default)]
-pub(crate) struct Evaluator {
-    visits: Cell<usize>,
+/// Evaluates one path in one document.
+pub(crate) struct Evaluator<'m> {
+    meter: Meter<'m>,
     recursion: Cell<usize>,
-    patterns: RefCell<Patterns>,
+    /// By the address of the steps of a `$` term: the position of `$`, and where the term's static start leads from it.
+    lookups: RefCell<BTreeMap<usize, (usize, Option<usize>)>>,
 }
 
-impl Evaluator {
+impl<'m> Evaluator<'m> {
+    pub(crate) fn new(meter: Meter<'m>) -> Evaluator<'m> {
+        Evaluator { meter, recursion: Cell::new(0), lookups: RefCell::default() }
+    }
+
     /// Calls `found` for each match.
     pub(crate) fn for_each<'a>(
         &self,
@@ -50,14 +52,18 @@ impl Evaluator {
         let mut count = 0;
         self.search(root, steps, &mut |value, trail| {
             count += 1;
-            if count > MATCHES_MAX { Err(Error::TooManyMatches) } else { found(value, trail).map(|()| false) }
+            if count > MATCHES_MAX && self.meter.budget.is_limited() {
+                Err(Error::TooManyMatches)
+            } else {
+                found(value, trail).map(|()| false)
+            }
         })?;
         Ok(())
     }
 
-    pub(crate) fn first<'a>(&self, root: Value<'a>, path: &Path<'_>) -> Result<Option<Value<'a>>, Error> {
+    pub(crate) fn first<'a>(&self, root: Value<'a>, steps: &[Step<'_>]) -> Result<Option<Value<'a>>, Error> {
         let mut first = None;
-        self.search(root, path.steps()?, &mut |value, _| {
+        self.search(root, steps, &mut |value, _| {
             first = Some(value);
             Ok(true)
         })?;
@@ -68,17 +74,37 @@ impl Evaluator {
         Search { evaluator: self, root, sink }.walk(steps, root, None)
     }
 
+    /// Like `search`, for a `$` term. Its static start is looked up once, not for each value that the filter tests.
+    fn search_again<'a>(&self, root: Value<'a>, steps: &[Step<'_>], sink: &mut Sink<'_, 'a>) -> Result<bool, Error> {
+        let (start, rest) = steps.split_at(steps.iter().take_while(|step| step.is_static()).count());
+        self.spend(COMPARISON + start.len())?;
+        let term = steps.as_ptr().addr();
+        let known = self.lookups.borrow().get(&term).copied();
+        let found = match known {
+            Some((root_at, found)) if root_at == root.at => found,
+            _ => {
+                let found = self.first(root, start)?.map(|value| value.at);
+                self.lookups.borrow_mut().insert(term, (root.at, found));
+                found
+            }
+        };
+        let Some(at) = found else { return Ok(false) };
+        Search { evaluator: self, root, sink }.walk(rest, root.value_at(at), None)
+    }
+
     #[inline]
-    fn spend(&self, visits: usize) -> Result<(), Error> {
-        self.visits.set(self.visits.get().saturating_add(visits));
-        if self.visits.get() > VISITS_MAX { Err(Error::TooMuchWork) } else { Ok(()) }
+    fn spend(&self, work: usize) -> Result<(), Error> {
+        self.meter.spend(work)
     }
 
     /// Runs one level of recursion, which counts as a visit.
     #[inline]
     fn recurse(&self, level: impl FnOnce() -> Result<bool, Error>) -> Result<bool, Error> {
         let recursion = self.recursion.get();
-        self.spend(if recursion < RECURSION_MAX { 1 } else { usize::MAX })?;
+        if recursion == RECURSION_MAX {
+            return Err(Error::TooMuchWork);
+        }
+        self.spend(VISIT)?;
         self.recursion.set(recursion + 1);
         let result = level();
         self.recursion.set(recursion);
@@ -96,7 +122,7 @@ impl Evaluator {
 
     /// A comparison holds if it does for any pair of values of its terms. `!=` is the opposite of `==`.
     fn passes(&self, test: &Test<'_>, root: Value<'_>, current: Value<'_>) -> Result<bool, Error> {
-        self.spend(1)?;
+        self.spend(VISIT)?;
         match test {
             Test::Group(filter) => self.holds(filter, root, current),
             Test::Exists(term) => self.any_value(term, root, current, &mut |_| Ok(true)),
@@ -119,7 +145,7 @@ impl Evaluator {
         match term {
             // As in Redis, `$` in a filter inside of these steps means `current`.
             Term::Current(steps) => self.search(current, steps, &mut |value, _| predicate(value.view())),
-            Term::Root(steps) => self.search(root, steps, &mut |value, _| predicate(value.view())),
+            Term::Root(steps) => self.search_again(root, steps, &mut |value, _| predicate(value.view())),
             Term::Null => predicate(View::Null),
             Term::Bool(value) => predicate(View::Bool(*value)),
             Term::Number(number) => predicate(View::Number(*number)),
@@ -133,11 +159,11 @@ impl Evaluator {
             Operator::Equal | Operator::NotEqual => {
                 let mut equality = Equality { is_strict: false, visits: 0 };
                 let is_equal = equality.holds(left, right);
-                return self.spend(equality.visits).map(|()| is_equal);
+                return self.spend(equality.visits * COMPARISON).map(|()| is_equal);
             }
             Operator::Matches => {
                 let (View::String(text), View::String(pattern)) = (left, right) else { return Ok(false) };
-                return self.patterns.borrow_mut().is_match(pattern, text, |visits| self.spend(visits));
+                return self.meter.budget.patterns.borrow_mut().is_match(pattern, text, &self.meter);
             }
             Operator::Less => Ordering::is_lt,
             Operator::LessOrEqual => Ordering::is_le,
@@ -149,7 +175,7 @@ impl Evaluator {
             (View::Bool(left), View::Bool(right)) => Some(left.cmp(&right)),
             (View::Number(left), View::Number(right)) => left.compare(right),
             (View::String(left), View::String(right)) => {
-                self.spend(left.len().min(right.len()) / BYTES_PER_VISIT)?;
+                self.spend(left.len().min(right.len()) / BYTES_PER_VISIT * COMPARISON)?;
                 Some(left.cmp(right))
             }
             _ => None,
@@ -160,7 +186,7 @@ impl Evaluator {
 
 /// The evaluation of one list of steps.
 struct Search<'e, 's, 'a> {
-    evaluator: &'e Evaluator,
+    evaluator: &'e Evaluator<'e>,
     root: Value<'a>,
     sink: &'e mut Sink<'s, 'a>,
 }
@@ -192,10 +218,11 @@ impl<'a> Search<'_, '_, 'a> {
             self.walk(rest, child, Some(&Trail { parent_at: value.at, index, depth, up: trail }))
         };
         let mut enter_member = |key: &[u8]| {
-            let View::Object(object) = value.view() else { return evaluator.spend(1).map(|()| false) };
+            let View::Object(object) = value.view() else { return evaluator.spend(COMPARISON).map(|()| false) };
             let found = object.find(key);
             let compared = found.map_or(object.len(), |(index, _)| index);
-            evaluator.spend((1 + compared).saturating_mul(1 + key.len() / BYTES_PER_VISIT))?;
+            let bytes = (1 + compared).saturating_mul(key.len()).min(value.encoded_bytes());
+            evaluator.spend((1 + compared + bytes / BYTES_PER_VISIT) * COMPARISON)?;
             found.map_or(Ok(false), |(index, member)| enter(index, member))
         };
         let children = value.children().iter().map(|(_, child)| child).enumerate();
@@ -208,19 +235,22 @@ impl<'a> Search<'_, '_, 'a> {
             }
             (Step::Index(index), View::Array(array)) => {
                 let Some(index) = existing_index(*index, array) else { return Ok(false) };
-                evaluator.spend(index)?;
+                evaluator.spend(index * SKIP)?;
                 enter(index, array.element(index))
             }
             (Step::Indexes(indexes), View::Array(array)) => {
                 let indexes_in_array = || indexes.iter().filter_map(|&index| existing_index(index, array));
-                let needed = indexes_in_array().max().map_or(0, |last| last + 1);
-                evaluator.spend(indexes.len() + needed)?;
-                let elements: Vec<_> = array.iter().take(needed).collect();
-                any(indexes_in_array(), |index| enter(index, elements[index]))
+                let mut ascending: Vec<usize> = indexes_in_array().collect();
+                ascending.sort_unstable();
+                evaluator.spend((1 + indexes.len()) * VISIT + ascending.last().map_or(0, |last| last * SKIP))?;
+                let elements = array.elements(&ascending);
+                any(indexes_in_array(), |index| {
+                    enter(index, elements[ascending.partition_point(|&other| other < index)])
+                })
             }
             (Step::Slice { start, end, stride }, View::Array(array)) => {
                 let end = clamp_index(*end, array.len());
-                evaluator.spend(end)?;
+                evaluator.spend(end * SKIP)?;
                 let selected = children.take(end).skip(clamp_index(*start, array.len())).step_by(*stride);
                 any(selected, |(index, child)| enter(index, child))
             }

@@ -12,6 +12,7 @@
 //! Spaces may stand between tokens. An error names the furthest position at which a choice was open, and the choices
 //! there, as the errors of Redis do. Closing brackets do not count as choices.
 
+use crate::budget::Budget;
 use crate::error::{Error, Expected};
 use crate::number::Number;
 use crate::{PATH_BYTES_MAX, PATH_DEPTH_MAX};
@@ -33,6 +34,13 @@ pub(crate) enum Step<'a> {
     /// The value itself and all below it. Another step always follows.
     Descent,
     Filter(Filter<'a>),
+}
+
+impl Step<'_> {
+    /// Whether it leads to one value at most.
+    pub(crate) fn is_static(&self) -> bool {
+        matches!(self, Step::Key(_) | Step::Index(_))
+    }
 }
 
 /// Holds if all tests of any alternative do.
@@ -83,13 +91,24 @@ pub(super) fn is_legacy(text: &[u8]) -> bool {
     !matches!(text, [b'$'] | [b'$', b'.' | b'[', ..])
 }
 
-pub(super) fn parse(text: &[u8]) -> Result<Vec<Step<'_>>, Error> {
+/// The bytes that the steps of a path may take beyond a small multiple of its text.
+fn excess_bytes(text: &[u8]) -> usize {
+    let bytes_of = |byte: &u8| match byte {
+        b'.' | b'[' | b',' => 2 * size_of::<Step<'_>>(),
+        b'?' | b'(' | b'|' | b'&' => 4 * size_of::<Test<'_>>(),
+        _ => 0,
+    };
+    text.iter().map(bytes_of).sum::<usize>().saturating_sub(128 + 4 * text.len())
+}
+
+pub(super) fn parse<'a>(text: &'a [u8], budget: &Budget<'_>) -> Result<Vec<Step<'a>>, Error> {
     if matches!(text, b"$" | b".") {
         return Ok(Vec::new());
     }
-    if text.len() > PATH_BYTES_MAX {
+    if text.len() > PATH_BYTES_MAX && budget.is_limited() {
         return Err(Error::PathTooLarge);
     }
+    budget.allocate(excess_bytes(text))?;
     let mut parser = Parser {
         text: str::from_utf8(text).map_err(|_| Error::NotUtf8)?,
         at: usize::from(!is_legacy(text)),

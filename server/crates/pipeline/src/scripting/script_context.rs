@@ -34,6 +34,9 @@ const KEPT_MAX: usize = 64 << 10;
 
 const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
 
+/// The time in commands after which a script checks whether it must stop. For Lua, a command is one instruction.
+const UNCHECKED_NANOS_MAX: u64 = 1_000_000;
+
 /// How long a script may delay the node's shutdown, even if it has written.
 const STOPPED_AFTER: Duration = Duration::from_secs(5);
 
@@ -74,6 +77,8 @@ pub struct ScriptContext<'a, 'k> {
     before: (usize, Option<AtomicRun>),
     /// When the time limit was first checked.
     since: Option<Instant>,
+    /// The time that its commands have taken since the last check.
+    unchecked_nanos: u64,
     /// Set once the script exceeds `busy-reply-threshold`.
     overdue: Option<OverdueScript<'a>>,
 }
@@ -119,8 +124,13 @@ impl<'a, 'k> ScriptContext<'a, 'k> {
             TransactionRecorder::begin(&engine.replication, &engine.store, held)
         });
         let holds_barrier = matches!(locks, ScriptLocks::Node);
-        let time = session.atomic.and_then(|transaction| transaction.time);
-        session.atomic = Some(AtomicRun { is_script: true, holds_barrier, has_lease: start.has_lease, time });
+        session.atomic = Some(AtomicRun {
+            is_script: true,
+            holds_barrier,
+            has_lease: start.has_lease,
+            is_abortable: !session.in_transaction() && !session.is_primary(),
+            ..session.atomic.unwrap_or_default()
+        });
         engine.scripts.begin(session.worker, call.context.now_ms, kind_of(script));
         Ok(ScriptContext {
             call,
@@ -135,6 +145,7 @@ impl<'a, 'k> ScriptContext<'a, 'k> {
             missing_access: None,
             before,
             since: None,
+            unchecked_nanos: 0,
             overdue: None,
         })
     }
@@ -152,7 +163,8 @@ impl<'a, 'k> ScriptContext<'a, 'k> {
         if session.db != before.0 {
             session.select(before.0);
         }
-        session.atomic = before.1;
+        let work_spent = session.atomic.map_or(0, |run| run.work_spent);
+        session.atomic = before.1.map(|transaction| AtomicRun { work_spent, ..transaction });
         buffers.words.shrink_to(KEPT_MAX);
         buffers.reply.out.shrink_to(KEPT_MAX);
         (missing_access, buffers)
@@ -201,6 +213,9 @@ impl<'a, 'k> ScriptContext<'a, 'k> {
                         return Err(ErrorReply::Internal);
                     }
                     self.state.has_written = true;
+                    if let Some(run) = &mut self.session.atomic {
+                        run.is_abortable = false;
+                    }
                 }
                 let (session, reply) = (&mut *self.session, &mut self.buffers.reply);
                 call.show_to_monitors_as(info, session.db, "lua");
@@ -223,7 +238,9 @@ impl<'a, 'k> ScriptContext<'a, 'k> {
                 session.client.commands.add(1);
                 let counters = counters.of(info.stats_index);
                 counters.calls.add(1);
-                counters.nanos.add(Ticks::now().nanos_since(since));
+                let nanos = Ticks::now().nanos_since(since);
+                self.unchecked_nanos += nanos;
+                counters.nanos.add(nanos);
                 counters.failed.add(u64::from(outcome.is_err()));
                 outcome
             }
@@ -268,6 +285,12 @@ impl ScriptHost for ScriptContext<'_, '_> {
                 }
             };
         }
+        // The script must not catch the error of a command that was killed.
+        if (outcome.is_err() || self.unchecked_nanos >= UNCHECKED_NANOS_MAX)
+            && let Some(reason) = self.stop_reason()
+        {
+            return Err(reason);
+        }
         let reply = &mut self.buffers.reply;
         if let Err(error) = outcome {
             self.errors.add_failed_command(&error);
@@ -297,6 +320,7 @@ impl ScriptHost for ScriptContext<'_, '_> {
 
     fn stop_reason(&mut self) -> Option<Cow<'static, str>> {
         let engine = self.call.engine;
+        self.unchecked_nanos = 0;
         if self.since.is_none() {
             self.since = Some(Instant::now());
             self.announce_function();
@@ -321,6 +345,9 @@ impl ScriptHost for ScriptContext<'_, '_> {
         let is_long = spent >= STOPPED_AFTER || self.overdue.is_some() && may_be_cut;
         if is_long && engine.scripts.are_stopping() {
             return Some("ERR Script stopped because the server is shutting down".into());
+        }
+        if self.session.client.is_killed() && self.session.atomic.is_some_and(|run| run.is_abortable) {
+            return Some("ERR Script stopped because its connection was closed".into());
         }
         (!self.state.has_written && engine.scripts.is_killed(self.session.worker)).then_some(KILLED.into())
     }

@@ -13,7 +13,10 @@ impl From<BloomError> for ErrorReply {
 
 impl From<larder_json::Error> for ErrorReply {
     fn from(error: larder_json::Error) -> ErrorReply {
-        ErrorReply::owned(error.to_string())
+        match error {
+            larder_json::Error::OutOfMemory => ErrorReply::OutOfMemory,
+            other => ErrorReply::owned(other.to_string()),
+        }
     }
 }
 

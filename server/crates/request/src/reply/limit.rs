@@ -32,6 +32,16 @@ impl Reply {
         self.limit.bytes_max as u64
     }
 
+    /// How many more bytes the current reply may have.
+    pub fn bytes_left(&self) -> usize {
+        self.limit.bytes_max.saturating_sub(self.out.len().saturating_sub(self.start))
+    }
+
+    /// Drops a part that was built elsewhere, and has turned out longer than [`Reply::bytes_left`].
+    pub fn cut(&mut self) {
+        self.limit.dropped = self.limit.dropped.saturating_add(self.bytes_left()).saturating_add(1);
+    }
+
     /// Lifts the limit. Returns whether the reply is complete.
     #[inline]
     pub fn end_limited_reply(&mut self) -> bool {
@@ -77,7 +87,7 @@ impl Reply {
             self.out.reserve(bytes);
             return true;
         }
-        let left = bytes_max.saturating_sub(self.out.len().saturating_sub(self.start));
+        let left = self.bytes_left();
         // The buffer doubles, but not far beyond the limit.
         let step = self.out.capacity().min(left.max(self.start)).max(bytes);
         let has_grown = dropped == 0 && bytes <= left && self.out.try_reserve_exact(step).is_ok();
