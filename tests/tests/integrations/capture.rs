@@ -9,6 +9,7 @@ mod check;
 mod cluster;
 mod effects;
 mod file;
+mod harm;
 mod mysql;
 mod postgres;
 mod random;

@@ -56,6 +56,11 @@ impl Plan {
         &self.tables
     }
 
+    /// All tables and views that a dependent involves.
+    pub fn relations(&self) -> BTreeSet<&TableName> {
+        self.dependents.iter().flat_map(|it| it.relations.keys()).collect()
+    }
+
     /// Sentences that say what the keys of a dependent depend on, why, and what would narrow that.
     pub fn explain(&self, dependent: usize) -> Vec<String> {
         self.dependents.get(dependent).map(|it| explanation::explain(self.dialect, it)).unwrap_or_default()

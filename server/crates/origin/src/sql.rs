@@ -9,6 +9,7 @@ mod mysql;
 mod postgres;
 mod postgres_values;
 mod rows;
+mod session_settings;
 mod sqlite;
 mod statement;
 mod tls;

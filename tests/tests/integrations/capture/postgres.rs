@@ -16,7 +16,7 @@ fn names(shop: &Database, fields: &str) -> String {
 }
 
 #[track_caller]
-fn wait_for_value(database: &Database, query: &str, expected: &str) {
+pub fn wait_for_value(database: &Database, query: &str, expected: &str) {
     let mut session = database.connect();
     wait_long(WAIT_MAX, query, || {
         let value = session.value(query);

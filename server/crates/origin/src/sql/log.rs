@@ -8,7 +8,7 @@ mod sqlite;
 
 use super::driver::Address;
 use crate::error::LoadError;
-use larder_capture::{Catalog, RowChange, TableName};
+use larder_capture::{Catalog, Dependent, RowChange, TableName};
 pub(crate) use mysql::MysqlLog;
 pub(crate) use postgres::PostgresLog;
 pub(crate) use sqlite::SqliteLog;
@@ -105,8 +105,9 @@ pub(crate) trait DatabaseLog: Sized {
     /// Connects. `loads` is the address of the origin's `url`.
     async fn connect(settings: &LogSettings, loads: &Address) -> Result<(Self, Self::Fence), LogError>;
 
-    /// Reads the catalog. It is asked for about once a second, so it is cheap while nothing has changed.
-    async fn catalog(&mut self) -> Result<Catalog, LogError>;
+    /// Reads the catalog. It is asked for about once a second, so it is cheap while nothing has changed. It may lack what
+    /// the dependents do not need.
+    async fn catalog(&mut self, dependents: &[Dependent]) -> Result<Catalog, LogError>;
 
     /// What is missing for the log to show all changes of these tables. It changes nothing, and is repeated now and then.
     async fn prerequisites(

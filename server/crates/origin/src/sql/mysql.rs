@@ -5,6 +5,7 @@
 
 use super::failures::query_error;
 use super::rows::{HELD_ROWS_MAX, Row, RowSink, SqlValue, unreadable};
+use super::session_settings::set_up_mysql;
 use super::statement::{QueryOutcome, ResultColumn, Statement};
 use crate::error::{FailureKind, LoadError};
 use futures_util::TryStreamExt;
@@ -46,13 +47,7 @@ struct Decoder {
 impl MySqlSession {
     pub(super) async fn open(address: &MySqlAddress, timeout: Duration) -> sqlx::Result<MySqlSession> {
         let mut connection = address.options.connect().await?;
-        connection.execute("SET SESSION TRANSACTION READ ONLY").await?;
-        let of_mariadb = format!("SET max_statement_time = {}", timeout.as_secs_f64());
-        let is_mariadb = connection.execute(AssertSqlSafe(of_mariadb)).await.is_ok();
-        if !is_mariadb {
-            let of_mysql = format!("SET max_execution_time = {}", timeout.as_millis());
-            connection.execute(AssertSqlSafe(of_mysql)).await?;
-        }
+        let is_mariadb = set_up_mysql(&mut connection, timeout).await?;
         let zone_suffix = match address.time_zone.as_deref() {
             None | Some("+00:00" | "UTC") => "Z",
             Some(offset) if offset.starts_with(['+', '-']) => offset,

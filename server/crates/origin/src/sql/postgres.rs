@@ -4,7 +4,7 @@
 //! So a query is one message of the simple protocol, which brings its own settings and leaves nothing behind:
 //!
 //! ```text
-//! BEGIN READ ONLY; SET LOCAL statement_timeout = 3000; SET LOCAL extra_float_digits = 3;
+//! BEGIN; (the statements of `session_settings`);
 //! PREPARE larder_load(unknown) AS SELECT name FROM users WHERE email = $1;
 //! EXECUTE larder_load(E'ann@example.com'); DEALLOCATE larder_load; ROLLBACK
 //! ```
@@ -15,9 +15,10 @@
 //! An error ends the message early, and the open transaction keeps the server connection with this client. The client then
 //! cleans up, or disconnects, which makes the pooler close that connection.
 
-use super::failures::query_error;
+use super::failures::{is_locked, query_error};
 use super::postgres_values::TypeCatalog;
 use super::rows::{HELD_ROWS_MAX, Row, RowSink};
+use super::session_settings::{self, LOCK_PAUSE, READING};
 use super::statement::{Parameter, QueryOutcome, ResultColumn, Statement};
 use crate::error::{FailureKind, LoadError};
 use crate::pattern::PartType;
@@ -67,10 +68,7 @@ enum Ending {
 
 impl PostgresSession {
     pub(super) fn new(connection: PgConnection, timeout: Duration) -> PostgresSession {
-        let begin = format!(
-            "BEGIN READ ONLY; SET LOCAL statement_timeout = {}; SET LOCAL extra_float_digits = 3;",
-            timeout.as_millis()
-        );
+        let begin = format!("BEGIN; {}", session_settings::of_postgres(READING, timeout));
         PostgresSession { link: Link { connection, begin, accepted: HashMap::new() }, types: TypeCatalog::default() }
     }
 
@@ -197,15 +195,29 @@ impl Link {
         Ok(())
     }
 
-    /// Sends a message that starts with [`Link::begin`], and cleans up if the server refuses a part of it.
+    /// Sends a message that starts with [`Link::begin`], and repeats it while a table is locked. The caller limits the time.
     async fn send(&mut self, text: &str, sink: PgRowSink<'_>) -> Result<Ending, LoadError> {
+        loop {
+            if let Some(ending) = self.send_once(text, sink).await? {
+                return Ok(ending);
+            }
+            tokio::time::sleep(LOCK_PAUSE).await;
+        }
+    }
+
+    /// Cleans up if the server refuses a part of the message. `None` if it has met a lock before its first row.
+    async fn send_once(&mut self, text: &str, sink: PgRowSink<'_>) -> Result<Option<Ending>, LoadError> {
         let mut completed = 0;
+        let mut has_rows = false;
         let mut steps = self.connection.fetch_many(AssertSqlSafe(text));
         let error = loop {
             match steps.try_next().await {
                 Ok(Some(Either::Left(_))) => completed += 1,
-                Ok(Some(Either::Right(row))) => sink(row)?,
-                Ok(None) => return Ok(Ending::Complete),
+                Ok(Some(Either::Right(row))) => {
+                    has_rows = true;
+                    sink(row)?;
+                }
+                Ok(None) => return Ok(Some(Ending::Complete)),
                 Err(error) => break error,
             }
         };
@@ -218,6 +230,7 @@ impl Link {
             Some(PgErrorPosition::Original(position)) => Some(position),
             _ => None,
         };
+        let may_repeat = is_locked(&error) && !has_rows;
         let error = query_error(error);
         if completed == 0 || !matches!(error.kind, FailureKind::Query | FailureKind::Unavailable) {
             return Err(error);
@@ -225,8 +238,9 @@ impl Link {
         let cleanup = if is_prepared { format!("ROLLBACK; DEALLOCATE {NAME}") } else { "ROLLBACK".to_owned() };
         self.connection.execute(AssertSqlSafe(cleanup)).await.map_err(query_error)?;
         match position {
-            Some(position) if is_prepared => Ok(Ending::FailedAt(position, error)),
-            _ if is_type_error && !is_prepared => Ok(Ending::WrongTypes(error)),
+            _ if may_repeat => Ok(None),
+            Some(position) if is_prepared => Ok(Some(Ending::FailedAt(position, error))),
+            _ if is_type_error && !is_prepared => Ok(Some(Ending::WrongTypes(error))),
             _ => Err(error),
         }
     }

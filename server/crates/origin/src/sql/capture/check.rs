@@ -47,7 +47,7 @@ async fn examine<L: DatabaseLog>(
     findings: &mut CaptureFindings,
 ) -> Result<(), LogError> {
     let (mut log, _fence) = limited(origin, L::connect(&capture.log_settings, &origin.sql().address)).await?;
-    let catalog = limited(origin, log.catalog()).await?;
+    let catalog = limited(origin, log.catalog(&definition.dependents())).await?;
     let plan = Plan::new(origin.dialect(), &catalog, &definition.dependents());
     findings.dependents = (0..definition.targets.len()).map(|place| describe(&plan, place)).collect();
     log.assume_provided();

@@ -111,8 +111,8 @@ pub(super) async fn run<L: DatabaseLog>(
     publisher: &RefCell<Publisher<'_>>,
 ) -> Result<Infallible, Interruption> {
     let (mut log, fence) = limited(origin, L::connect(&capture.log_settings, &origin.sql().address)).await?;
-    let catalog = limited(origin, log.catalog()).await?;
     let definition = capture.definition();
+    let catalog = limited(origin, log.catalog(&definition.dependents())).await?;
     let plan = Plan::new(origin.dialect(), &catalog, &definition.dependents());
     let coverage = coverage_of(&definition, &plan);
     publisher.borrow_mut().set_coverage(coverage.clone());
@@ -281,7 +281,7 @@ impl<L: DatabaseLog> ReaderSession<'_, '_, L> {
         let is_reloaded = !Arc::ptr_eq(&definition, &self.judgement.borrow().definition);
         let mut release = Release { synced: ticket, caught_up: requested, probed: Some(began), ..Release::default() };
         if is_schema_changed || is_sync || is_reloaded || began >= control.catalog_due {
-            let catalog = limited(self.origin, control.log.catalog()).await?;
+            let catalog = limited(self.origin, control.log.catalog(&definition.dependents())).await?;
             control.catalog_due = Instant::now() + CATALOG_INTERVAL;
             if is_reloaded || catalog != control.catalog {
                 self.replan(control, catalog, definition, &mut release);

@@ -28,7 +28,7 @@ use crate::sql::tls::TlsSettings;
 use catalog::LoadSession;
 use events::EventDecoder;
 use fence::MysqlFence;
-use larder_capture::{Catalog, TableName};
+use larder_capture::{Catalog, Dependent, TableName};
 use server::{Endpoint, Server, number};
 use state::SharedState;
 use std::collections::BTreeSet;
@@ -107,7 +107,7 @@ impl DatabaseLog for MysqlLog {
         Ok((log, fence))
     }
 
-    async fn catalog(&mut self) -> Result<Catalog, LogError> {
+    async fn catalog(&mut self, _: &[Dependent]) -> Result<Catalog, LogError> {
         self.check_addresses().await?;
         let row_image = self.server.checked_value("@@global.binlog_row_image").await?;
         let has_changed = self.state.lock().schema_change.is_some() || row_image != self.row_image;

@@ -26,14 +26,15 @@ mod wire;
 use super::{DatabaseLog, LogError, LogPosition, LogSettings, Prerequisite};
 use crate::error::{FailureKind, LoadError};
 use crate::sql::driver::Address;
+use crate::sql::session_settings::{OF_POSTGRES_STREAM, WRITING};
 use crate::sql::tls::{PostgresAttempts, TlsSettings};
 use catalog::CatalogReader;
 use fence::{History, PostgresFence};
-use larder_capture::{Catalog, TableName};
+use larder_capture::{Catalog, Dependent, TableName};
 use parking_lot::Mutex;
 use publication::Publication;
 use server::{LoadServer, Server};
-use session::{Session, missing};
+use session::{Session, missing, unexpected};
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
@@ -48,8 +49,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
 /// When the node's log says what the creation of the slot waits for.
 const SLOT_PATIENCE: Duration = Duration::from_secs(2);
 /// Writes a transaction that changes nothing. Its commit flushes the log before it, and waits for no standby.
-const MARKER: &str = "BEGIN READ WRITE; SET LOCAL synchronous_commit = local;
-    SELECT pg_logical_emit_message(true, 'larder', ''::text); COMMIT";
+const MARKER: &str = "SELECT pg_logical_emit_message(true, 'larder', ''::text)";
 /// The next transaction id. `age` tells it without using one up.
 const NEXT_TRANSACTION: &str = "SELECT x::text::int8 + age(x::xid) FROM pg_snapshot_xmax(pg_current_snapshot()) x";
 /// The processes with the oldest transactions that have written.
@@ -125,7 +125,7 @@ impl DatabaseLog for PostgresLog {
     }
 
     /// It is read where loads run, so that it shows a change only once they see it.
-    async fn catalog(&mut self) -> Result<Catalog, LogError> {
+    async fn catalog(&mut self, dependents: &[Dependent]) -> Result<Catalog, LogError> {
         if self.loads.1.elapsed() >= RENEWAL_INTERVAL {
             self.loads = (self.load_server.connect().await?, Instant::now());
         }
@@ -133,7 +133,7 @@ impl DatabaseLog for PostgresLog {
         if self.opened.is_some() {
             self.inspect().await?;
         }
-        self.catalog.read(&mut self.loads.0).await
+        self.catalog.read(&mut self.loads.0, dependents).await
     }
 
     async fn prerequisites(
@@ -174,6 +174,7 @@ impl DatabaseLog for PostgresLog {
             Some(wire) => wire,
             None => Wire::open(&self.address).await?,
         };
+        wire.execute(OF_POSTGRES_STREAM).await?;
         self.server.check_instance(wire.row(server::INSTANCE).await?.text(0))?;
         let slot = {
             let mut creating = pin!(stream::create_slot(&mut wire, &self.origin));
@@ -200,7 +201,11 @@ impl DatabaseLog for PostgresLog {
     async fn end_position(&mut self, is_exact: bool) -> Result<LogPosition, LogError> {
         let LogEnd { flushed, inserted } = self.inspect().await?;
         // The server sends only what it has flushed, and an asynchronous commit returns before that.
-        let end = if is_exact && inserted > flushed { self.control.row(MARKER).await?.position(0)? } else { flushed };
+        let end = if is_exact && inserted > flushed {
+            self.control.run(WRITING, MARKER).await?.pop().ok_or_else(|| unexpected("no row"))?.position(0)?
+        } else {
+            flushed
+        };
         if is_exact && let Some(opened) = &mut self.opened {
             opened.exact_end = end;
         }

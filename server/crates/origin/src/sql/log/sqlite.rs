@@ -12,7 +12,7 @@ use crate::sql::driver::{Address, connect_error, query_error};
 use crate::sql::sqlite::{FileId, SqliteSession};
 use futures_util::StreamExt;
 use futures_util::stream::{LocalBoxStream, unfold};
-use larder_capture::{Catalog, TableName};
+use larder_capture::{Catalog, Dependent, TableName};
 use sqlx::sqlite::SqliteConnectOptions;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -53,7 +53,7 @@ impl DatabaseLog for SqliteLog {
         Ok((SqliteLog { options, requests: Arc::default() }, SqliteFence))
     }
 
-    async fn catalog(&mut self) -> Result<Catalog, LogError> {
+    async fn catalog(&mut self, _: &[Dependent]) -> Result<Catalog, LogError> {
         Ok(Catalog::default())
     }
 

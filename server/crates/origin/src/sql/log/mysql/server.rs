@@ -4,6 +4,7 @@ use super::gtid_set::GtidSet;
 use crate::error::{FailureKind, LoadError};
 use crate::sql::failures::{connect_error, query_error};
 use crate::sql::log::{LogError, LogPosition, Prerequisite};
+use crate::sql::session_settings::{OF_MYSQL_CAPTURE, set_up_mysql};
 use larder_capture::TableName;
 use sqlx::mysql::{MySqlConnectOptions, MySqlConnection, MySqlDatabaseError, MySqlRow};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, Row};
@@ -14,9 +15,8 @@ use tokio::time::timeout;
 /// An expression that tells servers apart, also those that were copied from one image.
 pub(super) const IDENTITY: &str = "CONCAT_WS(' ', @@server_id, @@hostname, @@port, @@datadir)";
 
-/// Undoes the defaults of a server that would change the answers.
-const SET_UP: &str = "SET NAMES utf8mb4, autocommit = 1, sql_mode = '', sql_quote_show_create = 1, wait_timeout = 600, \
-    sql_select_limit = 18446744073709551615";
+/// The server's time limit. The caller's own ends first: MariaDB would leave a locked table out of the catalog, and only warn.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// No server has all of them.
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN ('log_bin', 'binlog_format', 'binlog_row_image', \
@@ -99,12 +99,12 @@ pub(super) struct Server {
 impl Server {
     pub(super) async fn connect(options: &MySqlConnectOptions) -> Result<Server, LogError> {
         let mut connection = options.connect().await.map_err(|error| LogError::Failed(connect_error(error)))?;
-        connection.execute(SET_UP).await.map_err(failed)?;
-        let query = AssertSqlSafe(format!("SELECT {IDENTITY}, VERSION(), CURRENT_USER()"));
-        let [identity, version, user] = texts::<3>(&connection.fetch_one(query).await.map_err(failed)?);
+        let is_mariadb = set_up_mysql(&mut connection, SERVER_TIMEOUT).await.map_err(failed)?;
+        connection.execute(OF_MYSQL_CAPTURE).await.map_err(failed)?;
+        let query = AssertSqlSafe(format!("SELECT {IDENTITY}, CURRENT_USER()"));
+        let [identity, user] = texts::<2>(&connection.fetch_one(query).await.map_err(failed)?);
         let (name, host) = user.rsplit_once('@').unwrap_or((user.as_str(), "%"));
         let account = format!("'{}'@'{}'", name.replace('\'', "''"), host.replace('\'', "''"));
-        let is_mariadb = version.contains("MariaDB");
         let endpoint = Endpoint { options: options.clone(), identity };
         Ok(Server { connection, endpoint, is_mariadb, account, has_old_names: is_mariadb })
     }

@@ -3,10 +3,15 @@
 //! A digest says whether anything has. If so, the version of each relation says which ones to read again. Versions are made
 //! of the ids of the transactions that last wrote a relation's rows in the catalogs. So they also show a change that was
 //! undone before the next look, such as a partition that was detached for a moment.
+//!
+//! Only the text of a view takes locks: on the view, and on all that it reads. So it is read once a query needs it, in a
+//! transaction of its own.
 
 use super::session::{Session, TextRow, unexpected};
 use crate::sql::log::LogError;
-use larder_capture::{Catalog, Column, Equality, Function, Relation, RelationKind, TableName};
+use larder_capture::{
+    Catalog, Column, Dependent, Dialect, Equality, Function, Plan, Relation, RelationKind, TableName,
+};
 use std::collections::HashMap;
 
 #[derive(Default)]
@@ -18,19 +23,52 @@ pub(super) struct CatalogReader {
     /// Counts the changes of those definitions and of the search path. Any query may depend on them, so it is a part of
     /// every fingerprint. A definition with a new name does not count.
     generation: u64,
+    views: HashMap<TableName, View>,
+    /// The catalog has the texts of all views that these read.
+    dependents: Vec<Dependent>,
+}
+
+struct View {
+    oid: u64,
+    version: String,
+    /// `None` until it is needed.
+    text: Option<String>,
 }
 
 impl CatalogReader {
-    pub(super) async fn read(&mut self, session: &mut Session) -> Result<Catalog, LogError> {
-        let digest = session.search(include_str!("digest.sql")).await?.pop().ok_or_else(|| unexpected("no row"))?;
+    pub(super) async fn read(&mut self, session: &mut Session, dependents: &[Dependent]) -> Result<Catalog, LogError> {
+        let digest = session.rows(include_str!("digest.sql")).await?.pop().ok_or_else(|| unexpected("no row"))?;
         if digest.text(0) != self.digest {
-            session.rows("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
+            session.begin("REPEATABLE READ READ ONLY").await?;
             self.read_definitions(session).await?;
             self.read_relations(session).await?;
-            session.rows("ROLLBACK").await?;
+            session.end("ROLLBACK").await?;
             digest.text(0).clone_into(&mut self.digest);
+            self.dependents.clear();
+        }
+        if self.dependents != dependents {
+            while self.read_views(session, dependents).await? {}
+            self.dependents = dependents.to_vec();
         }
         Ok(self.catalog.clone())
+    }
+
+    /// Reads the missing texts of the views that the dependents involve. Returns whether there were any: they may name others.
+    async fn read_views(&mut self, session: &mut Session, dependents: &[Dependent]) -> Result<bool, LogError> {
+        let plan = Plan::new(Dialect::Postgres, &self.catalog, dependents);
+        let mut has_read = false;
+        for name in plan.relations() {
+            if let Some(view) = self.views.get_mut(name).filter(|view| view.text.is_none())
+                && let Some(relation) = self.catalog.relations.get_mut(name)
+            {
+                let row = session.row(&format!("SELECT pg_get_viewdef({}::oid)", view.oid)).await?;
+                let text = row.text(0).trim().trim_end_matches(';');
+                relation.kind = RelationKind::View(text.to_owned());
+                view.text = Some(text.to_owned());
+                has_read = true;
+            }
+        }
+        Ok(has_read)
     }
 
     async fn read_definitions(&mut self, session: &mut Session) -> Result<(), LogError> {
@@ -38,7 +76,7 @@ impl CatalogReader {
         let search_path: Vec<String> = schemas.iter().map(|row| row.text(0).to_owned()).collect();
         let mut definitions = HashMap::new();
         self.catalog.functions.clear();
-        for row in session.search(include_str!("definitions.sql")).await? {
+        for row in session.rows(include_str!("definitions.sql")).await? {
             if row.text(0) == "function" {
                 let function = if row.is_true(3) { Function::Pure } else { Function::MayRead };
                 self.catalog.functions.insert(row.text(1).to_owned(), function);
@@ -49,25 +87,35 @@ impl CatalogReader {
         if is_redefined || !self.digest.is_empty() && search_path != self.catalog.search_path {
             self.generation += 1;
         }
+        if search_path != self.catalog.search_path {
+            // Their texts leave out the schemas that are on the path.
+            self.views.clear();
+        }
         self.definitions = definitions;
         self.catalog.search_path = search_path;
         Ok(())
     }
 
     async fn read_relations(&mut self, session: &mut Session) -> Result<(), LogError> {
-        let rows = session.search(include_str!("relations.sql")).await?;
+        let rows = session.rows(include_str!("relations.sql")).await?;
         let names: HashMap<&str, TableName> = rows.iter().map(|row| (row.text(0), name_of(row))).collect();
         let mut known = std::mem::take(&mut self.catalog.relations);
         let mut changed: HashMap<&str, Relation> = HashMap::new();
+        let mut known_views = std::mem::take(&mut self.views);
         for row in &rows {
             let name = name_of(row);
+            let text = known_views.remove(&name).filter(|view| view.version == row.text(8)).and_then(|view| view.text);
+            if row.text(3) == "v" {
+                let view = View { oid: row.number(0)?, version: row.text(8).to_owned(), text: text.clone() };
+                self.views.insert(name.clone(), view);
+            }
             let children = row.text(7).split(' ').filter_map(|child| names.get(child).cloned()).collect();
             let fingerprint = format!("{}/{}", row.text(8), self.generation);
             if let Some(relation) = known.remove(&name).filter(|it| it.fingerprint == fingerprint) {
                 self.catalog.relations.insert(name, Relation { children, ..relation });
             } else {
                 let relation = Relation {
-                    kind: kind_of(row),
+                    kind: text.map_or_else(|| kind_of(row), RelationKind::View),
                     columns: Vec::new(),
                     children,
                     silent_cascades: Vec::new(),
@@ -78,16 +126,9 @@ impl CatalogReader {
             }
         }
         let list = format!("'{{{}}}'::oid[]", changed.keys().copied().collect::<Vec<_>>().join(","));
-        for row in session.search(&include_str!("columns.sql").replace("$relations", &list)).await? {
+        for row in session.rows(&include_str!("columns.sql").replace("$relations", &list)).await? {
             if let Some(relation) = changed.get_mut(row.text(0)) {
                 relation.columns.push(column_of(&row));
-            }
-        }
-        // Only this waits for locks: those on the views, and on the tables that they read.
-        let views = format!("SELECT oid, pg_get_viewdef(oid) FROM pg_class WHERE relkind = 'v' AND oid = ANY ({list})");
-        for row in session.search(&views).await? {
-            if let Some(relation) = changed.get_mut(row.text(0)) {
-                relation.kind = RelationKind::View(row.text(1).trim().trim_end_matches(';').to_owned());
             }
         }
         let named = changed.into_iter().filter_map(|(oid, relation)| Some((names.get(oid)?.clone(), relation)));

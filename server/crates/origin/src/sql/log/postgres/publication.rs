@@ -7,11 +7,9 @@
 use super::session::{Session, TextRow, literal, required};
 use crate::error::FailureKind;
 use crate::sql::log::{LogError, Prerequisite};
+use crate::sql::session_settings::WRITING;
 use larder_capture::{Catalog, TableName};
 use std::collections::{BTreeSet, HashSet};
-
-/// Adding a table blocks neither reads nor writes, but the application's `ALTER TABLE` would queue behind the wait.
-const BEGIN: &str = "BEGIN READ WRITE; SET LOCAL lock_timeout = 500; SET LOCAL synchronous_commit = local";
 
 pub(super) struct Publication {
     name: String,
@@ -171,7 +169,7 @@ impl Publication {
             exists: row.is_true(1),
             has_all_operations: row.is_true(2),
             is_via_root: row.is_true(3),
-            tables: control.search(&query).await?.iter().map(Table::parse).collect::<Result<_, _>>()?,
+            tables: control.rows(&query).await?.iter().map(Table::parse).collect::<Result<_, _>>()?,
         })
     }
 
@@ -264,7 +262,7 @@ impl Publication {
         match self.extend(control, &with_descendants(catalog, tables)).await {
             Err(LogError::Failed(error)) if matches!(error.kind, FailureKind::Query | FailureKind::Unavailable) => {
                 self.refusal = Some(error.cause);
-                control.rows("ROLLBACK").await.map(drop)
+                control.end("ROLLBACK").await
             }
             result => result,
         }
@@ -279,17 +277,18 @@ impl Publication {
             return Ok(());
         }
         let statements = statements.join(" ");
-        control.rows(&format!("{BEGIN}; {statements}")).await?;
+        control.begin(WRITING).await?;
+        control.rows(&statements).await?;
         // A table may have lost its identity in between. Now the locks prevent that.
         let endangered = |coverage: &Coverage| -> HashSet<u64> {
             let published = coverage.tables.iter().filter(|it| it.has_rows && it.is_published);
             published.filter(|it| it.identity == Identity::Unusable).map(|it| it.oid).collect()
         };
         if endangered(&self.coverage(control, tables).await?).is_subset(&endangered(&before)) {
-            control.rows("COMMIT").await?;
+            control.end("COMMIT").await?;
             tracing::info!("capture has changed its publication: {statements}");
         } else {
-            control.rows("ROLLBACK").await?;
+            control.end("ROLLBACK").await?;
         }
         Ok(())
     }

@@ -3,8 +3,9 @@
 //! Each query is one message of the simple protocol and leaves nothing behind, as a pooler in transaction mode requires.
 
 use crate::error::FailureKind;
-use crate::sql::failures::{connect_error, query_error};
+use crate::sql::failures::{connect_error, is_locked, query_error};
 use crate::sql::log::{LogError, Prerequisite};
+use crate::sql::session_settings::{self, LOCK_PAUSE, OF_POSTGRES_CAPTURE, READING};
 use crate::sql::tls::PostgresAttempts;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, Row};
@@ -16,6 +17,7 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(30);
 pub(super) struct Session {
     connection: PgConnection,
     timeout: Duration,
+    is_in_transaction: bool,
 }
 
 /// The columns of a row. NULL is empty.
@@ -25,14 +27,47 @@ impl Session {
     pub(super) async fn open(address: &PostgresAttempts, timeout: Duration) -> Result<Session, LogError> {
         let open = |options: PgConnectOptions| async move { options.connect().await };
         let connection = address.connect(open).await.map_err(|error| LogError::Failed(connect_error(error)))?;
-        Ok(Session { connection, timeout: timeout.max(TIMEOUT_MIN) })
+        Ok(Session { connection, timeout: timeout.max(TIMEOUT_MIN), is_in_transaction: false })
+    }
+
+    fn settings(&self, mode: &str) -> String {
+        format!("{} {OF_POSTGRES_CAPTURE}", session_settings::of_postgres(mode, self.timeout))
+    }
+
+    /// Begins a transaction of several messages. `mode` is what follows `ISOLATION LEVEL`.
+    pub(super) async fn begin(&mut self, mode: &str) -> Result<(), LogError> {
+        self.is_in_transaction = true;
+        let text = format!("BEGIN; {}", self.settings(mode));
+        self.rows(&text).await.map(drop)
+    }
+
+    /// Ends that transaction, if there is one, with `COMMIT` or `ROLLBACK`.
+    pub(super) async fn end(&mut self, statement: &str) -> Result<(), LogError> {
+        if self.is_in_transaction {
+            self.rows(statement).await?;
+            self.is_in_transaction = false;
+        }
+        Ok(())
     }
 
     /// The rows of all statements in `text`.
     pub(super) async fn rows(&mut self, text: &str) -> Result<Vec<TextRow>, LogError> {
+        self.run(READING, text).await
+    }
+
+    /// Outside a transaction, the statements are one in this mode, which is repeated while it meets a lock.
+    pub(super) async fn run(&mut self, mode: &str, text: &str) -> Result<Vec<TextRow>, LogError> {
         let failed = |error: sqlx::Error| LogError::Failed(query_error(error));
+        let text = if self.is_in_transaction { text.to_owned() } else { format!("{}\n{text}", self.settings(mode)) };
+        let found = loop {
+            let result = self.connection.fetch_all(AssertSqlSafe(text.as_str())).await;
+            if self.is_in_transaction || !result.as_ref().is_err_and(is_locked) {
+                break result.map_err(failed)?;
+            }
+            tokio::time::sleep(LOCK_PAUSE).await;
+        };
         let mut rows = Vec::new();
-        for row in self.connection.fetch_all(AssertSqlSafe(text)).await.map_err(failed)? {
+        for row in found {
             let column = |at: usize| row.try_get_unchecked::<Option<String>, usize>(at).map(Option::unwrap_or_default);
             rows.push(TextRow((0..row.len()).map(column).collect::<sqlx::Result<Vec<String>>>().map_err(failed)?));
         }
@@ -50,12 +85,6 @@ impl Session {
             Err(LogError::Failed(error)) if error.kind == FailureKind::Query => Ok(None),
             result => result.map(Some),
         }
-    }
-
-    /// Runs a query on the catalogs. The planner overrates those so much that it would compile them each time.
-    pub(super) async fn search(&mut self, text: &str) -> Result<Vec<TextRow>, LogError> {
-        let limit = self.timeout.as_millis();
-        self.rows(&format!("SET LOCAL jit = off; SET LOCAL statement_timeout = {limit};\n{text}")).await
     }
 }
 

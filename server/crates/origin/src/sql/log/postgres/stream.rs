@@ -23,11 +23,6 @@ const STALLED_TICKS_MAX: u32 = 300;
 const QUEUED_READS_MAX: usize = 4;
 /// The server's clock counts from the year 2000.
 const SERVER_EPOCH: Duration = Duration::from_secs(946_684_800);
-/// Lifts the role's time limits, makes the server drop the slot of a silent node, and has floats written exactly.
-const SETTINGS: &str =
-    "SELECT set_config(name, value, false) FROM (VALUES ('statement_timeout', '0'), ('lock_timeout', '0'),
-    ('transaction_timeout', '0'), ('wal_sender_timeout', '30s'), ('extra_float_digits', '3')) wanted(name, value)
-    WHERE current_setting(name, true) IS NOT NULL";
 
 pub(super) struct Slot {
     name: String,
@@ -42,7 +37,6 @@ pub(super) struct Slot {
 /// The server must not go on waiting for a node that has given up, or each attempt would use up a slot. It checks the
 /// connection during an SQL function, though not during `CREATE_REPLICATION_SLOT`. Where it cannot, the wait is limited.
 pub(super) async fn create_slot(wire: &mut Wire, origin: &str) -> Result<Slot, LogError> {
-    wire.execute(SETTINGS).await?;
     if wire.run("SET client_connection_check_interval = 500").await?.is_err() {
         wire.execute("SET lock_timeout = '10s'").await?;
     }

@@ -1,0 +1,65 @@
+//! The settings that connections rely on, whatever the defaults of a server, a database or a role are.
+//!
+//! They decide what a connection sees, what it holds, and how long it waits. Those that give a rule's query its meaning, such
+//! as `search_path` and `sql_mode`, stay as the application has them. The drivers set the encoding and the time zone.
+
+use sqlx::mysql::MySqlConnection;
+use sqlx::{AssertSqlSafe, Executor};
+use std::time::Duration;
+
+/// The mode of PostgreSQL's transactions. A serializable reader could make the application's writers fail.
+pub(super) const READING: &str = "READ COMMITTED READ ONLY";
+pub(super) const WRITING: &str = "READ COMMITTED READ WRITE";
+
+/// The pause before PostgreSQL is asked again for a lock.
+pub(super) const LOCK_PAUSE: Duration = Duration::from_millis(25);
+
+/// Two statements without rows, for the start of a transaction in PostgreSQL. They end with it, as a pooler requires.
+///
+/// A statement keeps its locks while it waits for the next one. If a migration then needs one of them, the server aborts
+/// the migration after `deadlock_timeout`. So each wait ends long before that, and the caller tries again.
+pub(super) fn of_postgres(mode: &str, timeout: Duration) -> String {
+    format!(
+        "SET TRANSACTION ISOLATION LEVEL {mode}; SELECT WHERE concat(\
+         set_config('statement_timeout', '{}', true), set_config('extra_float_digits', '3', true), \
+         set_config('lock_timeout', \
+         least(100, ceil(100 * date_part('epoch', current_setting('deadlock_timeout')::interval)))::text, true)) = '';",
+        timeout.as_millis()
+    )
+}
+
+/// What capture adds to [`of_postgres`]. The planner overrates queries on the catalogs so much that it would compile them,
+/// the texts of views have to be parsed, and a node that freezes must not keep a transaction open.
+pub(super) const OF_POSTGRES_CAPTURE: &str = "SET LOCAL jit = off; SET LOCAL synchronous_commit = local; \
+    SET LOCAL quote_all_identifiers = off; SET LOCAL standard_conforming_strings = on; \
+    SET LOCAL idle_in_transaction_session_timeout = '5s';";
+
+/// For the replication connection, which has no pooler. It lifts the role's time limits, and fixes how values are written.
+/// A silent node holds up the server's shutdown, and makes it retain the log, for `wal_sender_timeout`.
+pub(super) const OF_POSTGRES_STREAM: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+    SELECT set_config(name, value, false) FROM (VALUES ('default_transaction_isolation', 'read committed'),
+      ('statement_timeout', '0'), ('lock_timeout', '0'), ('transaction_timeout', '0'), ('wal_sender_timeout', '5s'),
+      ('extra_float_digits', '3'), ('DateStyle', 'ISO')) wanted(name, value)
+    WHERE current_setting(name, true) IS NOT NULL";
+
+/// What capture adds to [`set_up_mysql`], for its own queries.
+pub(super) const OF_MYSQL_CAPTURE: &str = "SET NAMES utf8mb4, sql_mode = '', sql_big_selects = 1";
+
+/// Makes each statement in MySQL or MariaDB a read-only transaction of its own, which sees all committed rows and ends
+/// after `timeout`. Returns whether the server is MariaDB.
+pub(super) async fn set_up_mysql(connection: &mut MySqlConnection, timeout: Duration) -> sqlx::Result<bool> {
+    // `init_connect` may have begun a transaction.
+    connection.execute("COMMIT AND NO CHAIN NO RELEASE").await?;
+    connection.execute("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY").await?;
+    let common = format!(
+        "SET autocommit = 1, sql_select_limit = 18446744073709551615, sql_quote_show_create = 1, wait_timeout = 600, \
+         lock_wait_timeout = {}",
+        timeout.as_secs() + 1
+    );
+    let of_mariadb = format!("{common}, max_statement_time = {}", timeout.as_secs_f64());
+    let is_mariadb = connection.execute(AssertSqlSafe(of_mariadb)).await.is_ok();
+    if !is_mariadb {
+        connection.execute(AssertSqlSafe(format!("{common}, max_execution_time = {}", timeout.as_millis()))).await?;
+    }
+    Ok(is_mariadb)
+}
