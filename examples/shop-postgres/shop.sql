@@ -10,6 +10,3 @@ INSERT INTO products VALUES
 CREATE ROLE cache LOGIN REPLICATION;
 GRANT SELECT ON products TO cache;
 CREATE PUBLICATION larder FOR TABLE products;
-
--- Optional. With old rows in the log, a change affects only its own category, and only queries that read a changed column.
-ALTER TABLE products REPLICA IDENTITY FULL;

@@ -61,6 +61,22 @@ impl Plan {
         self.dependents.iter().flat_map(|it| it.relations.keys()).collect()
     }
 
+    /// The tables whose log lacks the old value of a column that selects keys.
+    pub fn tables_lacking_old_rows(&self) -> BTreeSet<TableName> {
+        let mut tables = BTreeSet::new();
+        for dependent in &self.dependents {
+            for read in &dependent.reads {
+                for (table, relation) in dependent.family(&read.table) {
+                    let mut unlogged = relation.columns.iter().filter(|it| !it.is_in_identity && !it.is_generated);
+                    if unlogged.any(|column| read.bindings.iter().any(|(_, name)| *name == column.name)) {
+                        tables.insert(table.clone());
+                    }
+                }
+            }
+        }
+        tables
+    }
+
     /// Sentences that say what the keys of a dependent depend on, why, and what would narrow that.
     pub fn explain(&self, dependent: usize) -> Vec<String> {
         self.dependents.get(dependent).map(|it| explanation::explain(self.dialect, it)).unwrap_or_default()

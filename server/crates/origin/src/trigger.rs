@@ -27,6 +27,15 @@ const PAYLOAD_LIMIT: usize = 8000;
 const HEADER: &str = "\
 -- Notifications for Larder, from `larder origins trigger`. Run this in PostgreSQL 12 or later, as the owner of the tables,
 -- with the search_path that Larder has. Run it again when queries, tags or views change, and after adding partitions.
+-- If a table is busy, it ends with a lock timeout and changes nothing: run it again.
+BEGIN;
+SET LOCAL client_min_messages = warning;
+SET LOCAL lock_timeout = 100;
+DO $$ BEGIN
+    IF current_setting('max_prepared_transactions') <> '0' THEN
+        RAISE WARNING 'PREPARE TRANSACTION fails after a notification; with two-phase commits, use capture instead of triggers';
+    END IF;
+END $$;
 ";
 
 /// Why there is no script.
@@ -100,8 +109,7 @@ fn script_for(file: &OriginFile, name: Option<&str>, more_tables: &[String]) -> 
             notifier.add(&read.columns, functions.entry(read.table).or_default());
         }
     }
-    let mut script =
-        format!("{HEADER}BEGIN;\nSET LOCAL client_min_messages = warning;\n\n{}", include_str!("trigger/attach.sql"));
+    let mut script = format!("{HEADER}\n{}", include_str!("trigger/attach.sql"));
     for (table, function) in &functions {
         script.push_str(&function.script(table, &function_name(&origin.name, channel, table)));
     }
@@ -195,16 +203,20 @@ impl Notifier<'_> {
             };
             concatenation(verb, template, &value_of)
         });
-        // A payload is NULL without such a row, or for NULL in a column.
+        // A payload is NULL without such a row, or for NULL in a column. A migration may rename, drop or retype the column.
         function.statements.insert(format!(
             "    -- {title}
     IF TG_OP = 'TRUNCATE' OR TG_ARGV && {names} THEN
         {notify_all}
     ELSE
-        PERFORM pg_notify({channel}, payload) FROM unnest(ARRAY[
-            {old},
-            {new}
-        ]) AS payload WHERE octet_length(payload) < {PAYLOAD_LIMIT};
+        BEGIN
+            PERFORM pg_notify({channel}, payload) FROM unnest(ARRAY[
+                {old},
+                {new}
+            ]) AS payload WHERE octet_length(payload) < {PAYLOAD_LIMIT};
+        EXCEPTION WHEN undefined_column OR datatype_mismatch THEN
+            {notify_all}
+        END;
     END IF;
 "
         ));

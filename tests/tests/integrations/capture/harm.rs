@@ -106,3 +106,30 @@ fn postgres_gives_up_a_frozen_node() {
     sync(&mut node);
     node.check("GET p:1", "jam");
 }
+
+#[test]
+#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
+fn printed_statements_leave_the_writes_working() {
+    let shop = shop(DatabaseKind::Postgres);
+    let check = |query: &str| run("check", &capturing_origins(&shop, "", &[rule("p", query, "")]));
+    let by_name = "SELECT cents FROM products WHERE name = {id}";
+    assert!(!check(NAME).contains("IDENTITY FULL"));
+    assert!(larder_tests::matches("*IDENTITY FULL;*Warning*generated column*", &check(by_name)));
+    shop.execute("CREATE PUBLICATION other FOR TABLE products (id, name)");
+    assert!(!check(by_name).contains("IDENTITY FULL"));
+
+    let file = origins(&shop, "listen = 'c'", &[rule("p", NAME, "")]);
+    let mut writer = shop.connect();
+    writer.execute("DROP PUBLICATION other");
+    writer.execute(&run("trigger", &file));
+    let mut node = start(&file);
+    crate::origin::wait_for_stat(&mut node, "listening", 1);
+    node.check("GET p:1", "honey");
+    shop.execute(
+        "ALTER TABLE products RENAME id TO n; UPDATE products SET name = 'jam'; ALTER TABLE products RENAME n TO id",
+    );
+    crate::origin::wait_for_reply(&mut node, "GET p:1", "jam");
+    writer.execute(
+        "UPDATE products SET cents = 1; ALTER TABLE products ALTER id TYPE BIGINT; UPDATE products SET cents = 2",
+    );
+}

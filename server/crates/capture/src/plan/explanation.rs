@@ -82,12 +82,13 @@ fn advice(dialect: Dialect, of: &Dependencies, read: &TableRead) -> Vec<String> 
         }
     }
     let family = of.family(table);
-    let Some((partial, relation)) = family.iter().find(|(_, it)| it.children.is_empty() && !it.logs_old_rows) else {
+    let Some((_, relation)) = family.iter().find(|(_, it)| it.children.is_empty() && !it.logs_old_rows) else {
         return lines;
     };
     let remedy = match dialect {
-        Dialect::Mysql => "SET GLOBAL binlog_row_image = FULL".to_owned(),
-        _ => format!("ALTER TABLE {}.{} REPLICA IDENTITY FULL", quoted(&partial.schema), quoted(&partial.name)),
+        Dialect::Mysql => "SET GLOBAL binlog_row_image = FULL",
+        // Whether a statement is safe depends on the table's publications.
+        _ => "see the advice of `larder origins check`",
     };
     if let Some(column) = relation.columns.iter().filter(is_bound).find(|it| !it.is_in_identity) {
         let name = &column.name;
@@ -95,17 +96,12 @@ fn advice(dialect: Dialect, of: &Dependencies, read: &TableRead) -> Vec<String> 
             "The log lacks the old value of {name}, so it does not narrow updates and deletions. To change \
              that: {remedy}."
         ));
-    } else if read.columns.as_ref().is_some_and(|columns| columns.len() < relation.columns.len()) {
+    } else if dialect == Dialect::Mysql
+        && read.columns.as_ref().is_some_and(|columns| columns.len() < relation.columns.len())
+    {
         lines.push(format!(
             "The log lacks old rows, so updates of other columns may count, too. To change that: {remedy}."
         ));
     }
     lines
-}
-
-/// A name as PostgreSQL needs it. A reserved word needs no quotes behind a schema.
-fn quoted(name: &str) -> String {
-    let is_plain = name.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'_'))
-        && !name.starts_with(|it: char| it.is_ascii_digit());
-    if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
 }

@@ -208,8 +208,8 @@ fn explanations_say_what_would_narrow() {
         plan.explain(0),
         [
             "Depends on the rows of shop.t where x = {p1}. Updates count if they change x, y.",
-            "The log lacks the old value of x, so it does not narrow updates and deletions. To change that: ALTER TABLE \
-             shop.t REPLICA IDENTITY FULL.",
+            "The log lacks the old value of x, so it does not narrow updates and deletions. To change that: see the \
+             advice of `larder origins check`.",
             "Depends on the whole table shop.u, since no condition `column = {part}` narrows it. Updates count if they \
              change z.",
         ]
@@ -217,11 +217,11 @@ fn explanations_say_what_would_narrow() {
 }
 
 #[test]
-fn statements_in_explanations_quote_names() {
+fn only_a_condition_outside_the_identity_needs_old_rows() {
     let mut catalog = catalog();
-    let mut relation = catalog.relations.remove(&name("t")).unwrap();
-    relation.logs_old_rows = false;
-    catalog.relations.insert(name("Order"), relation);
-    let lines = plan_of(Dialect::Postgres, &catalog, query("SELECT x FROM \"Order\"", &[])).explain(0);
-    assert!(lines[1].ends_with("ALTER TABLE shop.\"Order\" REPLICA IDENTITY FULL."), "{lines:?}");
+    catalog.relations.get_mut(&name("t")).unwrap().logs_old_rows = false;
+    for (condition, count) in [("x = $1", 1), ("id = $1", 0), ("x > $1", 0)] {
+        let query = query(&format!("SELECT y FROM t WHERE {condition}"), &[PartKind::Integer]);
+        assert_eq!(plan_of(Dialect::Postgres, &catalog, query).tables_lacking_old_rows().len(), count, "{condition}");
+    }
 }

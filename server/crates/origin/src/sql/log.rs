@@ -8,7 +8,7 @@ mod sqlite;
 
 use super::driver::Address;
 use crate::error::LoadError;
-use larder_capture::{Catalog, Dependent, RowChange, TableName};
+use larder_capture::{Catalog, Dependent, Plan, RowChange, TableName};
 pub(crate) use mysql::MysqlLog;
 pub(crate) use postgres::PostgresLog;
 pub(crate) use sqlite::SqliteLog;
@@ -119,8 +119,9 @@ pub(crate) trait DatabaseLog: Sized {
     /// Provides the prerequisites that the settings allow the node to provide, and only those that harm no application.
     async fn provide(&mut self, catalog: &Catalog, tables: &BTreeSet<TableName>) -> Result<(), LogError>;
 
-    /// From now on, what [`DatabaseLog::provide`] would provide is only advice. This is for a check, which changes nothing.
-    fn assume_provided(&mut self) {}
+    /// Prepares for a check, which changes nothing. From now on, what [`DatabaseLog::provide`] would provide is only advice,
+    /// and so is what would narrow the plan.
+    fn begin_check(&mut self, _plan: &Plan) {}
 
     /// Begins to read at the present end of the log. The stream may leave out the rows of other tables.
     async fn open(&mut self, catalog: &Catalog, tables: &BTreeSet<TableName>) -> Result<Self::Stream, LogError>;

@@ -50,7 +50,7 @@ async fn examine<L: DatabaseLog>(
     let catalog = limited(origin, log.catalog(&definition.dependents())).await?;
     let plan = Plan::new(origin.dialect(), &catalog, &definition.dependents());
     findings.dependents = (0..definition.targets.len()).map(|place| describe(&plan, place)).collect();
-    log.assume_provided();
+    log.begin_check(&plan);
     findings.missing = limited(origin, log.prerequisites(&catalog, plan.tables())).await?;
     Ok(())
 }

@@ -30,7 +30,7 @@ use crate::sql::session_settings::{OF_POSTGRES_STREAM, WRITING};
 use crate::sql::tls::{PostgresAttempts, TlsSettings};
 use catalog::CatalogReader;
 use fence::{History, PostgresFence};
-use larder_capture::{Catalog, Dependent, TableName};
+use larder_capture::{Catalog, Dependent, Plan, TableName};
 use parking_lot::Mutex;
 use publication::Publication;
 use server::{LoadServer, Server};
@@ -158,7 +158,8 @@ impl DatabaseLog for PostgresLog {
         if self.may_publish { self.publication.provide(&mut self.control, catalog, tables).await } else { Ok(()) }
     }
 
-    fn assume_provided(&mut self) {
+    fn begin_check(&mut self, plan: &Plan) {
+        self.publication.lacking_old_rows = plan.tables_lacking_old_rows();
         self.publication.is_provided_later = self.may_publish;
     }
 

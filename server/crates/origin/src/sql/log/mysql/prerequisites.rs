@@ -14,7 +14,8 @@ fn advised(problem: impl Into<String>, remedy: impl Into<String>) -> Prerequisit
 }
 
 const ENABLE_GTIDS: &str = "SET PERSIST enforce_gtid_consistency = ON; SET PERSIST gtid_mode = OFF_PERMISSIVE; \
-    SET PERSIST gtid_mode = ON_PERMISSIVE; SET PERSIST gtid_mode = ON; -- each on all servers, before the next one";
+    SET PERSIST gtid_mode = ON_PERMISSIVE; SET PERSIST gtid_mode = ON; -- each on all servers, before the next one. \
+    Warning: statements that are unsafe for GTIDs then fail; find them first with enforce_gtid_consistency = WARN";
 
 pub(super) fn unusable_address() -> Prerequisite {
     required("the address of the log is no MySQL URL, or its CA file cannot be read", "correct capture-url or ca-file")

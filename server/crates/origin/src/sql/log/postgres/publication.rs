@@ -11,6 +11,13 @@ use crate::sql::session_settings::WRITING;
 use larder_capture::{Catalog, TableName};
 use std::collections::{BTreeSet, HashSet};
 
+/// Comments that follow a statement, and name the later migrations with which it would stop the application's writes.
+const FULL_WARNING: &str = "-- Warning: UPDATE and DELETE then fail if a publication lists the table's columns or, from \
+    PostgreSQL 18 on, if it gets a generated column that is virtual or unpublished. Before that, use a primary key and \
+    REPLICA IDENTITY DEFAULT.";
+const KEY_WARNING: &str = "-- Warning: UPDATE and DELETE fail while a published table has no replica identity. To replace \
+    its primary key, drop and add it in one transaction.";
+
 pub(super) struct Publication {
     name: String,
     /// As in `server_version_num`.
@@ -19,6 +26,8 @@ pub(super) struct Publication {
     refusal: Option<String>,
     /// Whether this is a check for a node that will create and extend it, if its role may.
     pub(super) is_provided_later: bool,
+    /// In a check, the tables for which a full identity would narrow changes.
+    pub(super) lacking_old_rows: BTreeSet<TableName>,
 }
 
 /// A publication and some tables, as they are now.
@@ -28,6 +37,7 @@ struct Coverage {
     exists: bool,
     has_all_operations: bool,
     is_via_root: bool,
+    has_all_tables: bool,
     tables: Vec<Table>,
 }
 
@@ -36,6 +46,7 @@ struct Table {
     /// The top of its tree of partitions, or the table itself.
     root: u64,
     name: String,
+    unquoted: TableName,
     /// False for a partitioned table.
     has_rows: bool,
     is_wanted: bool,
@@ -62,6 +73,7 @@ impl Table {
             oid: row.number(0)?,
             root: row.number(1)?,
             name: row.text(2).to_owned(),
+            unquoted: TableName { schema: row.text(10).to_owned(), name: row.text(11).to_owned() },
             has_rows: row.is_true(3),
             is_wanted: row.is_true(4),
             is_published: row.is_true(5),
@@ -116,7 +128,13 @@ impl Coverage {
 
 impl Publication {
     pub(super) fn new(name: &str, server_version: u64) -> Publication {
-        Publication { name: name.to_owned(), server_version, refusal: None, is_provided_later: false }
+        Publication {
+            name: name.to_owned(),
+            server_version,
+            refusal: None,
+            is_provided_later: false,
+            lacking_old_rows: BTreeSet::new(),
+        }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -150,7 +168,8 @@ impl Publication {
     async fn coverage(&self, control: &mut Session, tables: &BTreeSet<&TableName>) -> Result<Coverage, LogError> {
         let name = literal(&self.name);
         let query = format!(
-            "SELECT quote_ident({name}), oid IS NOT NULL, pubinsert AND pubupdate AND pubdelete AND pubtruncate, pubviaroot
+            "SELECT quote_ident({name}), oid IS NOT NULL, pubinsert AND pubupdate AND pubdelete AND pubtruncate, pubviaroot,
+               puballtables
              FROM (SELECT) one LEFT JOIN pg_publication ON pubname = {name}"
         );
         let row = control.row(&query).await?;
@@ -169,6 +188,7 @@ impl Publication {
             exists: row.is_true(1),
             has_all_operations: row.is_true(2),
             is_via_root: row.is_true(3),
+            has_all_tables: row.is_true(4),
             tables: control.rows(&query).await?.iter().map(Table::parse).collect::<Result<_, _>>()?,
         })
     }
@@ -218,11 +238,14 @@ impl Publication {
                 format!("{} has no usable replica identity, so its updates fail while it is published", table.name);
             let mut statements = vec![table.identity_statement()];
             statements.extend((!table.is_published).then(|| coverage.add_statement(table)));
-            found.push(required(problem, statements.join(" ")));
+            let warning = if table.may_be_full { FULL_WARNING } else { KEY_WARNING };
+            found.push(required(problem, format!("{}\n{warning}", statements.join(" "))));
         }
         for table in coverage.safe_additions() {
             let problem = format!("the publication {name} lacks {}{note}", table.name);
-            found.push(Prerequisite { problem, remedy: coverage.add_statement(table), is_advice });
+            let warning = if table.identity == Identity::Full { FULL_WARNING } else { KEY_WARNING };
+            let remedy = format!("{}\n{warning}", coverage.add_statement(table));
+            found.push(Prerequisite { problem, remedy, is_advice });
         }
         for table in coverage.wanted().filter(|table| table.is_filtered) {
             let problem = format!("the publication {name} leaves out rows or columns of {}", table.name);
@@ -230,23 +253,35 @@ impl Publication {
             found.push(required(problem, format!("BEGIN; {remove} {} COMMIT;", coverage.add_statement(table))));
         }
         if coverage.exists && !coverage.has_all_operations {
-            let is_endangered = |it: &&Table| it.has_rows && it.is_published && it.identity == Identity::Unusable;
-            let mut statements: Vec<String> =
-                coverage.tables.iter().filter(is_endangered).map(Table::identity_statement).collect();
-            statements.push(format!("ALTER PUBLICATION {name} SET (publish = 'insert, update, delete, truncate');"));
-            found.push(required(format!("the publication {name} leaves out some operations"), statements.join(" ")));
+            // Published updates need an identity that fits the table's row filter and column list.
+            let is_at_risk = |it: &Table| !it.is_wanted && (it.identity == Identity::Unusable || it.is_filtered);
+            let remedy = if coverage.has_all_tables
+                || coverage.tables.iter().any(|it| it.is_published && is_at_risk(it))
+            {
+                "set publication to a new name: with more operations, this one could make updates of its other tables fail".to_owned()
+            } else {
+                format!("ALTER PUBLICATION {name} SET (publish = 'insert, update, delete, truncate');\n{KEY_WARNING}")
+            };
+            found.push(required(format!("the publication {name} leaves out some operations"), remedy));
         }
         if coverage.is_via_root && coverage.wanted().any(|table| table.root != table.oid) {
             let problem = format!("the publication {name} names no partitions, and leaves out the TRUNCATE of one");
             found
                 .push(required(problem, format!("ALTER PUBLICATION {name} SET (publish_via_partition_root = false);")));
         }
-        for table in coverage.wanted().filter(|table| table.identity == Identity::Key && table.may_be_full) {
+        let lacks_old_rows = |it: &&Table| it.identity == Identity::Key && self.lacking_old_rows.contains(&it.unquoted);
+        for table in coverage.wanted().filter(lacks_old_rows) {
             let problem = format!(
                 "the log has only the key of the old rows of {}, so a change may invalidate more keys than it affects",
                 table.name
             );
-            found.push(Prerequisite { problem, remedy: table.identity_statement(), is_advice: true });
+            let remedy = if table.may_be_full {
+                format!("{}\n{FULL_WARNING}", table.identity_statement())
+            } else {
+                "-- Keep it so: with a full identity, a generated column or a column list would make updates fail."
+                    .to_owned()
+            };
+            found.push(Prerequisite { problem, remedy, is_advice: true });
         }
         Ok(found)
     }

@@ -29,7 +29,15 @@ SELECT c.oid, c.root, format('%I.%I', n.nspname, c.relname), c.relkind = 'r', c.
     ) THEN 'key'
     ELSE 'none'
   END,
-  unpublished.columns = '{}', c.relreplident = 'd'
+  -- No column list covers a full identity. Another publication may have one, or leave out generated columns.
+  unpublished.columns = '{}' AND NOT EXISTS (
+    SELECT FROM pg_publication p
+    LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = ANY (c.lineage)
+    WHERE (p.pubupdate OR p.pubdelete) AND (to_jsonb(r) ->> 'prattrs' IS NOT NULL
+      OR to_jsonb(p) ->> 'pubgencols' <> 's'
+        AND (p.puballtables OR r.oid IS NOT NULL OR p.oid IN (SELECT pnpubid FROM schemas))
+        AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped))),
+  c.relreplident = 'd', n.nspname, c.relname
 FROM candidates c
 JOIN pg_namespace n ON n.oid = c.relnamespace
 LEFT JOIN members m ON m.prrelid = c.oid,
