@@ -37,6 +37,18 @@ pub struct Lifetime {
 }
 
 impl Lifetime {
+    /// The lifetime of a result behind a temporary redirect that states none. What the target allows says nothing about
+    /// the redirect (section 3), so no time exceeds the rule's TTL.
+    pub(crate) fn capped_at(self, rule_ttl: Duration) -> Lifetime {
+        let cap = |time: Option<Duration>| time.map(|time| time.min(rule_ttl));
+        Lifetime {
+            ttl: cap(self.ttl),
+            stale_while_revalidate: cap(self.stale_while_revalidate),
+            stale_if_error: cap(self.stale_if_error),
+            ..self
+        }
+    }
+
     /// The lifetime of a result that was reached through a redirect. It is not used for longer than the redirect allows.
     pub(crate) fn limited_by(self, redirect: &Lifetime, rule_ttl: Duration) -> Lifetime {
         let shorter = |own: Option<Duration>, limit: Option<Duration>| own.into_iter().chain(limit).min();

@@ -73,6 +73,8 @@ pub struct LoadError {
     pub(crate) cause: String,
     /// How long the origin has asked to be left alone.
     pub(crate) retry_after: Option<Duration>,
+    /// Whether the origin works and denies the value. `stale-if-error` does not cover that (RFC 5861, section 4).
+    pub is_refusal: bool,
 }
 
 impl LoadError {
@@ -82,6 +84,7 @@ impl LoadError {
             detail: detail.to_string().replace(char::is_control, " "),
             cause: String::new(),
             retry_after: None,
+            is_refusal: false,
         }
     }
 

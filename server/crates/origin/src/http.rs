@@ -95,6 +95,7 @@ impl HttpOrigin {
         let mut path = format!("{}{key_path}", self.url.path().trim_end_matches('/'));
         let mut stored = load.old_value.as_deref().zip(notes.get(&load.key).and_then(|note| note.revalidation));
         let mut redirects: Vec<Lifetime> = Vec::new();
+        let mut is_temporary = false;
         loop {
             let known = stored.as_ref().filter(|(value, it)| it.hash == notes.hash((path.as_str(), *value)));
             let sent = Instant::now();
@@ -128,7 +129,9 @@ impl HttpOrigin {
                     let location = location.ok_or_else(|| refusal("no valid Location"))?;
                     path = redirect::resolve(&self.url, &path, location)
                         .ok_or_else(|| refusal("not to a path on the same scheme, host and port"))?;
-                    redirects.push(freshness.lifetime(headers, arrival()));
+                    let lifetime = freshness.lifetime(headers, arrival());
+                    is_temporary |= lifetime.ttl.is_none() && !matches!(status, 301 | 308);
+                    redirects.push(lifetime);
                     body::discard(incoming, source.size_max).await;
                     continue;
                 }
@@ -139,6 +142,7 @@ impl HttpOrigin {
             });
             let rule_ttl = if value.is_some() { source.ttl } else { source.negative_ttl };
             let own = Lifetime { has_etag: revalidation.is_some(), ..freshness.lifetime(headers, arrival()) };
+            let own = if is_temporary { own.capped_at(rule_ttl) } else { own };
             let lifetime = redirects.iter().fold(own, |lifetime, redirect| lifetime.limited_by(redirect, rule_ttl));
             notes.set(&load.key, ResponseNote { lifetime, revalidation });
             return Ok(Loaded { value: value.map(Value::String), lifetime });
@@ -192,6 +196,7 @@ fn status_error(status: u16, headers: &HeaderMap) -> LoadError {
         _ => FailureKind::Status,
     };
     let mut error = LoadError::new(kind, format_args!("HTTP {status}"));
+    error.is_refusal = matches!(status, 400..=499) && !matches!(status, 408 | 429);
     if kind == FailureKind::Unavailable {
         error.retry_after = cache_control::retry_after(headers, SystemTime::now());
     }

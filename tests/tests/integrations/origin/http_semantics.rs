@@ -162,3 +162,28 @@ fn headers_are_sent_and_stay_secret() {
     larder_tests::wait_until("the failure is logged", || node.log().contains("HTTP 302"));
     assert!(!node.log().contains("sesame"));
 }
+
+#[test]
+fn a_temporary_redirect_lasts_as_long_as_the_rule_says() {
+    let (web, mut node) = WebServer::with_node(&["ttl = '1h'"]);
+    route(&web, "/v1", 200, "cache-control: max-age=31536000", b"first");
+    for (status, seconds) in [(302, 3600), (303, 3600), (307, 3600), (301, 31_536_000), (308, 31_536_000)] {
+        route(&web, &format!("/{status}"), status, "location: /v1", b"");
+        node.check(&format!("GET p:{status}"), "first");
+        node.check_range(&format!("TTL p:{status}"), seconds / 2..=seconds);
+    }
+}
+
+#[test]
+fn a_stale_value_covers_an_outage_but_no_refusal() {
+    let (web, mut node) = WebServer::with_node(&["retries = 0", "soft-timeout = '1h'"]);
+    for (status, expected) in [(503, "old"), (429, "old"), (403, "ORIGIN status: *"), (401, "ORIGIN login: *")] {
+        let read = format!("GET p:{status}");
+        web.respond(200, &["cache-control: max-age=0, stale-if-error=900"], "old");
+        node.check(&read, "old");
+        web.respond(status, &[], "");
+        node.check_matches(&read, expected);
+    }
+    web.respond(503, &[], "");
+    crate::origin::wait_for_reply(&mut node, "GET p:403", "ORIGIN unavailable: *");
+}

@@ -268,7 +268,7 @@ fn answer_by_state(
     let is_late = until_ms <= cx.engine.clock.steady_ms();
     match load.result() {
         Some(Ok(_)) => Ok(Answer::Loaded(load)),
-        Some(Err(_)) if if_error => Ok(Answer::Stale),
+        Some(Err(error)) if if_error && !error.is_refusal => Ok(Answer::Stale),
         Some(Err(error)) => Err(error.clone().into()),
         None if while_loading || if_error && (is_late || cx.session.in_transaction()) => Ok(Answer::Stale),
         None if is_late => Err(LoadError::from(FailureKind::Timeout).into()),

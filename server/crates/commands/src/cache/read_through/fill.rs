@@ -26,7 +26,13 @@ pub fn finish_load(
         _ if !operations::loads::is_current(cx.engine, load) => 0,
         // The origin has not been asked, so the key needs no rest.
         Err(error) if error.kind == FailureKind::BreakerOpen => polled_ms,
-        Err(_) => polled_ms.max(back_off_ms(cx, key, load)),
+        Err(error) => {
+            let pause_ms = back_off_ms(cx, key, load);
+            if error.is_refusal && may_store {
+                remove(cx, key);
+            }
+            polled_ms.max(pause_ms)
+        }
         Ok(loaded) if may_store && store(cx, key, load, loaded) => 0,
         Ok(_) => polled_ms,
     };
@@ -66,11 +72,7 @@ fn store(cx: &mut Ctx<'_>, key: Key<'_>, load: &OriginLoad, Loaded { value, life
         }
         Some(Value::Hash(fields)) => store_hash(cx, key, fields, until),
         None => {
-            let has_existed = cx.store.remove(key);
-            cx.event_if(has_existed, EventClass::Generic, "del", key.bytes);
-            if has_existed {
-                cx.replicate(&[b"DEL", key.bytes]);
-            }
+            remove(cx, key);
             if !lifetime.no_store && ttl_ms > 0 {
                 cx.store.set_absent(key, ttl_ms, &load.tags());
                 rule.counts.absent_set.fetch_add(1, Relaxed);
@@ -88,6 +90,13 @@ fn store(cx: &mut Ctx<'_>, key: Key<'_>, load: &OriginLoad, Loaded { value, life
     }
     invalidation::add_tags(cx, key, &load.tags());
     ttl_ms > POLLED_KEEP_MS
+}
+
+fn remove(cx: &mut Ctx<'_>, key: Key<'_>) {
+    if cx.store.remove(key) {
+        cx.event(EventClass::Generic, "del", key.bytes);
+        cx.replicate(&[b"DEL", key.bytes]);
+    }
 }
 
 fn store_hash(cx: &mut Ctx<'_>, key: Key<'_>, fields: &[(String, Vec<u8>)], until: u64) {
