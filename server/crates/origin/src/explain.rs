@@ -48,8 +48,8 @@ impl Origins {
                     lines.extend(dependencies(target, &values, &status));
                 }
             }
-            if let Some(problem) = status.problem.as_ref().filter(|_| lines.len() > count) {
-                lines.push(format!("At present, this node is not following that log: {problem}."));
+            if status.problem.is_some() && lines.len() > count {
+                lines.push("At present, this node is not following that log: INFO origins says why.".to_owned());
             }
         }
         lines

@@ -65,3 +65,17 @@ fn a_publication_that_the_node_can_create_is_no_fault() {
     let output = check(&capturing_origins(&shop, &url, &rules));
     assert!(matches("*FAULT: the publication larder does not exist (the role may not*", &output.stdout), "{output:?}");
 }
+
+#[test]
+#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
+fn a_restricted_user_is_not_told_what_is_missing() {
+    let shop = shop(DatabaseKind::Postgres);
+    let mut node =
+        crate::origin::start(&capturing_origins(&shop, "create-publication = false", &[rule("p", NAME, "")]));
+    crate::origin::wait_for_reply(&mut node, "CACHE.SYNC shop TIMEOUT 300", "TIMEOUT *CREATE PUBLICATION*");
+    node.check_all(&["ACL SETUSER app on >secret ~p:* +@all -info", "AUTH app secret"], "OK");
+    for command in ["CACHE.SYNC shop TIMEOUT 300", "CACHE.RULE EXPLAIN p:1"] {
+        let reply = node.text(command);
+        assert!(reply.contains("shop") && !reply.contains("PUBLICATION"), "{reply}");
+    }
+}

@@ -65,7 +65,7 @@ fn sync(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if now_ms < wait.until_ms && unblocked.is_none() {
         return Ok(Done::Wait(Wait::Until(wait.until_ms)));
     }
-    Err(unblocked.and_then(UnblockReason::error).unwrap_or_else(|| timeout_error(engine, &origin)))
+    Err(unblocked.and_then(UnblockReason::error).unwrap_or_else(|| timeout_error(cx, &origin)))
 }
 
 fn capturing_origin(engine: &Engine, name: &[u8]) -> Result<Arc<Origin>, ErrorReply> {
@@ -80,8 +80,13 @@ fn capturing_origin(engine: &Engine, name: &[u8]) -> Result<Arc<Origin>, ErrorRe
     }
 }
 
-fn timeout_error(engine: &Engine, origin: &Origin) -> ErrorReply {
-    let cause = engine.feed_waiters.delay(&origin.name).unwrap_or_else(|| "the time was too short".to_owned());
+/// The cause may name roles and tables of the database, and the statements that repair it.
+fn timeout_error(cx: &Ctx<'_>, origin: &Origin) -> ErrorReply {
+    let cause = match cx.engine.feed_waiters.delay(&origin.name) {
+        Some(_) if cx.session.is_restricted() => "a user without restrictions sees the cause".to_owned(),
+        Some(cause) => cause,
+        None => "the time was too short".to_owned(),
+    };
     ErrorReply::owned(format!("TIMEOUT the cache may lack changes of the origin '{}': {cause}", origin.name))
 }
 
