@@ -96,7 +96,7 @@ impl PostgresSession {
                 return Ok(QueryOutcome::UnfitValue);
             }
             let Some(first) = held.first() else { return Ok(QueryOutcome::Ran(columns)) };
-            let lookup = AssertSqlSafe(TypeCatalog::lookup(first));
+            let lookup = AssertSqlSafe(format!("{} {}\n; ROLLBACK", self.link.begin, TypeCatalog::lookup(first)));
             let found = self.link.connection.fetch_all(lookup).await.map_err(query_error)?;
             self.types.learn(first, &found);
             if held.len() <= HELD_ROWS_MAX {
@@ -235,7 +235,11 @@ impl Link {
         if completed == 0 || !matches!(error.kind, FailureKind::Query | FailureKind::Unavailable) {
             return Err(error);
         }
-        let cleanup = if is_prepared { format!("ROLLBACK; DEALLOCATE {NAME}") } else { "ROLLBACK".to_owned() };
+        let cleanup = if is_prepared {
+            format!("ROLLBACK; {} DEALLOCATE {NAME}; ROLLBACK", self.begin)
+        } else {
+            "ROLLBACK".to_owned()
+        };
         self.connection.execute(AssertSqlSafe(cleanup)).await.map_err(query_error)?;
         match position {
             _ if may_repeat => Ok(None),
