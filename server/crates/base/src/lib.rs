@@ -17,6 +17,7 @@ pub mod duration;
 pub mod files;
 pub mod glob;
 pub mod hash;
+pub mod key_shape;
 pub mod lcs;
 pub mod long_double;
 pub mod lzf;

@@ -26,7 +26,7 @@ use super::*;
 pub use freshness::stale_at;
 pub use guard::{add_written_keys, admit_key, delete_guards_under};
 pub use hot_copies::copy_for_node;
-pub use invalidation::{clearable_start, remove_invalidated};
+pub use invalidation::remove_invalidated;
 use larder_engine::access_args::KeyPermissions;
 use larder_engine::cache::GuardScan;
 use larder_operations::rules;

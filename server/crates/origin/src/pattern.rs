@@ -1,5 +1,6 @@
 //! Key patterns such as `product:{id}`, and templates that use their parts: paths, queries and tags.
 
+use larder_base::key_shape::Hole;
 use std::fmt::{self, Write};
 
 /// What a part of a key may be. Each value has one spelling, so that a row has one key.
@@ -14,6 +15,15 @@ pub(crate) enum PartType {
 }
 
 impl PartType {
+    pub(crate) fn hole(self) -> Hole {
+        match self {
+            PartType::Text => Hole::Text,
+            PartType::Any => Hole::Any,
+            PartType::Int => Hole::Integer,
+            PartType::Uuid => Hole::Uuid,
+        }
+    }
+
     pub(crate) fn accepts(self, text: &str) -> bool {
         match self {
             PartType::Text | PartType::Any => !text.contains('\0'),
@@ -147,6 +157,15 @@ impl KeyPattern {
         self.template.holes.first().map_or(&self.template.end, |(before, _)| before)
     }
 
+    /// The [shape](larder_base::key_shape) of its keys.
+    pub(crate) fn shape(&self) -> String {
+        let mut shape = self.template.render(|text, part| self.type_of(part).hole().push_to(text));
+        if self.part_count() == 0 {
+            Hole::Nothing.push_to(&mut shape);
+        }
+        shape
+    }
+
     /// The texts before, between and after the parts. None is empty.
     pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
         let before_parts = self.template.holes.iter().map(|(before, _)| before.as_str());
@@ -189,7 +208,7 @@ impl KeyPattern {
     }
 }
 
-fn split_type(hole: &str) -> Result<(&str, Option<PartType>), PatternError> {
+pub(crate) fn split_type(hole: &str) -> Result<(&str, Option<PartType>), PatternError> {
     let Some((name, kind)) = hole.split_once(':') else { return Ok((hole, None)) };
     let kind = match kind {
         "text" => PartType::Text,

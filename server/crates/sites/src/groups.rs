@@ -2,6 +2,7 @@
 
 use crate::codec::Wire;
 use crate::messages::{Fact, Group, GroupTarget, KeyName, Value};
+use larder_base::key_shape;
 use larder_base::stamp::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -50,6 +51,8 @@ pub struct GroupTombstones {
     tags: GroupTable,
     others: GroupTable,
     prefix_lens: BTreeSet<usize>,
+    /// The prefixes that have holes. They come from the origins file, so they are few.
+    shapes: BTreeSet<Box<[u8]>>,
 }
 
 impl GroupTombstones {
@@ -61,6 +64,7 @@ impl GroupTombstones {
     pub fn add(&mut self, group: Group<'_>, stamp: Stamp, budget: usize) -> bool {
         match group.target {
             GroupTarget::Tag { .. } => return self.tags.add(group, stamp, budget / 2),
+            GroupTarget::Prefix { prefix } if key_shape::has_holes(prefix) => _ = self.shapes.insert(prefix.into()),
             GroupTarget::Prefix { prefix } => _ = self.prefix_lens.insert(prefix.len()),
             GroupTarget::Strings => {}
         }
@@ -77,7 +81,8 @@ impl GroupTombstones {
         let db = Some(key.db);
         let of_tag = |tag| self.tags.stamp_of(Group { db, target: GroupTarget::Tag { tag } }).max(self.tags.floor);
         let prefixes = self.prefix_lens.range(..=key.name.len()).map(|len| &key.name[..*len]);
-        let targets = prefixes.map(|prefix| GroupTarget::Prefix { prefix });
+        let shapes = self.shapes.iter().map(|shape| &**shape).filter(|shape| key_shape::covers(shape, key.name));
+        let targets = prefixes.chain(shapes).map(|prefix| GroupTarget::Prefix { prefix });
         let targets = targets.chain(value.is_string.then_some(GroupTarget::Strings));
         let others = targets.flat_map(|target| [db, None].map(|db| self.others.stamp_of(Group { db, target })));
         others.chain(value.tags.iter().copied().map(of_tag)).fold(self.others.floor, Stamp::max)

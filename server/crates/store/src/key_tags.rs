@@ -313,8 +313,11 @@ impl KeyTags {
 
     /// The groups of all tags of a database that begin with a prefix.
     pub fn groups_with_prefix(&self, db: u16, prefix: &[u8]) -> impl Iterator<Item = u32> + use<'_> {
-        let start = named(db, prefix);
-        self.groups.iter().zip(0..).filter_map(move |(group, at)| group.name.starts_with(&start).then_some(at))
+        let start = named(db, b"");
+        let shape = prefix.to_vec();
+        self.groups.iter().zip(0..).filter_map(move |(group, at)| {
+            larder_base::key_shape::covers(&shape, group.name.strip_prefix(&*start)?).then_some(at)
+        })
     }
 
     /// The number of keys in a group.

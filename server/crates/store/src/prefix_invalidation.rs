@@ -6,9 +6,12 @@
 //! Invalidations are numbered, and stored once for all stripes in a sorted index. A stripe holds the [`PrefixTicket`]
 //! of its oldest pending one, which keeps that and all later ones in the index. One pass of the sweep completes all
 //! invalidations that preceded it, however many they are.
+//!
+//! A [shape](key_shape) may take the place of a prefix. It is filed under its fixed start, and always removes its keys.
 
 use super::key_tags::{ExpiryPlan, KeyId, KeyIdMap};
 use super::table::SlotScanPosition;
+use larder_base::key_shape;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -56,6 +59,8 @@ struct PrefixHistory {
     plans: VecDeque<(u64, ExpiryPlan)>,
     /// The number of the newest one that removes keys, or 0.
     last_removal: u64,
+    /// The shapes that start with it, each with the number of its newest invalidation.
+    shapes: Vec<(Arc<[u8]>, u64)>,
 }
 
 impl PendingPrefixes {
@@ -79,11 +84,18 @@ impl PendingPrefixes {
         let number = index.last;
         let ticket = Arc::new(PrefixTicket { number, index: self.index.clone() });
         index.queue.push_back(QueuedPrefix { db, prefix: prefix.clone(), ticket: Arc::downgrade(&ticket) });
-        let empty = || PrefixHistory { plans: VecDeque::with_capacity(1), last_removal: 0 };
-        let history = index.databases.entry(db).or_default().entry(prefix).or_insert_with(empty);
-        history.plans.push_back((number, plan));
-        if plan == ExpiryPlan::Gone {
-            history.last_removal = number;
+        let empty = || PrefixHistory { plans: VecDeque::with_capacity(1), last_removal: 0, shapes: Vec::new() };
+        let is_shape = key_shape::has_holes(&prefix);
+        let start: Arc<[u8]> = if is_shape { key_shape::fixed_start(&prefix).into() } else { prefix.clone() };
+        let history = index.databases.entry(db).or_default().entry(start).or_insert_with(empty);
+        if is_shape {
+            history.shapes.retain(|(shape, _)| *shape != prefix);
+            history.shapes.push((prefix, number));
+        } else {
+            history.plans.push_back((number, plan));
+            if plan == ExpiryPlan::Gone {
+                history.last_removal = number;
+            }
         }
         (ticket, bytes)
     }
@@ -115,12 +127,18 @@ impl PrefixIndex {
     fn remove_oldest(&mut self) {
         let Some(QueuedPrefix { db, prefix, .. }) = self.queue.pop_front() else { return };
         self.bytes -= ENTRY_BYTES + prefix.len();
+        let oldest = self.last - self.queue.len() as u64;
+        let start = key_shape::fixed_start(&prefix);
         if let Some(prefixes) = self.databases.get_mut(&db)
-            && let Some(history) = prefixes.get_mut(&*prefix)
+            && let Some(history) = prefixes.get_mut(start)
         {
-            history.plans.pop_front();
-            if history.plans.is_empty() {
-                prefixes.remove(&*prefix);
+            if key_shape::has_holes(&prefix) {
+                history.shapes.retain(|(_, number)| *number > oldest);
+            } else {
+                history.plans.pop_front();
+            }
+            if history.plans.is_empty() && history.shapes.is_empty() {
+                prefixes.remove(start);
             }
         }
         if self.queue.is_empty() {
@@ -144,7 +162,9 @@ impl PrefixIndex {
                 rest = &rest[..common];
                 continue;
             }
-            if history.last_removal > since {
+            if history.last_removal > since
+                || history.shapes.iter().any(|(shape, number)| *number > since && key_shape::covers(shape, key))
+            {
                 return Some(ExpiryPlan::Gone);
             }
             let next = history.plans.get(history.plans.partition_point(|(number, _)| *number <= since));
@@ -241,14 +261,18 @@ mod tests {
     proptest! {
         #[test]
         fn the_index_matches_a_linear_search(
-            added in prop::collection::vec((0usize..2, "[ab:]{0,5}", 0u8..4), 0..60),
+            added in prop::collection::vec((0usize..2, "[ab:]{0,5}|[ab:]{0,2}[*][tna]b?", 0u8..4), 0..60),
             keys in prop::collection::vec(("[ab:]{0,7}", 0usize..60), 1..40),
             completed in 0usize..30,
         ) {
             let pending = PendingPrefixes::default();
             let (mut all, mut tickets) = (Vec::new(), Vec::new());
             for ((db, prefix, kind), at_ms) in added.iter().zip(0u64..) {
-                let plan = if *kind == 0 { ExpiryPlan::Gone } else { ExpiryPlan::Stale { at_ms, keep_ms: 1 } };
+                let plan = if *kind == 0 || prefix.contains('*') {
+                    ExpiryPlan::Gone
+                } else {
+                    ExpiryPlan::Stale { at_ms, keep_ms: 1 }
+                };
                 tickets.push(pending.add(*db, prefix.as_bytes(), plan).0);
                 all.push((*db, prefix.as_str(), plan));
             }
@@ -257,7 +281,8 @@ mod tests {
             prop_assert_eq!(pending.count(), added.len().saturating_sub(completed));
             for (key, since) in keys {
                 let since = since.max(completed);
-                let matching = all.iter().skip(since).filter(|(db, prefix, _)| *db == 0 && key.starts_with(*prefix));
+                let covers = |prefix: &str| key_shape::covers(prefix.as_bytes(), key.as_bytes());
+                let matching = all.iter().skip(since).filter(|(db, prefix, _)| *db == 0 && covers(prefix));
                 let expected = matching.map(|(_, _, plan)| *plan).reduce(ExpiryPlan::and);
                 let found = pending.index.read().plan_of(0, key.as_bytes(), since as u64);
                 prop_assert_eq!(found, expected);

@@ -32,9 +32,11 @@ fn a_reload_removes_the_keys_of_changed_rules_only() {
     let web = WebServer::start();
     let mut node = start(&replace(&web.folder, &file(&web, &[("kept", "/a"), ("changed", "/a"), ("gone", "/a")])));
     node.check_all(&["GET kept:1", "GET changed:1", "GET gone:1"], "/a/1");
+    node.check("MSET changed:1:session s gone:1:cart c", "OK");
     let text = file(&web, &[("kept", "/a"), ("changed", "/b"), ("new", "/b")]) + "max-entries = 7";
     reload(&mut node, &web.folder, &text);
     node.check("MGET kept:1 changed:1 gone:1 new:1", r#"["/a/1", "/b/1", nil, "/b/1"]"#);
+    node.check("EXISTS changed:1:session gone:1:cart", "2");
     assert_eq!((web.requests(), stat(&mut node, "requests")), (5, 5));
     let rules = node.text("CACHE.RULE LIST");
     assert!(rules.contains("max-entries") && !rules.contains("gone:"), "{rules}");

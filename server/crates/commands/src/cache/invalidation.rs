@@ -292,7 +292,10 @@ fn clear(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let prefix = args.word()?;
     let plan = expiry_plan(cx, args.take("SOFT"));
     args.expect_end()?;
-    check_prefix(prefix).map_err(|error| ErrorReply::owned(format!("ERR {error}")))?;
+    // The node itself also clears the shapes of `larder_base::key_shape`.
+    if replies_to_client(cx) {
+        check_prefix(prefix).map_err(|error| ErrorReply::owned(format!("ERR {error}")))?;
+    }
     cx.engine.recent_invalidations.record(InvalidationTarget::Prefix(prefix.into()));
     cx.engine.hot_reads.forget_all();
     cx.engine.store.invalidate_prefix(cx.session.db, prefix, plan, cx.store.context());
@@ -300,11 +303,6 @@ fn clear(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     reply_epoch(cx);
     cx.reply.ok();
     REPLIED
-}
-
-/// The longest start of a prefix that `CACHE.CLEAR` accepts.
-pub fn clearable_start(prefix: &[u8]) -> &[u8] {
-    (0..=prefix.len()).rev().map(|len| &prefix[..len]).find(|start| check_prefix(start).is_ok()).unwrap_or_default()
 }
 
 /// How long stale entries without a TTL are kept if rules only have a soft TTL, and so no limit.

@@ -1,12 +1,13 @@
 //! Lease tokens, and the recent invalidations that make the result of a load out of date.
 
+use larder_base::key_shape;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// What an invalidation covers.
+/// What an invalidation covers. Each prefix may be a [shape](key_shape).
 pub enum InvalidationTarget {
     Tag(Box<[u8]>),
     Prefix(Box<[u8]>),
@@ -102,8 +103,8 @@ impl RecentInvalidations {
         let log = self.log.lock();
         let concerns = |target: &InvalidationTarget| match target {
             InvalidationTarget::Tag(tag) => tags.contains(&&**tag),
-            InvalidationTarget::Prefix(prefix) => key.starts_with(prefix),
-            InvalidationTarget::TagPrefix(prefix) => tags.iter().any(|tag| tag.starts_with(prefix)),
+            InvalidationTarget::Prefix(prefix) => key_shape::covers(prefix, key),
+            InvalidationTarget::TagPrefix(prefix) => tags.iter().any(|tag| key_shape::covers(prefix, tag)),
         };
         let has_tag = |known: &InvalidatedTags| {
             let token_of = |tag: &&[u8]| known.tokens.get(&self.hasher.hash_one(tag)).copied();

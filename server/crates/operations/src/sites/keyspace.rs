@@ -2,6 +2,7 @@
 
 use super::facts;
 use super::locked_key::SiteKey;
+use larder_base::key_shape;
 use larder_engine::cache::InvalidationTarget;
 use larder_engine::{Engine, databases};
 use larder_rules::{Rule, SiteMode};
@@ -24,6 +25,7 @@ pub fn rule_of(engine: &Engine, key: KeyName<'_>) -> Option<SiteRule> {
 pub fn may_have_mode(engine: &Engine, target: GroupTarget<'_>, mode: Option<SiteMode>) -> bool {
     let GroupTarget::Prefix { prefix } = target else { return mode.is_none_or(|mode| engine.sites.has_mode(mode)) };
     let rules = engine.rules.all();
+    let prefix = key_shape::fixed_start(prefix);
     rules.find(prefix).and_then(|rule| rule.policy.sites) == mode
         || rules.iter().any(|rule| rule.prefix.starts_with(prefix) && rule.policy.sites == mode)
 }
@@ -120,7 +122,7 @@ impl Keyspace for SiteKeys<'_> {
         let is_member = |key: KeyName<'_>, entry: CacheEntry<'_>| {
             group.db.is_none_or(|db| db == key.db)
                 && match group.target {
-                    GroupTarget::Prefix { prefix } => key.name.starts_with(prefix),
+                    GroupTarget::Prefix { prefix } => key_shape::covers(prefix, key.name),
                     _ => entry.object().is_none(),
                 }
         };
@@ -131,6 +133,12 @@ impl Keyspace for SiteKeys<'_> {
         let rules = self.engine.rules.all();
         let replicates = |rule: &Arc<Rule>| rule.policy.sites == Some(SiteMode::Replicate);
         match group.target {
+            GroupTarget::Prefix { prefix } if key_shape::has_holes(prefix) => {
+                let is_replicated = may_have_mode(self.engine, group.target, Some(SiteMode::Replicate));
+                if is_replicated {
+                    visit(group);
+                }
+            }
             GroupTarget::Prefix { prefix } if !rules.find(prefix).is_some_and(replicates) => {
                 for rule in rules.iter().filter(|rule| replicates(rule) && rule.prefix.starts_with(prefix)) {
                     visit(Group { target: GroupTarget::Prefix { prefix: &rule.prefix }, ..group });

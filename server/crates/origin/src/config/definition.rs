@@ -20,7 +20,7 @@ const TUNING_FIELDS: [&str; 5] = ["ttl", "negative-ttl", "max-size", "warm-query
 /// The files that were read, each with the digest that it had just before.
 pub(crate) type FileLog = RefCell<Vec<(PathBuf, Option<u64>)>>;
 
-/// The keys of a database that begin with a text.
+/// The keys of a database that have a [shape](larder_base::key_shape).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyPrefix {
     pub db: usize,
@@ -142,7 +142,7 @@ impl OriginFile {
 
     /// The keys that an earlier version of the file may have loaded differently than this one would.
     pub(crate) fn outdated_since(&self, earlier: &OriginFile) -> BTreeSet<KeyPrefix> {
-        let keys_of = |source: &Source| KeyPrefix { db: source.db, prefix: source.prefix().to_owned() };
+        let keys_of = |source: &Source| KeyPrefix { db: source.db, prefix: source.pattern.shape() };
         let meanings: BTreeSet<u64> = self.source_entries.iter().map(|entry| entry.meaning).collect();
         let mut outdated = BTreeSet::new();
         let mut earlier_positions = BTreeMap::new();

@@ -26,7 +26,13 @@ impl TestOrigins {
     fn reload(&self, text: &str) -> String {
         self.write("o.toml", text);
         self.origins.read_again(16).unwrap();
-        self.origins.install_update().unwrap().into_iter().map(|keys| keys.prefix).collect::<Vec<_>>().join(" ")
+        self.origins
+            .install_update()
+            .unwrap()
+            .into_iter()
+            .map(|keys| keys.prefix.replace("*t", ""))
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     /// Returns whether that has found a new file.

@@ -179,7 +179,7 @@ fn plan_changes(engine: &Engine, changes: &[(usize, Change)], reloads_max: usize
             Change::InvalidateTag(_) => tags.entry((db, TagEffect::Remove)).or_default().push(name),
             Change::RefreshTag(_) => tags.entry((db, TagEffect::MakeStale)).or_default().push(name),
             Change::ReloadTag(_) => tags.entry((db, TagEffect::Reload)).or_default().push(name),
-            Change::InvalidatePrefix(_) => actions.push((db, Action::Clear(cache::clearable_start(name).into()))),
+            Change::InvalidatePrefix(_) => actions.push((db, Action::Clear(name.into()))),
             Change::InvalidateTagPrefix(_) => {
                 engine.recent_invalidations.record(InvalidationTarget::TagPrefix(name.into()));
                 let stripes = engine.store.stripes();
