@@ -10,6 +10,7 @@ mod cluster;
 mod effects;
 mod file;
 mod harm;
+mod mappings;
 mod mysql;
 mod postgres;
 mod random;

@@ -77,10 +77,50 @@ pub enum RelationKind {
 pub struct Column {
     pub name: String,
     pub equality: Equality,
+    pub spelling: Spelling,
     /// Whether the database computes it from other columns, so that the log may lack it.
     pub is_generated: bool,
     /// Whether the log has its old value in every update that changes it, and in every deletion.
     pub is_in_identity: bool,
+}
+
+/// How a column's value is written in the keys of a mapping.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Spelling {
+    Integer,
+    Uuid,
+    Text,
+    /// Text with or without the spaces that fill its column.
+    Padded,
+    /// A number with or without the zeros that end its fraction.
+    Decimal,
+    /// As in `2026-01-31`.
+    Date,
+    /// A time or a network address. Applications write it in many ways, also with colons.
+    Punctuated,
+    Unknown,
+}
+
+impl Spelling {
+    /// That of a column with this equality and type, as PostgreSQL or MySQL names it.
+    pub fn of(equality: Equality, type_name: &str) -> Spelling {
+        match (equality, type_name) {
+            (Equality::Integer, _) => Spelling::Integer,
+            (Equality::Uuid, _) => Spelling::Uuid,
+            (_, "bpchar") => Spelling::Padded,
+            (Equality::Bytes | Equality::Folded, _) => Spelling::Text,
+            (_, "numeric" | "decimal") => Spelling::Decimal,
+            (_, "date") => Spelling::Date,
+            (_, "time" | "timetz" | "timestamp" | "timestamptz" | "datetime") => Spelling::Punctuated,
+            (_, "inet" | "inet6" | "cidr" | "macaddr" | "macaddr8") => Spelling::Punctuated,
+            _ => Spelling::Unknown,
+        }
+    }
+
+    /// Whether the log tells the text of a value.
+    pub fn is_logged(self) -> bool {
+        !matches!(self, Spelling::Punctuated | Spelling::Unknown)
+    }
 }
 
 /// Which texts a column's value is equal to, in `column = parameter`.

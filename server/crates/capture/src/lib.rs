@@ -21,7 +21,9 @@ mod row_change;
 #[cfg(all(test, feature = "sql"))]
 mod tests;
 
-pub use catalog::{Catalog, Column, Dialect, Equality, ForeignKey, Function, Relation, RelationKind, TableName};
+pub use catalog::{
+    Catalog, Column, Dialect, Equality, ForeignKey, Function, Relation, RelationKind, Spelling, TableName,
+};
 pub use dependent::{Affected, Dependent, Mapping, PartKind, Query};
 #[cfg(feature = "sql")]
 pub use effects::{Effects, TableCounts};

@@ -5,7 +5,7 @@ mod explanation;
 mod watch;
 
 use crate::analysis::{analyze, parse, unparsable};
-use crate::catalog::{Catalog, Dialect, TableName};
+use crate::catalog::{Catalog, Dialect, Spelling, TableName};
 use crate::dependent::{Dependent, Query};
 use crate::problem::Problem;
 use dependencies::Dependencies;
@@ -75,6 +75,11 @@ impl Plan {
             }
         }
         tables
+    }
+
+    /// How the placeholders of a mapping are written, as far as the catalog has their columns.
+    pub fn spellings(&self, dependent: usize) -> &[Spelling] {
+        self.dependents.get(dependent).map(|it| it.spellings.as_slice()).unwrap_or_default()
     }
 
     /// Sentences that say what the keys of a dependent depend on, why, and what would narrow that.

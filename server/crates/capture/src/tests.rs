@@ -6,7 +6,7 @@ mod rows;
 
 use crate::{
     Affected, Catalog, Cell, Column, Dependent, Dialect, Effects, Equality, Function, PartKind, Plan, Query, Relation,
-    RelationKind, RowChange, TableName, part_tags,
+    RelationKind, RowChange, Spelling, TableName, part_tags,
 };
 use std::sync::Arc;
 
@@ -25,7 +25,13 @@ fn relation(kind: RelationKind, columns: &str) -> Relation {
             "other" => Equality::Unknown,
             _ => Equality::Integer,
         };
-        Column { name: name.to_owned(), equality, is_generated: kind == "generated", is_in_identity: at == 0 }
+        Column {
+            name: name.to_owned(),
+            equality,
+            spelling: Spelling::of(equality, kind),
+            is_generated: kind == "generated",
+            is_in_identity: at == 0,
+        }
     };
     Relation {
         kind,

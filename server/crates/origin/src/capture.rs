@@ -167,6 +167,7 @@ impl Capture {
     }
 
     pub(crate) fn set_definition(&self, definition: CaptureDefinition) {
+        definition.inherit(&self.definition());
         *self.definition.lock() = Arc::new(definition);
         self.has_request.notify_one();
     }

@@ -37,11 +37,17 @@ impl Origins {
                         parts.map(|parts| (format!("When {whose} shows a change, the node {effect}."), parts))
                     }
                     TargetKeys::Mapped(template) => placeholder_values(template, name)
+                        .filter(|_| target.produces(template, name))
                         .map(|values| (format!("When {whose} shows a change, a mapping removes it."), values)),
-                    TargetKeys::Tagged(template) => tags.iter().find_map(|tag| {
-                        let effect = format!("a mapping removes it by its tag '{}'", tag.escape_debug());
-                        Some((format!("When {whose} shows a change, {effect}."), placeholder_values(template, tag)?))
-                    }),
+                    TargetKeys::Tagged(template) => {
+                        tags.iter().filter(|tag| target.produces(template, tag)).find_map(|tag| {
+                            let effect = format!("a mapping removes it by its tag '{}'", tag.escape_debug());
+                            Some((
+                                format!("When {whose} shows a change, {effect}."),
+                                placeholder_values(template, tag)?,
+                            ))
+                        })
+                    }
                 };
                 if let Some((effect, values)) = found {
                     lines.push(effect);

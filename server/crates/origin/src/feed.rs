@@ -1,6 +1,7 @@
 //! The feed of an origin with `capture`: what the one node that reads the database's log tells all nodes.
 
 use crate::host::Change;
+use larder_base::key_shape::Hole;
 use std::collections::BTreeMap;
 
 /// The effects of some transactions, all of which loads can see. The reader also sends one several times a second while the
@@ -40,6 +41,8 @@ pub struct CaptureReport {
 pub struct DependentReport {
     /// Sentences that say what its keys depend on, and why.
     pub explanation: Vec<String>,
+    /// What the placeholders of a mapping may hold, as far as the reader knows their columns.
+    pub holes: Vec<Hole>,
     /// Why its changes cannot be followed, and what to do. Its values then last a second.
     pub problem: Option<String>,
 }

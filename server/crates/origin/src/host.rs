@@ -30,9 +30,9 @@ pub enum Change {
     RefreshTag(String),
     /// Like [`Change::Refresh`], for each key with this tag. If they are too many, they become stale.
     ReloadTag(String),
-    /// Remove the keys that begin with this text. It stops the workers for a moment, even if there are none.
+    /// Remove the keys with this prefix or [shape](larder_base::key_shape). It stops the workers for a moment.
     InvalidatePrefix(String),
-    /// Remove the keys that have a tag which begins with this text. It examines all tags of the node.
+    /// Remove the keys that have a tag with this prefix or shape. It examines all tags of the node.
     InvalidateTagPrefix(String),
     /// The database may have this key now, so its guard must let it pass. Another change follows for its value.
     Admit(String),

@@ -2,7 +2,7 @@
 //! those.
 
 use crate::analysis::{Analysis, TableRead, analyze, analyze_relation, find_relation, is_same_in_any_case};
-use crate::catalog::{Catalog, Dialect, ForeignKey, Relation, RelationKind, TableName};
+use crate::catalog::{Catalog, Dialect, ForeignKey, Relation, RelationKind, Spelling, TableName};
 use crate::comparison::always_narrows;
 use crate::dependent::{Dependent, Mapping, PartKind, Query};
 use crate::problem::Problem;
@@ -13,6 +13,8 @@ pub(super) struct Dependencies {
     pub(super) is_mapping: bool,
     pub(super) part_names: Vec<String>,
     pub(super) part_kinds: Vec<PartKind>,
+    /// For the placeholders of a mapping, as far as the catalog has their columns.
+    pub(super) spellings: Vec<Spelling>,
     pub(super) reads: Vec<TableRead>,
     /// The tables that the setting `tables` stands for.
     pub(super) declared: BTreeSet<TableName>,
@@ -33,7 +35,11 @@ impl Dependencies {
     pub(super) fn new(dialect: Dialect, catalog: &Catalog, dependent: &Dependent) -> Dependencies {
         let mut found = Dependencies::default();
         if dialect == Dialect::Sqlite {
-            return found;
+            if let Dependent::Mapping(mapping) = dependent {
+                // Every commit counts, so an unknown table is no problem.
+                let _ = found.add_mapping(catalog, mapping);
+            }
+            return Dependencies { spellings: found.spellings, ..Dependencies::default() };
         }
         let outcome = match dependent {
             Dependent::Query(query) => found.add_query(dialect, catalog, query),
@@ -152,6 +158,7 @@ impl Dependencies {
                 column.ok_or_else(|| Problem::UnknownColumn { table: table.to_string(), column: name.clone() })?;
             if at < mapping.placeholders.len() {
                 read.bindings.insert((at, column.name.clone()));
+                self.spellings.push(column.spelling);
             }
             has_generated |= column.is_generated;
             columns.insert(column.name.clone());

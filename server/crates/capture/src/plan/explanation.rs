@@ -69,10 +69,10 @@ fn advice(dialect: Dialect, of: &Dependencies, read: &TableRead) -> Vec<String> 
     let mut lines = Vec::new();
     for column in relation.columns.iter().filter(is_bound) {
         let name = &column.name;
-        if of.is_mapping && (column.equality == Equality::Unknown || column.is_generated) {
+        if of.is_mapping && (!column.spelling.is_logged() || column.is_generated) {
             lines.push(format!(
                 "The log may not have the text of {name}, and a change then affects all keys. Use an integer, \
-                 UUID or text column."
+                 decimal, date, UUID or text column."
             ));
         } else if !of.is_mapping && column.equality == Equality::Folded {
             lines.push(format!(

@@ -2,11 +2,14 @@
 
 use super::dependencies::Dependencies;
 use crate::analysis::TableRead;
-use crate::catalog::{Column, Dialect, Equality, ForeignKey, Relation, RelationKind, TableName};
+use crate::catalog::{Column, Dialect, ForeignKey, Relation, RelationKind, Spelling, TableName};
 use crate::comparison::{Equals, Spellings, equals, select};
 use crate::dependent::{Affected, PartKind};
 use crate::row_change::{Cell, RowChange};
 use std::collections::HashMap;
+
+/// A row that names more keys of a mapping selects all of them.
+const SPELLINGS_MAX: usize = 256;
 
 /// A table as the log names it.
 #[derive(Clone, Debug)]
@@ -177,7 +180,7 @@ impl Watch {
                     }
                 }
             }
-            Reaction::Spell(columns) => out.extend(images.filter_map(|image| spell(columns, row, image))),
+            Reaction::Spell(columns) => out.extend(images.flat_map(|image| spell(columns, row, image))),
             Reaction::Cascade { on_delete } => {
                 if has_old && (has_new || *on_delete) {
                     out.push(Affected::All);
@@ -212,18 +215,42 @@ fn spellings<'a>(
     Some(parts)
 }
 
-/// The key of a mapping. `None` if a column is NULL.
-fn spell(columns: &[usize], row: &Row<'_>, image: Image) -> Option<Affected> {
-    let mut parts = Vec::new();
+/// The key of a mapping, in each spelling. There is none if a column is NULL.
+fn spell(columns: &[usize], row: &Row<'_>, image: Image) -> Vec<Affected> {
+    if columns.iter().any(|column| row.cell(image, *column) == Some(&Cell::Null)) {
+        return Vec::new();
+    }
+    let mut keys: Vec<Vec<String>> = vec![Vec::new()];
     for &column in columns {
-        parts.push(match row.cell(image, column) {
-            Some(Cell::Null) => return None,
-            Some(Cell::Value(value)) if row.columns[column].equality != Equality::Unknown => {
-                String::from_utf8(value.clone()).ok()
+        let spelling = row.columns[column].spelling;
+        let text = match row.cell(image, column) {
+            Some(Cell::Value(value)) if spelling.is_logged() && keys.len() <= SPELLINGS_MAX => {
+                str::from_utf8(value).ok()
             }
             _ => None,
-        });
+        };
+        let Some(text) = text else { return vec![Affected::All] };
+        for parts in std::mem::take(&mut keys) {
+            for variant in variants(spelling, text) {
+                keys.push(parts.iter().cloned().chain([variant.to_owned()]).collect());
+            }
+        }
     }
-    let parts: Option<Vec<String>> = parts.into_iter().collect();
-    Some(parts.map_or(Affected::All, |parts| Affected::Key { parts, may_be_new: image == Image::New }))
+    keys.into_iter().map(|parts| Affected::Key { parts, may_be_new: image == Image::New }).collect()
+}
+
+/// The text in the log, and the shorter ones that applications make of it: `2.00` is also `2.0` and `2`.
+fn variants(spelling: Spelling, text: &str) -> Vec<&str> {
+    let mut texts = vec![text];
+    if spelling == Spelling::Padded {
+        texts.push(text.trim_end_matches(' '));
+    } else if spelling == Spelling::Decimal && text.contains('.') {
+        let short = text.trim_end_matches('0');
+        if short.ends_with('.') {
+            texts.extend(text.get(..=short.len()));
+        }
+        texts.push(short.trim_end_matches('.'));
+    }
+    texts.dedup();
+    texts
 }

@@ -1,10 +1,15 @@
 //! The encoding of a feed's batches between nodes: a version, and a list of batches in the cluster's binary encoding.
 
+use larder_base::key_shape::Hole;
 use larder_cluster::codec::{ByteReader, ByteWriter, DecodeError};
 use larder_origin::{CaptureReport, Change, DependentReport, FeedBatch};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const VERSION: u8 = 1;
+
+/// The holes of a mapping travel as a further dependent, which earlier versions ignore. This follows its id.
+const HOLES_SUFFIX: &str = "/holes";
 
 /// A message takes no further batch beyond this size.
 const MESSAGE_BYTES_USUAL: usize = 256 << 10;
@@ -50,7 +55,12 @@ fn write_batch(out: &mut ByteWriter, batch: &FeedBatch) {
     let FeedBatch { session, number, definition, changes, synced, lag_ms, problem, report } = batch;
     out.number(*session).number(*number).number(*definition).number(*synced).number(*lag_ms);
     out.list(changes.iter(), |out, (db, change)| {
-        out.number(*db as u64).byte(kind_of(change)).text(change.name());
+        // Earlier versions cut the shape of keys down to a prefix, but not that of tags. Later ones narrow a prefix again.
+        let name = match change {
+            Change::InvalidateTagPrefix(shape) => shape.split('*').next().unwrap_or_default(),
+            _ => change.name(),
+        };
+        out.number(*db as u64).byte(kind_of(change)).text(name);
     });
     write_problem(out, problem.as_deref());
     out.flag(report.is_some());
@@ -123,7 +133,13 @@ fn read_problem(input: &mut ByteReader<'_>) -> Result<Option<String>, DecodeErro
 
 fn write_report(out: &mut ByteWriter, report: &CaptureReport) {
     let CaptureReport { dependents, tables, errors } = report;
-    out.list(dependents.iter(), |out, (id, DependentReport { explanation, problem })| {
+    let mut entries = dependents.clone();
+    for (id, dependent) in dependents.iter().filter(|(_, it)| !it.holes.is_empty()) {
+        let letters: String = dependent.holes.iter().map(|hole| hole.letter()).collect();
+        let entry = DependentReport { explanation: vec![letters], ..DependentReport::default() };
+        entries.insert(format!("{id}{HOLES_SUFFIX}"), entry);
+    }
+    out.list(entries.iter(), |out, (id, DependentReport { explanation, problem, .. })| {
         out.text(id).list(explanation.iter(), |out, sentence| {
             out.text(sentence);
         });
@@ -138,18 +154,21 @@ fn write_report(out: &mut ByteWriter, report: &CaptureReport) {
 }
 
 fn read_report(input: &mut ByteReader<'_>) -> Result<CaptureReport, DecodeError> {
-    let dependents = input.list(ITEMS_MAX, |input| {
+    let entries = input.list(ITEMS_MAX, |input| {
         let id = read_text(input)?;
         let explanation = input.list(ITEMS_MAX, read_text)?;
-        Ok((id, DependentReport { explanation, problem: read_problem(input)? }))
+        Ok((id, DependentReport { explanation, holes: Vec::new(), problem: read_problem(input)? }))
     })?;
+    let mut dependents: BTreeMap<String, DependentReport> = BTreeMap::new();
+    for (id, entry) in entries {
+        match id.strip_suffix(HOLES_SUFFIX).and_then(|owner| dependents.get_mut(owner)) {
+            Some(owner) => owner.holes = entry.explanation.concat().bytes().filter_map(Hole::of_letter).collect(),
+            None => _ = dependents.insert(id, entry),
+        }
+    }
     let tables = input.list(ITEMS_MAX, |input| Ok((read_text(input)?, (input.number()?, input.number()?))))?;
     let errors = input.list(ITEMS_MAX, |input| Ok((read_text(input)?, input.number()?)))?;
-    Ok(CaptureReport {
-        dependents: dependents.into_iter().collect(),
-        tables: tables.into_iter().collect(),
-        errors: errors.into_iter().collect(),
-    })
+    Ok(CaptureReport { dependents, tables: tables.into_iter().collect(), errors: errors.into_iter().collect() })
 }
 
 #[cfg(test)]
@@ -157,8 +176,11 @@ mod tests {
     use super::*;
 
     fn batches() -> Vec<Arc<FeedBatch>> {
-        let dependent =
-            DependentReport { explanation: vec!["It reads one row.".to_owned()], problem: Some("dropped".to_owned()) };
+        let dependent = DependentReport {
+            explanation: vec!["It reads one row.".to_owned()],
+            holes: vec![Hole::Integer, Hole::Text],
+            problem: Some("dropped".to_owned()),
+        };
         let report = CaptureReport {
             dependents: [("p:".to_owned(), dependent)].into(),
             tables: [("products".to_owned(), (300, 2))].into(),

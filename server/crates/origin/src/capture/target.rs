@@ -1,11 +1,18 @@
 //! The rules and mappings of a capturing origin, and the changes to their keys that a selection of the plan stands for.
+//!
+//! "All keys" of a mapping are those with its [shape](key_shape), whose holes follow from the types of its columns. Only the
+//! reader has the catalog, so the other nodes learn them from its report. Until then, only integers and UUIDs count: a
+//! session that is removed cannot be loaded again, and the end of the gap removes the rest before any sync succeeds.
 
+use crate::feed::DependentReport;
 use crate::host::Change;
 use crate::pattern::{KeyPattern, PartType, Template};
 use crate::source::{KEY_MAX, render_key};
+use larder_base::key_shape::{self, Hole};
 use larder_capture::{Affected, Dependent, PartKind, part_tags};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 /// The bits of an id, which is in the tags of each key.
 const ID_BITS: u32 = 40;
@@ -27,6 +34,11 @@ pub(crate) struct Target {
     pub(crate) db: usize,
     pub(crate) dependent: Dependent,
     pub(crate) keys: TargetKeys,
+    /// The types that the placeholders of a mapping name. They override those of the columns.
+    pub(crate) declared: Vec<Option<PartType>>,
+    /// What the columns of those placeholders may hold. Empty until the reader has reported.
+    holes: Mutex<Vec<Hole>>,
+    misfit_warning: Once,
 }
 
 impl PartType {
@@ -60,7 +72,15 @@ impl Target {
             Dependent::Mapping(it) => [it.table.clone(), it.columns.join("\t"), it.placeholders.join("\t")],
         });
         let digest = larder_base::digest::of(facts.join("\0").as_bytes());
-        Target { id: format!("{:010x}", digest >> (u64::BITS - ID_BITS)), db, dependent, keys }
+        Target {
+            id: format!("{:010x}", digest >> (u64::BITS - ID_BITS)),
+            db,
+            dependent,
+            keys,
+            declared: Vec::new(),
+            holes: Mutex::default(),
+            misfit_warning: Once::new(),
+        }
     }
 
     /// The text that names the target in the log.
@@ -69,6 +89,42 @@ impl Target {
         | TargetKeys::Mapped(template)
         | TargetKeys::Tagged(template)) = &self.keys;
         template.render(|text, _| text.push('*'))
+    }
+
+    /// Takes the types of a mapping's columns. The known ones stay if its table is gone.
+    pub(crate) fn learn(&self, report: &DependentReport) {
+        let mut holes = self.holes.lock();
+        if report.holes.len() == self.declared.len() {
+            holes.clone_from(&report.holes);
+        } else if holes.is_empty() && report.problem.is_none() {
+            // The reader is of an earlier version, or SQLite lacks the table.
+            *holes = vec![Hole::Text; self.declared.len()];
+        }
+    }
+
+    /// The shape of a mapping's keys or tags.
+    fn shape(&self, template: &Template) -> String {
+        let holes = self.holes.lock();
+        template.render(|text, at| {
+            let hole = self.declared[at].map(PartType::hole).or(holes.get(at).copied());
+            hole.unwrap_or(Hole::IntegerOrUuid).push_to(text);
+        })
+    }
+
+    /// Whether a mapping can produce a key or a tag.
+    pub(crate) fn produces(&self, template: &Template, name: &str) -> bool {
+        key_shape::covers(self.shape(template).as_bytes(), name.as_bytes())
+    }
+
+    /// The key or tag of a mapping for one row.
+    fn fill(&self, template: &Template, parts: &[String]) -> String {
+        let name = template.render(|text, at| text.push_str(&parts[at]));
+        if parts.iter().any(|part| part.contains(':')) && !self.produces(template, &name) {
+            let text =
+                "a column has a colon, so a TRUNCATE or a gap would miss its key; write {column:any} in the mapping";
+            self.misfit_warning.call_once(|| tracing::warn!(keys = self.label(), "{text}"));
+        }
+        name
     }
 
     /// The tag of all keys of a rule.
@@ -89,7 +145,6 @@ impl Target {
     /// Adds the changes for a selection. `names_new_keys` says that a tag brings no keys that the database did not have.
     pub(crate) fn add_changes(&self, affected: &Affected, names_new_keys: bool, changes: &mut Vec<(usize, Change)>) {
         let mut add = |change| changes.push((self.db, change));
-        let fill = |template: &Template, parts: &[String]| template.render(|text, at| text.push_str(&parts[at]));
         match (&self.keys, affected) {
             (TargetKeys::Loaded { pattern, is_named_query, refreshes }, Affected::Key { parts, may_be_new }) => {
                 let Some(key) = loaded_key(pattern, *is_named_query, parts) else { return };
@@ -109,7 +164,7 @@ impl Target {
                 add(if *refreshes { Change::ReloadTag(tag) } else { Change::InvalidateTag(tag) });
             }
             (TargetKeys::Mapped(template), Affected::Key { parts, may_be_new }) => {
-                let key = fill(template, parts);
+                let key = self.fill(template, parts);
                 if *may_be_new {
                     add(Change::Admit(key.clone()));
                 }
@@ -118,7 +173,7 @@ impl Target {
             (TargetKeys::Mapped(template), _) => match template.holes.first() {
                 Some((prefix, _)) => {
                     add(Change::AdmitPrefix(prefix.clone()));
-                    add(Change::InvalidatePrefix(prefix.clone()));
+                    add(Change::InvalidatePrefix(self.shape(template)));
                 }
                 None => {
                     add(Change::Admit(template.end.clone()));
@@ -126,10 +181,10 @@ impl Target {
                 }
             },
             (TargetKeys::Tagged(template), Affected::Key { parts, .. }) => {
-                add(Change::InvalidateTag(fill(template, parts)));
+                add(Change::InvalidateTag(self.fill(template, parts)));
             }
             (TargetKeys::Tagged(template), _) => add(match template.holes.first() {
-                Some((prefix, _)) => Change::InvalidateTagPrefix(prefix.clone()),
+                Some(_) => Change::InvalidateTagPrefix(self.shape(template)),
                 None => Change::InvalidateTag(template.end.clone()),
             }),
         }
@@ -180,6 +235,37 @@ impl CaptureDefinition {
         let ids: BTreeSet<&[u8]> = targets.iter().map(|target| target.id.as_bytes()).collect();
         let digest = larder_base::digest::of_parts(ids);
         CaptureDefinition { targets, digest }
+    }
+
+    /// Takes over what the same mappings have learned in an earlier version of the file.
+    pub(crate) fn inherit(&self, earlier: &CaptureDefinition) {
+        for target in self.targets.iter().filter(|target| !target.declared.is_empty()) {
+            if let Some(same) = earlier.targets.iter().find(|it| it.id == target.id) {
+                let holes = same.holes.lock().clone();
+                *target.holes.lock() = holes;
+            }
+        }
+    }
+
+    /// Replaces each plain prefix from another node by the shapes of the mappings that begin with it.
+    pub(crate) fn narrow(&self, received: &[(usize, Change)]) -> Vec<(usize, Change)> {
+        let mut changes = Vec::with_capacity(received.len());
+        for (db, change) in received {
+            let is_wide = matches!(change, Change::InvalidatePrefix(_) | Change::InvalidateTagPrefix(_));
+            if !is_wide || key_shape::has_holes(change.name().as_bytes()) {
+                changes.push((*db, change.clone()));
+                continue;
+            }
+            for target in self.targets.iter().filter(|target| target.db == *db) {
+                if let (TargetKeys::Mapped(template), Change::InvalidatePrefix(prefix))
+                | (TargetKeys::Tagged(template), Change::InvalidateTagPrefix(prefix)) = (&target.keys, change)
+                    && template.holes.first().is_some_and(|(start, _)| start == prefix)
+                {
+                    target.add_all(&mut changes);
+                }
+            }
+        }
+        changes
     }
 
     pub(crate) fn dependents(&self) -> Vec<Dependent> {

@@ -7,7 +7,7 @@ use super::fields::{Fields, Parsed};
 use super::{MappingEntry, OriginFile, OriginFileProblem, password_in, without_password};
 use crate::capture::{Capture, Target, TargetKeys};
 use crate::origin::Origin;
-use crate::pattern::{PatternError, Template};
+use crate::pattern::{PartType, PatternError, Template, split_type};
 use crate::source::{Source, TAGS_MAX};
 use crate::sql::{LogSettings, SqlOrigin};
 use larder_capture::{Dependent, Dialect, Mapping, Query, TAGS_PER_PART_MAX, check_query};
@@ -200,10 +200,13 @@ impl OriginFile {
         }
         for (field, texts) in lists {
             for text in texts {
-                let (template, placeholders) = column_template(&text, fields, field)?;
+                let (template, typed) = column_template(&text, fields, field)?;
+                let (placeholders, declared): (Vec<_>, Vec<_>) = typed.into_iter().unzip();
                 let mapping = Mapping { table: table.clone(), columns: columns.clone(), placeholders };
                 let keys = if field == "keys" { TargetKeys::Mapped(template) } else { TargetKeys::Tagged(template) };
-                let target = Arc::new(Target::new(&origin, db, Dependent::Mapping(mapping), keys));
+                let mut target = Target::new(&origin, db, Dependent::Mapping(mapping), keys);
+                target.declared = declared;
+                let target = Arc::new(target);
                 self.mappings.push(MappingEntry { origin: origin.clone(), target, text, field, place: fields.place() });
             }
         }
@@ -211,21 +214,24 @@ impl OriginFile {
     }
 }
 
-/// Parses a key pattern or tag whose placeholders are columns, and returns their names.
-fn column_template(text: &str, fields: &Fields<'_>, field: &str) -> Parsed<(Template, Vec<String>)> {
-    let mut columns = Vec::new();
-    let template = Template::parse(text, &mut |name| {
-        columns.push(name.to_owned());
+/// The name of a column, and the type behind it.
+type Placeholder = (String, Option<PartType>);
+
+/// Parses a key pattern or tag whose placeholders are columns.
+fn column_template(text: &str, fields: &Fields<'_>, field: &str) -> Parsed<(Template, Vec<Placeholder>)> {
+    let mut columns: Vec<Placeholder> = Vec::new();
+    let template = Template::parse(text, &mut |hole| {
+        let (name, kind) = split_type(hole)?;
+        columns.push((name.to_owned(), kind));
         Ok(columns.len() - 1)
     });
     let template = template.and_then(|it| if text.contains('*') { Err(PatternError::Glob) } else { Ok(it) });
     let template = template.map_err(|error| fields.error(field, OriginFileProblem::Pattern(error)))?;
-    if columns.iter().any(|name| name.trim().is_empty() || name.contains([':', '{'])) {
-        return Err(fields.invalid(field, "a placeholder is the name of a column, without a type, as in user:{id}"));
+    if columns.iter().any(|(name, _)| name.trim().is_empty() || name.contains('{')) {
+        return Err(fields.invalid(field, "a placeholder is the name of a column, as in user:{id}"));
     }
     if template.holes.first().map_or(&template.end, |(before, _)| before).is_empty() {
-        let advice =
-            "begin with fixed text, as in user:{id}; after a TRUNCATE or a gap, all that begins with it is removed";
+        let advice = "begin with fixed text, as in user:{id}; after a TRUNCATE or a gap, all keys that fit the pattern are removed";
         return Err(fields.invalid(field, advice));
     }
     Ok((template, columns))

@@ -73,7 +73,7 @@ fn mistakes_in_rules_and_mappings_are_named() {
         (MAPPING, "keys = ['{id}:user']", "o.toml:7: keys: begin with fixed text"),
         (MAPPING, "tags = ['']", "tags: begin with fixed text"),
         (MAPPING, "keys = ['user:*']", "instead of *"),
-        (MAPPING, "keys = ['user:{id:int}']", "without a type"),
+        (MAPPING, "keys = ['user:{id:long}']", "there is no type"),
         (MAPPING, "keys = ['user:{id']", "unmatched"),
     ] {
         check_error(&format!("{POSTGRES}capture = true\n{table}{fields}"), expected);
@@ -126,11 +126,11 @@ fn keys_have_the_tags_that_changes_name() {
 }
 
 #[test]
-fn a_mapping_names_its_keys_or_their_prefix() {
+fn a_mapping_names_its_keys_or_their_shape() {
     for (field, of_row, of_table) in [
-        ("keys = ['user:{id}:name']", "Invalidate(user:7:name)", "AdmitPrefix(user:) InvalidatePrefix(user:)"),
+        ("keys = ['user:{id}:name']", "Invalidate(user:7:name)", "AdmitPrefix(user:) InvalidatePrefix(user:*k:name)"),
         ("keys = ['users']", "Invalidate(users)", "Admit(users) Invalidate(users)"),
-        ("tags = ['team:{team}']", "InvalidateTag(team:7)", "InvalidateTagPrefix(team:)"),
+        ("tags = ['team:{team:any}']", "InvalidateTag(team:7)", "InvalidateTagPrefix(team:*a)"),
         ("tags = ['teams']", "InvalidateTag(teams)", "InvalidateTag(teams)"),
     ] {
         let mapping = format!("{MAPPING}{field}");

@@ -91,6 +91,11 @@ impl FeedReceiver {
         self.is_report_current = batch.report.is_some() || is_next && self.is_report_current;
         if let Some(report) = &batch.report {
             self.report = Arc::new(report.clone());
+            for target in &definition.targets {
+                if let Some(found) = report.dependents.get(&target.id) {
+                    target.learn(found);
+                }
+            }
         }
         let lacks_target = batch.problem.is_none()
             && batch.definition != definition.digest
@@ -113,7 +118,7 @@ impl FeedReceiver {
             events.push(ListenerEvent::Proven { mark: position.mark(), databases });
             return events;
         }
-        let mut changes = batch.changes.clone();
+        let mut changes = definition.narrow(&batch.changes);
         if answers_sync {
             let unfollowed = definition.targets.iter().filter(|target| !self.report.follows(&target.id));
             unfollowed.for_each(|target| target.add_all(&mut changes));

@@ -17,7 +17,8 @@ use crate::error::FailureKind;
 use crate::feed::DependentReport;
 use crate::origin::Origin;
 use crate::sql::log::{DatabaseLog, LogError, LogEvent, LogFence, LogPosition, LogStream};
-use larder_capture::{Catalog, Plan, TableName};
+use larder_base::key_shape::Hole;
+use larder_capture::{Catalog, Plan, Spelling, TableName};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -115,6 +116,7 @@ pub(super) async fn run<L: DatabaseLog>(
     let catalog = limited(origin, log.catalog(&definition.dependents())).await?;
     let plan = Plan::new(origin.dialect(), &catalog, &definition.dependents());
     let coverage = coverage_of(&definition, &plan);
+    definition.targets.iter().for_each(|target| target.learn(&coverage.dependents[&target.id]));
     publisher.borrow_mut().set_coverage(coverage.clone());
     let tables = plan.tables().clone();
     limited(origin, log.provide(&catalog, &tables)).await?;
@@ -165,7 +167,19 @@ async fn require_prerequisites<L: DatabaseLog>(
 
 /// What a plan says about the target at a place.
 pub(super) fn describe(plan: &Plan, place: usize) -> DependentReport {
-    DependentReport { explanation: plan.explain(place), problem: plan.problem(place).map(ToString::to_string) }
+    let hole = |spelling: &Spelling| match spelling {
+        Spelling::Integer => Hole::Integer,
+        Spelling::Uuid => Hole::Uuid,
+        Spelling::Decimal => Hole::Decimal,
+        Spelling::Date => Hole::Date,
+        Spelling::Punctuated => Hole::Punctuated,
+        Spelling::Text | Spelling::Padded | Spelling::Unknown => Hole::Text,
+    };
+    DependentReport {
+        explanation: plan.explain(place),
+        holes: plan.spellings(place).iter().map(hole).collect(),
+        problem: plan.problem(place).map(ToString::to_string),
+    }
 }
 
 fn coverage_of(definition: &CaptureDefinition, plan: &Plan) -> Coverage {
@@ -338,7 +352,18 @@ impl<L: DatabaseLog> ReaderSession<'_, '_, L> {
         for target in &definition.targets {
             let follows =
                 |coverage: &Coverage| coverage.dependents.get(&target.id).is_some_and(|it| it.problem.is_none());
-            if follows(&coverage) != follows(&control.coverage) {
+            let report = &coverage.dependents[&target.id];
+            let is_retyped = control
+                .coverage
+                .dependents
+                .get(&target.id)
+                .is_some_and(|it| !it.holes.is_empty() && it.holes != report.holes);
+            if is_retyped {
+                // These are the keys of the former types.
+                target.add_all(&mut release.changes);
+            }
+            target.learn(report);
+            if is_retyped || follows(&coverage) != follows(&control.coverage) {
                 target.add_all(&mut release.changes);
             }
         }

@@ -7,15 +7,16 @@
 //! found it, so the fence has nothing to wait for.
 
 use super::{Commit, DatabaseLog, LogError, LogEvent, LogFence, LogPosition, LogSettings, LogStream, Prerequisite};
-use crate::error::FailureKind;
+use crate::error::{FailureKind, LoadError};
 use crate::sql::driver::{Address, connect_error, query_error};
 use crate::sql::sqlite::{FileId, SqliteSession};
 use futures_util::StreamExt;
 use futures_util::stream::{LocalBoxStream, unfold};
-use larder_capture::{Catalog, Dependent, TableName};
+use larder_capture::{Catalog, Column, Dependent, Equality, Relation, RelationKind, Spelling, TableName};
+use sqlx::ConnectOptions;
 use sqlx::sqlite::SqliteConnectOptions;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
@@ -24,6 +25,9 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// Virtual tables have no root page, and may need a module that the node lacks.
+const COLUMNS: &str = "SELECT t.name, c.name, lower(c.type) FROM sqlite_master t, pragma_table_xinfo(t.name) c
+    WHERE t.type = 'table' AND t.rootpage > 0";
 
 /// The requests for a check at once.
 #[derive(Default)]
@@ -34,6 +38,9 @@ struct Requests {
 
 pub(crate) struct SqliteLog {
     options: SqliteConnectOptions,
+    catalog: Catalog,
+    /// That of the file when the catalog was read.
+    stamp: Option<String>,
     requests: Arc<Requests>,
 }
 
@@ -50,11 +57,17 @@ impl DatabaseLog for SqliteLog {
             }));
         };
         let options = options.as_ref().clone().busy_timeout(settings.timeout);
-        Ok((SqliteLog { options, requests: Arc::default() }, SqliteFence))
+        Ok((SqliteLog { options, catalog: Catalog::default(), stamp: None, requests: Arc::default() }, SqliteFence))
     }
 
-    async fn catalog(&mut self, _: &[Dependent]) -> Result<Catalog, LogError> {
-        Ok(Catalog::default())
+    async fn catalog(&mut self, dependents: &[Dependent]) -> Result<Catalog, LogError> {
+        let stamp = stamp_of(self.options.get_filename());
+        let has_mappings = dependents.iter().any(|it| matches!(it, Dependent::Mapping(_)));
+        if has_mappings && (stamp.is_none() || stamp != self.stamp) {
+            self.catalog = read_catalog(&self.options).await.map_err(LogError::Failed)?;
+            self.stamp = stamp;
+        }
+        Ok(self.catalog.clone())
     }
 
     async fn prerequisites(&mut self, _: &Catalog, _: &BTreeSet<TableName>) -> Result<Vec<Prerequisite>, LogError> {
@@ -111,7 +124,7 @@ impl Watcher {
             let _ = timeout(CHECK_INTERVAL, self.requests.added.notified()).await;
             let requested = self.requests.count.load(SeqCst);
             let is_requested = requested > self.answered;
-            let stamp = self.current_stamp();
+            let stamp = stamp_of(&self.path);
             if !is_requested && stamp.is_some() && stamp == self.stamp {
                 continue;
             }
@@ -128,23 +141,45 @@ impl Watcher {
         }
     }
 
-    /// `None` if the file does not tell of commits, as with a write-ahead log. The file is not opened, since closing it would
-    /// release the locks of all connections in this process.
-    fn current_stamp(&self) -> Option<String> {
-        let path = self.path.canonicalize().ok()?;
-        let metadata = path.metadata().ok()?;
-        let stamp = format!("{:?} {} {:?}", FileId::of(&path), metadata.len(), metadata.modified().ok()?);
-        let mut log = path.into_os_string();
-        log.push("-wal");
-        (!PathBuf::from(log).exists()).then_some(stamp)
-    }
-
     async fn has_changed(&mut self) -> Result<bool, LogError> {
         let connection = self.session.connection().await.map_err(LogError::Failed)?;
         let version = sqlx::query_scalar::<_, i64>("PRAGMA data_version").fetch_one(connection).await;
         let version = (self.session.file(), version.map_err(|error| LogError::Failed(query_error(error)))?);
         Ok(std::mem::replace(&mut self.version, version) != version)
     }
+}
+
+/// `None` if the file does not tell of commits, as with a write-ahead log. The file is not opened, since closing it would
+/// release the locks of all connections in this process.
+fn stamp_of(path: &Path) -> Option<String> {
+    let path = path.canonicalize().ok()?;
+    let metadata = path.metadata().ok()?;
+    let stamp = format!("{:?} {} {:?}", FileId::of(&path), metadata.len(), metadata.modified().ok()?);
+    let mut log = path.into_os_string();
+    log.push("-wal");
+    (!PathBuf::from(log).exists()).then_some(stamp)
+}
+
+/// Only the spelling of its columns matters. SQLite takes any type with `int` in its name for an integer.
+async fn read_catalog(options: &SqliteConnectOptions) -> Result<Catalog, LoadError> {
+    let mut connection = options.connect().await.map_err(connect_error)?;
+    let rows = sqlx::query_as::<_, (String, String, String)>(COLUMNS).fetch_all(&mut connection).await;
+    let mut catalog = Catalog { search_path: vec!["main".to_owned()], ignores_case: true, ..Catalog::default() };
+    for (table, name, type_name) in rows.map_err(query_error)? {
+        let table = TableName { schema: "main".to_owned(), name: table };
+        let relation = catalog.relations.entry(table).or_insert_with(|| Relation {
+            kind: RelationKind::Table,
+            columns: Vec::new(),
+            children: Vec::new(),
+            silent_cascades: Vec::new(),
+            logs_old_rows: false,
+            fingerprint: String::new(),
+        });
+        let equality = if type_name.contains("int") { Equality::Integer } else { Equality::Unknown };
+        let spelling = Spelling::of(equality, &type_name);
+        relation.columns.push(Column { name, equality, spelling, is_generated: false, is_in_identity: false });
+    }
+    Ok(catalog)
 }
 
 pub(crate) struct SqliteStream(LocalBoxStream<'static, Result<LogEvent, LogError>>);

@@ -96,9 +96,9 @@ fn a_missing_batch_another_session_and_a_problem_are_gaps() {
 #[test]
 fn silence_is_a_gap_in_which_mapped_keys_are_cleared_each_second() {
     let mut feed = TestFeed::new();
-    assert_eq!(feed.wait(2001), "lost p: team:");
+    assert_eq!(feed.wait(2001), "lost p: team:*t");
     assert_eq!(feed.wait(999), "");
-    assert_eq!(feed.wait(1), "p: team:");
+    assert_eq!(feed.wait(1), "p: team:*t");
     assert_eq!(feed.take(feed.batch(1, 1)), "proven");
     assert_eq!(feed.wait(1000), "");
 }
@@ -107,8 +107,8 @@ fn silence_is_a_gap_in_which_mapped_keys_are_cleared_each_second() {
 fn what_the_reader_lacks_is_cleared_alone_until_that_lasts_too_long() {
     let mut feed = TestFeed::new();
     assert_eq!(feed.take(feed.without_mapping(1)), "1[]");
-    assert_eq!(feed.take(FeedBatch { synced: 1, ..feed.without_mapping(2) }), "2[team:]");
-    assert_eq!(feed.wait(1500), "team:");
+    assert_eq!(feed.take(FeedBatch { synced: 1, ..feed.without_mapping(2) }), "2[team:*t]");
+    assert_eq!(feed.wait(1500), "team:*t");
     assert_eq!(feed.take(FeedBatch { synced: 1, ..feed.without_mapping(3) }), "3[]");
     assert_eq!(feed.wait(600), "");
     assert_eq!(feed.take(feed.without_mapping(4)), "lost");

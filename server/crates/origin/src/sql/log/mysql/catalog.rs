@@ -3,7 +3,7 @@
 use super::rows::{Encoding, Layout};
 use super::server::{Answer, Server, number, quoted};
 use crate::sql::log::LogError;
-use larder_capture::{Catalog, Column, Equality, ForeignKey, Function, Relation, RelationKind, TableName};
+use larder_capture::{Catalog, Column, Equality, ForeignKey, Function, Relation, RelationKind, Spelling, TableName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -150,6 +150,7 @@ async fn read_columns(
         let column = Column {
             name,
             equality,
+            spelling: Spelling::of(equality, &data_type),
             is_generated: is_virtual || extra.contains("STORED") || extra.contains("PERSISTENT"),
             is_in_identity: !is_virtual && (options.logs_old_rows || key == "PRI"),
         };
@@ -172,6 +173,13 @@ fn compare_as(data_type: &str, column_type: &str, collation: &str) -> (Equality,
             (Equality::Integer, if column_type.contains("unsigned") { Encoding::Unsigned } else { Encoding::Signed })
         }
         "uuid" => (Equality::Uuid, Encoding::Uuid),
+        "date" => (Equality::Unknown, Encoding::Date),
+        "decimal" => {
+            let mut sizes = column_type.split(['(', ',', ')']).filter_map(|size| size.parse::<u8>().ok());
+            let encoding =
+                sizes.next().zip(sizes.next()).map(|(precision, scale)| Encoding::Decimal { precision, scale });
+            (Equality::Unknown, encoding.unwrap_or(Encoding::Unreliable))
+        }
         "varbinary" => (Equality::Bytes, Encoding::Utf8),
         "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" => {
             let name = collation.replace("nopad_", "");

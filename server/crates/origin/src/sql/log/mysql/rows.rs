@@ -1,6 +1,6 @@
 //! Splits the rows in the log into cells.
 //!
-//! Only integers, UUIDs and texts are converted. Of any other value, just the length matters, since its bytes are only
+//! Integers, decimals, dates, UUIDs and texts are converted. Of other values, just the length matters, since they are only
 //! compared. The driver's own decoder converts every value, takes time that is quadratic in the number of columns, and lacks
 //! MariaDB's compressed columns.
 
@@ -62,6 +62,11 @@ pub(super) enum Encoding {
     Uuid,
     Utf8,
     Latin1,
+    Date,
+    Decimal {
+        precision: u8,
+        scale: u8,
+    },
     Opaque,
     /// A virtual column, which the server need not have computed.
     Unreliable,
@@ -158,6 +163,7 @@ impl RowFormat {
         let fits = |(encoding, width): (&Encoding, &Width)| match encoding {
             Encoding::Signed | Encoding::Unsigned => matches!(width, Width::Integer(_)),
             Encoding::Uuid | Encoding::Utf8 | Encoding::Latin1 => matches!(width, Width::Prefixed(_)),
+            Encoding::Date | Encoding::Decimal { .. } => matches!(width, Width::Fixed(_)),
             Encoding::Opaque | Encoding::Unreliable => true,
         };
         let visible = layout.encodings.len();
@@ -248,10 +254,35 @@ fn convert(encoding: Encoding, bytes: &[u8]) -> Option<Vec<u8>> {
             let decode = |byte: &u8| high(*byte).map_or(Some(char::from(*byte)), |it| char::from_u32(u32::from(it)));
             bytes.iter().map(decode).collect::<Option<String>>()?
         }
+        Encoding::Date => {
+            let bits = Input(bytes).number(3)?;
+            format!("{:04}-{:02}-{:02}", bits >> 9, (bits >> 5) & 15, bits & 31)
+        }
+        Encoding::Decimal { precision, scale } => decimal(bytes, precision.checked_sub(scale)?.into(), scale.into())?,
         Encoding::Opaque => return Some(bytes.to_vec()),
         Encoding::Unreliable => return None,
     };
     Some(text.into_bytes())
+}
+
+/// A `DECIMAL` has big-endian groups of nine digits, and a shorter one at each end. Its first bit is flipped, and a negative
+/// one has all bits inverted.
+fn decimal(bytes: &[u8], whole_digits: usize, scale: usize) -> Option<String> {
+    let is_negative = *bytes.first()? < 0x80;
+    let mut plain: Vec<u8> = bytes.iter().map(|byte| if is_negative { !*byte } else { *byte }).collect();
+    plain[0] ^= 0x80;
+    let mut input = Input(&plain);
+    let mut digits = String::new();
+    let groups = [vec![whole_digits % 9], vec![9; whole_digits / 9 + scale / 9], vec![scale % 9]].concat();
+    for width in groups.into_iter().filter(|width| *width > 0) {
+        let group = input.take(width.div_ceil(2).min(4))?;
+        let number = group.iter().fold(0_u32, |number, byte| (number << 8) | u32::from(*byte));
+        digits.push_str(&format!("{number:0width$}"));
+    }
+    let (whole, fraction) = digits.split_at_checked(whole_digits)?;
+    let sign = if is_negative { "-" } else { "" };
+    let point = if scale > 0 { "." } else { "" };
+    Some(format!("{sign}{:0>1}{point}{fraction}", whole.trim_start_matches('0')))
 }
 
 pub(super) fn uuid(bytes: [u8; 16]) -> String {

@@ -10,7 +10,7 @@
 use super::session::{Session, TextRow, unexpected};
 use crate::sql::log::LogError;
 use larder_capture::{
-    Catalog, Column, Dependent, Dialect, Equality, Function, Plan, Relation, RelationKind, TableName,
+    Catalog, Column, Dependent, Dialect, Equality, Function, Plan, Relation, RelationKind, Spelling, TableName,
 };
 use std::collections::HashMap;
 
@@ -164,5 +164,11 @@ fn column_of(row: &TextRow) -> Column {
         _ => Equality::Unknown,
     };
     let is_generated = row.is_true(3);
-    Column { name: row.text(1).to_owned(), equality, is_generated, is_in_identity: row.is_true(4) && !is_generated }
+    Column {
+        name: row.text(1).to_owned(),
+        equality,
+        spelling: Spelling::of(equality, row.text(5)),
+        is_generated,
+        is_in_identity: row.is_true(4) && !is_generated,
+    }
 }

@@ -21,7 +21,8 @@ SELECT a.attrelid, a.attname,
     ELSE 'unknown'
   END,
   a.attgenerated <> '',
-  c.relreplident = 'f' OR coalesce(a.attnum = ANY (x.indkey[0:x.indnkeyatts - 1]), false)
+  c.relreplident = 'f' OR coalesce(a.attnum = ANY (x.indkey[0:x.indnkeyatts - 1]), false),
+  t.typname
 FROM pg_attribute a
 JOIN pg_class c ON c.oid = a.attrelid
 LEFT JOIN bases b ON b.oid = a.atttypid

@@ -1,0 +1,88 @@
+//! A mapping removes all keys that its pattern can produce, and no others.
+
+use super::{capturing_origins, start_cluster, start_node, sync};
+use crate::origin::wait_for_reply;
+use larder_tests::database::{Database, DatabaseKind};
+use larder_tests::{Node, TestClient};
+
+const MAPPING: &str = "[[invalidate]]\norigin = 'shop'\ntable = 'users'\ntags = ['team:{id}']\n\
+    keys = ['user:{id}', 'owes:{owes}', 'born:{born}', 'code:{code}:page']\n";
+const OF_ROW: &str = "user:42 owes:-1234567890.50 owes:-1234567890.5 born:2001-02-03 code:US:page";
+const OF_OTHER_ROWS: &str = "user:7 owes:2.00 born:1999-12-31 code:FR:page";
+const FOREIGN: &str = "user:42:session user:next-id owes:2.00:lock born:today code:US code:US:draft:page";
+
+/// A database, and the file with the mapping.
+fn users(product: DatabaseKind) -> (Database, String) {
+    let shop = Database::start_with_log(product);
+    shop.execute("CREATE TABLE users (id INT PRIMARY KEY, owes DECIMAL(14,2), born DATE, code CHAR(5))");
+    let file = capturing_origins(&shop, "", &[MAPPING.to_owned()]);
+    (shop, file)
+}
+
+fn fill(client: &mut TestClient) {
+    for key in [OF_ROW, OF_OTHER_ROWS, FOREIGN].join(" ").split(' ') {
+        client.check(&format!("SET {key} v"), "OK");
+    }
+    client.check_all(&["CACHE.SET list v TAGS 1 team:7", "CACHE.SET own v TAGS 1 team:leads"], "OK");
+}
+
+#[track_caller]
+fn check_keys(client: &mut TestClient, keys: &[&str], expected: &str) {
+    for key in keys.join(" ").split(' ') {
+        client.check(&format!("GET {key}"), expected);
+    }
+}
+
+#[track_caller]
+fn check_all_removed(client: &mut TestClient) {
+    check_keys(client, &[OF_ROW, OF_OTHER_ROWS, "list"], "nil");
+    check_keys(client, &[FOREIGN, "own"], "v");
+}
+
+fn check_changes(shop: &Database, client: &mut TestClient) {
+    fill(client);
+    shop.execute("INSERT INTO users VALUES (42, -1234567890.5, '2001-02-03', 'US')");
+    sync(client);
+    check_keys(client, &[OF_ROW], "nil");
+    if shop.product != DatabaseKind::Sqlite {
+        check_keys(client, &[OF_OTHER_ROWS, "list"], "v");
+    }
+    shop.execute("ALTER TABLE users ADD note TEXT");
+    sync(client);
+    check_all_removed(client);
+}
+
+#[test]
+fn sqlite_with_a_replica() {
+    let (shop, file) = users(DatabaseKind::Sqlite);
+    let mut node = start_node(&file);
+    let mut replica = Node::start_with(&[]);
+    replica.check(&format!("REPLICAOF 127.0.0.1 {}", node.address().port()), "OK");
+    wait_for_reply(&mut replica, "INFO replication", "*master_link_status:up*");
+    check_changes(&shop, &mut node);
+    node.check("SET end v", "OK");
+    wait_for_reply(&mut replica, "GET end", "v");
+    check_all_removed(&mut replica);
+}
+
+#[test]
+#[cfg_attr(any(missing = "mariadbd", missing = "mariadb-install-db"), ignore = "needs mariadbd and mariadb-install-db")]
+fn mariadb() {
+    let (shop, file) = users(DatabaseKind::MariaDb);
+    check_changes(&shop, &mut start_node(&file));
+}
+
+#[test]
+#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
+fn postgres_in_a_cluster_and_after_a_gap() {
+    let (shop, file) = users(DatabaseKind::Postgres);
+    shop.execute("ALTER ROLE shop SET DateStyle = German");
+    let cluster = start_cluster(3, 0, &file);
+    let mut client = cluster.client(0);
+    check_changes(&shop, &mut client);
+    fill(&mut client);
+    shop.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_replication");
+    wait_for_reply(&mut client, "GET user:7", "nil");
+    sync(&mut client);
+    check_all_removed(&mut client);
+}
