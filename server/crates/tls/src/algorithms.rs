@@ -78,18 +78,48 @@ pub static SUPPORTED: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorithms {
 /// Whether the signature of a certificate has an algorithm that [`is_signed_by`] knows.
 pub fn is_supported(certificate: &Fields<'_>) -> bool {
     SUPPORTED.all.iter().any(|known| *known.signature_alg_id() == *certificate.algorithm)
-        || PssParameters::read(certificate.algorithm).is_some()
+        || is_signed_with_pss(certificate)
+}
+
+pub fn is_signed_with_pss(certificate: &Fields<'_>) -> bool {
+    PssParameters::read(certificate.algorithm).is_some()
+}
+
+/// The strength of a certificate's key (NIST SP 800-57, table 2).
+pub fn key_security_bits(certificate: &Fields<'_>) -> usize {
+    let Some((algorithm, key)) = certificate.key() else { return 0 };
+    let curves =
+        [(alg_id::ECDSA_P256, 128), (alg_id::ED25519, 128), (alg_id::ECDSA_P384, 192), (alg_id::ECDSA_P521, 256)];
+    if let Some((_, bits)) = curves.iter().find(|(curve, _)| **curve == *algorithm) {
+        return *bits;
+    }
+    match asn1::sequence(key).unwrap_or_default().first().map(|modulus| BigUint::from_bytes_be(modulus.content).bits())
+    {
+        Some(7680..) => 192,
+        Some(3072..) => 128,
+        Some(2048..) => 112,
+        _ => 0,
+    }
+}
+
+/// The strength of a supported signature: half the bits of its digest.
+pub fn signature_security_bits(certificate: &Fields<'_>) -> usize {
+    match HashFunction::of_signature(certificate) {
+        HashFunction::Sha256 => 128,
+        HashFunction::Sha384 => 192,
+        HashFunction::Sha512 => 256,
+    }
 }
 
 /// Whether a certificate has a valid signature of a public key.
-pub fn is_signed_by(certificate: &Fields<'_>, key_algorithm: AlgorithmIdentifier, key: &[u8]) -> bool {
+pub fn is_signed_by(certificate: &Fields<'_>, key_algorithm: &[u8], key: &[u8]) -> bool {
     let known = SUPPORTED.all.iter().find(|known| {
-        known.public_key_alg_id() == key_algorithm && *known.signature_alg_id() == *certificate.algorithm
+        *known.public_key_alg_id() == *key_algorithm && *known.signature_alg_id() == *certificate.algorithm
     });
     if let Some(known) = known {
         return known.verify_signature(key, certificate.signed, certificate.signature).is_ok();
     }
-    [alg_id::RSA_ENCRYPTION, RSA_PSS_KEY].contains(&key_algorithm)
+    [alg_id::RSA_ENCRYPTION, RSA_PSS_KEY].iter().any(|known| **known == *key_algorithm)
         && PssParameters::read(certificate.algorithm)
             .and_then(|parameters| parameters.verify(key, certificate.signed, certificate.signature))
             .is_some()
@@ -110,6 +140,18 @@ impl HashFunction {
             [2] => Some(HashFunction::Sha384),
             [3] => Some(HashFunction::Sha512),
             _ => None,
+        }
+    }
+
+    /// SHA-256 also stands for the functions that are not listed.
+    fn of_signature(certificate: &Fields<'_>) -> HashFunction {
+        // The parameters of RSA may be absent.
+        let is_among = |ids: [AlgorithmIdentifier; 2]| ids.iter().any(|id| id.starts_with(certificate.algorithm));
+        match PssParameters::read(certificate.algorithm) {
+            Some(parameters) => parameters.hash,
+            None if is_among([alg_id::ECDSA_SHA384, alg_id::RSA_PKCS1_SHA384]) => HashFunction::Sha384,
+            None if is_among([alg_id::ECDSA_SHA512, alg_id::RSA_PKCS1_SHA512]) => HashFunction::Sha512,
+            None => HashFunction::Sha256,
         }
     }
 

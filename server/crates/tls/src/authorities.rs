@@ -3,30 +3,42 @@
 use crate::certificate::CertificateFacts;
 use crate::error::TlsConfigProblem;
 use crate::fields::Fields;
-use crate::pem::{PemCertificate, PemFile, Purpose};
+use crate::path_rules::Candidate;
+use crate::pem::{PemCertificate, PemFile, Purpose, Trust};
 use rustls::DistinguishedName;
-use rustls::pki_types::{CertificateDer, TrustAnchor};
+use rustls::pki_types::CertificateDer;
 
 /// The trusted certificates.
 #[derive(Debug, Default)]
-pub struct Authorities(Vec<Authority>);
+pub struct Authorities {
+    all: Vec<Authority>,
+    /// The strength that all keys and signatures of a chain need.
+    pub(crate) security_bits_min: usize,
+}
 
 #[derive(Debug)]
 struct Authority {
     certificate: PemCertificate,
-    anchor: TrustAnchor<'static>,
-    /// Whether it is a CA. Another certificate vouches only for itself.
-    may_issue: bool,
-    is_root: bool,
+    /// In the form in which names are compared.
+    subject_name: Vec<u8>,
 }
 
 impl Authority {
     fn new(certificate: PemCertificate) -> Option<Authority> {
-        let fields = Fields::read(&certificate.der)?;
-        let may_issue = fields.may_issue();
-        let is_root = fields.is_self_issued();
-        let anchor = webpki::anchor_from_trusted_cert(&certificate.der).ok()?.to_owned();
-        Some(Authority { certificate, anchor, may_issue, is_root })
+        let subject_name = Fields::read(&certificate.der)?.subject_name;
+        Some(Authority { certificate, subject_name })
+    }
+
+    fn fields(&self) -> Option<Fields<'_>> {
+        Fields::read(&self.certificate.der)
+    }
+
+    fn candidate(&self, purpose: Purpose) -> Option<Candidate<'_>> {
+        let trust = match purpose {
+            Purpose::Server => self.certificate.for_servers,
+            Purpose::Client => self.certificate.for_clients,
+        };
+        Some(Candidate { fields: self.fields()?, trust: Some(trust) })
     }
 }
 
@@ -41,38 +53,57 @@ impl Authorities {
         if found.is_empty() {
             return Err(TlsConfigProblem::Damaged(file.path.clone(), "certificate"));
         }
-        Ok(Authorities(found))
+        Ok(Authorities { all: found, security_bits_min: 0 })
     }
 
     /// Trusts these certificates to vouch for servers. Unusable ones are left out.
     pub fn for_servers(certificates: Vec<CertificateDer<'static>>) -> Authorities {
-        let certificates = certificates.into_iter().map(|der| PemCertificate { der, purposes: vec![Purpose::Server] });
-        Authorities(certificates.filter_map(Authority::new).collect())
+        let certificates = certificates.into_iter().map(|der| PemCertificate {
+            der,
+            for_servers: Trust::IfRoot,
+            for_clients: Trust::Rejected,
+        });
+        Authorities { all: certificates.filter_map(Authority::new).collect(), security_bits_min: 0 }
     }
 
     /// Whether nothing is trusted.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.all.is_empty()
     }
 
     pub(crate) fn add(&mut self, more: Authorities) {
-        self.0.extend(more.0);
+        self.all.extend(more.all);
     }
 
     /// The facts of the certificate that expires first.
     pub(crate) fn first_to_expire(&self) -> Option<CertificateFacts> {
-        self.0.iter().filter_map(|it| CertificateFacts::read(&it.certificate.der)).min_by_key(|facts| facts.expires)
+        self.all.iter().filter_map(|it| CertificateFacts::read(&it.certificate.der)).min_by_key(|facts| facts.expires)
     }
 
     /// The names by which a client chooses its certificate.
     pub(crate) fn subjects(&self) -> Vec<DistinguishedName> {
-        self.0.iter().map(|it| DistinguishedName::in_sequence(&it.anchor.subject)).collect()
+        self.all
+            .iter()
+            .filter_map(Authority::fields)
+            .map(|it| DistinguishedName::in_sequence(it.subject.content))
+            .collect()
     }
 
-    /// Where the chain of a peer's certificate may end.
-    pub(crate) fn anchors(&self, peer: &CertificateDer<'_>, purpose: Purpose) -> Vec<TrustAnchor<'static>> {
-        let trusted = self.0.iter().filter(|it| it.certificate.purposes.contains(&purpose));
-        trusted.filter(|it| it.may_issue || *it.certificate.der == **peer).map(|it| it.anchor.clone()).collect()
+    /// The certificates with one of these subjects, and all above them.
+    pub(crate) fn candidates(&self, mut names: Vec<Vec<u8>>, purpose: Purpose) -> Vec<Candidate<'_>> {
+        let mut found: Vec<Candidate<'_>> = Vec::new();
+        while let Some(name) = names.pop() {
+            for authority in self.all.iter().filter(|it| it.subject_name == name) {
+                // A folder has each certificate twice: under its name, and under its hash.
+                if found.iter().all(|known| *known.fields.encoded != *authority.certificate.der)
+                    && let Some(candidate) = authority.candidate(purpose)
+                {
+                    names.push(candidate.fields.issuer_name.clone());
+                    found.push(candidate);
+                }
+            }
+        }
+        found
     }
 
     /// The intermediate CAs above a certificate, from its issuer upwards.
@@ -87,8 +118,10 @@ impl Authorities {
     }
 
     fn intermediate_above(&self, certificate: &CertificateDer<'_>) -> Option<&CertificateDer<'static>> {
-        let issuer = Fields::read(certificate)?.issuer.content;
-        let found = self.0.iter().find(|it| it.may_issue && !it.is_root && *it.anchor.subject == *issuer)?;
-        Some(&found.certificate.der)
+        let issued = Fields::read(certificate)?;
+        let is_issuer = |it: &Fields<'_>| it.is_ca() && !it.is_self_signed() && issued.names_as_issuer(it);
+        // A file may keep an expired certificate beside its successor.
+        let ends = self.all.iter().filter_map(|it| Some((it.fields().filter(is_issuer)?.period()?.1, it)));
+        ends.max_by_key(|(end, _)| *end).map(|(_, latest)| &latest.certificate.der)
     }
 }

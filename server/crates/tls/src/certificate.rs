@@ -3,7 +3,6 @@
 use rustls::pki_types::CertificateDer;
 use std::time::Duration;
 use x509_cert::Certificate;
-use x509_cert::der::asn1::{PrintableStringRef, Utf8StringRef};
 use x509_cert::der::{Decode, oid::ObjectIdentifier};
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
@@ -28,12 +27,10 @@ impl CertificateFacts {
     /// `None` if the bytes are not a certificate.
     pub fn read(der: &CertificateDer<'_>) -> Option<CertificateFacts> {
         let certificate = Certificate::from_der(der).ok()?.tbs_certificate;
-        let names = certificate.subject.0.iter().flat_map(|name| name.0.iter());
-        let common_name = names.filter(|name| name.oid == COMMON_NAME).find_map(|name| {
-            let utf8 = name.value.decode_as::<Utf8StringRef<'_>>().map(|text| text.as_str().to_owned());
-            let plain = || name.value.decode_as::<PrintableStringRef<'_>>().map(|text| text.as_str().to_owned());
-            utf8.or_else(|_| plain()).ok()
-        });
+        let mut names = certificate.subject.0.iter().flat_map(|name| name.0.iter());
+        // As in Redis, only the first one can name a user.
+        let common_name = names.find(|name| name.oid == COMMON_NAME);
+        let common_name = common_name.and_then(|name| String::from_utf8(name.value.value().to_vec()).ok());
         let other_names = certificate.get::<SubjectAltName>().ok().flatten().into_iter().flat_map(|(_, names)| names.0);
         let uris = other_names.filter_map(|name| match name {
             GeneralName::UniformResourceIdentifier(uri) => Some(uri.as_str().to_owned()),

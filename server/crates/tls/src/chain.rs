@@ -1,110 +1,56 @@
 //! Validates the certificates of a peer.
 //!
-//! webpki builds the path to a trusted CA, and checks dates, constraints, purposes and names. But it reads only the
-//! certificates that the public web allows. So it gets a *stand-in* for each certificate: a copy in version 3, without
-//! the extensions that webpki refuses although they restrict nothing.
-//!
-//! The issuer has not signed that copy. In the place of its signature, a stand-in therefore has the whole original, and
-//! [`OriginalSignature`] verifies the original's signature. This is sound because webpki never gets these algorithms
-//! together with anything but stand-ins, whose fields [`stand_in`] has copied from the original inside them.
+//! webpki builds a path from the unchanged certificates to a root, and checks its signatures, dates, constraints and
+//! purposes. The path must also pass `path_rules`. If there is none, webpki searches again among stand-ins, and then only
+//! a path counts that cannot do without them.
 
-use crate::algorithms;
-use crate::asn1::{self, BIT_STRING, INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE};
+use crate::algorithms::SUPPORTED;
 use crate::authorities::Authorities;
-use crate::fields::{BASIC_CONSTRAINTS, Fields, SUBJECT_ALT_NAME};
+use crate::fields::{DNS_NAME, Fields, IP_ADDRESS};
+use crate::names::{self, COMMON_NAME};
+use crate::path_rules::{Candidate, PathRules};
 use crate::pem::Purpose;
+use crate::stand_in::{self, ORIGINAL_SIGNATURES};
 use rustls::client::verify_server_name;
-use rustls::pki_types::{
-    AlgorithmIdentifier, CertificateDer, DnsName, InvalidSignature, ServerName, SignatureVerificationAlgorithm,
-    UnixTime, alg_id,
-};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, Error, OtherError};
 use std::sync::Arc;
-use webpki::{EndEntityCert, KeyUsage};
+use webpki::{EndEntityCert, VerifiedPath};
 
-/// `certificatePolicies`, `policyMappings` and `inhibitAnyPolicy`. They cannot make a path invalid unless a policy is
-/// required (RFC 5280, section 6.1.5), and webpki refuses the critical `policyConstraints` that requires one.
-const POLICY_EXTENSIONS: [&[u8]; 3] = [&[0x55, 0x1d, 32], &[0x55, 0x1d, 33], &[0x55, 0x1d, 54]];
+/// The host that a server's certificate must be for.
+#[derive(Clone, Copy)]
+pub struct Host<'a> {
+    pub name: &'a ServerName<'a>,
+    /// Whether the rules of libpq apply: only the first common name counts, and it may be an address.
+    pub is_postgres: bool,
+}
 
-/// The signature algorithm of stand-ins: a NULL, which no real one is.
-const STAND_IN_ALGORITHM: &[u8] = &[5, 0];
-
-/// The tag of a host among the alternative names.
-const DNS_NAME: u8 = 0x82;
-
-static ORIGINAL_SIGNATURES: &[&dyn SignatureVerificationAlgorithm] = &[
-    &OriginalSignature(alg_id::ECDSA_P256),
-    &OriginalSignature(alg_id::RSA_ENCRYPTION),
-    &OriginalSignature(alg_id::ECDSA_P384),
-    &OriginalSignature(alg_id::ECDSA_P521),
-    &OriginalSignature(alg_id::ED25519),
-    &OriginalSignature(algorithms::RSA_PSS_KEY),
-];
-
-/// Verifies the original in a stand-in, for issuers whose key has this algorithm.
-#[derive(Debug)]
-struct OriginalSignature(AlgorithmIdentifier);
-
-impl SignatureVerificationAlgorithm for OriginalSignature {
-    fn verify_signature(&self, key: &[u8], _: &[u8], original: &[u8]) -> Result<(), InvalidSignature> {
-        let original = Fields::read(original).ok_or(InvalidSignature)?;
-        if algorithms::is_signed_by(&original, self.0, key) { Ok(()) } else { Err(InvalidSignature) }
-    }
-
-    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
-        self.0
-    }
-
-    fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        AlgorithmIdentifier::from_slice(STAND_IN_ALGORITHM)
+impl Host<'_> {
+    /// Common names count only without alternative names of the host's kind (RFC 6125, section 6.4.4).
+    fn is_common_name_of(self, peer: &Fields<'_>) -> bool {
+        let kind = match self.name {
+            ServerName::DnsName(_) => DNS_NAME,
+            _ if self.is_postgres => IP_ADDRESS,
+            _ => return false,
+        };
+        if peer.alternative_names().is_none_or(|all| all.iter().any(|name| name.tag == kind)) {
+            return false;
+        }
+        let host = self.name.to_str();
+        let host = host.trim_end_matches('.');
+        let domain = host.split_once('.').map(|(_, domain)| domain).filter(|it| kind == DNS_NAME && it.contains('.'));
+        let common = names::values(peer.subject, COMMON_NAME).unwrap_or_default();
+        common.iter().take(if self.is_postgres { 1 } else { usize::MAX }).any(|name| match name.strip_prefix("*.") {
+            Some(rest) => domain.is_some_and(|domain| domain.eq_ignore_ascii_case(rest)),
+            None => name.eq_ignore_ascii_case(host),
+        })
     }
 }
 
-/// The stand-in of a certificate, with these encoded extensions.
-fn stand_in(original: &Fields<'_>, extensions: &[u8]) -> CertificateDer<'static> {
-    // With the original's algorithm, webpki reports that as unsupported.
-    let algorithm = if algorithms::is_supported(original) { STAND_IN_ALGORITHM } else { original.algorithm };
-    let algorithm = asn1::encode(SEQUENCE, &[algorithm]);
-    let version_3 = asn1::encode(asn1::field(0), &[&asn1::encode(INTEGER, &[&[2]])]);
-    let extensions = asn1::encode(asn1::field(3), &[&asn1::encode(SEQUENCE, &[extensions])]);
-    let fields: [&[u8]; 8] = [
-        &version_3,
-        original.serial.encoded,
-        &algorithm,
-        original.issuer.encoded,
-        original.validity.encoded,
-        original.subject.encoded,
-        original.key_info.encoded,
-        &extensions,
-    ];
-    let signature = asn1::encode(BIT_STRING, &[&[0], original.encoded]);
-    asn1::encode(SEQUENCE, &[&asn1::encode(SEQUENCE, &fields), &algorithm, &signature]).into()
-}
-
-/// The encoded extensions that matter. Without its basic constraints, a certificate is no CA for webpki.
-fn extensions(original: &Fields<'_>, is_issuer: bool) -> Vec<u8> {
-    let matters = |id: &[u8]| !POLICY_EXTENSIONS.contains(&id) && (is_issuer || id != BASIC_CONSTRAINTS);
-    original.extensions.iter().filter(|it| matters(it.id)).flat_map(|it| it.encoded).copied().collect()
-}
-
-/// For a certificate without alternative names, an extension with its common name as a host (RFC 6125, section 6.4.4).
-///
-/// The name constraints of its CAs then apply to that name. As in OpenSSL, they spare a name without a dot, which may
-/// be that of a user, unless it is to be taken as a host.
-fn common_name_as_host(original: &Fields<'_>, needs_host: bool) -> Option<Vec<u8>> {
-    let name = original.common_name().filter(|_| original.extension(SUBJECT_ALT_NAME).is_none())?;
-    let is_host = DnsName::try_from(name.strip_prefix("*.").unwrap_or(name)).is_ok();
-    (is_host && (needs_host || name.contains('.'))).then(|| {
-        let names = asn1::encode(SEQUENCE, &[&asn1::encode(DNS_NAME, &[name.as_bytes()])]);
-        let id = asn1::encode(OBJECT_IDENTIFIER, &[SUBJECT_ALT_NAME]);
-        asn1::encode(SEQUENCE, &[&id, &asn1::encode(OCTET_STRING, &[&names])])
-    })
-}
-
-/// A stand-in from which rustls can take the public key, to verify the signature of a handshake.
-pub fn key_holder(certificate: &CertificateDer<'_>) -> Result<CertificateDer<'static>, Error> {
-    Ok(stand_in(&Fields::read(certificate).ok_or(CertificateError::BadEncoding)?, &[]))
+/// A certificate from which rustls can take the public key, to verify the signature of a handshake.
+pub fn key_holder<'a>(certificate: &'a CertificateDer<'_>) -> Result<CertificateDer<'a>, Error> {
+    Ok(stand_in::readable(&Fields::read(certificate).ok_or(CertificateError::BadEncoding)?))
 }
 
 /// Checks that a trusted CA vouches for a peer's certificate, and that it is for `host` if that is given.
@@ -113,29 +59,82 @@ pub fn verify(
     certificate: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
     purpose: Purpose,
-    host: Option<&ServerName<'_>>,
+    host: Option<Host<'_>>,
     now: UnixTime,
 ) -> Result<(), Error> {
-    let original = Fields::read(certificate).ok_or(CertificateError::BadEncoding)?;
-    if !original.suits_tls() {
-        return Err(CertificateError::InvalidPurpose.into());
+    let peer = Candidate { fields: Fields::read(certificate).ok_or(CertificateError::BadEncoding)?, trust: None };
+    let sent: Vec<Fields<'_>> = intermediates.iter().filter_map(|issuer| Fields::read(issuer)).collect();
+    let issuers = sent.iter().chain([&peer.fields]).map(|it| it.issuer_name.clone()).collect();
+    let mut candidates = authorities.candidates(issuers, purpose);
+    for fields in sent {
+        if candidates.iter().all(|known| known.fields.encoded != fields.encoded) {
+            candidates.push(Candidate { fields, trust: None });
+        }
     }
-    let mut own_extensions = extensions(&original, false);
-    own_extensions.extend(common_name_as_host(&original, host.is_some()).unwrap_or_default());
-    let peer = stand_in(&original, &own_extensions);
-    let issuers = intermediates.iter().filter_map(|issuer| Fields::read(issuer));
-    let issuers: Vec<_> = issuers.map(|issuer| stand_in(&issuer, &extensions(&issuer, issuer.may_issue()))).collect();
-    let usage = match purpose {
-        Purpose::Server => KeyUsage::server_auth(),
-        Purpose::Client => KeyUsage::client_auth(),
-    };
-    let anchors = authorities.anchors(certificate, purpose);
-    let parsed = EndEntityCert::try_from(&peer).map_err(refusal)?;
-    parsed.verify_for_usage(ORIGINAL_SIGNATURES, &anchors, &issuers, now, usage, None, None).map_err(refusal)?;
-    match host {
-        Some(host) => verify_server_name(&ParsedCertificate::try_from(&peer)?, host),
+    let common_name = host.filter(|host| host.is_common_name_of(&peer.fields)).map(|host| host.name.to_str());
+    let security_bits_min = authorities.security_bits_min;
+    let rules = PathRules { candidates: &candidates, purpose, now, security_bits_min, host: common_name.as_deref() };
+    find_path(&peer, &rules, None).or_else(|error| find_path(&peer, &rules, Some(&error))).map_err(refusal)?;
+    match host.filter(|_| common_name.is_none()) {
+        Some(host) => verify_server_name(&ParsedCertificate::try_from(&stand_in::readable(&peer.fields))?, host.name),
         None => Ok(()),
     }
+}
+
+/// Searches among the originals or, given the error of that search, among stand-ins.
+fn find_path<'a>(
+    peer: &Candidate<'a>,
+    rules: &PathRules<'a>,
+    first_error: Option<&webpki::Error>,
+) -> Result<(), webpki::Error> {
+    let encode = |candidate: &Candidate<'a>, is_issuer: bool| -> CertificateDer<'a> {
+        match first_error {
+            None => candidate.fields.encoded.into(),
+            Some(_) => stand_in::stand_in(&candidate.fields, is_issuer),
+        }
+    };
+    let is_peer = |candidate: &Candidate<'a>| candidate.fields.encoded == peer.fields.encoded;
+    let mut roots: Vec<&Candidate<'a>> = Vec::new();
+    let mut anchors = Vec::new();
+    let mut intermediates: Vec<&Candidate<'a>> = Vec::new();
+    let mut encoded = Vec::new();
+    for candidate in rules.candidates {
+        let der = encode(candidate, true);
+        if candidate.is_intermediate() {
+            intermediates.push(candidate);
+            encoded.push(der);
+        } else if candidate.is_anchor()
+            && (candidate.fields.may_issue() || is_peer(candidate))
+            && let Ok(anchor) = webpki::anchor_from_trusted_cert(&der)
+        {
+            roots.push(candidate);
+            anchors.push(anchor.to_owned());
+        }
+    }
+    let check = |found: &VerifiedPath<'_>| -> Result<(), webpki::Error> {
+        let mut path = vec![peer];
+        for issuer in found.intermediate_certificates() {
+            let at = encoded.iter().position(|der| der[..] == issuer.der()[..]);
+            path.push(intermediates[at.ok_or(webpki::Error::UnknownIssuer)?]);
+        }
+        // An expired root and its successor may be equal as anchors.
+        let at = anchors.iter().position(|anchor| std::ptr::addr_eq(anchor, found.anchor()));
+        let root = roots[at.ok_or(webpki::Error::UnknownIssuer)?];
+        if path.len() > 1 || !is_peer(root) {
+            path.push(root);
+        }
+        rules.check(&path)?;
+        let originals: Vec<_> = path.iter().map(|it| &it.fields).collect();
+        match first_error {
+            Some(error) if !stand_in::is_needed(&originals) => Err(error.clone()),
+            _ => Ok(()),
+        }
+    };
+    let algorithms = if first_error.is_some() { ORIGINAL_SIGNATURES } else { SUPPORTED.all };
+    let own = encode(peer, false);
+    let parsed = EndEntityCert::try_from(&own)?;
+    parsed.verify_for_usage(algorithms, &anchors, &encoded, rules.now, rules.purpose.usage(), None, Some(&check))?;
+    Ok(())
 }
 
 /// The error decides which alert the peer gets.

@@ -94,6 +94,24 @@ pub fn suites(
     Ok(suites_13.into_iter().chain(suites_12).filter_map(find).collect())
 }
 
+/// The bits of security that `@SECLEVEL` in `tls-ciphers` demands of certificates. Any other command but `@STRENGTH` is an
+/// error.
+pub fn security_bits_min(ciphers: &str) -> Result<usize, TlsConfigError> {
+    let mut bits = 0;
+    for command in ciphers.split('@').skip(1).filter_map(|rest| rest.split([':', ',', ';', ' ', '!']).next()) {
+        bits = match command {
+            "STRENGTH" => bits,
+            // All supported algorithms reach these.
+            "SECLEVEL=0" | "SECLEVEL=1" | "SECLEVEL=2" => 0,
+            "SECLEVEL=3" => 128,
+            "SECLEVEL=4" => 192,
+            "SECLEVEL=5" => 256,
+            _ => return Err(unsupported("tls-ciphers", command, "@STRENGTH, and @SECLEVEL=0 to @SECLEVEL=5")),
+        };
+    }
+    Ok(bits)
+}
+
 fn names(known: &[(&str, CipherSuite)]) -> String {
     known.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(":")
 }

@@ -125,7 +125,10 @@ impl TlsContext {
 }
 
 fn configured_authorities(config: &Config) -> Result<Authorities, TlsConfigError> {
-    read_authorities(("tls-ca-cert-file", &config.tls_ca_cert_file), ("tls-ca-cert-dir", &config.tls_ca_cert_dir))
+    let mut authorities =
+        read_authorities(("tls-ca-cert-file", &config.tls_ca_cert_file), ("tls-ca-cert-dir", &config.tls_ca_cert_dir))?;
+    authorities.security_bits_min = ciphers::security_bits_min(&config.tls_ciphers)?;
+    Ok(authorities)
 }
 
 /// The certificates of a file and of a folder. Each comes with the setting that names it.

@@ -54,10 +54,13 @@ fn certificate(error: &CertificateError) -> String {
     let date = |time: &UnixTime| UtcTime::from_unix(time.as_secs());
     let text = match error {
         CertificateError::ExpiredContext { not_after, .. } => {
-            return format!("or that of an intermediate CA has expired at {}; renew it", date(not_after));
+            return format!("or that of a CA has expired at {}; renew it", date(not_after));
         }
         CertificateError::NotValidYetContext { not_before, .. } => {
-            return format!("is not valid before {}; check the clocks of both machines", date(not_before));
+            return format!(
+                "or that of a CA is not valid before {}; check the clocks of both machines",
+                date(not_before)
+            );
         }
         CertificateError::NotValidForNameContext { expected, .. } => {
             return format!(
@@ -69,15 +72,16 @@ fn certificate(error: &CertificateError) -> String {
         CertificateError::NotValidForName => "is not valid for this host",
         CertificateError::Expired | CertificateError::NotValidYet => "has expired or is not valid yet; renew it",
         CertificateError::UnknownIssuer => {
-            "is not signed by a trusted CA; add its CA to the CA file, or have the peer send its intermediate certificates"
+            "is not signed by a trusted CA; the CA file needs the self-signed root, and intermediate certificates \
+             must be there or come from the peer"
         }
         CertificateError::BadSignature => {
             "comes with a signature that does not verify: the trusted CA of that name has another key, an RSA key has \
              fewer than 2048 bits, or the peer lacks the private key"
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "is not meant for this use; it needs the key usage digitalSignature, and the extended key usage serverAuth \
-             for a server or clientAuth for a client"
+            "or that of a CA is not meant for this use; it needs the key usage digitalSignature, and the extended key \
+             usage serverAuth for a server or clientAuth for a client"
         }
         CertificateError::UnsupportedSignatureAlgorithmContext { .. } => UNSUPPORTED_SIGNATURE,
         CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => UNSUPPORTED_KEY,
@@ -101,9 +105,12 @@ fn path_problem(error: Option<&webpki::Error>) -> String {
         Some(webpki::Error::PathLenConstraintViolated | webpki::Error::MaximumPathDepthExceeded) => {
             "has more intermediate CAs than are allowed; have a higher CA sign it"
         }
+        Some(webpki::Error::CertDistrusted) => {
+            "has a publicly distrusted CA, or a key or signature that is too weak for @SECLEVEL in tls-ciphers"
+        }
         Some(webpki::Error::NameConstraintViolation) => "has a name that the name constraints of its CA do not allow",
         Some(webpki::Error::UnsupportedCriticalExtension) => {
-            "or that of an intermediate CA has an unknown critical extension; find it with \
+            "or that of a CA has an unknown critical extension; find it with \
              `openssl x509 -noout -text -in FILE`, and issue the certificate without it"
         }
         _ => MALFORMED,

@@ -26,6 +26,30 @@ pub(crate) enum Purpose {
     Client = 2,
 }
 
+impl Purpose {
+    pub(crate) fn has_id(self, id: &[u8]) -> bool {
+        id.split_last() == Some((&(self as u8), KEY_PURPOSE))
+    }
+
+    pub(crate) fn usage(self) -> webpki::KeyUsage {
+        match self {
+            Purpose::Server => webpki::KeyUsage::server_auth(),
+            Purpose::Client => webpki::KeyUsage::client_auth(),
+        }
+    }
+}
+
+/// How far a certificate of a CA file is trusted for one purpose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trust {
+    /// The default. Any other certificate needs a root above it.
+    IfRoot,
+    /// By `openssl x509 -addtrust`.
+    Explicit,
+    /// By `-addreject`, or by `-addtrust` for other purposes only.
+    Rejected,
+}
+
 /// The blocks of a file. Text between them is ignored.
 pub struct PemFile {
     pub(crate) path: PathBuf,
@@ -48,8 +72,8 @@ pub(crate) struct PemBlock {
 #[derive(Debug)]
 pub(crate) struct PemCertificate {
     pub(crate) der: CertificateDer<'static>,
-    /// What it may vouch for as a CA. `openssl x509 -addtrust` and `-addreject` restrict that.
-    pub(crate) purposes: Vec<Purpose>,
+    pub(crate) for_servers: Trust,
+    pub(crate) for_clients: Trust,
 }
 
 impl PemBlock {
@@ -67,18 +91,19 @@ impl PemBlock {
         let parts = asn1::elements(&bytes)?;
         let settings = parts.get(1).map_or(Some(Vec::new()), |settings| settings.children())?;
         let list = |tag: u8| settings.iter().find(|list| list.tag == tag).copied();
-        let is_trusted = |purpose: &Purpose| {
-            list(SEQUENCE).is_none_or(|trusted| has_purpose(trusted, *purpose))
-                && !list(asn1::field(0)).is_some_and(|rejected| has_purpose(rejected, *purpose))
+        let trust = |purpose: Purpose| match list(SEQUENCE) {
+            _ if list(asn1::field(0)).is_some_and(|rejected| has_purpose(rejected, purpose)) => Trust::Rejected,
+            Some(trusted) if has_purpose(trusted, purpose) => Trust::Explicit,
+            Some(_) => Trust::Rejected,
+            None => Trust::IfRoot,
         };
-        let purposes = [Purpose::Server, Purpose::Client].into_iter().filter(is_trusted).collect();
-        Some(PemCertificate { der: parts.first()?.encoded.to_vec().into(), purposes })
+        let der = parts.first()?.encoded.to_vec().into();
+        Some(PemCertificate { der, for_servers: trust(Purpose::Server), for_clients: trust(Purpose::Client) })
     }
 }
 
 fn has_purpose(list: Element<'_>, purpose: Purpose) -> bool {
-    let wanted = [KEY_PURPOSE, &[purpose as u8]].concat();
-    list.children().unwrap_or_default().iter().any(|id| id.content == ANY_PURPOSE || id.content == wanted.as_slice())
+    list.children().unwrap_or_default().iter().any(|id| id.content == ANY_PURPOSE || purpose.has_id(id.content))
 }
 
 fn blocks(text: &[u8]) -> Vec<PemBlock> {
@@ -146,7 +171,7 @@ pub fn standard_form(path: &Path) -> Option<Vec<u8>> {
     let mut text = String::new();
     for block in &file.blocks {
         let (label, base64) = match block.certificate().filter(|_| block.is_certificate()) {
-            Some(found) if found.purposes.contains(&Purpose::Server) => (CERTIFICATE, STANDARD.encode(&found.der)),
+            Some(found) if found.for_servers != Trust::Rejected => (CERTIFICATE, STANDARD.encode(&found.der)),
             Some(_) => continue,
             None => (block.label.as_str(), block.base64.clone()),
         };

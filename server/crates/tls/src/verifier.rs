@@ -2,7 +2,7 @@
 
 use crate::algorithms::SUPPORTED;
 use crate::authorities::Authorities;
-use crate::chain;
+use crate::chain::{self, Host};
 use crate::pem::Purpose;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
@@ -21,6 +21,8 @@ pub enum ServerCheck {
     Authority(Arc<Authorities>),
     /// It also has the name of the host.
     AuthorityAndHost(Arc<Authorities>),
+    /// The same by the rules of `psql`, for which an address may also be the common name.
+    AuthorityAndPostgresHost(Arc<Authorities>),
 }
 
 impl ServerCertVerifier for ServerCheck {
@@ -35,7 +37,10 @@ impl ServerCertVerifier for ServerCheck {
         let (authorities, host) = match self {
             ServerCheck::Nothing => return Ok(ServerCertVerified::assertion()),
             ServerCheck::Authority(authorities) => (authorities, None),
-            ServerCheck::AuthorityAndHost(authorities) => (authorities, Some(host)),
+            ServerCheck::AuthorityAndHost(authorities) => (authorities, Some(Host { name: host, is_postgres: false })),
+            ServerCheck::AuthorityAndPostgresHost(authorities) => {
+                (authorities, Some(Host { name: host, is_postgres: true }))
+            }
         };
         chain::verify(authorities, certificate, intermediates, Purpose::Server, host, now)?;
         Ok(ServerCertVerified::assertion())

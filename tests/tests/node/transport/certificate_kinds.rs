@@ -13,6 +13,7 @@ use larder_tls::session::TlsSession;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -284,4 +285,51 @@ fn only_a_wrong_password_is_called_wrong() {
             assert!(error.contains(expected), "{kind}: {error}");
         }
     }
+}
+
+/// The scripts of the chains on which Larder and `openssl verify` disagree, for clients or for servers.
+fn disagreements<'a>(scripts: impl Iterator<Item = &'a str>, level: &str) -> Vec<String> {
+    let workshop = Workshop::new(&format!("chains-{level}"));
+    let usual = workshop.make("usual", "own");
+    let mut found = Vec::new();
+    for (number, script) in scripts.enumerate() {
+        let files = workshop.make(&number.to_string(), script);
+        let peer = TlsContext::load(&config(&files, &usual, "TLSv1.3")).expect(script);
+        let mut own = config(&usual, &files, "TLSv1.3");
+        own.tls_ciphers = format!("ALL:@SECLEVEL={level}");
+        let own = TlsContext::load(&own).expect(script);
+        for (purpose, client, server) in
+            [("sslclient", peer.client, own.server), ("sslserver", own.client, peer.server)]
+        {
+            let mut oracle = Command::new("openssl");
+            oracle.current_dir(files.path("")).args(["verify", "-auth_level", level, "-purpose", purpose]);
+            let verdict = oracle.args(["-trusted", "ca.crt", "-untrusted", "own.crt", "own.crt"]).output().unwrap();
+            let error = refusal((client.unwrap(), server.unwrap()), "localhost");
+            if error.is_none() != verdict.status.success() {
+                found.push(format!("{script}, as {purpose}: {error:?}; {}", String::from_utf8_lossy(&verdict.stderr)));
+            }
+        }
+    }
+    found
+}
+
+#[test]
+#[cfg_attr(missing = "openssl", ignore = "needs openssl")]
+fn a_chain_is_valid_exactly_if_openssl_says_so() {
+    let scripts = include_str!("chains.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let found = disagreements(scripts, "2");
+    assert!(found.is_empty(), "{found:#?}");
+}
+
+#[test]
+#[cfg_attr(missing = "openssl", ignore = "needs openssl")]
+fn the_security_level_applies_to_certificates() {
+    let scripts = [
+        "key ca secp384r1; root ca; key own secp384r1; own -sha384",
+        "key ca secp384r1; root ca; key own secp384r1; own -sha256",
+        "key ca secp384r1; root ca; own -sha384",
+        "key own secp384r1; own -sha384",
+    ];
+    let found = disagreements(scripts.into_iter(), "4");
+    assert!(found.is_empty(), "{found:#?}");
 }

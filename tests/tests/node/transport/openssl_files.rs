@@ -11,6 +11,8 @@ pub const PASSWORD: &str = "hush";
 
 /// The functions that the scripts use.
 const FUNCTIONS: &str = r#"
+    # `openssl x509` would spend most of its time on reading the CAs of the system.
+    export SSL_CERT_FILE=/dev/null
     # key NAME [CURVE]
     key() { openssl ecparam -genkey -noout -name "${2:-prime256v1}" -out "$1.key"; }
     # rsa NAME: all scripts share one key, whose longest salt needs two bytes.
@@ -35,6 +37,37 @@ const FUNCTIONS: &str = r#"
         printf '[x]\ndatabase=index\nserial=serial\npolicy=p\n[p]\nCN=supplied\n' > ca.conf
         openssl ca -config ca.conf -name x -batch -notext -md sha256 -outdir . -in own.csr -out own.crt \
             -startdate "$f" -enddate "$u" "$@"
+    }
+    # The following take each extension as one argument.
+    CA=basicConstraints=CA:TRUE; SAN=subjectAltName; ONLY='nameConstraints=critical,permitted;'
+    NOT='nameConstraints=excluded;'; SHOP='[shop]\nO=Shop'; NO_IDS='subjectKeyIdentifier=none\nauthorityKeyIdentifier=none'
+    lines() { printf '%b\n' "$@" > extensions; }
+    # top EXTENSIONS: replaces the root.
+    top() { lines "$@"; openssl x509 -new -key ca.key -subj /CN=ca -extfile extensions -out ca.crt; }
+    # issue NAME SUBJECT EXTENSIONS: signed by the latest CA.
+    issue() {
+        n=$1; s=$2; shift 2; lines "$@"; openssl req -new -key "$n.key" -subj "$s" -out "$n.csr"
+        openssl x509 -req -in "$n.csr" -CA "${last:-ca}.crt" -CAkey "${last:-ca}.key" -set_serial 7 \
+            -extfile extensions -out "$n.crt"
+    }
+    # sub NAME EXTENSIONS: an intermediate CA.
+    sub() { m=$1; shift; key "$m"; issue "$m" "/CN=$m" "$@"; last=$m; }
+    leaf() { issue own "${subject:-/CN=own}" nsComment=leaf "$@"; }
+    # sent NAMES, filed NAMES: puts certificates after the peer's, or into the CA file.
+    sent() { for n; do cat "$n.crt" >> own.crt; done; }
+    filed() { for n; do cat "$n.crt" >> ca.crt; done; }
+    pinned() { top "$@"; cp ca.crt own.crt; cp ca.key own.key; }
+    # during NAME YEAR [LAST_YEAR]: a CA, signed with the root's key, that is valid in those years.
+    during() {
+        request "$1"; : > index; echo 07 > serial; lines $CA; [ "$1" = ca ] && by=-selfsign || by='-cert ca.crt'
+        printf '[x]\ndatabase=index\nserial=serial\npolicy=p\n[p]\nCN=supplied\n' > ca.conf
+        openssl ca -config ca.conf -name x -batch -notext -md sha256 -outdir . -in "$1.csr" -out "$1.crt" $by \
+            -keyfile ca.key -extfile extensions -startdate "${2}0101000000Z" -enddate "${3:-$2}1231000000Z"
+    }
+    # spelled MASK NAME: replaces the root by one whose name has other types of strings.
+    spelled() {
+        printf '[req]\ndistinguished_name=n\nstring_mask=%s\n[n]\n' "$1" > req.conf
+        openssl req -config req.conf -x509 -key ca.key -subj "/CN=$2" -addext $CA -out ca.crt
     }
     # convert COMMAND: rewrites the key.
     convert() { openssl "$@" -in own.key -passout pass:hush -out new.key; mv new.key own.key; }
