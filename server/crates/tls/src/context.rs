@@ -6,6 +6,7 @@ use crate::ciphers;
 use crate::error::{KEY_FLAG, TlsConfigError, TlsConfigProblem};
 use crate::file_stamps::files_in;
 use crate::identity::Identity;
+use crate::odd_server_names::CIPHER_SUITES;
 use crate::pem::PemFile;
 use crate::session_cache::SessionCache;
 use crate::verifier::{ClientCheck, ServerCheck};
@@ -246,7 +247,7 @@ impl Protocols {
         let mut provider = Protocols::all().provider;
         let versions = ciphers::versions(&config.tls_protocols)?;
         provider.cipher_suites =
-            ciphers::suites(&config.tls_ciphers, &config.tls_ciphersuites, &versions, &provider.cipher_suites)?;
+            ciphers::suites(&config.tls_ciphers, &config.tls_ciphersuites, &versions, &CIPHER_SUITES)?;
         Ok(Protocols { provider, versions })
     }
 

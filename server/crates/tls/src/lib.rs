@@ -20,6 +20,7 @@ pub mod file_stamps;
 mod identity;
 mod name_constraints;
 mod names;
+mod odd_server_names;
 mod path_rules;
 pub mod pem;
 mod private_key;

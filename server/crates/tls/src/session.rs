@@ -2,6 +2,7 @@
 
 use crate::certificate::CertificateFacts;
 use crate::explain::in_words;
+use crate::odd_server_names::{self, HANDSHAKE};
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::ServerName;
 use rustls::server::UnbufferedServerConnection;
@@ -10,9 +11,6 @@ use rustls::{ClientConfig, ServerConfig};
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-
-/// The first byte of a connection with TLS: that of a handshake record.
-const HANDSHAKE: u8 = 0x16;
 
 /// Ciphertext that may wait for the rest of its record or message. A record has at most 16 KiB and a few bytes.
 const PENDING_MAX: usize = 32 * 1024;
@@ -328,6 +326,9 @@ impl TlsSession {
                 self.has_failed = true;
                 return Err(TlsError::NotTls);
             }
+        }
+        if !self.is_established && matches!(self.role, Role::Server(_)) {
+            odd_server_names::hide(ciphertext);
         }
         self.pending.clear();
         let mut plaintext = Plaintext { room, filled: 0, rest: &mut self.plain };

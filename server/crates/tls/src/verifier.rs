@@ -3,6 +3,7 @@
 use crate::algorithms::SUPPORTED;
 use crate::authorities::Authorities;
 use crate::chain::{self, Host};
+use crate::odd_server_names::restored;
 use crate::pem::Purpose;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
@@ -109,7 +110,7 @@ impl ClientCertVerifier for ClientCheck {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, &chain::key_holder(certificate)?, signature, &SUPPORTED)
+        verify_tls12_signature(&restored(message), &chain::key_holder(certificate)?, signature, &SUPPORTED)
     }
 
     fn verify_tls13_signature(

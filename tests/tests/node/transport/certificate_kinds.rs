@@ -333,3 +333,19 @@ fn the_security_level_applies_to_certificates() {
     let found = disagreements(scripts.into_iter(), "4");
     assert!(found.is_empty(), "{found:#?}");
 }
+
+#[test]
+#[cfg_attr(missing = "openssl", ignore = "needs openssl")]
+fn a_client_may_send_any_server_name() {
+    let workshop = Workshop::new("names");
+    let files = workshop.make("usual", "own");
+    let server = Server::start(Node::start_with, &files);
+    let client = format!("openssl s_client -ign_eof -connect 127.0.0.1:{} -cert own.crt -key own.key", server.port);
+    for name in ["cache.example:6379", "redis.1", "[::1]", "localhost"] {
+        // The node lacks X448, so it asks for a second hello.
+        for flags in ["-tls1_2", "-tls1_3", "-tls1_3 -groups X448:P-256"] {
+            let ping = format!(r"printf 'PING\r\nQUIT\r\n' | {client} -servername '{name}' {flags}");
+            files.run(&format!("{ping} -sess_out session | grep +PONG; {ping} -sess_in session | grep +PONG"));
+        }
+    }
+}
