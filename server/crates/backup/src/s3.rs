@@ -7,9 +7,9 @@ mod signature;
 mod transfer;
 
 use crate::timestamp;
-use larder_tls::{explain, pem};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
+use larder_tls::authorities::Authorities;
+use larder_tls::https;
+use larder_tls::pem::PemFile;
 use signature::{Credentials, encode, sha256_hex};
 use std::fmt;
 use std::net::Ipv4Addr;
@@ -17,7 +17,6 @@ use std::time::Duration;
 pub use transfer::{Download, Upload};
 use ureq::Agent;
 use ureq::http::{Request, Response, Uri};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -90,12 +89,6 @@ impl fmt::Display for S3Error {
                 f.write_str("this system has no trusted CA certificates; set AWS_CA_BUNDLE to a PEM file")
             }
             Self::Connection { endpoint, error } => {
-                let of_tls = match &**error {
-                    ureq::Error::Rustls(error) => Some(explain::in_words(error)),
-                    ureq::Error::Io(error) => explain::io_in_words(error),
-                    _ => None,
-                };
-                let error = of_tls.unwrap_or_else(|| error.to_string());
                 write!(f, "a request to {endpoint} failed: {error}. Check AWS_ENDPOINT_URL and AWS_CA_BUNDLE")
             }
             Self::Refused { url, status, code, reason, may_need_host_style } => {
@@ -284,7 +277,7 @@ impl S3Object {
         let style = AddressingStyle::parse(optional(STYLE_VARIABLE).as_deref())?;
         let url = ObjectUrl::new(name, endpoint, &region, style)?;
         let (id, secret) = (required("AWS_ACCESS_KEY_ID")?, required("AWS_SECRET_ACCESS_KEY")?);
-        let mut config = Agent::config_builder()
+        let config = Agent::config_builder()
             .http_status_as_error(false)
             .proxy(None)
             .max_redirects(0)
@@ -292,11 +285,13 @@ impl S3Object {
             .timeout_per_read(Some(SILENCE_MAX))
             .timeout_per_write(Some(SILENCE_MAX))
             .timeout_global(Some(REQUEST_MAX));
-        if url.scheme == "https" {
-            config = config.tls_config(tls_config(optional("AWS_CA_BUNDLE"))?);
-        }
+        let agent = if url.scheme == "https" {
+            https::agent(config.build(), trusted(optional("AWS_CA_BUNDLE"))?)
+        } else {
+            config.build().new_agent()
+        };
         let (credentials, session_token) = (Credentials { id, secret, region }, optional("AWS_SESSION_TOKEN"));
-        Ok(S3Object { url, credentials, session_token, agent: config.build().new_agent() })
+        Ok(S3Object { url, credentials, session_token, agent })
     }
 
     /// Sends a request, and repeats it after temporary errors.
@@ -359,27 +354,18 @@ impl S3Object {
     }
 }
 
-/// Trusts the authorities in a file, or else those of the system.
-fn tls_config(bundle: Option<String>) -> Result<TlsConfig, S3Error> {
+/// The authorities in a file, or else those of the system.
+fn trusted(bundle: Option<String>) -> Result<Authorities, S3Error> {
     let authorities = match bundle {
-        Some(file) => pem::standard_form(file.as_ref())
-            .or_else(|| std::fs::read(&file).ok())
-            .and_then(|text| CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>().ok())
-            .filter(|found| !found.is_empty())
-            .ok_or(S3Error::InvalidVariable {
-                name: "AWS_CA_BUNDLE",
-                expected: "a readable PEM file of certificates",
-            })?,
-        None => rustls_native_certs::load_native_certs().certs,
+        Some(file) => PemFile::read(file.as_ref()).and_then(|file| Authorities::of_file(&file)).map_err(|_| {
+            S3Error::InvalidVariable { name: "AWS_CA_BUNDLE", expected: "a readable PEM file of certificates" }
+        })?,
+        None => Authorities::for_servers(rustls_native_certs::load_native_certs().certs),
     };
     if authorities.is_empty() {
         return Err(S3Error::NoAuthorities);
     }
-    let roots: Vec<_> = authorities.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
-    #[expect(deprecated, reason = "the default provider of rustls needs more than a C compiler to build")]
-    let provider = rustls::crypto::ring::default_provider();
-    let config = TlsConfig::builder().root_certs(RootCerts::new_with_certs(&roots));
-    Ok(config.unversioned_rustls_crypto_provider(provider.into()).build())
+    Ok(authorities)
 }
 
 /// The text of the first element with a name. The few elements that are read have neither attributes nor children.

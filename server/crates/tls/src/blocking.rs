@@ -10,6 +10,12 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct BlockingStream<S: Read + Write>(StreamOwned<ClientConnection, S>);
 
+impl<S: Read + Write> BlockingStream<S> {
+    pub(crate) fn socket(&mut self) -> &mut S {
+        &mut self.0.sock
+    }
+}
+
 impl<S: Read + Write> Read for BlockingStream<S> {
     fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
         self.0.read(room).map_err(explained)

@@ -17,6 +17,7 @@ pub mod error;
 pub mod explain;
 mod fields;
 pub mod file_stamps;
+pub mod https;
 mod identity;
 mod name_constraints;
 mod names;

@@ -1,14 +1,14 @@
 //! The HTTP client for the collector. It blocks, and runs on the exporter's own thread.
 
 use crate::ExportError;
-use larder_tls::explain;
+use larder_tls::authorities::Authorities;
+use larder_tls::https;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use ureq::Agent;
 use ureq::http::Uri;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 /// The path that the OTLP specification gives to traces.
 const TRACES_PATH: &str = "/v1/traces";
@@ -31,15 +31,17 @@ pub struct Collector {
 impl Collector {
     pub fn new(endpoint: &str) -> Result<Collector, ExportError> {
         let url = traces_url(endpoint)?;
-        let mut config = Agent::config_builder()
+        let config = Agent::config_builder()
             .http_status_as_error(false)
             .proxy(None)
             .max_redirects(0)
             .timeout_global(Some(REQUEST_MAX));
-        if url.starts_with("https:") {
-            config = config.tls_config(trusting_the_system()?);
-        }
-        Ok(Collector { url, agent: config.build().new_agent(), is_failing: AtomicBool::new(false) })
+        let agent = if url.starts_with("https:") {
+            https::agent(config.build(), system_authorities()?)
+        } else {
+            config.build().new_agent()
+        };
+        Ok(Collector { url, agent, is_failing: AtomicBool::new(false) })
     }
 
     fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, ureq::Error> {
@@ -52,8 +54,6 @@ impl Collector {
         let failure = match result {
             Ok(reply) if reply.status().is_success() => None,
             Ok(reply) => Some(format!("HTTP {}", reply.status())),
-            Err(ureq::Error::Rustls(error)) => Some(explain::in_words(error)),
-            Err(ureq::Error::Io(error)) => explain::io_in_words(error).or_else(|| Some(format!("io: {error}"))),
             Err(error) => Some(error.to_string()),
         };
         match (self.is_failing.swap(failure.is_some(), Relaxed), failure) {
@@ -94,13 +94,10 @@ fn traces_url(endpoint: &str) -> Result<String, ExportError> {
     Ok(format!("{scheme}://{authority}{base}{TRACES_PATH}"))
 }
 
-fn trusting_the_system() -> Result<TlsConfig, ExportError> {
-    let authorities = rustls_native_certs::load_native_certs().certs;
+fn system_authorities() -> Result<Authorities, ExportError> {
+    let authorities = Authorities::for_servers(rustls_native_certs::load_native_certs().certs);
     if authorities.is_empty() {
         return Err(ExportError::NoAuthorities);
     }
-    let roots = RootCerts::from(authorities.iter().map(|der| Certificate::from_der(der).to_owned()));
-    #[expect(deprecated, reason = "the default provider of rustls needs more than a C compiler to build")]
-    let provider = rustls::crypto::ring::default_provider();
-    Ok(TlsConfig::builder().root_certs(roots).unversioned_rustls_crypto_provider(provider.into()).build())
+    Ok(authorities)
 }
