@@ -102,6 +102,11 @@ pub fn key_security_bits(certificate: &Fields<'_>) -> usize {
     }
 }
 
+/// The digest of a whole certificate, by the function of its signature.
+pub fn fingerprint(certificate: &Fields<'_>) -> Vec<u8> {
+    HashFunction::of_signature(certificate).digest(certificate.encoded)
+}
+
 /// The strength of a supported signature: half the bits of its digest.
 pub fn signature_security_bits(certificate: &Fields<'_>) -> usize {
     match HashFunction::of_signature(certificate) {

@@ -1,5 +1,7 @@
 //! The fields of a certificate that the node needs: its expiry and its subject.
 
+use crate::algorithms;
+use crate::fields::Fields;
 use rustls::pki_types::CertificateDer;
 use std::time::Duration;
 use x509_cert::Certificate;
@@ -44,4 +46,9 @@ impl CertificateFacts {
             uris: uris.collect(),
         })
     }
+}
+
+/// The value `tls-server-end-point` of RFC 5929. `None` if the bytes are not a certificate.
+pub fn channel_binding_hash(der: &CertificateDer<'_>) -> Option<Vec<u8>> {
+    Some(algorithms::fingerprint(&Fields::read(der)?))
 }

@@ -203,17 +203,21 @@ pub fn origin_config(check: ServerCheck) -> ClientConfig {
     client_config(check, None, &Protocols::all())
 }
 
-/// The same with a client certificate and its unencrypted key. Each file comes with the option that names it.
+/// The same for PostgreSQL. `files` are those of `sslcert` and `sslkey`, and `protocols` is as in `tls-protocols`.
 ///
 /// # Errors
 ///
 /// [`TlsConfigError`], which names the option.
-pub fn origin_config_with_certificate(
+pub fn postgres_config(
     check: ServerCheck,
-    certificate: (&'static str, &PemFile),
-    key: (&'static str, &PemFile),
+    files: Option<(PemFile, PemFile)>,
+    key_password: &str,
+    protocols: &str,
 ) -> Result<ClientConfig, TlsConfigError> {
-    Ok(client_config(check, Some(&Identity::new(certificate, key, "")?), &Protocols::all()))
+    let identity =
+        files.map(|(chain, key)| Identity::new(("sslcert", &chain), ("sslkey", &key), key_password)).transpose()?;
+    let protocols = Protocols { versions: ciphers::versions(protocols)?, ..Protocols::all() };
+    Ok(client_config(check, identity.as_ref(), &protocols))
 }
 
 /// A node reads its files after it has changed to its data folder.

@@ -42,6 +42,8 @@ pub enum TlsConfigProblem {
         key: PathBuf,
         certificate: PathBuf,
     },
+    /// The option of a database with this name asks for something that the node cannot do.
+    UnsupportedOption(String),
     /// No protocol version or cipher is left.
     NothingSupported {
         found: String,
@@ -59,7 +61,11 @@ impl TlsConfigProblem {
 impl fmt::Display for TlsConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.setting)?;
-        let key_setting = if self.setting == KEY_FLAG { "tls-client-key-file" } else { self.setting };
+        let password = match self.setting {
+            KEY_FLAG => "tls-client-key-file-pass".to_owned(),
+            "sslkey" => "sslpassword".to_owned(),
+            setting => format!("{setting}-pass"),
+        };
         match &self.problem {
             TlsConfigProblem::Missing { needed_by } => write!(f, "{needed_by} needs it, and it is not set"),
             TlsConfigProblem::Unreadable(path, error) => write!(f, "cannot read {}: {error}", path.display()),
@@ -74,17 +80,11 @@ impl fmt::Display for TlsConfigError {
                  `openssl pkcs12 -nodes -in {path} -out NEW`",
                 path = path.display()
             ),
-            TlsConfigProblem::NoPassword(path) if key_setting.starts_with("tls-") => {
-                write!(f, "the key in {} is encrypted: set {key_setting}-pass", path.display())
+            TlsConfigProblem::NoPassword(path) => {
+                write!(f, "the key in {} is encrypted: set {password}", path.display())
             }
-            // The keys of origins have no setting for a password.
-            TlsConfigProblem::NoPassword(path) => write!(
-                f,
-                "the key in {path} is encrypted; decrypt it with `openssl pkey -in {path} -out NEW`",
-                path = path.display()
-            ),
             TlsConfigProblem::WrongPassword(path) => {
-                write!(f, "the password in {key_setting}-pass does not decrypt {}", path.display())
+                write!(f, "the password in {password} does not decrypt {}", path.display())
             }
             TlsConfigProblem::UnsupportedEncryption(path) => write!(
                 f,
@@ -108,6 +108,11 @@ impl fmt::Display for TlsConfigError {
                 "the private key belongs to another certificate: {} does not fit the first certificate in {}",
                 key.display(),
                 certificate.display()
+            ),
+            TlsConfigProblem::UnsupportedOption(name) => write!(
+                f,
+                "{name} is not supported, or not with this value, so the link would lack a protection that it asks for; \
+                 remove it, and use sslmode (for MySQL, ssl-mode) and ca-file"
             ),
             TlsConfigProblem::NothingSupported { found, supported } => {
                 write!(f, "found '{found}', none of which is supported; supported: {supported}")

@@ -164,18 +164,22 @@ impl PemFile {
     }
 }
 
-/// Converts a file for a library that connects to servers and reads PEM itself. `None` if the library understands the
+pub(crate) fn certificate_block(der: &[u8]) -> String {
+    format!("-----BEGIN {CERTIFICATE}-----\n{}\n-----END {CERTIFICATE}-----\n", STANDARD.encode(der))
+}
+
+/// Converts a client's certificate or key for a library that reads PEM itself. `None` if the library understands the
 /// file as it is, or if it cannot be read.
 pub fn standard_form(path: &Path) -> Option<Vec<u8>> {
-    let file = PemFile::read(path).ok().filter(|file| file.is_unusual)?;
+    let file = PemFile::read(path)
+        .ok()
+        .filter(|file| file.is_unusual && file.blocks.iter().all(|it| it.encryption.is_none()))?;
     let mut text = String::new();
     for block in &file.blocks {
-        let (label, base64) = match block.certificate().filter(|_| block.is_certificate()) {
-            Some(found) if found.for_servers != Trust::Rejected => (CERTIFICATE, STANDARD.encode(&found.der)),
-            Some(_) => continue,
-            None => (block.label.as_str(), block.base64.clone()),
-        };
-        text.push_str(&format!("-----BEGIN {label}-----\n{base64}\n-----END {label}-----\n"));
+        text.push_str(&match block.certificate().filter(|_| block.is_certificate()) {
+            Some(found) => certificate_block(&found.der),
+            None => format!("-----BEGIN {0}-----\n{1}\n-----END {0}-----\n", block.label, block.base64),
+        });
     }
     Some(text.into_bytes())
 }

@@ -6,6 +6,7 @@ use larder_tests::database::DatabaseKind;
 use larder_tests::{Launch, Node, wait_until};
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::process::Command;
 
 /// Starts a node for which the system trusts the CAs in one file.
 fn start(launch: Launch, origins: &str, system: &str) -> Node {
@@ -78,4 +79,71 @@ fn unverified_links_to_other_machines_get_a_warning() {
     let log = node.log();
     let warnings: Vec<&str> = log.lines().filter(|line| line.contains("not verified")).collect();
     assert!(matches!(warnings[..], [line] if line.contains("weak")), "{log}");
+}
+
+/// A CA, an expired certificate of it, and a server's certificate of version 1, with its address as the common name.
+const OLD_CERTIFICATES: &str = "
+    new='openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+    $new -x509 -subj /CN=ca -keyout ca.key -out ca.crt
+    openssl x509 -in ca.crt -signkey ca.key -days 0 -out expired.crt
+    $new -subj /CN=127.0.0.1 -keyout server.key -out server.csr
+    openssl x509 -req -in server.csr -CA ca.crt -CAkey ca.key -set_serial 7 -sha384 -out server.crt";
+
+#[test]
+#[cfg_attr(any(missing = "postgres", missing = "initdb", missing = "openssl"), ignore = "needs postgres and openssl")]
+fn the_link_is_as_safe_as_that_of_psql() {
+    const QUERY: &str =
+        "SELECT coalesce(version, chr(45)) FROM pg_stat_ssl WHERE pid = pg_backend_pid() AND 1 = {id:int}";
+    let shop = shop(DatabaseKind::Postgres);
+    let folder = shop.folder.0.clone();
+    let made = Command::new("sh").args(["-ec", OLD_CERTIFICATES]).current_dir(&folder).output().unwrap();
+    assert!(made.status.success(), "{made:?}");
+    chown(folder.join("server.key"), Some(fs::metadata(&folder).unwrap().uid()), None).unwrap();
+    let get = |options: &str| {
+        let options = options.replace('@', &format!("{}/", folder.display()));
+        let file = origins(&shop, &format!("url = '{}?{options}'", shop.url()), &[rule("p", QUERY, "")]);
+        start(Launch::new(), &file, "").text("GET p:1")
+    };
+    let check = |options: &str, expected: &str| {
+        let reply = get(options);
+        assert!(reply.starts_with(expected), "{options}: {reply}");
+    };
+    check("ssl=true", "ORIGIN tls");
+    check("channel_binding=require", "ORIGIN login");
+    check("require_auth=!md5", "ORIGIN login");
+    check("require_auth=md5,password", "-");
+
+    let password = fs::read_to_string(folder.join("password")).unwrap();
+    let change =
+        format!("SET password_encryption = 'scram-sha-256'; ALTER ROLE shop PASSWORD '{}'", password.trim_end());
+    shop.execute(&format!("DO $$ BEGIN {change}; END $$"));
+    for setting in ["ssl = on", "ssl_cert_file = '../server.crt'", "ssl_key_file = '../server.key'"] {
+        shop.execute(&format!("ALTER SYSTEM SET {setting}"));
+    }
+    shop.execute("SELECT pg_reload_conf()");
+    wait_until("the default mode encrypts", || get("") == "TLSv1.3");
+    check("sslrootcert=@ca.crt", "TLSv1.3");
+    check("sslmode=verify-full&sslrootcert=@ca.crt", "TLSv1.3");
+    check("sslmode=verify-ca&sslrootcert=@expired.crt", "ORIGIN tls");
+    check("channel_binding=require&require_auth=scram-sha-256", "TLSv1.3");
+    check("ssl=true&ssl_max_protocol_version=TLSv1.2", "TLSv1.2");
+}
+
+#[test]
+fn a_security_option_that_cannot_be_honoured_stops_the_start() {
+    for (scheme, name, value) in [
+        ("postgres", "sslcrl", "revoked.crl"),
+        ("postgres", "gssencmode", "require"),
+        ("postgres", "channel_binding", "yes"),
+        ("postgres", "require_auth", "md5,!none"),
+        ("postgres", "sslMode", "require"),
+        ("mysql", "ssl_mode", "REQUIRED"),
+        ("mysql", "useSSL", "true"),
+    ] {
+        let launch =
+            Launch::new().file("origins.toml", format!("[origin.a]\nurl = '{scheme}://db.invalid/a?{name}={value}'"));
+        let args = format!("--bind 127.0.0.1 --port {} --origins origins.toml", launch.port());
+        let output = launch.args(&args).run();
+        assert!(output.stderr.contains(&format!("security option: {name} is not supported")), "{output:?}");
+    }
 }

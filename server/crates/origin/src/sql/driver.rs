@@ -97,9 +97,9 @@ impl PostgresAttempts {
         // That is the code for a refusal by `pg_hba.conf`. A wrong password has another one.
         let is_refused =
             |error: &sqlx::Error| error.as_database_error().and_then(|it| it.code()).is_some_and(|it| it == "28000");
-        match (open(self.first.clone()).await, &self.fallback) {
+        match (self.attempt(&self.first, &open).await, &self.fallback) {
             (Err(error), Some(fallback)) if is_tls_failure(&error) || is_refused(&error) => {
-                open(fallback.clone()).await
+                self.attempt(fallback, &open).await
             }
             (result, _) => result,
         }

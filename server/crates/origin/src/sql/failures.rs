@@ -13,6 +13,11 @@ pub(super) fn is_locked(error: &sqlx::Error) -> bool {
 }
 
 pub(super) fn connect_error(error: sqlx::Error) -> LoadError {
+    if let sqlx::Error::Configuration(cause) = &error
+        && let Some(of_login) = cause.downcast_ref::<LoadError>()
+    {
+        return of_login.clone();
+    }
     let kind = match error.as_database_error().and_then(|it| Some((it.code()?, it.message()))) {
         Some((code, _)) if code.starts_with("28") => FailureKind::Login,
         // PgBouncer has this one code for all its errors.

@@ -7,6 +7,7 @@ use super::failures::query_error;
 use super::rows::{HELD_ROWS_MAX, Row, RowSink, SqlValue, unreadable};
 use super::session_settings::set_up_mysql;
 use super::statement::{QueryOutcome, ResultColumn, Statement};
+use super::tls::with_valid_authorities;
 use crate::error::{FailureKind, LoadError};
 use futures_util::TryStreamExt;
 use sqlx::mysql::{MySqlColumn, MySqlConnectOptions, MySqlConnection, MySqlRow};
@@ -46,7 +47,7 @@ struct Decoder {
 
 impl MySqlSession {
     pub(super) async fn open(address: &MySqlAddress, timeout: Duration) -> sqlx::Result<MySqlSession> {
-        let mut connection = address.options.connect().await?;
+        let mut connection = with_valid_authorities(&address.options).connect().await?;
         let is_mariadb = set_up_mysql(&mut connection, timeout).await?;
         let zone_suffix = match address.time_zone.as_deref() {
             None | Some("+00:00" | "UTC") => "Z",

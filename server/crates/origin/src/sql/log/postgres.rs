@@ -19,7 +19,6 @@ mod prerequisites;
 mod publication;
 mod server;
 mod session;
-mod socket;
 mod stream;
 mod wire;
 

@@ -5,6 +5,7 @@ use crate::error::{FailureKind, LoadError};
 use crate::sql::failures::{connect_error, query_error};
 use crate::sql::log::{LogError, LogPosition, Prerequisite};
 use crate::sql::session_settings::{OF_MYSQL_CAPTURE, set_up_mysql};
+use crate::sql::tls::with_valid_authorities;
 use larder_capture::TableName;
 use sqlx::mysql::{MySqlConnectOptions, MySqlConnection, MySqlDatabaseError, MySqlRow};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, Row};
@@ -98,7 +99,8 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) async fn connect(options: &MySqlConnectOptions) -> Result<Server, LogError> {
-        let mut connection = options.connect().await.map_err(|error| LogError::Failed(connect_error(error)))?;
+        let mut connection =
+            with_valid_authorities(options).connect().await.map_err(|error| LogError::Failed(connect_error(error)))?;
         let is_mariadb = set_up_mysql(&mut connection, SERVER_TIMEOUT).await.map_err(failed)?;
         connection.execute(OF_MYSQL_CAPTURE).await.map_err(failed)?;
         let query = AssertSqlSafe(format!("SELECT {IDENTITY}, CURRENT_USER()"));

@@ -6,7 +6,7 @@ use super::rows::uuid;
 use super::server::{DENIED, IDENTITY, LogStatus, Server, split_position};
 use crate::error::{FailureKind, LoadError, describe, is_tls};
 use crate::sql::log::{LogError, LogEvent, LogSettings, LogStream};
-use crate::sql::tls::{TlsSettings, system_authorities};
+use crate::sql::tls::{TlsSettings, system_authorities, valid_authorities};
 use futures_util::StreamExt;
 use mysql_async::binlog::events::{Event, GtidEvent};
 use mysql_async::prelude::Queryable;
@@ -78,7 +78,7 @@ impl StreamAddress {
         let is_verifying = matches!(mode, MySqlSslMode::VerifyCa | MySqlSslMode::VerifyIdentity);
         let authorities = match settings.ca_file.clone().or_else(|| file(&["sslca", "ssl-ca"])) {
             _ if !is_verifying => Some(PLACEHOLDER_CA.as_bytes().to_vec()),
-            Some(path) => larder_base::text_file::read_bytes(&path).ok(),
+            Some(path) => larder_base::text_file::read_raw(&path).ok().map(|text| valid_authorities(&text)),
             None => system_authorities().ok(),
         };
         let authorities = authorities.ok_or_else(|| LogError::Missing(unusable_address()))?;

@@ -108,7 +108,7 @@ impl LoadServer {
             let problem = format!("loads reach another {difference} than the one whose log is read");
             return Err(missing(problem, "let url name the database of capture-url, or one physical standby of it"));
         }
-        let address = PostgresAttempts { first: address.first.clone(), fallback: address.fallback.clone() };
+        let address = address.clone();
         let found = LoadServer { address, timeout: settings.timeout, server, log_timeline: log.timeline };
         found.check(&mut session).await?;
         if settings.is_separate {

@@ -1,14 +1,11 @@
-//! The replication connection: its login, its messages, and simple queries.
+//! The replication connection: its start, its messages, and simple queries.
 
 use super::pgoutput::Cursor;
 use super::session::{TextRow, missing, unexpected};
-use super::socket::{self, HiddenOptions, Socket};
 use crate::error::{FailureKind, LoadError, describe};
 use crate::sql::failures::connect_error;
 use crate::sql::log::LogError;
-use crate::sql::tls::PostgresAttempts;
-use postgres_protocol::authentication::md5_hash;
-use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
+use crate::sql::tls::{PostgresAttempts, Socket};
 use sqlx::postgres::PgConnectOptions;
 use std::fmt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -76,29 +73,25 @@ pub(super) fn disconnected(cause: impl fmt::Display) -> LogError {
     LogError::Failed(LoadError::from(FailureKind::Disconnected).caused_by(cause))
 }
 
-fn login_failure(cause: impl fmt::Display) -> LogError {
-    LogError::Failed(LoadError::from(FailureKind::Login).caused_by(cause))
-}
-
 impl Wire {
     /// Connects and logs in, in the same one or two ways as [`PostgresAttempts::connect`].
     pub(super) async fn open(address: &PostgresAttempts) -> Result<Wire, LogError> {
-        let mut result = Wire::attempt(&address.first).await;
+        let mut result = Wire::attempt(address, &address.first).await;
         let may_be_about_tls = match &result {
             Ok(Err(refusal)) => refusal.code == "28000",
             Err(LogError::Failed(error)) => error.kind == FailureKind::Tls,
             _ => false,
         };
         if may_be_about_tls && let Some(fallback) = &address.fallback {
-            result = Wire::attempt(fallback).await;
+            result = Wire::attempt(address, fallback).await;
         }
         result?.map_err(|refusal| refusal.into_error(FailureKind::Unreachable))
     }
 
-    async fn attempt(options: &PgConnectOptions) -> Result<Result<Wire, Refusal>, LogError> {
-        let hidden = HiddenOptions::of(options);
-        let socket = socket::open(options, &hidden).await.map_err(|error| LogError::Failed(connect_error(error)))?;
-        let mut wire = Wire { socket, input: Vec::new(), taken: 0 };
+    async fn attempt(
+        address: &PostgresAttempts,
+        options: &PgConnectOptions,
+    ) -> Result<Result<Wire, Refusal>, LogError> {
         let user = options.get_username();
         let mut startup = PROTOCOL.to_vec();
         for (name, value) in [
@@ -114,51 +107,18 @@ impl Wire {
             }
         }
         startup.push(0);
-        wire.send(b"", &startup).await?;
-        let mut scram = None;
+        let (socket, input) =
+            address.log_in(options, &startup).await.map_err(|error| LogError::Failed(connect_error(error)))?;
+        let mut wire = Wire { socket, input, taken: 0 };
         loop {
             match wire.receive().await? {
-                (b'R', request) => wire.authenticate(&request, user, &hidden.password, &mut scram).await?,
                 (b'E', body) => return Ok(Err(Refusal::parse(&body))),
-                (b'Z', _) if scram.is_some() => return Err(login_failure("the server has not finished SCRAM")),
                 (b'Z', _) => return Ok(Ok(wire)),
                 _ => {}
             }
         }
     }
 
-    /// Answers one request of the login. `scram` is an exchange that has begun and not ended.
-    async fn authenticate(
-        &mut self,
-        request: &[u8],
-        user: &str,
-        password: &[u8],
-        scram: &mut Option<ScramSha256>,
-    ) -> Result<(), LogError> {
-        let mut request = Cursor(request);
-        let answer = match (request.u32()?, scram.as_mut()) {
-            (0, None) => return Ok(()),
-            (3, None) => [password, &[0]].concat(),
-            (5, None) => format!("{}\0", md5_hash(user.as_bytes(), password, request.array()?)).into_bytes(),
-            (10, None) => {
-                let first = scram.insert(ScramSha256::new(password, ChannelBinding::unsupported())).message();
-                [SCRAM_SHA_256.as_bytes(), &[0], &(first.len() as u32).to_be_bytes(), first].concat()
-            }
-            (11, Some(exchange)) => {
-                exchange.update(request.0).map_err(login_failure)?;
-                exchange.message().to_vec()
-            }
-            (12, Some(exchange)) => {
-                exchange.finish(request.0).map_err(login_failure)?;
-                *scram = None;
-                return Ok(());
-            }
-            (method, _) => return Err(login_failure(format!("the authentication request {method} is not supported"))),
-        };
-        self.send(b"p", &answer).await
-    }
-
-    /// Only the first message has an empty tag.
     pub(super) async fn send(&mut self, tag: &[u8], body: &[u8]) -> Result<(), LogError> {
         let message = [tag, &(body.len() as u32 + 4).to_be_bytes(), body].concat();
         self.socket.write_all(&message).await.map_err(disconnected)?;

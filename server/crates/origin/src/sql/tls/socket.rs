@@ -1,9 +1,11 @@
-//! The socket of the replication connection, which the driver of loads cannot open.
+//! A socket to PostgreSQL, with the checks of certificates that `psql` makes.
 //!
-//! It takes all its settings from the driver's options, so that a URL means the same for both.
+//! It takes its settings from the driver's options, so that a URL means the same for both.
 
+use super::demands::Demands;
 use larder_tls::authorities::Authorities;
-use larder_tls::context::{ClientConfig, origin_config, origin_config_with_certificate};
+use larder_tls::certificate::channel_binding_hash;
+use larder_tls::context::{ClientConfig, postgres_config};
 use larder_tls::pem::PemFile;
 use larder_tls::verifier::ServerCheck;
 use percent_encoding::percent_decode_str;
@@ -21,18 +23,27 @@ use tokio_rustls::TlsConnector;
 /// The message that asks for TLS.
 const TLS_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 
-pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(in crate::sql) trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
 
-/// The options that the driver shows only as parts of a URL.
-pub(super) struct HiddenOptions {
+/// An open socket, and what its login needs.
+pub(super) struct ServerSocket {
+    pub(super) stream: Box<dyn Socket>,
+    pub(super) user: String,
     pub(super) password: Vec<u8>,
+    /// For channel binding. `None` without TLS.
+    pub(super) certificate_hash: Option<Vec<u8>>,
+}
+
+/// The options that the driver shows only as parts of a URL.
+struct HiddenOptions {
+    password: Vec<u8>,
     query: HashMap<String, String>,
 }
 
 impl HiddenOptions {
-    pub(super) fn of(options: &PgConnectOptions) -> HiddenOptions {
+    fn of(options: &PgConnectOptions) -> HiddenOptions {
         // The driver panics if these two have characters that a URL reserves.
         let url = options.clone().username("user").host("host").to_url_lossy();
         let password = percent_decode_str(url.password().unwrap_or_default()).collect();
@@ -43,34 +54,44 @@ impl HiddenOptions {
     fn pem(&self, option: &str) -> sqlx::Result<Option<Vec<u8>>> {
         let Some(value) = self.query.get(option) else { return Ok(None) };
         Ok(Some(match value.strip_prefix("file: ") {
-            Some(path) => larder_base::text_file::read_bytes(path.as_ref())?,
+            Some(path) => larder_base::text_file::read_raw(path.as_ref())?,
             None => value.clone().into_bytes(),
         }))
     }
 }
 
 /// Connects, with TLS as the options demand. The errors are the driver's.
-pub(super) async fn open(options: &PgConnectOptions, hidden: &HiddenOptions) -> sqlx::Result<Box<dyn Socket>> {
+pub(super) async fn open(options: &PgConnectOptions, demands: &Demands) -> sqlx::Result<ServerSocket> {
+    let hidden = HiddenOptions::of(options);
+    let opened = |stream: Box<dyn Socket>| ServerSocket {
+        stream,
+        user: options.get_username().to_owned(),
+        password: hidden.password.clone(),
+        certificate_hash: None,
+    };
     let host = options.get_host().trim_matches(['[', ']']);
     let folder = options.get_socket().map(|it| it.as_path()).or_else(|| host.starts_with('/').then(|| Path::new(host)));
     if let Some(folder) = folder {
-        return open_local(&folder.join(format!(".s.PGSQL.{}", options.get_port()))).await;
+        return open_local(&folder.join(format!(".s.PGSQL.{}", options.get_port()))).await.map(opened);
     }
     let address = hidden.query.get("hostaddr").map_or(host, String::as_str);
     let mut socket = TcpStream::connect((address, options.get_port())).await?;
     socket.set_nodelay(true)?;
     let mode = options.get_ssl_mode();
     if matches!(mode, PgSslMode::Disable | PgSslMode::Allow) {
-        return Ok(Box::new(socket));
+        return Ok(opened(Box::new(socket)));
     }
     socket.write_all(&TLS_REQUEST).await?;
     match socket.read_u8().await? {
         b'S' => {
             let name = ServerName::try_from(host.to_owned()).map_err(tls_error)?;
-            let connector = TlsConnector::from(Arc::new(tls_config(mode, hidden)?));
-            Ok(Box::new(connector.connect(name, socket).await?))
+            let connector = TlsConnector::from(Arc::new(tls_config(mode, &hidden, demands)?));
+            let stream = connector.connect(name, socket).await?;
+            let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+            let certificate_hash = certificate.and_then(channel_binding_hash);
+            Ok(ServerSocket { certificate_hash, ..opened(Box::new(stream)) })
         }
-        b'N' if matches!(mode, PgSslMode::Prefer) => Ok(Box::new(socket)),
+        b'N' if matches!(mode, PgSslMode::Prefer) => Ok(opened(Box::new(socket))),
         _ => Err(tls_error("the server does not support TLS")),
     }
 }
@@ -89,7 +110,7 @@ fn tls_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> sqlx
     sqlx::Error::Tls(Box::new(io::Error::other(error)))
 }
 
-fn tls_config(mode: PgSslMode, hidden: &HiddenOptions) -> sqlx::Result<ClientConfig> {
+fn tls_config(mode: PgSslMode, hidden: &HiddenOptions, demands: &Demands) -> sqlx::Result<ClientConfig> {
     let file = |option: &'static str| -> sqlx::Result<Option<PemFile>> {
         let Some(text) = hidden.pem(option)? else { return Ok(None) };
         let path = hidden.query.get(option).and_then(|value| value.strip_prefix("file: ")).unwrap_or("its value");
@@ -100,17 +121,18 @@ fn tls_config(mode: PgSslMode, hidden: &HiddenOptions) -> sqlx::Result<ClientCon
         found.map(Arc::new).map_err(|problem| tls_error(problem.of("sslrootcert")))
     };
     let check = match mode {
-        PgSslMode::VerifyFull => ServerCheck::AuthorityAndHost(authorities()?),
+        PgSslMode::VerifyFull => ServerCheck::AuthorityAndPostgresHost(authorities()?),
         PgSslMode::VerifyCa => ServerCheck::Authority(authorities()?),
         _ => ServerCheck::Nothing,
     };
-    match (file("sslcert")?, file("sslkey")?) {
-        (Some(chain), Some(key)) => {
-            origin_config_with_certificate(check, ("sslcert", &chain), ("sslkey", &key)).map_err(tls_error)
-        }
-        (None, None) => Ok(origin_config(check)),
-        _ => Err(tls_error("sslcert and sslkey must be given together")),
-    }
+    let files = match (file("sslcert")?, file("sslkey")?) {
+        (Some(chain), Some(key)) => Some((chain, key)),
+        (None, None) => None,
+        _ => return Err(tls_error("sslcert and sslkey must be given together")),
+    };
+    let mut config = postgres_config(check, files, &demands.key_password, demands.protocol).map_err(tls_error)?;
+    config.enable_sni = !demands.omits_server_name;
+    Ok(config)
 }
 
 #[cfg(test)]
