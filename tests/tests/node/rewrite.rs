@@ -91,3 +91,25 @@ fn redis_starts_from_the_file_of_a_promoted_replica() {
     assert!(!text.contains("replicaof"), "{text}");
     check_redis_starts(&text);
 }
+
+#[test]
+fn changes_to_what_an_included_file_sets_are_saved() {
+    let folder = TempFolder::create();
+    let lines =
+        "user app on >one +get\nuser gone on >two\nuser same on >hush\nrule a: lease on\ntimeout 500\nsave 900 1\n";
+    let included = folder.write("included.conf", lines);
+    let mut node = start(&format!("timeout 400\nsave 800 1\nuser own on\ninclude {included}\n"));
+    for (change, reply) in [
+        ("ACL SETUSER new on", "OK"),
+        ("ACL SETUSER app +set", "OK"),
+        ("ACL DELUSER gone", "1"),
+        ("CACHE.RULE SET a: ttl-jitter 5%", "OK"),
+        ("CONFIG SET timeout 600 save '700 1'", "OK"),
+    ] {
+        node.check(change, reply);
+        let text = rewrite(&mut node, &["rule", "timeout", "save"]);
+        assert_eq!(start(&text).text("ACL LIST"), node.text("ACL LIST"), "{text}");
+        assert!(!text.contains("user same"), "{text}");
+    }
+    assert_eq!(fs::read_to_string(included).unwrap(), lines);
+}
