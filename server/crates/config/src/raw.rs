@@ -1,7 +1,7 @@
 //! Settings as the user wrote them, with their sources, before validation.
 
 use super::table::{self, Setting, SettingId};
-use super::{quoting, suggest};
+use super::{no_effect, quoting, suggest};
 use larder_base::{secret, text_file};
 use std::ffi::OsString;
 use std::fmt;
@@ -171,6 +171,22 @@ pub fn similar_setting(name: &str) -> Option<&'static str> {
     suggest::nearest(name, SettingId::all().flat_map(|id| id.row().names()))
 }
 
+/// Whether an unknown name may be meant as a setting that protects the node. Ignoring it would leave the node open.
+pub(super) fn resembles_protection(name: &str) -> bool {
+    let name = name.to_ascii_lowercase().replace('_', "-");
+    let protects = |id: SettingId| {
+        let row = id.row();
+        // Any other port is similar to that of TLS.
+        let is_about_tls = row.table == "tls" && row.name != "tls-port";
+        row.secret
+            || row.table == "security"
+            || is_about_tls
+            || ["bind", "protected-mode", "unixsocketperm"].contains(&row.name)
+    };
+    ["acl-", "ssl-", "tls-"].into_iter().any(|start| name.starts_with(start))
+        || similar_setting(&name).and_then(table::find).is_some_and(protects)
+}
+
 impl fmt::Display for ConfigError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}: {}", self.location, self.problem)?;
@@ -198,7 +214,8 @@ pub fn split_args(id: SettingId, text: &str) -> Result<Vec<String>, &'static str
 /// Reads the environment variables that start with `LARDER_`.
 ///
 /// An empty variable counts as not set, because container templates omit variables that way. Those of secrets are noted
-/// in [`ParsedSource::empty_secrets`]. Unknown variables cause only a notice. Those that Kubernetes sets for a service
+/// in [`ParsedSource::empty_secrets`]. Unknown variables cause only a notice, unless they are about security.
+/// Those that Kubernetes sets for a service
 /// such as `larder` or `larder-admin` are ignored: `LARDER_SERVICE_HOST`, `LARDER_ADMIN_PORT=tcp://...` and others.
 pub fn variables(env: impl Iterator<Item = (OsString, OsString)>) -> (ParsedSource, Option<OsString>) {
     let (mut parsed, mut file) = (ParsedSource::default(), None);
@@ -268,8 +285,19 @@ fn variable(name: &str, value: OsString, parsed: &mut ParsedSource) {
         }
         (Some(_), None) => parsed.errors.push(ConfigError::new(name, "its value is not UTF-8")),
         (None, Some(text)) if is_service_address(name, text) || is_service_detail(name) => {}
+        (None, _) if is_unknown_protection(name) => {
+            let problem = "there is no such setting, and ignoring it may leave the node open; correct or unset it";
+            parsed.errors.push(ConfigError::new(name, problem));
+        }
         (None, _) => parsed.notices.push(unknown_variable(name)),
     }
+}
+
+/// Scripts and origins have variables of their own, such as `LARDER_BIN` and `LARDER_SHOP_PASSWORD`.
+fn is_unknown_protection(variable: &str) -> bool {
+    let name = variable.trim_start_matches("LARDER_").replace('_', "-");
+    let may_be_foreign = name.len() <= 5 || name.ends_with("PASSWORD");
+    !may_be_foreign && no_effect::notice_of_other_server(&name).is_none() && resembles_protection(&name)
 }
 
 /// Whether a variable has the address of a service, as Kubernetes and Docker's links set it.

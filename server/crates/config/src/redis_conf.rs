@@ -78,7 +78,7 @@ fn directive(mut args: Vec<String>, source: SettingSource, depth: usize, parsed:
         },
         (None, None) => match no_effect::notice_of_other_server(&name) {
             Some(notice) => parsed.notices.push(format!("{source}: {notice}")),
-            None if resembles_protection(&name) => {
+            None if raw::resembles_protection(&name) || has_security_word(&name) => {
                 parsed.errors.push(ConfigError::unknown_setting(source, &name, ""));
             }
             None => parsed.unknown.push(ConfigError::unknown_setting(source, &name, "")),
@@ -86,10 +86,11 @@ fn directive(mut args: Vec<String>, source: SettingSource, depth: usize, parsed:
     }
 }
 
-/// Whether a name may be a misspelled setting that protects the node. Ignoring the line would leave the node open.
-fn resembles_protection(name: &str) -> bool {
-    let similar = raw::similar_setting(name).and_then(table::find);
-    similar.is_some_and(|id| id.row().secret || id.row().table == "security" || id.row().name == "bind")
+/// Whether an unknown name may be that of a protection in another server or version.
+fn has_security_word(name: &str) -> bool {
+    const WORDS: &[&str] =
+        &["acl", "auth", "cert", "ciphers", "encryption", "pass", "password", "secret", "ssl", "tls"];
+    name.to_ascii_lowercase().split(['-', '_', '.', '=']).any(|word| WORDS.contains(&word))
 }
 
 /// Reads included files. As in Redis, relative paths start at the working directory, and a pattern may match no file.
@@ -398,9 +399,9 @@ mod tests {
     #[test]
     fn rewritten_values_parse_back() {
         for id in SettingId::all() {
-            let value = id.row().kind.default(&super::super::machine::HostResources { memory: 1 << 33, cores: 3 });
+            let value = id.row().kind.default(&HostResources { memory: 1 << 33, cores: 3 });
             let parsed = read(Path::new("redis.conf"), &rewrite("", &[(id, value.clone())]));
-            let machine = super::super::machine::HostResources { memory: 0, cores: 1 };
+            let machine = HostResources { memory: 0, cores: 1 };
             let mut back = id.row().kind.default(&machine);
             for entry in &parsed.entries {
                 let words: Vec<&str> = entry.args.iter().map(String::as_str).collect();

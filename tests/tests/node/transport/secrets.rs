@@ -139,3 +139,20 @@ fn the_password_of_a_key_comes_from_a_file() {
     let node = launch(SECRET).node();
     certificates.client(&node, &port, Some(&certificates.node)).check("PING", "PONG");
 }
+
+#[test]
+fn an_unknown_setting_about_security_stops_the_start() {
+    let with_args = |launch: Launch| {
+        let args = format!("--bind 127.0.0.1 --port {}", launch.port());
+        launch.args(&args)
+    };
+    for name in ["tls-crl-file", "tls-replicaton", "tsl-replication", "ldap.auth_enabled"] {
+        let output = with_args(Launch::new().file("a.conf", format!("{name} yes")).args("a.conf")).run();
+        assert!(!output.status.success() && output.stderr.contains(name), "{output:?}");
+    }
+    for name in ["LARDER_REQUIRE_PASS", "LARDER_TLS_CRL_FILE", "LARDER_ACL_FILE"] {
+        let output = with_args(Launch::new().env(name, "x")).run();
+        assert!(!output.status.success() && output.stderr.contains(name), "{output:?}");
+    }
+    with_args(Launch::new().env("LARDER_BIN", "x").env("LARDER_SHOP_PASSWORD", "x")).node().check("PING", "PONG");
+}
