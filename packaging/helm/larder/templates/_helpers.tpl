@@ -28,9 +28,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ index . 1 }}.{{ include "larder.name" (index . 0) }}-nodes.{{ (index . 0).Release.Namespace }}.svc
 {{- end }}
 
-{{/* The settings with passwords, as YAML. Arguments would show them to everyone who may read pods. */}}
+{{/* The settings with passwords, as YAML. Arguments would show them to everyone who may read pods. A test compares the names with the table of settings. */}}
 {{- define "larder.secretSettings" -}}
-{{ pick .Values.settings "user" "requirepass" "cluster-secret" "masterauth" "primaryauth" "tls-key-file-pass" "tls-client-key-file-pass" | toYaml }}
+{{ pick .Values.settings "user" "requirepass" "cluster-secret" "masterauth" "primaryauth" "site-password" "tls-key-file-pass" "tls-client-key-file-pass" | toYaml }}
 {{- end }}
 
 {{/* The variable of a setting. */}}

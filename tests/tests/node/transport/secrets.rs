@@ -156,3 +156,18 @@ fn an_unknown_setting_about_security_stops_the_start() {
     }
     with_args(Launch::new().env("LARDER_BIN", "x").env("LARDER_SHOP_PASSWORD", "x")).node().check("PING", "PONG");
 }
+
+#[test]
+fn the_chart_and_the_manual_list_the_secrets_of_the_table() {
+    let mut expected: Vec<&str> = secret_settings().into_iter().map(|(name, _)| name).collect();
+    expected.sort_unstable();
+    for (text, start, quote) in [
+        (include_str!("../../../../packaging/helm/larder/templates/_helpers.tpl"), "{{ pick .Values.settings", '"'),
+        (include_str!("../../../../docs/operate/security.md"), "The secret settings are", '`'),
+    ] {
+        let line = text.lines().find(|line| line.starts_with(start)).expect(start);
+        let mut listed: Vec<&str> = line.split(quote).skip(1).step_by(2).collect();
+        listed.sort_unstable();
+        assert_eq!(listed, expected, "{line}");
+    }
+}
