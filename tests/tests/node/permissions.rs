@@ -191,3 +191,24 @@ fn random_rules_permit_the_same_as_in_redis() {
     }
     assert!(permitted > cases / 10 && permitted < cases, "{permitted} of {cases} are permitted");
 }
+
+#[test]
+fn categories_cover_the_commands_that_redis_lacks() {
+    let mut node = Node::start_with(&[]);
+    for (rules, call, is_permitted) in [
+        ("~* +@all -@string", "CACHE.GET a", false),
+        ("~* +@all -@string", "CACHE.SET a 1", false),
+        ("~* +@all -@string", "CACHE.FILL a 1 1", false),
+        ("~* +@all -@string", "CACHE.FAIL a 1 GET", false),
+        ("~* +@all -@string", "CACHE.TAG a t", true),
+        ("~* +@cache", "CACHE.GET a", true),
+        ("%W~* +@all", "CACHE.SET a 1", true),
+        ("~* +@read +@write", "CACHE.SITE APPLY a b", false),
+        ("~* +@read +@write", "CACHE.SITE CLEAR a b", false),
+        ("~* +@all -@write", "CACHE.SITE APPLY a b", false),
+        ("~* +cache.site +@write", "CACHE.SITE APPLY a b", true),
+    ] {
+        node.check(&format!("ACL SETUSER u reset {rules}"), "OK");
+        assert_eq!(node.text(&format!("ACL DRYRUN u {call}")) == "OK", is_permitted, "{rules}: {call}");
+    }
+}

@@ -34,7 +34,7 @@ const FLAGS: Command = Command {
     run: flags,
     summary: "Sets the flags that memcached clients see with a value. Returns whether the key exists.",
     args: &[key("key", KeyAccess::Update), int("flags")],
-    flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST),
+    flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST).union(Flags::STRING),
     sites: SiteEffect::Fill,
     ..MEMCACHED
 };

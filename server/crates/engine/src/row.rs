@@ -587,6 +587,7 @@ impl Command {
             "@slow" => !flags.contains(Flags::FAST) && self.group != CommandGroup::Json,
             "@blocking" => flags.contains(Flags::BLOCKING),
             "@dangerous" => flags.intersects(Flags::ADMIN | Flags::ADMIN_CATEGORY | Flags::DANGEROUS),
+            "@string" => flags.contains(Flags::STRING),
             "@connection" => flags.contains(Flags::CONNECTION),
             "@set" | "@sortedset" | "@list" => flags.contains(Flags::COLLECTIONS),
             _ => false,

@@ -8,7 +8,7 @@ use larder_tests::{Node, free_address};
 const READS: &[&str] =
     &["get b:1", "gets b:1", "get a:1 b:1", "mg b:1 v", "mg b:1 v R30", "mg b:1 v N30", "mg Yjox b v", "me b:1"];
 
-/// Requests that change it. Their replies can reveal its value, so they need permission to read, too.
+/// Requests that change it.
 const WRITES: &[&str] = &[
     "set b:1 0 0 1|1",
     "add b:1 0 0 1|1",
@@ -17,18 +17,15 @@ const WRITES: &[&str] = &[
     "prepend b:1 0 0 1|1",
     "cas b:1 0 0 1 1|1",
     "delete b:1",
-    "incr b:1 1",
-    "decr b:1 1",
-    "touch b:1 100",
-    "gat 100 b:1",
-    "gats 100 b:1",
-    "mg b:1 v T100",
     "ms b:1 1|1",
     "ms Yjox 1 b|1",
     "md b:1",
     "md b:1 I",
-    "ma b:1 v",
 ];
+
+/// Changes that can reveal its value, so they need permission to read, too.
+const UPDATES: &[&str] =
+    &["incr b:1 1", "decr b:1 1", "touch b:1 100", "gat 100 b:1", "gats 100 b:1", "mg b:1 v T100", "ma b:1 v"];
 
 /// Rules, and whether they permit `READS`, `WRITES`, `flush_all` and `stats`.
 const MEMCACHED_USERS: &[(&str, [bool; 4])] = &[
@@ -37,7 +34,8 @@ const MEMCACHED_USERS: &[(&str, [bool; 4])] = &[
     ("~* +@all -@write", [true, false, false, true]),
     ("~a:* +@all -@dangerous", [false, false, false, true]),
     ("%R~* +@all -@dangerous", [true, false, false, true]),
-    ("%W~* +@all -@dangerous", [false, false, false, true]),
+    ("%W~* +@all -@dangerous", [false, true, false, true]),
+    ("~* +@all -@string -@dangerous", [false, false, false, true]),
     ("db=1 ~* +@all", [false, false, false, true]),
     ("db=0 ~a:* +@all -@dangerous (db=1 ~b:* +@all)", [false, false, false, true]),
     ("db=1 ~a:* +@all (db=0 ~?:1 +@all)", [true, true, true, true]),
@@ -48,9 +46,10 @@ fn memcached_clients_have_the_permissions_of_their_user() {
     let address = free_address();
     let mut node = Node::start_with(&[("--memcached-port", &address.port().to_string())]);
     node.check_all(&["ACL SETUSER admin on nopass ~* +@all", "AUTH admin x"], "OK");
-    let kinds: [&[&str]; 4] = [READS, WRITES, &["flush_all"], &["stats", "stats settings"]];
+    let kinds: [&[&str]; 5] = [READS, WRITES, UPDATES, &["flush_all"], &["stats", "stats settings"]];
     for logs_in in [false, true] {
-        for (rules, permissions) in MEMCACHED_USERS {
+        for &(rules, [reads, writes, flushes, stats]) in MEMCACHED_USERS {
+            let permissions = [reads, writes, reads && writes, flushes, stats];
             let default = if logs_in { ">other ~* +@all".to_owned() } else { format!("nopass {rules}") };
             node.check(&format!("ACL SETUSER default reset on {default}"), "OK");
             node.check(&format!("ACL SETUSER u reset on >p {rules}"), "OK");
@@ -66,8 +65,8 @@ fn memcached_clients_have_the_permissions_of_their_user() {
                     let context = format!("{rules}, logged in: {logs_in}, {line}: {reply}");
                     assert_eq!(reply.contains("SERVER_ERROR NOPERM "), !is_permitted, "{context}");
                     assert_eq!(reply.contains("ERROR"), !is_permitted, "{context}");
+                    assert!(reads && is_permitted || !reply.contains("31415926535"), "{context}");
                     if !is_permitted {
-                        assert!(!reply.contains("31415926535"), "{context}");
                         assert_eq!((node.int("GET b:1"), node.int("TTL b:1")), (31_415_926_535, -1), "{context}");
                     }
                 }

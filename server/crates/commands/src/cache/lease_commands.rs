@@ -18,7 +18,7 @@ pub const GET: Command = Command {
         key("key", KeyAccess::Read),
         one_of("wish", &[int("milliseconds").after("LEASE"), int("milliseconds").after("REFRESH")]).optional(),
     ],
-    flags: Flags::READONLY.union(Flags::FAST),
+    flags: Flags::READONLY.union(Flags::FAST).union(Flags::STRING),
     ..CACHE
 };
 
@@ -27,7 +27,7 @@ pub const FILL: Command = Command {
     run: fill,
     summary: "Sets a key under the lease with this token, unless the key was set, deleted or leased again since.",
     args: &[key("key", KeyAccess::Update), int("token"), text("value"), EXPIRATION, RETENTION, TAGS],
-    flags: Flags::WRITE.union(Flags::DENYOOM),
+    flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::STRING),
     sites: SiteEffect::Fill,
     ..CACHE
 };
@@ -38,7 +38,7 @@ pub const FAIL: Command = Command {
     summary: "Releases the lease with this token after a failed load. Returns whether it was the key's lease, or with `GET` the \
               value that may be served instead.",
     args: &[key("key", KeyAccess::Read), int("token"), token("get", "GET").optional()],
-    flags: Flags::FAST,
+    flags: Flags::FAST.union(Flags::STRING),
     sites: SiteEffect::Local,
     ..CACHE
 };
@@ -48,7 +48,8 @@ pub const ABSENT: Command = Command {
     run: absent,
     summary: "Records that a key does not exist at the origin: sets it to its rule's absent-value.",
     args: &[key("key", KeyAccess::Update), EXPIRATION],
-    flags: Flags::WRITE.union(Flags::DENYOOM),
+    flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::STRING),
+    spec_flags: KeySpecFlags::Flags(&["RW", "update"]),
     sites: SiteEffect::Fill,
     ..CACHE
 };

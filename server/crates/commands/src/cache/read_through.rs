@@ -32,7 +32,7 @@ pub const QUERY: Command = Command {
     run: query,
     summary: "Returns the result of a named query from the origins file, and caches it under its name and arguments.",
     args: &[key("name", KeyAccess::Read), text("argument").many().optional()],
-    flags: Flags::READONLY.union(Flags::READS_THROUGH),
+    flags: Flags::READONLY.union(Flags::READS_THROUGH).union(Flags::STRING),
     ..CACHE
 };
 

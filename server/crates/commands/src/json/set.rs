@@ -336,6 +336,7 @@ fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
 
 pub(super) const PARSE: Command = Command {
     name: "CACHE.PARSE",
+    flags: GROWS.flags.union(Flags::STRING),
     run: parse,
     summary: "Turns a string with JSON text into a document. Returns whether the key exists.",
     since: "Larder 0.1",

@@ -21,7 +21,8 @@ pub const DUMP: Command = Command {
         .union(Flags::KEYSPACE)
         .union(Flags::DANGEROUS)
         .union(Flags::CHECKS_PERMISSIONS)
-        .union(OUTSIDE_TRANSACTIONS),
+        .union(OUTSIDE_TRANSACTIONS)
+        .union(Flags::STRING),
     fan_out: Some(FanOut::Scan),
     databases: DatabaseArgs::Selected,
     ..MEMCACHED

@@ -12,7 +12,11 @@ pub const GET: Command = Command {
     fast_path: Some(get_fast_path),
     summary: "Runs `get`, `gets`, `mg` or `me` for one key. Returns the text for the memcached client.",
     args: &[key("key", KeyAccess::Read), text("command"), WORDS],
-    flags: Flags::READONLY.union(Flags::FAST).union(Flags::TAKES_LEASE).union(OUTSIDE_TRANSACTIONS),
+    flags: Flags::READONLY
+        .union(Flags::FAST)
+        .union(Flags::TAKES_LEASE)
+        .union(OUTSIDE_TRANSACTIONS)
+        .union(Flags::STRING),
     ..MEMCACHED
 };
 
@@ -21,7 +25,7 @@ pub const TOUCH: Command = Command {
     run: get_and_touch,
     summary: "Runs `touch`, `gat`, `gats`, or `mg` with a new TTL, for one key. Returns the text for the memcached client.",
     args: &[key("key", KeyAccess::Update), text("command"), WORDS],
-    flags: Flags::WRITE.union(Flags::FAST).union(OUTSIDE_TRANSACTIONS),
+    flags: Flags::WRITE.union(Flags::FAST).union(OUTSIDE_TRANSACTIONS).union(Flags::STRING),
     sites: SiteEffect::Expiry,
     ..MEMCACHED
 };

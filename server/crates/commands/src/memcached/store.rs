@@ -15,7 +15,8 @@ pub const SET: Command = Command {
     summary: "Runs `set`, `add`, `replace`, `append`, `prepend`, `cas` or `ms`. The last argument is 1 if a line \
               ending followed the value. Returns the text for the memcached client.",
     args: &[key("key", KeyAccess::Update), text("command"), WORDS, text("value"), int("is-complete")],
-    flags: WRITES,
+    flags: WRITES.union(Flags::STRING),
+    spec_flags: KeySpecFlags::Flags(&["RW", "update"]),
     ..MEMCACHED
 };
 
@@ -24,7 +25,8 @@ pub const DELETE: Command = Command {
     run: delete,
     summary: "Runs `delete` or `md`. Returns the text for the memcached client.",
     args: &[key("key", KeyAccess::Delete), text("command"), WORDS],
-    flags: Flags::WRITE.union(Flags::FAST).union(OUTSIDE_TRANSACTIONS),
+    flags: Flags::WRITE.union(Flags::FAST).union(OUTSIDE_TRANSACTIONS).union(Flags::STRING),
+    spec_flags: KeySpecFlags::Flags(&["RW", "delete"]),
     sites: SiteEffect::Delete,
     ..MEMCACHED
 };
@@ -34,7 +36,7 @@ pub const INCR: Command = Command {
     run: incr,
     summary: "Runs `incr`, `decr` or `ma`. Returns the text for the memcached client.",
     args: &[key("key", KeyAccess::Update), text("command"), WORDS],
-    flags: WRITES.union(Flags::FAST),
+    flags: WRITES.union(Flags::FAST).union(Flags::STRING),
     sites: SiteEffect::Counter,
     ..MEMCACHED
 };

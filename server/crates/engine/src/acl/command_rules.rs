@@ -96,11 +96,16 @@ impl CommandRules {
         if !CATEGORIES.contains(&category) {
             return if is_foreign(category) { Ok(()) } else { Err(RuleError::UnknownCommand) };
         }
+        // Links between sites write any key without naming it. `-@write` denies that, but `+@write` does not permit it.
+        let is_affected = |info: &CommandInfo| {
+            let is_for_links = info.row.flags.contains(Flags::ADMIN | Flags::CHECKS_PERMISSIONS);
+            info.row.is_in_category(category) && !(is_for_links && is_permitted && category == "@write")
+        };
         for info in (commands.all)() {
-            if info.row.is_in_category(category) {
+            if is_affected(info) {
                 self.set_with_subcommands(info, is_permitted);
             }
-            for sub in info.subcommands.iter().filter(|sub| sub.row.is_in_category(category)) {
+            for sub in info.subcommands.iter().filter(|sub| is_affected(sub)) {
                 self.set(sub, is_permitted);
             }
         }

@@ -31,6 +31,8 @@ bitflags::bitflags! {
         const DANGEROUS = 1 << 24;
         /// Internal: the ACL category `@keyspace` for a command of another group.
         const KEYSPACE = 1 << 25;
+        /// Internal: the ACL category `@string` for a command of another group.
+        const STRING = 1 << 21;
         /// Internal: the ACL category `@connection` for a command of another group.
         const CONNECTION = 1 << 26;
         /// Internal: the command is not in the ACL category of its group.
