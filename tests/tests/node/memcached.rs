@@ -303,3 +303,12 @@ fn other_protocols_get_a_clear_log_line() {
     assert_eq!(client.read_to_end(), "");
     wait_until("the log says why", || node.log().contains("it speaks the Redis protocol"));
 }
+
+#[test]
+fn a_counter_may_have_spaces_around_it() {
+    let address = free_address();
+    let _node = Node::start_with(&[("--memcached-port", &address.port().to_string())]);
+    let mut client = MemcachedClient::connect(address);
+    client.check("set n 0 0 3| 1 ", "STORED");
+    client.check("incr n 1", "2");
+}

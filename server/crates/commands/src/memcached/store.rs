@@ -476,8 +476,8 @@ fn add(
         return Ok(Err(CounterError::Missing));
     };
     let (expiry, mut buffer) = (entry.expiry(), ValueBuffer::default());
-    // memcached pads a number that gets shorter, and such values may have been copied here.
-    let old = parse::<u64>(string::value_bytes(entry.value(), &mut buffer).trim_ascii_end());
+    // memcached skips white space around a number, and pads one that gets shorter.
+    let old = parse::<u64>(string::value_bytes(entry.value(), &mut buffer).trim_ascii());
     let Some(old) = old else { return Ok(Err(CounterError::NotNumeric)) };
     count(cx, if is_increment { MemcachedEvent::IncrHit } else { MemcachedEvent::DecrHit });
     let sum = if is_increment { old.wrapping_add(delta) } else { old.saturating_sub(delta) };
