@@ -44,6 +44,7 @@ mod shared_links;
 mod start;
 mod status;
 mod steps;
+mod tools;
 mod unequal_databases;
 mod user_changes;
 mod users;

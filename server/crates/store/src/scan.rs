@@ -4,7 +4,7 @@ use super::hash::{SLOTS_PER_STRIPE, STRIPES};
 use super::policy::lfu::random;
 use super::store::Store;
 use super::stripe::{AccessContext, CacheEntry, ExpiryMode, Stripe};
-use super::table::{SCAN_END, SlotScanPosition};
+use super::table::SlotScanPosition;
 
 /// Table lines that a call may visit for each requested key. Redis visits ten buckets.
 const LINES_PER_KEY: usize = 10;
@@ -25,16 +25,16 @@ pub(super) struct ScanCursor {
     at: SlotScanPosition,
 }
 
-const AT_BITS: u32 = SCAN_END.trailing_zeros();
-const _: () = assert!(SCAN_END == 1 << AT_BITS, "a place in a slot's order takes a whole number of bits");
+const SLOTS: u64 = (STRIPES * SLOTS_PER_STRIPE) as u64;
 
 impl ScanCursor {
-    fn of(number: u64) -> ScanCursor {
-        ScanCursor { slot: (number >> AT_BITS) as usize, at: SlotScanPosition(number & (SCAN_END - 1)) }
+    fn of(number: u64) -> Option<ScanCursor> {
+        Some(ScanCursor { slot: (number % SLOTS) as usize, at: SlotScanPosition::of_stop_number(number / SLOTS)? })
     }
 
+    /// For a position at a stop. It is below 2^31.
     fn number(self) -> u64 {
-        (self.slot as u64) << AT_BITS | self.at.0
+        self.at.to_stop_number() * SLOTS + self.slot as u64
     }
 
     fn start_of(slot: usize) -> ScanCursor {
@@ -64,7 +64,7 @@ impl Store {
     /// A full scan starts at 0. It visits every key that exists throughout the scan at least once, whatever else is
     /// added, deleted or moved. Expired keys are skipped.
     ///
-    /// A call visits about `keys_max` keys: a few more if they share a table line, and fewer if many places are empty
+    /// A call visits about `keys_max` keys: a few more to reach a short cursor, and fewer if many places are empty
     /// or expired.
     pub fn scan(
         &self,
@@ -76,7 +76,7 @@ impl Store {
     ) -> u64 {
         let db = self.database(db);
         let mut budget = ScanBudget { keys: keys_max.max(1), lines: keys_max.max(1).saturating_mul(LINES_PER_KEY) };
-        let mut cursor = ScanCursor::of(cursor);
+        let Some(mut cursor) = ScanCursor::of(cursor) else { return 0 };
         while cursor.stripe() < STRIPES {
             let number = cursor.stripe();
             match self.with_stripe(number, |stripe| scan_stripe(stripe, db, cursor, context, &mut budget, &mut visit)) {
@@ -259,16 +259,19 @@ fn scan_stripe(
         if filled != local {
             cursor = ScanCursor::start_of(cursor.slot - local + filled);
         }
-        if budget.is_done() || lines == 0 {
+        let stop = cursor.at.next_stop().filter(|_| budget.is_done());
+        if stop == Some(cursor.at) || lines == 0 && !budget.is_done() {
             return Some(cursor);
         }
-        lines -= 1;
-        budget.lines -= 1;
+        lines = lines.saturating_sub(1);
+        budget.lines = budget.lines.saturating_sub(1);
         let next = stripe.scan(db, filled, cursor.at, context, |entry| {
-            budget.keys = budget.keys.saturating_sub(1);
-            visit(entry);
+            if stop.is_none_or(|stop| stop.is_after(stripe.hasher.hash(entry.key()))) {
+                budget.keys = budget.keys.saturating_sub(1);
+                visit(entry);
+            }
         });
-        cursor = match next {
+        cursor = match next.into_iter().chain(stop).min() {
             Some(at) => ScanCursor { at, ..cursor },
             None if filled + 1 == SLOTS_PER_STRIPE => return None,
             None => ScanCursor::start_of(cursor.slot + 1),
@@ -366,7 +369,7 @@ mod tests {
         let store = store();
         (0..100).for_each(|n| set(&store, &format!("k{n}"), None));
         let mut seen = BTreeSet::new();
-        for cursor in [1, SCAN_END - 1, SCAN_END, (1 << 52) - 1, 1 << 52, u64::MAX] {
+        for cursor in [1, SLOTS - 1, SLOTS, (1 << 52) - 1, 1 << 52, u64::MAX] {
             step(&store, cursor, 10, &mut seen);
         }
     }

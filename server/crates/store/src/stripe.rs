@@ -105,7 +105,7 @@ pub struct Stripe {
     dbs: Databases,
     /// Changes that were not passed to the listener yet.
     pub(super) pending_changes: Vec<KeyChange>,
-    hasher: KeyHasher,
+    pub(super) hasher: KeyHasher,
     /// The first piece of a value whose record is not written yet, or [`NIL`].
     chain: BlockRef,
     wheel: Wheel,

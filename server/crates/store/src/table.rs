@@ -15,9 +15,12 @@ use super::fingerprints;
 use super::line_allocator::{LINE_BYTES, LineAllocator, LineRun, RUN_MAX};
 use super::prefetch_hints::{self, LineHint};
 use inline_refs::{INLINE_MAX, InlineRefs};
+pub use scan_position::SlotScanPosition;
+use scan_position::{SCAN_END, SCAN_LINE_BITS};
 use std::ptr::NonNull;
 
 mod inline_refs;
+mod scan_position;
 
 /// Keys per line.
 const WAYS: usize = 10;
@@ -70,15 +73,6 @@ pub fn matches_short_hash(hash: u64, prefix: u32, bits: u8) -> bool {
     short_hash(hash) >> (32 - bits) == prefix
 }
 
-/// A position in the `SCAN` order of a table. It stays valid while the table grows, shrinks and splits.
-///
-/// The upper 16 bits are the reversed low bits of the hash, the lower 22 bits are its top bits. Leaves split, and lines
-/// spread, in this order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SlotScanPosition(pub u64);
-
-const SCAN_LINE_BITS: u32 = 22;
-
 /// A position in the order of leaves: the reversed low bits of the hash. Leaves split and merge in this order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeafPosition(u16);
@@ -89,9 +83,6 @@ impl LeafPosition {
         LeafPosition((hash as u16).reverse_bits())
     }
 }
-
-/// One past the last [`SlotScanPosition`].
-pub const SCAN_END: u64 = 1 << (16 + SCAN_LINE_BITS);
 
 #[derive(Default)]
 pub struct SlotTable {
@@ -397,7 +388,12 @@ impl SlotTable {
         let depth = self.depth_of(number) as u32;
         let top = (from.0 & ((1 << SCAN_LINE_BITS) - 1)) << (64 - SCAN_LINE_BITS);
         let preferred_line = leaf.preferred_line(top);
-        leaf.each_preferring(preferred_line, hash_of, &mut each);
+        let is_inside_line = top > 0 && leaf.preferred_line(top - (1 << (64 - SCAN_LINE_BITS))) == preferred_line;
+        leaf.each_preferring(preferred_line, hash_of, &mut |found| {
+            if !is_inside_line || !from.is_after(hash_of(found)) {
+                each(found);
+            }
+        });
         if preferred_line + 1 < leaf.lines() {
             // The first position that belongs to the next line.
             let next = ((preferred_line as u64 + 1) << SCAN_LINE_BITS).div_ceil(u64::from(leaf.count));

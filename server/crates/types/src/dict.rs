@@ -362,15 +362,15 @@ impl<const HAS_VALUES: bool> Dict<HAS_VALUES> {
     /// A scan starts at cursor 0. It visits every key that exists from start to end at least once, whatever is added or
     /// removed meanwhile. Any other number is accepted as a cursor, too.
     pub fn scan(&self, cursor: u64, mut visit: impl FnMut(DictPosition)) -> u64 {
-        let place = cursor as u32;
-        let number = self.leaf_of(u64::from(place.reverse_bits()));
+        let number = self.leaf_of(u64::from(cursor as u32));
         let leaf = self.leaf(number);
         for slot in 0..leaf.len() {
             visit(DictPosition { leaf: number, slot: slot as u32 });
         }
         let start = u64::from(leaf.prefix.reverse_bits());
         let end = start + (1 << (CURSOR_BITS - u32::from(leaf.depth)));
-        if end >> CURSOR_BITS == 0 { end } else { 0 }
+        // Reversed, the cursor is below the number of leaves, give or take a split, as Redis's is below that of buckets.
+        (end as u32).reverse_bits().into()
     }
 
     /// Visits whole leaves, as [`Dict::scan`] does, until at least `count` keys were visited.

@@ -103,25 +103,38 @@ fn head(len: usize) -> Vec<u8> {
     reply
 }
 
-/// The cursor of a `SCAN` over all shards. The upper bits are the index of the shard, in the order of shard numbers.
-/// The lower bits are the node's own cursor.
+/// The cursor of a `SCAN` over all shards. The lower bits are the index of the shard, in the order of shard numbers. It
+/// has as few octal digits as possible, each with a bit that says whether another follows. The node's own cursor is above.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterCursor {
     pub shard: usize,
     pub inner: u64,
 }
 
-/// The number of bits in a node's own cursor: a slot and a position among its keys.
-const INNER_BITS: u32 = 52;
+/// The most octal digits of a shard's index.
+const SHARD_DIGITS_MAX: u32 = 4;
 
 impl ClusterCursor {
     pub fn parse(word: &[u8]) -> Option<ClusterCursor> {
-        let cursor = larder_base::number::parse_cursor(word)?;
-        Some(ClusterCursor { shard: (cursor >> INNER_BITS) as usize, inner: cursor & ((1 << INNER_BITS) - 1) })
+        let mut cursor = ClusterCursor { shard: 0, inner: larder_base::number::parse_cursor(word)? };
+        for _ in 0..SHARD_DIGITS_MAX {
+            let digit = cursor.inner as usize % 16;
+            cursor = ClusterCursor { shard: cursor.shard * 8 + digit % 8, inner: cursor.inner / 16 };
+            if digit < 8 {
+                break;
+            }
+        }
+        Some(cursor)
     }
 
     pub fn number(self) -> u64 {
-        (self.shard as u64) << INNER_BITS | self.inner
+        let mut number = self.inner << 4 | (self.shard % 8) as u64;
+        let mut rest = self.shard / 8;
+        while rest > 0 {
+            number = number << 4 | (8 + rest % 8) as u64;
+            rest /= 8;
+        }
+        number
     }
 
     /// Replaces the cursor in a node's reply, so that it continues over all shards.
@@ -208,13 +221,17 @@ mod tests {
                 .unwrap()
                 .replace("\r\n", " ")
         };
-        assert_eq!(shown(first, "*2 $2 77 *1 $1 a ", 2), "*2 $2 77 *1 $1 a ");
-        let second = 1u64 << INNER_BITS;
-        assert_eq!(shown(first, "*2 $1 0 *1 $1 a ", 2), format!("*2 $16 {second} *1 $1 a "));
+        assert_eq!(shown(first, "*2 $2 77 *1 $1 a ", 2), "*2 $4 1232 *1 $1 a ");
+        let second = 1;
+        assert_eq!(shown(first, "*2 $1 0 *1 $1 a ", 2), format!("*2 $1 {second} *1 $1 a "));
         let cursor = ClusterCursor::parse(second.to_string().as_bytes()).unwrap();
         assert_eq!(cursor, ClusterCursor { shard: 1, inner: 0 });
         assert_eq!(shown(cursor, "*2 $1 0 *0 ", 2), "*2 $1 0 *0 ");
         assert_eq!(shown(cursor, "-ERR x ", 2), "-ERR x ");
         assert_eq!(ClusterCursor::parse(b"x"), None);
+        for cursor in (0..4096).map(|shard| ClusterCursor { shard, inner: i32::MAX as u64 }) {
+            assert!(cursor.number() < 1 << 53);
+            assert_eq!(ClusterCursor::parse(cursor.number().to_string().as_bytes()), Some(cursor));
+        }
     }
 }

@@ -1,0 +1,64 @@
+//! What tools and libraries assume of a cluster, and of its `forward-port`.
+
+use crate::cluster::moves::wait_until_even;
+use crate::cluster::side_by_side;
+use larder_tests::cluster::Cluster;
+use larder_tests::programs::REDIS_CLI;
+use larder_tests::{Node, TestClient, free_address};
+use std::net::SocketAddr;
+
+/// Two shards, and the `forward-port` of the first node.
+fn two_shards(replicas: usize) -> (Cluster, SocketAddr) {
+    let mut cluster = Cluster::prepare(2 + 2 * replicas, &[("--cluster-replicas", &replicas.to_string())]);
+    let address = free_address();
+    cluster.set(0, "--forward-port", &address.port().to_string());
+    cluster.run_until_settled();
+    wait_until_even(&cluster, 2);
+    cluster.wait_until_healthy();
+    (cluster, address)
+}
+
+/// `count` copies of some words, with a number in place of `#`.
+fn numbered(words: &str, count: usize) -> String {
+    (0..count).map(|number| words.replace('#', &number.to_string()) + " ").collect()
+}
+
+/// Scans as a client with a signed 32-bit cursor does. Returns the number of elements.
+#[track_caller]
+fn scan(client: &mut TestClient, command: &str) -> usize {
+    let mut cursor = 0;
+    let mut count = 0;
+    loop {
+        let reply = client.call(&format!("{command} {cursor} COUNT 30"));
+        let Some([next, elements]) = reply.as_slice() else { panic!("{reply:?}") };
+        count += elements.as_slice().expect("an array").len();
+        cursor = next.as_int().and_then(|next| i32::try_from(next).ok()).expect("the cursor fits");
+        if cursor == 0 {
+            return count;
+        }
+    }
+}
+
+#[test]
+#[cfg_attr(missing = "redis-cli", ignore = "needs redis-cli")]
+fn cursors_fit_32_bits_on_every_port() {
+    let _permit = side_by_side();
+    let (cluster, address) = two_shards(0);
+    let mut source = Node::start();
+    source.check(&format!("MSET {}", numbered("imported:# 1", 1100)), "OK");
+    let mut import = REDIS_CLI.command();
+    import.args(["--cluster", "import", &cluster.address(0).to_string(), "--cluster-copy", "--cluster-from"]);
+    let output = import.arg(source.address().to_string()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let mut plain = cluster.client_at(0, address);
+    plain.check("DBSIZE", "1100");
+    for client in [&mut *source, &mut plain] {
+        client.check(&format!("MSET {}", numbered("{one-slot}# 1", 5000)), "OK");
+        assert_eq!(scan(client, "SCAN"), 6100);
+        for (add, words, command) in [("HSET", "f# 1", "HSCAN"), ("SADD", "a# b#", "SSCAN"), ("ZADD", "1 m#", "ZSCAN")]
+        {
+            client.int(&format!("{add} {add} {}", numbered(words, 1000)));
+            assert_eq!(scan(client, &format!("{command} {add}")), 2000);
+        }
+    }
+}
