@@ -94,6 +94,7 @@ fn a_flush_of_the_target_spares_the_slots_that_it_does_not_own_yet() {
     let mut target = moving.cluster.client(moving.target);
     source.check("RPUSH {b}list before", "1");
     moving.run_stalled(|| {
+        target.check("EVAL \"return #redis.call('KEYS', '*') + #redis.call('SCAN', 0)[2]\" 0", "0");
         target.check("FLUSHALL", "OK");
         source.check("RPUSH {b}list after", "2");
     });

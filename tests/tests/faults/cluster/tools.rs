@@ -62,3 +62,18 @@ fn cursors_fit_32_bits_on_every_port() {
         }
     }
 }
+
+/// How cache plugins delete a group of keys.
+const FLUSH_GROUP: &str = "local keys = redis.call('KEYS', 'site:*') \
+                           for _, key in ipairs(keys) do redis.call('DEL', key) end return #keys";
+
+#[test]
+fn a_script_without_a_shebang_uses_all_slots_of_its_node() {
+    let _permit = side_by_side();
+    let (cluster, address) = two_shards(0);
+    let mut plain = cluster.client_at(0, address);
+    plain.check(&format!("MSET {}", numbered("site:# 1 other:# 1", 300)), "OK");
+    let deleted = (0..2).map(|node| cluster.client(node).int(&format!("EVAL \"{FLUSH_GROUP}\" 0")));
+    assert_eq!(deleted.sum::<i64>(), 300);
+    plain.check("DBSIZE", "300");
+}

@@ -38,13 +38,14 @@ fn scan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         }
         wanted = Some(args.word()?);
     }
+    let is_listed = listed_keys(cx);
     let Ctx { engine: node, reply, session, store, .. } = cx;
     let start = reply.out.len();
     let mut found = 0;
     let mut stale = StaleMatches::new(node, store.context(), !step.matches_all());
     let next = node.store.scan(session.db, cursor, step.count, stale.scan_context(), |entry| {
         let is_wanted = wanted.is_none_or(|name| type_name(entry).as_bytes().eq_ignore_ascii_case(name));
-        if is_wanted && step.matches(entry.key()) && !stale.take(entry) {
+        if is_wanted && step.matches(entry.key()) && is_listed(entry.key()) && !stale.take(entry) {
             found += 1;
             reply.bulk(entry.key());
         }
@@ -71,12 +72,16 @@ pub const KEYS: Command = Command {
 fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     // `*` also matches the empty key, unlike the pattern matcher.
     let pattern = Some(args.word()?).filter(|pattern| *pattern != b"*");
+    let is_listed = listed_keys(cx);
     let Ctx { engine: node, reply, session, store, .. } = cx;
     let start = reply.out.len();
     let mut found = 0;
     let mut stale = StaleMatches::new(node, store.context(), pattern.is_some());
     node.store.each_entry(session.db, stale.scan_context(), |entry| {
-        if pattern.is_none_or(|pattern| glob::matches(pattern, entry.key(), false)) && !stale.take(entry) {
+        if pattern.is_none_or(|pattern| glob::matches(pattern, entry.key(), false))
+            && is_listed(entry.key())
+            && !stale.take(entry)
+        {
             found += 1;
             reply.bulk(entry.key());
         }
@@ -84,6 +89,12 @@ fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     stale.remove(node, session.db);
     reply.insert_at(start, |reply| reply.array(found));
     REPLIED
+}
+
+/// Which keys a command lists. A script would fail on those of a slot that has not arrived yet, or has just left.
+fn listed_keys(cx: &Ctx<'_>) -> impl Fn(&[u8]) -> bool + use<> {
+    let view = (cx.session.in_script() && cx.engine.cluster.is_on()).then(|| cx.engine.cluster.view());
+    move |key| view.as_ref().is_none_or(|view| view.is_in_own_shard(larder_wire::slot::of(key).number()))
 }
 
 /// The stale values whose keys match a pattern. Clients delete by pattern with `SCAN` or `KEYS`, and then `DEL`. Keys past

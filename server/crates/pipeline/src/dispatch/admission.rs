@@ -359,14 +359,21 @@ impl Call<'_> {
     ) -> Result<(), ErrorReply> {
         let slots = || self.places.iter().map(|place| place.slot);
         let Some(first) = script.slot.get().or(slots().next()) else { return Ok(()) };
-        script.slot.set(Some(first));
-        if !script.may_cross_slots && slots().any(|slot| slot != first) {
-            return Err(ErrorReply::text("ERR Script attempted to access keys that do not hash to the same slot"));
+        if !script.may_cross_slots && self.slots(info).is_some_and(|slots| slots.crosses) {
+            let name = &info.name;
+            let text =
+                format!("ERR Command '{name}' in script attempted to access keys that don't hash to the same slot");
+            return Err(ErrorReply::owned(text));
         }
         let leads = session.atomic.is_some_and(|run| run.has_lease);
         SlotAccess { view: &self.engine.cluster.view(), leads }
             .admit_each(slots(), session.access_needed(info.row.flags, info.has_shard_channels))
-            .map_err(|_| ErrorReply::text("ERR Script attempted to access a non local key in a cluster node"))
+            .map_err(|_| ErrorReply::text("ERR Script attempted to access a non local key in a cluster node"))?;
+        script.slot.set(Some(first));
+        if !script.may_cross_slots && slots().any(|slot| slot != first) {
+            return Err(ErrorReply::text("ERR Script attempted to access keys that do not hash to the same slot"));
+        }
+        Ok(())
     }
 
     /// Finds the node that serves the keys, and waits while they are being handed over.

@@ -1,8 +1,8 @@
 //! Which slots a script may use in a cluster.
 //!
-//! In Redis Cluster, all keys of a script are in one slot. Here, scripts of clients without cluster support may also
-//! use several slots of one node, if it is certain beforehand that the node has all their keys. Otherwise a script
-//! could fail after some of its writes.
+//! As in Redis Cluster, a script without a shebang line may use all slots of its node, and others need a flag for that.
+//! Clients without cluster support may also declare keys in several slots of one node, if it is certain beforehand that
+//! the node has all keys of the script. Otherwise it could fail after some of its writes.
 
 use crate::dispatch::Call;
 use larder_commands::scripting::runner::with_runner;
@@ -29,7 +29,12 @@ pub fn may_cross(call: &Call<'_>, script: &Script, session: &Session) -> Result<
     if crosses && script.access != ScriptAccess::DeclaredKeys {
         return Err(ErrorReply::CrossNode);
     }
-    Ok(crosses || script.header.allow_cross_slot_keys)
+    Ok(crosses || is_unbound(script))
+}
+
+/// Whether a script is not bound to the slot of its first key.
+fn is_unbound(script: &Script) -> bool {
+    !script.header.is_there || script.header.allow_cross_slot_keys
 }
 
 /// Whether this node has every key that a client may use.
@@ -43,8 +48,7 @@ fn has_all_keys(session: &Session, engine: &Engine) -> bool {
 pub fn may_use_other_slots(info: &CommandInfo, words: RequestWords<'_>, session: &Session, engine: &Engine) -> bool {
     info.row.scope == LockScope::Script
         && with_runner(engine, |runner| runner.find(engine, info, words)).is_ok_and(|script| {
-            script.access != ScriptAccess::DeclaredKeys
-                && (script.header.allow_cross_slot_keys || has_all_keys(session, engine))
+            script.access != ScriptAccess::DeclaredKeys && (is_unbound(&script) || has_all_keys(session, engine))
         })
 }
 
