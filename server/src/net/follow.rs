@@ -12,6 +12,7 @@ use super::transport::Transport;
 use connecting::{connect, connect_quickly, probe, tls_to_primary};
 use larder_base::allocator::MemoryReclaimer;
 use larder_commands::replication::NOT_PRIMARY;
+use larder_config::AppendSync;
 use larder_engine::Engine;
 use larder_engine::cluster::Cluster;
 use larder_engine::databases::MissingDatabase;
@@ -67,6 +68,9 @@ const RENOUNCE_CHECK_EVERY: Duration = Duration::from_millis(5);
 
 /// How often the node acknowledges its offset. In a cluster, it also does so at each check if the offset has changed.
 const ACK_EVERY: Duration = Duration::from_secs(1);
+
+/// How often to look whether the append-only file is synced, while a client of the primary waits for that.
+const SYNC_CHECK_EVERY: Duration = Duration::from_millis(1);
 
 /// Time for a round of defragmentation, if one is due: after each read of the stream, and at each periodic check. This
 /// thread allocates the values of a replica, so only it can move them.
@@ -477,6 +481,10 @@ impl PrimaryLink<'_> {
         let mut probing: Option<RunningProbe<'_>> = None;
         let mut freed = MemoryReclaimer::default();
         let mut defragmenter = Defragmenter::default();
+        // From the offset that the primary knows to be synced, to the one that a `WAITAOF` waits for.
+        let mut awaited_sync = 0..0;
+        let mut sync_check = tokio::time::interval(SYNC_CHECK_EVERY);
+        sync_check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 read = self.stream.read(&mut self.buffer) => match read.map_err(LinkError::Read)? {
@@ -488,10 +496,20 @@ impl PrimaryLink<'_> {
                         if applier.take_ack_request() {
                             self.acknowledge(offset).await?;
                         }
+                        if applier.take_sync_request() && self.engine.replication.hasten_sync() {
+                            awaited_sync.end = offset;
+                        }
                         room::make_after_inflow(self.engine);
                         defragmenter.run_for(&self.engine.store, DEFRAGMENT_AFTER_READ);
                     }
                 },
+                _ = sync_check.tick(), if !awaited_sync.is_empty() => {
+                    let syncs = self.engine.settings.appendfsync() != AppendSync::No;
+                    let synced = self.engine.replication.aof_synced_offset().filter(|_| syncs).unwrap_or(offset);
+                    if std::mem::replace(&mut awaited_sync.start, synced) < synced {
+                        self.acknowledge(offset).await?;
+                    }
+                }
                 Some(error) = outcome_of(&mut probing) => return Err(error),
                 _ = failover_timeout.tick() => {
                     if last_received.elapsed() > self.timeout {
@@ -616,6 +634,11 @@ impl<'a> StreamApplier<'a> {
     /// Whether the primary has requested an acknowledgement. Resets the request.
     fn take_ack_request(&mut self) -> bool {
         std::mem::take(&mut self.connection.session.link.ack_requested)
+    }
+
+    /// The same for a sync of the append-only file.
+    fn take_sync_request(&mut self) -> bool {
+        std::mem::take(&mut self.connection.session.link.synced_ack_requested)
     }
 }
 

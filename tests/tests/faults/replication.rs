@@ -22,6 +22,7 @@ mod lost;
 mod pauses_and_kills;
 mod promotion;
 mod session;
+mod short_waits;
 mod slow_readers;
 mod tags;
 mod tools;

@@ -239,6 +239,7 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             b"getack" => {
                 // Only a primary asks. The acknowledgement is not a reply.
                 cx.session.link.ack_requested = cx.session.is_primary();
+                cx.session.link.synced_ack_requested |= value == b"FSYNC";
                 return REPLIED;
             }
             b"capa" if cx.session.is_primary() => {

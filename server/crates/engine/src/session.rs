@@ -150,6 +150,8 @@ pub struct ReplicationLink {
     pub has_acked: bool,
     /// Whether the primary has asked for an acknowledgement.
     pub ack_requested: bool,
+    /// Whether it has asked for another one once the append-only file is synced.
+    pub synced_ack_requested: bool,
 }
 
 impl Session {

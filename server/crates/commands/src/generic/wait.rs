@@ -77,6 +77,14 @@ fn await_acks(cx: &mut Ctx<'_>, needed: AcksNeeded, timeout_ms: u64) -> Result<O
     }
     if is_new {
         cx.session.client.block(timeout_ms > 0);
+        if let AcksNeeded::AppendOnlyFiles { is_own, replicas } = needed {
+            if replicas > 0 {
+                cx.engine.replication.request_synced_acks();
+            }
+            if is_own {
+                cx.engine.replication.hasten_sync();
+            }
+        }
     }
     let client = cx.session.client.clone();
     if cx.engine.replication.wait_for_acks(AckWaiter { client, offset: awaited.offset, needed }) {

@@ -49,6 +49,8 @@ pub(super) struct AofReader {
     /// Whether all data from before `epoch` is on disk.
     has_base: bool,
     flushes: UnsyncedFlushes,
+    /// See [`PendingWrites::awaited_end`].
+    awaited_end: u64,
     /// The first position at which the replication id has changed since the file last named it.
     new_id_at: Option<AofPosition>,
 }
@@ -77,6 +79,8 @@ pub struct PendingWrites {
     pub is_replaced: bool,
     /// The offset up to which the file must be synced without delay, because the reply to a flush waits.
     pub flush_end: u64,
+    /// The offset up to which a `WAITAOF` waits for the file, here or on the primary.
+    pub awaited_end: u64,
     /// The first position at which the replication id has changed since [`Replication::aof_marked`].
     pub new_id_at: Option<AofPosition>,
 }
@@ -169,6 +173,7 @@ impl Replication {
             end: buffer.end(),
             is_replaced,
             flush_end: aof.flushes.end,
+            awaited_end: aof.awaited_end,
             new_id_at: aof.new_id_at,
         })
     }
@@ -220,6 +225,24 @@ impl Replication {
             && let Some(thread) = &*self.aof_thread.lock()
         {
             thread.unpark();
+        }
+    }
+
+    /// Has the stream so far synced without waiting for the end of the second. Returns whether there is such a file.
+    pub fn hasten_sync(&self) -> bool {
+        let mut state = self.state.lock();
+        let end = state.buffer.end();
+        let Some(aof) = &mut state.aof else { return false };
+        aof.awaited_end = end;
+        drop(state);
+        self.aof_thread.lock().iter().for_each(Thread::unpark);
+        true
+    }
+
+    /// Asks all replicas to sync their append-only files, and to acknowledge that. Other servers ignore the last word.
+    pub fn request_synced_acks(&self) {
+        if !self.state.lock().replicas.is_empty() {
+            self.append_without_db(&[b"REPLCONF", b"GETACK", b"FSYNC"]);
         }
     }
 
@@ -399,8 +422,15 @@ impl Replication {
         let epoch = state.last_aof_epoch;
         let offset = state.buffer.end();
         let flushes = state.aof.take().map(|aof| aof.flushes).unwrap_or_default();
-        state.aof =
-            Some(AofReader { position: offset, epoch, is_replaced: false, has_base: false, flushes, new_id_at: None });
+        state.aof = Some(AofReader {
+            position: offset,
+            epoch,
+            is_replaced: false,
+            has_base: false,
+            flushes,
+            awaited_end: 0,
+            new_id_at: None,
+        });
         self.aof_synced.store(0, Relaxed);
         state.aof_end(epoch)
     }

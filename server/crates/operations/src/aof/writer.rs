@@ -43,8 +43,9 @@ struct OpenFile {
     synced: u64,
     /// The offset that clients know to be synced.
     announced: Option<u64>,
-    /// When the first write that is not synced was made.
-    unsynced_since: Option<Instant>,
+    /// Whether it was written since the last sync, and when that began.
+    is_unsynced: bool,
+    synced_at: Instant,
 }
 
 /// Follows the stream until the append-only file ends.
@@ -124,25 +125,26 @@ fn step(engine: &Engine, open: &mut Option<OpenFile>, sleeps: bool, is_ending: b
     let policy = engine.settings.appendfsync();
     file.write(engine, &pending)?;
     let is_caught_up = file.written == pending.end;
-    let unsynced = file.unsynced_since.map(|since| since.elapsed());
     let is_due = match policy {
         AppendSync::Always => is_caught_up || file.written - file.synced >= SYNC_BYTES,
-        AppendSync::EverySecond => unsynced.is_some_and(|time| time >= SYNC_EVERY),
+        AppendSync::EverySecond => {
+            file.synced_at.elapsed() >= SYNC_EVERY || file.synced < pending.awaited_end.min(file.written)
+        }
         AppendSync::No => false,
     };
     let has_unsynced_flush = file.synced < pending.flush_end && pending.flush_end <= file.written;
-    if unsynced.is_some() && (is_due || has_unsynced_flush || is_ending && is_caught_up) {
+    if file.is_unsynced && (is_due || has_unsynced_flush || is_ending && is_caught_up) {
         file.sync(engine)?;
     }
     file.announce(engine);
     super::report_recovery(engine);
     let has_written = !pending.chunks.is_empty();
-    Ok(match (has_written, file.unsynced_since) {
+    Ok(match (has_written, file.is_unsynced) {
         (true, _) if is_ending || !is_caught_up => WriterStep::Continue,
         (true, _) if policy == AppendSync::Always => WriterStep::Defer,
         (true, _) => WriterStep::Pause,
-        (false, Some(since)) if policy == AppendSync::EverySecond => {
-            WriterStep::Sleep(SYNC_EVERY.saturating_sub(since.elapsed()))
+        (false, true) if policy == AppendSync::EverySecond => {
+            WriterStep::Sleep(SYNC_EVERY.saturating_sub(file.synced_at.elapsed()))
         }
         (false, _) => WriterStep::Sleep(SLEEP_MAX),
     })
@@ -189,7 +191,8 @@ impl OpenFile {
             written: offset,
             synced: offset,
             announced: None,
-            unsynced_since: None,
+            is_unsynced: false,
+            synced_at: Instant::now(),
         };
         let mut start = Vec::new();
         let id = engine.replication.aof_history_id(started.position.epoch).filter(|_| engine.cluster.is_on());
@@ -270,13 +273,14 @@ impl OpenFile {
             return Err(FileIoError::new("cannot write", &self.path)(error).into());
         }
         self.len += len;
-        self.unsynced_since.get_or_insert_with(Instant::now);
+        self.is_unsynced = true;
         Ok(())
     }
 
     /// Syncs the file.
     fn sync(&mut self, engine: &Engine) -> Result<(), AofError> {
-        if self.unsynced_since.is_some()
+        self.synced_at = Instant::now();
+        if self.is_unsynced
             && let Err(error) = self.file.sync_data()
         {
             // The system may have dropped what it could not write, and would not try again. So the file is no longer
@@ -284,7 +288,8 @@ impl OpenFile {
             engine.replication.invalidate_aof(self.started.position.epoch);
             return Err(FileIoError::new("cannot sync", &self.path)(error).into());
         }
-        (self.synced, self.unsynced_since) = (self.written, None);
+        self.synced = self.written;
+        self.is_unsynced = false;
         self.announce(engine);
         Ok(())
     }

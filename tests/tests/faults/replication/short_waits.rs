@@ -1,0 +1,27 @@
+//! Libraries give a replica a second at most. Each test repeats a wait so often that such delays exceed its time limit.
+
+use larder_tests::chain::follow;
+use larder_tests::{Node, WAIT_MAX, wait_until};
+use std::time::Instant;
+
+fn repeat_on_a_primary(mut round: impl FnMut(&mut Node)) {
+    if Node::larder().is_none() {
+        return;
+    }
+    let [mut primary, mut replica] = [(); 2].map(|()| Node::start_with(&[("--appendonly", "yes")]));
+    follow(&mut replica, primary.address());
+    wait_until("the link is up", || replica.info("master_link_status").as_deref() == Some("up"));
+    let started = Instant::now();
+    for number in 0..WAIT_MAX.as_secs() * 3 / 2 {
+        round(&mut primary);
+        assert!(started.elapsed() < WAIT_MAX, "only {number} rounds have ended");
+    }
+}
+
+#[test]
+fn waitaof_syncs_both_files_at_once() {
+    repeat_on_a_primary(|primary| {
+        primary.check("EVAL \"return redis.call('SET', KEYS[1], 'mine')\" 1 lock", "OK");
+        primary.check("WAITAOF 1 1 0", "[1, 1]");
+    });
+}
