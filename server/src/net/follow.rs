@@ -182,6 +182,9 @@ async fn follow(engine: &Arc<Engine>, mut upstream_changed: watch::Receiver<u64>
         }
         let Some(Err(why)) = ended else { continue };
         engine.replication.set_needed_databases(goal.generation, why.needed_databases());
+        if engine.replication.upstream().is_some_and(|upstream| upstream.link == LinkState::Connected) {
+            retry_delay.note_healthy();
+        }
         // This fails if the upstream has changed. The link state is then not this link's to set.
         let _ = engine.replication.set_link(goal.generation, LinkState::Connect);
         let retry = retry_delay.after(&why, goal.generation, engine.cluster.is_on());
@@ -190,7 +193,7 @@ async fn follow(engine: &Arc<Engine>, mut upstream_changed: watch::Receiver<u64>
         let text = why.to_string();
         if text != last_error && !matches!(why, LinkError::NotPrimary(_)) {
             let later = if retry_delay.grows() { ", then less and less often" } else { "" };
-            tracing::warn!(%host, port, "the link to the primary is down: it {text}. Retrying every {retry:?}{later}");
+            tracing::warn!(%host, port, "the link to the primary is down: it {text}. Retrying in {retry:?}{later}");
             last_error = text;
         }
         tokio::select! {

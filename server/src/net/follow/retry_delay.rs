@@ -11,6 +11,9 @@ const DELAY_IN_CLUSTER: Duration = Duration::from_millis(200);
 /// The delay if the primary is known to answer.
 const DELAY_IF_REACHABLE: Duration = Duration::from_millis(10);
 
+/// The first delay after a healthy link has closed. It grows fourfold with each attempt, up to the usual one.
+const DELAY_MIN: Duration = Duration::from_millis(1);
+
 /// The longest delay after snapshots that could not be loaded.
 const DELAY_MAX: Duration = Duration::from_secs(600);
 
@@ -22,9 +25,16 @@ pub struct RetryDelay {
     generation: u64,
     /// Snapshots in a row from it that could not be loaded.
     rejected: u32,
+    /// The next delay, while it is shorter than usual.
+    short: Option<Duration>,
 }
 
 impl RetryDelay {
+    /// Notes that the link which has just ended was receiving the stream.
+    pub fn note_healthy(&mut self) {
+        self.short = Some(DELAY_MIN);
+    }
+
     /// The delay after a link to this upstream that ended like this.
     pub fn after(&mut self, error: &LinkError, generation: u64, is_in_cluster: bool) -> Duration {
         if std::mem::replace(&mut self.generation, generation) != generation {
@@ -37,11 +47,16 @@ impl RetryDelay {
         }
         if !is_rejected(error) {
             self.rejected = 0;
-            return match error {
+            let usual = match error {
                 LinkError::Broken => DELAY_IF_REACHABLE,
                 _ if is_in_cluster => DELAY_IN_CLUSTER,
                 _ => DELAY,
             };
+            // Any other end of a link would repeat itself at once.
+            let is_transport = matches!(error, LinkError::Closed | LinkError::Read(_) | LinkError::Write(_));
+            let short = self.short.filter(|short| *short < usual && (is_transport || *short > DELAY_MIN));
+            self.short = short.map(|short| short * 4);
+            return short.unwrap_or(usual);
         }
         let delay = DELAY * 2u32.saturating_pow(self.rejected.min(10));
         self.rejected += 1;
@@ -50,7 +65,7 @@ impl RetryDelay {
 
     /// Whether the delay grows with the next failure of this kind.
     pub fn grows(&self) -> bool {
-        self.rejected > 0
+        self.rejected > 0 || self.short.is_some()
     }
 }
 
@@ -62,6 +77,14 @@ fn is_rejected(error: &LinkError) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_healthy_link_is_opened_again_at_once() {
+        let mut delay = RetryDelay::default();
+        delay.note_healthy();
+        let delays = [(); 7].map(|()| delay.after(&LinkError::Closed, 1, false).as_millis());
+        assert_eq!(delays, [1, 4, 16, 64, 256, 1000, 1000]);
+    }
 
     #[test]
     fn only_rejected_snapshots_lengthen_the_delay() {

@@ -25,3 +25,12 @@ fn waitaof_syncs_both_files_at_once() {
         primary.check("WAITAOF 1 1 0", "[1, 1]");
     });
 }
+
+#[test]
+fn a_replica_reconnects_at_once() {
+    repeat_on_a_primary(|primary| {
+        primary.check("CLIENT KILL TYPE replica", "1");
+        primary.check("SET key value", "OK");
+        primary.check("WAIT 1 0", "1");
+    });
+}
