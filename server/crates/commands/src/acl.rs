@@ -20,6 +20,7 @@ pub const COMMANDS: &[Command] = &[ACL];
 
 const ACL: Command = Command {
     name: "ACL",
+    reach: Some(Reach::ThisNode),
     summary: "Manages users and their permissions.",
     complexity: "Depends on subcommand.",
     since: "6.0.0",
@@ -93,6 +94,7 @@ fn cat(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 const DELUSER: Command = Command {
     name: "DELUSER",
+    reach: Some(Reach::AllShards),
     run: deluser,
     summary: "Deletes users, and closes their connections.",
     complexity: "O(N) for N connections",
@@ -405,6 +407,7 @@ fn log(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 const SETUSER: Command = Command {
     name: "SETUSER",
+    reach: Some(Reach::AllShards),
     run: setuser,
     summary: "Creates a user, or changes the rules of one.",
     complexity: "O(N) for N rules",

@@ -69,6 +69,7 @@ const SINCE_LARDER: &str = "Larder 0.1";
 
 const RULE: Command = Command {
     name: "CACHE.RULE",
+    reach: Some(Reach::AllShards),
     summary: "Defines and inspects cache rules for keys with a prefix.",
     complexity: "Depends on subcommand.",
     subcommands: &[
@@ -125,6 +126,7 @@ const READ_FLAGS: Flags = Flags::LOADING.union(Flags::STALE);
 
 const STATS: Command = Command {
     name: "CACHE.STATS",
+    reach: Some(Reach::ThisNode),
     run: stats,
     summary: "Returns the counters of all rules, or of one, since the node was started.",
     complexity: "O(N) for N rules",

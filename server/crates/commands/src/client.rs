@@ -244,6 +244,7 @@ fn switch(
 
 const PAUSE: Command = Command {
     name: "PAUSE",
+    reach: Some(Reach::AllNodes(ReplyMerge::AllOk)),
     run: pause,
     summary: "Pauses all commands, or only those that may write, on all connections for a given time.",
     since: "3.0.0",
@@ -417,6 +418,7 @@ fn unblock_type(args: &mut Args<'_>) -> Result<UnblockReason, ErrorReply> {
 
 const UNPAUSE: Command = Command {
     name: "UNPAUSE",
+    reach: Some(Reach::AllNodes(ReplyMerge::AllOk)),
     run: unpause,
     summary: "Resumes commands after CLIENT PAUSE.",
     complexity: "O(N) for N connections",

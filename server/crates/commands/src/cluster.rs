@@ -99,6 +99,7 @@ fn read_replica(cx: &mut Ctx<'_>, may: bool) -> Outcome {
 
 const ASKING: Command = Command {
     name: "ASKING",
+    reach: Some(Reach::ThisNode),
     run: ok,
     summary: "Precedes a command that was redirected by ASK. Larder never sends ASK.",
     flags: CONNECTION,
@@ -107,6 +108,7 @@ const ASKING: Command = Command {
 
 const READONLY: Command = Command {
     name: "READONLY",
+    reach: Some(Reach::ThisNode),
     run: |cx, _| read_replica(cx, true),
     summary: "Lets the connection read from a replica.",
     flags: CONNECTION.union(Flags::LOADING).union(Flags::STALE).union(Flags::CHANGES_CONNECTION),
@@ -115,6 +117,7 @@ const READONLY: Command = Command {
 
 const READWRITE: Command = Command {
     name: "READWRITE",
+    reach: Some(Reach::ThisNode),
     run: |cx, _| read_replica(cx, false),
     summary: "Ends READONLY.",
     flags: CONNECTION.union(Flags::LOADING).union(Flags::STALE).union(Flags::CHANGES_CONNECTION),
@@ -123,6 +126,7 @@ const READWRITE: Command = Command {
 
 const CLUSTER: Command = Command {
     name: "CLUSTER",
+    reach: Some(Reach::ThisNode),
     summary: "Shows and changes the cluster.",
     complexity: "Depends on subcommand.",
     subcommands: &[
@@ -306,7 +310,7 @@ const CLUSTER: Command = Command {
                 nodes.",
             since: SINCE_LARDER,
             args: &[text("node-id"), text("proof"), text("username").optional()],
-            flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION),
+            flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION).union(Flags::ALLOW_BUSY),
             secrets: Secrets::All,
             ..ROW
         },

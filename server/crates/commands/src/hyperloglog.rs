@@ -217,6 +217,7 @@ fn make_dense(cx: &mut Ctx<'_>, key: Key<'_>) -> Result<bool, ErrorReply> {
 
 const PFSELFTEST: Command = Command {
     name: "PFSELFTEST",
+    reach: Some(Reach::ThisNode),
     run: pfselftest,
     summary: "Checks the accuracy of estimates with a million numbers.",
     complexity: "N/A",

@@ -14,6 +14,7 @@ pub const COMMANDS: &[Command] = &[OVERVIEW];
 
 const OVERVIEW: Command = Command {
     name: "COMMAND",
+    reach: Some(Reach::ThisNode),
     run: overview,
     summary: "Returns details about all commands.",
     complexity: "O(N) for N commands",

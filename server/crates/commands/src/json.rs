@@ -16,8 +16,10 @@ mod set;
 mod tests;
 
 use super::*;
+use larder_engine::command_info::CommandInfo;
 use larder_json::{Budget, Document, Error, Path, Value, View};
 use larder_operations::key_events::EmitEvents;
+use larder_request::words::RequestWords;
 use larder_store::Key;
 use larder_types::json::Json;
 use limits::{budgeted, with_room};
@@ -79,6 +81,19 @@ fn arity_error(cx: &Ctx<'_>) -> ErrorReply {
 fn next_text<'a>(cx: &Ctx<'_>, args: &mut Args<'a>) -> Result<&'a [u8], ErrorReply> {
     let word = args.word().map_err(|_| arity_error(cx))?;
     str::from_utf8(word).map(str::as_bytes).map_err(|_| ErrorReply::text("Couldn't parse as UTF-8 string"))
+}
+
+/// Checks the values of a write that several nodes are to run a part of, so that a malformed one stops all parts.
+///
+/// # Errors
+///
+/// That of the first malformed value.
+pub fn check_before_split(info: &CommandInfo, words: RequestWords<'_>) -> Result<(), ErrorReply> {
+    if info.row.group == CommandGroup::Json && info.is_write() {
+        let step = info.lock_keys.step;
+        words.iter().skip(step).step_by(step).try_for_each(|text| Document::parse(text).map(drop))?;
+    }
+    Ok(())
 }
 
 fn next_path<'a, 'w: 'a>(cx: &Ctx<'_>, args: &mut Args<'w>, budget: &'a Budget<'a>) -> Result<Path<'a>, ErrorReply> {

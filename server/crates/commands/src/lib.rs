@@ -39,13 +39,14 @@ pub mod table;
 mod transaction;
 mod zset;
 
+pub use json::check_before_split;
 use larder_engine::Engine;
 use larder_engine::blocking::{BlockedOn, BlockingWait};
 use larder_engine::context::{Ctx, Done, FastCall, Outcome, REPLIED, Wait};
 use larder_engine::keyspace_events::EventClass;
 use larder_engine::row::{
     Arg, COMMAND, ChannelArgs, Command, CommandGroup, DatabaseArgs, Deprecated, Flags, KeyAccess, KeySpecFlags,
-    LockScope, SiteEffect, block, double, int, key, one_of, pattern, text, token, unix_time,
+    LockScope, Reach, ReplyMerge, SiteEffect, block, double, int, key, one_of, pattern, text, token, unix_time,
 };
 use larder_engine::session::{Session, SessionKind};
 use larder_request::error_reply::ErrorReply;

@@ -3,7 +3,7 @@
 use super::{notation, table};
 use larder_base::version::REDIS_VERSION;
 use larder_engine::command_info::CommandInfo;
-use larder_engine::row::CommandGroup;
+use larder_engine::row::{CommandGroup, Reach};
 use std::fmt::Write as _;
 use std::path::Path;
 
@@ -36,7 +36,8 @@ fn page() -> String {
          Larder has the commands of Redis {REDIS_VERSION}, and some of later versions. It has no vector sets (`V*`) and no arrays (`AR*`).\n\
          *Since* is the Redis version that introduced the command, or the Larder version where noted.\n\
          Words in capitals are literal and not case-sensitive. `[]` marks optional parts, `|` separates alternatives, \
-         and what comes before `...` may be repeated.\n\n\
+         and what comes before `...` may be repeated.\n\
+         *Covers* is what a command without keys applies to on a cluster's [`forward-port`](../guides/cluster-clients.md#use-a-plain-client).\n\n\
          This page is generated from the rows in `server/crates/commands/` by `UPDATE_DOCS=1 cargo test`.\n"
     );
     assert!(
@@ -49,7 +50,10 @@ fn page() -> String {
         if rows.is_empty() {
             continue;
         }
-        let _ = write!(page, "\n## {title}\n\n| Command | Complexity | Since | What it does |\n|---|---|---|---|\n");
+        let _ = write!(
+            page,
+            "\n## {title}\n\n| Command | Complexity | Since | Covers | What it does |\n|---|---|---|---|---|\n"
+        );
         for info in rows {
             let usage = notation::usage(info).replace('|', "\\|");
             let row = info.row;
@@ -57,10 +61,27 @@ fn page() -> String {
                 format!(" Deprecated since {} in favour of {}.", since.since, since.instead)
             });
             let complexity = row.complexity.trim_end_matches('.');
-            let _ = writeln!(page, "| `{usage}` | {complexity} | {} | {}{deprecated} |", row.since, row.summary);
+            let _ = writeln!(
+                page,
+                "| `{usage}` | {complexity} | {} | {} | {}{deprecated} |",
+                row.since,
+                covers(info),
+                row.summary
+            );
         }
     }
     page
+}
+
+fn covers(info: &CommandInfo) -> &'static str {
+    match info.reach {
+        _ if info.has_keys || info.has_shard_channels => "",
+        Some(Reach::ThisNode) => "this node",
+        Some(Reach::AllShards) => "all shards",
+        Some(Reach::AllNodes(_) | Reach::AllNodesIfShared) => "all nodes",
+        Some(Reach::Refused(_)) => "refused",
+        None => panic!("{} has no keys, so its row needs a `reach`", info.name),
+    }
 }
 
 /// Whether the command can be called itself, not only its subcommands.

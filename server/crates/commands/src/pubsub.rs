@@ -50,6 +50,7 @@ const SHARD_CHANNEL: Arg = key("shardchannel", KeyAccess::Channel);
 
 const SUBSCRIBE: Command = Command {
     name: "SUBSCRIBE",
+    reach: Some(Reach::ThisNode),
     run: |cx, args| subscribe(cx, args, SubscriptionKind::Channel),
     summary: "Subscribes to channels.",
     complexity: "O(N) for N channels",
@@ -61,6 +62,7 @@ const SUBSCRIBE: Command = Command {
 
 const PSUBSCRIBE: Command = Command {
     name: "PSUBSCRIBE",
+    reach: Some(Reach::ThisNode),
     run: |cx, args| subscribe(cx, args, SubscriptionKind::Pattern),
     summary: "Subscribes to channels that match patterns.",
     complexity: "O(N) for N patterns",
@@ -92,6 +94,7 @@ fn subscribe(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: SubscriptionKind) -> O
 
 const UNSUBSCRIBE: Command = Command {
     name: "UNSUBSCRIBE",
+    reach: Some(Reach::ThisNode),
     run: |cx, args| unsubscribe(cx, args, SubscriptionKind::Channel),
     summary: "Unsubscribes from channels, or from all of them.",
     complexity: "O(N log M) for N channels with M subscribers each",
@@ -101,6 +104,7 @@ const UNSUBSCRIBE: Command = Command {
 
 const PUNSUBSCRIBE: Command = Command {
     name: "PUNSUBSCRIBE",
+    reach: Some(Reach::ThisNode),
     run: |cx, args| unsubscribe(cx, args, SubscriptionKind::Pattern),
     summary: "Unsubscribes from patterns, or from all of them.",
     complexity: "O(N log M) for N patterns and M patterns of all connections",
@@ -157,6 +161,7 @@ fn confirm(cx: &mut Ctx<'_>, kind: &str, name: Option<&[u8]>, count: usize) {
 
 const PUBLISH: Command = Command {
     name: "PUBLISH",
+    reach: Some(Reach::AllShards),
     run: |cx, args| send(cx, args, ChannelKind::Regular),
     summary: "Publishes a message to a channel, and returns the number of receivers.",
     complexity: "O(N+M) for N subscribers of the channel and M patterns of all connections",

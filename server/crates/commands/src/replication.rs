@@ -16,6 +16,7 @@ const SERVER: Command = Command { group: CommandGroup::Server, ..COMMAND };
 
 const ROLE: Command = Command {
     name: "ROLE",
+    reach: Some(Reach::ThisNode),
     run: role_command,
     summary: "Returns the node's role in replication.",
     since: "2.8.12",
@@ -30,6 +31,7 @@ fn role_command(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
 
 const REPLICAOF: Command = Command {
     name: "REPLICAOF",
+    reach: Some(Reach::ThisNode),
     run: replicaof,
     summary: "Makes the node a replica of another one, or a primary again.",
     since: "5.0.0",
@@ -78,6 +80,7 @@ fn replicaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 const FAILOVER: Command = Command {
     name: "FAILOVER",
+    reach: Some(Reach::ThisNode),
     run: failover,
     summary: "Promotes a replica once it has every write. Writes wait meanwhile.",
     since: "6.2.0",
@@ -137,11 +140,14 @@ fn failover_options(words: RequestWords<'_>) -> Result<FailoverOptions, ErrorRep
 /// The flags of the commands by which replicas request data.
 const SYNC_FLAGS: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::NO_ASYNC_LOADING).union(Flags::NO_MULTI);
 
+const SYNC_ADVICE: &str = "use `larder backup`, or the own port of each primary";
+
 /// The error for a cluster replica if this node has no lease.
 pub const NOT_PRIMARY: &str = "NOMASTERLINK Can't SYNC: this node is not the primary of its shard";
 
 const PSYNC: Command = Command {
     name: "PSYNC",
+    reach: Some(Reach::Refused(SYNC_ADVICE)),
     run: psync,
     summary: "Requests the replication stream, from an offset if that is possible. Used internally by replicas.",
     since: "2.8.0",
@@ -154,6 +160,7 @@ const PSYNC: Command = Command {
 
 const SYNC: Command = Command {
     name: "SYNC",
+    reach: Some(Reach::Refused(SYNC_ADVICE)),
     run: sync,
     summary: "Requests a full resync in the style of Redis 2.6.",
     flags: SYNC_FLAGS,
@@ -202,6 +209,7 @@ fn start_sync(cx: &mut Ctx<'_>, ask: SyncRequest) -> Outcome {
 
 const REPLCONF: Command = Command {
     name: "REPLCONF",
+    reach: Some(Reach::ThisNode),
     run: replconf,
     summary: "Exchanges settings between a replica and its primary.",
     since: "3.0.0",

@@ -6,7 +6,9 @@ pub mod runner;
 
 use crate::help::HELP;
 use larder_engine::context::{Ctx, Outcome, REPLIED};
-use larder_engine::row::{COMMAND, Command, CommandGroup, Flags, KeyAccess, LockScope, int, key, one_of, text, token};
+use larder_engine::row::{
+    COMMAND, Command, CommandGroup, Flags, KeyAccess, LockScope, Reach, ReplyMerge, int, key, one_of, text, token,
+};
 use larder_engine::scripts::{KillOutcome, ScriptKind};
 use larder_request::error_reply::{BUSY, BUSY_WITH_FUNCTION, ErrorReply};
 use larder_request::key_spec::KeySpec;
@@ -82,6 +84,7 @@ const EVALSHA_RO: Command = Command {
 
 const SCRIPT: Command = Command {
     name: "SCRIPT",
+    reach: Some(Reach::ThisNode),
     summary: "Manages cached scripts.",
     complexity: "Depends on subcommand.",
     subcommands: &[
@@ -117,6 +120,7 @@ const SCRIPT: Command = Command {
         Command { group: CommandGroup::Scripting, ..HELP },
         Command {
             name: "KILL",
+            reach: Some(Reach::AllNodes(ReplyMerge::AnyOk)),
             run: kill,
             summary: "Kills the script that has run for the longest time, unless it has written data.",
             flags: Flags::NOSCRIPT.union(Flags::ALLOW_BUSY),

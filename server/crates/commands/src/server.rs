@@ -179,6 +179,7 @@ fn flush(cx: &mut Ctx<'_>, args: &mut Args<'_>, db: Option<usize>) -> Outcome {
 
 const SWAPDB: Command = Command {
     name: "SWAPDB",
+    reach: Some(Reach::ThisNode),
     run: swapdb,
     summary: "Swaps two databases.",
     complexity: "O(N) where N is the count of clients watching or blocking on keys from both databases.",
@@ -214,6 +215,7 @@ fn database(word: &[u8], refusal: &'static str) -> Result<i64, ErrorReply> {
 
 const TIME: Command = Command {
     name: "TIME",
+    reach: Some(Reach::ThisNode),
     run: time,
     summary: "Returns the server's time: Unix seconds, and microseconds of the current second.",
     since: "2.6.0",
@@ -235,6 +237,7 @@ fn time(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
 
 const MONITOR: Command = Command {
     name: "MONITOR",
+    reach: Some(Reach::ThisNode),
     run: monitor,
     summary: "Streams every command that the server runs, until the connection closes or is reset.",
     flags: ADMIN.union(Flags::CHANGES_CONNECTION),

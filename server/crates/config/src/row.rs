@@ -21,6 +21,8 @@ pub struct Setting {
     pub secret: bool,
     /// Whether `CONFIG GET` shows the setting only by its full name, as Redis does for those of its own tests.
     pub is_unlisted: bool,
+    /// See [`Setting::is_of_one_node`].
+    pub(super) is_individual: bool,
     /// The documentation: one or two sentences.
     pub doc: &'static str,
 }
@@ -90,6 +92,15 @@ impl Setting {
         Setting { change: ChangePolicy::Restart, ..self }
     }
 
+    /// Whether the nodes of a cluster may need different values, as for addresses, files and certificates.
+    pub fn is_of_one_node(&self) -> bool {
+        self.is_individual || self.change == ChangePolicy::Protected || self.table == "tls"
+    }
+
+    pub(super) const fn individual(self) -> Setting {
+        Setting { is_individual: true, ..self }
+    }
+
     pub(super) const fn unlisted(self) -> Setting {
         Setting { is_unlisted: true, ..self }
     }
@@ -102,7 +113,18 @@ impl Setting {
 /// A setting in a table of the `node.toml`. `settings!` adds the documentation.
 pub(super) const fn row(table: &'static str, name: &'static str, kind: SettingKind) -> Setting {
     let (change, effect) = (ChangePolicy::Live, Effect::Works);
-    Setting { name, aliases: &[], table, kind, change, effect, secret: false, is_unlisted: false, doc: "" }
+    Setting {
+        name,
+        aliases: &[],
+        table,
+        kind,
+        change,
+        effect,
+        secret: false,
+        is_unlisted: false,
+        is_individual: false,
+        doc: "",
+    }
 }
 
 pub(super) const fn network(name: &'static str, kind: SettingKind) -> Setting {

@@ -71,10 +71,10 @@ settings! {
     bind: Vec<BindAddress> = network("bind", SettingKind::Addresses { default: &["*", "-::*"] }).restart(),
     /// The IP address from which the node connects to its primary, other nodes and the targets of MIGRATE; empty lets
     /// the system choose.
-    bind_source_addr: String = network("bind-source-addr", line("")),
+    bind_source_addr: String = network("bind-source-addr", line("")).individual(),
     /// The TCP port to listen on. 0 means none, which requires `tls-port` or `unixsocket`. In a cluster, a change needs a
     /// restart, as does one of `tls-port`.
-    port: u16 = network("port", SettingKind::Port { default: 6379 }),
+    port: u16 = network("port", SettingKind::Port { default: 6379 }).individual(),
     /// The TCP port for memcached clients; 0 means none. They share the keys of database 0 with Redis clients. See
     /// docs/guides/memcached.md.
     memcached_port: u16 = network("memcached-port", whole(0, 0, 65535)).restart(),
@@ -419,14 +419,14 @@ settings! {
     replica_serve_stale_data: bool =
         replication("replica-serve-stale-data", switch(true)).alias(&["slave-serve-stale-data"]),
     /// The priority in INFO, for tools that choose a replica to promote: the lowest one comes first, and 0 means never.
-    replica_priority: u32 = replication("replica-priority", whole(100, 0, INT)).alias(&["slave-priority"]),
+    replica_priority: u32 = replication("replica-priority", whole(100, 0, INT)).alias(&["slave-priority"]).individual(),
     /// Whether Sentinel tells clients about this replica.
-    replica_announced: bool = replication("replica-announced", switch(true)),
+    replica_announced: bool = replication("replica-announced", switch(true)).individual(),
     /// The address that the primary reports for this replica; empty means the source address of its connection.
-    replica_announce_ip: String = replication("replica-announce-ip", text("")).alias(&["slave-announce-ip"]),
+    replica_announce_ip: String = replication("replica-announce-ip", text("")).alias(&["slave-announce-ip"]).individual(),
     /// The port that the primary reports for this replica; 0 means the one that it listens on.
     replica_announce_port: u16 =
-        replication("replica-announce-port", whole(0, 0, 65535)).alias(&["slave-announce-port"]),
+        replication("replica-announce-port", whole(0, 0, 65535)).alias(&["slave-announce-port"]).individual(),
     /// The size of the replication backlog, from which replicas catch up after a lost connection.
     repl_backlog_size: Bytes = replication("repl-backlog-size", bytes(MIB, 1)),
     /// How long the backlog is kept without any replica; 0 means forever.

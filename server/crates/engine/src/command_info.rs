@@ -1,7 +1,7 @@
 //! Facts derived from a command's row.
 
 use crate::access_args::KeyPermissions;
-use crate::row::{Arg, ArgType, Command, FanOut, Flags, KeyAccess, KeySpecFlags, LockScope};
+use crate::row::{Arg, ArgType, Command, FanOut, Flags, KeyAccess, KeySpecFlags, LockScope, Reach};
 use larder_request::key_range::KeyRange;
 use larder_request::words::RequestWords;
 
@@ -28,6 +28,8 @@ pub struct CommandInfo {
     pub is_key_only: bool,
     /// The nodes that run the command in a cluster.
     pub fan_out: FanOut,
+    /// What it covers on `forward-port`, if it has no keys.
+    pub reach: Option<Reach>,
     /// Whether calls name keys.
     pub has_keys: bool,
     /// What a user needs for the key, if there is always one at the same position.
@@ -43,7 +45,9 @@ impl CommandInfo {
         };
         let own = *number;
         *number += 1;
-        let subcommands = row.subcommands.iter().map(|sub| CommandInfo::new(sub, Some(&name), number)).collect();
+        let subcommand =
+            |sub| CommandInfo { reach: Reach::of(sub, row.reach), ..CommandInfo::new(sub, Some(&name), number) };
+        let subcommands = row.subcommands.iter().map(subcommand).collect();
         let is_cheap =
             row.flags.contains(Flags::FAST) || row.complexity.starts_with("O(1)") && row.scope == LockScope::Keys;
         let keys = row.key_range(depth);
@@ -65,6 +69,7 @@ impl CommandInfo {
             has_keys: is_keyed,
             needed_for_key,
             fan_out,
+            reach: Reach::of(row, None),
             is_cheap,
             is_key_only,
             row,

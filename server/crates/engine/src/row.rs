@@ -9,7 +9,7 @@ mod site_effect;
 use super::context::{Ctx, Outcome};
 pub use crate::access_args::{ChannelArgs, DatabaseArgs};
 use crate::context::FastHandler;
-pub use fan_out::{FanOut, ReplyMerge};
+pub use fan_out::{FanOut, Reach, ReplyMerge};
 pub use flags::Flags;
 use larder_request::key_range::KeyRange;
 pub use larder_request::key_spec::{BeginSearch, FindKeys, KeySpec};
@@ -49,6 +49,8 @@ pub struct Command {
     pub deprecated: Option<Deprecated>,
     /// The nodes that run the command in a cluster, if its tips do not say so.
     pub fan_out: Option<FanOut>,
+    /// What it covers on `forward-port`. A command without keys must say so: see [`Reach::of`].
+    pub reach: Option<Reach>,
     /// The arguments that logs and `MONITOR` must not show.
     pub secrets: Secrets,
     /// The channels and databases that a call uses, which users need permissions for.
@@ -94,6 +96,7 @@ pub const COMMAND: Command = Command {
     ignores_extra_args: false,
     deprecated: None,
     fan_out: None,
+    reach: None,
     secrets: Secrets::None,
     channels: ChannelArgs::None,
     databases: DatabaseArgs::OfKeys,

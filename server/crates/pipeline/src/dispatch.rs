@@ -45,6 +45,7 @@ mod fast_path;
 mod gates;
 mod hot_reads;
 mod monitors;
+mod reach;
 pub mod read_waits;
 pub mod reply_limit;
 mod requests;

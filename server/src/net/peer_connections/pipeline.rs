@@ -195,13 +195,15 @@ impl RequestPipeline {
     fn send_handshake(&mut self, connection: &PeerConnection, engine: &Engine, me: &str, proof: &str) -> Vec<bool> {
         let password = users::password_for_nodes(engine);
         let mut requests = Vec::new();
+        if let Some(password) = &password {
+            // Only earlier versions need it. While the password changes, the nodes have different ones.
+            push_command(&mut self.out, [b"AUTH", password.as_bytes()].into_iter());
+            requests.push(false);
+        }
         let mut add = |words: &[&[u8]]| {
             push_command(&mut self.out, words.iter().copied());
             requests.push(true);
         };
-        if let Some(password) = &password {
-            add(&[b"AUTH", password.as_bytes()]);
-        }
         add(&[b"CLUSTER", b"FORWARD", me.as_bytes(), proof.as_bytes()]);
         if connection.options.protocol == 3 {
             add(&[b"HELLO", b"3"]);

@@ -4,7 +4,7 @@ use crate::cluster::moves::wait_until_even;
 use crate::cluster::side_by_side;
 use larder_tests::cluster::Cluster;
 use larder_tests::programs::REDIS_CLI;
-use larder_tests::{Node, TestClient, free_address};
+use larder_tests::{Node, TestClient, free_address, wait_until};
 use std::net::SocketAddr;
 
 /// Two shards, and the `forward-port` of the first node.
@@ -76,4 +76,41 @@ fn a_script_without_a_shebang_uses_all_slots_of_its_node() {
     let deleted = (0..2).map(|node| cluster.client(node).int(&format!("EVAL \"{FLUSH_GROUP}\" 0")));
     assert_eq!(deleted.sum::<i64>(), 300);
     plain.check("DBSIZE", "300");
+}
+
+#[test]
+fn forward_port_passes_no_node_off_as_the_cluster() {
+    let _permit = side_by_side();
+    let (cluster, address) = two_shards(1);
+    let mut plain = cluster.client_at(0, address);
+    let mut nodes: Vec<TestClient> = (0..4).map(|node| cluster.client(node)).collect();
+    plain.check("CONFIG SET maxmemory-policy noeviction busy-reply-threshold 10", "OK");
+    plain.check("CONFIG SET replica-priority 7", "OK");
+    plain.check_matches("CONFIG SET replica-priority 8 timeout 9", "ERR*set them separately");
+    plain.check("SAVE", "OK");
+    for (number, node) in nodes.iter_mut().enumerate() {
+        node.check_matches("CONFIG GET maxmemory-policy", "*noeviction*");
+        node.check_matches("CONFIG GET replica-priority", if number == 0 { "*7*" } else { "*100*" });
+        assert!(cluster.data(number).join("dump.rdb").exists());
+    }
+
+    plain.check(&format!("MSET {}", numbered("site:# 1", 50)), "OK");
+    for command in ["SYNC", "PSYNC ? -1", &format!("EVAL \"{FLUSH_GROUP}\" 0")] {
+        plain.check_matches(command, "ERR*would cover only one shard*");
+    }
+    assert!(plain.call(&format!("JSON.MSET {} last $ {{", numbered("json:# $ 1", 20))).is_error());
+    plain.check("DBSIZE", "50");
+
+    let mut owners = (0..).map(|number| cluster.primary_of(&format!("key:{number}")));
+    let busy = &mut nodes[owners.find(|owner| *owner != 0).expect("there are two shards")];
+    plain.check_matches("SCRIPT KILL", "NOTBUSY*");
+    busy.send("EVAL \"while true do end\" 0");
+    wait_until("the script is killed", || !plain.call("SCRIPT KILL").is_error());
+    busy.expect_matches("*killed*");
+
+    nodes.iter_mut().for_each(|node| node.check("SUBSCRIBE news", "[subscribe, news, 1]"));
+    plain.check("PUBSUB NUMSUB news other", "[news, 4, other, 0]");
+    plain.check("PUBSUB CHANNELS", "[news]");
+    plain.check("CONFIG SET requirepass secret", "OK");
+    (0..4).for_each(|node| cluster.client(node).check_matches("DBSIZE", "NOAUTH*"));
 }

@@ -46,6 +46,7 @@ const NAMES_PER_STEP: usize = 64;
 
 pub const GUARD: Command = Command {
     name: "CACHE.GUARD",
+    reach: Some(Reach::ThisNode),
     summary: "Manages guards, which tell rules which keys exist.",
     complexity: "Depends on subcommand.",
     subcommands: &[

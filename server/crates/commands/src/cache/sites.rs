@@ -15,6 +15,7 @@ pub use refusals::{refuse_across_sites, refuse_lock};
 
 pub const SITE: Command = Command {
     name: "CACHE.SITE",
+    reach: Some(Reach::ThisNode),
     summary: "Serves the links from other sites.",
     complexity: "Depends on subcommand.",
     subcommands: &[

@@ -19,6 +19,7 @@ const SHOWN_BYTES_MAX: usize = 128;
 
 pub const SYNC: Command = Command {
     name: "CACHE.SYNC",
+    reach: Some(Reach::AllShards),
     run: sync,
     summary: "Waits until all shards have applied the changes that an origin's database has committed so far.",
     complexity: "O(N) for N shards",

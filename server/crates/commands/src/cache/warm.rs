@@ -7,6 +7,7 @@ use larder_operations::warm;
 
 pub const WARM: Command = Command {
     name: "CACHE.WARM",
+    reach: Some(Reach::ThisNode),
     summary: "Manages the list of the hottest keys, which a node loads when it starts.",
     complexity: "Depends on subcommand.",
     subcommands: &[

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 pub const STATS: Command = Command {
     name: "MEMCACHED.STATS",
+    reach: Some(Reach::ThisNode),
     run: stats,
     summary: "Returns the statistics of this node in the format of memcached.",
     args: &[text("group").many().optional()],

@@ -7,6 +7,7 @@ use larder_engine::pubsub::Channels;
 
 pub const PUBSUB: Command = Command {
     name: "PUBSUB",
+    reach: Some(Reach::ThisNode),
     summary: "Returns information about channels and their subscribers.",
     complexity: "Depends on subcommand.",
     since: "2.8.0",
@@ -26,6 +27,7 @@ const INTROSPECTION: Command = Command { since: "2.8.0", ..super::PUBSUB };
 
 const CHANNELS: Command = Command {
     name: "CHANNELS",
+    reach: Some(Reach::AllNodes(ReplyMerge::Union)),
     run: |cx, args| names(cx, args, |engine| &engine.pubsub.channels),
     summary: "Returns the channels that have subscribers, optionally only those that match a pattern.",
     complexity: "O(N) for N channels",
@@ -55,6 +57,7 @@ fn names(cx: &mut Ctx<'_>, args: &mut Args<'_>, of: fn(&Engine) -> &Channels) ->
 
 const NUMSUB: Command = Command {
     name: "NUMSUB",
+    reach: Some(Reach::AllNodes(ReplyMerge::Counts)),
     run: |cx, args| subscribers(cx, args, |engine| &engine.pubsub.channels),
     summary: "Returns the number of subscribers of each channel, not counting patterns.",
     complexity: "O(N) for N channels",
@@ -64,6 +67,7 @@ const NUMSUB: Command = Command {
 
 const SHARDNUMSUB: Command = Command {
     name: "SHARDNUMSUB",
+    reach: Some(Reach::AllNodes(ReplyMerge::Counts)),
     run: |cx, args| subscribers(cx, args, |engine| &engine.pubsub.shard_channels),
     summary: "Returns the number of subscribers of each shard channel.",
     complexity: "O(N) for N shard channels",

@@ -5,7 +5,9 @@ use crate::help::HELP;
 use larder_base::glob;
 use larder_engine::context::{Ctx, Outcome, REPLIED};
 use larder_engine::functions::RestorePolicy;
-use larder_engine::row::{Command, CommandGroup, Flags, KeyAccess, LockScope, int, key, one_of, pattern, text, token};
+use larder_engine::row::{
+    Command, CommandGroup, Flags, KeyAccess, LockScope, Reach, ReplyMerge, int, key, one_of, pattern, text, token,
+};
 use larder_engine::scripts::ScriptKind;
 use larder_request::error_reply::ErrorReply;
 use larder_request::words::Args;
@@ -53,6 +55,7 @@ const CHANGES: Command = Command {
 
 pub const FUNCTION: Command = Command {
     name: "FUNCTION",
+    reach: Some(Reach::ThisNode),
     summary: "Manages function libraries.",
     complexity: "Depends on subcommand.",
     since: "7.0.0",
@@ -82,6 +85,7 @@ pub const FUNCTION: Command = Command {
         Command { group: CommandGroup::Scripting, since: "7.0.0", ..HELP },
         Command {
             name: "KILL",
+            reach: Some(Reach::AllNodes(ReplyMerge::AnyOk)),
             run: kill,
             summary: "Kills the function that has run for the longest time, unless it has written data.",
             flags: Flags::NOSCRIPT.union(Flags::ALLOW_BUSY),

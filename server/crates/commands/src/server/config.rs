@@ -6,6 +6,7 @@ use larder_engine::row::Secrets;
 
 pub const CONFIG: Command = Command {
     name: "CONFIG",
+    reach: Some(Reach::ThisNode),
     summary: "Reads and changes settings.",
     complexity: "Depends on subcommand.",
     since: "2.0.0",
@@ -39,6 +40,7 @@ pub const CONFIG: Command = Command {
         },
         Command {
             name: "RESETSTAT",
+            reach: Some(Reach::AllNodes(ReplyMerge::AllOk)),
             run: resetstat,
             summary: "Resets the statistics of INFO.",
             // Workers update their counters without atomic read-modify-write instructions, so none may run during the
@@ -48,6 +50,7 @@ pub const CONFIG: Command = Command {
         },
         Command {
             name: "REWRITE",
+            reach: Some(Reach::AllNodes(ReplyMerge::AllOk)),
             run: rewrite,
             summary: "Writes the settings to the configuration file.",
             since: "2.8.0",
@@ -55,6 +58,7 @@ pub const CONFIG: Command = Command {
         },
         Command {
             name: "SET",
+            reach: Some(Reach::AllNodesIfShared),
             run: set,
             summary: "Changes settings, all or none.",
             complexity: "O(N) when N is the number of configuration parameters provided",

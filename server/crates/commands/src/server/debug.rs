@@ -12,6 +12,7 @@ use std::time::Duration;
 
 pub const DEBUG: Command = Command {
     name: "DEBUG",
+    reach: Some(Reach::ThisNode),
     run: debug,
     summary: "Contains tools for testing and troubleshooting.",
     complexity: "Depends on subcommand.",

@@ -16,6 +16,7 @@ const SLOTS: i64 = 16_384;
 
 pub const HOTKEYS: Command = Command {
     name: "HOTKEYS",
+    reach: Some(Reach::ThisNode),
     summary: "A container for hotkeys tracking commands.",
     complexity: "Depends on subcommand.",
     since: "8.6.0",

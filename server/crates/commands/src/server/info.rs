@@ -18,6 +18,7 @@ use std::cell::OnceCell;
 
 pub const INFO: Command = Command {
     name: "INFO",
+    reach: Some(Reach::ThisNode),
     run: info,
     summary: "Returns information and statistics about the server.",
     args: &[text("section").optional().many()],

@@ -7,6 +7,7 @@ use larder_observe::latency::LatencySeries;
 
 pub const LATENCY: Command = Command {
     name: "LATENCY",
+    reach: Some(Reach::ThisNode),
     summary: "Returns information about latency spikes and the latency of commands.",
     complexity: "Depends on subcommand.",
     since: "2.8.13",

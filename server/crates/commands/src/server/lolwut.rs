@@ -6,6 +6,7 @@ use larder_store::policy::lfu::random;
 
 pub const LOLWUT: Command = Command {
     name: "LOLWUT",
+    reach: Some(Reach::ThisNode),
     run: lolwut,
     summary: "Returns a drawing of a larder, and the version.",
     since: "5.0.0",

@@ -7,6 +7,7 @@ use super::*;
 
 pub const MEMORY: Command = Command {
     name: "MEMORY",
+    reach: Some(Reach::ThisNode),
     summary: "Returns information about memory usage.",
     complexity: "Depends on subcommand.",
     since: "4.0.0",

@@ -5,6 +5,7 @@ use crate::{help, module_list};
 
 pub(super) const MODULE: Command = Command {
     name: "MODULE",
+    reach: Some(Reach::ThisNode),
     summary: "Lists the built-in modules.",
     complexity: "Depends on subcommand.",
     since: "4.0.0",

@@ -7,6 +7,7 @@ use larder_operations::{departure, saving};
 
 pub const LASTSAVE: Command = Command {
     name: "LASTSAVE",
+    reach: Some(Reach::AllNodes(ReplyMerge::Min)),
     run: lastsave,
     summary: "Returns the Unix timestamp of the last save in seconds, or that of the start if there was none.",
     flags: Flags::LOADING.union(Flags::STALE).union(Flags::FAST).union(Flags::ADMIN_CATEGORY),
@@ -22,6 +23,7 @@ fn lastsave(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
 
 pub const SAVE: Command = Command {
     name: "SAVE",
+    reach: Some(Reach::AllNodes(ReplyMerge::AllOk)),
     run: save,
     summary: "Saves a snapshot to disk, and blocks all clients meanwhile.",
     complexity: "O(N) where N is the number of keys in all databases",
@@ -43,6 +45,7 @@ fn save(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
 
 pub const BGSAVE: Command = Command {
     name: "BGSAVE",
+    reach: Some(Reach::AllNodes(ReplyMerge::AllOk)),
     run: bgsave,
     summary: "Saves a snapshot to disk in the background.",
     args: &[token("schedule", "SCHEDULE").since("3.2.2").optional()],
@@ -68,6 +71,7 @@ fn bgsave(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 pub const BGREWRITEAOF: Command = Command {
     name: "BGREWRITEAOF",
+    reach: Some(Reach::AllNodes(ReplyMerge::AllOk)),
     run: rewrite_log,
     summary: "Rewrites the append-only file in the background.",
     complexity: "O(N) where N is the number of keys in all databases",
@@ -92,6 +96,7 @@ fn rewrite_log(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
 
 pub const SHUTDOWN: Command = Command {
     name: "SHUTDOWN",
+    reach: Some(Reach::ThisNode),
     run: shutdown,
     summary: "Finishes running commands, hands over to other nodes in a cluster unless NOW is set, saves if save \
               points are configured or SAVE is set, and stops the server.",

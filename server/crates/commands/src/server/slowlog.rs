@@ -5,6 +5,7 @@ use larder_observe::slowlog::SlowLog;
 
 pub const SLOWLOG: Command = Command {
     name: "SLOWLOG",
+    reach: Some(Reach::ThisNode),
     summary: "Returns and resets the log of slow commands.",
     complexity: "Depends on subcommand.",
     since: "2.2.12",
@@ -58,6 +59,7 @@ pub const SLOWLOG: Command = Command {
 
 pub const COMMANDLOG: Command = Command {
     name: "COMMANDLOG",
+    reach: Some(Reach::ThisNode),
     summary: "Returns and resets the logs of slow commands, large requests and large replies.",
     complexity: "Depends on subcommand.",
     // From Valkey.

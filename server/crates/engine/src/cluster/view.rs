@@ -277,10 +277,15 @@ impl Cluster {
 
     /// How clients of a port are served: the settings `routing` and `forward-port`.
     pub fn routing(&self, port: u16) -> Routing {
-        match self.forward_port.load(Relaxed) {
-            forward_port if forward_port == port && port != 0 => Routing::Forward,
-            _ => Routing::ALL[usize::from(self.routing.load(Relaxed))],
+        if self.is_forward_port(port) {
+            Routing::Forward
+        } else {
+            Routing::ALL[usize::from(self.routing.load(Relaxed))]
         }
+    }
+
+    pub fn is_forward_port(&self, port: u16) -> bool {
+        port != 0 && port == self.forward_port.load(Relaxed)
     }
 
     /// The timeout for forwarded commands in milliseconds: the setting `forward-timeout`.

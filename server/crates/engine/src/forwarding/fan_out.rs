@@ -14,14 +14,22 @@ pub struct NodeReply<'a> {
 impl ReplyMerge {
     /// Merges the nodes' replies. If one is an error, the first error is the result.
     pub fn merge(self, replies: &[NodeReply<'_>]) -> Vec<u8> {
-        if let Some(error) = replies.iter().find(|reply| reply.reply.starts_with(b"-")) {
+        if self != ReplyMerge::AnyOk
+            && let Some(error) = replies.iter().find(|reply| reply.reply.starts_with(b"-"))
+        {
             return error.reply.to_vec();
         }
         let merged = match self {
             ReplyMerge::Elements => elements(replies),
+            ReplyMerge::AnyOk => {
+                let all = replies.iter().map(|reply| reply.reply);
+                all.min_by_key(|reply| (reply.starts_with(b"-"), reply.starts_with(b"-NOTBUSY"))).map(<[u8]>::to_vec)
+            }
+            ReplyMerge::Union => union(replies),
+            ReplyMerge::Counts => columns(replies, i64::saturating_add),
             ReplyMerge::Concat => concat(replies),
             ReplyMerge::Sum => numbers(replies, |a, b| a.saturating_add(b)),
-            ReplyMerge::Min => numbers(replies, i64::min).or_else(|| smallest_pair(replies)),
+            ReplyMerge::Min => numbers(replies, i64::min).or_else(|| columns(replies, i64::min)),
             ReplyMerge::AllOk => replies.first().map(|reply| reply.reply.to_vec()),
             ReplyMerge::Top => top_report::merge_replies(replies.iter().map(|reply| reply.reply)),
             ReplyMerge::FirstNonNull => {
@@ -45,16 +53,29 @@ fn numbers(replies: &[NodeReply<'_>], add: impl Fn(i64, i64) -> i64) -> Option<V
     Some(reply)
 }
 
-/// The smallest first and the smallest second integer of the replies to `WAITAOF`.
-fn smallest_pair(replies: &[NodeReply<'_>]) -> Option<Vec<u8>> {
-    let (mut firsts, mut seconds) = (Vec::new(), Vec::new());
-    for reply in replies {
-        let (2, elements) = array(reply.reply)? else { return None };
-        let (first, second) = elements.split_at_checked(element_len(elements)?)?;
-        firsts.push(NodeReply { keys: &[], reply: first });
-        seconds.push(NodeReply { keys: &[], reply: second });
+/// Merges the integers at each position of equally long arrays. Other elements are those of the first.
+fn columns(replies: &[NodeReply<'_>], add: fn(i64, i64) -> i64) -> Option<Vec<u8>> {
+    let rows: Vec<Vec<&[u8]>> = replies.iter().map(|reply| split(reply.reply)).collect::<Option<_>>()?;
+    let mut merged = head(rows.first()?.len());
+    for (at, first) in rows.first()?.iter().enumerate() {
+        let column: Vec<_> =
+            rows.iter().map(|row| Some(NodeReply { keys: &[], reply: row.get(at)? })).collect::<Option<_>>()?;
+        merged.extend(numbers(&column, add).unwrap_or_else(|| first.to_vec()));
     }
-    Some([head(2), numbers(&firsts, i64::min)?, numbers(&seconds, i64::min)?].concat())
+    Some(merged)
+}
+
+fn union(replies: &[NodeReply<'_>]) -> Option<Vec<u8>> {
+    let mut all = replies.iter().map(|reply| split(reply.reply)).collect::<Option<Vec<_>>>()?.concat();
+    all.sort_unstable();
+    all.dedup();
+    Some([head(all.len()), all.concat()].concat())
+}
+
+/// The encoded elements of an array.
+fn split(reply: &[u8]) -> Option<Vec<&[u8]>> {
+    let (len, mut rest) = array(reply)?;
+    (0..len).map(|_| rest.split_off(..element_len(rest)?)).collect()
 }
 
 /// The length of an encoded array, and its elements.
@@ -80,15 +101,8 @@ fn concat(replies: &[NodeReply<'_>]) -> Option<Vec<u8>> {
 fn elements(replies: &[NodeReply<'_>]) -> Option<Vec<u8>> {
     let mut found: Vec<(u32, &[u8])> = Vec::new();
     for reply in replies {
-        let (len, mut rest) = array(reply.reply)?;
-        if len != reply.keys.len() {
-            return None;
-        }
-        for key in reply.keys {
-            let (element, behind) = rest.split_at_checked(element_len(rest)?)?;
-            found.push((*key, element));
-            rest = behind;
-        }
+        let elements = split(reply.reply).filter(|elements| elements.len() == reply.keys.len())?;
+        found.extend(reply.keys.iter().copied().zip(elements));
     }
     found.sort_unstable_by_key(|(key, _)| *key);
     let mut reply = head(found.len());

@@ -28,6 +28,8 @@ pub enum ForwardPlan {
     Keys { words: Box<OwnedWords>, first: usize, end: usize, step: usize, gather: ReplyMerge },
     /// Send the same request to all shards.
     All { request: Arc<[u8]>, gather: ReplyMerge },
+    /// Send the same request to these nodes.
+    Nodes { nodes: Vec<Id>, request: Arc<[u8]>, gather: ReplyMerge },
     /// Send the request to one shard. The cursor has its index.
     Scan { request: Arc<[u8]>, cursor: ClusterCursor },
     /// Wait until one of several nodes has data.
@@ -51,6 +53,7 @@ enum PartTarget {
     /// Keys of one shard, by their index among the command's keys.
     Keys(Vec<u32>),
     Shard(ShardId),
+    Node(Id),
 }
 
 struct ForwardedPart {
@@ -250,6 +253,7 @@ impl ForwardedRequest {
         match &self.plan {
             ForwardPlan::Slot { request, .. }
             | ForwardPlan::All { request, .. }
+            | ForwardPlan::Nodes { request, .. }
             | ForwardPlan::Scan { request, .. } => request.len(),
             ForwardPlan::Keys { words, .. } => words.words().byte_len(),
             ForwardPlan::FirstReady(wait) => wait.byte_len(),
@@ -270,6 +274,9 @@ impl ForwardedRequest {
             }
             ForwardPlan::All { .. } => {
                 shards(view).into_iter().map(PartTarget::Shard).map(ForwardedPart::due).collect()
+            }
+            ForwardPlan::Nodes { nodes, .. } => {
+                nodes.iter().copied().map(PartTarget::Node).map(ForwardedPart::due).collect()
             }
             ForwardPlan::Scan { cursor, .. } => {
                 let shard = shards(view).get(cursor.shard).copied();
@@ -309,6 +316,7 @@ impl ForwardedRequest {
     /// If there is none at the moment, or the keys of a command for one node are no longer on one.
     fn target_node(&self, target: &PartTarget, view: &ClusterView) -> Result<Id, ErrorReply> {
         let slot = match (target, &self.plan) {
+            (PartTarget::Node(node), _) => return Ok(*node),
             (PartTarget::Shard(shard), _) => {
                 return view.topology.shard(*shard).map(|shard| shard.primary).ok_or(ErrorReply::SlotUnserved);
             }
@@ -330,7 +338,12 @@ impl ForwardedRequest {
     fn request(&self, target: &PartTarget) -> (Arc<[u8]>, usize) {
         match (&self.plan, target) {
             (ForwardPlan::Slot { request, commands, .. }, _) => (request.clone(), *commands),
-            (ForwardPlan::All { request, .. } | ForwardPlan::Scan { request, .. }, _) => (request.clone(), 1),
+            (
+                ForwardPlan::All { request, .. }
+                | ForwardPlan::Nodes { request, .. }
+                | ForwardPlan::Scan { request, .. },
+                _,
+            ) => (request.clone(), 1),
             (ForwardPlan::Keys { words, first, end, step, .. }, PartTarget::Keys(keys)) => {
                 let words = words.words();
                 let mut chosen: Vec<&[u8]> = (0..*first).map(|at| words.get(at)).collect();
@@ -665,7 +678,9 @@ impl ForwardedRequest {
         Some(ForwardOutcome::Reply(match &self.plan {
             ForwardPlan::FirstReady(wait) if !wait.is_finished() => return None,
             ForwardPlan::Slot { .. } | ForwardPlan::FirstReady(_) => first.reply.to_vec(),
-            ForwardPlan::Keys { gather, .. } | ForwardPlan::All { gather, .. } => gather.merge(&replies),
+            ForwardPlan::Keys { gather, .. } | ForwardPlan::All { gather, .. } | ForwardPlan::Nodes { gather, .. } => {
+                gather.merge(&replies)
+            }
             ForwardPlan::Scan { cursor, .. } => cursor.advance(first.reply, shards),
         }))
     }

@@ -18,6 +18,30 @@ pub enum FanOut {
     Scan,
 }
 
+/// What a command without keys covers on `forward-port`, where clients take the cluster for one server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// The node or the connection.
+    ThisNode,
+    /// All shards: by its [`FanOut`], or because its handler involves them.
+    AllShards,
+    /// It is sent to all nodes that have not failed, replicas included.
+    AllNodes(ReplyMerge),
+    /// Like [`Reach::AllNodes`] for pairs of settings and values, unless these are a node's own, such as its folder.
+    AllNodesIfShared,
+    /// It would pass one shard off as all. The text says what to do instead.
+    Refused(&'static str),
+}
+
+impl Reach {
+    /// What a row says, or else its container. `None` only for commands with keys.
+    pub fn of(row: &Command, container: Option<Reach>) -> Option<Reach> {
+        let fans_out = matches!(FanOut::of(row), FanOut::AllShards(_) | FanOut::Scan);
+        let is_local = matches!(row.group, CommandGroup::Connection | CommandGroup::Transactions) || row.name == "HELP";
+        row.reach.or(fans_out.then_some(Reach::AllShards)).or(is_local.then_some(Reach::ThisNode)).or(container)
+    }
+}
+
 /// How to merge the replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplyMerge {
@@ -29,6 +53,12 @@ pub enum ReplyMerge {
     Min,
     /// Any reply, since all are `OK`.
     AllOk,
+    /// A reply that is no error, or else the first error that is not `NOTBUSY`.
+    AnyOk,
+    /// The distinct elements of arrays.
+    Union,
+    /// Arrays of the same names, each followed by the sum of its counts.
+    Counts,
     /// Concatenated arrays.
     Concat,
     /// The first reply that is not null.

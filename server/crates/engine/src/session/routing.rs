@@ -23,6 +23,11 @@ impl Session {
         self.routing(engine) == Routing::Forward
     }
 
+    /// Whether the connection is one to `forward-port`. Unlike with `routing forward`, each node then has another port.
+    pub fn is_on_forward_port(&self, engine: &Engine) -> bool {
+        self.is_of_client() && engine.cluster.is_forward_port(self.client.local.port())
+    }
+
     /// Whether the client gets the redirection error, instead of having its command forwarded.
     ///
     /// With [`Routing::Auto`], only connections of known cluster clients get `MOVED`, so that these learn the new

@@ -358,7 +358,9 @@ impl Call<'_> {
         session: &Session,
     ) -> Result<(), ErrorReply> {
         let slots = || self.places.iter().map(|place| place.slot);
-        let Some(first) = script.slot.get().or(slots().next()) else { return Ok(()) };
+        let Some(first) = script.slot.get().or(slots().next()) else {
+            return self.check_reach_of_script(info, session);
+        };
         if !script.may_cross_slots && self.slots(info).is_some_and(|slots| slots.crosses) {
             let name = &info.name;
             let text =

@@ -172,6 +172,15 @@ impl Call<'_> {
         {
             return self.route_to_all(info, slot_access.view);
         }
+        if let Some(plan) = self.plan_for_nodes(info, slot_access.view, session)? {
+            if session.queue.is_some() {
+                return Err(not_in_transactions(info));
+            }
+            // Such a command may take long, and must not hold up a shared connection.
+            let number = session.forwarding().reserve_connections(slot_access.view.topology.nodes().len() as u64);
+            let dedicated = Some(DedicatedConnection { number, is_last: true, reply_if_closed: None });
+            return Ok(CommandRoute::Remote(RemoteCommand { dedicated, ..RemoteCommand::new(plan, true) }));
+        }
         if session.is_forwarder() && info.fan_out != FanOut::Single && slot_access.view.is_outdated {
             // This node's role in the shard may have changed without its knowledge.
             return Err(ErrorReply::SlotUnserved);
@@ -209,10 +218,7 @@ impl Call<'_> {
                 () if !self.applies_to_all_shards(info, session) => Ok(CommandRoute::Local),
                 () if session.queue.is_none() => self.route_to_all(info, slot_access.view),
                 () if is_wait(info) => Ok(CommandRoute::Local),
-                () => Err(ErrorReply::owned(format!(
-                    "ERR {} applies to all nodes of the cluster here, but a transaction runs on one node; send it outside of MULTI",
-                    info.name
-                ))),
+                () => Err(not_in_transactions(info)),
             };
         };
         if session.is_redirected(self.engine, &error) || is_exec && matches!(error, ErrorReply::SlotUnserved) {
@@ -305,7 +311,10 @@ impl Call<'_> {
                 return Ok(local_route(session));
             }
             let plan = match info.fan_out {
-                FanOut::Keys(gather) => self.plan_by_keys(info, gather),
+                FanOut::Keys(gather) => {
+                    larder_commands::check_before_split(info, self.words)?;
+                    self.plan_by_keys(info, gather)
+                }
                 FanOut::FirstReady => FirstReady::new(info, self.words, self.engine.clock.steady_ms())
                     .map(Box::new)
                     .map(ForwardPlan::FirstReady),
@@ -489,6 +498,13 @@ impl Call<'_> {
         }
         Ok(())
     }
+}
+
+fn not_in_transactions(info: &CommandInfo) -> ErrorReply {
+    ErrorReply::owned(format!(
+        "ERR {} applies to all nodes of the cluster here, but a transaction runs on one node; send it outside of MULTI",
+        info.name
+    ))
 }
 
 /// The user whose permissions the other node has to check again, since a command may do more than its words say.
