@@ -32,6 +32,7 @@ use larder_types::stream::ConsumerGroup;
 use local_expiry::LocalExpiries;
 use prefetch::{EvictionHints, InsertHints};
 use snapshot::StripeSnapshot;
+use std::collections::BTreeSet;
 use std::mem::offset_of;
 use std::ops::Range;
 use std::ptr::NonNull;
@@ -138,6 +139,8 @@ pub struct Stripe {
     pub(super) expired_fields: u64,
     /// A bit for each slot that is being imported.
     importing: u64,
+    /// The keys that were evicted from these slots, with their databases.
+    evicted_imports: BTreeSet<(usize, Box<[u8]>)>,
     insert_hints: InsertHints,
     recent_misses: RecentMisses,
     eviction_hints: EvictionHints,
@@ -295,6 +298,7 @@ impl Stripe {
             compression: CompressionSchedule::default(),
             expired_fields: 0,
             importing: 0,
+            evicted_imports: BTreeSet::new(),
             accounted_bytes: 0,
             accounted_reserve: 0,
             has_shrunk: false,
@@ -573,6 +577,10 @@ impl Stripe {
     /// Counts and reports a record that is about to be evicted.
     pub(super) fn evicted(&mut self, found: BlockRef) {
         self.counters.evicted += 1;
+        if self.importing != 0 && self.is_importing(self.key_place_of(found).local()) {
+            let key = (record::db(self.arena.at(found)), self.entry(found).key().into());
+            self.evicted_imports.insert(key);
+        }
         if matches!(self.lasting_object(found), Some(Object::List(_) | Object::Stream(_))) {
             self.activity.note_evicted_queue(self.entry(found).key());
         }

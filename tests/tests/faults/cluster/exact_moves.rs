@@ -102,6 +102,24 @@ fn a_flush_of_the_target_spares_the_slots_that_it_does_not_own_yet() {
 }
 
 #[test]
+fn a_key_that_the_target_evicts_does_not_return_in_part() {
+    let _permit = side_by_side();
+    let moving = SlotMove::prepare(0);
+    let mut source = moving.cluster.client(moving.source);
+    let mut target = moving.cluster.client(moving.target);
+    source.check("HSET {b}user name ann", "1");
+    moving.run_stalled(|| {
+        target.check("CONFIG SET maxmemory 1 maxmemory-policy allkeys-lru", "OK");
+        wait_until("the key is evicted", || target.int("DBSIZE") == 0);
+        target.check("CONFIG SET maxmemory 0", "OK");
+        source.check("HSET {b}user seen 1", "1");
+        source.check("SET {b}other kept", "OK");
+    });
+    target.check("EXISTS {b}user", "0");
+    target.check("GET {b}other", "kept");
+}
+
+#[test]
 fn large_keys_move_under_steady_commands_that_also_use_another_slot() {
     let _permit = under_load();
     let moving = SlotMove::prepare(0);

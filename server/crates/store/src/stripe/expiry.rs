@@ -100,6 +100,13 @@ impl Stripe {
     /// Suspends or resumes expiry in a slot, given by its number inside the stripe.
     pub(crate) fn set_importing(&mut self, local: usize, is_on: bool) {
         self.importing = (self.importing & !(1 << local)) | (u64::from(is_on) << local);
+        // The writes that were replayed after an eviction have made only a part of the key, without its TTL.
+        let is_in_slot = |(_, name): &(usize, Box<[u8]>)| !is_on && self.hasher.place(name).local() == local;
+        for (db, name) in self.evicted_imports.extract_if(.., is_in_slot).collect::<Vec<_>>() {
+            if let Some((_, found)) = self.find(db, Key { bytes: &name, place: self.hasher.place(&name) }) {
+                self.evict_sampled(found);
+            }
+        }
     }
 
     #[inline]
