@@ -158,16 +158,17 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
                  it first",
             ));
         }
-        // Such a node would ignore the whole rule. The field is as new as stream epochs.
-        if !new.compress && !cx.engine.cluster.view().topology.has_stream_epochs() {
-            return Err(ErrorReply::text(
-                "ERR a node of the cluster runs an earlier version, which lacks the field compress: upgrade it first",
-            ));
-        }
-        if new.sites.is_some() && !cx.engine.cluster.view().topology.has_stream_epochs() {
-            return Err(ErrorReply::text(
-                "ERR a node of the cluster runs an earlier version, which lacks the field sites: upgrade it first",
-            ));
+        // Such a node would ignore the whole rule.
+        let topology = &engine.cluster.view().topology;
+        let fields = [
+            ("compress", !new.compress && !topology.has_stream_epochs()),
+            ("sites", new.sites.is_some() && !topology.has_stream_epochs()),
+            ("evict", !new.evict && !topology.has_evict_field()),
+        ];
+        if let Some((field, _)) = fields.iter().find(|(_, is_unknown)| *is_unknown) {
+            return Err(ErrorReply::owned(format!(
+                "ERR a node of the cluster runs an earlier version, which lacks the field {field}: upgrade it first"
+            )));
         }
         return cluster::set_rule(cx, prefix, Some(new.line()), |reply, _| reply.ok());
     }

@@ -21,10 +21,18 @@ const HAS_SHARD_LEASES: u64 = 0x4c_4502 << 40;
 const STREAM_EPOCH_BITS: u64 = 0xff << 32;
 const READS_STREAM_EPOCHS: u64 = 0xa5 << 32;
 
+/// The bits below those that mark nodes which know the rule field `evict`, and their pattern.
+const RULE_FIELD_BITS: u64 = 0xff << 24;
+const KNOWS_EVICT: u64 = 0x5e << 24;
+
 impl NodeFacts {
     /// Makes an incarnation from a random number. It also says what the node's version can read.
     pub fn incarnation_from(random: u64) -> u64 {
-        random & !(VERSION_BITS | STREAM_EPOCH_BITS) | READS_MANUAL | HAS_SHARD_LEASES | READS_STREAM_EPOCHS
+        random & !(VERSION_BITS | STREAM_EPOCH_BITS | RULE_FIELD_BITS)
+            | KNOWS_EVICT
+            | READS_MANUAL
+            | HAS_SHARD_LEASES
+            | READS_STREAM_EPOCHS
     }
 
     /// Whether the node with this incarnation knows [shard leases](crate::shard_lease), and their messages.
@@ -52,6 +60,12 @@ impl Topology {
     pub fn has_stream_epochs(&self) -> bool {
         self.has_shard_leases()
             && self.nodes.values().all(|node| node.facts.incarnation & STREAM_EPOCH_BITS == READS_STREAM_EPOCHS)
+    }
+
+    /// Whether all nodes know the rule field `evict`.
+    pub fn has_evict_field(&self) -> bool {
+        self.has_stream_epochs()
+            && self.nodes.values().all(|node| node.facts.incarnation & RULE_FIELD_BITS == KNOWS_EVICT)
     }
 
     /// The node that could not follow the log after this change, because it runs an earlier version of Larder.
