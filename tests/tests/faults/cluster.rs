@@ -20,6 +20,7 @@ mod commands;
 mod databases;
 mod disks;
 mod emptied;
+mod every_type;
 mod exact_moves;
 mod faults;
 mod hot;

@@ -8,15 +8,15 @@ use larder_tests::wait_until;
 use std::time::Instant;
 
 /// Two shards, and a slot that is going to move between them.
-struct SlotMove {
-    cluster: Cluster,
-    source: usize,
-    target: usize,
+pub struct SlotMove {
+    pub cluster: Cluster,
+    pub source: usize,
+    pub target: usize,
 }
 
 impl SlotMove {
     /// The source is the owner of `{b}`.
-    fn prepare(replicas: usize) -> SlotMove {
+    pub fn prepare(replicas: usize) -> SlotMove {
         let count = replicas.to_string();
         let flags = [("--cluster-replicas", count.as_str()), ("--enable-debug-command", "local")];
         let cluster = Cluster::start(2 + 2 * replicas, &flags);
@@ -36,7 +36,7 @@ impl SlotMove {
     }
 
     /// Moves the slot of `{b}`. Calls `meanwhile` when the target has its keys, and gets no further writes for now.
-    fn run_stalled(&self, meanwhile: impl FnOnce()) {
+    pub fn run_stalled(&self, meanwhile: impl FnOnce()) {
         let mut source = self.cluster.client(self.source);
         source.check("DEBUG MOVE-STOP confirmed", "OK");
         self.start("{b}");
