@@ -6,12 +6,13 @@
 //! `LARDER_TEST_REDIS8` names the reference. A group with a command that the server lacks is left out, with a note.
 //!
 //! * `LARDER_TEST_REPLAY=7` repeats a run; the seed of every run is printed.
-//! * `LARDER_TEST_COMMANDS=200000` runs that many commands instead of 20 000. With compressed values, that default is a
-//!   tenth outside `tests/long`.
+//! * `LARDER_TEST_COMMANDS=200000` runs that many commands instead of 20 000. With compressed values or in a cluster,
+//!   that default is a tenth outside `tests/long`.
 //! * `LARDER_TEST_GROUPS=hash,transaction` tries these groups alone; the names stand in `groups/mod.rs`.
 //! * `LARDER_TEST_SERVER=$LARDER_TEST_REDIS8` compares the reference with itself, to check the harness.
 
 mod clocks;
+mod cluster;
 mod compare;
 mod frames;
 mod grammar;
@@ -52,6 +53,12 @@ fn random_commands_get_the_same_replies_from_compressed_values() {
         servers.compresses = true;
         compare_random_commands(servers, larder_tests::runs(COMMANDS));
     }
+}
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs Redis 8")]
+fn random_commands_get_the_same_replies_in_a_cluster() {
+    compare_random_commands(Servers::start_clusters(), larder_tests::runs(COMMANDS));
 }
 
 fn compare_random_commands(mut servers: Servers, commands: u64) {

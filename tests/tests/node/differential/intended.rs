@@ -89,6 +89,10 @@ pub fn is_intended(words: &Words, ours: &Reply, theirs: &Reply) -> bool {
         return count(Some(CUT));
     }
     let (call, ours, theirs) = (call(words), render(ours), render(theirs));
+    if ours.starts_with("MOVED ") {
+        // Each cluster has its own ports.
+        return ours.split(':').next() == theirs.split(':').next();
+    }
     if call.starts_with("object encoding ") {
         let row = ENCODINGS.iter().find(|(_, names, _)| has_both(names, &ours, &theirs));
         return count(row.map(|(_, _, reason)| *reason));

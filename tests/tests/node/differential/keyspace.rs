@@ -48,8 +48,8 @@ impl fmt::Display for Value {
 }
 
 /// The first key whose value differs between the servers.
-pub fn compare(ours: &mut TestClient, theirs: &mut TestClient) -> Option<Mismatch> {
-    DATABASES.iter().find_map(|database| {
+pub fn compare(ours: &mut TestClient, theirs: &mut TestClient, is_cluster: bool) -> Option<Mismatch> {
+    DATABASES.iter().filter(|database| !is_cluster || **database == 0).find_map(|database| {
         let (here, there) = thread::scope(|scope| {
             let here = scope.spawn(|| read(ours, *database));
             let there = read(theirs, *database);
@@ -72,6 +72,8 @@ pub fn compare(ours: &mut TestClient, theirs: &mut TestClient) -> Option<Mismatc
 
 /// The value that a payload is restored to, in the database that the connection has selected.
 pub fn restored(client: &mut TestClient, payload: &[u8]) -> Value {
+    // No script uses this database.
+    client.check("SELECT 9", "OK");
     let done = client.call_words(&[b"RESTORE", &b"restored"[..], b"0", payload, b"REPLACE"]);
     if matches!(done, Reply::Error(_)) {
         return Value { kind: render(&done), encoding: String::new(), ttl: -1, content: Reply::Null };
@@ -141,13 +143,11 @@ pub fn payloads(client: &mut TestClient, groups: &[&Group]) -> Vec<Vec<u8>> {
 }
 
 fn read(client: &mut TestClient, database: u8) -> BTreeMap<Vec<u8>, Value> {
-    let own = "SELECT 9";
     client.check(&format!("SELECT {database}"), "OK");
     let keys = client.call("KEYS *");
     let keys = keys.as_slice().unwrap_or_default().iter().filter_map(Reply::as_bytes).map(<[u8]>::to_vec);
     let keys: Vec<Vec<u8>> = keys.collect();
     let values = values(client, &keys);
-    client.check(own, "OK");
     keys.into_iter().zip(values).collect()
 }
 

@@ -6,7 +6,7 @@ use crate::differential::intended::is_intended_divergence;
 use crate::differential::script::{CLIENTS, ScriptStep, is};
 use crate::differential::side::{ComparedServer, LISTENER, Unresponsive};
 use crate::differential::words::Words;
-use crate::differential::{clocks, keyspace, random_replies};
+use crate::differential::{clocks, cluster, keyspace, random_replies};
 use larder_client::resp::Reply;
 use larder_tests::{Node, render};
 
@@ -23,6 +23,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("stream-node-max-entries", "8"),
 ];
 
+const FLAGS: &[(&str, &str)] = &[("--maxmemory-policy", "noeviction"), ("--maxmemory", "0")];
+
 /// A rule that uses every feature.
 const EVERY_FIELD: &str = "lease on lease-wait 1s soft-ttl 1s stale-while-revalidate 1m early-refresh 1 ttl-jitter 50% \
                            absent-value none negative-ttl 1s guard nobody origin-concurrency 1 circuit-breaker 1 \
@@ -32,6 +34,8 @@ const EVERY_FIELD: &str = "lease on lease-wait 1s soft-ttl 1s stale-while-revali
 pub struct Servers {
     ours: ComparedServer,
     theirs: ComparedServer,
+    /// The other nodes of their clusters, if they are in any.
+    peers: Vec<Node>,
     /// The queued requests of each connection's transaction.
     queues: Vec<Option<Vec<Words>>>,
     /// Which connections have subscribed to anything.
@@ -65,11 +69,20 @@ impl Mismatch {
 impl Servers {
     /// Starts both.
     pub fn start() -> Self {
-        let flags = [("--maxmemory-policy", "noeviction"), ("--maxmemory", "0")];
-        let theirs = ComparedServer::new(Node::redis_8(&flags));
-        let ours = ComparedServer::new(Node::start_with(&flags));
+        Self::of(Node::start_with(FLAGS), Node::redis_8(FLAGS), Vec::new())
+    }
+
+    /// Starts both as nodes of a cluster.
+    pub fn start_clusters() -> Self {
+        let [ours, our_peer] = cluster::start(Node::start_with, FLAGS);
+        let [theirs, their_peer] = cluster::start(Node::redis_8, FLAGS);
+        Self::of(ours, theirs, vec![our_peer, their_peer])
+    }
+
+    fn of(ours: Node, theirs: Node, peers: Vec<Node>) -> Self {
+        let [ours, theirs] = [ours, theirs].map(ComparedServer::new);
         let mut servers =
-            Self { ours, theirs, queues: Vec::new(), subscribed: Vec::new(), listens: false, compresses: false };
+            Self { ours, theirs, peers, queues: Vec::new(), subscribed: Vec::new(), listens: false, compresses: false };
         SETTINGS.iter().for_each(|(name, value)| servers.set(name, value));
         servers
     }
@@ -148,6 +161,9 @@ impl Servers {
     }
 
     fn step(&mut self, step: &ScriptStep) -> Option<Mismatch> {
+        if !self.peers.is_empty() && cluster::needs_databases(step) {
+            return None;
+        }
         if self.compresses {
             self.ours.node().int("DEBUG COMPRESS-VALUES");
         }
@@ -163,7 +179,8 @@ impl Servers {
 
     /// Compares the data of both servers, and the messages to subscribers.
     fn compare_state(&mut self) -> Option<Mismatch> {
-        self.compare_messages().or_else(|| keyspace::compare(&mut self.ours.control, &mut self.theirs.control))
+        self.compare_messages()
+            .or_else(|| keyspace::compare(&mut self.ours.control, &mut self.theirs.control, !self.peers.is_empty()))
     }
 
     fn batch(&mut self, client: usize, requests: &[Words]) -> Option<Mismatch> {

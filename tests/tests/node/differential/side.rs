@@ -11,9 +11,6 @@ use std::time::{Duration, Instant};
 /// The connection that subscribes to keyspace events. Lower indexes belong to the script.
 pub const LISTENER: usize = CLIENTS;
 
-/// The scratch database for restoring DUMP payloads. Scripts do not use it.
-const SELECT_SCRATCH: &str = "SELECT 9";
-
 /// A server neither replied to a request nor blocked the client.
 pub struct Unresponsive;
 
@@ -35,8 +32,7 @@ struct ScriptConnection {
 
 impl ComparedServer {
     pub fn new(node: Node) -> Self {
-        let mut control = node.connect();
-        control.check(SELECT_SCRATCH, "OK");
+        let control = node.connect();
         Self { node, control, sessions: Vec::new() }
     }
 
