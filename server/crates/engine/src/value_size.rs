@@ -12,14 +12,11 @@ use larder_base::number::parse_f64;
 use larder_request::error_reply::ErrorReply;
 use larder_request::words::RequestWords;
 use larder_store::pieces::PIECES_MAX;
-use larder_store::{Eviction, Key, Store};
+use larder_store::{Key, Store};
 use larder_types::object::Object;
 
 /// The longest word that a collection may store as a number.
 const NUMBER_LEN_MAX: usize = 32;
-
-/// Like any short write, one that adds no more than this may cross the limit.
-const SHORT_GROWTH_MAX: usize = 64 << 10;
 
 /// A key of a request, and the words up to the next key.
 struct KeyedWords<'a> {
@@ -155,17 +152,14 @@ impl Ctx<'_> {
     ///
     /// # Errors
     ///
-    /// If they do not fit and nothing will be evicted for them, or the node is far over its limit already.
+    /// If they would take the node far over its limit.
     pub fn reserve_growth(&mut self, bytes: usize) -> Result<(), ErrorReply> {
         self.check_total_size(bytes)?;
-        let store = &self.engine.store;
-        let limit = store.memory_max();
-        let has_room = if store.eviction() == Eviction::NoEviction && bytes > SHORT_GROWTH_MAX {
-            store.used_bytes() + bytes as u64 <= limit
+        if !self.may_refuse_values() || self.store.make_room_for_growth(bytes) {
+            Ok(())
         } else {
-            store.used_bytes().saturating_sub(limit) <= limit / 8
-        };
-        if limit == 0 || has_room || !self.may_refuse_values() { Ok(()) } else { Err(too_large(self.info)) }
+            Err(too_large(self.info))
+        }
     }
 
     /// Checks a copy of a value of `bytes` bytes.

@@ -215,7 +215,11 @@ impl MemoryLimit {
 
     /// Whether a command that needs `more` bytes leaves it to compression to make room afterwards.
     fn may_overdraw(&self, more: usize) -> bool {
-        self.turn.is_on() && self.excess(more) <= self.excess_min.load(Relaxed) + self.memory_max() / OVERDRAFT_PART
+        self.turn.is_on() && self.is_within_overdraft(more)
+    }
+
+    fn is_within_overdraft(&self, more: usize) -> bool {
+        self.excess(more) <= self.excess_min.load(Relaxed) + self.memory_max() / OVERDRAFT_PART
     }
 
     /// Measures the resident memory. `None` before the first tick.
@@ -279,6 +283,18 @@ fn checked_bytes_min(limit: u64, quota_min: u64) -> u64 {
 }
 
 impl LockedKeys<'_> {
+    /// Evicts from other stripes until a locked collection can grow by `bytes` without taking the store far over its limit.
+    /// Returns whether it can. The rest of the room is made after the command, as for any collection.
+    pub fn make_room_for_growth(&mut self, bytes: usize) -> bool {
+        let may_evict = self.context.eviction != Eviction::NoEviction && self.context.is_authoritative();
+        while !self.store.memory_limit.is_within_overdraft(bytes) {
+            if !(may_evict && self.store.evict_anywhere(&self.held, self.context)) {
+                return false;
+            }
+        }
+        true
+    }
+
     /// The most bytes of a locked key and its value that can fit, under the limits of the node and of its tenant.
     pub fn value_bytes_max(&self, key: Key<'_>) -> usize {
         let quota = self.held.stripe(key.place.stripe()).tenant_shares.bytes_max_for(key.bytes);
