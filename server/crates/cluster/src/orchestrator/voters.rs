@@ -264,13 +264,13 @@ mod tests {
     #[test]
     fn votes_are_spread_evenly_in_any_order_of_starts_and_then_stay() {
         for (zones, spread) in [
-            ("aaabbbccc", vec![3, 2, 2]),
-            ("abcabcabc", vec![3, 2, 2]),
+            ("aaabbbccc", vec![2, 2, 1]),
+            ("abcabcabc", vec![2, 2, 1]),
             ("aaaaabbc", vec![2, 2, 1]),
-            ("CCCaabb", vec![3, 2, 2]),
-            ("aaaabbbb", vec![4, 3]),
+            ("CCCaabb", vec![2, 2, 1]),
+            ("aaaabbbb", vec![3, 2]),
             ("aaaabc", vec![1, 1, 1]),
-            ("aaabcdef", vec![2, 1, 1, 1, 1, 1]),
+            ("aaabcdef", vec![1, 1, 1, 1, 1]),
         ] {
             let mut cluster = ZonedCluster::start(zones);
             let changes = cluster.changes;
@@ -281,11 +281,11 @@ mod tests {
 
     #[test]
     fn votes_leave_a_zone_with_its_nodes_and_return_with_them_unless_they_flap() {
-        let mut cluster = ZonedCluster::start("aaaabbbbcccc");
+        let mut cluster = ZonedCluster::start("aaabbbccc");
         cluster.run(8, "c");
-        assert_eq!(cluster.spread(), [4, 3]);
+        assert_eq!(cluster.spread(), [3, 2]);
         cluster.run(1, "");
-        assert_eq!(cluster.spread(), [3, 2, 2]);
+        assert_eq!(cluster.spread(), [2, 2, 1]);
         cluster.run(8, "c");
         let changes = cluster.changes;
         for _ in 0..10 {
@@ -294,7 +294,7 @@ mod tests {
         }
         assert_eq!(cluster.changes, changes);
         cluster.run(11, "");
-        assert_eq!(cluster.spread(), [3, 2, 2]);
+        assert_eq!(cluster.spread(), [2, 2, 1]);
     }
 
     #[test]

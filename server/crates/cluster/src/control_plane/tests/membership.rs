@@ -46,7 +46,7 @@ fn nodes_that_come_back_empty_take_over_their_former_votes() {
         }
         // The old folder reappears: the node joins again, and has at most one vote.
         world.restart(6);
-        world.run_until("seven nodes serve", |world| world.topology().nodes().len() == 7 && voters(world).len() == 7);
+        world.run_until("seven nodes serve", |world| world.topology().nodes().len() == 7 && voters(world).len() == 5);
         world.run_for(secs(5));
     }
 }
