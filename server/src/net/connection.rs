@@ -3,6 +3,7 @@
 //! The owner of the socket passes in what it has read, sends [`Connection::output`], and then does what
 //! [`Connection::next_action`] says. Handlers know nothing about sockets, so the runtime can be replaced.
 
+mod backpressure;
 mod held_replies;
 mod lease_waits;
 
@@ -44,9 +45,6 @@ const KEPT_WORDS_MAX: usize = 64;
 /// If a word lacks at least this many bytes, they are read directly into the buffer that will hold the whole
 /// word.
 const LONG_MISSING_MIN: usize = 16 * 1024;
-
-/// Bytes of input that are read while the node delays a request, for example during a failover.
-const READ_AHEAD_MAX: usize = 4 << 20;
 
 /// Room for short words after a long one, such as the options of SET.
 const SHORT_WORDS_BYTES: usize = 256;
@@ -256,12 +254,6 @@ impl Connection {
     /// The number of received bytes that have not been processed.
     pub fn input_len(&self) -> usize {
         self.input.len() - self.consumed
-    }
-
-    /// Whether further requests must stay in the socket while the present one waits.
-    pub fn has_backpressure(&self) -> bool {
-        let is_polling = matches!(self.next_action, NextAction::Wait { is_woken: false, .. });
-        is_polling && (self.has_backpressure || self.session.pending.is_none() && self.input_len() > READ_AHEAD_MAX)
     }
 
     /// Whether there is nothing to do until more bytes arrive.
