@@ -18,7 +18,7 @@ mod hash;
 mod help;
 mod hyperloglog;
 mod introspect;
-mod json;
+pub mod json;
 mod key_type;
 mod list;
 pub mod memcached;
@@ -39,7 +39,6 @@ pub mod table;
 mod transaction;
 mod zset;
 
-pub use json::check_before_split;
 use larder_engine::Engine;
 use larder_engine::blocking::{BlockedOn, BlockingWait};
 use larder_engine::context::{Ctx, Done, FastCall, Outcome, REPLIED, Wait};

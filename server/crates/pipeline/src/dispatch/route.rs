@@ -312,7 +312,7 @@ impl Call<'_> {
             }
             let plan = match info.fan_out {
                 FanOut::Keys(gather) => {
-                    larder_commands::check_before_split(info, self.words)?;
+                    larder_commands::json::check_before_split(info, self.words)?;
                     self.plan_by_keys(info, gather)
                 }
                 FanOut::FirstReady => FirstReady::new(info, self.words, self.engine.clock.steady_ms())
