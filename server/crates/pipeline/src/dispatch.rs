@@ -19,7 +19,7 @@ use larder_engine::replication::{HeldReply, StreamMark};
 use larder_engine::row::{CommandGroup, Flags, LockScope};
 use larder_engine::session::{Pending, ReplyMode, Session, SessionKind};
 use larder_engine::{Engine, key_watchers, replication};
-use larder_operations::room::{self, Room};
+use larder_operations::room;
 use larder_operations::{blocked_commands, recording, soft_expiry, tracking};
 use larder_request::error_reply::{BUSY, ErrorReply};
 use larder_request::reply::Reply;
@@ -730,27 +730,6 @@ impl Call<'_> {
     #[inline]
     pub fn add_places(info: &CommandInfo, words: RequestWords<'_>, engine: &Engine, places: &mut Vec<KeyPlace>) {
         place(info, words, engine, places);
-    }
-
-    /// Whether the node is over its memory limit and no room can be made. The caller holds no stripe.
-    pub fn lacks_memory(&self) -> bool {
-        self.engine.store.is_over() && self.make_room() == Room::Lacking
-    }
-
-    /// Makes room for the request. The caller holds no stripe.
-    fn make_room(&self) -> Room {
-        match room::make(self.engine, self.context, EVICTIONS_MAX) {
-            Room::Lacking if self.has_holes() => Room::Made,
-            room => room,
-        }
-    }
-
-    /// Whether the request fits into free space inside segments. It needs at most one value of its longest word for
-    /// each key.
-    #[cold]
-    fn has_holes(&self) -> bool {
-        let longest = self.words.iter().map(<[u8]>::len).max().unwrap_or(0);
-        self.engine.store.has_holes(self.places, 0, 2 * longest)
     }
 
     #[inline]

@@ -55,6 +55,8 @@ pub struct ScriptState {
     pub lacks_memory: bool,
     pub has_written: bool,
     pub may_cross_slots: bool,
+    /// Whether the caller has chosen the shard by naming a key.
+    pub declares_keys: bool,
     /// The slot of the first key that it accessed, in a cluster.
     pub slot: Cell<Option<u16>>,
 }
@@ -87,6 +89,27 @@ impl Caller<'_> {
 }
 
 impl Call<'_> {
+    /// Whether the node is over its memory limit and no room can be made. The caller holds no stripe.
+    pub fn lacks_memory(&self) -> bool {
+        self.engine.store.is_over() && self.make_room() == Room::Lacking
+    }
+
+    /// Makes room for the request. The caller holds no stripe.
+    fn make_room(&self) -> Room {
+        match room::make(self.engine, self.context, EVICTIONS_MAX) {
+            Room::Lacking if self.has_holes() => Room::Made,
+            room => room,
+        }
+    }
+
+    /// Whether the request fits into free space inside segments. It needs at most one value of its longest word for
+    /// each key.
+    #[cold]
+    fn has_holes(&self) -> bool {
+        let longest = self.words.iter().map(<[u8]>::len).max().unwrap_or(0);
+        self.engine.store.has_holes(self.places, 0, 2 * longest)
+    }
+
     /// Passes a command through the closed gates of its caller. Returns where and when it runs. Only requests are sent
     /// elsewhere, and nothing inside of a transaction or script waits.
     ///
@@ -359,7 +382,7 @@ impl Call<'_> {
     ) -> Result<(), ErrorReply> {
         let slots = || self.places.iter().map(|place| place.slot);
         let Some(first) = script.slot.get().or(slots().next()) else {
-            return self.check_reach_of_script(info, session);
+            return if script.declares_keys { Ok(()) } else { self.check_reach_of_script(info, session) };
         };
         if !script.may_cross_slots && self.slots(info).is_some_and(|slots| slots.crosses) {
             let name = &info.name;

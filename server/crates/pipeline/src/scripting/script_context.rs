@@ -104,6 +104,7 @@ impl<'a, 'k> ScriptContext<'a, 'k> {
             lacks_memory: start.is_over && !script.header.allow_oom,
             has_written: false,
             may_cross_slots: false,
+            declares_keys: !call.places.is_empty(),
             slot: Cell::new(None),
         };
         if script.header.is_there && !session.is_primary() {
