@@ -104,7 +104,7 @@ fn a_small_write_asks_for_room_before_it_grows() {
     for key in ["a", "b", "c"] {
         set(&mut node, key, &array("0", 1000));
     }
-    let text = format!(r#"'"{}"'"#, "x".repeat(9000));
+    let text = format!(r#"'"{}"'"#, "x".repeat(11_000));
     // Its own key table makes this value far smaller than its copies.
     let rows = array(&format!(r#"{{"{}":0}}"#, "k".repeat(48)), 500);
     for line in [
@@ -119,7 +119,7 @@ fn a_small_write_asks_for_room_before_it_grows() {
     node.check(&format!("JSON.SET a $[*] {text}"), "QUEUED");
     node.check(&format!("JSON.SET b $[*] {text}"), "QUEUED");
     assert!(node.text("EXEC").starts_with("[OK, error(OOM"));
-    node.check("JSON.STRLEN a [999]", "9000");
+    node.check("JSON.STRLEN a [999]", "11000");
 }
 
 fn on_worker(node: &Node, worker: usize) -> TestClient {

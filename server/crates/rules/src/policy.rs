@@ -715,7 +715,8 @@ mod tests {
         assert_eq!(shown(line).join(" "), line);
         assert_eq!(shown("LEASE yes ttl-jitter 5"), ["lease on", "ttl-jitter 5%"]);
         assert!(parsed("lease off").unwrap() == RulePolicy::default());
-        assert_eq!(RULE_FIELDS.len(), 24, "the rule above sets every field");
+        assert_eq!(shown("evict off"), ["evict off"]);
+        assert_eq!(RULE_FIELDS.len(), 25, "the rules above set every field");
     }
 
     #[test]

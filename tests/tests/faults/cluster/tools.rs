@@ -108,9 +108,9 @@ fn forward_port_passes_no_node_off_as_the_cluster() {
     wait_until("the script is killed", || !plain.call("SCRIPT KILL").is_error());
     busy.expect_matches("*killed*");
 
-    nodes.iter_mut().for_each(|node| node.check("SUBSCRIBE news", "[subscribe, news, 1]"));
-    plain.check("PUBSUB NUMSUB news other", "[news, 4, other, 0]");
-    plain.check("PUBSUB CHANNELS", "[news]");
+    nodes.iter_mut().for_each(|node| node.check("SUBSCRIBE news", r#"["subscribe", "news", 1]"#));
+    plain.check("PUBSUB NUMSUB news other", r#"["news", 4, "other", 0]"#);
+    plain.check("PUBSUB CHANNELS", r#"["news"]"#);
     plain.check("CONFIG SET requirepass secret", "OK");
     (0..4).for_each(|node| cluster.client(node).check_matches("DBSIZE", "NOAUTH*"));
 }

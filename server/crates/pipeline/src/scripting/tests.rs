@@ -225,7 +225,7 @@ fn scripts_access_only_slots_of_their_node() {
     let both = "redis.call('set', '{b}1', 1) redis.call('set', 'f', 1) return redis.call('get', 'f')";
     refused(
         &mut client,
-        &format!("EVAL \"{both}\" 0"),
+        &format!("EVAL \"#!lua\\n{both}\" 0"),
         "-ERR Script attempted to access keys that do not hash to the same slot",
     );
     client.check(&format!("EVAL \"#!lua flags=allow-cross-slot-keys\\n{both}\" 0"), "$1 1");
@@ -278,7 +278,8 @@ fn scripts_of_plain_clients_may_use_several_slots_of_one_node() {
     client.check(&format!("{computed} 1 b foo"), "+OK");
     route(&client, Routing::Redirect);
     client.check(&format!("{declared} b j"), CROSSSLOT);
-    let refused = client.run(&format!("{computed} 1 b foo"));
+    client.check(&format!("{computed} 1 b foo"), "+OK");
+    let refused = client.run(&format!("{} 1 b foo", computed.replacen('"', "\"#!lua\\n", 1)));
     assert!(refused.starts_with("-ERR Script attempted to access keys that do not hash to the same slot"), "{refused}");
 }
 

@@ -153,8 +153,8 @@ fn commands_about_all_keys_go_to_all_shards() {
     assert_eq!(done(&mut client, 0).as_deref(), Some(":42"));
     let sent = check_forwarded(&mut client, "SCAN 0 COUNT 5", &[(1, "SCAN 0 COUNT 5")]);
     answer(&sent[0], "*2 $1 0 *1 $1 b");
-    let cursor = 1u64 << 52;
-    assert_eq!(done(&mut client, 0), Some(format!("*2 $16 {cursor} *1 $1 b")));
+    let cursor = 1;
+    assert_eq!(done(&mut client, 0), Some(format!("*2 $1 {cursor} *1 $1 b")));
     let sent = check_forwarded(&mut client, &format!("SCAN {cursor}"), &[(3, "SCAN 0")]);
     answer(&sent[0], "*2 $1 0 *0");
     assert_eq!(done(&mut client, 0).as_deref(), Some("*2 $1 0 *0"));

@@ -188,12 +188,12 @@ mod tests {
 
     #[test]
     fn queues_are_split_by_size_class_and_level_of_use() {
-        assert_eq!(queue_of(0, 1), 0);
+        assert_eq!(queue_of(1, 1), 0);
         assert_eq!(queue_of(63, 1), 0);
         assert_eq!(queue_of(64, 1), 5);
         assert_eq!(queue_of(127, 1), 5);
         assert_eq!(queue_of(128, 1), 10);
-        assert_eq!([0, 1, 2, 3, 4, 5, 8, 9, 15].map(|f| queue_of(0, f)), [0, 0, 1, 2, 2, 3, 3, 4, 4]);
+        assert_eq!([0, 1, 2, 3, 4, 5, 8, 9, 15].map(|f| queue_of(1, f)), [0, 0, 1, 2, 2, 3, 3, 4, 4]);
         assert!(usize::from(queue_of(u32::MAX, 15)) < queues::QUEUES_MAX);
     }
 

@@ -29,10 +29,9 @@ pub const GROUP: Group = Group {
         (4, "EVAL 'return redis.call(\"incr\", KEYS[1])' 1 STR|LKEY"),
         (4, "EVAL|EVAL_RO 'return redis.pcall(\"append\", KEYS[1], ARGV[1])' 1 STR|LKEY VALUE"),
         (4, "!EVAL 'redis.call(\"del\", ARGV[1]) return redis.call(\"type\", ARGV[2])' 0|1 KEY KEY KEY"),
-        (
-            4,
-            "!EVAL '#!lua\nredis.call(\"del\", ARGV[1]) return redis.call(\"exists\", ARGV[1], ARGV[2])' 0|1 KEY KEY KEY",
-        ),
+        // Redis binds such a script to the slot of a declared key. Larder binds it to the first slot that it uses, which scripts
+        // written for earlier versions may rely on.
+        (4, "!EVAL '#!lua\nredis.call(\"del\", ARGV[1]) return redis.call(\"exists\", ARGV[1], ARGV[2])' 0 KEY KEY"),
         (2, "!EVAL '#!lua flags=allow-cross-slot-keys\nreturn redis.call(\"type\", ARGV[1])' 1 KEY KEY"),
         (2, "EVAL_RO 'return redis.call(\"publish\", \"a\", \"b\")' 0"),
         (2, "EVAL 'return redis.call(\"sort\", KEYS[1], \"by\", \"nosort\")' 1 SKEY"),

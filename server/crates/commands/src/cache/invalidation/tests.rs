@@ -282,7 +282,7 @@ fn invalid_arguments_are_refused() {
 fn evicted_keys_lose_their_tags() {
     for policy in ["allkeys-larder", "allkeys-lru"] {
         let mut client = TestClient::new();
-        client.check(&format!("CONFIG SET maxmemory 12mb maxmemory-policy {policy}"), "+OK");
+        client.check(&format!("CONFIG SET maxmemory 12mb maxmemory-policy {policy} compress-values no"), "+OK");
         let value = "x".repeat(1000);
         for n in 0..20_000 {
             client.check(&format!("CACHE.SET page:{n} {value} TAGS 2 t{} all", n % 10), "+OK");
