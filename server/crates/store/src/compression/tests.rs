@@ -274,6 +274,17 @@ fn a_snapshot_reads_values_that_were_compressed_and_flushed_since_it_began() {
 }
 
 #[test]
+fn a_declined_value_that_is_hot_at_a_rescan_is_offered_once_it_is_cold() {
+    for len in [300, 50_000] {
+        let store = new_store(StoreOptions { eviction: Eviction::NoEviction, ..StoreOptions::default() });
+        set(&store, "key", &vec![b'x'; len]);
+        store.decline_compression(&copies(&store, CompressionScope::All, NOW_MS)[0]);
+        assert!(copies(&store, CompressionScope::Cold, NOW_MS).is_empty());
+        assert_eq!(copies(&store, CompressionScope::Untried, NOW_MS + 60_000).len(), 1);
+    }
+}
+
+#[test]
 fn a_dictionary_is_dropped_with_its_last_value() {
     let (store, dictionary) = (new_store(StoreOptions::default()), ToyCodec::Runs.dictionary());
     for name in ["deleted", "overwritten", "edited"] {

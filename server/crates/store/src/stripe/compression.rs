@@ -278,9 +278,12 @@ impl Stripe {
         cursor.has_untried |= choice != CandidateChoice::Decline;
         match choice {
             CandidateChoice::Copy => return Some(entry.plain_value(cursor.db, scope, is_urgent)),
-            CandidateChoice::Decline => self.decline(found),
-            CandidateChoice::Postpone if is_urgent => {}
-            CandidateChoice::Postpone => self.compression.hot_bytes += len,
+            CandidateChoice::Decline => self.set_declined(found, true),
+            CandidateChoice::Postpone => {
+                // The passes that will find it cold leave out declined values.
+                self.set_declined(found, false);
+                self.compression.hot_bytes += if is_urgent { 0 } else { len };
+            }
         }
         None
     }
@@ -295,18 +298,18 @@ impl Stripe {
     /// See [`Store::decline_compression`](crate::Store::decline_compression).
     pub(crate) fn decline_compression(&mut self, key: Key<'_>, plain: &PlainValue) {
         if let Some(found) = self.find_unchanged(key, plain) {
-            self.decline(found);
+            self.set_declined(found, true);
         }
     }
 
-    /// Marks a plain string as declined, unless it is too short to be offered.
-    fn decline(&mut self, found: BlockRef) {
+    /// Marks a plain string as declined or untried, unless it is too short to be offered.
+    fn set_declined(&mut self, found: BlockRef, is_declined: bool) {
         let at = self.arena.at(found);
         let header = record::header(at);
         if header.is_kind(BlockKind::Pieces) {
-            pieces::set_marks(at, DECLINED);
+            pieces::set_marks(at, if is_declined { DECLINED } else { 0 });
         } else if header.value_len() >= COMPRESSIBLE_LEN_MIN {
-            record::set_header(at, header.with_kind(BlockKind::Raw));
+            record::set_header(at, header.with_kind(if is_declined { BlockKind::Raw } else { BlockKind::Bytes }));
         }
     }
 
@@ -326,7 +329,7 @@ impl Stripe {
                 return false;
             }
             if compressed.len() + OVERHEAD_BYTES >= len {
-                self.decline(found);
+                self.set_declined(found, true);
                 return false;
             }
         }
@@ -357,7 +360,7 @@ impl Stripe {
         let block = self.replace_stored_form(key, found, plain.place());
         if context.eviction.ignores_reads() {
             // To this policy the value would look cold at once.
-            self.decline(block);
+            self.set_declined(block, true);
         } else {
             self.compression.has_untried = true;
             self.compression.hot_bytes += bytes.len();
