@@ -240,12 +240,14 @@ impl SnapshotLoader {
             let event = self.reader.next().map_err(SnapshotLoadError::Corrupt)?;
             self.findings.take(&event);
             match event {
-                RdbEvent::Entry(entry) => self.insert_entry(engine, entry)?,
+                RdbEvent::Entry(entry) => {
+                    self.insert_entry(engine, entry)?;
+                    room::make_after_inflow(engine);
+                }
                 RdbEvent::Library(source) => engine.functions.keep(&source),
                 RdbEvent::Aux { name, value } if name == AUX_FACTS.as_bytes() => _ = facts::learn(engine, &value),
                 step => {
                     if let Some(is_over) = self.handle_metadata(step) {
-                        room::make_after_inflow(engine);
                         if is_over {
                             self.log_findings();
                         }
