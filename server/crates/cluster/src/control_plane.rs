@@ -187,6 +187,7 @@ impl<D: Disk> ControlPlane<D> {
         let options = consensus::ConsensusOptions { member: MemberId(me.number), incarnation: me.facts.incarnation };
         let consensus = Consensus::new(options, recovered).map_err(ControlError::Log)?;
         Ok(ControlPlane {
+            pending: PendingRequests::new(me.facts.incarnation),
             me,
             settings,
             consensus,
@@ -198,7 +199,6 @@ impl<D: Disk> ControlPlane<D> {
             has_applied: false,
             was_superseded: false,
             leader_state: None,
-            pending: PendingRequests::default(),
             results: BTreeMap::new(),
             ids_by_number: BTreeMap::new(),
             health: HealthSummary::default(),

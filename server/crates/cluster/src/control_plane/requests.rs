@@ -17,6 +17,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of pending requests. Further ones are rejected.
 const PENDING_MAX: usize = 4096;
 
+/// 2^64 divided by the golden ratio. Its multiples lie far apart.
+const TICKET_SPREAD: u64 = 0x9E37_79B9_7F4A_7C15;
+
 /// The origin of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestOrigin {
@@ -31,7 +34,7 @@ pub(super) enum RequestOrigin {
 }
 
 /// Requests without an outcome yet.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct PendingRequests {
     last_ticket: u64,
     by_ticket: BTreeMap<u64, PendingRequest>,
@@ -66,6 +69,11 @@ enum RequestStage {
 }
 
 impl PendingRequests {
+    /// Each incarnation has tickets of its own, since the outcome of a forwarded request may arrive after a restart.
+    pub fn new(incarnation: u64) -> PendingRequests {
+        PendingRequests { last_ticket: incarnation.wrapping_mul(TICKET_SPREAD) / 2, by_ticket: BTreeMap::new() }
+    }
+
     pub fn next_ticket(&mut self) -> u64 {
         self.last_ticket += 1;
         self.last_ticket
