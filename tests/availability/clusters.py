@@ -251,7 +251,7 @@ class Cluster(ABC):
 
 class Larder(Cluster):
     name = "Larder"
-    VOTERS_MAX = 5
+    VOTERS_MAX = 7
 
     def flags(self, node: int) -> dict[str, object]:
         flags: dict[str, object] = {

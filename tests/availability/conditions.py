@@ -62,8 +62,6 @@ class Condition:
     has_writers: bool = True
     # Seconds for which the fault itself holds up writes.
     pause: float = 0
-    # Whether most voters die, so that shards which lose a member may stay down.
-    loses_majority: bool = False
 
 
 def slow_links(trial: Trial, round_trip: float, loss: float = 0) -> None:
@@ -206,7 +204,7 @@ CONDITIONS = [
     Condition("all-paused", "all nodes pause for 5 s", pause_all, timeout=7, pause=5),
     Condition("slow-fsync", "`fsync` takes 1 s, a replica restarts", slow_syncs, Layout(has_slow_disks=True)),
     Condition("full-disks", "disks are full, a replica restarts", full_disks, Layout(has_small_disks=True)),
-    Condition("voters-die", "3 voters of 8 nodes die", kill_voters, Layout(shards=4), loses_majority=True),
+    Condition("voters-die", "3 voters of 8 nodes die", kill_voters, Layout(shards=4)),
     Condition("zone-dies", "one zone of three dies, 9 nodes", kill_zone, Layout(replicas=2, has_zones=True)),
     Condition(
         "leader-link", "a link to the leader is cut, 3 nodes", cut_leader_link, Layout(replicas=0, has_network=True)

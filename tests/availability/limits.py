@@ -29,8 +29,6 @@ def shard_violations(condition: Condition, writer: Writer, killed: set[int]) -> 
         yield "its client crashed"
     if not writer.acknowledgements:
         yield "no write was acknowledged"
-    if condition.loses_majority and not killed.isdisjoint(writer.shard.members):
-        return
     is_takeover = writer.shard.primary in killed
     if writer.errors and not is_takeover:
         yield f"writes failed: {dict(writer.errors)}"

@@ -81,7 +81,7 @@ impl Default for OrchestratorSettings {
             founding_nodes: 1,
             moves_min: 64,
             moves_max: 1024,
-            voters_max: 5,
+            voters_max: 7,
         }
     }
 }

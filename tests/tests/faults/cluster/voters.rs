@@ -5,6 +5,20 @@ use crate::cluster::status::run_cluster_command;
 use larder_tests::cluster::Cluster;
 
 #[test]
+#[ignore = "a variation; tests/long runs it"]
+fn eight_nodes_serve_all_slots_after_the_loss_of_three_primaries() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::start(8, &[("--cluster-replicas", "1")]);
+    cluster.wait_until("seven nodes vote, and there are four shards", |cluster| {
+        (0..8).all(|node| cluster.status_of(node).is_some_and(|seen| seen.voters == 7 && seen.primaries().len() == 4))
+    });
+    cluster.wait_until_healthy();
+    let primaries: Vec<usize> = cluster.status().primaries().iter().map(|line| cluster.at_port(line.port)).collect();
+    primaries[..3].iter().for_each(|node| cluster.kill(*node));
+    cluster.wait_until_healthy();
+}
+
+#[test]
 fn a_drain_that_leaves_two_nodes_warns_and_keeps_three_voters() {
     let _permit = side_by_side();
     let mut cluster = Cluster::prepare(3, &[("--cluster-replicas", "1")]);

@@ -131,7 +131,9 @@ fn choose_voters(view: &OrchestratorView<'_>, members: &MemberNumbers) -> BTreeS
         // Only one of two nodes would vote. With a drained node, the cluster survives the loss of any of the three.
         return alive.iter().map(|voter| voter.number).chain(silent).chain(drained).collect();
     }
-    let count = (alive.len() + silent.len()).min(view.settings().voters_max);
+    // Silent voters are replaced before they count as a reason for more votes.
+    let justified = (alive.len() | 1).max(members.voters.len());
+    let count = (alive.len() + silent.len()).min(justified).min(view.settings().voters_max);
     let count = count - usize::from(count.is_multiple_of(2) && count > 0);
     let missing = count.saturating_sub(alive.len());
     let mut chosen = spread_over_zones(alive, count);
@@ -264,13 +266,13 @@ mod tests {
     #[test]
     fn votes_are_spread_evenly_in_any_order_of_starts_and_then_stay() {
         for (zones, spread) in [
-            ("aaabbbccc", vec![2, 2, 1]),
-            ("abcabcabc", vec![2, 2, 1]),
+            ("aaabbbccc", vec![3, 2, 2]),
+            ("abcabcabc", vec![3, 2, 2]),
             ("aaaaabbc", vec![2, 2, 1]),
-            ("CCCaabb", vec![2, 2, 1]),
-            ("aaaabbbb", vec![3, 2]),
+            ("CCCaabb", vec![3, 2, 2]),
+            ("aaaabbbb", vec![4, 3]),
             ("aaaabc", vec![1, 1, 1]),
-            ("aaabcdef", vec![1, 1, 1, 1, 1]),
+            ("aaabcdef", vec![2, 1, 1, 1, 1, 1]),
         ] {
             let mut cluster = ZonedCluster::start(zones);
             let changes = cluster.changes;
@@ -281,11 +283,11 @@ mod tests {
 
     #[test]
     fn votes_leave_a_zone_with_its_nodes_and_return_with_them_unless_they_flap() {
-        let mut cluster = ZonedCluster::start("aaabbbccc");
+        let mut cluster = ZonedCluster::start("aaaabbbbcccc");
         cluster.run(8, "c");
-        assert_eq!(cluster.spread(), [3, 2]);
+        assert_eq!(cluster.spread(), [4, 3]);
         cluster.run(1, "");
-        assert_eq!(cluster.spread(), [2, 2, 1]);
+        assert_eq!(cluster.spread(), [3, 2, 2]);
         cluster.run(8, "c");
         let changes = cluster.changes;
         for _ in 0..10 {
@@ -294,7 +296,7 @@ mod tests {
         }
         assert_eq!(cluster.changes, changes);
         cluster.run(11, "");
-        assert_eq!(cluster.spread(), [2, 2, 1]);
+        assert_eq!(cluster.spread(), [3, 2, 2]);
     }
 
     #[test]

@@ -115,7 +115,7 @@ impl SimulatedCluster {
         };
         let all: Vec<(Node, NodeFacts)> = (1..=nodes).map(|node| (node, world.new_facts(node))).collect();
         let state = founding_topology(if nodes > 1 { &all[..] } else { &[] }, replicas).encode();
-        let voters: BTreeSet<MemberId> = (1..=u64::from((nodes - 1) | 1).min(5)).map(MemberId).collect();
+        let voters: BTreeSet<MemberId> = (1..=u64::from((nodes - 1) | 1).min(7)).map(MemberId).collect();
         for (node, facts) in all {
             let start = JournalStart::Found { voters: voters.clone(), state: state.clone() };
             world.start_empty(node, node.into(), facts, start);
@@ -123,7 +123,7 @@ impl SimulatedCluster {
         world
     }
 
-    /// Starts shards with a replica each, and waits until they serve. Nodes 1 to 5 vote.
+    /// Starts shards with a replica each, and waits until they serve. The first nodes vote.
     pub fn serving(seed: u64, nodes: Node, old: &[Node]) -> SimulatedCluster {
         let mut world = SimulatedCluster::start(seed, nodes, 1, old);
         world.run_until("all nodes serve", |world| world.is_at_rest(nodes, 1));

@@ -2,7 +2,7 @@
 
 use super::cluster::{Node, SimulatedCluster, id};
 use super::{ms, secs};
-use crate::bus::ChangeOutcome;
+use crate::bus::{ChangeOutcome, Message};
 use crate::consensus::MemberId;
 use crate::control_plane::ControlRequest;
 use crate::topology::TopologyChange;
@@ -46,8 +46,36 @@ fn nodes_that_come_back_empty_take_over_their_former_votes() {
         }
         // The old folder reappears: the node joins again, and has at most one vote.
         world.restart(6);
-        world.run_until("seven nodes serve", |world| world.topology().nodes().len() == 7 && voters(world).len() == 5);
+        world.run_until("seven nodes serve", |world| world.topology().nodes().len() == 7 && voters(world).len() == 7);
         world.run_for(secs(5));
+    }
+}
+
+/// A joining node would get the number of the node through which it asks.
+#[test]
+fn an_outcome_from_before_a_restart_answers_no_later_request() {
+    let mut world = SimulatedCluster::serving(1, 4, &[]);
+    let leader = world.leader().expect("the cluster serves");
+    let mut earlier = Vec::new();
+    for _ in 0..2 {
+        world.kill(4);
+        world.restart(4);
+        world.run_for(secs(5));
+        let now = world.hosts[&4].clock(world.now);
+        let control = &mut world.host(4).control;
+        let change = TopologyChange::SetLeaving { node: id(4), is_leaving: false };
+        (0..10).for_each(|number| control.submit(now, number, ControlRequest::Change(change.clone())));
+        for number in earlier.drain(..) {
+            let late = Message::ChangeOutcome { number, outcome: ChangeOutcome::Joined { number: 4 } };
+            control.receive(now, (id(leader), leader.into()), late).unwrap();
+        }
+        assert_eq!(control.out.outcomes, []);
+        for (_, message) in &control.out.messages {
+            if let Message::Propose { number, .. } = message {
+                earlier.push(*number);
+            }
+        }
+        assert_eq!(earlier.len(), 10);
     }
 }
 

@@ -238,8 +238,9 @@ impl FaultHistory {
 
     fn play(&mut self, faults: u64) {
         if !self.is_mixed && self.world.random.once_in(10) {
-            let first = self.world.random.below(5) as Node;
-            self.apply(Fault::LoseMajority((0..3).map(|at| 1 + (first + at) % 5).collect()));
+            let voters = (self.nodes - 1) | 1;
+            let first = self.world.random.below(usize::from(voters)) as Node;
+            self.apply(Fault::LoseMajority((0..=voters / 2).map(|at| 1 + (first + at) % voters).collect()));
         }
         for _ in 0..faults {
             let fault = std::iter::repeat_with(|| self.draw()).flatten().next().expect("some fault is possible");
