@@ -61,6 +61,16 @@ fn comparisons_count_as_work() {
     let repeated = format!("${}", array("0", 20_000));
     assert_eq!(render(&node.call_words(&["JSON.ARRINDEX", "k", &repeated, &wanted])), TOO_MUCH_WORK);
     assert_eq!(render(&node.call_words(&["JSON.ARRINDEX", "k", "$[0,0]", &wanted])), "[-1, -1]");
+    set(&mut node, "k", &array(&array("0", 10_000), 1));
+    assert_eq!(render(&node.call_words(&["JSON.ARRINDEX", "k", &repeated, "1"])), TOO_MUCH_WORK);
+}
+
+#[test]
+fn a_long_filter_earns_no_larger_budget() {
+    let mut node = filled(&[]);
+    set(&mut node, "w", &array("0", 200_000));
+    node.check(&format!("JSON.MGET w w $[?({}@==1)]", "@==1||".repeat(250)), TOO_MUCH_WORK);
+    node.check(&format!("JSON.GET users $[?({}@.visits==7)].visits", "@.visits==-1||".repeat(100)), r#""[7]""#);
 }
 
 #[test]
@@ -136,20 +146,26 @@ fn on_worker(node: &Node, worker: usize) -> TestClient {
 
 #[test]
 fn kills_reach_a_running_command() {
+    const COPIES: usize = 100;
     let mut node = Node::start_with(&[("--workers", "2"), ("--busy-reply-threshold", "0")]);
     // Worker 1 maintains the stripe of this key, so worker 0 never needs its lock.
     set(&mut node, "w", &array("0", 1_000_000));
+    (0..COPIES).for_each(|number| node.check(&format!("COPY w {{w}}{number}"), "1"));
+    // It is within the budget, and takes many seconds.
+    let words: String = (0..COPIES).map(|number| format!("{{w}}{number} ")).collect();
+    let words = words + "$[?(@==1||@==2||@==3||@==4)]";
     let mut killer = on_worker(&node, 0);
     let mut runs = on_worker(&node, 1);
     let id = runs.int("CLIENT ID");
-    // It is within the budget, and takes minutes.
-    let path = format!("$[?({}@==1)]", "@==1||".repeat(250));
-    let script = "redis.pcall('JSON.GET', KEYS[1], ARGV[1]) redis.call('DEL', KEYS[1])";
-    runs.send(&format!("EVAL \"{script}\" 1 w {path}"));
+    let script = "redis.pcall('JSON.MGET', unpack(ARGV)) redis.call('DEL', KEYS[1])";
+    runs.send(&format!("EVAL \"{script}\" 1 w {words}"));
     wait_until("the script is killed", || killer.text("SCRIPT KILL") == "OK");
     runs.expect_matches("ERR Script killed by user*");
-    runs.send(&format!("JSON.MGET{} {path}", " w".repeat(8)));
+    runs.check("CONFIG RESETSTAT", "OK");
+    runs.send(&format!("JSON.MGET {words}"));
     wait_until("the read runs", || killer.text(&format!("CLIENT LIST ID {id}")).contains("cmd=json.mget"));
     killer.check(&format!("CLIENT KILL ID {id}"), "1");
     killer.check("DEL w", "1");
+    let has_failed = |stats: String| !stats.contains("failed_calls=0");
+    wait_until("the read has failed", || node.info("cmdstat_json.mget").is_some_and(has_failed));
 }

@@ -5,7 +5,7 @@
 //! comes out of a fixed **reserve**, and the command fails when that is empty. So linear work succeeds at any size,
 //! while a small request for much more fails soon. The commands of a script or transaction share one reserve of work.
 //!
-//! A unit of work is about a nanosecond of an optimized build.
+//! A unit of work is one or two nanoseconds of an optimized build.
 
 use crate::DOCUMENT_BYTES_MAX;
 use crate::error::Error;
@@ -22,7 +22,7 @@ pub(crate) const COMPARISON: usize = 16;
 /// The work to pass over an element.
 pub(crate) const SKIP: usize = 6;
 
-const RESERVE_WORK: usize = 350_000_000;
+const RESERVE_WORK: usize = 200_000_000;
 const RESERVE_BYTES: usize = 32 << 20;
 
 /// What each command adds to the reserve for itself, so that a script may make any number of small calls.
@@ -206,12 +206,12 @@ impl<'a> Budget<'a> {
 pub struct Meter<'a> {
     pub(crate) budget: &'a Budget<'a>,
     root: Value<'a>,
-    /// How many tests of filters each value is credited with.
-    tests: usize,
+    /// Other work gets no credit for the document's values, so that it fails soon at any size.
+    is_linear: bool,
 }
 
 impl<'a> Meter<'a> {
-    pub(crate) fn new(budget: &'a Budget<'a>, root: Value<'a>, tests: usize) -> Meter<'a> {
+    pub(crate) fn new(budget: &'a Budget<'a>, root: Value<'a>, is_linear: bool) -> Meter<'a> {
         if budget.credited.get() == Credited::Nothing {
             budget.credited.set(Credited::Bytes);
             let bytes = root.encoded_bytes() + 256;
@@ -219,12 +219,12 @@ impl<'a> Meter<'a> {
             // An escape has up to six bytes.
             budget.bytes.credit.set(bytes.saturating_mul(8));
         }
-        Meter { budget, root, tests }
+        Meter { budget, root, is_linear }
     }
 
     #[inline]
     fn credit_if_lacking(&self, account: &Account, amount: usize) {
-        if amount > account.credit.get() && self.budget.credited.get() == Credited::Bytes {
+        if amount > account.credit.get() && self.is_linear && self.budget.credited.get() == Credited::Bytes {
             self.credit_values();
         }
     }
@@ -234,14 +234,13 @@ impl<'a> Meter<'a> {
         let Budget { work, bytes, credited, .. } = self.budget;
         credited.set(Credited::Values);
         let values = self.root.value_count();
-        work.add_credit(values, (12 + 4 * self.tests) * VISIT);
-        work.add_credit(self.root.encoded_bytes(), self.tests * SKIP);
+        work.add_credit(values, 16 * VISIT);
         bytes.add_credit(values, 128);
     }
 
     pub(crate) fn credit_slow_search(&self) {
         self.credit_if_lacking(&self.budget.work, usize::MAX);
-        if self.budget.credited.replace(Credited::SlowSearch) != Credited::SlowSearch {
+        if self.is_linear && self.budget.credited.replace(Credited::SlowSearch) != Credited::SlowSearch {
             self.budget.work.add_credit(self.root.encoded_bytes(), 12 * COMPARISON);
         }
     }

@@ -17,15 +17,15 @@ use crate::error::Error;
 use crate::value::Value;
 use syntax::{Filter, Term, Test};
 
-/// With more tests than this, the work of a path counts as the product of two sizes.
-const LINEAR_TESTS_MAX: usize = 256;
+/// With more passes over its document, the work of a path counts as the product of two sizes.
+const LINEAR_PASSES_MAX: usize = 50;
 
 /// A parsed path, with the budget of its command.
 pub struct Path<'a> {
     text: &'a [u8],
     steps: Result<Vec<Step<'a>>, Error>,
     is_static: bool,
-    linear_tests: usize,
+    is_linear: bool,
     budget: &'a Budget<'a>,
 }
 
@@ -34,7 +34,8 @@ impl<'a> Path<'a> {
     pub fn new(text: &'a [u8], budget: &'a Budget<'a>) -> Path<'a> {
         let steps = syntax::parse(text, budget);
         let is_static = steps.as_ref().is_ok_and(|steps| steps.iter().all(Step::is_static));
-        Path { text, is_static, linear_tests: steps.as_deref().map_or(0, linear_tests), steps, budget }
+        let is_linear = is_static || steps.as_deref().is_ok_and(|steps| passes(steps) <= LINEAR_PASSES_MAX);
+        Path { text, is_static, is_linear, steps, budget }
     }
 
     /// The default of commands: the legacy path `.`.
@@ -49,7 +50,7 @@ impl<'a> Path<'a> {
 
     /// The meter for work on its matches in a document.
     pub fn meter<'m>(&'m self, root: Value<'m>) -> Meter<'m> {
-        Meter::new(self.budget, root, self.linear_tests)
+        Meter::new(self.budget, root, self.is_linear)
     }
 
     /// Whether it has only single keys and indexes.
@@ -107,58 +108,27 @@ impl<'a> Value<'a> {
     }
 }
 
-/// For how many tests of its filters a path gets credit. One that may reach the same values again and again gets
-/// little, so that it fails soon.
-fn linear_tests(steps: &[Step<'_>]) -> usize {
-    let mut shape = PathShape { tests: 0, passes: 1 };
-    shape.add_steps(steps);
-    if shape.tests.saturating_mul(shape.passes) <= LINEAR_TESTS_MAX { shape.tests } else { shape.tests.min(2) }
+/// Estimates how often a path meets the same value.
+fn passes(steps: &[Step<'_>]) -> usize {
+    steps.iter().rev().fold(1, |later, step| match step {
+        Step::Descent => later.saturating_mul(4),
+        Step::Keys(keys) => later.saturating_mul(keys.len()),
+        Step::Indexes(indexes) => later.saturating_mul(indexes.len()),
+        Step::Filter(filter) => later.saturating_add(passes_of_filter(filter)),
+        _ => later,
+    })
 }
 
-struct PathShape {
-    tests: usize,
-    /// An estimate of how often a test meets the same value.
-    passes: usize,
-}
-
-impl PathShape {
-    fn add_steps(&mut self, steps: &[Step<'_>]) {
-        // What follows the last filter does not repeat its tests.
-        let end = steps.iter().rposition(|step| matches!(step, Step::Filter(_))).unwrap_or(0);
-        for (position, step) in steps.iter().enumerate() {
-            match step {
-                Step::Filter(filter) => self.add_filter(filter),
-                Step::Descent => self.repeat(4),
-                Step::Keys(keys) if position < end => self.repeat(keys.len()),
-                Step::Indexes(indexes) if position < end => self.repeat(indexes.len()),
-                _ => {}
-            }
-        }
-    }
-
-    fn add_filter(&mut self, filter: &Filter<'_>) {
-        for test in filter.alternatives.iter().flatten() {
-            self.tests += 1;
-            match test {
-                Test::Group(inner) => self.add_filter(inner),
-                Test::Exists(term) => self.add_term(term),
-                Test::Compare(left, _, right) => {
-                    self.add_term(left);
-                    self.add_term(right);
-                }
-            }
-        }
-    }
-
-    fn add_term(&mut self, term: &Term<'_>) {
-        match term {
-            Term::Current(steps) => self.add_steps(steps),
-            Term::Root(steps) if !steps.iter().all(Step::is_static) => self.repeat(LINEAR_TESTS_MAX),
-            _ => {}
-        }
-    }
-
-    fn repeat(&mut self, times: usize) {
-        self.passes = self.passes.saturating_mul(times);
-    }
+fn passes_of_filter(filter: &Filter<'_>) -> usize {
+    let of_term = |term: &Term<'_>| match term {
+        Term::Current(steps) => passes(steps),
+        Term::Root(steps) if !steps.iter().all(Step::is_static) => usize::MAX,
+        _ => 1,
+    };
+    let of_test = |test: &Test<'_>| match test {
+        Test::Group(inner) => passes_of_filter(inner),
+        Test::Exists(term) => of_term(term),
+        Test::Compare(left, _, right) => of_term(left).saturating_mul(of_term(right)),
+    };
+    filter.alternatives.iter().flatten().map(of_test).fold(0, usize::saturating_add)
 }

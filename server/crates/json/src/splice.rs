@@ -207,7 +207,7 @@ impl Document {
             ([target], Some(ancestors)) => self.edit_in_place(target, ancestors, edit)?,
             (list, _) => {
                 let root = self.root();
-                let meter = Meter::new(targets.budget, root, 0);
+                let meter = Meter::new(targets.budget, root, true);
                 meter.spend(self.bytes.len())?;
                 let mut out = Vec::new();
                 // Most heads keep their length. Without room for the others, the buffer would double.
