@@ -9,9 +9,11 @@
 mod backoff;
 mod codec;
 mod compressor;
+mod flood;
 mod group;
 mod samples;
 
 pub use backoff::Backoff;
 pub use codec::Decoder;
 pub use compressor::{Compressed, Compressor, GroupPath, Rejection};
+pub use flood::{FloodDetector, Traffic};

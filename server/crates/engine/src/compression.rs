@@ -1,7 +1,7 @@
 //! The state of the compression of cold values: the compressor, its dictionaries, and what its thread is asked to do.
 
 use crate::acl::KeyAudiences;
-use larder_compress::{Backoff, Compressor, Decoder};
+use larder_compress::{Backoff, Compressor, Decoder, FloodDetector};
 use larder_store::{CompressionDictionary, CompressionUsage, CompressionWalk, Decompressor, Store};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -23,8 +23,10 @@ pub struct CompressionSearch {
     /// The pass over the store that is under way.
     pub walk: Option<CompressionWalk>,
     pub backoff: Backoff,
-    /// The steps that writers have taken since compression last paid off, and the bytes saved since then.
+    pub floods: FloodDetector,
+    /// The steps that writers have taken since compression last paid off, and what was compressed since then.
     pub steps: u32,
+    pub values: u64,
     pub saved_bytes: u64,
 }
 
@@ -34,6 +36,8 @@ pub struct ValueCompression {
     pub search: Mutex<CompressionSearch>,
     /// No stripe is locked while this is held.
     pub work: Mutex<Option<CompressionWork>>,
+    /// The keys that `RESTORE` has been given.
+    pub restores: AtomicU64,
     /// Stands for the values that were compressed without a dictionary.
     pub no_dictionary: Arc<CompressionDictionary>,
     /// The trained dictionaries with their bytes. Their values and the compressor keep them alive.
@@ -60,6 +64,7 @@ impl Default for ValueCompression {
         ValueCompression {
             search: Mutex::default(),
             work: Mutex::default(),
+            restores: AtomicU64::default(),
             no_dictionary: CompressionDictionary::new(Box::new(StoredDecoder(Decoder::default()))),
             dictionaries: Mutex::default(),
             reserved_bytes: AtomicU64::default(),

@@ -5,7 +5,7 @@
 //! copy values out and to put one back, and never the barrier. Writers that outrun it continue its search themselves:
 //! see [`crate::room`].
 
-use larder_compress::{Backoff, GroupPath, Rejection};
+use larder_compress::{Backoff, FloodDetector, GroupPath, Rejection, Traffic};
 use larder_engine::Engine;
 use larder_engine::compression::{CompressionSearch, CompressionWork};
 use larder_observe::process;
@@ -14,6 +14,7 @@ use larder_store::{
     LockedKeys, PlainValue, each_prefix,
 };
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// Values are compressed while this part of the memory limit is taken. The rest absorbs bursts of writes.
@@ -37,12 +38,9 @@ const GROUPS_MAX: u64 = 128;
 /// A replaced dictionary stays until its last value goes, at an eighth of its memory.
 const DICTIONARIES_PER_GROUP: usize = 4;
 
-/// One thread cannot compress more values per second. Beyond it, most would be evicted first.
-const FLOOD_WRITES_PER_SECOND: f64 = 150_000.0;
-
-/// The rate of writes is measured over this long, and a flood counts as going on for that long after it was last seen.
-const FLOOD_WINDOW: Duration = Duration::from_millis(20);
-const FLOOD_HOLD: Duration = Duration::from_millis(500);
+/// In a flood, writers compress only if a value saves this many bytes on average. Shorter values take several times as
+/// long to compress as to write.
+const FLOOD_SAVING_MIN: u64 = 512;
 
 /// Whether values should be compressed now.
 fn is_wanted(engine: &Engine) -> bool {
@@ -67,16 +65,11 @@ pub fn wake_if_needed(engine: &Engine, is_new_second: bool) {
 pub fn run(engine: &Engine) {
     process::lower_thread_priority();
     engine.compression.attach_thread();
-    let mut floods = FloodDetector::default();
     while !engine.is_stopping() {
-        let is_due = is_wanted(engine);
         // Writers that need room must not wait for a thread of low priority.
-        if is_due && !engine.store.awaits_compression() && !floods.is_flooded(engine) && run_slice(engine) {
+        if is_wanted(engine) && !engine.store.awaits_compression() && run_slice(engine) {
             std::thread::sleep(PAUSE);
             continue;
-        }
-        if !is_due {
-            floods = FloodDetector::default();
         }
         free_unused(engine);
         std::thread::park();
@@ -91,6 +84,7 @@ pub(crate) fn take_turn(engine: &Engine) {
         return store.end_compression_turn();
     }
     let Some(mut search) = engine.compression.search.try_lock_for(SLICE) else { return };
+    let is_flooded = is_flooded(engine, &mut search) == Some(true);
     let payoff_bytes = (store.memory_max() / PAYOFF_PART).min(PAYOFF_BYTES_MAX);
     let started = Instant::now();
     while store.awaits_compression() && started.elapsed() < SLICE {
@@ -98,13 +92,15 @@ pub(crate) fn take_turn(engine: &Engine) {
         search.steps += 1;
         let has_paid_off = search.saved_bytes > payoff_bytes;
         if has_paid_off || search.steps == STEPS_MAX {
-            search.steps = 0;
-            search.saved_bytes = 0;
-            if !has_paid_off {
+            if is_flooded && search.saved_bytes < search.values * FLOOD_SAVING_MIN {
+                store.suspend_compression_turns();
+            } else if !has_paid_off {
                 store.end_compression_turn();
             }
+            (search.steps, search.values, search.saved_bytes) = (0, 0, 0);
         }
     }
+    search.floods.discount(started.elapsed());
 }
 
 /// Compresses the value of a locked key in the database `db`, if that is allowed and pays.
@@ -153,6 +149,9 @@ fn forget_flushed(engine: &Engine, held: &mut Option<CompressionWork>) {
 fn free_unused(engine: &Engine) {
     let compression = &engine.compression;
     let Some(mut search) = compression.search.try_lock() else { return };
+    if !is_wanted(engine) {
+        search.floods = FloodDetector::default();
+    }
     let mut held = compression.work.lock();
     forget_flushed(engine, &mut held);
     if !engine.settings.compress_values() || (!is_wanted(engine) && compression.usage().values == 0) {
@@ -165,9 +164,12 @@ fn free_unused(engine: &Engine) {
     compression.update_memory(&engine.store, held.as_ref().map_or(0, |work| work.compressor.memory()));
 }
 
-/// Continues the pass over the store for one slice. Returns whether it has more to do.
+/// Continues the pass over the store for one slice, unless there may be a flood. Returns whether it has more to do.
 fn run_slice(engine: &Engine) -> bool {
     let mut search = engine.compression.search.lock();
+    if is_flooded(engine, &mut search) != Some(false) {
+        return false;
+    }
     let started = Instant::now();
     while advance(engine, &mut search) {
         if started.elapsed() >= SLICE {
@@ -220,6 +222,7 @@ fn step(engine: &Engine, search: &mut CompressionSearch, walk: &mut CompressionW
         match result {
             Ok((dictionary, frame)) if store.install_compressed(value, &dictionary, &frame, context()) => {
                 count += 1;
+                search.values += 1;
                 search.saved_bytes += value.bytes().len().saturating_sub(frame.len()) as u64;
             }
             Ok(_) => {}
@@ -255,44 +258,15 @@ fn longest_prefix(key: &[u8]) -> &[u8] {
     &key[..len]
 }
 
-/// Detects floods: more writes than the thread can follow, whose values are evicted unread. Compressing some of them would
-/// double the node's CPU time for nothing.
-#[derive(Default)]
-struct FloodDetector {
-    /// The start of the present window, and the writes and hits until then.
-    window: Option<(Instant, u64, u64)>,
-    /// Whether a window has ended, so that the rate is known.
-    has_rate: bool,
-    last_flood: Option<Instant>,
-}
-
-impl FloodDetector {
-    /// Whether there is a flood, or may be one. A node that cannot evict has none, nor has one that loads its data.
-    fn is_flooded(&mut self, engine: &Engine) -> bool {
-        if engine.store.is_replica() || engine.store.eviction() == Eviction::NoEviction || engine.loading.is_on() {
-            return false;
-        }
-        self.update(Instant::now(), || {
-            let counters = engine.store.totals().counters;
-            (counters.changes, counters.hits)
-        })
+/// Whether there is a flood, if that is known. A node that cannot evict has none, nor has one that loads its data.
+fn is_flooded(engine: &Engine, search: &mut CompressionSearch) -> Option<bool> {
+    if engine.store.is_replica() || engine.store.eviction() == Eviction::NoEviction || engine.loading.is_on() {
+        return Some(false);
     }
-
-    /// `counts` returns the writes and hits so far.
-    fn update(&mut self, now: Instant, counts: impl FnOnce() -> (u64, u64)) -> bool {
-        if self.window.is_none_or(|(start, ..)| now - start >= FLOOD_WINDOW) {
-            let (writes, hits) = counts();
-            if let Some((start, writes_before, hits_before)) = self.window.replace((now, writes, hits)) {
-                let new_writes = writes.saturating_sub(writes_before);
-                let is_fast = new_writes as f64 > FLOOD_WRITES_PER_SECOND * (now - start).as_secs_f64();
-                if is_fast && hits.saturating_sub(hits_before) < new_writes {
-                    self.last_flood = Some(now);
-                }
-                self.has_rate = true;
-            }
-        }
-        !self.has_rate || self.last_flood.is_some_and(|last| now - last < FLOOD_HOLD)
-    }
+    search.floods.update(Instant::now(), || {
+        let counters = engine.store.totals().counters;
+        Traffic { writes: counters.changes, hits: counters.hits, restores: engine.compression.restores.load(Relaxed) }
+    })
 }
 
 #[cfg(test)]
@@ -302,15 +276,28 @@ mod tests {
     use larder_testing::Random;
 
     #[test]
-    fn a_flood_has_many_writes_and_few_hits() {
-        let (mut floods, start) = (FloodDetector::default(), Instant::now());
-        let mut at = |ms, writes, hits| floods.update(start + Duration::from_millis(ms), || (writes, hits));
-        assert!(at(0, 0, 0), "the rate is not known yet");
-        assert!(!at(100, 5_000, 0));
-        assert!(!at(200, 55_000, 90_000));
-        assert!(at(300, 105_000, 90_000));
-        assert!(at(400, 105_000, 90_000), "a short gap does not end it");
-        assert!(!at(900, 105_000, 0));
+    fn writers_leave_only_a_flood_of_short_values_to_eviction() {
+        for (len, is_flood, policy, is_left) in [
+            (300, true, "allkeys-lru", true),
+            (300, false, "allkeys-lru", false),
+            (300, true, "noeviction", false),
+            (3000, true, "allkeys-lru", false),
+        ] {
+            let mut client = TestClient::new();
+            (0..10_000_000 / len)
+                .for_each(|number| client.check(&format!("SET k:{number} {}", "x".repeat(len)), "+OK"));
+            client.check(&format!("CONFIG SET maxmemory-policy {policy} maxmemory 8mb"), "+OK");
+            let engine = &client.node;
+            // A window that ends in the future keeps its result however long the test takes.
+            for (seconds, writes) in [(0, 0), (1000, if is_flood { u64::MAX } else { 0 })] {
+                let time = Instant::now() + Duration::from_secs(seconds);
+                engine.compression.search.lock().floods.update(time, || Traffic { writes, hits: 0, restores: 0 });
+            }
+            while engine.store.awaits_compression() {
+                take_turn(engine);
+            }
+            assert_eq!(engine.compression.usage().saved_bytes() < 1 << 20, is_left, "{len}, {is_flood}, {policy}");
+        }
     }
 
     /// The length of a value's frame shows whether a secret is in the dictionary.

@@ -12,7 +12,7 @@
 //!      '--------------------------------------------------------'
 //!                 there is room again, or nothing to evict
 //! ```
-//! A store **overflows** when it has taken in its own size again since it was full. It is then a cache that evicts in any
+//! A store **overflows** when it has taken in its own size again since it was full, or in a flood. It then evicts in any
 //! case, so writers do not wait for compression, which continues in the background.
 
 use parking_lot::Mutex;
@@ -65,6 +65,13 @@ impl CompressionTurn {
         if let Some(ended) = &mut *self.ended.lock() {
             *ended = 0;
             self.begin(limit);
+        }
+    }
+
+    pub fn overflow(&self) {
+        if let Some(ended) = &mut *self.ended.lock() {
+            *ended = TURNS_MAX;
+            self.begin(0);
         }
     }
 

@@ -439,13 +439,18 @@ impl Store {
         self.memory_limit.turn.end(self.memory_max());
     }
 
-    /// Gives compression its turns back if they were left out because the store evicts in any case. Returns whether so.
+    /// Lets the store evict without turns for compression, until it has room again.
+    pub fn suspend_compression_turns(&self) {
+        self.memory_limit.turn.overflow();
+    }
+
+    /// Gives compression its turns back if they were left out. Returns whether it has the turn.
     pub fn resume_compression_turns(&self) -> bool {
-        let overflows = self.memory_limit.turn.overflows();
-        if overflows {
-            self.memory_limit.turn.restart(self.memory_max());
+        let turn = &self.memory_limit.turn;
+        if turn.overflows() {
+            turn.restart(self.memory_max());
         }
-        overflows
+        turn.is_on()
     }
 
     /// Whether the store is within its limit, or closer to it than at any earlier call since the limit was lowered.

@@ -13,6 +13,7 @@ use larder_store::record::EXPIRY_MAX;
 use larder_store::{Key, NewValue};
 use larder_types::object::Object;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 
 pub const DUMP: Command = Command {
     name: "DUMP",
@@ -79,6 +80,7 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         RdbValue::Object(object) => object.bytes(),
     };
     cx.check_value_size(key, bytes)?;
+    cx.engine.compression.restores.fetch_add(1, Relaxed);
     let replicated = cx.is_recorded().then(|| (rdb::dump_for_replicas(&value), fields_by_expiry(&value)));
     let old_value = ReplacedValue::of(cx, key);
     let complete = if cx.is_recorded() { complete_stream(&value) } else { None };
