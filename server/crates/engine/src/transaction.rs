@@ -19,7 +19,7 @@ pub struct TransactionQueue {
     pub flags: Flags,
     /// The flags that a command lacks.
     lacking: Flags,
-    /// The slots of the commands' keys.
+    /// The slots of the commands' keys. As in Redis, those after a refused command do not count.
     pub slots: Option<KeySlots>,
     /// The database that the commands select last, if any does.
     selected_db: Option<usize>,
@@ -59,7 +59,7 @@ impl TransactionQueue {
         }
         self.flags |= info.row.flags;
         self.lacking |= !info.row.flags;
-        self.slots = KeySlots::merged(self.slots, slots);
+        self.slots = KeySlots::merged(self.slots, slots.filter(|_| !self.is_aborted));
         self.requests.push(QueuedCommand { info, words: (from, self.spans.len()), selected_db: self.selected_db });
         self.selected_db = selected_by(info, words).filter(|db| *db < databases).or(self.selected_db);
     }

@@ -114,3 +114,16 @@ fn forward_port_passes_no_node_off_as_the_cluster() {
     plain.check("CONFIG SET requirepass secret", "OK");
     (0..4).for_each(|node| cluster.client(node).check_matches("DBSIZE", "NOAUTH*"));
 }
+
+#[test]
+fn keys_after_a_refused_command_do_not_make_a_transaction_cross_slots() {
+    let _permit = side_by_side();
+    let cluster = Cluster::start(1, &[("--routing", "redirect")]);
+    cluster.wait_until_healthy();
+    let mut client = cluster.client(0);
+    for (commands, error) in [(["GET a", "GET", "GET b"], "EXECABORT*"), (["GET a", "GET b", "GET"], "CROSSSLOT*")] {
+        client.check("MULTI", "OK");
+        commands.into_iter().for_each(|command| _ = client.call(command));
+        client.check_matches("EXEC", error);
+    }
+}
