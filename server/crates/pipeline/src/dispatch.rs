@@ -594,7 +594,9 @@ impl Call<'_> {
             let channels = info.keys.positions(self.words.len());
             return KeySlots::of(channels.map(|at| slot::of(self.words.get(at)).number()));
         }
-        KeySlots::of(self.places.iter().map(|place| place.slot))
+        // Any node can refuse a wrong number of keys.
+        let has_valid_counts = info.row.specs.iter().all(|spec| spec.has_valid_count(self.words.iter()));
+        KeySlots::of(self.places.iter().map(|place| place.slot)).filter(|_| has_valid_counts)
     }
 
     /// Locks what a command needs and runs it. For an exclusive command, the caller holds the barrier.

@@ -113,13 +113,11 @@ impl KeySpec {
     }
 
     /// Whether the number of keys is valid and that many keys follow.
-    pub fn has_valid_count(&self, words: &[&[u8]]) -> bool {
-        let FindKeys::Count { step } = self.find else { return true };
-        let Some(begin) = self.begin.position(words).filter(|&begin| begin < words.len()) else { return true };
-        let left = (words.len() - begin - 1).div_ceil(step);
-        parse_i64(words[begin])
-            .and_then(|count| usize::try_from(count).ok())
-            .is_some_and(|count| (1..=left).contains(&count))
+    pub fn has_valid_count<'w>(&self, mut words: impl Iterator<Item = &'w [u8]>) -> bool {
+        let (BeginSearch::Index(begin), FindKeys::Count { step }) = (self.begin, self.find) else { return true };
+        let Some(count) = words.nth(begin) else { return true };
+        let left = words.count().div_ceil(step);
+        parse_i64(count).and_then(|count| usize::try_from(count).ok()).is_some_and(|count| (1..=left).contains(&count))
     }
 
     /// The positions of the keys in a call, as far as they exist.
@@ -202,7 +200,7 @@ mod tests {
         assert_eq!(at(spec, "sintercard 9 a b"), [2, 3], "the command reports missing keys");
         assert_eq!(at(spec, "sintercard x a b"), [0usize; 0]);
         assert_eq!(at(spec, "sintercard -1 a b"), [0usize; 0]);
-        let is_right = |line: &str| spec.has_valid_count(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        let is_right = |line: &str| spec.has_valid_count(line.split(' ').map(str::as_bytes));
         assert_eq!(
             ["2 a b", "2 a b c", "3 a b", "0 a", "-1 a", "x a"].map(|line| is_right(&format!("sintercard {line}"))),
             [true, true, false, false, false, false]

@@ -116,7 +116,7 @@ fn forward_port_passes_no_node_off_as_the_cluster() {
 }
 
 #[test]
-fn keys_after_a_refused_command_do_not_make_a_transaction_cross_slots() {
+fn the_error_of_a_malformed_request_comes_before_that_of_its_slots() {
     let _permit = side_by_side();
     let cluster = Cluster::start(1, &[("--routing", "redirect")]);
     cluster.wait_until_healthy();
@@ -126,4 +126,5 @@ fn keys_after_a_refused_command_do_not_make_a_transaction_cross_slots() {
         commands.into_iter().for_each(|command| _ = client.call(command));
         client.check_matches("EXEC", error);
     }
+    client.check("EVAL return 3 a b", "ERR Number of keys can't be greater than number of args");
 }

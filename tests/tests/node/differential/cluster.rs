@@ -31,3 +31,9 @@ pub fn needs_databases(step: &ScriptStep) -> bool {
         ["SELECT", "MOVE", "SWAPDB", "DUMP"].iter().any(|name| is(words, name)) || has("DB") || has("DATABASES")
     })
 }
+
+/// Whether a step asks for the ids, ports or counters of the cluster, which differ between any two.
+pub fn describes_nodes(step: &ScriptStep) -> bool {
+    let describes = |word: &[u8]| word.eq_ignore_ascii_case(b"INFO") || word.eq_ignore_ascii_case(b"SLOTS");
+    step.requests().iter().any(|(_, words)| is(words, "CLUSTER") && words.len() == 2 && describes(&words[1]))
+}

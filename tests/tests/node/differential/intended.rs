@@ -29,7 +29,16 @@ const INTENDED: &[IntendedDifference] = &[
         theirs: "*update*",
         reason: "a comparison reveals the value, so in Larder it needs the permission to read",
     },
+    IntendedDifference {
+        call: "exec",
+        ours: "CROSSSLOT*",
+        theirs: "nil",
+        reason: "after a watched key has changed, Larder still says that no repeat of the transaction can succeed",
+    },
 ];
+
+/// See [`is_malformed_count`].
+const MALFORMED_COUNT: &str = "the reference routes by a number of keys such as 01, which it would then refuse";
 
 /// SORT's error if `errno` is already set when it starts.
 const STALE_ERRNO: &str = "ERR One or more scores can't be converted into double*";
@@ -93,11 +102,23 @@ pub fn is_intended(words: &Words, ours: &Reply, theirs: &Reply) -> bool {
         // Each cluster has its own ports.
         return ours.split(':').next() == theirs.split(':').next();
     }
+    if is_malformed_count(&call, &ours) && (theirs.starts_with("MOVED ") || theirs.starts_with("CROSSSLOT ")) {
+        return count(Some(MALFORMED_COUNT));
+    }
     if call.starts_with("object encoding ") {
         let row = ENCODINGS.iter().find(|(_, names, _)| has_both(names, &ours, &theirs));
         return count(row.map(|(_, _, reason)| *reason));
     }
     count(reason(INTENDED, &call, &ours, &theirs))
+}
+
+/// Whether Larder has refused a call that has, where numbers of keys stand, a word that only begins like one.
+fn is_malformed_count(call: &str, ours: &str) -> bool {
+    let is_malformed = |word: &str| {
+        let is_plain = word.parse::<i32>().is_ok_and(|number| number.to_string() == word);
+        !is_plain && word.chars().next().is_none_or(|first| first == '+' || first.is_ascii_digit())
+    };
+    ours.starts_with("ERR ") && call.split(' ').skip(1).take(2).any(is_malformed)
 }
 
 /// Whether these rendered replies are an intended divergence. If so, they are counted.

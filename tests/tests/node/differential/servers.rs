@@ -161,7 +161,7 @@ impl Servers {
     }
 
     fn step(&mut self, step: &ScriptStep) -> Option<Mismatch> {
-        if !self.peers.is_empty() && cluster::needs_databases(step) {
+        if !self.peers.is_empty() && (cluster::needs_databases(step) || cluster::describes_nodes(step)) {
             return None;
         }
         if self.compresses {

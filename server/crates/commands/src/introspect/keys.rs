@@ -28,7 +28,7 @@ pub fn of<'a>(words: &[&'a [u8]]) -> Result<Vec<KeyArg<'a>>, ErrorReply> {
     if !info.accepts_word_count(words.len()) {
         return Err(ErrorReply::text("ERR Invalid number of arguments specified for command"));
     }
-    let are_counted_right = specs.iter().all(|spec| spec.has_valid_count(words));
+    let are_counted_right = specs.iter().all(|spec| spec.has_valid_count(words.iter().copied()));
     let mut keys = Vec::new();
     for spec in specs {
         let flags = flags_of_call(info.row, spec.flags, words);
