@@ -144,28 +144,42 @@ fn on_worker(node: &Node, worker: usize) -> TestClient {
     }
 }
 
-#[test]
-fn kills_reach_a_running_command() {
-    const COPIES: usize = 100;
+const COPIES: usize = 100;
+
+/// A node with two workers, and the arguments of a `JSON.MGET` that is within the budget and takes many seconds.
+fn with_long_read() -> (Node, String) {
     let mut node = Node::start_with(&[("--workers", "2"), ("--busy-reply-threshold", "0")]);
-    // Worker 1 maintains the stripe of this key, so worker 0 never needs its lock.
-    set(&mut node, "w", &array("0", 1_000_000));
+    // Worker 1 maintains the stripe of these keys, so worker 0 never needs its lock.
+    set(&mut node, "w", &array("0", 250_000));
     (0..COPIES).for_each(|number| node.check(&format!("COPY w {{w}}{number}"), "1"));
-    // It is within the budget, and takes many seconds.
-    let words: String = (0..COPIES).map(|number| format!("{{w}}{number} ")).collect();
-    let words = words + "$[?(@==1||@==2||@==3||@==4)]";
-    let mut killer = on_worker(&node, 0);
-    let mut runs = on_worker(&node, 1);
-    let id = runs.int("CLIENT ID");
-    let script = "redis.pcall('JSON.MGET', unpack(ARGV)) redis.call('DEL', KEYS[1])";
-    runs.send(&format!("EVAL \"{script}\" 1 w {words}"));
+    let keys: String = (0..COPIES).map(|number| format!("{{w}}{number} ")).collect();
+    (node, keys + "$[?(@==1||@==2||@==3||@==4)]")
+}
+
+#[test]
+#[ignore = "timed; tests/long runs it"]
+fn script_kill_reaches_a_running_command() {
+    let (mut node, words) = with_long_read();
+    let keys: String = (1..=COPIES).map(|number| format!("KEYS[{number}], ")).collect();
+    let script = format!("redis.pcall('JSON.MGET', {keys}ARGV[1]) redis.call('DEL', KEYS[1])");
+    let (mut killer, mut runs) = (on_worker(&node, 0), on_worker(&node, 1));
+    runs.send(&format!("EVAL \"{script}\" {COPIES} {words}"));
     wait_until("the script is killed", || killer.text("SCRIPT KILL") == "OK");
     runs.expect_matches("ERR Script killed by user*");
-    runs.check("CONFIG RESETSTAT", "OK");
+    assert!(node.info("cmdstat_json.mget").is_none_or(|stats| stats.contains("failed_calls=1")));
+    node.check("DEL {w}0", "1");
+}
+
+#[test]
+#[ignore = "timed; tests/long runs it"]
+fn client_kill_reaches_a_running_command() {
+    let (mut node, words) = with_long_read();
+    let (mut killer, mut runs) = (on_worker(&node, 0), on_worker(&node, 1));
+    let id = runs.int("CLIENT ID");
     runs.send(&format!("JSON.MGET {words}"));
     wait_until("the read runs", || killer.text(&format!("CLIENT LIST ID {id}")).contains("cmd=json.mget"));
     killer.check(&format!("CLIENT KILL ID {id}"), "1");
     killer.check("DEL w", "1");
-    let has_failed = |stats: String| !stats.contains("failed_calls=0");
+    let has_failed = |stats: String| stats.contains("failed_calls=1");
     wait_until("the read has failed", || node.info("cmdstat_json.mget").is_some_and(has_failed));
 }
