@@ -214,7 +214,7 @@ async fn background_tasks(worker: Rc<Worker>) {
     let mut seconds = SecondCounter::new(Instant::now());
     let mut compacted = StripeSet::NONE;
     loop {
-        // Waiting for the lock of a long command would stall this worker's connections, also one that wants to kill it.
+        // Waiting for the lock of a long command would stall this worker's connections.
         for stripe in own_stripes(&worker) {
             while !engine.barrier.is_busy() && engine.store.stays_locked(stripe) {
                 yield_to_connections().await;

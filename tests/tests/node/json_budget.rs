@@ -2,7 +2,7 @@
 
 use larder_tests::chain::{follow, settle};
 use larder_tests::load::peak_bytes;
-use larder_tests::{Node, TestClient, render, wait_until};
+use larder_tests::{Node, render};
 
 const TOO_MUCH_WORK: &str = "ERR the JSON path visits too many values; use a narrower path";
 const TOO_MUCH_MEMORY: &str = "ERR the JSON paths and their matches take too much memory; use fewer or narrower paths";
@@ -130,56 +130,4 @@ fn a_small_write_asks_for_room_before_it_grows() {
     node.check(&format!("JSON.SET b $[*] {text}"), "QUEUED");
     assert!(node.text("EXEC").starts_with("[OK, error(OOM"));
     node.check("JSON.STRLEN a [999]", "11000");
-}
-
-fn on_worker(node: &Node, worker: usize) -> TestClient {
-    let mut others = Vec::new();
-    loop {
-        let mut client = node.connect();
-        if client.text("CLIENT INFO").contains(&format!("io-thread={worker}")) {
-            return client;
-        }
-        assert!(others.len() < 20, "no connection reaches worker {worker}");
-        others.push(client);
-    }
-}
-
-const COPIES: usize = 100;
-
-/// A node with two workers, and the arguments of a `JSON.MGET` that is within the budget and takes many seconds.
-fn with_long_read() -> (Node, String) {
-    let mut node = Node::start_with(&[("--workers", "2"), ("--busy-reply-threshold", "0")]);
-    // Worker 1 maintains the stripe of these keys, so worker 0 never needs its lock.
-    set(&mut node, "w", &array("0", 250_000));
-    (0..COPIES).for_each(|number| node.check(&format!("COPY w {{w}}{number}"), "1"));
-    let keys: String = (0..COPIES).map(|number| format!("{{w}}{number} ")).collect();
-    (node, keys + "$[?(@==1||@==2||@==3||@==4)]")
-}
-
-#[test]
-#[ignore = "timed; tests/long runs it"]
-fn script_kill_reaches_a_running_command() {
-    let (mut node, words) = with_long_read();
-    let keys: String = (1..=COPIES).map(|number| format!("KEYS[{number}], ")).collect();
-    let script = format!("redis.pcall('JSON.MGET', {keys}ARGV[1]) redis.call('DEL', KEYS[1])");
-    let (mut killer, mut runs) = (on_worker(&node, 0), on_worker(&node, 1));
-    runs.send(&format!("EVAL \"{script}\" {COPIES} {words}"));
-    wait_until("the script is killed", || killer.text("SCRIPT KILL") == "OK");
-    runs.expect_matches("ERR Script killed by user*");
-    assert!(node.info("cmdstat_json.mget").is_none_or(|stats| stats.contains("failed_calls=1")));
-    node.check("DEL {w}0", "1");
-}
-
-#[test]
-#[ignore = "timed; tests/long runs it"]
-fn client_kill_reaches_a_running_command() {
-    let (mut node, words) = with_long_read();
-    let (mut killer, mut runs) = (on_worker(&node, 0), on_worker(&node, 1));
-    let id = runs.int("CLIENT ID");
-    runs.send(&format!("JSON.MGET {words}"));
-    wait_until("the read runs", || killer.text(&format!("CLIENT LIST ID {id}")).contains("cmd=json.mget"));
-    killer.check(&format!("CLIENT KILL ID {id}"), "1");
-    killer.check("DEL w", "1");
-    let has_failed = |stats: String| stats.contains("failed_calls=1");
-    wait_until("the read has failed", || node.info("cmdstat_json.mget").is_some_and(has_failed));
 }

@@ -26,6 +26,7 @@ mod habits;
 mod json;
 mod json_budget;
 mod limits;
+mod long_commands;
 mod making_room;
 mod manual;
 mod memcached;

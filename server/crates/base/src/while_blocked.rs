@@ -1,8 +1,8 @@
 //! Serving other connections while a thread is blocked, like `processEventsWhileBlocked` in Redis.
 //!
-//! A worker serves many connections on one thread. A long script blocks it, and so does a lock that such a script
-//! holds. Both regularly call the thread's [`ServeWhileBlocked`] handler, which serves the other connections. A command
-//! that is still waiting for its locks gives up.
+//! A worker serves many connections on one thread. A long script or command blocks it, and so does a lock that one of
+//! them holds. Both regularly call the thread's [`ServeWhileBlocked`] handler, which serves the other connections. Once
+//! commands are refused, one that is still waiting for its locks gives up.
 //!
 //! Threads without a handler wait as long as necessary.
 
@@ -15,7 +15,7 @@ pub trait ServeWhileBlocked {
     /// Whether commands get an error because a script is taking too long.
     fn refuses_commands(&self) -> bool;
 
-    /// If commands get an error, replies to those that have arrived. It never waits.
+    /// Replies to the requests that have arrived and need no data. It never waits.
     fn serve_pending(&self);
 }
 
@@ -77,9 +77,7 @@ pub fn wait_for_lock<T>(mut attempt: impl FnMut(Duration) -> Option<T>) -> T {
 #[cold]
 pub fn try_wait_for_lock<T>(mut attempt: impl FnMut(Duration) -> Option<T>) -> Option<T> {
     while !must_give_up() {
-        if IS_PATIENT.get() {
-            serve();
-        }
+        serve();
         if let Some(lock) = attempt(LOCK_WAIT) {
             return Some(lock);
         }

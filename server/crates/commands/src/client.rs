@@ -87,7 +87,7 @@ const CAPA: Command = Command {
     // From Valkey.
     since: "8.0.0",
     args: &[text("capability").many()],
-    flags: OWN_CONNECTION.flags.union(Flags::CHANGES_CONNECTION),
+    flags: OWN_CONNECTION.flags.union(Flags::CHANGES_CONNECTION).union(Flags::PASSES_LONG_RUN),
     ..OWN_CONNECTION
 };
 
@@ -185,7 +185,11 @@ const MAINT_NOTIFICATIONS: Command = Command {
     summary: "Turns notifications about moving slots and new primaries on or off. Needs RESP3.",
     since: "8.0.0",
     args: &[one_of("enabled", ON_OFF), text("type").after("MOVING-ENDPOINT-TYPE").optional()],
-    flags: OWN_CONNECTION.flags.union(Flags::CHANGES_CONNECTION).union(Flags::SKIP_ACL_LOG),
+    flags: OWN_CONNECTION
+        .flags
+        .union(Flags::CHANGES_CONNECTION)
+        .union(Flags::SKIP_ACL_LOG)
+        .union(Flags::PASSES_LONG_RUN),
     ..OWN_CONNECTION
 };
 
@@ -323,7 +327,7 @@ const SETINFO: Command = Command {
     summary: "Sets the name or the version of the client library.",
     since: "7.2.0",
     args: &[one_of("attr", &[text("libname").after("LIB-NAME"), text("libver").after("LIB-VER")])],
-    flags: OWN_CONNECTION.flags.union(Flags::CHANGES_CONNECTION),
+    flags: OWN_CONNECTION.flags.union(Flags::CHANGES_CONNECTION).union(Flags::PASSES_LONG_RUN),
     ..OWN_CONNECTION
 };
 
@@ -369,7 +373,7 @@ const SETNAME: Command = Command {
     summary: "Sets the name of the connection. An empty name removes it.",
     since: "2.6.9",
     args: &[text("connection-name")],
-    flags: OWN_CONNECTION.flags.union(Flags::CHANGES_CONNECTION),
+    flags: OWN_CONNECTION.flags.union(Flags::CHANGES_CONNECTION).union(Flags::PASSES_LONG_RUN),
     ..OWN_CONNECTION
 };
 

@@ -310,7 +310,7 @@ const CLUSTER: Command = Command {
                 nodes.",
             since: SINCE_LARDER,
             args: &[text("node-id"), text("proof"), text("username").optional()],
-            flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION).union(Flags::ALLOW_BUSY),
+            flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION).union(Flags::ALLOW_BUSY).union(Flags::PASSES_LONG_RUN),
             secrets: Secrets::All,
             ..ROW
         },

@@ -28,7 +28,7 @@ const AUTH: Command = Command {
     summary: "Authenticates the connection.",
     complexity: "O(N) for a password of N bytes",
     args: &[text("username").optional().since("6.0.0"), text("password")],
-    flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION),
+    flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION).union(Flags::PASSES_LONG_RUN),
     secrets: Secrets::All,
     ..CONNECTION
 };
@@ -89,7 +89,7 @@ const HELLO: Command = Command {
         ],
     )
     .optional()],
-    flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION),
+    flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION).union(Flags::PASSES_LONG_RUN),
     secrets: Secrets::After(&["auth"], 2),
     ..CONNECTION
 };

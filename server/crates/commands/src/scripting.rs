@@ -123,7 +123,7 @@ const SCRIPT: Command = Command {
             reach: Some(Reach::AllNodes(ReplyMerge::AnyOk)),
             run: kill,
             summary: "Kills the script that has run for the longest time, unless it has written data.",
-            flags: Flags::NOSCRIPT.union(Flags::ALLOW_BUSY),
+            flags: Flags::NOSCRIPT.union(Flags::ALLOW_BUSY).union(Flags::PASSES_LONG_RUN),
             tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
             ..SCRIPTING
         },

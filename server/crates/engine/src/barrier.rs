@@ -1,9 +1,10 @@
 //! The barrier, under which a command or a background step runs while no other does.
 
-use crate::scripts::ScriptKind;
+use crate::scripts::{KILLED_FROM_MS, ScriptKind};
 use larder_base::while_blocked::{self, LOCK_WAIT};
 use larder_request::error_reply::{BUSY, BUSY_WITH_FUNCTION, ErrorReply};
 use parking_lot::{Mutex, MutexGuard};
+use std::cell::Cell;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -20,6 +21,35 @@ pub struct Barrier {
     /// Number of running scripts that have exceeded `busy-reply-threshold`: those of `EVAL` in the lower half, and
     /// functions in the upper one.
     overdue: AtomicU32,
+    long_runs: AtomicU32,
+}
+
+/// Lets a kill reach a command or script that takes long. From then on, the workers that it blocks read their other
+/// connections, and run what it takes to log in and to kill. All other requests wait.
+pub struct LongRun<'a> {
+    barrier: &'a Barrier,
+    began_ms: u64,
+    is_counted: Cell<bool>,
+}
+
+impl LongRun<'_> {
+    /// The running code calls this before each check whether it was killed.
+    pub fn poll(&self, now_ms: u64) {
+        if now_ms.abs_diff(self.began_ms) >= KILLED_FROM_MS && !self.is_counted.replace(true) {
+            self.barrier.long_runs.fetch_add(1, Relaxed);
+        }
+        if self.is_counted.get() {
+            while_blocked::serve();
+        }
+    }
+}
+
+impl Drop for LongRun<'_> {
+    fn drop(&mut self) {
+        if self.is_counted.get() {
+            self.barrier.long_runs.fetch_sub(1, Relaxed);
+        }
+    }
 }
 
 /// A script that has exceeded `busy-reply-threshold`. Dropping this ends the `BUSY` replies.
@@ -55,8 +85,9 @@ struct WorkerGate(Mutex<()>);
 pub struct BarrierPass<'a> {
     barrier: &'a Barrier,
     worker: usize,
-    /// `None` while clients' commands get `BUSY`.
+    /// `None` while clients' commands cannot access data.
     held: Option<MutexGuard<'a, ()>>,
+    defers: bool,
 }
 
 impl Barrier {
@@ -65,25 +96,43 @@ impl Barrier {
             gates: (0..workers.max(1)).map(|_| WorkerGate::default()).collect(),
             all: Mutex::new(()),
             overdue: AtomicU32::new(0),
+            long_runs: AtomicU32::new(0),
         }
     }
 
     /// Enters a worker's gate for a batch.
     #[inline]
     pub fn enter(&self, worker: usize) -> BarrierPass<'_> {
-        BarrierPass { barrier: self, worker, held: Some(lock(&self.gates[worker].0)) }
+        BarrierPass { barrier: self, worker, held: Some(lock(&self.gates[worker].0)), defers: false }
     }
 
     /// Like [`Barrier::enter`], for a batch of clients' commands. They get `BUSY` while a script takes too long.
     #[inline]
     pub fn enter_for_clients(&self, worker: usize) -> BarrierPass<'_> {
         let held = if self.is_busy() { None } else { lock_or_give_up(&self.gates[worker].0) };
-        BarrierPass { barrier: self, worker, held }
+        BarrierPass { barrier: self, worker, held, defers: false }
     }
 
-    /// For commands that arrive while their own worker is running a long script. They get `BUSY`.
-    pub fn enter_busy(&self, worker: usize) -> BarrierPass<'_> {
-        BarrierPass { barrier: self, worker, held: None }
+    /// Like [`Barrier::enter_for_clients`], but a kill among the commands does not wait for a [`LongRun`].
+    #[inline]
+    pub fn enter_or_defer(&self, worker: usize) -> BarrierPass<'_> {
+        let is_blocked = self.has_long_run() && self.gates[worker].0.is_locked();
+        if is_blocked { self.enter_blocked(worker) } else { self.enter_for_clients(worker) }
+    }
+
+    /// For commands that arrive while their worker is blocked.
+    pub fn enter_blocked(&self, worker: usize) -> BarrierPass<'_> {
+        BarrierPass { barrier: self, worker, held: None, defers: !self.is_busy() }
+    }
+
+    /// Watches a command or script that may take long.
+    pub fn watch_run(&self, began_ms: u64) -> LongRun<'_> {
+        LongRun { barrier: self, began_ms, is_counted: Cell::new(false) }
+    }
+
+    #[inline]
+    pub fn has_long_run(&self) -> bool {
+        self.long_runs.load(Relaxed) > 0
     }
 
     /// Whether clients' commands get `BUSY` because a script takes too long.
@@ -129,7 +178,13 @@ impl BarrierPass<'_> {
         Some(result)
     }
 
-    /// Whether commands get `BUSY` because a script takes too long.
+    /// Whether the commands that cannot run wait for a [`LongRun`], instead of getting `BUSY`.
+    #[inline]
+    pub fn defers(&self) -> bool {
+        self.defers
+    }
+
+    /// Whether only the few commands can run that need no data.
     #[inline]
     pub fn is_busy(&self) -> bool {
         self.held.is_none()

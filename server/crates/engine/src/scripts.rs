@@ -70,7 +70,7 @@ const FUNCTION: u64 = 4;
 
 /// How long a script must have run before `SCRIPT KILL` ends it. The user means a script that hangs, not one that
 /// happens to run at that moment.
-const KILLED_FROM_MS: u64 = 100;
+pub(crate) const KILLED_FROM_MS: u64 = 100;
 
 /// A script of `EVAL`, or a function of a library. Each has its own command to kill it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -251,7 +251,7 @@ impl Batch {
                     }
                 }
                 let start = requests.start_of(range, run, number);
-                if reply.size() >= output_max {
+                if reply.size() >= output_max || pass.defers() && !busy::passes_long_run(run.info, session) {
                     timer.account(engine, session);
                     return BatchEnd::Paused { from: start };
                 }

@@ -491,7 +491,7 @@ impl ServedConnection {
             self.reads_alone = len >= if self.expects_long { LONG_HEAD_BYTES } else { SLOT_BYTES };
         }
         self.count_read(len);
-        let mut pass = worker.engine.barrier.enter_for_clients(worker.number);
+        let mut pass = worker.engine.barrier.enter_or_defer(worker.number);
         self.receive(0..len, &worker.read_buffers.borrow(), &mut worker.scratch.borrow_mut(), &mut pass);
         drop(pass);
         self.expects_long = self.connection.long_input().is_some();

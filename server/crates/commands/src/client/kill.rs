@@ -11,6 +11,7 @@ pub const KILL: Command = Command {
     complexity: "O(N) for N connections",
     since: "2.4.0",
     args: &[one_of("filter", &[text("old-format").shown_as("ip:port"), one_of("new-format", FILTERS).many()])],
+    flags: OTHER_CONNECTIONS.flags.union(Flags::PASSES_LONG_RUN),
     ..OTHER_CONNECTIONS
 };
 

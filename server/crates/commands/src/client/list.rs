@@ -26,6 +26,7 @@ pub const LIST: Command = Command {
     since: "2.4.0",
     args: FILTERS,
     tips: &["nondeterministic_output"],
+    flags: OTHER_CONNECTIONS.flags.union(Flags::PASSES_LONG_RUN),
     ..OTHER_CONNECTIONS
 };
 

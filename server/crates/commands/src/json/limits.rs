@@ -12,7 +12,11 @@ pub(super) fn budgeted(cx: &mut Ctx<'_>, args: &mut Args<'_>, handler: JsonHandl
     let in_script = cx.session.in_script();
     // A transaction makes all of its writes, and a script may need its reads for them.
     let ends_with_client = cx.session.atomic.is_none_or(|run| run.is_abortable || !(in_script || cx.info.is_write()));
-    let is_killed = || ends_with_client && client.is_killed() || in_script && engine.scripts.is_killed(worker);
+    let long_run = engine.barrier.watch_run(cx.now_ms());
+    let is_killed = || {
+        long_run.poll(engine.clock.now_ms());
+        ends_with_client && client.is_killed() || in_script && engine.scripts.is_killed(worker)
+    };
     let work_spent = cx.session.atomic.map_or(0, |run| run.work_spent);
     let budget = Budget::new(work_spent, engine.store.value_bytes_max(), &is_killed);
     if !cx.may_refuse_values() {

@@ -88,6 +88,8 @@ bitflags::bitflags! {
         const SELECTS_DATABASE = 1 << 45;
         /// Internal: the command changes its connection in another way, so it must not run on one that nodes share.
         const CHANGES_CONNECTION = 1 << 50;
+        /// Internal: a client may need the command to connect and to kill a long one, so it does not wait for that.
+        const PASSES_LONG_RUN = 1 << 51;
     }
 }
 

@@ -36,6 +36,8 @@ pub enum Caller<'a> {
     BarrierHolder { slot_access: Option<SlotAccess<'a>>, queue: Option<&'a TransactionQueue> },
     /// A request that runs without passing the other gates: it was blocked and gets its data, or a script is busy.
     Bystander,
+    /// A request that needs no data, while a long command blocks its worker.
+    BesideLongRun,
     /// `EXEC`, for a queued command that runs in this database.
     Transaction { db: usize },
     /// A script whose first line gives it these flags, before it starts.
@@ -75,6 +77,7 @@ impl Caller<'_> {
             Caller::Request { .. } => Gate::ALL,
             Caller::BarrierHolder { .. } => &[Permissions, Cluster, Replication, Loading],
             Caller::Bystander | Caller::Transaction { .. } => &[Permissions],
+            Caller::BesideLongRun => &[Gate::Login, Gate::UserLimits, Permissions],
             Caller::ScriptStart { .. } => &[Replication, Disk, Memory],
             Caller::Script(script) if script.has_written => &[Permissions, Cluster],
             Caller::Script(_) => &[Permissions, Memory, Disk, Replication, Cluster],

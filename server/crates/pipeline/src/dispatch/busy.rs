@@ -1,7 +1,9 @@
-//! Replies while a script exceeds `busy-reply-threshold`: `BUSY`, except for a few commands that need no data.
+//! The few commands that run on a blocked worker. The others wait, or get `BUSY` once a script exceeds
+//! `busy-reply-threshold`.
 
 use super::Call;
 use super::admission::Caller;
+use super::route::CommandRoute;
 use crate::{gate, transaction};
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::{Done, Outcome, REPLIED, Wait};
@@ -13,7 +15,33 @@ use larder_request::reply::Reply;
 /// The interval at which a blocked command checks again whether the long script has ended.
 const BUSY_MS: u64 = 20;
 
+/// Whether a command runs although a long one blocks its worker.
+#[cold]
+pub(super) fn passes_long_run(info: Option<&CommandInfo>, session: &Session) -> bool {
+    info.is_some_and(|info| info.row.flags.contains(Flags::PASSES_LONG_RUN))
+        && session.queue.is_none()
+        && session.forwarding.as_ref().is_none_or(|forwarding| forwarding.is_idle())
+}
+
 impl Call<'_> {
+    /// Runs a command that [passes a long one](passes_long_run).
+    #[cold]
+    pub(super) fn run_beside_long_run(
+        &self,
+        info: &'static CommandInfo,
+        session: &mut Session,
+        reply: &mut Reply,
+    ) -> Result<Outcome, ErrorReply> {
+        if let CommandRoute::Wait(wait) = self.admit(Caller::BesideLongRun, info, session)? {
+            return Ok(Ok(Done::Wait(wait)));
+        }
+        gate::subscriber(session.is_subscriber() && reply.protocol() == 2, info)?;
+        if !info.row.flags.contains(Flags::SKIP_MONITOR) {
+            self.show_to_monitors(info, session);
+        }
+        Ok(self.lock_and_run(info, session, reply))
+    }
+
     /// Replies to a command while a script takes too long. Only commands with [`Flags::ALLOW_BUSY`] run.
     #[cold]
     pub(super) fn run_while_busy(

@@ -193,6 +193,9 @@ impl Call<'_> {
         reply: &mut Reply,
         pass: &mut BarrierPass<'_>,
     ) -> Result<Outcome, ErrorReply> {
+        if pass.defers() {
+            return self.run_beside_long_run(info, session, reply);
+        }
         if pass.is_busy() {
             return self.run_while_busy(info, session, reply);
         }

@@ -11,7 +11,7 @@ use larder_commands::scripting::access;
 use larder_commands::scripting::runner::ScriptBuffers;
 use larder_commands::table;
 use larder_config::Durability;
-use larder_engine::barrier::OverdueScript;
+use larder_engine::barrier::{LongRun, OverdueScript};
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::Outcome;
 use larder_engine::functions;
@@ -79,6 +79,7 @@ pub struct ScriptContext<'a, 'k> {
     since: Option<Instant>,
     /// The time that its commands have taken since the last check.
     unchecked_nanos: u64,
+    long_run: LongRun<'a>,
     /// Set once the script exceeds `busy-reply-threshold`.
     overdue: Option<OverdueScript<'a>>,
 }
@@ -147,6 +148,7 @@ impl<'a, 'k> ScriptContext<'a, 'k> {
             before,
             since: None,
             unchecked_nanos: 0,
+            long_run: engine.barrier.watch_run(call.context.now_ms),
             overdue: None,
         })
     }
@@ -340,6 +342,8 @@ impl ScriptHost for ScriptContext<'_, '_> {
         }
         if self.overdue.is_some() {
             while_blocked::serve();
+        } else {
+            self.long_run.poll(engine.clock.now_ms());
         }
         // If a snapshot is written at the end, it must not contain half of a script's writes.
         let may_be_cut = !self.state.has_written || engine.is_stopping() && !engine.saves_last();

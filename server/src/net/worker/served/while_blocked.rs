@@ -1,10 +1,9 @@
-//! Serves a worker's connections while a long-running script blocks the worker, or while the worker waits for a
-//! lock that such a script holds.
+//! Serves a worker's connections while a long script or command blocks the worker, or holds a lock that it waits for.
 //!
 //! The worker's tasks cannot run in that state. The blocked code therefore calls
-//! [`ServeWhileBlocked::serve_pending`] from time to time, on the same thread. Each connection then reads, gets
-//! `BUSY` for all but a few permitted commands, and sends its replies. Redis does the same during a script.
-//! Other work, such as closing a connection, waits for the connection's task.
+//! [`ServeWhileBlocked::serve_pending`] from time to time, on the same thread. Each connection then reads, runs a few
+//! permitted commands, and sends its replies. Other commands wait. Once a script exceeds `busy-reply-threshold`, they
+//! get `BUSY`, as in Redis. Other work, such as closing a connection, waits for the connection's task.
 
 use super::{ServedConnection, catch_panic};
 use crate::net::connection::{NextAction, WorkerScratch};
@@ -20,6 +19,9 @@ use std::time::{Duration, Instant};
 /// Minimum time between two calls that serve connections. The script also gets at least as much time as the
 /// connections took.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// Pauses are so many times longer while requests wait, since reading all sockets delays what they wait for.
+const WAITING_PAUSE_FACTOR: u32 = 20;
 
 struct BlockedWorkerHandler {
     worker: Weak<Worker>,
@@ -46,7 +48,11 @@ impl ServeWhileBlocked for BlockedWorkerHandler {
     }
 
     fn serve_pending(&self) {
-        let Some(worker) = self.worker.upgrade().filter(|worker| worker.engine.barrier.is_busy()) else { return };
+        let Some(worker) = self.worker.upgrade() else { return };
+        let barrier = &worker.engine.barrier;
+        if !barrier.is_busy() && !barrier.has_long_run() {
+            return;
+        }
         let state = &mut *self.state.borrow_mut();
         let started = Instant::now();
         if started < state.next {
@@ -61,10 +67,11 @@ impl ServeWhileBlocked for BlockedWorkerHandler {
             each(&all, |served| served.take_sent(&io_batch, &mut state.scratch));
         }
         state.buffer.resize(READ_BYTES, 0);
-        let mut pass = worker.engine.barrier.enter_busy(worker.number);
+        let mut pass = barrier.enter_blocked(worker.number);
         let read_buffers = worker.read_buffers.try_borrow().ok();
         each(&all, |served| served.serve_while_blocked(read_buffers.as_deref(), state, &mut pass));
-        state.next = Instant::now() + started.elapsed().max(PAUSE_MIN);
+        let factor = if pass.defers() { WAITING_PAUSE_FACTOR } else { 1 };
+        state.next = Instant::now() + started.elapsed().max(PAUSE_MIN) * factor;
     }
 }
 
@@ -96,7 +103,7 @@ impl ServedConnection {
         }
     }
 
-    /// Reads, rejects requests, and sends replies, as far as that is possible without waiting.
+    /// Reads, runs or rejects requests, and sends replies, as far as that is possible without waiting.
     fn serve_while_blocked(
         &mut self,
         read_buffers: Option<&ReadBuffers>,
@@ -115,7 +122,7 @@ impl ServedConnection {
             self.connection.receive(&read_buffers.all()[received], &worker.engine, scratch, pass);
             self.is_unpublished = true;
         }
-        if self.connection.next_action() == NextAction::Run {
+        if self.connection.next_action() == NextAction::Run && !pass.defers() {
             self.connection.run(&worker.engine, scratch, pass);
         }
         if self.connection.next_action() == NextAction::Read
@@ -137,7 +144,7 @@ impl ServedConnection {
             // The connection's task continues from here.
             self.connection.session.client.wake();
         }
-        if self.connection.next_action() == NextAction::Close && self.connection.output().is_empty() {
+        if self.connection.next_action() == NextAction::Close && self.connection.unsent_len() == 0 {
             // The peer may have closed it already.
             let _ = self.stream.shut_down();
         }
