@@ -119,6 +119,7 @@ const SUNSUBSCRIBE: Command = Command {
     complexity: "O(N log M) for N shard channels with M subscribers each",
     since: "7.0.0",
     args: &[SHARD_CHANNEL.many().optional()],
+    flags: SUBSCRIBES.flags.union(Flags::IGNORES_SLOTS),
     ..SUBSCRIBES
 };
 

@@ -23,11 +23,14 @@ pub const COMMANDS: &[Command] = &[SORT, SORT_RO];
 const SORTED: KeySpec = KeySpec::range_of(1, 0, &["RO", "access"]);
 
 /// The keys that the `BY` and `GET` patterns refer to. They depend on the elements.
-const PATTERN_KEYS: KeySpec =
-    KeySpec { begin: BeginSearch::Unknown { last_after: None }, find: FindKeys::Unknown, flags: &["RO", "access"] };
+const PATTERN_KEYS: KeySpec = KeySpec {
+    begin: BeginSearch::Unknown { last_after: None, options: &[] },
+    find: FindKeys::Unknown,
+    flags: &["RO", "access"],
+};
 
 const STORED: KeySpec = KeySpec {
-    begin: BeginSearch::Unknown { last_after: Some("STORE") },
+    begin: BeginSearch::Unknown { last_after: Some("STORE"), options: &[("BY", 1), ("GET", 1), ("LIMIT", 2)] },
     find: FindKeys::Unknown,
     flags: &["OW", "update"],
 };
@@ -60,7 +63,6 @@ const SORT: Command = Command {
         .union(Flags::COLLECTIONS)
         .union(Flags::CHECKS_PERMISSIONS),
     specs: &[SORTED, PATTERN_KEYS, STORED],
-    // A key may itself be called STORE. Only the handler can tell it from the option.
     scope: LockScope::AllKeysIfRepeated(&[("BY", 0), ("GET", 0), ("STORE", 1)]),
     ..COMMAND
 };
@@ -132,12 +134,7 @@ impl<'a> SortOptions<'a> {
             } else if args.len() > 2 && args.take("LIMIT") {
                 (options.offset, options.count) = (args.int()?, args.int()?);
             } else if may_store && args.len() > 1 && args.take("STORE") {
-                let destination = args.key()?;
-                // If a key is itself called STORE, the gate may have checked another argument.
-                if slot.is_some_and(|slot| slot != destination.place.slot) {
-                    return Err(ErrorReply::CrossSlot);
-                }
-                options.destination = Some(destination);
+                options.destination = Some(args.key()?);
             } else if args.len() > 1 && args.take("BY") {
                 let pattern = args.word()?;
                 if pattern.contains(&b'*') && slot.is_some_and(|slot| pattern::slot(pattern) != Some(slot)) {

@@ -2,7 +2,6 @@
 
 use super::command_info::CommandInfo;
 use super::row::{Command, KeySpecFlags, NOT_KEYS};
-use larder_request::key_spec::{BeginSearch, KeySpec};
 
 /// The position and the key-spec flags of each key that a call may access.
 ///
@@ -11,20 +10,9 @@ pub fn key_args(info: &CommandInfo, words: &[&[u8]]) -> Vec<(usize, &'static [&'
     let mut keys = Vec::new();
     for spec in info.row.key_specs(info.depth).iter().filter(|spec| spec.flags != NOT_KEYS) {
         let flags = flags_of_call(info.row, spec.flags, words);
-        keys.extend(all_positions(spec, words).into_iter().map(|at| (at, flags)));
+        keys.extend(spec.possible_positions(words).into_iter().map(|at| (at, flags)));
     }
     keys
-}
-
-fn all_positions(spec: &KeySpec, words: &[&[u8]]) -> Vec<usize> {
-    match spec.begin {
-        // Only the handler knows which occurrence is the option.
-        BeginSearch::Unknown { last_after: Some(token) } => {
-            let tokens = 2..words.len().saturating_sub(1);
-            tokens.filter(|&at| words[at].eq_ignore_ascii_case(token.as_bytes())).map(|at| at + 1).collect()
-        }
-        _ => spec.possible_positions(words),
-    }
 }
 
 /// The flags for a particular call, given those of the key specification.

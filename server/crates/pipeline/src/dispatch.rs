@@ -590,7 +590,7 @@ impl Call<'_> {
     /// The slots of the keys or shard channels that a request names.
     #[inline]
     pub fn slots(&self, info: &CommandInfo) -> Option<KeySlots> {
-        if info.has_shard_channels {
+        if info.has_shard_channels && !info.row.flags.contains(Flags::IGNORES_SLOTS) {
             let channels = info.keys.positions(self.words.len());
             return KeySlots::of(channels.map(|at| slot::of(self.words.get(at)).number()));
         }

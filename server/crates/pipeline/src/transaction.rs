@@ -74,7 +74,9 @@ pub fn enqueue(
     if is_forwarded && info.row.flags.contains(Flags::CHANGES_CONNECTION) {
         return Err(changes_connection(info));
     }
-    queue.add(info, call.words, call.slots(info), databases::selectable(&call.engine.settings));
+    // A transaction that cannot run any more needs no slot.
+    let slots = call.slots(info).filter(|_| !session.client.is_watch_broken());
+    queue.add(info, call.words, slots, databases::selectable(&call.engine.settings));
     session.client.queued.store(queue.requests.len() as i64, Relaxed);
     reply.simple("QUEUED");
     Ok(true)

@@ -28,9 +28,8 @@ pub enum BeginSearch {
     /// Like `Keyword`, but arguments of earlier options may look like the token. `options` lists how many arguments
     /// each option takes.
     Options { token: &'static str, from: usize, options: &'static [(&'static str, usize)] },
-    /// Only the handler can tell, because it reads options one by one. `last_after` is a token whose last occurrence
-    /// precedes the key, if there is such a key.
-    Unknown { last_after: Option<&'static str> },
+    /// Redis's notation cannot express it. If there is a key, it follows the last option `last_after`.
+    Unknown { last_after: Option<&'static str>, options: &'static [(&'static str, usize)] },
 }
 
 /// How to find the keys from there.
@@ -159,19 +158,18 @@ impl BeginSearch {
                 let last = words.len().checked_sub(from.unsigned_abs())?;
                 (1..=last).rev().find(|&at| is(token, at)).map(|at| at + 1)
             }
-            BeginSearch::Options { token, options, .. } => behind_options(words, token, options),
-            BeginSearch::Unknown { last_after: Some(token) } => {
-                (2..words.len().saturating_sub(1)).rev().find(|&at| is(token, at)).map(|at| at + 1)
+            BeginSearch::Options { token, options, .. } => behind_options(words, 1, token, options),
+            BeginSearch::Unknown { last_after, options } => {
+                let next = |key: &usize| behind_options(words, key + 1, last_after?, options);
+                std::iter::successors(next(&1), next).take_while(|key| *key < words.len()).last()
             }
-            BeginSearch::Unknown { last_after: None } => None,
         }
     }
 }
 
-/// The position after a token, skipping the arguments of other options.
-fn behind_options(words: &[&[u8]], token: &str, options: &[(&str, usize)]) -> Option<usize> {
+/// The position after a token at `at` or later, skipping the arguments of other options.
+fn behind_options(words: &[&[u8]], mut at: usize, token: &str, options: &[(&str, usize)]) -> Option<usize> {
     let is = |token: &str, word: &[u8]| word.eq_ignore_ascii_case(token.as_bytes());
-    let mut at = 1;
     loop {
         let word = words.get(at)?;
         if is(token, word) {
@@ -259,9 +257,12 @@ mod tests {
 
     #[test]
     fn the_last_repetition_of_an_option_counts() {
-        let begin = BeginSearch::Unknown { last_after: Some("STORE") };
+        let begin = BeginSearch::Unknown { last_after: Some("STORE"), options: &[("GET", 1)] };
         let spec = KeySpec { begin, find: FindKeys::Unknown, flags: ALL };
         assert_eq!(at(spec, "sort k store a store b"), [5]);
+        assert_eq!(at(spec, "sort k store a get store alpha"), [3]);
+        assert_eq!(at(spec, "sort k store store alpha"), [3]);
+        assert_eq!(at(spec, "sort k store get store b"), [5]);
         assert_eq!(at(spec, "sort k store"), [0usize; 0]);
     }
 }

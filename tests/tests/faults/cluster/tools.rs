@@ -116,6 +116,19 @@ fn forward_port_passes_no_node_off_as_the_cluster() {
 }
 
 #[test]
+fn script_kill_reaches_a_forwarded_script_before_clients_get_busy() {
+    let _permit = side_by_side();
+    let (cluster, address) = two_shards(0);
+    (0..2).for_each(|node| cluster.client(node).check("CONFIG SET busy-reply-threshold 0", "OK"));
+    let key = (0..100).map(|number| format!("key:{number}")).find(|key| cluster.primary_of(key) != 0).unwrap();
+    let (mut runs, mut killer) = (cluster.client_at(0, address), cluster.client_at(0, address));
+    runs.send(&format!("EVAL \"redis.call('INFO', 'server') while true do end\" 1 {key}"));
+    wait_until("it runs", || cluster.client(1).text("CLIENT LIST").contains("cmd=eval"));
+    wait_until("the script is killed", || killer.text("SCRIPT KILL") == "OK");
+    runs.expect_matches("*killed*");
+}
+
+#[test]
 fn the_error_of_a_malformed_request_comes_before_that_of_its_slots() {
     let _permit = side_by_side();
     let cluster = Cluster::start(1, &[("--routing", "redirect")]);
@@ -127,4 +140,9 @@ fn the_error_of_a_malformed_request_comes_before_that_of_its_slots() {
         client.check_matches("EXEC", error);
     }
     client.check("EVAL return 3 a b", "ERR Number of keys can't be greater than number of args");
+    client.check_matches("SORT a GET STORE b", "ERR GET option of SORT denied*");
+    client.check("SORT a STORE {a}sorted BY STORE ALPHA", "0");
+    ["WATCH a", "SET a changed", "MULTI"].into_iter().for_each(|command| client.check(command, "OK"));
+    ["GET a", "GET b"].into_iter().for_each(|command| client.check(command, "QUEUED"));
+    client.check("EXEC", "nil");
 }

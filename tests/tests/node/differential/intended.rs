@@ -30,10 +30,10 @@ const INTENDED: &[IntendedDifference] = &[
         reason: "a comparison reveals the value, so in Larder it needs the permission to read",
     },
     IntendedDifference {
-        call: "exec",
+        call: "sort * store store *",
         ours: "CROSSSLOT*",
-        theirs: "nil",
-        reason: "after a watched key has changed, Larder still says that no repeat of the transaction can succeed",
+        theirs: "ERR *",
+        reason: "Larder routes by a destination that is named STORE; the reference takes the word after it",
     },
 ];
 
@@ -118,7 +118,13 @@ fn is_malformed_count(call: &str, ours: &str) -> bool {
         let is_plain = word.parse::<i32>().is_ok_and(|number| number.to_string() == word);
         !is_plain && word.chars().next().is_none_or(|first| first == '+' || first.is_ascii_digit())
     };
-    ours.starts_with("ERR ") && call.split(' ').skip(1).take(2).any(is_malformed)
+    let position = match call.split(' ').next().unwrap_or_default() {
+        "lmpop" | "msetex" | "sintercard" | "zdiff" | "zinter" | "zintercard" | "zmpop" | "zunion" => 1,
+        "blmpop" | "bzmpop" | "zdiffstore" | "zinterstore" | "zunionstore" => 2,
+        name if name.starts_with("eval") || name.starts_with("fcall") => 2,
+        _ => return false,
+    };
+    ours.starts_with("ERR ") && call.split(' ').nth(position).is_some_and(is_malformed)
 }
 
 /// Whether these rendered replies are an intended divergence. If so, they are counted.

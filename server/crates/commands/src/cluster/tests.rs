@@ -443,12 +443,12 @@ fn sort_patterns_stay_in_the_slot() {
 fn only_shard_channels_have_slots() {
     let mut client = TestClient::in_cluster();
     let moved = "-MOVED 12182 10.0.0.3:7003";
-    for line in ["SSUBSCRIBE foo", "SPUBLISH foo x", "SUNSUBSCRIBE foo"] {
+    for line in ["SSUBSCRIBE foo", "SPUBLISH foo x"] {
         client.check(line, moved);
     }
     client.check("SSUBSCRIBE b foo", CROSSSLOT);
     client.check("SSUBSCRIBE b {b}2", "*3 $10 ssubscribe $1 b :1 *3 $10 ssubscribe $4 {b}2 :2");
-    client.check("SUNSUBSCRIBE b f", CROSSSLOT);
+    client.check("SUNSUBSCRIBE foo x", "*3 $12 sunsubscribe $3 foo :2 *3 $12 sunsubscribe $1 x :2");
     client.check("SUBSCRIBE foo", "*3 $9 subscribe $3 foo :1");
     client.check("SUNSUBSCRIBE b", "*3 $12 sunsubscribe $1 b :1");
 }

@@ -90,6 +90,8 @@ bitflags::bitflags! {
         const CHANGES_CONNECTION = 1 << 50;
         /// Internal: a client may need the command to connect and to kill a long one, so it does not wait for that.
         const PASSES_LONG_RUN = 1 << 51;
+        /// Internal: any node runs the command, whatever the slots of its shard channels.
+        const IGNORES_SLOTS = 1 << 52;
     }
 }
 
