@@ -138,6 +138,9 @@ fn corrupt_counters_are_rejected() {
     client.check("SETRANGE c 4 \"\\x02\"", ":16");
     client.check("PFADD c a", NOT_A_COUNTER);
     client.check("PFCOUNT h", ":1");
+    client.call(&[b"SET", b"half-a-run", b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80\x7f\xffx"]);
+    client.check("PFCOUNT half-a-run", CORRUPT);
+    client.check("PFCOUNT half-a-run h", CORRUPT);
 }
 
 #[test]

@@ -202,15 +202,16 @@ fn join(counter: &mut Vec<u8>, from: usize) {
 /// [`Error::Corrupt`] if the runs do not cover exactly all registers.
 pub(super) fn histogram(bytes: &[u8]) -> Result<RegisterHistogram, Error> {
     let mut histogram = RegisterHistogram::default();
-    let mut registers = 0;
+    let (mut registers, mut read) = (0, 0);
     for run in runs(bytes) {
+        read += run.bytes();
         registers += run.registers;
         if registers > REGISTERS {
             return Err(Error::Corrupt);
         }
         histogram.add(run.count(), run.registers);
     }
-    if registers == REGISTERS { Ok(histogram) } else { Err(Error::Corrupt) }
+    if registers == REGISTERS && read == bytes.len() { Ok(histogram) } else { Err(Error::Corrupt) }
 }
 
 /// Raises each of `registers` to its value in this counter.
@@ -219,13 +220,14 @@ pub(super) fn histogram(bytes: &[u8]) -> Result<RegisterHistogram, Error> {
 ///
 /// [`Error::Corrupt`] as in [`histogram`].
 pub(super) fn max_into(bytes: &[u8], registers: &mut [u8]) -> Result<(), Error> {
-    let mut rest = registers;
+    let (mut rest, mut read) = (registers, 0);
     for run in runs(bytes) {
+        read += run.bytes();
         let (own, others) = rest.split_at_mut_checked(run.registers).ok_or(Error::Corrupt)?;
         own.iter_mut().for_each(|register| *register = (*register).max(run.count()));
         rest = others;
     }
-    if rest.is_empty() { Ok(()) } else { Err(Error::Corrupt) }
+    if rest.is_empty() && read == bytes.len() { Ok(()) } else { Err(Error::Corrupt) }
 }
 
 pub(super) fn decode(bytes: &[u8]) -> String {
