@@ -3,17 +3,20 @@
 //! Changes come from commands that hold the barrier, or while the node loads its data. So there is never more than one
 //! at a time.
 
+use larder_base::hash;
 use larder_persist::rdb::{self, RestoreError};
 use larder_request::error_reply::ErrorReply;
 use larder_script::library::Library;
-use parking_lot::RwLock;
-use std::collections::{BTreeMap, HashMap};
+use parking_lot::{Mutex, RwLock};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The last version of any registry in the process. In tests, the nodes of a process share threads.
 static LAST_VERSION: AtomicU64 = AtomicU64::new(1);
+
+const RELAYED_MAX: usize = 1024;
 
 /// The libraries, and a version that differs after each change.
 #[derive(Default)]
@@ -22,6 +25,8 @@ pub struct FunctionRegistry {
     version: AtomicU64,
     /// The number of changes since the start, which make a snapshot due like changes to keys.
     changes: AtomicU64,
+    /// Hashes of the latest changes that came from another primary, and that no client has asked of this node yet.
+    relayed: Mutex<VecDeque<u64>>,
 }
 
 #[derive(Clone, Default)]
@@ -61,6 +66,18 @@ impl FunctionRegistry {
         *self.libraries.write() = Arc::new(libraries);
         self.version.store(LAST_VERSION.fetch_add(1, Relaxed), Relaxed);
         self.changes.fetch_add(1, Relaxed);
+    }
+
+    /// Notes whether the change with this code, name or payload came from another primary. Returns the former note.
+    pub fn set_relayed(&self, change: &[u8], is_relayed: bool) -> bool {
+        let (mut relayed, change) = (self.relayed.lock(), hash::of(change));
+        let was_relayed = relayed.contains(&change);
+        relayed.retain(|other| *other != change);
+        if is_relayed {
+            relayed.push_front(change);
+            relayed.truncate(RELAYED_MAX);
+        }
+        was_relayed
     }
 
     /// Loads a library and returns it.
@@ -178,6 +195,15 @@ impl Libraries {
     /// Finds a function by its name in any case: its library, and its index there.
     pub fn find(&self, function: &[u8]) -> Option<&(Arc<Library>, usize)> {
         self.functions.get(&function.to_ascii_lowercase())
+    }
+
+    pub fn with_code(&self, code: &[u8]) -> Option<Arc<Library>> {
+        self.iter().find(|library| *library.code == *code && !library.functions.is_empty()).cloned()
+    }
+
+    /// Whether these include all libraries of a `FUNCTION DUMP`.
+    pub fn contain_dump(&self, payload: &[u8]) -> bool {
+        read_dump(payload).is_ok_and(|codes| codes.iter().all(|code| self.with_code(code).is_some()))
     }
 
     /// The payload of `FUNCTION DUMP`.

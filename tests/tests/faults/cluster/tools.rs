@@ -129,6 +129,31 @@ fn script_kill_reaches_a_forwarded_script_before_clients_get_busy() {
 }
 
 #[test]
+fn a_cluster_client_changes_functions_on_each_primary() {
+    let _permit = side_by_side();
+    let (cluster, _) = two_shards(0);
+    let mut nodes = [cluster.client(0), cluster.client(1)];
+    let load = |value: u8| {
+        format!("FUNCTION LOAD \"#!lua name=lib\\nredis.register_function('f', function() return {value} end)\"")
+    };
+    let exists = "ERR Library 'lib' already exists";
+    nodes[0].check(&load(1), "lib");
+    nodes[1].check(&load(2), exists);
+    nodes[1].check(&load(1), "lib");
+    nodes.iter_mut().for_each(|node| node.check(&load(1), exists));
+    let dump = nodes[0].call("FUNCTION DUMP");
+    for reply in ["OK", "ERR Library not found"] {
+        nodes.iter_mut().for_each(|node| node.send("FUNCTION DELETE lib"));
+        nodes.iter_mut().for_each(|node| node.expect(reply));
+    }
+    let restore: [&[u8]; 3] = [b"FUNCTION", b"RESTORE", dump.as_bytes().unwrap()];
+    for is_refused in [false, true] {
+        nodes.iter_mut().for_each(|node| assert_eq!(node.call_words(&restore).is_error(), is_refused));
+    }
+    nodes.iter_mut().for_each(|node| node.check("FCALL f 0", "1"));
+}
+
+#[test]
 fn the_error_of_a_malformed_request_comes_before_that_of_its_slots() {
     let _permit = side_by_side();
     let cluster = Cluster::start(1, &[("--routing", "redirect")]);

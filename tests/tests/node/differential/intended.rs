@@ -24,6 +24,12 @@ const INTENDED: &[IntendedDifference] = &[
         reason: "Larder finds STREAMS as the command does, past what options take; the reference takes the first such word",
     },
     IntendedDifference {
+        call: "xread* count streams *",
+        ours: "ERR value is not an integer*",
+        theirs: "MOVED *",
+        reason: "the reference routes by a STREAMS that is the argument of an option, which it would then refuse",
+    },
+    IntendedDifference {
         call: "command getkeysandflags set * if*",
         ours: "*access*",
         theirs: "*update*",

@@ -20,13 +20,16 @@ use std::sync::atomic::Ordering::Relaxed;
 /// If this node is in no cluster.
 pub fn is_authenticated(cx: &Ctx<'_>, args: &mut Args<'_>, purpose: ProofPurpose) -> Result<bool, ErrorReply> {
     let view = view(cx)?;
-    let source: Option<Id> = std::str::from_utf8(args.word()?).ok().and_then(|id| id.parse().ok());
-    let source = source.filter(|id| view.topology.node(*id).is_some());
+    let source = parse_id(args.word()?).filter(|id| view.topology.node(*id).is_some());
     let proof = parse_proof(args.word()?);
     let (Some(source), Some(proof), Some(secret)) = (source, proof, cx.engine.cluster.secret()) else {
         return Ok(false);
     };
     Ok(verify_peer_proof(purpose, secret, (source, view.me), cx.engine.cluster.incarnation(), &proof))
+}
+
+fn parse_id(word: &[u8]) -> Option<Id> {
+    std::str::from_utf8(word).ok()?.parse().ok()
 }
 
 fn parse_proof(digits: &[u8]) -> Option<[u8; 32]> {
@@ -46,10 +49,11 @@ fn parse_proof(digits: &[u8]) -> Option<[u8; 32]> {
 /// has checked the permissions of its clients. But scripts also call commands that their words do not name, so those of a
 /// restricted user come with its name.
 pub fn forward(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let node = args.peek().and_then(parse_id);
     if !is_authenticated(cx, args, ProofPurpose::Forward)? {
         return Err(ErrorReply::text("ERR only nodes of the cluster can forward commands"));
     }
-    let mut clients = forwarded_clients(cx).unwrap_or_default();
+    let mut clients = ForwardedClients { node, ..forwarded_clients(cx).unwrap_or_default() };
     if let Some(user) = args.peek() {
         clients.are_one_user = true;
         cx.session.client.change_names(|names| names.user = user.into());

@@ -9,6 +9,7 @@ use larder_engine::row::{
     Command, CommandGroup, Flags, KeyAccess, LockScope, Reach, ReplyMerge, int, key, one_of, pattern, text, token,
 };
 use larder_engine::scripts::ScriptKind;
+use larder_engine::session::{ForwardedClients, SessionKind};
 use larder_request::error_reply::ErrorReply;
 use larder_request::words::Args;
 use larder_script::library::{Library, LibraryFunction};
@@ -141,6 +142,29 @@ pub const FUNCTION: Command = Command {
 /// The name of the only engine, as Redis writes it.
 const ENGINE: &str = "LUA";
 
+/// Lets each primary of a cluster confirm a change once. The first one relays it to the others, but a cluster client
+/// also sends it to each of them. `in_effect` returns the result of a change that has already been made.
+fn once_per_primary<T>(
+    cx: &Ctx<'_>,
+    change: &[u8],
+    result: Result<T, ErrorReply>,
+    in_effect: impl FnOnce() -> Option<T>,
+) -> Result<T, ErrorReply> {
+    let is_relayed = match cx.session.kind {
+        SessionKind::Forwarder(ForwardedClients { node: Some(node), .. }) if cx.session.atomic.is_none() => {
+            let view = cx.engine.cluster.view();
+            node != view.me && view.topology.is_primary(node)
+        }
+        _ => false,
+    };
+    let functions = &cx.engine.functions;
+    if result.is_ok() {
+        functions.set_relayed(change, is_relayed);
+    }
+    let may_repeat = || is_relayed || cx.session.is_primary() || functions.set_relayed(change, false);
+    result.or_else(|error| in_effect().filter(|_| may_repeat()).ok_or(error))
+}
+
 fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let mut replaces = false;
     while args.len() > 1 {
@@ -156,15 +180,16 @@ fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         cx.reply.ok();
         return REPLIED;
     }
-    let library = cx.engine.functions.load(code, replaces)?;
+    let functions = &cx.engine.functions;
+    let library = once_per_primary(cx, code, functions.load(code, replaces), || functions.libraries().with_code(code))?;
     cx.reply.bulk(&library.name);
     REPLIED
 }
 
 fn delete(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    if !cx.engine.functions.delete(args.word()?) {
-        return Err(ErrorReply::text("ERR Library not found"));
-    }
+    let name = args.word()?;
+    let deleted = cx.engine.functions.delete(name).then_some(()).ok_or(ErrorReply::text("ERR Library not found"));
+    once_per_primary(cx, name, deleted, || Some(()))?;
     cx.reply.ok();
     REPLIED
 }
@@ -202,9 +227,11 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
         ));
     };
+    let functions = &cx.engine.functions;
+    let in_effect = || (policy == RestorePolicy::Append && functions.libraries().contain_dump(payload)).then_some(());
     match cx.session.is_primary() {
-        true => cx.engine.functions.keep_restored(payload, policy)?,
-        false => cx.engine.functions.restore(payload, policy)?,
+        true => functions.keep_restored(payload, policy)?,
+        false => once_per_primary(cx, payload, functions.restore(payload, policy), in_effect)?,
     }
     cx.reply.ok();
     REPLIED

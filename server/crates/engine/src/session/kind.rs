@@ -24,6 +24,8 @@ pub enum SessionKind {
 /// What a forwarding node has said about the clients of one connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ForwardedClients {
+    /// The node that they are connected to.
+    pub node: Option<larder_cluster::id::Id>,
     /// Whether all are one user, whose permissions apply here, too.
     pub are_one_user: bool,
     /// The most bytes of one reply that they may get. 0 means no limit.
