@@ -554,6 +554,21 @@ mod tests {
     }
 
     #[test]
+    fn every_ready_made_node_protects_the_same_prefix() {
+        let line = "cache: lease on stale-while-revalidate 30s ttl-jitter 10% absent-value (none) negative-ttl 30s";
+        let rule = RuleLine::parse(&line.split(' ').collect::<Vec<_>>()).unwrap();
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../cluster-configs");
+        for setup in ["solo", "three", "six", "two-sites"] {
+            for file in std::fs::read_dir(root.join(setup)).unwrap() {
+                let path = file.unwrap().path();
+                let config = run(&[path.to_str().unwrap()], &[]).config;
+                assert!(config.rule.contains(&rule), "{path:?}");
+                assert!(config.warm || config.cluster_replicas > 0, "{path:?} starts cold");
+            }
+        }
+    }
+
+    #[test]
     fn the_example_file_is_valid() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../cluster-configs/solo/node.toml");
         let run = run(&[path.to_str().unwrap()], &[]);
