@@ -97,6 +97,9 @@ impl Node {
             true => Some(Membership::prepare(&config, port).map_err(cannot_join)?),
             false => None,
         };
+        if let Some(membership) = &membership {
+            membership.restore_policies(&mut config, &raw, &machine).map_err(cannot_join)?;
+        }
         let (stop, breakpoint) = (Arc::new(Notify::new()), Arc::new(SlotMoveBreakpoint::default()));
         let (stopper, breakpoint_setter) = (stop.clone(), breakpoint.clone());
         let admin_stop = Arc::new(Notify::new());

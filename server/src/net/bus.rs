@@ -4,6 +4,7 @@
 //! writes the log and installs topologies as the control plane asks.
 
 mod abandonment;
+mod inheritance;
 mod leases;
 mod link;
 mod meeting;
@@ -210,6 +211,8 @@ struct Bus {
     log_path: PathBuf,
     settings: OrchestratorSettings,
     membership: MembershipState,
+    /// The policies that a member has sent while this node is joining.
+    offered_policies: Option<String>,
     shard_role: ShardRole,
     /// The lease from the leader, as the keeper knows it.
     leader_lease: Option<(u64, Duration)>,
@@ -289,6 +292,7 @@ impl Bus {
             log_path: options.log_path,
             settings,
             membership,
+            offered_policies: None,
             shard_role: ShardRole::new(options.keeps_data),
             leader_lease: None,
             ticks: 0,
@@ -489,6 +493,7 @@ impl Bus {
         let now = self.now();
         self.note_leader_contact(now, &message);
         let Some(message) = self.handle_meeting_message(now, peer, message) else { return };
+        self.offer_policies(peer.node, &message);
         match &mut self.membership {
             MembershipState::Joined(control) => {
                 if let Err(rejected) = control.receive(now, (peer.node, peer.number), message) {
@@ -497,6 +502,7 @@ impl Bus {
             }
             MembershipState::Joining(attempt) => match message {
                 Message::ChangeOutcome { outcome, .. } => attempt.handle_outcome(now, peer.node, outcome),
+                Message::Policies(text) => self.offered_policies = Some(text),
                 Message::Propose { number, .. } => {
                     let outcome = ChangeOutcome::NotLeader(None);
                     self.send(peer.node, Message::ChangeOutcome { number, outcome });
@@ -573,7 +579,7 @@ impl Bus {
         let refusal = attempt.take_refusal();
         match attempt.next(now) {
             JoinStep::Wait => {}
-            JoinStep::Ask { node, change } => self.send(node, Message::Propose { number: 1, change }),
+            JoinStep::Ask { node, change } => self.ask_to_join(node, change),
             JoinStep::Found => {
                 let cluster = Id::new(random());
                 let topology = self.first_topology(cluster).map_err(BusError::Topology)?;
@@ -606,6 +612,7 @@ impl Bus {
     /// The log is created before the membership is saved. A log without a membership is created again, but a
     /// membership without a log would look like a lost log.
     fn become_member(&mut self, cluster: Id, number: u64, journal_start: JournalStart) -> Result<(), BusError> {
+        self.inherit_policies()?;
         let path = self.log_path.clone();
         let folder_error = |cause| BusError::LogFolder { path: path.clone(), cause };
         if path.is_dir() {

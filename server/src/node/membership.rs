@@ -4,13 +4,15 @@
 use crate::net::bus::{self, random};
 use crate::net::listen::{self, CannotListen};
 use larder_base::files::FileIoError;
+use larder_base::text_file;
 use larder_cluster::consensus::MemberId;
 use larder_cluster::consensus::journal::{self, Journal, LockedFolder, RecoveredLog};
 use larder_cluster::id::Id;
 use larder_cluster::identity::{IdentityError, NodeIdentity};
 use larder_cluster::topology::{ClientPorts, NodeEndpoint, NodeFacts};
-use larder_config::Config;
 use larder_config::node_address::{BUS_PORT_OFFSET, NodeAddress};
+use larder_config::policies::{self, Policies};
+use larder_config::{Config, HostResources, RawConfig};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
@@ -132,6 +134,34 @@ impl Membership {
         };
         let listeners = open_bus_listeners(config, bus_port)?;
         Ok(Membership { identity, identity_folder, log, recovered_log, listeners, bus_port })
+    }
+
+    /// Adds the policies that a member inherited when it joined to its configuration.
+    ///
+    /// # Errors
+    ///
+    /// [`MembershipError`], if their file exists but cannot be read.
+    pub fn restore_policies(
+        &self,
+        config: &mut Config,
+        raw: &RawConfig,
+        machine: &HostResources,
+    ) -> Result<(), MembershipError> {
+        let path = self.log.with_file_name(policies::FILE);
+        if self.recovered_log.is_none() || !path.exists() {
+            return Ok(());
+        }
+        let text =
+            text_file::read(&path).map_err(FileIoError::new("cannot read", &path)).map_err(MembershipError::Folder)?;
+        let mut values = config.values();
+        let (missing, skipped) = Policies::missing(&text, &values, raw, machine);
+        skipped.iter().for_each(|error| tracing::warn!("{error}; the line is ignored"));
+        if !missing.is_empty() {
+            tracing::info!("inherited from {}: {}", path.display(), missing.names());
+            missing.add_to(&mut values);
+            *config = Config::new(values);
+        }
+        Ok(())
     }
 
     /// The configured peers that the node waits for until it is in a cluster. `None` if it is a member already,

@@ -59,7 +59,8 @@ impl ThreadPlan {
             plan.add_cluster(engine, options, breakpoint)?;
         }
         plan.add("larder-compress", |engine| operations::compression::run(engine));
-        if engine.warm.is_on() {
+        // A node that joins may inherit `warm`.
+        if engine.warm.is_on() || !engine.settings.join().is_empty() {
             plan.add("larder-warm", |engine| {
                 preload::run(engine, Path::new(warm::FILE));
                 operations::warm::write_periodically(engine);

@@ -24,6 +24,7 @@ mod every_type;
 mod exact_moves;
 mod faults;
 mod hot;
+mod inheritance;
 mod invalidation;
 mod json;
 mod kills;

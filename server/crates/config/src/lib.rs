@@ -20,6 +20,7 @@ mod manual;
 mod no_effect;
 pub mod node_address;
 mod origins_flags;
+pub mod policies;
 mod quoting;
 pub mod raw;
 mod redis_conf;

@@ -4,7 +4,8 @@ use super::checked::{Config, SettingValues};
 use super::choices::Access;
 use super::kind::SettingKind;
 use super::machine::HostResources;
-use super::raw::{RawConfig, SettingSource};
+use super::policies::Policies;
+use super::raw::{ConfigError, RawConfig, SettingSource};
 use super::rewrite::{self, ConfigRewriteError};
 use super::system_values;
 use super::table::{self, ChangePolicy, Effect, LiveConfig, SettingId};
@@ -182,6 +183,24 @@ impl LiveSettings {
         *values = changed;
         self.generation.fetch_add(1, Ordering::Release);
         Ok(changes.iter().filter_map(|change| self.notice(change)).collect())
+    }
+
+    /// What a node inherits that joins the cluster through this one.
+    pub fn policies(&self) -> Policies {
+        Policies::of(&self.read(), &self.machine)
+    }
+
+    /// [`Policies::missing`] for this node.
+    pub fn missing_policies(&self, text: &str) -> (Policies, Vec<ConfigError>) {
+        Policies::missing(text, &self.read(), &self.raw, &self.machine)
+    }
+
+    /// Takes the policies of the cluster that the node is joining, including those that `CONFIG SET` cannot change.
+    pub fn inherit(&self, policies: &Policies) {
+        let mut values = self.write();
+        policies.add_to(&mut values);
+        self.publish(&values);
+        self.generation.fetch_add(1, Ordering::Release);
     }
 
     /// Records the current primary, which REPLICAOF changes, so that `CONFIG GET` and `CONFIG REWRITE` include it.

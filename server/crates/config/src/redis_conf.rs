@@ -235,7 +235,7 @@ fn is_no_primary(id: SettingId, value: &SettingValue) -> bool {
 }
 
 /// The lines that set a value. With `is_for_redis`, those that Redis would refuse are hidden from it.
-fn lines_of(id: SettingId, value: &SettingValue, is_for_redis: bool) -> Vec<String> {
+pub fn lines_of(id: SettingId, value: &SettingValue, is_for_redis: bool) -> Vec<String> {
     let name = id.row().name;
     let line = |args: String| {
         let mark = if is_for_redis && !redis_lines::is_accepted(name, &args) { LARDER_ONLY } else { "" };

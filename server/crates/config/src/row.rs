@@ -23,6 +23,8 @@ pub struct Setting {
     pub is_unlisted: bool,
     /// See [`Setting::is_of_one_node`].
     pub(super) is_individual: bool,
+    /// Whether a node that joins a cluster takes the value of its members.
+    pub(super) is_inherited: bool,
     /// The documentation: one or two sentences.
     pub doc: &'static str,
 }
@@ -101,6 +103,10 @@ impl Setting {
         Setting { is_individual: true, ..self }
     }
 
+    pub(super) const fn inherited(self) -> Setting {
+        Setting { is_inherited: true, ..self }
+    }
+
     pub(super) const fn unlisted(self) -> Setting {
         Setting { is_unlisted: true, ..self }
     }
@@ -123,6 +129,7 @@ pub(super) const fn row(table: &'static str, name: &'static str, kind: SettingKi
         secret: false,
         is_unlisted: false,
         is_individual: false,
+        is_inherited: false,
         doc: "",
     }
 }

@@ -207,7 +207,7 @@ settings! {
     // Cache rules.
     /// Cache rules for key prefixes: PREFIX FIELD VALUE [FIELD VALUE ...], with one rule per line. In TOML, each rule
     /// is a table [[rule]] with prefix = "..." and the fields. See docs/reference/rules.md. CACHE.RULE changes rules at run time.
-    rule: Vec<RuleLine> = row("rules", "rule", SettingKind::Rules).restart(),
+    rule: Vec<RuleLine> = row("rules", "rule", SettingKind::Rules).restart().inherited(),
     /// A file that lists the databases and HTTP servers from which the node loads missing keys. The node reloads
     /// it when it changes, and on CONFIG SET origins with the same path. See docs/guides/read-through.md.
     origins: Option<PathBuf> = row("rules", "origins", text("")).restart(),
@@ -266,21 +266,21 @@ settings! {
 
     // Warm restarts.
     /// Save a list of the hottest keys to hot.rdb in `dir`, and load it when the node starts. See docs/operate/warm.md.
-    warm: bool = persistence("warm", switch(false)).restart(),
+    warm: bool = persistence("warm", switch(false)).restart().inherited(),
     /// Serve clients while the hottest keys are loading. Keys that are not loaded yet count as missing. Otherwise
     /// clients get LOADING, as while a snapshot is loading. Nodes of a cluster always serve.
     serve_while_warming: bool = persistence("serve-while-warming", switch(true)).restart(),
     /// How often the list is saved; 0 means only when the node stops. It is saved less often if that would take more
     /// than 1 % of a core.
-    warm_every: Option<Duration> = persistence("warm-every", timed(SettingUnit::Seconds, 60, 0, INT)),
+    warm_every: Option<Duration> = persistence("warm-every", timed(SettingUnit::Seconds, 60, 0, INT)).inherited(),
     /// The maximum number of keys in the list.
-    warm_keys: u64 = persistence("warm-keys", whole(250_000, 1, 10_000_000)),
+    warm_keys: u64 = persistence("warm-keys", whole(250_000, 1, 10_000_000)).inherited(),
     /// The maximum memory used by the keys in the list.
-    warm_memory: Bytes = persistence("warm-memory", bytes(64 * MIB, 0)),
+    warm_memory: Bytes = persistence("warm-memory", bytes(64 * MIB, 0)).inherited(),
     /// Save the values, too. Without them no data is loaded: the node only knows which keys were hot.
-    warm_values: bool = persistence("warm-values", switch(true)),
+    warm_values: bool = persistence("warm-values", switch(true)).inherited(),
     /// A list older than this is not loaded, because its values may be out of date; 0 means any age.
-    warm_age_max: Option<Duration> = persistence("warm-age-max", timed(SettingUnit::Seconds, 3600, 0, INT)),
+    warm_age_max: Option<Duration> = persistence("warm-age-max", timed(SettingUnit::Seconds, 3600, 0, INT)).inherited(),
 
     // Clients and their buffers.
     /// The maximum number of clients. If the system allows too few open files (`ulimit -n`), the node starts with a
@@ -303,13 +303,14 @@ settings! {
     maxmemory: Bytes = memory("maxmemory", SettingKind::MemoryOfMachine { default_percent: 75 }),
     /// Which keys to evict when maxmemory is reached. allkeys-larder keeps the keys with the most hits per byte. The
     /// other policies are those of Redis.
-    maxmemory_policy: EvictionPolicy = memory("maxmemory-policy", choice("allkeys-larder", EvictionPolicy::NAMES)),
+    maxmemory_policy: EvictionPolicy =
+        memory("maxmemory-policy", choice("allkeys-larder", EvictionPolicy::NAMES)).inherited(),
     /// Whether allkeys-larder keeps a key longer if clients took longer to load it. Use no if the origin limits or bills
     /// the number of requests: the hit ratio is slightly higher then.
-    evict_by_load_time: bool = memory("evict-by-load-time", switch(true)),
+    evict_by_load_time: bool = memory("evict-by-load-time", switch(true)).inherited(),
     /// Whether cold strings are compressed near maxmemory, so that more keys fit. With no, those that are already
     /// compressed stay readable.
-    compress_values: bool = memory("compress-values", switch(true)),
+    compress_values: bool = memory("compress-values", switch(true)).inherited(),
     /// How many keys the sampling policies compare to evict one.
     maxmemory_samples: u32 = memory("maxmemory-samples", whole(5, 1, INT)),
     /// How slowly the access counters of the LFU policies grow. With a higher factor they can tell higher hit rates
@@ -369,7 +370,7 @@ settings! {
     latency_tracking_info_percentiles: Vec<f64> =
         watch("latency-tracking-info-percentiles", SettingKind::Percentiles { default: &[50.0, 99.0, 99.9] }),
     /// Which keyspace events are published, and on which channels.
-    notify_keyspace_events: KeyspaceEvents = watch("notify-keyspace-events", SettingKind::Events),
+    notify_keyspace_events: KeyspaceEvents = watch("notify-keyspace-events", SettingKind::Events).inherited(),
 
     // Compact encodings. The aliases are the names from before Redis 7.
     /// The maximum number of fields of a hash in the compact encoding.
@@ -438,17 +439,21 @@ settings! {
         replication("repl-ping-replica-period", timed(SettingUnit::Seconds, 10, 1, INT))
             .alias(&["repl-ping-slave-period"]),
     /// Reject writes if fewer replicas are connected; 0 disables this.
-    min_replicas_to_write: u32 = replication("min-replicas-to-write", whole(0, 0, INT)).alias(&["min-slaves-to-write"]),
+    min_replicas_to_write: u32 =
+        replication("min-replicas-to-write", whole(0, 0, INT)).alias(&["min-slaves-to-write"]).inherited(),
     /// How long a replica may be silent and still count for min-replicas-to-write; 0 disables both settings.
     min_replicas_max_lag: Option<Duration> =
-        replication("min-replicas-max-lag", timed(SettingUnit::Seconds, 10, 0, INT)).alias(&["min-slaves-max-lag"]),
+        replication("min-replicas-max-lag", timed(SettingUnit::Seconds, 10, 0, INT))
+            .alias(&["min-slaves-max-lag"])
+            .inherited(),
     /// Which nodes must have a write before the client gets its reply: only the primary (`async`), one replica as well
     /// (`replica`), or a majority of the primary and its replicas (`quorum`). With `quorum`, reads also wait until a
     /// majority has the data that they return. CLIENT DURABILITY changes this for a connection.
-    durability: Durability = replication("durability", choice("async", Durability::NAMES)),
+    durability: Durability = replication("durability", choice("async", Durability::NAMES)).inherited(),
     /// How long a reply may wait for durability. Then the client gets an error: the write is only on the primary, or
     /// the data that it read may still be lost.
-    durability_timeout: Duration = replication("durability-timeout", timed(SettingUnit::Millis, 1000, 1, LONG)),
+    durability_timeout: Duration =
+        replication("durability-timeout", timed(SettingUnit::Millis, 1000, 1, LONG)).inherited(),
 
     // Clustering.
     /// Make the node part of a cluster. Without cluster-nodes or join, it creates a new one. Setting either of those
@@ -483,24 +488,26 @@ settings! {
     cluster_zone: String = cluster("cluster-zone", text("")),
     /// How long a primary may be silent until a replica replaces it. One whose process has ended is replaced at once. Values
     /// below 1000 count as 1000.
-    cluster_node_timeout: Duration = row("cluster", "cluster-node-timeout", timed(SettingUnit::Millis, 3000, 0, LONG)),
+    cluster_node_timeout: Duration =
+        row("cluster", "cluster-node-timeout", timed(SettingUnit::Millis, 3000, 0, LONG)).inherited(),
     /// How long a shard may have no live member until the others take over its slots, without the keys: `10s`, or 0 for
     /// never. All members of the shard need it. A primary with it stops serving before it has been cut off from most voters
     /// for that long. Values below 3 seconds count as 3.
     cluster_abandon_after: Option<Duration> =
-        cluster("cluster-abandon-after", timed(SettingUnit::Seconds, 0, 0, INT)),
+        cluster("cluster-abandon-after", timed(SettingUnit::Seconds, 0, 0, INT)).inherited(),
     /// Let a primary without its lease answer reads, except at the durability `quorum`. They may be stale, as another node
     /// may have taken over.
-    cluster_allow_reads_when_down: bool = row("cluster", "cluster-allow-reads-when-down", switch(false)),
+    cluster_allow_reads_when_down: bool = row("cluster", "cluster-allow-reads-when-down", switch(false)).inherited(),
     /// What to do with commands whose keys are on another node. `redirect` replies with `MOVED`, like Redis Cluster.
     /// `forward` forwards them, and applies `DBSIZE`, `SCAN`, `FLUSHALL` and the like to all nodes. `auto` forwards
     /// them, except on connections that have sent a command that marks a cluster client, such as `CLUSTER SLOTS`.
-    routing: Routing = row("cluster", "routing", choice("auto", Routing::NAMES)),
+    routing: Routing = row("cluster", "routing", choice("auto", Routing::NAMES)).inherited(),
     /// A second port, for clients without cluster support. On it, `routing` is always `forward`, so the cluster looks
     /// like a single server. 0 means none.
     forward_port: u16 = cluster("forward-port", whole(0, 0, 65535)),
     /// How long to try to forward a command, for example during a failover. Then the client gets an error.
-    forward_timeout: Duration = row("cluster", "forward-timeout", timed(SettingUnit::Millis, 5000, 1, LONG)),
+    forward_timeout: Duration =
+        row("cluster", "forward-timeout", timed(SettingUnit::Millis, 5000, 1, LONG)).inherited(),
     /// Hold no data and only vote, so that two nodes with data can fail over.
     cluster_witness: bool = cluster("cluster-witness", switch(false)),
 

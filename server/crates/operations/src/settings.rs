@@ -1,10 +1,13 @@
 //! Applies changed settings to the parts that have copies of them.
 
-use crate::users;
+use crate::{rules, users};
 use larder_base::user_data;
 use larder_config::NamedVariants;
+use larder_config::policies::Policies;
+use larder_engine::warm::WarmPhase;
 use larder_engine::{ConnectionPolicy, Engine};
 use larder_store::Eviction;
+use std::convert::Infallible;
 
 /// Applies changed settings to the parts of the node that have copies of them, such as the store.
 ///
@@ -37,4 +40,19 @@ pub fn apply(engine: &Engine) {
         Eviction::named(policy).expect("settings and store have the same policies"),
         engine.clock.now_ms(),
     );
+}
+
+/// Applies the policies of the cluster that the node is joining. The caller holds the barrier.
+pub fn inherit(engine: &Engine, policies: &Policies) {
+    engine.settings.inherit(policies);
+    apply(engine);
+    for rule in engine.settings.config().rule {
+        if engine.rules.update(rule.prefix.as_bytes(), |_| Ok::<_, Infallible>(Some(rule.policy))) == Ok(false) {
+            tracing::warn!("the cluster's rule for {} is ignored: this node has too many rules", rule.prefix);
+        }
+    }
+    rules::apply(engine);
+    if engine.settings.warm() && !engine.warm.is_on() {
+        engine.warm.set_phase(WarmPhase::On);
+    }
 }

@@ -85,7 +85,7 @@ pub fn write_periodically(engine: &Engine) {
     }
     while !engine.is_stopping() {
         let requested = engine.warm.wait(POLL_INTERVAL, || engine.is_stopping());
-        if !engine.is_stopping() {
+        if engine.warm.is_on() && !engine.is_stopping() {
             schedule.write_if_due(engine, requested);
         }
     }

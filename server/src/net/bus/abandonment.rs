@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Ticks between two reports.
 const REPORT_TICKS: u64 = 5;
 
-/// The setting `cluster-abandon-after`, which does not change while the node runs.
+/// The setting `cluster-abandon-after`, which does not change while the node is a member.
 pub(super) fn abandon_delay(engine: &Engine) -> Option<Duration> {
     engine.settings.cluster_abandon_after().map(|delay| delay.max(ABANDON_DELAY_MIN))
 }

@@ -43,6 +43,8 @@ pub enum Message {
     Lease(LeaseMessage),
     /// A voter's report to the leader, for `cluster-abandon-after`.
     QuietShards(QuietShards),
+    /// The settings that a joining node inherits, as text. Only a node that has asked for them gets them.
+    Policies(String),
 }
 
 impl Message {
@@ -146,6 +148,9 @@ pub fn encode(message: &Message) -> Vec<u8> {
         Message::FailOver { number, node, forced } => {
             to.byte(6).number(*number).id(node).flag(*forced);
         }
+        Message::Policies(text) => {
+            to.byte(16).text(text);
+        }
         Message::PrepareStop { incarnation } => {
             to.byte(7).number(*incarnation);
         }
@@ -246,6 +251,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
                 invitation: Invitation { cluster, former, sender_stays, host, bus_port: from.small()? },
             }
         }
+        16 => Message::Policies(from.text(FRAME_BYTES_MAX)?),
         _ => return Err(DecodeError::Invalid("unknown type of message")),
     };
     from.end()?;

@@ -191,6 +191,7 @@ fn messages() -> impl Strategy<Value = Message> {
             })
         }),
         any::<u64>().prop_map(|incarnation| Message::PrepareStop { incarnation }),
+        "[a-z ]{0,20}".prop_map(Message::Policies),
         (any::<u64>(), any::<u16>(), any::<bool>(), "[a-z0-9.]{0,20}").prop_map(|(number, bus_port, is_on, host)| {
             let former = is_on.then_some(Id::new([8; 20]));
             let invitation = Invitation { cluster: Id::new([7; 20]), former, sender_stays: is_on, host, bus_port };

@@ -1,0 +1,51 @@
+//! Passes the cluster's [policies](larder_config::policies) to a node that joins.
+//!
+//! The member that gets the request to join sends its policies ahead of the outcome. The new node saves and applies them
+//! before it becomes a member, so they hold for its first lease and its first key. They stay out of the Raft log, which
+//! nodes of earlier versions must be able to read.
+
+use super::{Bus, BusError, MembershipState};
+use larder_base::files;
+use larder_cluster::bus::Message;
+use larder_cluster::id::Id;
+use larder_cluster::topology::TopologyChange;
+use larder_config::policies;
+use larder_operations::settings;
+
+/// The numbers of a request to join. Earlier versions send only the first, and treat both alike.
+const JOIN: u64 = 1;
+const JOIN_AND_INHERIT: u64 = 2;
+
+impl Bus {
+    /// Asks a member to let this node join. Founders inherit nothing: their configurations define the policies.
+    pub(super) fn ask_to_join(&mut self, member: Id, change: TopologyChange) {
+        let number = if self.engine.settings.join().is_empty() { JOIN } else { JOIN_AND_INHERIT };
+        self.send(member, Message::Propose { number, change });
+    }
+
+    /// Sends this member's policies if the message asks for them.
+    pub(super) fn offer_policies(&mut self, to: Id, message: &Message) {
+        if matches!(message, Message::Propose { number: JOIN_AND_INHERIT, change: TopologyChange::Join { .. } })
+            && matches!(self.membership, MembershipState::Joined(_))
+        {
+            let text = self.engine.settings.policies().text();
+            self.send(to, Message::Policies(text));
+        }
+    }
+
+    /// Saves and applies the offered policies that this node lacks. After an error, it can be called again.
+    pub(super) fn inherit_policies(&mut self) -> Result<(), BusError> {
+        let Some(text) = &self.offered_policies else { return Ok(()) };
+        let engine = &self.engine;
+        let (missing, skipped) = engine.settings.missing_policies(text);
+        if !missing.is_empty() {
+            let path = self.log_path.with_file_name(policies::FILE);
+            files::replace(&path, missing.text().as_bytes()).map_err(|cause| BusError::LogFolder { path, cause })?;
+            engine.barrier.run_exclusive(|| settings::inherit(engine, &missing));
+            tracing::info!("inherited from the cluster: {}", missing.names());
+        }
+        skipped.iter().for_each(|error| tracing::warn!("a policy of the cluster is ignored: {error}"));
+        self.offered_policies = None;
+        Ok(())
+    }
+}
