@@ -77,7 +77,7 @@ impl CacheMeta {
         u64::from(self.0) & COST_MASK == GUARD
     }
 
-    /// Whether KEYS and the limits of rules ignore the entry although it has not expired.
+    /// Whether RANDOMKEY and the limits of rules ignore the entry although it has not expired.
     #[inline]
     pub fn is_uncounted(self) -> bool {
         self.is_negative() || self.is_guard_filter()
@@ -93,7 +93,7 @@ impl CacheMeta {
         u64::from(self.0) & COST_MASK == HIDDEN
     }
 
-    /// Whether DBSIZE, KEYS and SCAN ignore the entry: it is negative, a guard's filter, or has expired.
+    /// Whether DBSIZE ignores the entry: it is negative, a guard's filter, or has expired.
     #[inline]
     pub fn is_outside_keyspace(self) -> bool {
         u64::from(self.0) & COST_MASK >= GUARD

@@ -19,6 +19,8 @@ pub struct AccessContext {
     pub sample_weight: u16,
     /// How expired keys are treated.
     pub expiry_mode: ExpiryMode,
+    /// Whether scans visit negative entries, so that a client can delete them by pattern.
+    pub lists_negatives: bool,
 }
 
 /// How expired keys are treated. It depends on the node's role and on the origin of the commands.

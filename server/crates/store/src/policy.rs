@@ -270,6 +270,7 @@ mod tests {
             no_touch: false,
             sample_weight: 0,
             expiry_mode: ExpiryMode::Authoritative,
+            lists_negatives: false,
         }
     }
 

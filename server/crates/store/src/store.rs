@@ -232,6 +232,7 @@ impl Store {
             no_touch: eviction.ignores_reads(),
             sample_weight: 0,
             expiry_mode: if self.is_replica() { ExpiryMode::ReplicaRead } else { ExpiryMode::Authoritative },
+            lists_negatives: false,
         }
     }
 

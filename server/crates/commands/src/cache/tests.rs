@@ -359,12 +359,10 @@ fn negative_entries_have_a_short_ttl() {
 }
 
 #[test]
-fn negative_entries_are_not_listed_as_keys() {
+fn negative_entries_are_not_counted_as_keys() {
     let mut test = RuleTest::new("absent-value none negative-ttl 5s");
     test.client.check("MSET hot:1 none hot:2 none hot:3 some cold none", "+OK");
     test.client.check("DBSIZE", ":2");
-    test.client.check("KEYS hot:*", "*1 $5 hot:3");
-    test.client.check("SCAN 0 MATCH hot:*", "*2 $1 0 *1 $5 hot:3");
     test.client.check("DEL hot:3 cold", ":2");
     test.client.check("RANDOMKEY", "$-1");
     // GET returns the negative entry.

@@ -99,6 +99,8 @@ fn listed_keys(cx: &Ctx<'_>) -> impl Fn(&[u8]) -> bool + use<> {
 
 /// The stale values whose keys match a pattern. Clients delete by pattern with `SCAN` or `KEYS`, and then `DEL`. Keys past
 /// their TTL are not listed, and would be served again after such a deletion. So they are removed when a pattern matches them.
+///
+/// Negative entries are listed instead. So only the `DEL` removes them, and a scan sends no reader to the database.
 struct StaleMatches {
     context: AccessContext,
     /// `None` if stale values stay.
@@ -113,14 +115,19 @@ impl StaleMatches {
 
     /// The context for the scan, in which no key has expired yet if stale values are wanted.
     fn scan_context(&self) -> AccessContext {
-        AccessContext { now_ms: if self.keys.is_some() { 1 } else { self.context.now_ms }, ..self.context }
+        let now_ms = if self.keys.is_some() { 1 } else { self.context.now_ms };
+        AccessContext { now_ms, lists_negatives: true, ..self.context }
     }
 
     /// Returns whether the entry is past its TTL.
     fn take(&mut self, entry: CacheEntry<'_>) -> bool {
         let Some(keys) = &mut self.keys else { return false };
+        let meta = entry.cache_meta();
+        if meta.is_absent() {
+            return entry.is_expired(self.context.now_ms.saturating_sub(meta.grace_ms()));
+        }
         let is_expired = entry.is_expired(self.context.now_ms);
-        if is_expired && entry.cache_meta().grace_ms() > 0 {
+        if is_expired && meta.grace_ms() > 0 {
             keys.push(entry.key().into());
         }
         is_expired

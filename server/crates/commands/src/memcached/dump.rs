@@ -36,7 +36,7 @@ fn dump(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     }
     let engine = cx.engine;
     let db = cx.session.db;
-    let context = cx.store.context();
+    let context = AccessContext { lists_negatives: true, ..cx.store.context() };
     let mut names: Vec<Vec<u8>> = Vec::new();
     let next = engine.store.scan(db, cursor, STEP_KEYS, context, |entry| {
         if (1..=KEY_LEN_MAX).contains(&entry.key().len()) {

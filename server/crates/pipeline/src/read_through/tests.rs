@@ -216,3 +216,23 @@ fn a_slow_plain_client_keeps_no_outdated_value() {
         assert_eq!(node.client.run("EXISTS u:1"), ":0\r\n", "{change:?}");
     }
 }
+
+#[test]
+fn a_missing_row_is_listed_until_it_is_deleted_or_expires() {
+    let check_keys = |node: &mut FedNode, expected: &str| {
+        node.client.check("KEYS p:*", expected);
+        node.client.check("KEYS *", expected);
+    };
+    let mut node = FedNode::new();
+    node.load("p:1", None);
+    check_keys(&mut node, "*1 $3 p:1");
+    assert!(node.has_record("p:1"));
+    node.client.check("DEL p:1", ":0");
+    assert!(!node.has_record("p:1"));
+    node.load("p:2", None);
+    node.feed([row(2)]);
+    check_keys(&mut node, "*0");
+    node.load("p:3", None);
+    node.client.clock.stop_at(START_MS + 3_600_001);
+    check_keys(&mut node, "*0");
+}

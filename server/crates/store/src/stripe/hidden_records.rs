@@ -1,11 +1,12 @@
 //! Records that are hidden from clients that count or list keys: expired values that may be served stale, negative
-//! entries, and the filters of guards.
+//! entries, and the filters of guards. A scan can ask for negative entries ([`AccessContext::lists_negatives`]).
 //!
 //! Negative entries are evicted before anything else, the oldest first. Their total size in a stripe is limited.
 
 use super::super::arena::UNIT;
 use super::super::key_tags::KeyId;
 use super::super::record;
+use super::expiry::is_past_grace;
 use super::{AccessContext, BlockRef, Key, NonNull, Stripe};
 use larder_base::cache_meta::CacheMeta;
 use std::collections::VecDeque;
@@ -212,6 +213,10 @@ impl Stripe {
     /// Whether clients that list keys must not see a record.
     #[inline]
     pub(super) fn is_unlisted(&self, at: NonNull<u8>, context: AccessContext) -> bool {
+        if context.lists_negatives && record::cache_meta(at).is_negative() {
+            // An entry without a value applies during its grace period. The others have none.
+            return is_past_grace(at, context.expiry_now_ms()) || self.is_invalidated(at);
+        }
         self.is_expired_or_invalidated(at, context)
             || context.expiry_now_ms() > 0 && record::cache_meta(at).is_uncounted()
     }
