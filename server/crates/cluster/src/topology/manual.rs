@@ -21,15 +21,17 @@ const HAS_SHARD_LEASES: u64 = 0x4c_4502 << 40;
 const STREAM_EPOCH_BITS: u64 = 0xff << 32;
 const READS_STREAM_EPOCHS: u64 = 0xa5 << 32;
 
-/// The bits below those that mark nodes which know the rule field `evict`, and their pattern.
+/// The bits below those that tell which fields of rules a node knows, and their patterns. Each pattern includes those
+/// before it. Versions share these bits, since the remaining ones must stay random to tell a node's starts apart.
 const RULE_FIELD_BITS: u64 = 0xff << 24;
 const KNOWS_EVICT: u64 = 0x5e << 24;
+const KNOWS_LEASE_CONTRACT: u64 = 0x5f << 24;
 
 impl NodeFacts {
     /// Makes an incarnation from a random number. It also says what the node's version can read.
     pub fn incarnation_from(random: u64) -> u64 {
         random & !(VERSION_BITS | STREAM_EPOCH_BITS | RULE_FIELD_BITS)
-            | KNOWS_EVICT
+            | KNOWS_LEASE_CONTRACT
             | READS_MANUAL
             | HAS_SHARD_LEASES
             | READS_STREAM_EPOCHS
@@ -64,8 +66,17 @@ impl Topology {
 
     /// Whether all nodes know the rule field `evict`.
     pub fn has_evict_field(&self) -> bool {
+        self.has_rule_fields(&[KNOWS_EVICT, KNOWS_LEASE_CONTRACT])
+    }
+
+    /// Whether all nodes keep the contract of leases, and know the rule fields of that version, such as `absent-marker`.
+    pub fn has_lease_contract(&self) -> bool {
+        self.has_rule_fields(&[KNOWS_LEASE_CONTRACT])
+    }
+
+    fn has_rule_fields(&self, patterns: &[u64]) -> bool {
         self.has_stream_epochs()
-            && self.nodes.values().all(|node| node.facts.incarnation & RULE_FIELD_BITS == KNOWS_EVICT)
+            && self.nodes.values().all(|node| patterns.contains(&(node.facts.incarnation & RULE_FIELD_BITS)))
     }
 
     /// The node that could not follow the log after this change, because it runs an earlier version of Larder.
