@@ -400,6 +400,27 @@ fn changed_rules_survive_a_restart() {
 }
 
 #[test]
+fn markers_survive_restarts_and_rewrites() {
+    for (config, text) in [
+        ("node.conf", "rule a: absent-marker rails negative-ttl 1s\n"),
+        ("node.toml", "[[rule]]\nprefix = 'a:'\nabsent-marker = 'rails'\nnegative-ttl = '1s'\n"),
+    ] {
+        let home = Launch::new().file(config, text);
+        let folder = home.folder().to_owned();
+        let launch = Launch::new();
+        let args = format!("{}/{config} --port {} --dir {}", folder.display(), launch.port(), folder.display());
+        let mut node = launch.args(&args).node();
+        for line in ["CACHE.RULE SET b: absent-marker hex:000a20ff negative-ttl 1s", "CONFIG REWRITE"] {
+            node.connect().check(line, "OK");
+            node = restarted(node, &folder, config);
+            let mut client = node.connect();
+            client.check("CACHE.RULE GET a:", r#"["absent-marker", "rails", "negative-ttl", "1s"]"#);
+            client.check("CACHE.RULE GET b:", r#"["absent-marker", "hex:000a20ff", "negative-ttl", "1s"]"#);
+        }
+    }
+}
+
+#[test]
 fn soft_ttls_and_guards_survive_a_restart() {
     let home =
         Launch::new().file("node.conf", "rule hot: lease on soft-ttl 300ms\nrule item: guard item\nsave 3600 1\n");

@@ -24,14 +24,14 @@ mod tests;
 use super::help::HELP;
 use super::*;
 pub use freshness::stale_at;
-pub use guard::{add_written_keys, admit_key, delete_guards_under};
+pub use guard::{add_written_keys, admit_key, delete_guards_under, is_marker};
 pub use hot_copies::copy_for_node;
 pub use invalidation::remove_invalidated;
 use larder_engine::access_args::KeyPermissions;
 use larder_engine::cache::GuardScan;
 use larder_operations::rules;
 use larder_rules::rule_set::{RULES_MAX, check_prefix};
-use larder_rules::{Rule, RuleError, RulePolicy};
+use larder_rules::{AbsentMarker, Rule, RuleError, RulePolicy};
 use larder_store::TenantUsages;
 pub use read::{count_read, get, get_many, get_view, is_plain_hit, may_fill, reply_without_lease, request_load};
 pub use sites::{invalidate_group, refuse_across_sites, refuse_lock, run_across_sites, set_replicated};
@@ -160,10 +160,12 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         }
         // Such a node would ignore the whole rule.
         let topology = &engine.cluster.view().topology;
+        let has_marker_field = new.absent_value.as_ref().and_then(AbsentMarker::notation).is_some();
         let fields = [
             ("compress", !new.compress && !topology.has_stream_epochs()),
             ("sites", new.sites.is_some() && !topology.has_stream_epochs()),
             ("evict", !new.evict && !topology.has_evict_field()),
+            ("absent-marker", has_marker_field && !topology.has_lease_contract()),
         ];
         if let Some((field, _)) = fields.iter().find(|(_, is_unknown)| *is_unknown) {
             return Err(ErrorReply::owned(format!(
@@ -182,7 +184,10 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 fn rule_words<'a>(args: &mut Args<'a>) -> Result<Vec<&'a str>, ErrorReply> {
     args.rest().map(std::str::from_utf8).collect::<Result<_, _>>().map_err(|_| {
-        ErrorReply::text("ERR the fields and values of a rule must be UTF-8 text; a prefix may be any bytes")
+        ErrorReply::text(
+            "ERR the fields and values of a rule must be UTF-8 text; a prefix may be any bytes. For a binary \
+             absent-value, use absent-marker hex:DIGITS",
+        )
     })
 }
 

@@ -12,7 +12,7 @@ mod substring;
 
 use super::*;
 use crate::key_type::ReplacedValue;
-pub use compare::{digest_of, value_equals};
+pub use compare::digest_of;
 use larder_base::number::Digits;
 use larder_engine::cache::count_hit;
 use larder_operations::key_events;

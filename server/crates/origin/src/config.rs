@@ -35,7 +35,7 @@ const FILE_MAX: u64 = 1 << 20;
 const SIZE_DEFAULT: u64 = 1 << 20;
 const SIZE_MAX: u64 = 512 << 20;
 /// Fields of cache rules that only have a meaning for loads by clients.
-const CLIENT_FIELDS: [&str; 3] = ["lease", "lease-mget", "lease-blocking"];
+const CLIENT_FIELDS: [&str; 4] = ["lease", "lease-mget", "lease-blocking", "shorten-doubtful"];
 #[cfg(not(feature = "sql"))]
 const NO_SQL: &str = "this build was made without the `sql` feature, so it has no SQL drivers; install a package, or \
     rebuild with the default features";
@@ -417,7 +417,7 @@ impl OriginFile {
                 words.extend(fields.text(field.name)?.into_iter().flat_map(|value| [field.name.to_owned(), value]));
             }
         }
-        if fields.has("absent-value") {
+        if fields.has("absent-value") || fields.has("absent-marker") {
             words.extend(["negative-ttl".to_owned(), duration_text::format(source.negative_ttl)]);
         }
         let prefix = source.prefix();

@@ -1,7 +1,8 @@
 //! Why a rule is not valid, and how to correct it.
 
+use super::absent_marker::{self, ABSENT_MAX};
 use super::early_refresh::BETA_MAX;
-use super::policy::{self, ABSENT_MAX, COUNT_MAX, GUARD_MAX, RuleField};
+use super::policy::{self, COUNT_MAX, GUARD_MAX, RuleField};
 use super::rule_set::PREFIX_MAX;
 use std::fmt;
 
@@ -83,6 +84,7 @@ pub enum RuleValueError {
         number: u64,
     },
     DurationTooLong(String),
+    AbsentMarker(String),
     AbsentValueEmpty,
     AbsentValueWithSpaces,
     AbsentValueTooLong,
@@ -111,6 +113,9 @@ impl fmt::Display for RuleValueError {
                 write!(out, "'{text}' has no known unit: use {number}ms, {number}s, {number}m, {number}h or {number}d")
             }
             RuleValueError::DurationTooLong(text) => write!(out, "'{text}' is more than a year"),
+            RuleValueError::AbsentMarker(text) => {
+                write!(out, "'{text}' is not a marker: use {}, or bytes such as hex:00ff", absent_marker::names())
+            }
             RuleValueError::AbsentValueEmpty => {
                 out.write_str("an empty value could not be distinguished from one that was set")
             }

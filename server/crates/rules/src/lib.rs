@@ -7,6 +7,7 @@
 //! The store keeps two facts with each value (`base/cache_meta`): how long it may be served stale, and how long it took
 //! to load. They determine its [`EntryState`]. A [`LoadLease`] decides who loads a missing value while the others wait.
 
+mod absent_marker;
 pub mod circuit_breaker;
 pub mod duration_text;
 pub mod early_refresh;
@@ -19,6 +20,7 @@ pub mod rate_limiter;
 pub mod rule_set;
 pub mod wait_bounds;
 
+pub use absent_marker::AbsentMarker;
 pub use entry_state::{EntryState, StaleUse, StatedTimes};
 pub use error::{RuleError, RuleValueError};
 pub use lease::{LeaseDecision, LeaseRequest, LeasedWrite, LoadLease, lease_wait};

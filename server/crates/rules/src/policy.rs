@@ -1,5 +1,6 @@
 //! The policy of a rule. Each field has one row, which defines its name, parsing and documentation.
 
+use super::absent_marker::AbsentMarker;
 use super::duration_text;
 use super::early_refresh::BETA_MAX;
 use super::error::{RuleError, RuleValueError};
@@ -25,7 +26,8 @@ pub struct RulePolicy {
     pub early_refresh: f64,
     /// A percentage.
     pub ttl_jitter: u64,
-    pub absent_value: Option<Box<[u8]>>,
+    /// From the field `absent-value` or `absent-marker`.
+    pub absent_value: Option<AbsentMarker>,
     pub negative_ttl: Option<Duration>,
     /// The name of the guard, a Bloom filter of the existing keys.
     pub guard: Option<Box<str>>,
@@ -123,9 +125,6 @@ pub struct RuleField {
     format: fn(&RulePolicy) -> Option<String>,
 }
 
-/// The maximum length of `absent-value`, in bytes.
-pub(super) const ABSENT_MAX: usize = 1024;
-
 /// The maximum length of a guard's name, in bytes.
 pub const GUARD_MAX: usize = 64;
 
@@ -209,8 +208,15 @@ pub const RULE_FIELDS: &[RuleField] = &[
         name: "absent-value",
         doc: "The value that clients set for a key that the database does not have. It is kept for at most \
               negative-ttl.",
-        parse: |policy, text| absent(text).map(|value| policy.absent_value = Some(value)),
-        format: |policy| policy.absent_value.as_ref().map(|value| String::from_utf8_lossy(value).into_owned()),
+        parse: |policy, text| AbsentMarker::parse_literal(text).map(|value| policy.absent_value = Some(value)),
+        format: |policy| policy.absent_value.as_ref().and_then(AbsentMarker::literal),
+    },
+    RuleField {
+        name: "absent-marker",
+        doc: "Replaces absent-value with what a framework stores for nothing (django, rails, php, laravel or json), or \
+              with bytes such as hex:00ff.",
+        parse: |policy, text| AbsentMarker::parse_notation(text).map(|value| policy.absent_value = Some(value)),
+        format: |policy| policy.absent_value.as_ref().and_then(AbsentMarker::notation),
     },
     RuleField {
         name: "negative-ttl",
@@ -356,6 +362,9 @@ impl RulePolicy {
         if seen.is_empty() {
             return Err(RuleError::NoFields);
         }
+        if seen.contains(&"absent-value") && seen.contains(&"absent-marker") {
+            return Err(RuleError::Incompatible("a rule has one marker: set either absent-value or absent-marker"));
+        }
         policy.check()?;
         Ok(policy)
     }
@@ -440,14 +449,22 @@ impl RulePolicy {
             ));
         }
         match (&self.absent_value, self.negative_ttl) {
+            (Some(marker), None) if marker.literal().is_none() => {
+                Err(RuleError::Incompatible("absent-marker needs negative-ttl: how long the key counts as absent"))
+            }
             (Some(_), None) => {
                 Err(RuleError::Incompatible("absent-value needs negative-ttl: how long the key counts as absent"))
             }
             (None, Some(_)) => Err(RuleError::Incompatible(
-                "negative-ttl needs absent-value: the value that clients set for absent keys",
+                "negative-ttl needs absent-value or absent-marker: the value that clients set for absent keys",
             )),
             _ => Ok(()),
         }
+    }
+
+    /// Whether a value means that its key does not exist.
+    pub fn is_marker(&self, value: &[u8]) -> bool {
+        self.absent_value.as_ref().is_some_and(|marker| marker.matches(value))
     }
 
     /// The fields that differ from their defaults, with their values.
@@ -528,9 +545,8 @@ impl RulePolicy {
             sentences.push(format!("TTLs are shortened at random by up to {} %.", self.ttl_jitter));
         }
         if let (Some(value), Some(ttl)) = (&self.absent_value, self.negative_ttl) {
-            let value = String::from_utf8_lossy(value);
             sentences.push(format!(
-                "The value '{value}' means that the key does not exist, and is kept for at most {}.",
+                "The value {value} means that the key does not exist, and is kept for at most {}.",
                 duration_text::format(ttl)
             ));
         }
@@ -541,10 +557,7 @@ impl RulePolicy {
             ));
         }
         if let Some(guard) = self.guard.as_ref().filter(|_| has_guard) {
-            let answer = self
-                .absent_value
-                .as_ref()
-                .map_or("nil".into(), |value| format!("'{}'", String::from_utf8_lossy(value)));
+            let answer = self.absent_value.as_ref().map_or("nil".into(), ToString::to_string);
             sentences.push(format!(
                 "If the guard '{guard}' does not know it, a GET returns {answer} at once, and no client loads it. \
                  Keys that are set become known."
@@ -672,15 +685,6 @@ fn beta(text: &str) -> Result<f64, RuleValueError> {
     number.ok_or_else(|| RuleValueError::Beta(text.to_owned()))
 }
 
-fn absent(text: &str) -> Result<Box<[u8]>, RuleValueError> {
-    match text.len() {
-        0 => Err(RuleValueError::AbsentValueEmpty),
-        _ if text.contains(char::is_whitespace) => Err(RuleValueError::AbsentValueWithSpaces),
-        1..=ABSENT_MAX => Ok(text.as_bytes().into()),
-        _ => Err(RuleValueError::AbsentValueTooLong),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -716,7 +720,8 @@ mod tests {
         assert_eq!(shown("LEASE yes ttl-jitter 5"), ["lease on", "ttl-jitter 5%"]);
         assert!(parsed("lease off").unwrap() == RulePolicy::default());
         assert_eq!(shown("evict off"), ["evict off"]);
-        assert_eq!(RULE_FIELDS.len(), 25, "the rules above set every field");
+        assert_eq!(shown("absent-marker php negative-ttl 1s"), ["absent-marker php", "negative-ttl 1s"]);
+        assert_eq!(RULE_FIELDS.len(), 26, "the rules above set every field");
     }
 
     #[test]

@@ -324,6 +324,16 @@ fn rules_apply_to_memcached_clients() {
 }
 
 #[test]
+fn a_marker_from_the_node_has_the_flags_of_its_framework() {
+    let mut client = MemcachedClient::on(TestClient::new().stopped());
+    client.redis.check("CACHE.RULE SET k absent-marker php negative-ttl 10s", "+OK");
+    client.redis.check("CACHE.ABSENT k1", "+OK");
+    client.check("set k2 0 0 2|v2 -> STORED");
+    client.check("get k1 k2 -> VALUE k1 4 2|N;|VALUE k2 0 2|v2|END");
+    assert!(client.redis.run("MEMCACHED.DUMP 0 METADUMP").contains("key=k1 "));
+}
+
+#[test]
 fn the_first_set_has_the_password() {
     let redis = TestClient::new();
     redis.configure("requirepass", "secret");

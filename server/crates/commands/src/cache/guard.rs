@@ -30,7 +30,7 @@ use larder_operations::recording::Replicate;
 use larder_persist::rdb;
 use larder_rules::check_guard;
 use larder_store::hash::{KeyPlace, SLOTS_PER_STRIPE, STRIPES};
-use larder_store::{CacheEntry, Key, LockedKeys};
+use larder_store::{CacheEntry, Key, LockedKeys, ValueRef};
 use larder_types::bloom::{Bloom, BloomError, EXPANSION_DEFAULT, HashScheme, ItemHashes};
 use larder_types::element::Element;
 use larder_types::object::{CollectionType, Object};
@@ -199,9 +199,8 @@ fn add_written_key(cx: &mut Ctx<'_>, key: Key<'_>) {
     let Some(rule) = cx.engine.rules.find(key.bytes) else { return };
     let Some(guard) = rule.policy.guard.as_ref().filter(|_| cx.store.holds(key.place.stripe())) else { return };
     // Rules apply only to strings and documents, and a negative entry stands for a key that does not exist.
-    let absent = rule.policy.absent_value.as_deref();
     let is_real = |entry: &CacheEntry<'_>| match entry.object() {
-        None => !absent.is_some_and(|absent| string::value_equals(entry.value(), absent)),
+        None => !is_marker(&rule, entry.value()),
         Some(object) => matches!(object, Object::Json(_)),
     };
     if cx.store.entry(key).filter(is_real).is_some() {
@@ -210,6 +209,15 @@ fn add_written_key(cx: &mut Ctx<'_>, key: Key<'_>) {
         // A full filter denies nothing, so the error can be ignored.
         let _ = add_to_filter(cx.engine, cx.session, &mut cx.store, filter, &[key.bytes]);
     }
+}
+
+/// Whether a stored value means under its rule that the key does not exist.
+pub fn is_marker(rule: &Rule, value: ValueRef<'_>) -> bool {
+    let Some(marker) = &rule.policy.absent_value else { return false };
+    let mut buffer = string::ValueBuffer::default();
+    !matches!(value, ValueRef::Object(_))
+        && value.len() <= marker.len_max()
+        && marker.matches(string::value_bytes(value, &mut buffer))
 }
 
 /// Adds keys to the filter of their slot. Returns how many were new, or `None` if there is no filter. The caller holds

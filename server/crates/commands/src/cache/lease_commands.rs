@@ -146,9 +146,8 @@ fn get(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     };
     let is_served = is_fresh || matches!(status, Status::Stale | Status::Lease { has_stale: true, .. });
     let entry = cx.store.entry(key).or_else(|| cx.store.stale_entry(key)).filter(|_| is_served);
-    let absent = rule.as_ref().and_then(|rule| rule.policy.absent_value.as_deref());
     let is_negative = |entry: &CacheEntry<'_>| {
-        entry.cache_meta().is_negative() || absent.is_some_and(|absent| string::value_equals(entry.value(), absent))
+        entry.cache_meta().is_negative() || rule.as_ref().is_some_and(|rule| is_marker(rule, entry.value()))
     };
     let status =
         if status == Status::Hit && entry.as_ref().is_some_and(is_negative) { Status::Negative } else { status };
@@ -283,7 +282,7 @@ fn absent(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let value = value.ok_or(ErrorReply::text(
         "ERR no rule defines an absent-value for this key: CACHE.RULE SET prefix absent-value (none) negative-ttl 10s",
     ))?;
-    string::set_with_rule(cx, key, &value, (until, None), lifetime, SetMode::Cached);
+    string::set_with_rule(cx, key, value.bytes(), (until, None), lifetime, SetMode::Cached);
     cx.reply.ok();
     REPLIED
 }

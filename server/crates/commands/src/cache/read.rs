@@ -93,7 +93,7 @@ fn reply_unless_due(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, view: &impl Val
 /// Replies for a key that the database is known to lack.
 fn reply_absent(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule) {
     match &rule.policy.absent_value {
-        Some(absent) => cx.reply.bulk(absent),
+        Some(absent) => cx.reply.bulk(absent.bytes()),
         None => reply_nil(cx, key),
     }
 }

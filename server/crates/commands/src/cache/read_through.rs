@@ -321,7 +321,7 @@ fn reply_view(cx: &mut Ctx<'_>, key: Key<'_>, answer: &Answer, view: &impl Value
         (Some(entry), _) if view.accepts(entry) => view.reply_entry(cx.reply, entry),
         (None, Some(Value::String(bytes))) => view.reply_loaded(cx.reply, bytes),
         (None, None) => match cx.engine.rules.with_rule(key.bytes, |rule| rule.policy.absent_value.clone()).flatten() {
-            Some(absent) => cx.reply.bulk(&absent),
+            Some(absent) => cx.reply.bulk(absent.bytes()),
             None => cx.reply.null(),
         },
         _ => return Err(ErrorReply::WrongType),

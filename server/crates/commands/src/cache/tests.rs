@@ -9,6 +9,7 @@ mod bounds;
 mod explicit_leases;
 mod fills;
 mod interplay;
+mod negative_entries;
 
 /// When the tests start, in milliseconds since 1970.
 const START: u64 = 1_700_000_000_000;

@@ -130,9 +130,9 @@ fn apply_rule(
     spec: ExpirySpec,
 ) -> Retention {
     let (policy, now) = (&rule.policy, cx.now_ms());
+    let is_marker = value.is_some_and(|value| policy.is_marker(value));
     if cx.session.is_primary() {
-        let is_absent = until.is_some() && policy.absent_value.is_some() && value == policy.absent_value.as_deref();
-        return match is_absent {
+        return match is_marker && until.is_some() {
             true => {
                 Retention { expiry_ms: until, meta: CacheMeta::negative(), has_write_time: true, has_version: false }
             }
@@ -150,7 +150,8 @@ fn apply_rule(
         rule.counts.loaded.fetch_add(1, Relaxed);
         rule.counts.load_ms.fetch_add(took, Relaxed);
     }
-    if spec == ExpirySpec::Conditional {
+    // A marker is no lock. Django's `get_or_set` writes it with `NX`.
+    if spec == ExpirySpec::Conditional && !is_marker {
         return Retention::without_rule(until);
     }
     if leased.is_some_and(|leased| leased.is_doubtful) {
@@ -162,9 +163,7 @@ fn apply_rule(
     if expiry_ms != until {
         rule.counts.ttls_shortened.fetch_add(1, Relaxed);
     }
-    if let (Some(absent), Some(ttl)) = (&policy.absent_value, policy.negative_ttl)
-        && value == Some(absent)
-    {
+    if is_marker && let Some(ttl) = policy.negative_ttl {
         rule.counts.absent_set.fetch_add(1, Relaxed);
         let until = now + millis(ttl);
         // A negative entry has nothing to serve stale.

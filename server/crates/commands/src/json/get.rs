@@ -93,9 +93,7 @@ impl ValueView for PathView<'_> {
                 let mut buffer = string::ValueBuffer::default();
                 let row = string::value_bytes(entry.value(), &mut buffer);
                 // Nil would tell the client to load the key, so a negative entry is the reply for any path.
-                if self.rules.with_rule(entry.key(), |rule| rule.policy.absent_value.as_deref() == Some(row))
-                    == Some(true)
-                {
+                if self.rules.with_rule(entry.key(), |rule| rule.policy.is_marker(row)) == Some(true) {
                     return reply.bulk(row);
                 }
                 self.reply_row(reply, entry.key(), row)

@@ -32,7 +32,7 @@ fn content_of(cx: &mut Ctx<'_>, key: Key<'_>, path: &Path<'_>) -> Result<KeyCont
     let rule = engine.rules.find(key.bytes).ok_or(WRONG_TYPE)?;
     let mut buffer = string::ValueBuffer::default();
     let row = string::value_bytes(entry.value(), &mut buffer);
-    let is_row = rule.policy.absent_value.as_deref() == Some(row) || Document::parse(row).is_ok();
+    let is_row = rule.policy.is_marker(row) || Document::parse(row).is_ok();
     if is_row { Ok(KeyContent::CachedRow) } else { Err(WRONG_TYPE) }
 }
 
@@ -86,10 +86,8 @@ impl<'a> Assignment<'a> {
     /// Sets the root as the key's rule says, and replicates the result. The key keeps its TTL.
     fn fill(self, cx: &mut Ctx<'_>, spec: ExpirySpec, event: &'static str) {
         let Assignment { key, text, value, content, .. } = self;
-        let is_negative = cx.engine.rules.with_rule(key.bytes, |rule| {
-            rule.policy.negative_ttl.is_some() && rule.policy.absent_value.as_deref() == Some(text)
-        });
-        if is_negative == Some(true) && spec != ExpirySpec::Conditional && !cx.session.is_primary() {
+        let is_negative = cx.engine.rules.with_rule(key.bytes, |rule| rule.policy.is_marker(text));
+        if is_negative == Some(true) && !cx.session.is_primary() {
             return string::set_with_rule(cx, key, text, (None, None), ExpiryOption::Unspecified, SetMode::Cached);
         }
         let is_replaced = content == KeyContent::CachedRow || cx.store.stale_entry(key).is_some();

@@ -147,7 +147,20 @@ fn reply_value(cx: &mut Ctx<'_>, key: Key<'_>, with_cas: bool) {
 /// Replies with a value that the rule of an existing key has chosen.
 fn reply_with(cx: &mut Ctx<'_>, key: Key<'_>, value: ValueRef<'_>, with_cas: bool) {
     let cas = with_cas.then(|| cas_of(cx, key));
-    push_value(cx.reply, key, value, cx.store.memcached_meta(key).flags, cas);
+    let flags = match cx.store.memcached_meta(key).flags {
+        0 => marker_flags(cx, key, value).unwrap_or(0),
+        flags => flags,
+    };
+    push_value(cx.reply, key, value, flags, cas);
+}
+
+/// The flags of a marker that no memcached client has stored, such as the answer of a guard.
+fn marker_flags(cx: &Ctx<'_>, key: Key<'_>, value: ValueRef<'_>) -> Option<u32> {
+    if cx.store.entry(key).is_some_and(|entry| !entry.cache_meta().is_negative()) {
+        return None;
+    }
+    let rule = cx.engine.rules.find(key.bytes).filter(|rule| cache::is_marker(rule, value))?;
+    Some(rule.policy.absent_value.as_ref()?.memcached_flags())
 }
 
 /// The item of a `get`: its key, flags, length and CAS value, and the value.

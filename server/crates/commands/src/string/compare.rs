@@ -74,7 +74,7 @@ impl<'a> Comparison<'a> {
 const NOT_A_DIGEST: ErrorReply = ErrorReply::text("ERR must be exactly 16 hexadecimal characters");
 
 /// Whether a string equals `expected`.
-pub fn value_equals(value: ValueRef<'_>, expected: &[u8]) -> bool {
+fn value_equals(value: ValueRef<'_>, expected: &[u8]) -> bool {
     if value.len() != expected.len() {
         return false;
     }

@@ -134,9 +134,9 @@ impl<'a> SiteKey<'a> {
     }
 
     /// Gives a value with a TTL what its rule keeps beside it: the stale time, or the mark of a negative entry.
-    fn apply_rule(&mut self, state: KeyState, is_negative: impl FnOnce(&[u8]) -> bool) {
+    fn apply_rule(&mut self, state: KeyState, text: Option<&[u8]>) {
         let meta = self.all.engine.rules.with_rule(self.key.bytes, |rule| {
-            match rule.policy.absent_value.as_deref().is_some_and(is_negative) {
+            match text.is_some_and(|text| rule.policy.is_marker(text)) {
                 true => CacheMeta::negative(),
                 false => {
                     CacheMeta::new(rule.policy.grace_ms(state.expiry_ms.saturating_sub(self.all.context.now_ms)), 0)
@@ -157,7 +157,7 @@ impl<'a> SiteKey<'a> {
             }
         }
         self.keys.set(self.key, NewValue::SetAt(text, WriteTime::of(state.version)), expiry_of(state));
-        self.apply_rule(state, |absent| absent == text);
+        self.apply_rule(state, Some(text));
         self.emit(EventClass::String, "set");
     }
 
@@ -279,7 +279,7 @@ impl LockedKey for SiteKey<'_> {
         let is_string = self.keys.access(key).is_some_and(|entry| entry.object().is_none());
         self.keys.set_expiry(key, expiry_of(state));
         if is_string {
-            self.apply_rule(state, |_| false);
+            self.apply_rule(state, None);
         }
         self.emit(EventClass::Generic, if expiry_of(state).is_some() { "expire" } else { "persist" });
     }

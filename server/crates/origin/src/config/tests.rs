@@ -98,7 +98,9 @@ fn rules_take_the_fields_of_loads() {
     assert_eq!(of_named.negative_ttl, Some(Duration::from_secs(5)));
     assert_eq!(policy(&rule("p:{id}", URL, fields)).circuit_breaker, None);
     assert_eq!(policy(&rule("p:{id}", URL, "negative-ttl = '5s'")).negative_ttl, None);
-    assert_eq!(policy(&rule("p:{id}", URL, "absent-value = '-'")).negative_ttl, Some(Duration::from_secs(10)));
+    for marker in ["absent-value = '-'", "absent-marker = 'json'"] {
+        assert_eq!(policy(&rule("p:{id}", URL, marker)).negative_ttl, Some(Duration::from_secs(10)));
+    }
     for field in CLIENT_FIELDS {
         check_error(&rule("p:{id}", URL, &format!("{field} = 'on'")), "about loads by clients");
     }

@@ -86,6 +86,17 @@ fn unknown_keys_return_the_rules_absent_value() {
 }
 
 #[test]
+fn no_encoding_of_a_marker_makes_a_key_known() {
+    let mut client = guarded("absent-marker django negative-ttl 10s");
+    for line in [r#"SET p:nosuch "\x80\x05N.""#, "SET p:nosuch N. NX", "CACHE.ABSENT p:nosuch"] {
+        client.check(line, "+OK");
+        client.check("KEYS *", "*1 $8 p:nosuch");
+        client.check("DEL p:nosuch", ":1");
+        assert_eq!(client.run_bytes("GET p:nosuch"), b"$4\r\n\x80\x02N.\r\n", "{line}");
+    }
+}
+
+#[test]
 fn client_side_caches_are_told_of_added_keys() {
     let mut client = guarded("absent-value (none) negative-ttl 10s");
     let mut other = client.connect();
