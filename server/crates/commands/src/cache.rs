@@ -33,12 +33,16 @@ use larder_operations::rules;
 use larder_rules::rule_set::{RULES_MAX, check_prefix};
 use larder_rules::{AbsentMarker, Rule, RuleError, RulePolicy};
 use larder_store::TenantUsages;
-pub use read::{count_read, get, get_many, get_view, is_plain_hit, may_fill, reply_without_lease, request_load};
+pub use read::{
+    count_nil_of_node, count_read, get, get_many, get_view, is_plain_hit, may_fill, reply_without_lease, request_load,
+};
 pub use sites::{invalidate_group, refuse_across_sites, refuse_lock, run_across_sites, set_replicated};
 use std::sync::Arc;
 pub use top::top_report;
 pub use view::{ValueView, WholeString};
-pub use write::{ExpirySpec, WrittenValue, answers_lease, is_doubtful, remove_stale, retention_of, set_expiry};
+pub use write::{
+    ExpirySpec, WrittenValue, answers_lease, exempt_counter, note_refused_fill, remove_stale, retention_of, set_expiry,
+};
 
 pub const COMMANDS: &[Command] = &[
     lease_commands::ABSENT,
@@ -161,9 +165,12 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         // Such a node would ignore the whole rule.
         let topology = &engine.cluster.view().topology;
         let has_marker_field = new.absent_value.as_ref().and_then(AbsentMarker::notation).is_some();
+        let is_shorter_on_error = !new.stale_if_error.is_zero() && new.stale_if_error < new.stale_while_revalidate;
         let fields = [
             ("compress", !new.compress && !topology.has_stream_epochs()),
             ("sites", new.sites.is_some() && !topology.has_stream_epochs()),
+            ("shorten-doubtful", !new.shorten_doubtful && !topology.has_lease_contract()),
+            ("stale-if-error below stale-while-revalidate", is_shorter_on_error && !topology.has_lease_contract()),
             ("evict", !new.evict && !topology.has_evict_field()),
             ("absent-marker", has_marker_field && !topology.has_lease_contract()),
         ];
@@ -307,6 +314,7 @@ fn explain(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     }
     explained.extend(of_capture);
     explained.extend(hot_copies::explain(cx, key, &rule));
+    explained.extend(rule.counts.uses.warnings().map(str::to_owned));
     cx.reply.array(1 + explained.len());
     cx.reply.text(&format!("The rule for '{prefix}' applies: it is {why} whose prefix the key begins with."));
     explained.iter().for_each(|text| cx.reply.text(text));

@@ -304,6 +304,16 @@ const CLUSTER: Command = Command {
             ..ROW
         },
         Command {
+            name: "MISSED",
+            run: cache::count_nil_of_node,
+            summary: "Reports that a client has got nil after waiting for the key's lease. Used internally by cluster \
+                nodes.",
+            since: SINCE_LARDER,
+            args: &[key("key", KeyAccess::Read)],
+            flags: Flags::READONLY.union(Flags::FAST),
+            ..ROW
+        },
+        Command {
             name: "FORWARD",
             run: peer::forward,
             summary: "Lets a connection forward commands from another node's clients. Used internally by cluster \

@@ -66,7 +66,7 @@ const ECHO: Command = Command {
     run: echo,
     summary: "Returns the given message.",
     args: &[text("message")],
-    flags: Flags::LOADING.union(Flags::STALE).union(Flags::FAST),
+    flags: Flags::LOADING.union(Flags::STALE).union(Flags::FAST).union(Flags::LOCKS_NOTHING),
     ..CONNECTION
 };
 
@@ -186,7 +186,11 @@ const PING: Command = Command {
     run: ping,
     summary: "Returns PONG, or the given message.",
     args: &[text("message").optional()],
-    flags: Flags::FAST.union(Flags::WHILE_SUBSCRIBED).union(Flags::REPORTS_DISK).union(Flags::IN_STREAM),
+    flags: Flags::FAST
+        .union(Flags::WHILE_SUBSCRIBED)
+        .union(Flags::REPORTS_DISK)
+        .union(Flags::IN_STREAM)
+        .union(Flags::LOCKS_NOTHING),
     tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
     ..CONNECTION
 };

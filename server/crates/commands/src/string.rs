@@ -57,6 +57,7 @@ const STRING: Command = Command { group: CommandGroup::String, ..COMMAND };
 
 /// Flags of commands that may allocate memory.
 const WRITES: Flags = Flags::WRITE.union(Flags::DENYOOM);
+const SETS: Flags = WRITES.union(Flags::FILLS);
 
 const GET: Command = Command {
     name: "GET",

@@ -93,6 +93,8 @@ pub struct Client {
     pub last_write_offset: AtomicU64,
     /// The latest keys for which it got a lease.
     leases: Mutex<Vec<LeasedKey>>,
+    /// The client for whose lease it waits in full, or 0.
+    pub awaited_holder: AtomicU64,
     /// Whether it still has to authenticate.
     pub awaits_login: AtomicBool,
     pub tls: ClientTls,
@@ -239,6 +241,7 @@ impl Client {
             is_held_by_pause: AtomicBool::new(false),
             last_write_offset: AtomicU64::new(0),
             leases: Mutex::default(),
+            awaited_holder: AtomicU64::new(0),
             awaits_login: AtomicBool::new(false),
             tls: ClientTls::default(),
             remote_wait: Mutex::default(),

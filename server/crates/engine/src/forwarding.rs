@@ -15,6 +15,7 @@
 
 mod fan_out;
 mod first_ready;
+mod leases;
 mod request;
 
 use super::clients::{Client, UnblockReason};
@@ -26,6 +27,7 @@ pub use first_ready::FirstReady;
 use larder_cluster::id::Id;
 use larder_request::reply::Reply;
 use larder_request::words::OwnedWords;
+pub use leases::{LaterRequest, LeaseRole, RemoteLeaseWait};
 pub use request::{DedicatedConnection, ForwardOutcome, ForwardPlan, ForwardedRequest};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -39,9 +41,6 @@ const PENDING_BYTES_MAX: usize = 32 << 20;
 
 /// The requests of a short pipeline. The first one reserves room for them.
 const OUTGOING_USUAL: usize = 16;
-
-/// The maximum number of leases on other nodes to remember for a connection. Older ones end by timeout.
-const LEASES_MAX: usize = 64;
 
 /// The forwarded commands of a connection.
 #[derive(Default)]
@@ -66,8 +65,13 @@ pub struct Forwarding {
     is_awaited: bool,
     /// Whether some commands must be sent again before any new one.
     has_refused: bool,
-    /// The number of reads that waited for a lease when one of them last asked again. All are of one key.
+    /// The number of reads that waited for a lease when one of them last asked again.
     lease_waits: usize,
+    /// Whether pending reads may wait for a lease, without and with `lease-blocking`.
+    has_yielding_reads: bool,
+    has_delaying_reads: bool,
+    /// The number of pending reads of several keys that may be sent again because of a lease.
+    mget_waits: usize,
     /// Whether a pending command also runs on this node, through a connection to itself.
     includes_self: bool,
     /// When refused commands are sent again, in `Clock::steady_ms`.
@@ -115,16 +119,16 @@ impl Forwarding {
     /// for a copy, since these have not been sent.
     pub fn must_wait(&mut self, has_keys: bool, is_write: bool, view: &ClusterView) -> bool {
         let is_in_order = has_keys
-            && !(is_write && self.copy_waits > 0)
+            && !(is_write && self.copy_waits + self.mget_waits > 0)
             && self.version == view.version
             && self.pending.len() < PENDING_MAX
             && self.bytes < PENDING_BYTES_MAX
             && !self.has_refused
             && self.pending.back().is_none_or(|last| last.dedicated.is_none() && last.selected_db.is_none());
         self.is_awaited = !self.is_idle() && !is_in_order;
-        if self.is_awaited && !has_keys {
+        if self.is_awaited {
             // The write that reads wait for may be behind this command.
-            self.pending.iter_mut().for_each(ForwardedRequest::stop_lease_wait);
+            self.stop_lease_waits(false);
         }
         self.is_awaited
     }
@@ -156,15 +160,8 @@ impl Forwarding {
         is_shared: bool,
     ) -> Result<(), larder_request::error_reply::ErrorReply> {
         forwarded.split(view)?;
-        // The wait of a command for another key has been ended, and then this one must not wait, either.
-        forwarded.may_wait &= forwarded.delays_others || self.pending.back().is_none_or(|last| last.may_wait);
-        // The next read on the connection that has the lease may come from the loader, unless others share it.
-        let is_of_key = |lease: &RemoteLease| lease.db == forwarded.db && forwarded.key() == Some(&lease.key);
-        if let Some((_, is_used_again)) = self.leases.iter_mut().find(|(lease, _)| is_of_key(lease)) {
-            forwarded.may_wait &= std::mem::replace(is_used_again, true) || is_shared;
-        }
-        if self.lease_waits > 0 {
-            // It may load the key for which others wait.
+        let is_own_fill = self.prepare_lease_wait(&mut forwarded, is_shared);
+        if is_own_fill {
             self.retry_at_ms = 0;
         }
         if self.outgoing.is_empty() {
@@ -172,6 +169,16 @@ impl Forwarding {
         }
         self.includes_self &= !self.is_idle();
         self.includes_self |= forwarded.send(view, client, &mut self.outgoing);
+        if is_own_fill {
+            // The reads follow their value at once, before another request can end their wait.
+            let waits = |read: &&mut ForwardedRequest| {
+                read.awaits_lease() && read.lease_wait.may_wait && read.key() == forwarded.key()
+            };
+            for read in self.pending.iter_mut().filter(waits) {
+                self.includes_self |= read.send(view, client, &mut self.outgoing);
+            }
+        }
+        self.mget_waits += usize::from(forwarded.lease_wait.role == LeaseRole::GetMany);
         self.version = view.version;
         self.bytes += forwarded.bytes();
         self.writes += usize::from(forwarded.write.is_some());
@@ -214,25 +221,6 @@ impl Forwarding {
 
     pub fn set_watching(&mut self, node: Id, connection: u64) {
         self.watching = Some((node, connection));
-    }
-
-    /// Takes the leases that the client got, because its connection has closed. Leases that are granted later are released
-    /// when their reply arrives (`ReplyHandle::lease_release`).
-    pub fn take_leases(&mut self) -> Vec<RemoteLease> {
-        self.pending.iter_mut().for_each(|forwarded| forwarded.collect_replies(0));
-        let just_granted = self.pending.iter().filter_map(ForwardedRequest::lease);
-        std::mem::take(&mut self.leases).into_iter().map(|(lease, _)| lease).chain(just_granted).collect()
-    }
-
-    /// Notes that the client has sent another request. Reads that wait for a lease must not delay it, unless it
-    /// `concerns` their key: a write may load it, and a read waits as well.
-    pub fn note_request(&mut self, concerns: impl FnOnce(&[u8]) -> bool) {
-        // If the last command may not wait, none may.
-        let last = self.pending.back().filter(|last| last.may_wait);
-        if last.is_some_and(|last| !last.key().is_some_and(concerns)) {
-            let yielding = self.pending.iter_mut().filter(|forwarded| !forwarded.delays_others);
-            yielding.for_each(ForwardedRequest::stop_lease_wait);
-        }
     }
 
     /// Ends watching. Returns where the client watched keys.
@@ -324,10 +312,8 @@ impl Forwarding {
             waited(key, millis);
         }
         self.timed_reads.extend(forwarded.timed_read());
-        if let Some(lease) = forwarded.lease() {
-            self.leases.truncate(LEASES_MAX - 1);
-            self.leases.push_front((lease, false));
-        }
+        self.mget_waits -= usize::from(forwarded.lease_wait.role == LeaseRole::GetMany);
+        let lease = forwarded.lease();
         if forwarded.cancel_reply.is_some() {
             client.take_unblocked();
         }
@@ -341,6 +327,9 @@ impl Forwarding {
         };
         let output_offset = forwarded.output_offset;
         self.pending.pop_front();
+        if let Some(lease) = lease {
+            self.add_lease(lease, view);
+        }
         Some((output_offset, outcome))
     }
 

@@ -14,7 +14,6 @@ use super::clients::Client;
 use larder_base::while_blocked;
 use larder_rules::LoadLease;
 use larder_store::{ChangeKind, Store};
-pub use leases::LeaseAnswer;
 use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
 use std::collections::hash_map::{Entry, HashMap};
@@ -84,6 +83,8 @@ struct StripeWatchers {
     readers: HashMap<Box<[u8]>, Readers>,
     /// The leases of keys that are missing or stale.
     leases: HashMap<PhysicalKey, LoadLease>,
+    /// How many leases were left when some were last dropped for room.
+    leases_kept: usize,
 }
 
 /// A client's `WATCH` of a key.
@@ -431,6 +432,7 @@ impl KeyWatchers {
         let lease = part.leases.get_mut(&name).filter(|_| ends_lease);
         let token = lease.as_ref().and_then(|lease| lease.token());
         let is_loaded = lease.is_some_and(|lease| lease.end(kind != ChangeKind::Written));
+        let token = token.filter(|_| is_loaded);
         if is_loaded && part.leases.get(&name).is_some_and(|lease| lease.is_obsolete(0)) {
             part.leases.remove(&name);
         }

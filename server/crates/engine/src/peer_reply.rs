@@ -224,7 +224,10 @@ impl Drop for ResultDelivery {
 /// milliseconds. The forwarding node asks again later, since waiting would block the shared connection.
 pub const LEASED: &str = "LEASED";
 
-/// The error code for a forwarded read that gets the lease, followed by the lease token. The forwarding node replies
+/// Like [`LEASED`], for a read of several keys.
+pub const KEYS_LEASED: &str = "TRYAGAIN The keys are being loaded for";
+
+/// The error code for a forwarded read whose client should load the key, followed by a token. The forwarding node replies
 /// nil to its client, and releases the lease if the client leaves.
 pub const GRANTED: &str = "GRANTED";
 
@@ -319,6 +322,11 @@ pub fn without_ran_mark(mut reply: Vec<u8>) -> Vec<u8> {
 /// The maximum wait in milliseconds in a reply that asks to wait for a lease.
 pub fn leased_ms(reply: &[u8]) -> Option<u64> {
     number(reply.strip_prefix(b"-LEASED ")?)
+}
+
+/// Like [`leased_ms`], for [`KEYS_LEASED`].
+pub fn keys_leased_ms(reply: &[u8]) -> Option<u64> {
+    number(reply.strip_prefix(b"-")?.strip_prefix(KEYS_LEASED.as_bytes())?.trim_ascii_start())
 }
 
 fn number(text: &[u8]) -> Option<u64> {

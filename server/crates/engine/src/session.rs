@@ -41,17 +41,6 @@ pub enum ReplyMode {
 /// The leases of several keys, see [`LeaseUse::granted_in_read`].
 const SEVERAL: u64 = u64::MAX;
 
-/// Whether several callers use a connection at the same time. Some client libraries share one among all callers, others
-/// lend it to one after another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum Sharing {
-    #[default]
-    Unknown,
-    /// Nothing was sent while a request waited for its reply.
-    Exclusive,
-    Shared,
-}
-
 /// The value of `users_seen` before the user is known.
 const NEVER: u64 = u64::MAX;
 
@@ -112,7 +101,11 @@ pub struct LeaseUse {
     pub granted_in_read: u64,
     /// The hash of the key that it has last written after a nil, and the token of that nil.
     pub last_load: Option<(u64, u64)>,
-    pub sharing: Sharing,
+    /// Whether several callers use the connection at the same time: it has sent a request before another had its reply.
+    pub is_shared: bool,
+    /// When the first wait among the unanswered requests began, in `Clock::steady_ms`. Later waits count from there too, so
+    /// that they do not add up.
+    pub waiting_since_ms: Option<u64>,
 }
 
 /// What a client knows about the cluster.
@@ -174,7 +167,13 @@ impl Session {
             queue: None,
             watched: Vec::new(),
             atomic: None,
-            leases: LeaseUse { may_await: true, granted_in_read: 0, last_load: None, sharing: Sharing::Unknown },
+            leases: LeaseUse {
+                may_await: true,
+                granted_in_read: 0,
+                last_load: None,
+                is_shared: false,
+                waiting_since_ms: None,
+            },
             joined_loads: None,
             polled_reads: None,
             read_timing: None,
@@ -295,6 +294,11 @@ impl Session {
     /// Records that the client got the lease of the key with this hash.
     pub fn note_lease(&mut self, hash: u64) {
         self.leases.granted_in_read = if self.may_wait_for(hash) { hash } else { SEVERAL };
+    }
+
+    /// Whether the client may have got nil for the key with this hash since it last sent anything.
+    pub fn has_new_lease(&self, hash: u64) -> bool {
+        [hash, SEVERAL].contains(&self.leases.granted_in_read)
     }
 
     /// Whether a `GET` of the key with this hash may wait for a lease.

@@ -93,6 +93,7 @@ fn park(cx: &Ctx<'_>, wait: &BlockingWait<'_>, retry_at_ms: u64) -> BlockedComma
         blocked_on: wait.blocked_on,
         arrival: cx.engine.key_watchers.next_arrival(),
         needs_quorum: cx.session.durability(cx.engine) == Durability::Quorum,
+        is_shared: cx.session.leases.is_shared,
         // Earlier commands of the batch took time, so the clock is read again. The current millisecond has already
         // begun and does not count.
         since_ms: cx.engine.clock.steady_ms(),
@@ -122,6 +123,7 @@ pub fn retry_if_due(engine: &Engine, blocked: &BlockedCommand, now_ms: u64) {
 
 /// Removes a blocked command from all queues. The caller holds no stripe.
 pub fn leave(engine: &Engine, blocked: &Arc<BlockedCommand>) {
+    blocked.client.awaited_holder.store(0, Relaxed);
     let db = engine.store.database(blocked.db);
     for (stripe, key) in &blocked.keys {
         engine.key_watchers.remove_waiter(&engine.store, *stripe, db, key, blocked);
@@ -162,20 +164,6 @@ pub fn answer(
     record_wait(engine, blocked);
     leave(engine, blocked);
     blocked.client.wake();
-}
-
-/// Ends the wait without a reply, so that the connection can run the command again. Returns whether it was waiting.
-pub fn stop_waiting(engine: &Engine, blocked: &Arc<BlockedCommand>) -> bool {
-    let mut state = blocked.state.lock();
-    if *state != BlockedState::Waiting {
-        return false;
-    }
-    *state = BlockedState::Ended;
-    drop(state);
-    record_wait(engine, blocked);
-    leave(engine, blocked);
-    blocked.client.take_unblocked();
-    true
 }
 
 /// Cancels the wait in any state.

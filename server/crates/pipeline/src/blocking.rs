@@ -2,22 +2,18 @@
 
 use crate::dispatch::admission::Caller;
 use crate::dispatch::{Call, reply_limit};
-use crate::gate;
 use larder_engine::Engine;
 use larder_engine::blocking::{BlockedCommand, BlockedOn, BlockedState};
 use larder_engine::clients::UnblockReason;
-use larder_engine::cluster::{CachedView, SlotAccess};
-use larder_engine::command_info::CommandInfo;
 use larder_engine::context::{Done, Outcome, REPLIED, Wait};
 use larder_engine::key_watchers::{self, ReadyKey};
 use larder_engine::replication::StreamMark;
-use larder_engine::row::{Flags, LockScope};
-use larder_engine::session::{ReplyMode, Session};
+use larder_engine::row::Flags;
+use larder_engine::session::Session;
 use larder_operations::tracking::{self, run_for_blocked};
 use larder_operations::{blocked_commands, tracking_broadcast};
 use larder_request::error_reply::ErrorReply;
 use larder_request::reply::Reply;
-use larder_request::words::RequestWords;
 use larder_store::{AccessContext, Key, LockedKeys};
 use larder_types::object::Object;
 use std::sync::Arc;
@@ -58,9 +54,18 @@ enum ServeAttempt {
 fn resume_command(
     blocked: &Arc<BlockedCommand>,
     engine: &Engine,
+    context: AccessContext,
     session: &Session,
     reply: &mut Reply,
 ) -> ResumedState {
+    let now_ms = engine.clock.steady_ms();
+    let has_timed_out = blocked.until_ms.is_some_and(|until| until <= now_ms) || blocked.must_yield.load(Relaxed);
+    if blocked.blocked_on == BlockedOn::Value && (has_timed_out || blocked.retry_at_ms.load(Relaxed) <= now_ms) {
+        // It may be the read's turn to load. And the lease has to know of every nil.
+        blocked.must_yield.store(has_timed_out, Relaxed);
+        blocked.retry_at_ms.store(u64::MAX, Relaxed);
+        serve_command(blocked, engine, session.worker, context, &[]);
+    }
     let mut state = blocked.state.lock();
     match &*state {
         BlockedState::Served(bytes, read) => {
@@ -72,10 +77,8 @@ fn resume_command(
         BlockedState::Waiting | BlockedState::Ended => {}
     }
     let ended = if blocked.client.is_unblocked() { blocked.client.take_unblocked() } else { None };
-    let has_timed_out =
-        blocked.until_ms.is_some_and(|until| until <= engine.clock.steady_ms()) || blocked.must_yield.load(Relaxed);
     if ended.is_none() && !has_timed_out {
-        blocked_commands::retry_if_due(engine, blocked, engine.clock.steady_ms());
+        blocked_commands::retry_if_due(engine, blocked, now_ms);
         return ResumedState::Waits(blocked_commands::next_wait(blocked));
     }
     *state = BlockedState::Ended;
@@ -95,13 +98,13 @@ fn resume_command(
     ResumedState::Replied(None)
 }
 
-/// Runs it for its client, which belongs to another worker, because a key has become ready.
+/// Runs it for its client, which may belong to another worker, because a key has become ready or a read is due.
 fn serve_command(
     blocked: &Arc<BlockedCommand>,
     engine: &Engine,
     worker: usize,
     context: AccessContext,
-    ready: &ReadyKey,
+    ready_key: &[u8],
 ) -> ServeAttempt {
     let state = blocked.state.lock();
     if *state != BlockedState::Waiting || blocked.client.is_unblocked() || blocked.client.is_killed() {
@@ -112,6 +115,8 @@ fn serve_command(
         return ServeAttempt::Ended;
     }
     let mut session = Session::proxy(blocked.client.clone(), blocked.db, worker);
+    session.leases.may_await = !blocked.must_yield.load(Relaxed);
+    session.leases.is_shared = blocked.is_shared;
     let mut reply = Reply::default();
     reply.set_protocol(blocked.protocol);
     reply.start_limited_reply(blocked.reply_bytes_max);
@@ -122,7 +127,7 @@ fn serve_command(
     // A reader of a consumer group gets an error if the group is gone, and a waiting `GET` may get the lease.
     let has_chance = |keys: &LockedKeys<'_>| {
         matches!(blocked.blocked_on, BlockedOn::Group | BlockedOn::Value)
-            || waiter_type(keys, engine.store.key(&ready.key)) == Some(blocked.blocked_on)
+            || waiter_type(keys, engine.store.key(ready_key)) == Some(blocked.blocked_on)
     };
     session.follow_users(engine);
     let run = || {
@@ -138,7 +143,14 @@ fn serve_command(
     }
     match outcome {
         Ok(Done::Wait(Wait::Until(retry_at_ms))) if retry_at_ms < u64::MAX => {
-            blocked.retry_at_ms.store(retry_at_ms, Relaxed);
+            if retry_at_ms < blocked.retry_at_ms.swap(retry_at_ms, Relaxed)
+                && !ready_key.is_empty()
+                && blocked.blocked_on == BlockedOn::Value
+            {
+                // Its connection sets an earlier timer when it asks again.
+                blocked.retry_at_ms.store(0, Relaxed);
+                blocked.client.wake();
+            }
             return ServeAttempt::NoData;
         }
         Ok(Done::Wait(_)) => return ServeAttempt::NoData,
@@ -171,87 +183,16 @@ fn waiter_type(keys: &LockedKeys<'_>, key: Key<'_>) -> Option<BlockedOn> {
     }
 }
 
-/// Whether a request may run before the reads of a key that wait for a lease on its connection. That is so if it writes
-/// the key: the client that loads the value may share the connection with those that wait for it.
-pub fn may_overtake_reads(
-    words: RequestWords<'_>,
-    blocked: &BlockedCommand,
-    session: &Session,
-    engine: &Engine,
-) -> bool {
-    let Some(info) = gate::find(words).ok().filter(|info| gate::arity(info, words.len()).is_ok()) else { return false };
-    // Where another node serves the key, it keeps the order of the replies.
-    let is_here = |access: SlotAccess<'_>| Call::places(info, words, engine).iter().all(|key| access.serves(key.slot));
-    session.replies == ReplyMode::On
-        && blocked.keys().any(|key| writes_key(info, words, key))
-        && CachedView::default().current(&engine.cluster).is_none_or(is_here)
-}
-
-/// What a request means for a write behind it that may overtake it, under a rule with `lease-blocking`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Overtaken {
-    /// The write does the same before and after it.
-    Harmless,
-    BeginsTransaction,
-    EndsTransaction,
-    /// It may write the key itself, or change what the write does.
-    Barrier,
-    /// A barrier that also names keys for which no read waits. It must not overtake requests that may use those.
-    WideBarrier,
-}
-
-/// Classifies a request behind reads that wait for a lease.
-pub fn overtaken(words: RequestWords<'_>, blocked: &BlockedCommand) -> Overtaken {
-    const ORDERED: Flags = Flags::SELECTS_DATABASE
-        .union(Flags::CHANGES_CONNECTION)
-        .union(Flags::BLOCKING)
-        .union(Flags::ADMIN)
-        .union(Flags::WATCHES)
-        .union(Flags::NO_AUTH);
-    let Some(info) = gate::find(words).ok().filter(|info| gate::arity(info, words.len()).is_ok()) else {
-        return Overtaken::Barrier;
-    };
-    let (flags, positions) = (info.row.flags, info.key_positions(words));
-    let is_awaited = |key: &[u8]| blocked.keys().any(|awaited| awaited == key);
-    let mut keys = positions.into_iter().map(|at| words.get(at)).peekable();
-    let concerns_key =
-        keys.peek().is_none() && flags.intersects(Flags::WRITE | Flags::RUNS_COMMANDS) || keys.any(is_awaited);
-    match () {
-        () if flags.contains(Flags::STARTS_TRANSACTION) => Overtaken::BeginsTransaction,
-        () if flags.contains(Flags::ENDS_TRANSACTION) => Overtaken::EndsTransaction,
-        () if flags.intersects(ORDERED) || flags.contains(Flags::NOT_QUEUED) => Overtaken::Barrier,
-        () if concerns_key && !flags.contains(Flags::READONLY) && !flags.contains(Flags::TAKES_LEASE) => {
-            let is_wide = info.key_positions(words).into_iter().any(|at| !is_awaited(words.get(at)));
-            if is_wide { Overtaken::WideBarrier } else { Overtaken::Barrier }
-        }
-        () => Overtaken::Harmless,
-    }
-}
-
-/// Whether reads of a key that wait for a lease on another node can go on waiting when this request arrives: it waits with
-/// them, or it writes the key.
-pub fn concerns_reads(info: &CommandInfo, words: RequestWords<'_>, key: &[u8]) -> bool {
-    info.row.flags.contains(Flags::TAKES_LEASE) && words.get(1) == key || writes_key(info, words, key)
-}
-
-/// Whether a request writes the key, and does only that.
-fn writes_key(info: &CommandInfo, words: RequestWords<'_>, key: &[u8]) -> bool {
-    let flags = info.row.flags;
-    flags.contains(Flags::WRITE)
-        && !flags.contains(Flags::BLOCKING)
-        && info.row.scope == LockScope::Keys
-        && info.key_positions(words).into_iter().any(|at| words.get(at) == key)
-}
-
 /// Handles the blocked command of a connection.
 pub fn resume(
     blocked: &Arc<BlockedCommand>,
     engine: &Engine,
+    context: AccessContext,
     session: &mut Session,
     reply: &mut Reply,
 ) -> ResumeAction {
     let start = reply.out.len();
-    let resumed = resume_command(blocked, engine, session, reply);
+    let resumed = resume_command(blocked, engine, context, session, reply);
     if let ResumedState::Waits(wait) = resumed {
         return ResumeAction::Outcome(Ok(Done::Wait(wait)));
     }
@@ -337,7 +278,7 @@ fn serve_queue(engine: &Engine, worker: usize, context: AccessContext, ready: &R
     let mut last = None;
     while let Some(blocked) = engine.key_watchers.next_waiter(ready, blocked_on, last) {
         last = Some(blocked.arrival);
-        let attempt = serve_command(&blocked, engine, worker, context, ready);
+        let attempt = serve_command(&blocked, engine, worker, context, &ready.key);
         // If there is no data left for one command, there is none for later ones.
         if attempt == ServeAttempt::NoData && blocked_on.removes_data() {
             return;

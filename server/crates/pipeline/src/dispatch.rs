@@ -3,8 +3,8 @@
 //! Requests run in batches. All keys of a batch are hashed first, and their records are prefetched while earlier
 //! commands run. See `docs/internals/request-path.md`.
 
-use crate::blocking::{concerns_reads, serve_blocked};
-use crate::{gate, maintenance, scripting, transaction};
+use crate::blocking::serve_blocked;
+use crate::{gate, lease_order, maintenance, scripting, transaction};
 use fast_path::FastRun;
 use gates::{GateState, slot_access};
 use larder_base::ticks::Ticks;
@@ -414,7 +414,7 @@ impl Call<'_> {
         session.client.set_last_command(run.info);
         if let Some(forwarding) = &mut session.forwarding {
             let info = run.info.filter(|_| run.error.is_none());
-            forwarding.note_request(|key| info.is_some_and(|info| concerns_reads(info, self.words, key)));
+            forwarding.note_request(session.db, || info.map(|info| lease_order::classify(info, self.words)));
         }
         let passed = match (run.info, &run.error) {
             (Some(info), None) => self.pass_gates(info, slot_access, session, reply, pass),

@@ -4,6 +4,7 @@ pub mod blocking;
 pub mod delayed_flush;
 pub mod dispatch;
 pub mod gate;
+pub mod lease_order;
 pub mod maintenance;
 pub mod permissions;
 pub mod preload;

@@ -62,7 +62,21 @@ impl RulePolicy {
             own.map_or(is_unlimited || age.saturating_add(stated.stale_on_arrival) < of_rule, |span| age < span)
         };
         let while_loading = is_within(stated.stale_while_revalidate, self.stale_while_revalidate);
-        StaleUse { while_loading, if_error: while_loading || is_within(stated.stale_if_error, self.stale_time_max()) }
+        // An origin tells a failure from a deleted row, so the time for loads also covers their retries.
+        let covers_retries = self.stale_if_error.is_zero() || stated.stale_while_revalidate.is_some();
+        let of_rule = if self.stale_if_error.is_zero() { self.stale_while_revalidate } else { self.stale_if_error };
+        StaleUse {
+            while_loading,
+            if_error: while_loading && covers_retries || is_within(stated.stale_if_error, of_rule),
+        }
+    }
+
+    /// Like [`RulePolicy::stale_use`], for a key that clients load. Their loads also fail if the row is gone, so the rule
+    /// has to ask for stale values after a failure.
+    pub fn stale_use_by_clients(&self, age_ms: u64) -> StaleUse {
+        let stale = self.stale_use(age_ms, StatedTimes::default());
+        let is_wanted = !self.stale_if_error.is_zero() || self.circuit_breaker.is_some();
+        StaleUse { if_error: stale.if_error && is_wanted, ..stale }
     }
 }
 

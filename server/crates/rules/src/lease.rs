@@ -5,18 +5,19 @@
 //! al., "Scaling Memcache at Facebook", NSDI 2013, section 3.2.1, describe leases for clients that support them.) For a key
 //! with an origin, the node holds the lease itself.
 //!
-//! The connection that holds a lease may be shared, or return to a pool that lends it to the next caller. Its next read
-//! may also come from the loader itself, which must not wait. So only its further reads wait like those of others.
+//! A plain `GET` cannot promise a `SET`: the row may not exist, or the load may fail. So a lease also knows everyone else
+//! who got nil. `turns` decides when one more of the waiting readers loads, and `open_loads` which writes may be outdated.
 
 mod open_loads;
 #[cfg(test)]
 mod tests;
+mod turns;
 
 use super::RulePolicy;
 use super::entry_state::StaleUse;
-use super::wait_bounds::WaitOutcome;
 use open_loads::OpenLoads;
 use std::time::Duration;
+use turns::Turns;
 
 /// The longest wait for a value that another client loads, if the rule does not say. It is longer than most loads, and
 /// shorter than the second after which many client libraries give up.
@@ -37,7 +38,7 @@ const FAILED_LOADS_MAX: u8 = 3;
 /// The back-off doubles with each failed load, up to this many times.
 const BACK_OFF_SHIFT_MAX: u8 = 5;
 
-/// For how long after its end a lease remembers failed loads, and that waiting was in vain.
+/// For how long after its end a lease remembers failed loads, and that nobody sets its key.
 const HISTORY_MS: u64 = 60_000;
 
 /// The pause after this many failed loads in a row of a key that has a stale value.
@@ -57,12 +58,27 @@ pub struct LoadLease {
     /// Failed loads in a row.
     failed_loads: u8,
     state: LeaseState,
-    /// Whether the holder's connection has read the key again.
-    is_read_again: bool,
-    waits: Waits,
+    /// Tells the leases of one rule from those of others. 0 if the node loads the key.
+    rule_id: usize,
+    /// When a client last asked for the key.
+    asked_ms: u64,
+    /// When the first load since the last write or deletion had to end.
+    first_until_ms: Option<u64>,
+    /// Whether the holder reports the end of its load, with its token.
+    is_explicit: bool,
+    turns: Turns,
     open_loads: OpenLoads,
-    /// When the key's value expires, if it is doubtful. Otherwise 0.
-    doubtful_until_ms: u64,
+    /// Whether the last write probably came from an outdated load, and not from that of the holder.
+    has_outdated_value: bool,
+    /// Set if the last write was doubtful, and has lost part of its TTL.
+    shortened: Option<ShortenedTtl>,
+}
+
+/// The expiry of a doubtful value and the one that its write asked for, as Unix times in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShortenedTtl {
+    pub expiry_ms: u64,
+    pub requested_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -80,17 +96,6 @@ enum LeaseState {
     Ended,
 }
 
-/// The waits of ordinary clients for a key. `is_full` says that the first one lasted for the rule's whole `lease-wait`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Waits {
-    #[default]
-    None,
-    /// The first one ends at this time.
-    Until { until_ms: u64, is_full: bool },
-    /// The first one has run out. No further reader waits until the key is written.
-    Over { is_full: bool },
-}
-
 /// A client's request for a missing or stale key: the limits of the rule, and what the client may get.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseRequest {
@@ -101,17 +106,31 @@ pub struct LeaseRequest {
     /// How long a load may take, and the back-off after a failed load.
     pub lease_ms: u64,
     pub back_off_ms: u64,
-    /// How long the client may wait. 0 if it must not.
+    /// Tells the leases of one rule from those of others. Not 0.
+    pub rule_id: usize,
+    /// The rule's `lease-wait`, and whether further readers are released to load before it is over.
     pub wait_ms: u64,
-    /// How long it may wait if this is the first repeated read on the connection that holds the lease.
-    pub own_wait_ms: u64,
-    /// For how long after its start a load is worth waiting for.
-    pub load_ms_max: u64,
+    pub is_gradual: bool,
+    pub may_wait: bool,
+    pub sharing: Sharing,
+    /// After this long without any request for the key, its load is taken to have ended without a value.
+    pub silence_ms_max: u64,
     pub stale: StaleUse,
     /// Whether the client may be asked to load the value. If not, it gets the stale value or nil.
     pub may_load: bool,
     /// Whether the rule's limit on concurrent loads is reached.
     pub is_busy: bool,
+}
+
+/// Who uses the connection of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sharing {
+    /// One caller at a time, for all that is known. A pool may lend it to the next.
+    Exclusive,
+    /// Several callers of one client at once.
+    Shared,
+    /// The clients of another node, which tells them apart.
+    Forwarded,
 }
 
 /// What a client gets.
@@ -121,7 +140,7 @@ pub enum LeaseDecision {
     Granted,
     /// The stale value.
     Stale,
-    /// No reply yet. The client waits for at most this many milliseconds.
+    /// No reply yet. The client asks again after at most this many milliseconds.
     Wait(u64),
     /// Like [`LeaseDecision::Wait`], but for the end of another key's load. No client is loading this key.
     WaitForOtherLoad(u64),
@@ -134,7 +153,8 @@ pub enum LeaseDecision {
 pub struct LeasedWrite {
     /// How long the load took, if the lease was held.
     pub took_ms: Option<u64>,
-    pub waits: WaitOutcome,
+    /// Whether a client has got nil for the key, and may have loaded this value.
+    pub answers_nil: bool,
     /// Whether the value may have been read from the database before an invalidation.
     pub is_doubtful: bool,
 }
@@ -143,77 +163,84 @@ impl LoadLease {
     /// Gives the lease to the node itself, while it loads the key from an origin.
     pub fn grant_to_node(&mut self, token: u64, now_ms: u64, lease_ms: u64) {
         self.begin(0, token, now_ms, lease_ms);
+        self.rule_id = 0;
     }
 
     fn begin(&mut self, holder: u64, token: u64, now_ms: u64, lease_ms: u64) {
         (self.holder, self.token, self.state) = (holder, token, LeaseState::Held);
         (self.since_ms, self.until_ms) = (now_ms, now_ms + lease_ms);
-        self.is_read_again = false;
-        if !self.are_waits_over() {
-            self.waits = Waits::None;
-        }
+        self.first_until_ms.get_or_insert(self.until_ms);
     }
 
     /// Decides what a connection gets that asks for the key now.
     pub fn request(&mut self, connection: u64, now_ms: u64, request: &LeaseRequest) -> LeaseDecision {
-        self.note_time(now_ms);
         if self.state == LeaseState::Held && now_ms >= self.until_ms {
             self.record_failure(now_ms, request);
         }
+        if self.state != LeaseState::Held {
+            self.rule_id = request.rule_id;
+        }
+        let is_abandoned = !self.is_explicit && now_ms.saturating_sub(self.asked_ms) > request.silence_ms_max;
+        self.asked_ms = now_ms;
+        let has_stale = request.stale.if_error || request.stale.while_loading;
         let decision = match self.state {
+            LeaseState::Held if request.stale.while_loading && is_abandoned => LeaseDecision::Nil,
             LeaseState::Held if request.stale.while_loading => LeaseDecision::Stale,
             LeaseState::Held => {
                 self.wait_ms(connection, now_ms, request).map_or(LeaseDecision::Nil, LeaseDecision::Wait)
             }
             LeaseState::BackingOff if now_ms < self.until_ms && request.stale.if_error => LeaseDecision::Stale,
             LeaseState::Bypassed if now_ms < self.until_ms => LeaseDecision::Nil,
-            _ if request.is_busy && request.stale.if_error => LeaseDecision::Stale,
-            _ if request.is_busy && request.wait_ms > 0 => LeaseDecision::WaitForOtherLoad(request.wait_ms),
+            _ if request.is_busy && has_stale => LeaseDecision::Stale,
+            _ if request.is_busy && request.may_wait && request.wait_ms > 0 => {
+                LeaseDecision::WaitForOtherLoad(request.wait_ms)
+            }
             _ if request.is_busy || !request.may_load => LeaseDecision::Nil,
             _ => {
                 self.begin(connection, request.token, now_ms, request.lease_ms);
+                self.is_explicit = request.by_token;
                 LeaseDecision::Granted
             }
         };
-        if matches!(decision, LeaseDecision::Granted | LeaseDecision::Nil) && request.may_load && !request.by_token {
-            self.open_loads.begin(request.token, now_ms, request.lease_ms);
+        if decision == LeaseDecision::Granted || decision == LeaseDecision::Nil && !request.by_token {
+            self.count_nil(connection, now_ms, request);
         }
         decision
     }
 
-    /// Begins the wait of a connection for the load under way. `None` if it should not wait.
-    pub fn wait_ms(&mut self, connection: u64, now_ms: u64, request: &LeaseRequest) -> Option<u64> {
-        self.note_time(now_ms);
-        let wait_ms = request.wait_ms.min(self.until_ms.saturating_sub(now_ms));
-        if self.state != LeaseState::Held || request.stale.while_loading || wait_ms == 0 {
-            return None;
+    /// Records that a client has got nil, and may write the key.
+    pub fn count_nil(&mut self, connection: u64, now_ms: u64, request: &LeaseRequest) {
+        if self.state != LeaseState::Held {
+            self.rule_id = request.rule_id;
+        } else if request.may_load {
+            self.turns.add_loader(
+                connection,
+                now_ms,
+                if request.is_gradual { request.wait_ms } else { request.lease_ms },
+            );
         }
-        if request.by_token {
-            return Some(wait_ms);
-        }
-        let bounded_ms = wait_ms.min(request.load_ms_max.saturating_sub(now_ms.saturating_sub(self.since_ms)));
-        let is_own = self.holder == connection && !std::mem::replace(&mut self.is_read_again, true);
-        match self.waits {
-            Waits::Over { .. } => return None,
-            _ if is_own && request.own_wait_ms < bounded_ms => return Some(request.own_wait_ms).filter(|ms| *ms > 0),
-            Waits::None => self.waits = Waits::Until { until_ms: now_ms + bounded_ms, is_full: bounded_ms == wait_ms },
-            Waits::Until { .. } => {}
-        }
-        Some(bounded_ms).filter(|ms| *ms > 0)
-    }
-
-    fn note_time(&mut self, now_ms: u64) {
-        if let Waits::Until { until_ms, is_full } = self.waits
-            && self.state == LeaseState::Held
-            && now_ms >= until_ms
-        {
-            self.waits = Waits::Over { is_full };
+        if !request.by_token {
+            self.open_loads.begin(request.token, now_ms, request.lease_ms);
         }
     }
 
-    /// Whether readers no longer wait for the key, because a wait has run out.
-    pub fn are_waits_over(&self) -> bool {
-        matches!(self.waits, Waits::Over { .. })
+    /// How long a connection waits for the load under way before it asks again. `None` if it should not wait.
+    pub fn wait_ms(&self, connection: u64, now_ms: u64, request: &LeaseRequest) -> Option<u64> {
+        let is_pointless = self.holder == connection
+            && match request.sharing {
+                // The loader itself may read again. Further reads come from callers to which a pool lent the connection.
+                Sharing::Exclusive => self.turns.loads_of(connection) == 1,
+                // Its fill could not pass the read.
+                Sharing::Shared => self.open_loads.has_outdated(now_ms),
+                Sharing::Forwarded => false,
+            };
+        let wait_ms = match () {
+            () if self.state != LeaseState::Held || request.stale.while_loading || !request.may_wait => 0,
+            () if request.by_token => request.wait_ms,
+            () if is_pointless => 0,
+            () => self.turns.wait_ms(now_ms, request.wait_ms, request.is_gradual),
+        };
+        Some(wait_ms.min(self.until_ms.saturating_sub(now_ms))).filter(|ms| *ms > 0)
     }
 
     /// Records that the holder has not set the key in time.
@@ -222,7 +249,9 @@ impl LoadLease {
         let pause_ms = back_off_ms(request.back_off_ms, self.failed_loads);
         (self.state, self.until_ms) = match () {
             () if request.stale.if_error => (LeaseState::BackingOff, now_ms + pause_ms),
-            () if self.failed_loads >= FAILED_LOADS_MAX => (LeaseState::Bypassed, now_ms + pause_ms),
+            () if self.failed_loads >= FAILED_LOADS_MAX && !request.stale.while_loading => {
+                (LeaseState::Bypassed, now_ms + pause_ms)
+            }
             () => (LeaseState::Free, now_ms),
         };
     }
@@ -231,6 +260,7 @@ impl LoadLease {
     pub fn fail(&mut self, token: u64, now_ms: u64, request: &LeaseRequest) -> bool {
         let was_held = self.is_held_with(token);
         if was_held {
+            self.turns.remove_loader(self.holder);
             self.record_failure(now_ms, request);
         }
         was_held
@@ -254,33 +284,74 @@ impl LoadLease {
     pub fn connection_closed(&mut self, connection: u64) -> bool {
         let was_holder = self.state == LeaseState::Held && self.holder == connection;
         if was_holder {
+            self.turns.remove_loader(connection);
             (self.holder, self.state) = (0, LeaseState::Free);
         }
         was_holder
     }
 
     /// A value is about to be written. It is `is_verified` if it comes with the token of this lease.
-    pub fn write(&mut self, now_ms: u64, is_verified: bool, has_waiters: bool) -> LeasedWrite {
-        self.note_time(now_ms);
-        let took_ms = (self.state == LeaseState::Held).then(|| now_ms.saturating_sub(self.since_ms));
-        let waits = match self.waits {
-            Waits::None => WaitOutcome::None,
-            Waits::Over { is_full: true } if !has_waiters => WaitOutcome::Futile,
-            Waits::Over { is_full: false } if !has_waiters => WaitOutcome::Surprised,
-            Waits::Until { .. } | Waits::Over { .. } => WaitOutcome::Served,
-        };
+    pub fn write(&mut self, connection: u64, now_ms: u64, is_verified: bool) -> LeasedWrite {
+        let is_held = self.state == LeaseState::Held;
+        let answers_nil = self.state != LeaseState::Ended || self.has_open_loads(now_ms);
         let is_doubtful = !is_verified && self.open_loads.end(now_ms);
-        self.doubtful_until_ms = if is_doubtful { now_ms + DOUBTFUL_TTL_MS } else { 0 };
-        LeasedWrite { took_ms, waits, is_doubtful }
+        let is_of_other = is_held && self.turns.loads_of(connection) == 0 && !self.has_outdated_value;
+        self.has_outdated_value = is_doubtful && is_of_other && self.has_open_loads(now_ms);
+        self.shortened = None;
+        LeasedWrite { took_ms: is_held.then(|| now_ms.saturating_sub(self.since_ms)), answers_nil, is_doubtful }
+    }
+
+    /// A conditional write has found the key. It may have been the end of a load. Returns whether it has ended the lease.
+    pub fn write_refused(&mut self, now_ms: u64) -> bool {
+        if !self.has_open_loads(now_ms) {
+            return false;
+        }
+        self.open_loads.end(now_ms);
+        self.has_outdated_value = false;
+        self.end(false)
     }
 
     /// The key was written, or with `is_invalidation` deleted. Returns whether that has ended the lease.
     pub fn end(&mut self, is_invalidation: bool) -> bool {
         if is_invalidation {
             self.open_loads.invalidate();
+        } else if self.has_outdated_value() {
+            return false;
         }
-        (self.failed_loads, self.waits) = (0, Waits::None);
+        self.failed_loads = 0;
+        self.turns = Turns::default();
+        self.first_until_ms = None;
+        self.has_outdated_value = false;
         std::mem::replace(&mut self.state, LeaseState::Ended) != LeaseState::Ended
+    }
+
+    /// Whether the readers that wait should go on waiting, although the key has a value. Without the wait they would have
+    /// loaded a newer one.
+    pub fn has_outdated_value(&self) -> bool {
+        self.has_outdated_value && self.state == LeaseState::Held
+    }
+
+    /// Whether a write from this connection is a fill that waiting readers may get.
+    pub fn awaits_fill_from(&self, connection: u64, now_ms: u64) -> bool {
+        self.turns.loads_of(connection) > 0 && !self.open_loads.has_outdated(now_ms)
+    }
+
+    /// Whether the time for a load has passed since the first nil, and no client has set the key.
+    pub fn has_lapsed(&self, now_ms: u64) -> bool {
+        self.first_until_ms.is_some_and(|until_ms| now_ms >= until_ms)
+    }
+
+    /// The connection that holds the lease.
+    pub fn holder(&self) -> Option<u64> {
+        (self.state == LeaseState::Held).then_some(self.holder)
+    }
+
+    /// The rule to whose share of a full table the lease counts, and its rank within that share. Low ranks are dropped first:
+    /// leases that are over, and then those that no second reader has asked for. `None` for the node's own.
+    pub fn eviction_rank(&self, now_ms: u64) -> Option<(usize, (bool, bool, u64))> {
+        let is_running = !self.is_timed_out(now_ms);
+        let is_contended = self.state == LeaseState::Held && self.asked_ms > self.since_ms;
+        (self.rule_id != 0 || !is_running).then_some((self.rule_id, (is_running, is_contended, self.asked_ms)))
     }
 
     /// Whether an ordinary client has got nil for the key, and may be about to write it.
@@ -293,9 +364,9 @@ impl LoadLease {
         self.state != LeaseState::Ended && self.has_open_loads(now_ms)
     }
 
-    /// Whether the key's value is doubtful, so that its TTL must not grow.
-    pub fn has_doubtful_value(&self, now_ms: u64) -> bool {
-        now_ms < self.doubtful_until_ms
+    /// Stores how the value's TTL was shortened, and returns what was stored before.
+    pub fn replace_shortened(&mut self, shortened: Option<ShortenedTtl>) -> Option<ShortenedTtl> {
+        std::mem::replace(&mut self.shortened, shortened)
     }
 
     /// Whether the lease with this token is still held. No other client has been asked to load since.
@@ -321,7 +392,7 @@ impl LoadLease {
     /// Whether nothing but its history would be lost with it. The result of the load may still count.
     pub fn is_timed_out(&self, now_ms: u64) -> bool {
         let until_ms = if self.state == LeaseState::Ended { 0 } else { self.until_ms };
-        now_ms >= until_ms.max(self.open_loads.relevant_until_ms()).max(self.doubtful_until_ms)
+        now_ms >= until_ms.max(self.open_loads.relevant_until_ms() + self.shortened.map_or(0, |_| DOUBTFUL_TTL_MS))
     }
 
     /// Whether the lease no longer influences any decision and may be removed.

@@ -13,12 +13,12 @@ pub mod duration_text;
 pub mod early_refresh;
 pub mod entry_state;
 mod error;
+pub mod key_uses;
 pub mod lease;
 pub mod load_limiter;
 pub mod policy;
 pub mod rate_limiter;
 pub mod rule_set;
-pub mod wait_bounds;
 
 pub use absent_marker::AbsentMarker;
 pub use entry_state::{EntryState, StaleUse, StatedTimes};

@@ -1,5 +1,7 @@
 //! The policy of a rule. Each field has one row, which defines its name, parsing and documentation.
 
+mod explanation;
+
 use super::absent_marker::AbsentMarker;
 use super::duration_text;
 use super::early_refresh::BETA_MAX;
@@ -16,8 +18,10 @@ pub struct RulePolicy {
     pub lease_time: Duration,
     /// Whether `MGET` gets leases and waits, as `GET` does.
     pub lease_mget: bool,
-    /// Whether a read waits even if other requests have arrived behind it on its connection.
+    /// Whether a read waits even if other reads have arrived behind it on its connection.
     pub lease_blocking: bool,
+    /// Whether a value that may have been read before a deletion is kept for only a moment.
+    pub shorten_doubtful: bool,
     pub back_off: Duration,
     pub soft_ttl: Option<Duration>,
     pub stale_while_revalidate: Duration,
@@ -62,6 +66,7 @@ impl Default for RulePolicy {
             lease_time: Duration::from_secs(10),
             lease_mget: false,
             lease_blocking: false,
+            shorten_doubtful: true,
             back_off: Duration::from_secs(1),
             soft_ttl: None,
             stale_while_revalidate: Duration::ZERO,
@@ -103,17 +108,6 @@ impl SiteMode {
             SiteMode::Replicate => "replicate",
         }
     }
-
-    fn explain(self) -> &'static str {
-        match self {
-            SiteMode::Invalidate => {
-                "Writes, deletions and invalidations remove it in the other sites; fills, expiry and eviction do not."
-            }
-            SiteMode::Replicate => {
-                "Its value, TTL and tags are copied to the other sites, and so is its deletion; the later write wins."
-            }
-        }
-    }
 }
 
 /// A field of a policy.
@@ -141,8 +135,8 @@ pub const RULE_FIELDS: &[RuleField] = &[
     },
     RuleField {
         name: "lease-wait",
-        doc: "The longest wait of other GETs while the key is loading, if there is no old value. The default is 900ms; with \
-              0s they get nil at once.",
+        doc: "How long other GETs wait while the key is loading, if there is no old value. By default they wait up to 900ms, \
+              and three of them load earlier; with 0s they get nil at once.",
         parse: |policy, text| duration_text::parse(text).map(|span| policy.lease_wait = Some(span)),
         format: |policy| policy.lease_wait.map(duration_text::format),
     },
@@ -160,10 +154,16 @@ pub const RULE_FIELDS: &[RuleField] = &[
     },
     RuleField {
         name: "lease-blocking",
-        doc: "on or off: whether a read waits even if other requests arrive behind it, which then wait too. For clients \
+        doc: "on or off: whether a read waits even if other reads arrive behind it, which then wait too. For clients \
               whose callers share one connection.",
         parse: |policy, text| switch(text).map(|on| policy.lease_blocking = on),
         format: |policy| policy.lease_blocking.then(|| "on".to_owned()),
+    },
+    RuleField {
+        name: "shorten-doubtful",
+        doc: "on or off: whether a value expires within a second if its key was deleted during its load. The default is on.",
+        parse: |policy, text| switch(text).map(|on| policy.shorten_doubtful = on),
+        format: |policy| (!policy.shorten_doubtful).then(|| "off".to_owned()),
     },
     RuleField {
         name: "back-off",
@@ -186,7 +186,7 @@ pub const RULE_FIELDS: &[RuleField] = &[
     },
     RuleField {
         name: "stale-if-error",
-        doc: "How long a stale value is served if loads fail. The default is stale-while-revalidate.",
+        doc: "How long a stale value is served if loads fail. Without it, a value is gone once its lease has run out.",
         parse: |policy, text| duration_text::parse(text).map(|span| policy.stale_if_error = span),
         format: |policy| shown(policy.stale_if_error, Duration::ZERO),
     },
@@ -393,6 +393,7 @@ impl RulePolicy {
             ("lease-wait", self.lease_wait > Some(Duration::ZERO)),
             ("lease-mget", self.lease_mget),
             ("lease-blocking", self.lease_blocking),
+            ("shorten-doubtful", !self.shorten_doubtful),
             ("soft-ttl", self.soft_ttl.is_some()),
             ("stale-while-revalidate", self.stale_while_revalidate > Duration::ZERO),
             ("stale-if-error", self.stale_if_error > Duration::ZERO),
@@ -442,12 +443,6 @@ impl RulePolicy {
                         value while one client loads",
             ));
         }
-        if !self.stale_if_error.is_zero() && self.stale_if_error < self.stale_while_revalidate {
-            return Err(RuleError::Incompatible(
-                "stale-if-error is shorter than stale-while-revalidate, but old values that are served during a \
-                 load are also served if it fails",
-            ));
-        }
         match (&self.absent_value, self.negative_ttl) {
             (Some(marker), None) if marker.literal().is_none() => {
                 Err(RuleError::Incompatible("absent-marker needs negative-ttl: how long the key counts as absent"))
@@ -489,6 +484,11 @@ impl RulePolicy {
         self.stale_if_error.max(self.stale_while_revalidate)
     }
 
+    /// Whether some waiting readers load a key before `lease-wait` is over. A wait or a limit that the user has set is kept.
+    pub fn releases_gradually(&self) -> bool {
+        self.lease_wait.is_none() && self.origin_concurrency.is_none()
+    }
+
     /// The soft TTL in milliseconds; `u64::MAX` without one.
     pub fn soft_ttl_ms(&self) -> u64 {
         self.soft_ttl.map_or(u64::MAX, |soft| soft.as_millis() as u64)
@@ -499,128 +499,6 @@ impl RulePolicy {
         // The time in which it may be served stale begins with the soft TTL, if that ends earlier.
         let stale_ms = ttl_ms.saturating_sub(self.soft_ttl_ms());
         (self.stale_time_max().as_millis() as u64).saturating_sub(stale_ms)
-    }
-
-    /// Describes the policy in sentences.
-    ///
-    /// `has_guard` tells whether the guard exists.
-    pub fn explain(&self, has_guard: bool) -> Vec<String> {
-        let mut sentences = Vec::new();
-        if self.lease {
-            let others = match lease_wait(self) {
-                Duration::ZERO => "others get nil, too, but are not expected to set it".to_owned(),
-                wait => format!("others wait for up to {}", duration_text::format(wait)),
-            };
-            let time = duration_text::format(self.lease_time);
-            sentences.push(format!("If it is missing, one GET gets nil and has {time} to set it; {others}."));
-        }
-        if self.lease_mget {
-            sentences.push("MGET gets leases and waits, as GET does.".to_owned());
-        }
-        if self.lease_blocking {
-            sentences.push("Requests that arrive behind a waiting read on its connection wait too.".to_owned());
-        }
-        if let Some(soft) = self.soft_ttl {
-            let until = if self.stale_time_max().is_zero() {
-                ": then one GET gets nil, and others get the old value until its TTL ends"
-            } else {
-                ""
-            };
-            sentences.push(format!("It is fresh for at most {}{until}.", duration_text::format(soft)));
-        }
-        if self.stale_time_max() > Duration::ZERO {
-            sentences.push(format!(
-                "When it is stale, one GET gets nil, and others get the old value: for {} while that client loads, \
-                 and for {} if it does not set the key.",
-                duration_text::format(self.stale_while_revalidate),
-                duration_text::format(self.stale_time_max())
-            ));
-        }
-        if self.early_refresh > 0.0 {
-            let beta = self.early_refresh;
-            sentences
-                .push(format!("Before it expires, one GET may get nil in order to reload it in time (beta {beta})."));
-        }
-        if self.ttl_jitter > 0 {
-            sentences.push(format!("TTLs are shortened at random by up to {} %.", self.ttl_jitter));
-        }
-        if let (Some(value), Some(ttl)) = (&self.absent_value, self.negative_ttl) {
-            sentences.push(format!(
-                "The value {value} means that the key does not exist, and is kept for at most {}.",
-                duration_text::format(ttl)
-            ));
-        }
-        if let Some(guard) = self.guard.as_ref().filter(|_| !has_guard) {
-            sentences.push(format!(
-                "There is no guard '{guard}' for it on this node, so it counts as existing. CACHE.GUARD RESERVE creates \
-                 guards."
-            ));
-        }
-        if let Some(guard) = self.guard.as_ref().filter(|_| has_guard) {
-            let answer = self.absent_value.as_ref().map_or("nil".into(), ToString::to_string);
-            sentences.push(format!(
-                "If the guard '{guard}' does not know it, a GET returns {answer} at once, and no client loads it. \
-                 Keys that are set become known."
-            ));
-        }
-        if let Some(most) = self.origin_concurrency {
-            sentences.push(format!(
-                "At most {most} keys of the rule load at the same time on this node; others have to wait."
-            ));
-        }
-        if let Some(most) = self.circuit_breaker {
-            let rest = duration_text::format(self.back_off);
-            sentences.push(format!(
-                "After {most} failed loads in a row of the rule's keys, clients get old values, and one GET loads \
-                 every {rest}."
-            ));
-        }
-        if !self.warm {
-            sentences.push("A starting node does not preload it from its list of the hottest keys.".to_owned());
-        }
-        if !self.compress {
-            sentences.push("Its value is not compressed when memory is short.".to_owned());
-        }
-        if !self.evict {
-            sentences.push("It is never evicted. A node that is full of such keys refuses writes.".to_owned());
-        }
-        if self.hot_copies > Duration::ZERO {
-            sentences.push(format!(
-                "In a cluster, nodes without the slot may answer reads with data that is up to {} old.",
-                duration_text::format(self.hot_copies)
-            ));
-        }
-        sentences.extend(self.sites.map(|mode| mode.explain().to_owned()));
-        self.explain_bounds(&mut sentences);
-        sentences
-    }
-
-    /// Adds the limits that apply to all keys of the rule together.
-    fn explain_bounds(&self, sentences: &mut Vec<String>) {
-        let room = [
-            (self.entries_max > 0).then(|| format!("{} keys", self.entries_max)),
-            (self.memory_max > 0).then(|| memory::rounded(self.memory_max)),
-        ];
-        let room: Vec<String> = room.into_iter().flatten().collect();
-        if !room.is_empty() {
-            let room = room.join(" and ");
-            sentences.push(format!(
-                "The keys of the rule are limited to {room} on this node; beyond that, its least valuable keys are \
-                 evicted, and no others."
-            ));
-        }
-        if self.rate_max > 0 {
-            sentences.push(format!(
-                "Commands may access {} keys of the rule per second on this node; others get an error.",
-                self.rate_max
-            ));
-        }
-        if self.connections_max > 0 {
-            sentences.push(format!(
-                "At most {} connections to this node may access keys of the rule; others get an error.",
-                self.connections_max
-            ));
-        }
     }
 }
 
@@ -708,7 +586,7 @@ mod tests {
 
     #[test]
     fn fields_parse_back() {
-        let line = "lease on lease-wait 500ms lease-time 5s lease-mget on lease-blocking on back-off 2s \
+        let line = "lease on lease-wait 500ms lease-time 5s lease-mget on lease-blocking on shorten-doubtful off back-off 2s \
                     soft-ttl 1m stale-while-revalidate 30s stale-if-error 1h \
                     early-refresh 1.5 ttl-jitter 20% absent-value (none) negative-ttl 10s guard products \
                     origin-concurrency 10 circuit-breaker 5 warm off compress off hot-copies 100ms sites invalidate \
@@ -721,7 +599,7 @@ mod tests {
         assert!(parsed("lease off").unwrap() == RulePolicy::default());
         assert_eq!(shown("evict off"), ["evict off"]);
         assert_eq!(shown("absent-marker php negative-ttl 1s"), ["absent-marker php", "negative-ttl 1s"]);
-        assert_eq!(RULE_FIELDS.len(), 26, "the rules above set every field");
+        assert_eq!(RULE_FIELDS.len(), 27, "the rules above set every field");
     }
 
     #[test]
@@ -756,7 +634,7 @@ mod tests {
             ("lease on lease-time 0s", "lease-time 0 leaves no time"),
             ("lease on lease-wait 20s", "lease-wait is longer than lease-time"),
             ("lease on soft-ttl 0s", "soft-ttl 0"),
-            ("lease on stale-while-revalidate 10s stale-if-error 5s", "stale-if-error is shorter than"),
+            ("shorten-doubtful off", "shorten-doubtful needs 'lease on'"),
             ("ttl-jitter 100%", "ttl-jitter: '100%' is too high"),
             ("ttl-jitter much", "ttl-jitter: 'much' is not a whole percentage"),
             ("absent-value none", "absent-value needs negative-ttl"),

@@ -2,10 +2,10 @@
 
 use super::circuit_breaker::CircuitBreaker;
 use super::error::RuleError;
+use super::key_uses::KeyUses;
 use super::load_limiter::LoadLimiter;
 use super::policy::RulePolicy;
 use super::rate_limiter::RateLimiter;
-use super::wait_bounds::WaitBounds;
 use larder_base::prefix_match::PrefixMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -109,10 +109,28 @@ pub struct RuleStats {
     pub rate: RateLimiter,
     pub loads: LoadLimiter,
     pub breaker: CircuitBreaker,
-    pub wait_bounds: WaitBounds,
+    pub uses: KeyUses,
+    /// The slowest load under a lease, which fades with each faster one. 0 before the first.
+    slowest_load_ms: AtomicU64,
 }
 
 impl RuleStats {
+    /// Records a load under a lease that has ended with a value.
+    pub fn record_fill(&self, took_ms: u64) {
+        self.breaker.record_success();
+        let slowest_ms = self.slowest_load_ms.load(Relaxed);
+        self.slowest_load_ms.store((slowest_ms - slowest_ms.div_ceil(512)).max(took_ms).max(1), Relaxed);
+    }
+
+    /// How long a key may go without a read or a write before its load is taken to have found nothing. The lower limit
+    /// keeps a wrong guess to four loads a second.
+    pub fn silence_ms_max(&self) -> u64 {
+        match self.slowest_load_ms.load(Relaxed) {
+            0 => u64::MAX,
+            slowest_ms => (2 * slowest_ms).max(250),
+        }
+    }
+
     /// Records a GET that waited on this node while another node's key was loading.
     pub fn record_wait(&self, millis: u64) {
         self.waits.fetch_add(1, Relaxed);

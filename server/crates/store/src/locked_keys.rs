@@ -312,6 +312,20 @@ impl<'a> LockedKeys<'a> {
         self.held.stripe_mut(key.place.stripe()).set_expiry(db, key, expiry, context)
     }
 
+    /// Forgets when the value of a key was written, unless that is its version for other sites.
+    pub fn clear_write_time(&mut self, key: Key<'_>) {
+        if self.entry(key).and_then(CacheEntry::write_time).is_some_and(|time| time.version().is_none()) {
+            self.held.stripe_mut(key.place.stripe()).replace_write_time(self.db, key, None, self.context);
+        }
+    }
+
+    /// Deletes the value of a key if it is past its TTL. Unlike a deletion, that does not concern its lease.
+    pub fn remove_stale(&mut self, key: Key<'_>) {
+        if self.stale_entry(key).is_some() {
+            self.held.stripe_mut(key.place.stripe()).remove_stale(self.db, key, self.context);
+        }
+    }
+
     /// Stores when the value of a key was written. Returns whether the key exists.
     pub fn set_write_time(&mut self, key: Key<'_>, date: WriteTime) -> bool {
         self.wrote = true;

@@ -4,31 +4,29 @@
 //! share the connection, among them the one that loads the value. So it depends on what arrives behind the read:
 //!
 //! * The same read again waits with it.
-//! * A write of the key runs at once. Then the reads get the new value, and the write's reply follows.
-//! * Anything else ends the wait. The reads get nil, and everybody has to load the value. With `lease-blocking`, such
-//!   requests wait too, and the write of the key overtakes them, unless it names other keys as well.
+//! * The fill for a lease of this connection runs at once. Then the reads get the new value, and the fill's reply follows.
+//! * Other reads end the wait. With `lease-blocking` they wait too, and a fill passes them.
+//! * Anything else ends the wait, so no write is delayed. The reads get nil, and their callers load the value.
 //!
-//! The requests stay in the input until they run.
+//! The requests stay in the input until they run. All waits until it is empty count from the first.
 
 mod origin_waits;
 
 use super::{Connection, NextAction, Parsed, RequestLimits, WorkerScratch};
 use larder_engine::Engine;
 use larder_engine::barrier::BarrierPass;
-use larder_engine::blocking::{BlockedCommand, BlockedOn};
+use larder_engine::blocking::BlockedOn;
 use larder_engine::replication::HeldReply;
-use larder_engine::session::Sharing;
-use larder_operations::blocked_commands;
-use larder_pipeline::blocking::{Overtaken, may_overtake_reads, overtaken};
 use larder_pipeline::dispatch::BatchEnd;
+use larder_pipeline::lease_order;
 use larder_request::reply::Reply;
 use larder_request::words::RequestWords;
 use std::ops::Range;
 
-/// The most bytes of other requests that wait behind a read.
+/// The most bytes of other reads that wait behind a read.
 const DELAYED_BYTES_MAX: usize = 1 << 20;
 
-/// A read that waits, and its repeats. They are the first unprocessed requests of the input.
+/// A read that waits, and the requests that wait with it. They are the first unprocessed requests of the input.
 #[derive(Default)]
 pub(super) struct WaitingReads {
     /// The length of the first request. 0 before it is known.
@@ -37,12 +35,6 @@ pub(super) struct WaitingReads {
     len: usize,
     /// Whether they may no longer wait, and run as soon as possible. With origins: whether no more may join them.
     is_over: bool,
-    /// Whether it was unknown if callers share the connection when the first one began to wait. It then waits only for a
-    /// moment.
-    is_sharing_test: bool,
-    /// The length of the requests behind them that wait too, and whether these end within a transaction.
-    delayed_len: usize,
-    is_in_transaction: bool,
 }
 
 /// A write that ran before the reads in front of it.
@@ -62,7 +54,7 @@ impl Connection {
         self.session.leases.granted_in_read = 0;
         if self.waiting_reads.is_some() || self.first_forwarded().is_some() {
             // Someone has sent a request before another one had its reply.
-            self.session.leases.sharing = Sharing::Shared;
+            self.session.leases.is_shared = true;
         }
     }
 
@@ -77,6 +69,9 @@ impl Connection {
         while matches!(self.next_action, NextAction::Wait { .. }) && self.ends_lease_wait(engine, scratch, pass) {
             self.run_input(engine, scratch, pass);
         }
+        if self.next_action == NextAction::Read {
+            self.session.leases.waiting_since_ms = None;
+        }
     }
 
     /// Looks at what has arrived behind a read that waits for a lease. Returns whether that ends the wait.
@@ -88,35 +83,26 @@ impl Connection {
         }
         let blocked = self.session.pending.blocked().cloned().filter(|blocked| blocked.blocked_on == BlockedOn::Value);
         let Some(blocked) = blocked else { return false };
-        let is_sharing_test = self.session.leases.sharing == Sharing::Unknown;
-        let new = || Box::new(WaitingReads { is_sharing_test, ..WaitingReads::default() });
-        let mut reads = self.waiting_reads.take().unwrap_or_else(new);
-        if reads.is_over {
-            self.waiting_reads = Some(reads);
-            return false;
-        }
-        if let Some(request) = self.find_request_behind(&mut reads, &blocked, engine) {
-            if let Some(write) = self.run_early(&blocked, request, engine, scratch, pass) {
+        self.session.leases.waiting_since_ms.get_or_insert(blocked.since_ms);
+        let mut reads = self.waiting_reads.take().unwrap_or_default();
+        let is_blocking = blocked.keys().any(|key| engine.rules.has_blocking_leases(key));
+        while !reads.is_over
+            && let Some(request) = self.find_request_behind(&mut reads, is_blocking, engine)
+        {
+            let write = self.run_early(request, engine, scratch, pass);
+            self.parser.begin();
+            reads.is_over = write.is_none() || !is_blocking;
+            if let Some(write) = write {
                 let at = self.early_writes.partition_point(|other| other.position < write.position);
                 self.early_writes.insert(at, write);
+            } else {
+                blocked.keys().for_each(|key| self.session.note_lease(engine.store.place(key).hash));
             }
-            reads.is_over = true;
-            blocked.end_lease_wait();
-            self.waiting_reads = Some(reads);
-            return true;
-        }
-        if reads.len > reads.request_len || reads.delayed_len > 0 {
-            // One caller does not need the same key twice at once, so these are several callers.
-            self.session.leases.sharing = Sharing::Shared;
-        }
-        if reads.is_sharing_test
-            && self.session.leases.sharing == Sharing::Shared
-            && blocked_commands::stop_waiting(engine, &blocked)
-        {
-            // They run again, and then wait for as long as the rule says.
-            self.session.pending.take_blocked();
-            self.parser.begin();
-            return true;
+            if reads.is_over || blocked.is_served() {
+                blocked.end_lease_wait();
+                self.waiting_reads = Some(reads);
+                return true;
+            }
         }
         self.waiting_reads = Some(reads);
         false
@@ -127,24 +113,22 @@ impl Connection {
     fn find_request_behind(
         &mut self,
         reads: &mut WaitingReads,
-        blocked: &BlockedCommand,
+        is_blocking: bool,
         engine: &Engine,
     ) -> Option<Range<usize>> {
-        let is_blocking = blocked.keys().any(|key| engine.rules.has_blocking_leases(key));
         let limits = RequestLimits { bulk_len_max: engine.tuning.bulk_len_max(), logged_in: true };
         loop {
             let first = &self.input[self.consumed..];
-            if reads.request_len > 0
-                && reads.delayed_len == 0
-                && first[reads.len..].starts_with(&first[..reads.request_len])
-            {
+            if reads.request_len > 0 && first[reads.len..].starts_with(&first[..reads.request_len]) {
+                // One caller does not need the same key twice at once, so these are several callers.
+                self.session.leases.is_shared = true;
                 reads.len += reads.request_len;
                 self.parser.begin();
                 continue;
             }
-            let start = self.consumed + reads.len + reads.delayed_len;
+            let start = self.consumed + reads.len;
             if let Some(write) = self.early_write_at(start) {
-                reads.delayed_len += write.request_len;
+                reads.len += write.request_len;
                 continue;
             }
             match self.parser.parse(&self.input, start, limits) {
@@ -155,29 +139,17 @@ impl Connection {
                     self.consumed_before += (end - start) as u64;
                     self.consumed = end;
                 }
-                Ok(Parsed::Empty { end }) if reads.delayed_len == 0 => reads.len = end - self.consumed,
-                Ok(Parsed::Empty { end }) => reads.delayed_len += end - start,
+                Ok(Parsed::Empty { end }) => reads.len += end - start,
                 Ok(Parsed::Incomplete { .. }) => return None,
-                Ok(Parsed::Request { end }) if is_blocking && reads.delayed_len < DELAYED_BYTES_MAX => {
-                    match overtaken(RequestWords { buffer: &self.input[start..], spans: self.parser.words() }, blocked)
-                    {
-                        Overtaken::Barrier if !reads.is_in_transaction => return Some(start..end),
-                        Overtaken::WideBarrier if reads.delayed_len == 0 && blocked.info.lock_keys.is_one() => {
-                            return Some(start..end);
-                        }
-                        Overtaken::Barrier | Overtaken::WideBarrier => {
-                            self.parser.begin();
-                            return Some(start..start);
-                        }
-                        Overtaken::BeginsTransaction => reads.is_in_transaction = true,
-                        Overtaken::EndsTransaction => reads.is_in_transaction = false,
-                        Overtaken::Harmless => {}
+                Ok(Parsed::Request { end }) => {
+                    let words = RequestWords { buffer: &self.input[start..], spans: self.parser.words() };
+                    if !(is_blocking && reads.len < DELAYED_BYTES_MAX && lease_order::is_read(words)) {
+                        return Some(start..end);
                     }
-                    reads.delayed_len += end - start;
+                    reads.len += end - start;
                 }
-                Ok(Parsed::Request { end }) if !reads.is_in_transaction => return Some(start..end),
                 // The request gets its reply, or the error, when it runs.
-                Ok(Parsed::Request { .. } | Parsed::Inline { .. }) | Err(_) => {
+                Ok(Parsed::Inline { .. }) | Err(_) => {
                     self.parser.begin();
                     return Some(start..start);
                 }
@@ -186,18 +158,17 @@ impl Connection {
         }
     }
 
-    /// Runs the request in this part of the input before the reads in front of it, if it writes their key. Its words are
-    /// in the parser.
+    /// Runs the request in this part of the input before the reads in front of it, if it is the connection's own fill. Its
+    /// words are in the parser.
     fn run_early(
         &mut self,
-        blocked: &BlockedCommand,
         request: Range<usize>,
         engine: &Engine,
         scratch: &mut WorkerScratch,
         pass: &mut BarrierPass<'_>,
     ) -> Option<EarlyWrite> {
         let words = RequestWords { buffer: &self.input[request.start..], spans: self.parser.words() };
-        if words.is_empty() || pass.is_busy() || !may_overtake_reads(words, blocked, &self.session, engine) {
+        if words.is_empty() || pass.is_busy() || !lease_order::is_own_fill(words, &self.session, engine) {
             return None;
         }
         scratch.batch.begin_range(&self.session);
@@ -235,25 +206,16 @@ impl Connection {
         // The parser may be in the middle of a request behind them.
         self.parser.begin();
         if !reads.is_over {
-            match self.session.pending.blocked() {
-                // The key has been loaded, or this client has got the lease. The repeats read it, or wait for that.
-                Some(blocked) if blocked.is_served() => return true,
-                Some(_) if self.session.is_blocked(engine.clock.steady_ms()) => {
-                    self.waiting_reads = Some(reads);
-                    return true;
-                }
-                // The first read has waited long enough, and so have the others.
-                _ => reads.is_over = true,
-            }
-            if self.session.leases.sharing == Sharing::Unknown {
-                self.session.leases.sharing = Sharing::Exclusive;
-            }
+            // The first read may get its reply. The others then find the value, or wait for their own turn.
+            return true;
         }
+        let end = self.consumed + reads.len;
         self.session.leases.may_await = false;
-        let used = self.run_all(&input[self.consumed..self.consumed + reads.len], engine, scratch, pass);
+        if self.pass_early_writes(input, engine, scratch, pass) && self.consumed < end {
+            self.consumed += self.run_all(&input[self.consumed..end], engine, scratch, pass);
+        }
         self.session.leases.may_await = true;
-        self.consumed += used;
-        reads.len -= used;
+        reads.len = end.saturating_sub(self.consumed);
         if reads.len > 0 {
             self.waiting_reads = Some(reads);
             return false;

@@ -100,8 +100,7 @@ fn a_lease_ends_with_its_primary_and_works_through_forwarding() {
     drop(loader);
     waiter.expect("nil");
     waiter.check("SET slow:{hot:1} v", "OK");
-    // That also holds if it disconnects before reading the reply. A waiting read gets the value that its own connection
-    // sets.
+    // That also holds if it disconnects before reading the reply. A write that is no fill stays behind a waiting read.
     waiter.check("DEL slow:{hot:1}", "1");
     cluster.client(gateway).send("GET slow:{hot:1}");
     let is_third =
@@ -113,7 +112,7 @@ fn a_lease_ends_with_its_primary_and_works_through_forwarding() {
     other.send("GET slow:{hot:1}");
     cluster.wait_until("the read is forwarded", |cluster| forwarded(cluster, gateway) > before);
     other.send("SET slow:{hot:1} w");
-    other.expect("w");
+    other.expect("nil");
     other.expect("OK");
     let stats = waiter.text("CACHE.STATS slow:");
     assert!(!stats.contains(r#""waits", 0"#), "{stats}");
@@ -167,6 +166,28 @@ fn callers_that_share_a_connection_to_any_node_load_a_key_once() {
     (1..CALLERS).for_each(|_| shared.expect("old"));
     shared.check("SET hot:page new", "OK");
     shared.check("GET hot:page", "new");
+}
+
+#[test]
+fn forwarded_reads_keep_their_order_and_their_nils_count() {
+    let _turn = side_by_side();
+    let rule = ("--rule", "hot: lease on lease-mget on lease-wait 10m lease-time 10m");
+    let cluster = Cluster::start(3, &[("--cluster-replicas", "0"), ("--routing", "auto"), rule]);
+    cluster.wait_until_healthy();
+    let primary = cluster.primary_of("{a}");
+    let mut holder = cluster.client(primary);
+    let mut late = cluster.client((primary + 1) % 3);
+    holder.check("MGET hot:{a}1 hot:{a}2 hot:{a}3", "[nil, nil, nil]");
+    late.send_raw(
+        "GET hot:{a}1\r\nINCR hot:{a}1\r\nMGET hot:{a}1 hot:{a}2\r\nINCR hot:{a}2\r\nGET hot:{a}3\r\nPING\r\n",
+    );
+    ["nil", "1", r#"["1", nil]"#, "1", "nil", "PONG"].iter().for_each(|reply| late.expect(reply));
+    let has_all = |cluster: &Cluster| cluster.client(primary).text("CACHE.STATS hot:").contains(r#""misses", 3,"#);
+    cluster.wait_until("the primary knows of the nils", has_all);
+    holder.check("SET hot:{a}3 old EX 300", "OK");
+    holder.check("DEL hot:{a}3", "1");
+    late.check("SET hot:{a}3 old EX 300", "OK");
+    holder.check_matches("CACHE.STATS hot:", r#"*"doubtful_writes", 1*"#);
 }
 
 /// How many commands a node has forwarded.

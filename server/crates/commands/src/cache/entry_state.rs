@@ -23,5 +23,5 @@ pub(super) fn look_up(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, stated: impl 
 /// When the stale value of a key may be served, if a client has loaded it.
 pub(super) fn stale_use(cx: &Ctx<'_>, key: Key<'_>, policy: &RulePolicy) -> StaleUse {
     let age_ms = freshness::stale_for_ms(cx, key, policy);
-    age_ms.map(|age_ms| policy.stale_use(age_ms, StatedTimes::default())).unwrap_or_default()
+    age_ms.map(|age_ms| policy.stale_use_by_clients(age_ms)).unwrap_or_default()
 }

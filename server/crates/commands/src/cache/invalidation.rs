@@ -34,7 +34,7 @@ pub const SET: Command = Command {
     summary: "Sets a key with tags.",
     complexity: "O(N) for N tags",
     args: &[key("key", KeyAccess::Update), text("value"), EXPIRATION, RETENTION, TAGS],
-    flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::STRING),
+    flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::STRING).union(Flags::FILLS),
     spec_flags: KeySpecFlags::Flags(&["RW", "update"]),
     ..CACHE
 };

@@ -27,7 +27,7 @@ pub const FILL: Command = Command {
     run: fill,
     summary: "Sets a key under the lease with this token, unless the key was set, deleted or leased again since.",
     args: &[key("key", KeyAccess::Update), int("token"), text("value"), EXPIRATION, RETENTION, TAGS],
-    flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::STRING),
+    flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::STRING).union(Flags::FILLS),
     sites: SiteEffect::Fill,
     ..CACHE
 };
@@ -48,7 +48,7 @@ pub const ABSENT: Command = Command {
     run: absent,
     summary: "Records that a key does not exist at the origin: sets it to its rule's absent-value.",
     args: &[key("key", KeyAccess::Update), EXPIRATION],
-    flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::STRING),
+    flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::STRING).union(Flags::FILLS),
     spec_flags: KeySpecFlags::Flags(&["RW", "update"]),
     sites: SiteEffect::Fill,
     ..CACHE

@@ -1,24 +1,27 @@
 //! Reads under a rule: misses, leases, stale values and early refresh.
 
 use super::view::{ValueView, WholeString};
-use super::{BlockedOn, BlockingWait, Ctx, ErrorReply, Outcome, Reply, entry_state, freshness, read_through};
+use super::write::with_lease;
+use super::{Args, BlockedOn, BlockingWait, Ctx, ErrorReply, Outcome, Reply, entry_state, freshness, read_through};
 use larder_base::cache_meta::CacheMeta;
 use larder_engine::cache::Rules;
 use larder_engine::context::REPLIED;
-use larder_engine::key_watchers::LeaseAnswer;
-use larder_engine::peer_reply::{GRANTED, LEASED};
-use larder_engine::session::Sharing;
+use larder_engine::peer_reply::{GRANTED, KEYS_LEASED, LEASED};
+use larder_engine::session::SessionKind;
 use larder_operations::blocked_commands::BlockOnKeys;
 use larder_operations::key_events::EmitEvents;
 use larder_operations::loads::{self, admit_next_load};
 use larder_rules::early_refresh::is_too_early_to_refresh;
-use larder_rules::{EntryState, LeaseDecision, LeaseRequest, LoadLease, Rule, StaleUse, StatedTimes, lease_wait};
+use larder_rules::lease::Sharing;
+use larder_rules::{
+    EntryState, LeaseDecision, LeaseRequest, LoadLease, Rule, RulePolicy, StaleUse, StatedTimes, lease_wait,
+};
 use larder_store::{CacheEntry, Key};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
-/// How long a `GET` waits for a lease that its own connection holds, to find out whether callers share the connection.
-const SHARING_TEST_MS: u64 = 20;
+/// The longest chain of clients that wait for each other in which a cycle is found.
+const WAIT_CHAIN_MAX: usize = 8;
 
 /// The most keys that one `MGET` waits for.
 const AWAITED_KEYS_MAX: usize = 128;
@@ -33,6 +36,12 @@ pub fn get(cx: &mut Ctx<'_>, key: Key<'_>) -> Outcome {
 pub fn get_view(cx: &mut Ctx<'_>, key: Key<'_>, view: &impl ValueView) -> Outcome {
     if let Some(source) = read_through::source_of(cx, key) {
         return read_through::get(cx, key, &source, view);
+    }
+    if cx.session.kind == SessionKind::Proxy
+        && with_lease(cx, key, |lease, _| lease.has_outdated_value()) == Some(true)
+        && let Some(rule) = cx.engine.rules.find(key.bytes)
+    {
+        return get_or_lease(cx, key, &rule, false, view);
     }
     let now = cx.now_ms();
     if let Some(entry) = cx.store.get(key) {
@@ -125,7 +134,8 @@ pub fn get_many(
 /// Lets an `MGET` wait for those of its keys that other clients are loading. It takes no lease before, so two commands
 /// never wait for each other. `None` if it can be answered now.
 fn wait_for_many(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Option<Outcome> {
-    let (mut awaited, mut timeout_ms) = (Vec::new(), 0);
+    let mut awaited = Vec::new();
+    let mut wait = LeaseWait { retry_ms: u64::MAX, timeout_ms: 0 };
     for &key in keys {
         let Some(rule) = rule_with_mget_leases(cx, key) else { continue };
         if !may_wait(cx, key, &rule)
@@ -135,13 +145,11 @@ fn wait_for_many(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Option<Outcome> {
             continue;
         }
         let terms = lease_terms(cx, key, &rule, LeaseLookup { may_wait: true, ..LeaseLookup::WITHOUT_LEASE });
-        let (client_id, steady) = (cx.session.client.id, cx.engine.clock.steady_ms());
-        let wait = |lease: &mut LoadLease| lease.wait_ms(client_id, steady, &terms);
-        if let Some(Some(wait_ms)) =
-            cx.engine.key_watchers.with_lease(key.place.stripe(), cx.store.db(), key.bytes, wait)
-        {
+        let client_id = cx.session.client.id;
+        if let Some(Some(retry_ms)) = with_lease(cx, key, |lease, now_ms| lease.wait_ms(client_id, now_ms, &terms)) {
             rule.counts.waits.fetch_add(u64::from(cx.session.is_of_client()), Relaxed);
-            timeout_ms = timeout_ms.max(wait_ms);
+            wait.retry_ms = wait.retry_ms.min(retry_ms);
+            wait.timeout_ms = wait.timeout_ms.max(wait_budget_ms(cx, &rule));
             awaited.push(key);
         }
         if awaited.len() == AWAITED_KEYS_MAX {
@@ -150,9 +158,10 @@ fn wait_for_many(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Option<Outcome> {
     }
     match awaited.is_empty() {
         true => None,
-        // The other node asks again. The leases end that wait.
-        false if cx.session.is_forwarder() => Some(Err(ErrorReply::text("TRYAGAIN The key is being loaded"))),
-        false => Some(block_on_values(cx, &awaited, timeout_ms)),
+        false if cx.session.is_forwarder() => {
+            Some(Err(ErrorReply::owned(format!("{KEYS_LEASED} {}", wait.timeout_ms))))
+        }
+        false => Some(block_on_values(cx, &awaited, wait)),
     }
 }
 
@@ -166,11 +175,10 @@ fn reply_with_lease(cx: &mut Ctx<'_>, key: Key<'_>, view: &impl ValueView) -> bo
         let lookup = LeaseLookup { is_refresh, may_load: true, ..LeaseLookup::WITHOUT_LEASE };
         match request_lease(cx, key, &rule, lookup).verdict {
             LeaseDecision::Stale => reply_value(cx, key, ValueAge::Stale, view),
-            LeaseDecision::Granted => {
+            _ => {
                 cx.session.note_lease(key.place.hash);
                 reply_nil(cx, key);
             }
-            _ => reply_nil(cx, key),
         }
     }
     true
@@ -256,6 +264,12 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
     cx.store.notify_listener();
     let token = cx.engine.recent_invalidations.next_token();
     let mut terms = lease_terms(cx, key, rule, lookup);
+    if is_only_for_loads(cx, key, terms.stale)
+        && with_lease(cx, key, |lease, now_ms| lease.has_lapsed(now_ms)) == Some(true)
+    {
+        cx.store.remove_stale(key);
+        terms.stale = StaleUse::default();
+    }
     terms.token = token;
     let starts = |limit| counts.loads.try_start(token, steady + terms.lease_ms, limit, steady);
     // With an open circuit breaker, clients that can be served stale get no lease.
@@ -264,10 +278,13 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
     terms.stale.while_loading |= is_held_back;
     terms.is_busy = is_held_back || lookup.may_load && !policy.origin_concurrency.is_none_or(starts);
     let (stripe, db, client_id) = (key.place.stripe(), cx.store.db(), cx.session.client.id);
-    let LeaseAnswer { decision: verdict, has_lapsed, has_timed_out } =
-        cx.engine.key_watchers.request_lease(stripe, db, key.bytes, client_id, steady, &terms);
-    if has_timed_out && terms.load_ms_max > 0 {
-        counts.wait_bounds.record_timeout();
+    cx.store.report_changes(key);
+    let (verdict, has_lapsed) = cx.engine.key_watchers.with_lease_or_new(stripe, db, key.bytes, steady, |lease| {
+        let failed_loads = lease.failed_loads();
+        (lease.request(client_id, steady, &terms), lease.failed_loads() > failed_loads)
+    });
+    if !matches!(verdict, LeaseDecision::Wait(_)) {
+        cx.session.client.awaited_holder.store(0, Relaxed);
     }
     if has_lapsed {
         counts.expired.fetch_add(1, Relaxed);
@@ -281,7 +298,6 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
     let outcome = LookupOutcome { verdict, token, has_stale: terms.stale.while_loading };
     let count = match verdict {
         LeaseDecision::Granted => {
-            cx.store.report_changes(key);
             cx.session.client.add_lease(stripe, db, key.bytes);
             if let Some(limit) = policy.circuit_breaker {
                 counts.breaker.record_attempt(limit, terms.back_off_ms, steady);
@@ -293,8 +309,8 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
         }
         LeaseDecision::Stale if is_fresh => return outcome,
         LeaseDecision::Stale => &counts.stale,
-        // The forwarding node repeats the request, so it is not counted.
-        LeaseDecision::Wait(_) | LeaseDecision::WaitForOtherLoad(_) if cx.session.is_forwarder() => return outcome,
+        // A request that is repeated for its client is not counted again.
+        LeaseDecision::Wait(_) | LeaseDecision::WaitForOtherLoad(_) if !cx.session.is_of_client() => return outcome,
         LeaseDecision::Wait(_) => &counts.waits,
         LeaseDecision::WaitForOtherLoad(_) => {
             counts.waits.fetch_add(1, Relaxed);
@@ -336,30 +352,68 @@ fn record_failed_load(rule: &Rule, steady: u64) {
 /// What the rule allows for this request. The caller fills in the token.
 fn lease_terms(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule, lookup: LeaseLookup) -> LeaseRequest {
     let policy = &rule.policy;
-    let wait_ms = if lookup.may_wait { lease_wait(policy).as_millis() as u64 } else { 0 };
-    let own_wait_ms = match cx.session.leases.sharing {
-        _ if lookup.by_token || cx.session.is_forwarder() => u64::MAX,
-        Sharing::Shared => u64::MAX,
-        Sharing::Unknown => SHARING_TEST_MS,
-        Sharing::Exclusive => 0,
-    };
+    let stale = if lookup.is_refresh { StaleUse::ALWAYS } else { entry_state::stale_use(cx, key, policy) };
+    let waits_here = lookup.may_wait && !lookup.by_token && !stale.while_loading && !cx.session.is_forwarder();
+    // Times and limits that the user has set are kept.
+    let may_be_abandoned = is_only_for_loads(cx, key, stale)
+        && policy.lease_time == RulePolicy::default().lease_time
+        && policy.origin_concurrency.is_none();
     LeaseRequest {
         token: 0,
         by_token: lookup.by_token,
         lease_ms: lookup.load_ms_max.unwrap_or(policy.lease_time.as_millis() as u64),
         back_off_ms: policy.back_off.as_millis() as u64,
-        wait_ms,
-        own_wait_ms: own_wait_ms.min(wait_ms),
-        load_ms_max: rule.counts.wait_bounds.load_ms_max(wait_ms, cx.engine.clock.steady_ms()),
-        stale: if lookup.is_refresh { StaleUse::ALWAYS } else { entry_state::stale_use(cx, key, policy) },
+        rule_id: Arc::as_ptr(&rule.counts).addr(),
+        wait_ms: lease_wait(policy).as_millis() as u64,
+        is_gradual: policy.releases_gradually() || waits_here && closes_cycle(cx, key),
+        may_wait: lookup.may_wait,
+        sharing: match () {
+            () if cx.session.is_forwarder() => Sharing::Forwarded,
+            () if cx.session.leases.is_shared || policy.lease_blocking => Sharing::Shared,
+            () => Sharing::Exclusive,
+        },
+        silence_ms_max: if may_be_abandoned { rule.counts.silence_ms_max() } else { u64::MAX },
+        stale,
         may_load: lookup.may_load,
         is_busy: false,
     }
 }
 
+/// Whether the key has a value past its TTL that may only be served while a client loads the next.
+fn is_only_for_loads(cx: &Ctx<'_>, key: Key<'_>, stale: StaleUse) -> bool {
+    stale.while_loading && !stale.if_error && cx.store.entry(key).is_none()
+}
+
+/// Notes that the client is about to wait for the holder of a key's lease. Returns whether that one waits for the client,
+/// directly or through others. Unless callers share these connections, none of them will set its key.
+fn closes_cycle(cx: &Ctx<'_>, key: Key<'_>) -> bool {
+    let client = &cx.session.client;
+    let holder = with_lease(cx, key, |lease, _| lease.holder()).flatten().filter(|holder| *holder != client.id);
+    client.awaited_holder.store(holder.unwrap_or(0), SeqCst);
+    let awaited_by = |id: &u64| Some(cx.engine.clients.get(*id)?.awaited_holder.load(SeqCst));
+    std::iter::successors(holder, awaited_by).take(WAIT_CHAIN_MAX).any(|id| id == client.id)
+}
+
+/// `CLUSTER MISSED key`: another node has ended a client's wait for the key with nil.
+pub fn count_nil_of_node(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let key = args.key()?;
+    if let Some(rule) = cx.engine.rules.find(key.bytes).filter(|rule| rule.policy.lease) {
+        let terms = lease_terms(cx, key, &rule, LeaseLookup { may_load: true, ..LeaseLookup::WITHOUT_LEASE });
+        let terms = LeaseRequest { token: cx.engine.recent_invalidations.next_token(), ..terms };
+        let now_ms = cx.engine.clock.steady_ms();
+        cx.store.report_changes(key);
+        let count = |lease: &mut LoadLease| lease.count_nil(cx.session.client.id, now_ms, &terms);
+        cx.engine.key_watchers.with_lease_or_new(key.place.stripe(), cx.store.db(), key.bytes, now_ms, count);
+        rule.counts.misses.fetch_add(1, Relaxed);
+    }
+    cx.reply.ok();
+    REPLIED
+}
+
 /// Whether a stale value may be served when the key cannot be loaded.
 pub(super) fn has_stale_if_error(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule) -> bool {
-    entry_state::stale_use(cx, key, &rule.policy).if_error
+    let stale = entry_state::stale_use(cx, key, &rule.policy);
+    stale.if_error || stale.while_loading && cx.store.entry(key).is_some()
 }
 
 /// Ends the lease with this token, as its holder could not load the key. Returns whether the lease was valid.
@@ -386,51 +440,65 @@ fn get_or_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, is_fresh: bool, vie
     let may_wait = may_wait(cx, key, rule);
     if cx.session.leases.granted_in_read == key.place.hash {
         // One caller does not need the same key twice at once, so these are several callers.
-        cx.session.leases.sharing = Sharing::Shared;
+        cx.session.leases.is_shared = true;
     }
     let lookup = LeaseLookup { is_refresh: is_fresh, may_wait, may_load: true, by_token: false, load_ms_max: None };
     let LookupOutcome { verdict, token, .. } = request_lease(cx, key, rule, lookup);
     match verdict {
         LeaseDecision::Stale if !is_fresh => reply_value(cx, key, ValueAge::Stale, view),
         LeaseDecision::Stale => reply_value(cx, key, ValueAge::Fresh, view),
-        LeaseDecision::Wait(for_ms) | LeaseDecision::WaitForOtherLoad(for_ms) if cx.session.is_forwarder() => {
-            return Err(ErrorReply::owned(format!("{LEASED} {for_ms}")));
+        LeaseDecision::Wait(_) | LeaseDecision::WaitForOtherLoad(_) if cx.session.is_forwarder() => {
+            return Err(ErrorReply::owned(format!("{LEASED} {}", wait_budget_ms(cx, rule))));
         }
-        verdict @ (LeaseDecision::Wait(for_ms) | LeaseDecision::WaitForOtherLoad(for_ms)) => {
-            if verdict == LeaseDecision::WaitForOtherLoad(for_ms) {
+        verdict @ (LeaseDecision::Wait(retry_ms) | LeaseDecision::WaitForOtherLoad(retry_ms)) => {
+            if verdict == LeaseDecision::WaitForOtherLoad(retry_ms) {
                 rule.counts.loads.enqueue((key.place.stripe(), cx.store.db(), key.bytes.into()));
             }
-            return block_on_values(cx, &[key], for_ms);
+            return block_on_values(cx, &[key], LeaseWait { retry_ms, timeout_ms: wait_budget_ms(cx, rule) });
         }
-        LeaseDecision::Granted if cx.session.is_forwarder() => {
+        LeaseDecision::Granted | LeaseDecision::Nil if cx.session.is_forwarder() => {
             cx.event_miss(key);
             cx.reply.error(&ErrorReply::owned(format!("{GRANTED} {token}")));
         }
-        LeaseDecision::Granted => {
+        LeaseDecision::Granted | LeaseDecision::Nil => {
             cx.session.note_lease(key.place.hash);
             reply_nil(cx, key);
         }
-        LeaseDecision::Nil => reply_nil(cx, key),
     }
     REPLIED
 }
 
-fn block_on_values(cx: &mut Ctx<'_>, keys: &[Key<'_>], timeout_ms: u64) -> Outcome {
+/// When a waiting read asks its leases again, and when it stops waiting.
+#[derive(Clone, Copy)]
+struct LeaseWait {
+    retry_ms: u64,
+    timeout_ms: u64,
+}
+
+fn block_on_values(cx: &mut Ctx<'_>, keys: &[Key<'_>], wait: LeaseWait) -> Outcome {
     cx.block_on_keys(BlockingWait {
-        retry_ms: None,
+        retry_ms: Some(wait.retry_ms),
         keys,
         blocked_on: BlockedOn::Value,
-        timeout_ms: Some(timeout_ms),
+        timeout_ms: Some(wait.timeout_ms),
         timeout_reply: Reply::null,
         words: None,
     })
+}
+
+/// What the connection's earlier waits have left of the rule's `lease-wait`.
+fn wait_budget_ms(cx: &Ctx<'_>, rule: &Rule) -> u64 {
+    let spent_ms =
+        cx.session.leases.waiting_since_ms.map_or(0, |since| cx.engine.clock.steady_ms().saturating_sub(since));
+    (lease_wait(&rule.policy).as_millis() as u64).saturating_sub(spent_ms)
 }
 
 /// Whether a read may wait for a lease. A forwarding node decides that itself for its clients.
 fn may_wait(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule) -> bool {
     let session = &cx.session;
     let delays_nothing = || session.may_wait_for(key.place.hash) && is_last_or_repeated(cx, key);
-    session.is_forwarder() || session.leases.may_await && (rule.policy.lease_blocking || delays_nothing())
+    session.is_forwarder()
+        || session.leases.may_await && wait_budget_ms(cx, rule) > 0 && (rule.policy.lease_blocking || delays_nothing())
 }
 
 /// Whether nothing has arrived behind the request, or something that probably names the same key. A wait then is worth

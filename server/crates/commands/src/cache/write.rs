@@ -3,8 +3,10 @@
 use super::Ctx;
 use larder_base::cache_meta::CacheMeta;
 use larder_base::stamp::{Stamp, Version};
+use larder_engine::key_watchers;
 use larder_operations::loads;
-use larder_rules::lease::DOUBTFUL_TTL_MS;
+use larder_rules::key_uses::KeyUse;
+use larder_rules::lease::{DOUBTFUL_TTL_MS, ShortenedTtl};
 use larder_rules::{LeasedWrite, LoadLease, Rule, RulePolicy, SiteMode};
 use larder_store::{CacheEntry, Key, NewValue, WriteTime};
 use std::sync::atomic::Ordering::Relaxed;
@@ -56,7 +58,7 @@ pub enum ExpirySpec {
     Relative,
     /// As a point in time, or unchanged (`KEEPTTL`). The rule leaves it alone.
     Absolute,
-    /// Together with a condition, as for locks (`SET NX`). No rule applies.
+    /// Together with a condition, as for locks (`SET NX`). The value is fresh until then.
     Conditional,
 }
 
@@ -94,7 +96,10 @@ pub fn retention_of(
 
 /// Sets the expiry of an existing key, as its rule says. Returns the resulting time.
 pub fn set_expiry(cx: &mut Ctx<'_>, key: Key<'_>, until: u64, spec: ExpirySpec) -> u64 {
-    let retention = retention_of(cx, key, None, Some(until), spec);
+    // Plain writes under the rule store their time. Other strings are counters or locks.
+    let is_exempt = |entry: CacheEntry<'_>| entry.object().is_none() && entry.write_time().is_none();
+    let is_exempt = cx.engine.rules.has_any() && cx.store.entry(key).is_some_and(is_exempt);
+    let retention = retention_of(cx, key, None, Some(until), if is_exempt { ExpirySpec::Conditional } else { spec });
     cx.store.set_expiry(key, retention.expiry_ms);
     retention.apply(cx, key);
     retention.expiry_ms.unwrap_or(until)
@@ -111,10 +116,6 @@ fn retention_by_rule(
     // A value that has already expired is a deletion.
     let is_stored = until.is_none_or(|until| until > cx.now_ms());
     let leased = value.filter(|_| is_stored).and_then(|value| write_under_lease(cx, key, value.is_verified));
-    if value.is_none() && is_doubtful(cx, key) {
-        let current = cx.store.entry(key).and_then(CacheEntry::expiry);
-        return Retention::without_rule(until.into_iter().chain(current).min());
-    }
     let value = value.map(|value| value.bytes);
     let retention =
         cx.engine.rules.with_rule(key.bytes, |rule| apply_rule(rule, cx, key, (value, leased), until, spec));
@@ -130,7 +131,9 @@ fn apply_rule(
     spec: ExpirySpec,
 ) -> Retention {
     let (policy, now) = (&rule.policy, cx.now_ms());
-    let is_marker = value.is_some_and(|value| policy.is_marker(value));
+    // A negative entry stays one when it gets another TTL.
+    let is_negative = || cx.store.entry(key).is_some_and(|entry| entry.cache_meta().is_negative());
+    let is_marker = policy.negative_ttl.is_some() && value.map_or_else(is_negative, |value| policy.is_marker(value));
     if cx.session.is_primary() {
         return match is_marker && until.is_some() {
             true => {
@@ -140,9 +143,11 @@ fn apply_rule(
         };
     }
     let took_ms = leased.and_then(|leased| leased.took_ms);
-    if let Some((took_ms, leased)) = took_ms.zip(leased) {
-        rule.counts.breaker.record_success();
-        rule.counts.wait_bounds.record_load(took_ms, leased.waits, cx.engine.clock.steady_ms());
+    if let Some(took_ms) = took_ms {
+        rule.counts.record_fill(took_ms);
+    }
+    if (policy.lease || policy.ttl_jitter > 0) && KeyUse::is_session_name(key.bytes) {
+        warn_of(rule, KeyUse::Session);
     }
     if value.is_some()
         && let Some(took) = took_ms.or_else(|| cx.store.load_ms(key).map(u64::from))
@@ -150,22 +155,34 @@ fn apply_rule(
         rule.counts.loaded.fetch_add(1, Relaxed);
         rule.counts.load_ms.fetch_add(took, Relaxed);
     }
+    let is_doubtful = policy.shorten_doubtful && leased.is_some_and(|leased| leased.is_doubtful);
     // A marker is no lock. Django's `get_or_set` writes it with `NX`.
     if spec == ExpirySpec::Conditional && !is_marker {
-        return Retention::without_rule(until);
+        let is_new = value.is_some() && policy.lease && cx.store.entry(key).is_none();
+        let is_fill = is_new && leased.is_some_and(|leased| leased.answers_nil);
+        if is_new && !is_fill {
+            warn_of(rule, KeyUse::Lock);
+        } else if is_fill && (policy.ttl_jitter > 0 || policy.soft_ttl.is_some() || policy.early_refresh > 0.0) {
+            warn_of(rule, KeyUse::ConditionalFill);
+        }
+        let grace_ms = if is_fill && !is_doubtful { policy.grace_ms(0) } else { 0 };
+        return Retention { meta: CacheMeta::new(grace_ms, 0), ..Retention::without_rule(until) };
     }
-    if leased.is_some_and(|leased| leased.is_doubtful) {
+    let negative_until = policy.negative_ttl.filter(|_| is_marker).map(|ttl| now + millis(ttl));
+    if is_doubtful && let Some(requested_ms) = until.into_iter().chain(negative_until).min() {
         rule.counts.doubtful.fetch_add(1, Relaxed);
-        return Retention::without_rule(Some(until.unwrap_or(u64::MAX).min(now + DOUBTFUL_TTL_MS)));
+        let expiry_ms = requested_ms.min(now + DOUBTFUL_TTL_MS);
+        with_lease(cx, key, |lease, _| lease.replace_shortened(Some(ShortenedTtl { expiry_ms, requested_ms })));
+        let meta = if is_marker { CacheMeta::negative() } else { CacheMeta::default() };
+        return Retention { meta, ..Retention::without_rule(Some(expiry_ms)) };
     }
     let is_relative = spec == ExpirySpec::Relative;
     let expiry_ms = until.map(|until| if is_relative { add_jitter(until, now, policy) } else { until });
     if expiry_ms != until {
         rule.counts.ttls_shortened.fetch_add(1, Relaxed);
     }
-    if is_marker && let Some(ttl) = policy.negative_ttl {
-        rule.counts.absent_set.fetch_add(1, Relaxed);
-        let until = now + millis(ttl);
+    if let Some(until) = negative_until {
+        rule.counts.absent_set.fetch_add(u64::from(value.is_some()), Relaxed);
         // A negative entry has nothing to serve stale.
         return Retention {
             expiry_ms: Some(expiry_ms.map_or(until, |expiry_ms| expiry_ms.min(until))),
@@ -181,27 +198,66 @@ fn apply_rule(
 
 /// How a value is kept that expires at `expiry_ms`, if ever, and took `cost_ms` to load.
 fn retention_until(expiry_ms: Option<u64>, policy: &RulePolicy, now: u64, cost_ms: u64) -> Retention {
-    // Without any TTL, the value never becomes stale and needs nothing of this.
-    let has_write_time = expiry_ms.is_some() || policy.soft_ttl.is_some();
+    // A value without a TTL needs the time for a soft TTL, and so that the rule applies to a later `EXPIRE`.
+    let has_write_time =
+        expiry_ms.is_some() || policy.soft_ttl.is_some() || policy.ttl_jitter > 0 || !policy.stale_time_max().is_zero();
     let grace_ms = expiry_ms.map_or(0, |expiry| policy.grace_ms(expiry.saturating_sub(now)));
     let meta = if has_write_time { CacheMeta::new(grace_ms, cost_ms) } else { CacheMeta::default() };
     Retention { expiry_ms, meta, has_write_time, has_version: policy.sites == Some(SiteMode::Replicate) }
 }
 
-/// Asks the lease of a key, if it has one.
-fn with_lease(cx: &Ctx<'_>, key: Key<'_>, ask: fn(&LoadLease, u64) -> bool) -> bool {
-    let ask = |lease: &mut LoadLease| ask(lease, cx.engine.clock.steady_ms());
-    cx.store.reports_changes(key)
-        && cx.engine.key_watchers.with_lease(key.place.stripe(), cx.store.db(), key.bytes, ask) == Some(true)
+/// Logs a use of keys that does not suit their rule, once.
+fn warn_of(rule: &Rule, seen: KeyUse) {
+    if rule.counts.uses.note(seen) {
+        tracing::warn!(rule = %rule.prefix.escape_ascii(), "{}", seen.warning());
+    }
 }
 
-/// Whether the value of a key may have been read before an invalidation, so that it must keep its short TTL.
-pub fn is_doubtful(cx: &Ctx<'_>, key: Key<'_>) -> bool {
-    with_lease(cx, key, LoadLease::has_doubtful_value)
+/// Takes back what a rule has done to a value that has just been incremented. Returns its expiry if that has changed, which
+/// the caller replicates.
+#[inline]
+pub fn exempt_counter(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<u64> {
+    if cx.engine.rules.has_any() { exempt_counter_from_rule(cx, key) } else { None }
 }
 
-/// Whether a conditional write such as `SET NX` answers a nil that a rule has given. It is then a load like any other, and
-/// replaces a value that the reader did not get.
+#[inline(never)]
+fn exempt_counter_from_rule(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<u64> {
+    let warn = |rule: &Rule| (rule.policy.lease || rule.policy.ttl_jitter > 0).then(|| warn_of(rule, KeyUse::Counter));
+    cx.engine.rules.with_rule(key.bytes, |rule| warn(rule))??;
+    cx.store.clear_write_time(key);
+    let (expiry, meta) = cx.store.entry(key).map(|entry| (entry.expiry(), entry.cache_meta()))?;
+    let shortened = with_lease(cx, key, |lease, _| lease.replace_shortened(None)).flatten();
+    let requested = shortened.filter(|ttl| Some(ttl.expiry_ms) == expiry).map(|ttl| ttl.requested_ms);
+    if requested.is_some() || meta != CacheMeta::default() {
+        cx.store.set_expiry(key, requested.or(expiry));
+    }
+    requested
+}
+
+/// Runs a closure with the lease of a key and the time, if there is a lease.
+pub(super) fn with_lease<R>(cx: &Ctx<'_>, key: Key<'_>, run: impl FnOnce(&mut LoadLease, u64) -> R) -> Option<R> {
+    if !cx.store.reports_changes(key) {
+        return None;
+    }
+    let run = |lease: &mut LoadLease| run(lease, cx.engine.clock.steady_ms());
+    cx.engine.key_watchers.with_lease(key.place.stripe(), cx.store.db(), key.bytes, run)
+}
+
+/// Tells the lease of a key that a write with `NX` has found a value. If its client was asked to replace that value, it has
+/// no way to, so the value stays fresh until its TTL ends.
+pub fn note_refused_fill(cx: &mut Ctx<'_>, key: Key<'_>) {
+    if !cx.store.reports_changes(key) {
+        return;
+    }
+    cx.store.notify_listener();
+    if let Some((token, true)) = with_lease(cx, key, |lease, now_ms| (lease.token(), lease.write_refused(now_ms))) {
+        cx.store.clear_write_time(key);
+        token.iter().for_each(|token| loads::end(cx.engine, key.bytes, *token));
+        key_watchers::mark_ready(key.place.stripe(), cx.store.db(), key.bytes);
+    }
+}
+
+/// Whether a write answers a nil that a rule has given.
 pub fn answers_lease(cx: &mut Ctx<'_>, key: Key<'_>) -> bool {
     if !cx.store.reports_changes(key) || cx.session.is_primary() {
         return false;
@@ -209,7 +265,8 @@ pub fn answers_lease(cx: &mut Ctx<'_>, key: Key<'_>) -> bool {
     // An earlier command of a transaction may have written the key.
     cx.store.notify_listener();
     let is_missing = cx.store.peek(key).is_none();
-    with_lease(cx, key, if is_missing { LoadLease::has_open_loads } else { LoadLease::awaits_write })
+    let answers = if is_missing { LoadLease::has_open_loads } else { LoadLease::awaits_write };
+    with_lease(cx, key, |lease, now_ms| answers(lease, now_ms)) == Some(true)
 }
 
 /// Tells the lease of a key about a write.
@@ -223,8 +280,7 @@ fn write_under_lease(cx: &mut Ctx<'_>, key: Key<'_>, is_verified: bool) -> Optio
     if !is_verified {
         cx.session.leases.last_load = revoke_if_invalidated(cx, key, &[]).map(|token| (key.place.hash, token));
     }
-    let now_ms = cx.engine.clock.steady_ms();
-    cx.engine.key_watchers.write_under_lease(key.place.stripe(), cx.store.db(), key.bytes, is_verified, now_ms)
+    with_lease(cx, key, |lease, now_ms| lease.write(cx.session.client.id, now_ms, is_verified))
 }
 
 /// Ends the lease of a key if its prefix or one of these tags was invalidated after a client got nil. Otherwise returns

@@ -201,7 +201,7 @@ pub const PERSIST: Command = Command {
 
 fn persist(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
-    let expires = cx.store.access(key).is_some_and(|entry| entry.expiry().is_some()) && !cache::is_doubtful(cx, key);
+    let expires = cx.store.access(key).is_some_and(|entry| entry.expiry().is_some());
     if expires {
         cx.store.set_expiry(key, None);
         cx.event(EventClass::Generic, "persist", key.bytes);

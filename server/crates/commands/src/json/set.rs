@@ -66,12 +66,11 @@ impl<'a> Assignment<'a> {
     }
 
     fn set_root(self, cx: &mut Ctx<'_>, condition: Condition, event: &'static str) -> bool {
-        let is_fill = match condition {
-            Condition::Always => true,
-            Condition::IfMissing => cx.engine.rules.has_any() && cache::answers_lease(cx, self.key),
-            Condition::IfPresent => false,
-        };
+        let is_fill = condition == Condition::Always;
         if !is_fill && (self.content == KeyContent::Missing) != (condition == Condition::IfMissing) {
+            if condition == Condition::IfMissing {
+                cache::note_refused_fill(cx, self.key);
+            }
             return false;
         }
         if cx.engine.rules.has_any() {
@@ -157,6 +156,7 @@ pub(super) const SET: Command = Command {
     run: |cx, args| budgeted(cx, args, set),
     summary: "Sets the values at a path. Only the root path creates a key.",
     args: &[EDITED_KEY, PATH, text("value"), one_of("condition", &[token("nx", "NX"), token("xx", "XX")]).optional()],
+    flags: GROWS.flags.union(Flags::FILLS),
     ..GROWS
 };
 

@@ -15,7 +15,7 @@ pub const SET: Command = Command {
     summary: "Runs `set`, `add`, `replace`, `append`, `prepend`, `cas` or `ms`. The last argument is 1 if a line \
               ending followed the value. Returns the text for the memcached client.",
     args: &[key("key", KeyAccess::Update), text("command"), WORDS, text("value"), int("is-complete")],
-    flags: WRITES.union(Flags::STRING),
+    flags: WRITES.union(Flags::STRING).union(Flags::FILLS),
     spec_flags: KeySpecFlags::Flags(&["RW", "update"]),
     ..MEMCACHED
 };
@@ -235,18 +235,21 @@ fn store(cx: &mut Ctx<'_>, key: Key<'_>, value: &[u8], options: &StoreOptions) -
 
 fn try_store(cx: &mut Ctx<'_>, key: Key<'_>, value: &[u8], options: &StoreOptions) -> Result<StoreResult, ErrorReply> {
     let exists = cx.store.peek(key).is_some();
-    let is_lock = options.mode == StoreMode::Add && !cache::answers_lease(cx, key);
-    if is_lock {
+    let is_add = options.mode == StoreMode::Add;
+    if is_add && !cache::answers_lease(cx, key) {
         cache::refuse_lock(cx, key, value, expiry_of(options.exptime, cx.now_ms()))?;
     }
     let mut is_outdated = false;
     let is_refused = match options.mode {
-        StoreMode::Add => exists && is_lock,
+        StoreMode::Add => exists,
         StoreMode::Append | StoreMode::Prepend => !exists,
         StoreMode::Replace => !exists && options.cas.is_none(),
         StoreMode::Set => false,
     };
     if is_refused {
+        if is_add {
+            cache::note_refused_fill(cx, key);
+        }
         return Ok(StoreResult::NotStored);
     }
     refuse_collection(cx, key)?;
@@ -267,7 +270,10 @@ fn try_store(cx: &mut Ctx<'_>, key: Key<'_>, value: &[u8], options: &StoreOption
         StoreMode::Prepend => prepend(cx, key, value)?,
         StoreMode::Set | StoreMode::Add | StoreMode::Replace => {
             let until = expiry_of(options.exptime, cx.now_ms());
-            let mode = if is_lock { SetMode::Conditional } else { SetMode::Plain };
+            // A CAS value may be the token of a lease.
+            let is_leased = options.cas.is_some_and(|cas| cache::may_fill(cx, key, cas));
+            let is_conditional = options.mode != StoreMode::Set || options.cas.is_some() && exists && !is_leased;
+            let mode = if is_conditional { SetMode::Conditional } else { SetMode::Plain };
             string::set_with_rule(cx, key, value, (until, None), ExpiryOption::Unspecified, mode);
             if options.flags != 0 && cx.store.entry(key).is_some() {
                 set_flags(cx, key, options.flags);
@@ -486,6 +492,9 @@ fn add(
     cx.store.rewrite(key, NewValue::Set(text), expiry);
     cx.event(EventClass::String, "incrby", key.bytes);
     cx.replicate(&[b"SET", key.bytes, text, b"KEEPTTL"]);
+    if let Some(until) = cache::exempt_counter(cx, key) {
+        cx.replicate_expiry(key, until);
+    }
     if flags != 0 {
         set_flags(cx, key, flags);
     }

@@ -63,6 +63,10 @@ fn add(cx: &mut Ctx<'_>, key: Key<'_>, increment: i64) -> Outcome {
         Some(sum) => sum,
         None => add_and_rewrite(cx, key, increment)?,
     };
+    if let Some(until) = cache::exempt_counter(cx, key) {
+        cx.replicate_as_is();
+        cx.replicate_expiry(key, until);
+    }
     cx.event(EventClass::String, "incrby", key.bytes);
     cx.reply.int(sum);
     REPLIED
@@ -115,6 +119,9 @@ fn incrbyfloat(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     cx.event(EventClass::String, "incrbyfloat", key.bytes);
     // A replica's floating-point library may round the last digit differently, so the result is replicated.
     cx.replicate(&[b"SET", key.bytes, &text, b"KEEPTTL"]);
+    if let Some(until) = cache::exempt_counter(cx, key) {
+        cx.replicate_expiry(key, until);
+    }
     cx.reply.bulk(&text);
     REPLIED
 }

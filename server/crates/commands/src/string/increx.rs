@@ -69,6 +69,9 @@ fn increx(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         Number::Float(_) => (NewValue::Verbatim(&text), "incrbyfloat"),
     };
     cx.store.rewrite(key, value, before);
+    if let Some(until) = cache::exempt_counter(cx, key) {
+        cx.replicate_expiry(key, until);
+    }
     cx.event(EventClass::String, event, key.bytes);
     match (until, options.expiry) {
         (Some(until), _) => {

@@ -58,14 +58,14 @@ pub const MSET: Command = Command {
     complexity: "O(N) for N keys",
     since: "1.0.1",
     args: &[block("data", &[key("key", KeyAccess::Write), text("value")]).many()],
-    flags: WRITES,
+    flags: SETS,
     tips: TIPS_WRITE,
     ..STRING
 };
 
 fn mset(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     check_pairs(cx, args)?;
-    set_all(cx, args, false)?;
+    set_all(cx, args, SetMode::Plain)?;
     cx.reply.ok();
     REPLIED
 }
@@ -77,7 +77,7 @@ pub const MSETNX: Command = Command {
     complexity: "O(N) for N keys",
     since: "1.0.1",
     args: &[block("data", &[key("key", KeyAccess::Write), text("value")]).many()],
-    flags: WRITES,
+    flags: SETS,
     spec_flags: KeySpecFlags::Flags(&["OW", "insert"]),
     sites: SiteEffect::Lock,
     ..STRING
@@ -87,7 +87,7 @@ fn msetnx(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     check_pairs(cx, args)?;
     let is_free = none_exists(cx, args.clone())?;
     if is_free {
-        set_all(cx, args, true)?;
+        set_all(cx, args, SetMode::Conditional)?;
     }
     cx.reply.int(i64::from(is_free));
     REPLIED
@@ -115,7 +115,7 @@ pub const MSETEX: Command = Command {
         )
         .optional(),
     ],
-    flags: WRITES.union(Flags::MOVABLEKEYS),
+    flags: SETS.union(Flags::MOVABLEKEYS),
     tips: TIPS_WRITE,
     specs: &[KeySpec::counted_pairs_at(1, &["OW", "update"])],
     ..STRING
@@ -200,15 +200,15 @@ fn none_exists(cx: &mut Ctx<'_>, mut args: Args<'_>) -> Result<bool, ErrorReply>
     Ok(true)
 }
 
-/// Sets keys and applies the rule of each. Keys that are set as locks are exempt from rules.
-fn set_all(cx: &mut Ctx<'_>, args: &mut Args<'_>, are_locks: bool) -> Result<(), ErrorReply> {
+/// Sets keys and applies the rule of each.
+fn set_all(cx: &mut Ctx<'_>, args: &mut Args<'_>, mode: SetMode) -> Result<(), ErrorReply> {
     let has_rules = cx.engine.rules.has_any();
     while !args.is_empty() {
         let (key, value) = (args.key()?, args.word()?);
-        if !has_rules || are_locks && !cache::answers_lease(cx, key) {
+        if !has_rules {
             write(cx, key, NewValue::Set(value), None, "set");
         } else {
-            set_with_rule(cx, key, value, (None, None), ExpiryOption::Unspecified, SetMode::Plain);
+            set_with_rule(cx, key, value, (None, None), ExpiryOption::Unspecified, mode);
         }
     }
     Ok(())

@@ -45,7 +45,7 @@ pub const SET: Command = Command {
         )
         .optional(),
     ],
-    flags: WRITES,
+    flags: SETS,
     spec_flags: KeySpecFlags::ByOptions {
         matches: |options| has_token(options, &["GET", "IFEQ", "IFNE", "IFDEQ", "IFDNE"]),
         with: &["RW", "access", "update"],
@@ -129,22 +129,19 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         cx.reply.ok();
         return REPLIED;
     }
-    let mut options = SetOptions::parse(args)?;
+    let options = SetOptions::parse(args)?;
     let until = options.expiry.deadline(cx.now_ms(), cx.command)?;
-    if options.presence == Some(KeyPresence::Absent)
-        && options.comparison.is_none()
-        && !options.get
-        && cache::answers_lease(cx, key)
-    {
-        options.presence = None;
-    }
-    if options.presence == Some(KeyPresence::Absent) {
+    let is_if_missing = options.presence == Some(KeyPresence::Absent);
+    if is_if_missing && !cache::answers_lease(cx, key) {
         cache::refuse_lock(cx, key, value, until)?;
     } else if options.comparison.is_some() {
         cache::refuse_across_sites(cx, key, SiteEffect::Lock)?;
     }
     let (old, is_allowed) = read_old_value(cx, key, &options)?;
     if !is_allowed {
+        if is_if_missing {
+            cache::note_refused_fill(cx, key);
+        }
         if !options.get {
             cx.reply.null();
         }
@@ -272,7 +269,7 @@ pub const SETEX: Command = Command {
     summary: "Sets a key with an expiry in seconds.",
     since: "2.0.0",
     args: &[key("key", KeyAccess::Write), int("seconds"), text("value")],
-    flags: WRITES,
+    flags: SETS,
     deprecated: Some(Deprecated { since: "2.6.12", instead: "`SET` with the `EX` argument" }),
     ..STRING
 };
@@ -284,7 +281,7 @@ pub const PSETEX: Command = Command {
     summary: "Sets a key with an expiry in milliseconds.",
     since: "2.6.0",
     args: &[key("key", KeyAccess::Write), int("milliseconds"), text("value")],
-    flags: WRITES,
+    flags: SETS,
     deprecated: Some(Deprecated { since: "2.6.12", instead: "`SET` with the `PX` argument" }),
     ..STRING
 };
@@ -374,7 +371,7 @@ pub const SETNX: Command = Command {
     run: setnx,
     summary: "Sets a key unless it exists.",
     args: &[key("key", KeyAccess::Write), text("value")],
-    flags: WRITES.union(Flags::FAST),
+    flags: SETS.union(Flags::FAST),
     spec_flags: KeySpecFlags::Flags(&["OW", "insert"]),
     deprecated: Some(Deprecated { since: "2.6.12", instead: "`SET` with the `NX` argument" }),
     ..STRING
@@ -383,14 +380,15 @@ pub const SETNX: Command = Command {
 fn setnx(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
     let value = args.word()?;
-    let is_fill = cache::answers_lease(cx, key);
-    if !is_fill {
+    if !cache::answers_lease(cx, key) {
         cache::refuse_lock(cx, key, value, None)?;
     }
-    let is_new = is_fill || cx.store.peek(key).is_none();
-    if is_fill {
-        set_with_rule(cx, key, value, (None, None), ExpiryOption::Unspecified, SetMode::Plain);
-    } else if is_new {
+    let is_new = cx.store.peek(key).is_none();
+    if !is_new {
+        cache::note_refused_fill(cx, key);
+    } else if cx.engine.rules.has_any() {
+        set_with_rule(cx, key, value, (None, None), ExpiryOption::Unspecified, SetMode::Conditional);
+    } else {
         write(cx, key, NewValue::Set(value), None, "set");
     }
     cx.reply.int(i64::from(is_new));
@@ -450,7 +448,7 @@ fn getex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             cx.replicate_expiry(key, until);
             "expire"
         }
-        (None, ExpiryOption::Persist) if old.expiry.is_some() && !cache::is_doubtful(cx, key) => {
+        (None, ExpiryOption::Persist) if old.expiry.is_some() => {
             cx.store.set_expiry(key, None);
             cx.replicate(&[b"PERSIST", key.bytes]);
             "persist"

@@ -2,13 +2,14 @@
 
 use super::fan_out::{ClusterCursor, NodeReply};
 use super::first_ready::{FirstReady, NextRequests, encoded_error};
+use super::leases::{NO_TOKEN, RemoteLeaseWait};
 use crate::blocking::ReadTiming;
 use crate::clients::{Client, RemoteWait};
 use crate::cluster::ClusterView;
 use crate::hot_reads::{CopyFetch, ForwardedWrite};
 use crate::peer_reply::{
     OutgoingRequest, PeerConnectionOptions, PeerResult, RemoteLease, ReplyHandle, encode_request, first_key, granted,
-    leased_ms, request_words, without_ran_mark,
+    keys_leased_ms, leased_ms, request_words, without_ran_mark,
 };
 use crate::row::ReplyMerge;
 use larder_cluster::id::{Id, ShardId};
@@ -162,13 +163,9 @@ pub struct ForwardedRequest {
     until_ms: u64,
     timeout_ms: u64,
     sent_ms: u64,
-    /// Whether a read may wait for a lease, because the client has sent nothing after it but reads and writes of the same
-    /// key. The wait began and ends at the times below.
-    pub may_wait: bool,
-    /// Whether it goes on waiting when other requests arrive: its rule has `lease-blocking`.
-    pub delays_others: bool,
-    waits_until_ms: Option<u64>,
-    waits_since_ms: Option<u64>,
+    pub lease_wait: RemoteLeaseWait,
+    /// Whether its parts are sent in transactions, because its wait for the leases of several keys is over.
+    is_in_transaction: bool,
     /// The token of the key's lease, if the client got it.
     granted: Option<u64>,
     /// Set for a read that may have to wait for a load.
@@ -194,7 +191,6 @@ impl ForwardedRequest {
     ) -> ForwardedRequest {
         let (is_silent, is_repeatable, is_lost) = (false, false, false);
         let (dedicated, cancel_reply, parts) = (None, None, ForwardedParts::default());
-        let (may_wait, waits_until_ms, waits_since_ms, granted) = (false, None, None, None);
         let (needs_one_epoch, epoch, epochs, earlier) = (false, 0, Vec::new(), Vec::new());
         ForwardedRequest {
             output_offset: at,
@@ -214,11 +210,9 @@ impl ForwardedRequest {
             until_ms: now_ms + timeout_ms,
             timeout_ms,
             sent_ms: now_ms,
-            may_wait,
-            delays_others: false,
-            waits_until_ms,
-            waits_since_ms,
-            granted,
+            lease_wait: RemoteLeaseWait::default(),
+            is_in_transaction: false,
+            granted: None,
             timing: None,
             write: None,
             copy_fetch: None,
@@ -368,6 +362,9 @@ impl ForwardedRequest {
         outgoing: &mut Vec<OutgoingRequest>,
     ) -> bool {
         self.sent_ms = now_ms;
+        let is_leased =
+            |part: &ForwardedPart| matches!(&part.state, PartState::Due(reason) if keys_leased_ms(reason).is_some());
+        self.is_in_transaction |= self.lease_wait.is_over(now_ms) && self.parts.iter().any(is_leased);
         if let Some(timing) = &mut self.timing {
             timing.has_waited = true;
         }
@@ -413,7 +410,12 @@ impl ForwardedRequest {
                     continue;
                 }
             };
-            let (request, commands) = self.request(&part.target);
+            let (request, commands) = match self.request(&part.target) {
+                (read, _) if self.is_in_transaction => {
+                    ([b"*1\r\n$5\r\nMULTI\r\n", &read[..], b"*1\r\n$4\r\nEXEC\r\n"].concat().into(), 3)
+                }
+                request => request,
+            };
             let handle = ReplyHandle::new(client.clone(), request.clone());
             part.state = PartState::Sent(handle.clone());
             if let Some(fetch) = self.copy_fetch.take() {
@@ -454,6 +456,9 @@ impl ForwardedRequest {
                     self.epochs.push(epoch);
                     PartState::Done(reply.to_vec())
                 }
+                Some(PeerResult::Reply(reply)) if self.is_in_transaction => {
+                    PartState::Done(reply.strip_prefix(b"*1\r\n").unwrap_or(&reply).to_vec())
+                }
                 Some(PeerResult::Reply(reply)) => match granted(&reply) {
                     None => PartState::Done(without_ran_mark(reply)),
                     lease => {
@@ -461,17 +466,13 @@ impl ForwardedRequest {
                         PartState::Done(null.to_vec())
                     }
                 },
-                Some(PeerResult::NotRun(reason)) if let Some(millis) = leased_ms(&reason) => {
-                    let until_ms = *self.waits_until_ms.get_or_insert_with(|| {
-                        // A request that may not wait adds no waiting time.
-                        self.waits_since_ms = Some(now_ms).filter(|_| self.may_wait);
-                        now_ms + millis
-                    });
-                    if self.may_wait && now_ms < until_ms {
-                        PartState::Due(reason)
-                    } else {
-                        PartState::Done(null.to_vec())
-                    }
+                Some(PeerResult::NotRun(reason))
+                    if let Some(millis) = leased_ms(&reason).or(keys_leased_ms(&reason)) =>
+                {
+                    self.lease_wait.begin(now_ms, millis);
+                    // The time for finding the node begins anew.
+                    self.until_ms = now_ms + self.timeout_ms;
+                    PartState::Due(reason)
                 }
                 Some(PeerResult::Unknown) if !is_repeatable => {
                     self.is_lost = true;
@@ -548,7 +549,7 @@ impl ForwardedRequest {
 
     /// The key of a read that has waited for a lease, and the milliseconds.
     pub fn waited(&self, now_ms: u64) -> Option<(&[u8], u64)> {
-        let since_ms = self.waits_since_ms?;
+        let since_ms = self.lease_wait.waited_since_ms()?;
         Some((self.key()?, now_ms.saturating_sub(since_ms)))
     }
 
@@ -556,7 +557,7 @@ impl ForwardedRequest {
     pub(super) fn timed_read(&self) -> Option<(ReadTiming, Option<OwnedWords>)> {
         let timing = self.timing?;
         let words = match &self.plan {
-            _ if !timing.has_waited && self.waits_since_ms.is_none() => None,
+            _ if !timing.has_waited && self.lease_wait.waited_since_ms().is_none() => None,
             ForwardPlan::Slot { request, .. } => Some(OwnedWords::of(request_words(request))),
             ForwardPlan::Keys { words, .. } => Some(OwnedWords::of(words.words().iter())),
             _ => None,
@@ -574,12 +575,6 @@ impl ForwardedRequest {
         self.parts.iter().any(|part| matches!(&part.state, PartState::Due(reason) if leased_ms(reason).is_some()))
     }
 
-    /// Ends waiting for a lease, because the client has sent more requests.
-    pub fn stop_lease_wait(&mut self) {
-        self.may_wait = false;
-        self.waits_until_ms = self.waits_until_ms.map(|_| 0);
-    }
-
     /// The reply of a `GET` that finds nothing.
     fn null(&self) -> &'static [u8] {
         if self.options.protocol == 3 { b"_\r\n" } else { b"$-1\r\n" }
@@ -587,11 +582,12 @@ impl ForwardedRequest {
 
     /// Gives up parts that are past their deadline.
     pub fn expire(&mut self, now_ms: u64) {
-        if self.waits_until_ms.is_some_and(|until_ms| now_ms >= until_ms) {
+        if self.lease_wait.is_over(now_ms) {
             let null = self.null();
             for part in self.parts.iter_mut() {
                 if matches!(&part.state, PartState::Due(reason) if leased_ms(reason).is_some()) {
                     part.state = PartState::Done(null.to_vec());
+                    self.granted = Some(NO_TOKEN);
                 }
             }
         }

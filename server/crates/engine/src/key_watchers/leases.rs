@@ -3,58 +3,51 @@
 //!
 //! A stripe with leases is always in the set `ended`, until [`KeyWatchers::remove_ended_leases`] finds none left.
 
-use super::{KeyWatchers, PhysicalKey, WaitQueues, mark_ready};
-use larder_rules::{LeaseDecision, LeaseRequest, LeasedWrite, LoadLease};
+use super::{KeyWatchers, PhysicalKey, StripeWatchers, WaitQueues, mark_ready};
+use larder_rules::{LeaseRequest, LoadLease};
 use larder_store::{ChangeKind, Store};
 
-/// The maximum number of leases in a stripe, at about 150 bytes each plus the key. Beyond it, clients load values
-/// without a lease.
+/// The number of leases in a stripe from which on some are dropped, at about 350 bytes each plus the key.
 const LEASES_MAX: usize = 512;
 
-/// The decision about a request, and what has turned out about the load before it.
-pub struct LeaseAnswer {
-    pub decision: LeaseDecision,
-    /// The holder has not set the key in time.
-    pub has_lapsed: bool,
-    /// A wait for it has run out.
-    pub has_timed_out: bool,
+/// How many are dropped at once, so that a flood of misses rarely has to look at all.
+const DROPPED_LEASES: usize = 128;
+
+impl StripeWatchers {
+    /// Drops leases that nobody waits for, from the rules that have the most.
+    #[cold]
+    fn make_room_for_leases(&mut self, now_ms: u64) {
+        let idle = self.leases.iter().filter(|(name, _)| !self.waiting.contains_key(name));
+        let mut idle: Vec<_> = idle.filter_map(|(name, lease)| Some((lease.eviction_rank(now_ms)?, name))).collect();
+        idle.sort_unstable_by_key(|(rank, _)| std::cmp::Reverse(*rank));
+        // The best lease of each rule comes first, then the second best of each, and so on.
+        let by_rule = idle.chunk_by(|((one, _), _), ((other, _), _)| one == other);
+        let mut places: Vec<_> = by_rule.flat_map(|leases| leases.iter().map(|(_, name)| *name).enumerate()).collect();
+        places.sort_by_key(|(place, _)| *place);
+        let dropped: Vec<_> =
+            places.into_iter().skip(LEASES_MAX - DROPPED_LEASES).map(|(_, name)| name.clone()).collect();
+        dropped.iter().for_each(|name| _ = self.leases.remove(name));
+        self.leases_kept = self.leases.len();
+    }
 }
 
 impl KeyWatchers {
-    /// Requests the lease of a key. The caller holds the stripe, and makes it report changes if the lease is granted.
-    pub fn request_lease(
+    /// Runs a closure on the lease of a key, which is created if there is none. The caller holds the stripe and makes it report
+    /// changes.
+    pub fn with_lease_or_new<R>(
         &self,
         stripe: usize,
         db: usize,
         key: &[u8],
-        client: u64,
         now_ms: u64,
-        request: &LeaseRequest,
-    ) -> LeaseAnswer {
+        run: impl FnOnce(&mut LoadLease) -> R,
+    ) -> R {
         let mut part = self.parts[stripe].lock();
-        let name: PhysicalKey = (db, key.into());
-        if let Some(lease) = part.leases.get_mut(&name) {
-            let (failed_loads, were_waits_over) = (lease.failed_loads(), lease.are_waits_over());
-            return LeaseAnswer {
-                decision: lease.request(client, now_ms, request),
-                has_lapsed: lease.failed_loads() > failed_loads,
-                has_timed_out: lease.are_waits_over() && !were_waits_over,
-            };
+        if part.leases.len() >= LEASES_MAX.max(part.leases_kept + DROPPED_LEASES) {
+            part.make_room_for_leases(now_ms);
         }
-        let mut lease = LoadLease::default();
-        let mut decision = lease.request(client, now_ms, request);
-        if decision == LeaseDecision::Granted {
-            if part.leases.len() >= LEASES_MAX {
-                part.leases.retain(|_, lease| !lease.is_timed_out(now_ms));
-            }
-            if part.leases.len() < LEASES_MAX {
-                part.leases.insert(name, lease);
-                self.ended.note(stripe);
-            } else {
-                decision = LeaseDecision::Nil;
-            }
-        }
-        LeaseAnswer { decision, has_lapsed: false, has_timed_out: false }
+        self.ended.note(stripe);
+        run(part.leases.entry((db, key.into())).or_default())
     }
 
     /// Runs a closure on the lease of a key, if it has one. The caller holds the stripe.
@@ -80,7 +73,7 @@ impl KeyWatchers {
     pub fn remove_lease(&self, stripe: usize, db: usize, key: &[u8], token: u64, now_ms: u64) {
         let mut part = self.parts[stripe].lock();
         let name: PhysicalKey = (db, key.into());
-        let is_full = part.leases.len() > LEASES_MAX;
+        let is_full = part.leases.len() > 2 * LEASES_MAX;
         let Some(lease) = part.leases.get_mut(&name).filter(|lease| lease.is_held_with(token)) else { return };
         lease.release_of_node(token);
         if is_full || lease.is_obsolete(now_ms) {
@@ -96,21 +89,6 @@ impl KeyWatchers {
     /// Whether this is the token of the key's lease. The caller holds the stripe.
     pub fn is_lease(&self, stripe: usize, db: usize, key: &[u8], token: u64) -> bool {
         self.lease_token(stripe, db, key) == Some(token)
-    }
-
-    /// Tells the lease of a key that a value is about to be written. The caller holds the stripe.
-    pub fn write_under_lease(
-        &self,
-        stripe: usize,
-        db: usize,
-        key: &[u8],
-        is_verified: bool,
-        now_ms: u64,
-    ) -> Option<LeasedWrite> {
-        let mut part = self.parts[stripe].lock();
-        let name: PhysicalKey = (db, key.into());
-        let has_waiters = part.waiting.get(&name).is_some_and(|queue| !queue.values.is_empty());
-        Some(part.leases.get_mut(&name)?.write(now_ms, is_verified, has_waiters))
     }
 
     /// Releases the lease of a closed connection, if it holds it. The next client that asks gets the lease, and waiting

@@ -74,6 +74,8 @@ bitflags::bitflags! {
         const IGNORES_PAUSE = 1 << 42;
         /// Internal: under a rule, the command may get the lease of its key, or wait for it.
         const TAKES_LEASE = 1 << 43;
+        /// Internal: a client may store a loaded value with the command.
+        const FILLS = 1 << 53;
         /// Internal: the command loads missing keys from their origin.
         const READS_THROUGH = 1 << 56;
         /// Internal: the command tells an operator about a key, which is no use of the key.

@@ -200,7 +200,7 @@ impl Call<'_> {
             return self.run_while_busy(info, session, reply);
         }
         if let Some(blocked) = session.pending.blocked().cloned() {
-            return match resume(&blocked, self.engine, session, reply) {
+            return match resume(&blocked, self.engine, self.context, session, reply) {
                 ResumeAction::Outcome(outcome) => Ok(outcome),
                 ResumeAction::Restart => {
                     Call { words: blocked.words(), ..*self }.pass_gates(info, slot_access, session, reply, pass)

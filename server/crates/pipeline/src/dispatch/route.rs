@@ -1,8 +1,7 @@
 //! Decides where a client's command runs, and which clients get `MOVED` instead.
 
 use super::{Call, HANDOVER_RETRY_MS, read_waits};
-use crate::blocking::concerns_reads;
-use crate::{maintenance, transaction};
+use crate::{lease_order, maintenance, transaction};
 use larder_cluster::id::Id;
 use larder_config::Durability;
 use larder_engine::clients::RemoteWait;
@@ -11,12 +10,12 @@ use larder_engine::command_info::CommandInfo;
 use larder_engine::context::Wait;
 use larder_engine::databases;
 use larder_engine::forwarding::{
-    ClusterCursor, DedicatedConnection, FirstReady, ForwardPlan, ForwardedRequest, RETRY_MS,
+    ClusterCursor, DedicatedConnection, FirstReady, ForwardPlan, ForwardedRequest, LeaseRole, RETRY_MS, RemoteLeaseWait,
 };
 use larder_engine::hot_reads::CopyFetch;
 use larder_engine::peer_reply::{PeerConnectionOptions, encode_request};
 use larder_engine::row::{CommandGroup, FanOut, Flags, LockScope, ReplyMerge};
-use larder_engine::session::{Pending, ReplyMode, Session, SessionKind, Sharing};
+use larder_engine::session::{Pending, ReplyMode, Session, SessionKind};
 use larder_operations::transactions::reset;
 use larder_request::error_reply::ErrorReply;
 use larder_request::reply::Reply;
@@ -139,13 +138,36 @@ impl Call<'_> {
             return None;
         }
         if let Some(forwarding) = &mut session.forwarding {
-            forwarding.note_request(|key| concerns_reads(info, self.words, key));
+            forwarding.note_request(session.db, || Some(lease_order::classify(info, self.words)));
             if forwarding.must_wait(true, may_write(info), slot_access.view) || is_local && forwarding.must_wait_here()
             {
                 return None;
             }
         }
         Some(if is_local { SlotRoute::Local } else { SlotRoute::Remote(slot) })
+    }
+
+    /// How a forwarded command takes part in leases.
+    fn remote_lease_wait(&self, info: &CommandInfo, session: &Session) -> RemoteLeaseWait {
+        let (rules, flags) = (&self.engine.rules, info.row.flags);
+        let has_mget_lease = |at| rules.with_rule(self.words.get(at), |rule| rule.policy.lease_mget) == Some(true);
+        let role = match () {
+            () if flags.contains(Flags::TAKES_LEASE) => LeaseRole::Get,
+            () if flags.contains(Flags::FILLS) => LeaseRole::Set,
+            () if flags.contains(Flags::READS_THROUGH)
+                && rules.has_mget_leases()
+                && !info.lock_keys.is_one()
+                && info.key_positions(self.words).into_iter().any(has_mget_lease) =>
+            {
+                LeaseRole::GetMany
+            }
+            () => LeaseRole::None,
+        };
+        let delays_reads = role == LeaseRole::Get && rules.has_blocking_leases(self.words.get(1));
+        let may_wait = matches!(role, LeaseRole::Get | LeaseRole::GetMany)
+            && session.leases.may_await
+            && (delays_reads || self.places.iter().all(|place| session.may_wait_for(place.hash)));
+        RemoteLeaseWait::new(role, may_wait, delays_reads, session.leases.waiting_since_ms)
     }
 
     fn route_now(
@@ -471,17 +493,13 @@ impl Call<'_> {
             forwarded.select_in_turn(queue.selected_databases());
         }
         forwarded.needs_one_epoch = is_cluster_wide;
-        forwarded.delays_others =
-            info.row.flags.contains(Flags::TAKES_LEASE) && self.engine.rules.has_blocking_leases(self.words.get(1));
-        forwarded.may_wait = info.lock_keys.is_one()
-            && session.leases.may_await
-            && (forwarded.delays_others || self.places.iter().all(|place| session.may_wait_for(place.hash)));
+        forwarded.lease_wait = self.remote_lease_wait(info, session);
         forwarded.is_silent = matches!(session.replies, ReplyMode::Off | ReplyMode::Skip);
         forwarded.write = self.forwarded_write(info, session);
         if let Some(fetch) = copy_fetch {
             forwarded.await_copy(fetch);
         }
-        let (client, is_shared) = (session.client.clone(), session.leases.sharing == Sharing::Shared);
+        let (client, is_shared) = (session.client.clone(), session.leases.is_shared);
         let forwarding = session.forwarding();
         forwarding.send(forwarded, slot_access.view, &client, is_shared)?;
         forwarding.has_written |= may_write(info);

@@ -201,11 +201,11 @@ fn nothing_counts_as_applied_during_a_pause() {
 #[test]
 fn a_slow_plain_client_keeps_no_outdated_value() {
     for (change, writes) in [
-        (Change::Invalidate("u:1".into()), vec!["SET u:1 old"]),
-        (Change::InvalidatePrefix("u:".into()), vec!["SET u:1 old"]),
-        (Change::InvalidateTag("team:1".into()), vec!["CACHE.SET u:1 old TAGS 1 team:1"]),
-        (Change::InvalidateTagPrefix("team:".into()), vec!["CACHE.SET u:1 old TAGS 1 team:1"]),
-        (Change::InvalidateTag("team:1".into()), vec!["SET u:1 old", "CACHE.TAG u:1 team:1"]),
+        (Change::Invalidate("u:1".into()), vec!["SET u:1 old EX 60"]),
+        (Change::InvalidatePrefix("u:".into()), vec!["SET u:1 old EX 60"]),
+        (Change::InvalidateTag("team:1".into()), vec!["CACHE.SET u:1 old EX 60 TAGS 1 team:1"]),
+        (Change::InvalidateTagPrefix("team:".into()), vec!["CACHE.SET u:1 old EX 60 TAGS 1 team:1"]),
+        (Change::InvalidateTag("team:1".into()), vec!["SET u:1 old EX 60", "CACHE.TAG u:1 team:1"]),
     ] {
         let mut node = FedNode::new();
         node.client.check("CACHE.RULE SET u: lease on", "+OK");

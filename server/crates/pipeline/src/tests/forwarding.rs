@@ -5,6 +5,7 @@ mod databases;
 mod delivery;
 mod fan_out;
 mod hot_reads;
+mod leases;
 
 use crate::dispatch::BatchEnd;
 use crate::testing::{TestClient, id};
@@ -52,6 +53,11 @@ fn shown(outgoing: &[OutgoingRequest]) -> Vec<(u8, String)> {
 fn answer(one: &OutgoingRequest, text: &str) {
     let result = PeerResult::Reply((text.replace(' ', "\r\n") + "\r\n").into_bytes());
     one.reply_handle.as_ref().expect("the request expects a reply").complete(result);
+}
+
+/// Replies that the client gets the lease.
+fn grant(one: &OutgoingRequest) {
+    one.reply_handle.as_ref().expect("it has one").complete(PeerResult::Reply(b"-GRANTED 7\r\n".to_vec()));
 }
 
 fn refuse(one: &OutgoingRequest, text: &str) {
@@ -726,65 +732,4 @@ fn nodes_wait_for_data_without_removing_it() {
     client.check("CLUSTER AWAIT ZSET x j", "-ERR timeout is not an integer or out of range");
     client.check("CLUSTER AWAIT HASH 0 j", "-ERR syntax error");
     client.check("CLUSTER AWAIT LIST 0 foo", "-MOVED 12182 10.0.0.3:7003");
-}
-
-/// Replies that the client gets the lease.
-fn grant(one: &OutgoingRequest) {
-    one.reply_handle.as_ref().expect("it has one").complete(PeerResult::Reply(b"-GRANTED 7\r\n".to_vec()));
-}
-
-/// Runs three reads of `foo`, of which the first gets the lease and the others have to wait.
-fn three_callers() -> TestClient {
-    let mut client = client();
-    let sent = ["GET foo"; 3].map(|line| check_forwarded(&mut client, line, &[(3, line)]).remove(0));
-    grant(&sent[0]);
-    sent[1..].iter().for_each(|one| refuse(one, "-LEASED 500"));
-    assert_eq!(done(&mut client, 1000).as_deref(), Some("$-1"));
-    client
-}
-
-#[test]
-fn callers_of_one_connection_wait_for_a_value_on_another_node() {
-    let mut client = three_callers();
-    // One of them asks for all.
-    let asked = outgoing(&mut client);
-    assert_eq!(shown(&asked), [(3, "GET foo".to_owned())]);
-    refuse(&asked[0], "-LEASED 490");
-    assert_eq!(done(&mut client, 1010), None);
-    assert!(outgoing(&mut client).is_empty(), "it asks again after a while");
-    // The write that they wait for is sent at once, and they ask as soon as it has run.
-    let set = check_forwarded(&mut client, "SET foo v", &[(3, "SET foo v")]);
-    assert_eq!(done(&mut client, 1011), None);
-    answer(&set[0], "+OK");
-    assert_eq!(done(&mut client, 1012), None);
-    answer(&outgoing(&mut client)[0], "$1 v");
-    assert_eq!(done(&mut client, 1013).as_deref(), Some("$1 v"));
-    answer(&outgoing(&mut client)[0], "$1 v");
-    assert_eq!([done(&mut client, 1014), done(&mut client, 1014)], [Some("$1 v".to_owned()), Some("+OK".to_owned())]);
-}
-
-#[test]
-fn an_unrelated_command_ends_the_wait_for_a_value_on_another_node() {
-    for line in ["GET h", "GET b", "SET h v", "STRLEN foo", "NOPE", "PING"] {
-        let mut client = three_callers();
-        let asked = outgoing(&mut client);
-        client.run(line);
-        refuse(&asked[0], "-LEASED 490");
-        assert_eq!(
-            [done(&mut client, 1010), done(&mut client, 1010)],
-            [(); 2].map(|()| Some("$-1".to_owned())),
-            "{line}"
-        );
-    }
-}
-
-#[test]
-fn a_pipeline_that_has_to_load_one_key_does_not_wait_for_one_on_another_node() {
-    let mut client = client();
-    let sent = client.call_all(&["GET foo", "GET h"]);
-    assert!(sent.is_empty());
-    let sent = outgoing(&mut client);
-    grant(&sent[0]);
-    refuse(&sent[1], "-LEASED 500");
-    assert_eq!([done(&mut client, 0), done(&mut client, 0)], [(); 2].map(|()| Some("$-1".to_owned())));
 }

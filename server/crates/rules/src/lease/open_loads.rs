@@ -4,21 +4,27 @@
 //! `SET` carries no token, and a pool may send it on any connection. So after such a deletion, every write that may be A's
 //! is *doubtful*: all of them until each nil has had its write, and then those that answer no nil.
 
-/// The most nils that are counted. Some readers never set the key, and each of those costs one doubtful write.
-const COUNT_MAX: u8 = 32;
+/// Nils within this part of the time for a load share a deadline, which bounds their list.
+const GROUPS: u64 = 8;
 
 /// Times are milliseconds of a monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OpenLoads {
-    /// The nils without a write.
-    count: u8,
+    /// The nils without a write, oldest first. A write counts for the newest, so that one without a write runs out.
+    nils: Vec<NilGroup>,
     /// The token of the oldest of them that is not known to be outdated.
     oldest_token: Option<u64>,
-    /// When the last of these loads must have ended.
-    until_ms: u64,
     /// Whether one of them may have begun before an invalidation, and when that one must have ended.
     has_outdated: bool,
     doubt_until_ms: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct NilGroup {
+    count: u64,
+    since_ms: u64,
+    /// When their loads must have ended.
+    until_ms: u64,
 }
 
 impl OpenLoads {
@@ -26,15 +32,18 @@ impl OpenLoads {
     pub(super) fn begin(&mut self, token: u64, now_ms: u64, load_ms: u64) {
         self.forget_ended(now_ms);
         self.oldest_token.get_or_insert(token);
-        self.count = COUNT_MAX.min(self.count + 1);
-        self.until_ms = self.until_ms.max(now_ms + load_ms);
+        let until_ms = self.until_ms().max(now_ms + load_ms);
+        match self.nils.last_mut().filter(|group| now_ms <= group.since_ms + load_ms / GROUPS) {
+            Some(group) => *group = NilGroup { count: group.count + 1, until_ms, ..*group },
+            None => self.nils.push(NilGroup { count: 1, since_ms: now_ms, until_ms }),
+        }
     }
 
     pub(super) fn invalidate(&mut self) {
-        if self.count > 0 {
+        if !self.nils.is_empty() {
             self.has_outdated = true;
             self.oldest_token = None;
-            self.doubt_until_ms = self.until_ms;
+            self.doubt_until_ms = self.relevant_until_ms();
         }
     }
 
@@ -44,31 +53,38 @@ impl OpenLoads {
 
     /// Whether a write would answer a nil.
     pub(super) fn has_any(&self, now_ms: u64) -> bool {
-        self.count > 0 && now_ms < self.until_ms
+        now_ms < self.until_ms()
+    }
+
+    /// Whether a write may answer a nil from before an invalidation.
+    pub(super) fn has_outdated(&self, now_ms: u64) -> bool {
+        self.has_outdated && now_ms < self.doubt_until_ms
     }
 
     /// A client writes the key. Returns whether its value is doubtful.
     pub(super) fn end(&mut self, now_ms: u64) -> bool {
         self.forget_ended(now_ms);
-        let is_doubtful = now_ms < self.doubt_until_ms && (self.has_outdated || self.count == 0);
-        self.count = self.count.saturating_sub(1);
-        self.has_outdated &= self.count > 0;
-        self.oldest_token.take_if(|_| self.count == 0);
+        let is_doubtful = now_ms < self.doubt_until_ms && (self.has_outdated || self.nils.is_empty());
+        if let Some(newest) = self.nils.last_mut() {
+            newest.count -= 1;
+        }
+        self.forget_ended(now_ms);
         is_doubtful
     }
 
     fn forget_ended(&mut self, now_ms: u64) {
-        if now_ms >= self.until_ms || self.has_outdated && now_ms >= self.doubt_until_ms {
-            // The count may include readers that never write, which must not make the next deletion look like a race.
-            self.count = u8::from(now_ms < self.until_ms);
-            self.has_outdated = false;
-            self.oldest_token.take_if(|_| self.count == 0);
-        }
+        self.nils.retain(|group| group.count > 0 && now_ms < group.until_ms);
+        self.has_outdated &= !self.nils.is_empty();
+        self.oldest_token.take_if(|_| self.nils.is_empty());
+    }
+
+    fn until_ms(&self) -> u64 {
+        self.nils.last().map_or(0, |group| group.until_ms)
     }
 
     /// Until when a write may be doubtful, now or after an invalidation.
     pub(super) fn relevant_until_ms(&self) -> u64 {
-        if self.count > 0 { self.until_ms } else { self.doubt_until_ms }
+        self.until_ms().max(self.doubt_until_ms)
     }
 }
 
@@ -99,6 +115,23 @@ mod tests {
         {
             assert_eq!(play(&expected.replace('?', "w")), expected);
         }
+    }
+
+    #[test]
+    fn every_nil_of_a_crowd_counts() {
+        assert!(play(&format!("{}{}dw", "m".repeat(300), "w".repeat(299))).ends_with("wd?"));
+    }
+
+    #[test]
+    fn a_nil_without_a_write_runs_out_on_a_busy_key() {
+        let mut loads = OpenLoads::default();
+        loads.begin(7, 0, 1000);
+        let reload = |now_ms| {
+            loads.invalidate();
+            loads.begin(7, now_ms, 1000);
+            loads.end(now_ms)
+        };
+        assert_eq!([400, 800, 1200, 1600].map(reload), [true, true, false, false]);
     }
 
     /// In every order of three loads and a deletion, a value that was read before the deletion is doubtful.

@@ -8,9 +8,12 @@ const BARE: LeaseRequest = LeaseRequest {
     lease_ms: 1000,
     back_off_ms: 200,
     wait_ms: 0,
-    own_wait_ms: 0,
+    is_gradual: false,
+    may_wait: true,
+    sharing: Sharing::Exclusive,
+    rule_id: 1,
     by_token: false,
-    load_ms_max: u64::MAX,
+    silence_ms_max: u64::MAX,
     stale: StaleUse { while_loading: false, if_error: false },
     may_load: true,
     is_busy: false,
@@ -31,43 +34,61 @@ fn one_client_gets_the_lease_and_others_wait_or_get_nil() {
     assert_eq!(lease.request(2, 10, &patient), Wait(500));
     assert_eq!(lease.request(1, 10, &patient), Nil, "the loader itself may read again");
     assert_eq!(lease.request(1, 20, &patient), Wait(500), "a pool has lent the connection to further callers");
-    assert_eq!(granted(&BARE).request(1, 10, &LeaseRequest { own_wait_ms: 20, ..patient }), Wait(20));
+    assert_eq!(granted(&BARE).request(1, 10, &LeaseRequest { sharing: Sharing::Shared, ..patient }), Wait(500));
     assert_eq!(lease.request(1, 30, &LeaseRequest { stale: StaleUse::ALWAYS, ..patient }), Stale);
     assert_eq!(granted(&BARE).request(2, 900, &patient), Wait(100), "the lease ends before");
-    let write = LeasedWrite { took_ms: Some(120), waits: WaitOutcome::Served, is_doubtful: false };
-    assert_eq!(lease.write(120, false, true), write);
+    let write = LeasedWrite { took_ms: Some(120), answers_nil: true, is_doubtful: false };
+    assert_eq!(lease.write(1, 120, false), write);
 }
 
+const GRADUAL: LeaseRequest = LeaseRequest { wait_ms: 900, is_gradual: true, lease_ms: 10_000, ..BARE };
+
 #[test]
-fn no_reader_waits_after_a_wait_has_run_out_until_the_key_is_written() {
-    let patient = LeaseRequest { wait_ms: 500, ..BARE };
-    let mut lease = granted(&patient);
-    assert_eq!([10, 509, 510].map(|now_ms| lease.request(2, now_ms, &patient)), [Wait(500), Wait(491), Nil]);
-    assert_eq!(lease.request(2, 600, &LeaseRequest { by_token: true, ..patient }), Wait(400));
-    assert_eq!([lease.request(2, 1000, &patient), lease.request(3, 1001, &patient)], [Granted, Nil]);
-    assert_eq!(lease.write(1100, false, false).waits, WaitOutcome::Futile);
+fn readers_are_released_one_at_a_time_at_doubling_intervals() {
+    let mut lease = granted(&GRADUAL);
+    assert_eq!(lease.request(2, 10, &GRADUAL), Wait(50));
+    for (now_ms, next) in [(60, Wait(120)), (180, Wait(240)), (420, Wait(480)), (900, Nil)] {
+        assert_eq!([lease.request(2, now_ms, &GRADUAL), lease.request(3, now_ms, &GRADUAL)], [Nil, next]);
+    }
+    // Nobody waits for the key again until it is written or deleted.
+    assert_eq!([lease.request(2, 10_000, &GRADUAL), lease.request(3, 10_000, &GRADUAL)], [Granted, Nil]);
     assert!(lease.end(false) && !lease.end(false));
-    assert_eq!([lease.request(2, 1200, &patient), lease.request(3, 1201, &patient)], [Granted, Wait(500)]);
+    assert_eq!([lease.request(2, 11_000, &GRADUAL), lease.request(3, 11_000, &GRADUAL)], [Granted, Wait(60)]);
 }
 
 #[test]
-fn readers_wait_only_for_as_long_as_loads_take() {
-    let request = LeaseRequest { wait_ms: 500, load_ms_max: 100, ..BARE };
-    let mut lease = granted(&request);
-    assert_eq!([10, 60, 100].map(|now_ms| lease.request(2, now_ms, &request)), [Wait(90), Wait(40), Nil]);
-    assert_eq!(lease.write(200, false, false).waits, WaitOutcome::Surprised);
-    assert_eq!(granted(&request).request(2, 300, &request), Nil);
+fn readers_that_come_one_by_one_do_not_wait() {
+    let mut lease = granted(&GRADUAL);
+    (1..30).for_each(|number| assert_eq!(lease.request(2, number * 250, &GRADUAL), Nil));
+}
+
+#[test]
+fn an_earlier_reader_that_set_nothing_leaves_a_crowd_protected() {
+    let mut lease = granted(&GRADUAL);
+    assert_eq!([lease.request(2, 5000, &GRADUAL), lease.request(3, 5000, &GRADUAL)], [Nil, Wait(60)]);
+}
+
+#[test]
+fn a_wait_that_the_user_has_set_is_kept_until_four_loaders_have_set_nothing() {
+    let patient = LeaseRequest { is_gradual: false, ..GRADUAL };
+    let mut lease = granted(&patient);
+    for now_ms in [0, 1000, 2000] {
+        assert_eq!(lease.request(2, now_ms, &patient), Wait(900));
+        assert_eq!(lease.request(2, now_ms + 900, &LeaseRequest { may_wait: false, ..patient }), Nil);
+    }
+    assert_eq!(lease.request(2, 4000, &patient), Nil);
+    assert_eq!(lease.request(2, 4000, &LeaseRequest { by_token: true, ..patient }), Wait(900));
 }
 
 #[test]
 fn an_ended_lease_stays_while_a_write_may_be_outdated() {
     let mut filled = granted(&BARE);
-    filled.write(10, false, false);
+    filled.write(1, 10, false);
     assert!(filled.end(false) && filled.is_obsolete(10));
     let mut deleted = granted(&BARE);
     assert!(deleted.end(true) && !deleted.is_obsolete(999) && deleted.is_obsolete(1000));
-    assert!(!deleted.clone().write(500, true, false).is_doubtful);
-    assert!(deleted.write(500, false, false).is_doubtful && !deleted.is_obsolete(1499));
+    assert!(!deleted.clone().write(1, 500, true).is_doubtful);
+    assert!(deleted.write(1, 500, false).is_doubtful);
     let mut by_token = granted(&LeaseRequest { by_token: true, ..BARE });
     assert!(by_token.end(true) && by_token.is_obsolete(0), "its value is refused");
 }
@@ -121,7 +142,7 @@ fn a_token_identifies_one_lease() {
 fn disconnected_and_late_holders_lose_the_lease() {
     let mut lease = granted(&BARE);
     assert!(!lease.connection_closed(2) && lease.connection_closed(1) && !lease.connection_closed(1));
-    assert_eq!(lease.clone().write(5, false, false).took_ms, None);
+    assert_eq!(lease.clone().write(1, 5, false).took_ms, None);
     assert_eq!(lease.request(2, 10, &BARE), Granted);
     assert_eq!(lease.request(3, 1009, &BARE), Nil);
     assert_eq!(lease.request(3, 1010, &BARE), Granted);

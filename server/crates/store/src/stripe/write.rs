@@ -339,16 +339,26 @@ impl Stripe {
 
     /// Stores when a value was written. Returns whether the key exists.
     pub fn set_write_time(&mut self, db: usize, key: Key<'_>, date: WriteTime, context: AccessContext) -> bool {
+        self.replace_write_time(db, key, Some(date), context)
+    }
+
+    pub(crate) fn replace_write_time(
+        &mut self,
+        db: usize,
+        key: Key<'_>,
+        date: Option<WriteTime>,
+        context: AccessContext,
+    ) -> bool {
         let Some((at, found)) = self.find_live(db, key, context) else { return false };
         self.capture_before_edit(found, &|_| ());
         let from = self.arena.at(found);
-        if record::date_len(record::date(from)) == record::date_len(Some(date)) {
+        if let Some(date) = date.filter(|_| record::date_len(record::date(from)) == record::date_len(date)) {
             record::write_date(from, date);
             return true;
         }
         let (expiry, meta) = (record::expiry(from), record::cache_meta(from));
         self.unhide(found);
-        self.reshape(db, key, at, found, expiry, Some(date));
+        self.reshape(db, key, at, found, expiry, date);
         if let Some((_, found)) = self.find(db, key) {
             self.set_cache_meta_of(found, meta);
         }

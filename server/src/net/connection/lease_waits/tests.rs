@@ -1,5 +1,7 @@
 //! Callers that share one connection, under a rule with leases.
 
+mod model;
+
 use crate::net::connection::{Connection, NextAction, WorkerScratch};
 use larder_pipeline::maintenance;
 use larder_pipeline::testing::TestClient;
@@ -21,6 +23,11 @@ impl SharedConnection {
     fn new(rule: &str) -> SharedConnection {
         let mut other = TestClient::stopped_at(START);
         other.check(&format!("CACHE.RULE SET hot: {rule}"), "+OK");
+        SharedConnection::beside(other)
+    }
+
+    /// A connection to the node of a client.
+    fn beside(other: TestClient) -> SharedConnection {
         let connection = Connection::new(other.connect().session);
         SharedConnection { connection, scratch: WorkerScratch::default(), other, now_ms: START }
     }
@@ -89,7 +96,7 @@ fn times(reply: &str, count: usize) -> String {
 fn callers_of_one_connection_wait_for_the_one_that_loads() {
     let mut shared = SharedConnection::new("lease on");
     shared.check(&["GET hot:1"; 300], "$-1");
-    shared.pass(100);
+    shared.pass(50);
     shared.check(&["GET hot:1"; 5], "");
     shared.check(&["SET hot:1 v PX 1000"], &format!("{} +OK", times("$1 v", 304)));
     assert_eq!([shared.stat("leases_granted"), shared.stat("waits"), shared.stat("misses")], [1, 1, 0]);
@@ -138,15 +145,18 @@ fn an_unrelated_request_ends_the_wait() {
 }
 
 #[test]
-fn a_write_of_the_key_runs_before_the_reads_that_wait() {
+fn only_a_fill_runs_before_the_reads_that_wait() {
     for (write, reads, reply) in [
         ("SET hot:1 v EX 60", "$1 v", "+OK"),
         ("SETEX hot:1 60 v", "$1 v", "+OK"),
         ("SET hot:1 v GET", "$1 v", "$-1"),
-        ("MSET hot:1 v hot:2 w", "$1 v", "+OK"),
-        ("APPEND hot:1 v", "$1 v", ":1"),
+        ("SET hot:1 v NX EX 60", "$1 v", "+OK"),
+        ("MSET hot:1 v", "$1 v", "+OK"),
         ("CACHE.SET hot:1 v EX 60", "$1 v", "+OK"),
         // These load nothing, so everybody has to.
+        ("MSET hot:1 v hot:2 w", "$-1", "+OK"),
+        ("APPEND hot:1 v", "$-1", ":1"),
+        ("INCR hot:1", "$-1", ":1"),
         ("DEL hot:1", "$-1", ":0"),
         ("EXPIRE hot:1 10", "$-1", ":0"),
         ("SET hot:1 v EX x", "$-1", "-ERR value is not an integer or out of range"),
@@ -184,17 +194,11 @@ fn callers_wait_for_the_rules_time_together() {
 fn a_connection_of_one_caller_at_a_time_waits_from_its_third_read_on() {
     let mut shared = SharedConnection::new("lease on stale-while-revalidate 1s");
     shared.check(&["GET hot:1"], "$-1");
+    shared.check(&["GET hot:1"], "$-1");
     shared.check(&["GET hot:1"], "");
-    assert_eq!(shared.pass(21), "$-1");
-    shared.check(&["GET hot:1"], "");
-    assert_eq!(shared.pass(600), "");
+    assert_eq!(shared.pass(170), "");
     shared.other.check("SET hot:1 v PX 100", "+OK");
     assert_eq!(shared.sent(), "$1 v");
-    // The connection is now known to have one caller at a time, so its second read needs no test.
-    shared.check(&["GET hot:2"], "$-1");
-    shared.check(&["GET hot:2"], "$-1");
-    shared.check(&["GET hot:2"], "");
-    shared.check(&["SET hot:2 w"], "$1 w +OK");
     // An old value needs no wait.
     shared.pass(101);
     shared.check(&["GET hot:1"], "$-1");
@@ -202,16 +206,15 @@ fn a_connection_of_one_caller_at_a_time_waits_from_its_third_read_on() {
 }
 
 #[test]
-fn callers_that_ask_while_another_one_waits_share_the_connection() {
-    for reads in
-        [&[&["GET hot:1"; 9][..]][..], &[&["GET hot:1"], &["GET hot:1"]], &[&["GET hot:1"], &["PING"], &["GET hot:1"]]]
-    {
-        let mut shared = SharedConnection::new("lease on");
-        shared.check(&["GET hot:1"], "$-1");
-        let count: usize = reads.iter().map(|read| shared.receive(&encode(read)).matches('$').count()).sum();
-        assert_eq!((shared.pass(400), count), (String::new(), reads.len() / 3));
-        let callers = reads.iter().map(|read| read.len()).sum::<usize>() - 2 * count;
-        shared.check(&["SET hot:1 v"], &format!("{} +OK", times("$1 v", callers)));
+fn a_write_passes_no_read_that_waits_for_another_connection() {
+    for rule in ["lease on", "lease on lease-blocking on"] {
+        for (write, reply) in [("INCR hot:1", ":1"), ("SET hot:1 mine", "+OK")] {
+            let mut shared = SharedConnection::new(rule);
+            shared.other.check("GET hot:1", "$-1");
+            shared.check(&["GET hot:1", write], &format!("$-1 {reply}"));
+        }
+        // This one was sent before the nil, so it is no fill.
+        SharedConnection::new(rule).check(&["GET hot:1", "GET hot:1", "SET hot:1 v"], "$-1 $-1 +OK");
     }
 }
 
@@ -236,26 +239,61 @@ fn a_pipeline_that_has_to_load_one_key_does_not_wait_for_another() {
 }
 
 #[test]
-fn with_lease_blocking_other_requests_wait_and_the_write_overtakes_them() {
+fn with_lease_blocking_other_reads_wait_and_the_fill_passes_them() {
     let mut shared = SharedConnection::new("lease on lease-blocking on");
-    shared.check(&["GET hot:1", "INCR n", "GET hot:1", "INCR n"], "$-1 :1");
-    shared.check(&["GET hot:1", "PING", "MULTI", "INCR n", "EXEC", "GET hot:1"], "");
-    shared.check(&["SET hot:1 v GET", "INCR n"], "$1 v :2 $1 v +PONG +OK +QUEUED *1 :3 $1 v $-1 :4");
+    shared.check(&["GET hot:1", "INCR n", "GET hot:1", "GET n"], "$-1 :1");
+    shared.check(&["GET hot:1", "PING", "GET hot:1"], "");
+    shared.check(&["SET hot:1 v GET", "INCR n"], "$1 v $1 1 $1 v +PONG $1 v $-1 :2");
     assert_eq!([shared.stat("leases_granted"), shared.stat("misses")], [1, 0]);
 }
 
 #[test]
-fn with_lease_blocking_each_write_runs_once_among_waits_for_several_keys() {
+fn with_lease_blocking_each_fill_runs_once_among_waits_for_several_keys() {
     let mut shared = SharedConnection::new("lease on lease-blocking on");
     shared.check(&["GET hot:a", "GET hot:b", "GET hot:a", "GET hot:b", "GET hot:a"], "$-1 $-1");
-    shared.check(&["APPEND hot:a x"], "$1 x");
-    shared.check(&["APPEND hot:b y", "GET hot:a"], "$1 y $1 x :1 :1 $1 x");
+    shared.check(&["SET hot:a x GET"], "$1 x");
+    shared.check(&["SET hot:b y GET", "GET hot:a"], "$1 y $1 x $-1 $-1 $1 x");
+}
+
+#[test]
+fn the_waits_of_a_connection_do_not_add_up() {
+    let mut shared = SharedConnection::new("lease on lease-blocking on lease-wait 1s");
+    let reads: Vec<String> = (0..8).map(|number| format!("GET hot:{number}")).collect();
+    reads.iter().for_each(|read| shared.other.check(read, "$-1"));
+    shared.check(&reads.iter().map(String::as_str).chain(["PING"]).collect::<Vec<_>>(), "");
+    assert_eq!([shared.pass(999), shared.pass(2)], [String::new(), format!("{} +PONG", times("$-1", 8))]);
+    shared.check(&["GET hot:0"], "");
+    assert_eq!(shared.pass(999), "", "the next request has the whole budget");
+}
+
+/// Two connections that each hold one key's lease, and wait for the other's.
+fn crossed(rule: &str) -> [SharedConnection; 2] {
+    let mut one = SharedConnection::new(rule);
+    let mut two = SharedConnection::beside(one.other.connect());
+    one.check(&["GET hot:a"], "$-1");
+    two.check(&["GET hot:b"], "$-1");
+    one.check(&["GET hot:b"], "");
+    two.check(&["GET hot:a"], "");
+    [one, two]
+}
+
+#[test]
+fn two_keys_do_not_deadlock() {
+    let [mut one, mut two] = crossed("lease on lease-wait 3s lease-blocking on");
+    one.check(&["SET hot:a x"], "");
+    assert_eq!(two.sent(), "$1 x");
+    two.check(&["SET hot:b y"], "+OK");
+    assert_eq!(one.sent(), "$1 y +OK");
+    // Callers that need the other key for their own value can send nothing.
+    let [mut one, mut two] = crossed("lease on lease-wait 3s");
+    assert_eq!([two.pass(200), one.sent()], ["$-1", ""]);
 }
 
 #[test]
 fn with_lease_blocking_no_write_overtakes_what_it_depends_on() {
     for (lines, expected) in [
         (&["SELECT 1", "SET hot:1 v", "SELECT 0", "EXISTS hot:1"][..], "+OK +OK +OK :0"),
+        (&["SET data new", "SET hot:1 ready"], "+OK +OK"),
         (&["FLUSHDB", "SET hot:1 v", "EXISTS hot:1"], "+OK +OK :1"),
         (&["CACHE.CLEAR hot:", "SET hot:1 v", "EXISTS hot:1"], "+OK +OK :1"),
         (&["MULTI", "SET hot:1 v", "DISCARD", "EXISTS hot:1"], "+OK +QUEUED +OK :0"),
@@ -281,44 +319,56 @@ fn with_lease_mget_a_read_of_several_keys_waits_and_then_takes_leases() {
     shared.other.check("MGET hot:d", "*1 $-1");
     shared.check(&["MGET hot:a hot:d"], "");
     assert_eq!(shared.pass(901), "*2 $1 1 $-1");
-    shared.check(&["MGET hot:a hot:d"], "*2 $1 1 $-1");
 }
 
 #[test]
-fn waits_follow_the_load_times_of_the_rule() {
-    let mut shared = SharedConnection::new("lease on");
-    for number in 0..10 {
-        shared.other.check(&format!("GET hot:{number}"), "$-1");
-        shared.pass(30);
-        shared.other.check(&format!("SET hot:{number} v"), "+OK");
-    }
-    shared.other.check("GET hot:never", "$-1");
-    shared.check(&["GET hot:never"], "");
-    assert_eq!([shared.pass(130), shared.pass(20)], ["", "$-1"]);
-    // That holds for later leases of the key, too.
-    shared.pass(10_000);
-    shared.other.check("GET hot:never", "$-1");
-    shared.check(&["GET hot:never"], "$-1");
-}
-
-/// A caller that reads three times before it loads waits for itself.
-#[test]
-fn a_rule_pauses_its_waits_if_they_are_all_in_vain() {
-    let mut shared = SharedConnection::new("lease on");
-    let waits = (0..6).map(|number| {
-        let get = format!("GET hot:{number}");
-        let at_once = (0..3).filter(|_| {
-            let reply = shared.receive(&encode(&[&get]));
-            if reply.is_empty() {
-                assert_eq!(shared.pass(if number == 0 { 21 } else { 0 }) + &shared.pass(901), "$-1");
+fn a_load_that_is_suddenly_slow_runs_a_few_times() {
+    for (rule, load_ms, loads) in [("lease on", 600, 4), ("lease on lease-wait 5s", 2000, 1)] {
+        let mut shared = SharedConnection::new(rule);
+        for number in 0..10 {
+            shared.other.check(&format!("GET hot:{number}"), "$-1");
+            shared.pass(5);
+            shared.other.check(&format!("SET hot:{number} v"), "+OK");
+        }
+        let mut pool: Vec<_> = (0..10).map(|_| SharedConnection::beside(shared.other.connect())).collect();
+        let mut sent = shared.receive(&encode(&["GET hot:slow"; 10]));
+        pool.iter_mut().for_each(|caller| caller.check(&["GET hot:slow"], ""));
+        for step in (0..load_ms / 10).rev() {
+            if step == 0 {
+                shared.other.check("SET hot:slow v", "+OK");
             }
-            !reply.is_empty()
-        });
-        let waits = 3 - at_once.count();
-        shared.check(&[&format!("SET hot:{number} v")], "+OK");
-        waits
-    });
-    assert_eq!(waits.collect::<Vec<_>>(), [2, 1, 1, 0, 0, 0]);
+            sent += &shared.pass(10);
+            sent.extend(pool.iter_mut().map(SharedConnection::sent));
+        }
+        assert_eq!([sent.matches("$-1").count(), sent.matches("$1 v").count()], [loads, 20 - loads], "{rule}");
+    }
+}
+
+#[test]
+fn a_nil_that_ends_a_wait_counts_for_the_deletion_race() {
+    for (rule, behind) in [("lease on", None), ("lease on lease-wait 100ms", None), ("lease on", Some("SET o 1"))] {
+        let mut late = SharedConnection::new(rule);
+        late.other.check("GET hot:1", "$-1");
+        late.check(&["GET hot:1"], "");
+        assert!((late.receive(&encode(behind.as_slice())) + &late.pass(101)).starts_with("$-1"));
+        late.other.check("SET hot:1 old EX 300", "+OK");
+        late.other.check("DEL hot:1", ":1");
+        late.check(&["SET hot:1 old EX 300", "PTTL hot:1"], "+OK :1000");
+    }
+}
+
+#[test]
+fn a_reader_that_waits_gets_no_value_from_before_a_deletion() {
+    let mut reader = SharedConnection::new("lease on");
+    let mut second = reader.other.connect();
+    reader.other.check("GET hot:1", "$-1");
+    second.check("DEL hot:1", ":0");
+    second.check("GET hot:1", "$-1");
+    reader.check(&["GET hot:1"], "");
+    reader.other.check("SET hot:1 old EX 300", "+OK");
+    assert_eq!(reader.sent(), "");
+    second.check("SET hot:1 new EX 300", "+OK");
+    assert_eq!(reader.sent(), "$3 new");
 }
 
 #[test]
@@ -392,10 +442,7 @@ fn replies_keep_their_order() {
             }
             sent += &format!("{} ", shared.sent());
         }
-        // With `lease-blocking`, one wait may follow another.
-        for _ in 0..lines.len() {
-            sent += &format!("{} ", shared.pass(1000));
-        }
+        sent += &shared.pass(901);
         let mut words = sent.split_whitespace();
         for line in &lines {
             let context = || format!("seed {seed}, {line}: {sent}");
@@ -423,7 +470,7 @@ fn a_write_of_several_keys_overtakes_no_request_for_the_others() {
         (&["GET hot:1", "SET o 1", "MSET hot:1 v o 2"][..], "$-1 +OK +OK", "$1 2"),
         (&["GET hot:1", "SET o 1", "RENAME o hot:1"][..], "$-1 +OK +OK", "$-1"),
         (&["MGET o hot:1", "MSET hot:1 v o 2"][..], "*2 $1 0 $-1 +OK", "$1 2"),
-        (&["GET hot:1", "MSET hot:1 v o 2"][..], "$1 v +OK", "$1 2"),
+        (&["GET hot:1", "MSET hot:1 v o 2"][..], "$-1 +OK", "$1 2"),
     ] {
         let mut shared = SharedConnection::new("lease on lease-blocking on lease-mget on");
         shared.other.check("SET o 0", "+OK");

@@ -154,7 +154,7 @@ fn soft_invalidation_makes_keys_stale() {
         other.check(&format!("GET {key}"), "$3 old");
         assert!(other.run(&format!("CACHE.GET {key}")).contains("stale"));
     }
-    client.clock.stop_at(START + 29_000);
+    client.clock.stop_at(START + 9_000);
     other.check("GET page:1", "$3 old");
     client.check("SET page:1 new", "+OK");
     other.check("GET page:1", "$3 new");

@@ -180,3 +180,23 @@ fn a_replica_keeps_the_entries_that_its_primary_keeps() {
     assert_eq!(held(&mut client).len(), 30);
     assert_eq!(held(&mut replica.connect()), held(&mut client));
 }
+
+#[test]
+fn a_flood_of_absent_keys_leaves_other_leases_alone() {
+    let mut test = RuleTest::new("lease on lease-wait 5s");
+    test.client.check("CACHE.RULE SET p: lease on lease-wait 5s", "+OK");
+    let mut waiter = test.client.connect();
+    // The tag keeps all keys in one stripe.
+    test.client.check("GET hot:{a}before", "$-1");
+    test.client.check("GET p:{a}awaited", "$-1");
+    waiter.check("GET p:{a}awaited", "");
+    for number in 0..3000 {
+        test.pass(1);
+        test.client.check(&format!("GET p:{{a}}{number}"), "$-1");
+    }
+    test.client.check("GET hot:{a}after", "$-1");
+    for key in ["hot:{a}before", "hot:{a}after", "p:{a}awaited", "p:{a}2999"] {
+        assert_eq!(test.client.connect().run(&format!("GET {key}")), "", "{key}");
+    }
+    test.client.connect().check("GET p:{a}0", "$-1");
+}

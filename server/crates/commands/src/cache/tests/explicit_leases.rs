@@ -130,7 +130,7 @@ fn a_rule_with_leases_overrides_the_client() {
 #[test]
 fn stale_values_are_served_as_the_rule_says() {
     for (rule, while_loading, after_failure) in [
-        ("lease on stale-while-revalidate 5s", some("old"), some("old")),
+        ("lease on stale-while-revalidate 5s", some("old"), None),
         ("lease on stale-if-error 5s", None, some("old")),
         ("lease on", None, None),
     ] {

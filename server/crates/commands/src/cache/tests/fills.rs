@@ -22,14 +22,7 @@ fn a_value_that_was_read_before_a_deletion_stays_for_a_second() {
         "FLUSHDB",
         "FLUSHALL",
     ];
-    let writes = [
-        "SET hot:1 old EX 300",
-        "SET hot:1 old",
-        "SETEX hot:1 300 old",
-        "SET hot:1 old NX",
-        "MSET hot:1 old",
-        "SETNX hot:1 old",
-    ];
+    let writes = ["SET hot:1 old EX 300", "SETEX hot:1 300 old", "MSETEX 1 hot:1 old EX 300"];
     for (deletion, write) in deletions.into_iter().flat_map(|deletion| writes.map(|write| (deletion, write))) {
         let mut test = RuleTest::new(RULE);
         test.client.check("GET hot:1", "$-1");
@@ -37,9 +30,6 @@ fn a_value_that_was_read_before_a_deletion_stays_for_a_second() {
         // A pool sends the value on another connection.
         let mut pooled = test.client.connect();
         pooled.run(write);
-        pooled.check("EXPIRE hot:1 300", ":1");
-        pooled.check("PERSIST hot:1", ":0");
-        pooled.check("GETEX hot:1 PERSIST", "$3 old");
         assert_eq!(ttl_ms(&mut pooled, "hot:1"), 1000, "{deletion}, {write}");
         test.pass(1001);
         test.client.check("GET hot:1", "$-1");
@@ -100,31 +90,139 @@ fn deletions_outside_of_a_load_change_no_ttl() {
 }
 
 #[test]
-fn a_write_with_nx_that_answers_a_lease_is_a_fill() {
-    let mut test = RuleTest::new("lease on ttl-jitter 50% stale-while-revalidate 30s");
-    test.client.check("GET hot:1", "$-1");
-    test.client.connect().check("SET hot:1 v NX EX 1000000", "+OK");
-    test.client.check("SET hot:1 w NX EX 100", "$-1");
-    let ttl = ttl_ms(&mut test.client, "hot:1");
-    assert!((500_000_000..1_000_000_000).contains(&ttl), "{ttl}");
-    test.pass(ttl as u64 + 1);
-    test.client.check("GET hot:1", "$-1");
-    test.client.connect().check("GET hot:1", "$1 v");
-    // A lock answers no lease.
-    test.client.check("SET hot:lock v NX PX 5000", "+OK");
-    assert_eq!(ttl_ms(&mut test.client, "hot:lock"), 5000);
+fn a_deletion_during_a_load_shortens_no_lock_counter_or_lasting_value() {
+    for (lines, ttl) in [
+        (&["SET hot:1 v NX EX 60"][..], 60_000),
+        (&["SETNX hot:1 v", "EXPIRE hot:1 60"], 60_000),
+        (&["MSETNX hot:1 v"], -1),
+        (&["SET hot:1 v"], -1),
+        (&["MSET hot:1 v"], -1),
+        (&["INCR hot:1", "EXPIRE hot:1 60"], 60_000),
+        (&["INCREX hot:1 EX 60"], 60_000),
+        (&["SET hot:1 0 EX 60", "INCR hot:1"], 60_000),
+        (&["SET hot:1 0 EX 60", "INCRBYFLOAT hot:1 0.5"], 60_000),
+        (&["SET hot:1 v EX 9", "EXPIRE hot:1 60"], 60_000),
+        (&["SET hot:1 v EX 9", "SET hot:1 w XX EX 60"], 60_000),
+        (&["SET hot:1 v EX 9", "PERSIST hot:1"], -1),
+        (&["CACHE.RULE SET hot: shorten-doubtful off ttl-jitter 0", "SET hot:1 v EX 60"], 60_000),
+    ] {
+        let mut test = RuleTest::new(&format!("{RULE} ttl-jitter 50%"));
+        ["GET hot:1"; 6].iter().chain(&["DEL hot:1"]).chain(lines).for_each(|line| _ = test.client.run(line));
+        assert_eq!(ttl_ms(&mut test.client, "hot:1"), ttl, "{lines:?}");
+    }
 }
 
 #[test]
-fn a_write_with_nx_replaces_the_stale_value_that_its_client_did_not_get() {
-    let mut test = RuleTest::new("lease on soft-ttl 1s");
-    test.client.check("SET hot:1 old EX 100", "+OK");
-    test.pass(1001);
-    test.client.check("SET hot:1 new NX EX 100", "$-1");
+fn a_replica_gets_the_restored_ttl_of_a_counter() {
+    let (mut client, follower) = TestClient::primary_with_replica(Default::default());
+    let mut replica = TestClient::replica();
+    [&client, &replica].iter().for_each(|node| node.clock.stop_at(1_700_000_000_000));
+    for line in ["CACHE.RULE SET n lease on", "GET n", "DEL n", "SET n 0 EX 600", "INCR n"] {
+        client.run(line);
+    }
+    for command in client.stream(follower) {
+        replica.call(&command.iter().map(Vec::as_slice).collect::<Vec<_>>());
+    }
+    replica.connect().check("GET n", "$1 1");
+    replica.connect().check("TTL n", ":600");
+}
+
+#[test]
+fn a_nil_without_a_lease_counts_for_the_deletion_race() {
+    for reads in [&["MGET hot:1"][..], &["MULTI", "GET hot:1", "EXEC"]] {
+        let mut test = RuleTest::new(RULE);
+        reads.iter().chain(&["DEL hot:1", "SET hot:1 old EX 300"]).for_each(|line| _ = test.client.run(line));
+        assert_eq!(ttl_ms(&mut test.client, "hot:1"), 1000, "{reads:?}");
+    }
+}
+
+#[test]
+fn a_load_that_loses_with_nx_is_over() {
+    let mut test = RuleTest::new(RULE);
+    for line in
+        ["GET hot:1", "GET hot:1", "SET hot:1 v NX EX 9", "SET hot:1 v NX EX 9", "DEL hot:1", "SET hot:1 v EX 9"]
+    {
+        test.client.run(line);
+    }
+    assert_eq!(ttl_ms(&mut test.client, "hot:1"), 9000);
+}
+
+#[test]
+fn a_fill_with_nx_keeps_its_ttl_and_is_then_served_stale() {
+    let mut test = RuleTest::new("lease on soft-ttl 1s ttl-jitter 50% stale-while-revalidate 30s");
     test.client.check("GET hot:1", "$-1");
-    test.client.check("SET hot:1 new NX EX 100", "+OK");
-    test.client.check("SET hot:1 newer NX EX 100", "$-1");
-    test.client.check("GET hot:1", "$3 new");
+    test.client.connect().check("SET hot:1 v NX EX 100", "+OK");
+    test.pass(99_999);
+    test.client.check("GET hot:1", "$1 v");
+    test.client.check("SET hot:1 w NX EX 100", "$-1");
+    test.pass(2);
+    test.client.check("GET hot:1", "$-1");
+    test.client.connect().check("GET hot:1", "$1 v");
+    test.client.check("SET hot:1 w NX EX 100", "+OK");
+}
+
+#[test]
+fn a_write_with_nx_never_replaces_a_live_value() {
+    for (write, refusal) in [("SET hot:1 new NX EX 100", "$-1"), ("SETNX hot:1 new", ":0")] {
+        let mut test = RuleTest::new("lease on soft-ttl 1s");
+        test.client.check("SET hot:1 old EX 100", "+OK");
+        test.pass(1001);
+        test.client.check("GET hot:1", "$-1");
+        test.client.check(write, refusal);
+        // Nobody is asked to load it in vain again.
+        test.pass(20_000);
+        test.client.check("GET hot:1", "$3 old");
+    }
+}
+
+#[test]
+fn a_counter_is_neither_refreshed_nor_served_stale() {
+    let mut test = RuleTest::new("lease on lease-wait 0s soft-ttl 1s stale-while-revalidate 1m");
+    test.client.check("SET hot:1 0 EX 10", "+OK");
+    test.client.check("INCR hot:1", ":1");
+    test.pass(9000);
+    test.client.check("GET hot:1", "$1 1");
+    test.pass(1001);
+    (0..2).for_each(|_| test.client.connect().check("GET hot:1", "$-1"));
+}
+
+#[test]
+fn locks_counters_and_sessions_under_a_rule_are_reported() {
+    for (line, expected) in
+        [("SET hot:a v NX EX 9", "as locks"), ("INCR hot:a", "as counters"), ("SET hot:sessions.a v", "like sessions")]
+    {
+        let mut test = RuleTest::new(RULE);
+        for harmless in ["GET hot:1", "GET hot:1", "SET hot:1 v NX", "SET hot:1 v NX", "SET hot:obsession v", "INCR n"]
+        {
+            test.client.run(harmless);
+        }
+        assert!(!test.client.run("CACHE.RULE EXPLAIN hot:1").contains("Keys of this rule"));
+        test.client.run(line);
+        assert!(test.client.run("CACHE.RULE EXPLAIN hot:1").contains(expected), "{line}");
+    }
+}
+
+#[test]
+fn a_value_that_nobody_reloads_is_gone() {
+    for (fields, pause_ms, served) in [
+        ("", 400, 0),
+        // Among many readers, the load counts as running for its `lease-time`.
+        ("", 200, 49),
+        ("lease-time 2s", 400, 4),
+        ("lease-time 2s back-off 1h stale-if-error 1h", 400, 59),
+        ("lease-time 2s back-off 1h stale-if-error 4s", 400, 9),
+    ] {
+        let mut test = RuleTest::new(&format!("{RULE} {fields}"));
+        test.client.check("GET hot:1", "$-1");
+        test.client.check("SET hot:1 page EX 2", "+OK");
+        test.pass(2001);
+        let is_served = |_: &u32| {
+            let reply = test.client.run("GET hot:1");
+            test.pass(pause_ms);
+            reply.contains("page")
+        };
+        assert_eq!((0..60).filter(is_served).count(), served, "{fields}, every {pause_ms} ms");
+    }
 }
 
 #[test]

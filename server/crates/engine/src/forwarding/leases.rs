@@ -1,0 +1,166 @@
+//! Leases on other nodes: those that a connection has got, and its reads that wait for one.
+//!
+//! A connection between nodes must not wait. So the other node refuses such a read, and this one asks again. Requests that
+//! were sent in between would then run before the read, which only the connection's own fill may do. Any other ends the wait:
+//! a `GET` gets the nil that it would have got at first, and the other node is told. An `MGET` needs the values of its other
+//! keys, so later writes stay behind it, and it runs once more in a transaction, where nothing waits.
+
+use super::{ForwardedRequest, Forwarding};
+use crate::cluster::ClusterView;
+use crate::peer_reply::{OutgoingRequest, RemoteLease, encode_request};
+use larder_wire::slot;
+
+/// The maximum number of leases on other nodes to remember for a connection. Older ones end by timeout.
+const LEASES_MAX: usize = 64;
+
+/// The token for a nil that the other node does not know of.
+pub(super) const NO_TOKEN: u64 = 0;
+
+/// A request behind reads that wait for a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LaterRequest<'a> {
+    /// It may wait for this key's lease itself.
+    Get {
+        key: &'a [u8],
+        is_read_only: bool,
+    },
+    /// It may be the fill of this key.
+    Set(&'a [u8]),
+    /// It changes nothing.
+    Read,
+    Other,
+}
+
+impl LaterRequest<'_> {
+    pub fn is_read(self) -> bool {
+        matches!(self, LaterRequest::Get { is_read_only: true, .. } | LaterRequest::Read)
+    }
+}
+
+/// What a forwarded command may have to do with leases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LeaseRole {
+    #[default]
+    None,
+    Get,
+    /// A read of several keys under `lease-mget`.
+    GetMany,
+    Set,
+}
+
+/// The wait of a forwarded command for a lease. Times are in `Clock::steady_ms`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RemoteLeaseWait {
+    pub(super) role: LeaseRole,
+    pub(super) may_wait: bool,
+    /// Whether it goes on waiting when other reads arrive: its rule has `lease-blocking`.
+    delays_reads: bool,
+    /// When the connection began to wait, which may have been for an earlier read.
+    since_ms: Option<u64>,
+    /// Set once the other node has asked it to wait.
+    until_ms: Option<u64>,
+}
+
+impl RemoteLeaseWait {
+    pub fn new(role: LeaseRole, may_wait: bool, delays_reads: bool, since_ms: Option<u64>) -> RemoteLeaseWait {
+        RemoteLeaseWait { role, may_wait, delays_reads, since_ms, until_ms: None }
+    }
+
+    /// The other node asks the read to wait, for at most `wait_ms` in all.
+    pub(super) fn begin(&mut self, now_ms: u64, wait_ms: u64) {
+        if self.may_wait {
+            self.until_ms.get_or_insert(*self.since_ms.get_or_insert(now_ms) + wait_ms);
+        }
+    }
+
+    pub(super) fn is_over(&self, now_ms: u64) -> bool {
+        !self.may_wait || self.until_ms.is_some_and(|until_ms| now_ms >= until_ms)
+    }
+
+    /// When the wait began, if there was one.
+    pub(super) fn waited_since_ms(&self) -> Option<u64> {
+        self.until_ms.and(self.since_ms)
+    }
+}
+
+impl Forwarding {
+    /// Takes the leases that the client got, because its connection has closed. Leases that are granted later are released
+    /// when their reply arrives (`ReplyHandle::lease_release`).
+    pub fn take_leases(&mut self) -> Vec<RemoteLease> {
+        self.pending.iter_mut().for_each(|forwarded| forwarded.collect_replies(0));
+        let just_granted = self.pending.iter().filter_map(ForwardedRequest::lease);
+        let leases = std::mem::take(&mut self.leases).into_iter().map(|(lease, _)| lease).chain(just_granted);
+        leases.filter(|lease| lease.token != NO_TOKEN).collect()
+    }
+
+    /// Notes that the client has sent another request, which may end the waits in front of it. `None` stands for an invalid one.
+    pub fn note_request<'a>(&mut self, db: usize, request: impl FnOnce() -> Option<LaterRequest<'a>>) {
+        if !self.has_yielding_reads && !self.has_delaying_reads || self.is_idle() {
+            return;
+        }
+        let request = request().unwrap_or(LaterRequest::Other);
+        let is_awaited = |key| {
+            self.pending
+                .back()
+                .is_some_and(|last| last.lease_wait.role != LeaseRole::GetMany && last.key() == Some(key))
+        };
+        let (joins, is_own_fill) = match request {
+            LaterRequest::Get { key, .. } => (is_awaited(key), false),
+            LaterRequest::Set(key) if self.leases.iter().any(|(lease, _)| lease.db == db && *lease.key == *key) => {
+                (is_awaited(key), true)
+            }
+            _ => (false, false),
+        };
+        if !joins {
+            self.stop_lease_waits(is_own_fill || request.is_read());
+        }
+    }
+
+    /// Ends the waits for leases, if `spares_delaying` without those of rules with `lease-blocking`.
+    pub(super) fn stop_lease_waits(&mut self, spares_delaying: bool) {
+        if self.has_yielding_reads || self.has_delaying_reads && !spares_delaying {
+            let waits = self.pending.iter_mut().map(|forwarded| &mut forwarded.lease_wait);
+            waits.for_each(|wait| wait.may_wait &= spares_delaying && wait.delays_reads);
+        }
+        self.has_yielding_reads = false;
+        self.has_delaying_reads &= spares_delaying;
+    }
+
+    /// Decides whether a command that is about to be sent may wait. Returns whether it is the fill for one of the leases.
+    pub(super) fn prepare_lease_wait(&mut self, forwarded: &mut ForwardedRequest, is_shared: bool) -> bool {
+        let is_of_key =
+            |(lease, _): &(RemoteLease, bool)| lease.db == forwarded.db && forwarded.key() == Some(&lease.key);
+        let own = self.leases.iter().position(is_of_key);
+        let wait = &mut forwarded.lease_wait;
+        if wait.role == LeaseRole::Set {
+            return own.and_then(|at| self.leases.remove(at)).is_some();
+        }
+        // The client of a pipeline may have to load an earlier key, and read no reply until it has them all.
+        wait.may_wait &= wait.delays_reads || self.is_idle() || self.has_yielding_reads;
+        // The next read on the connection that has the lease may come from the loader, unless others share it.
+        if let Some(at) = own.filter(|_| wait.may_wait) {
+            wait.may_wait = std::mem::replace(&mut self.leases[at].1, true) || is_shared;
+        }
+        self.has_yielding_reads = self.has_yielding_reads && !self.is_idle() || wait.may_wait && !wait.delays_reads;
+        self.has_delaying_reads |= wait.may_wait && wait.delays_reads;
+        false
+    }
+
+    /// Remembers a nil that the client has got, unless it has sent the key's value already.
+    pub(super) fn add_lease(&mut self, lease: RemoteLease, view: &ClusterView) {
+        let is_fill =
+            |later: &ForwardedRequest| later.lease_wait.role == LeaseRole::Set && later.key() == Some(&lease.key);
+        let is_of_key = |(known, _): &(RemoteLease, bool)| known.db == lease.db && known.key == lease.key;
+        if lease.token == NO_TOKEN
+            && let Some(to) = view.primary_id_of(slot::of(&lease.key).number())
+        {
+            let request = encode_request([&b"CLUSTER"[..], b"MISSED", &lease.key].into_iter());
+            self.outgoing.push(OutgoingRequest { db: Some(lease.db), ..OutgoingRequest::without_reply(to, request) });
+        }
+        if !self.pending.iter().take(LEASES_MAX).any(is_fill) {
+            let is_read_again = self.leases.iter().any(is_of_key);
+            self.leases.truncate(LEASES_MAX - 1);
+            self.leases.push_front((lease, is_read_again));
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! When one more of the readers that wait for a missing key gets nil, and loads it too.
+//!
+//! A slow load and one that has found nothing look the same. So readers are released one at a time, at doubling intervals
+//! that add up to `lease-wait`:
+//!
+//! ```text
+//! ms       0    60       180             420                             900
+//! loader   1    2        3               4                               everyone
+//! ```
+//!
+//! The times count from the first nil, so a reader that comes after a turn does not wait for it. If a whole round passes
+//! with fewer loaders, the next nil begins another. Once four have set nothing, nobody waits until the key is written.
+
+const TURNS: usize = 4;
+
+/// Times are milliseconds of a monotonic clock.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Turns {
+    /// The connections of the first loaders of this round.
+    loaders: Vec<u64>,
+    since_ms: Option<u64>,
+    /// The number of loaders in earlier rounds.
+    earlier: usize,
+}
+
+impl Turns {
+    /// How long a reader waits for the next turn. Unless that `is_gradual`, there is none before `wait_ms` have passed.
+    pub(super) fn wait_ms(&self, now_ms: u64, wait_ms: u64, is_gradual: bool) -> u64 {
+        let intervals = |turn: usize| (1 << turn.min(TURNS)) - 1;
+        let since_ms = self.since_ms.unwrap_or(now_ms);
+        if is_gradual {
+            (since_ms + wait_ms * intervals(self.loaders.len()) / intervals(TURNS)).saturating_sub(now_ms)
+        } else if self.is_exhausted() && now_ms >= since_ms + wait_ms {
+            0
+        } else {
+            wait_ms
+        }
+    }
+
+    pub(super) fn add_loader(&mut self, connection: u64, now_ms: u64, round_ms: u64) {
+        if !self.is_exhausted() && self.since_ms.is_none_or(|since_ms| now_ms >= since_ms + round_ms) {
+            self.earlier += self.loaders.len();
+            self.loaders.clear();
+            self.since_ms = Some(now_ms);
+        }
+        // The last place is for the latest loader.
+        self.loaders.truncate(TURNS);
+        self.loaders.push(connection);
+    }
+
+    /// A loader has given up, so its turn goes to the next reader.
+    pub(super) fn remove_loader(&mut self, connection: u64) {
+        if let Some(at) = self.loaders.iter().position(|loader| *loader == connection) {
+            self.loaders.remove(at);
+        }
+    }
+
+    /// How many of the loaders use this connection.
+    pub(super) fn loads_of(&self, connection: u64) -> usize {
+        self.loaders.iter().filter(|loader| **loader == connection).count()
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.earlier + self.loaders.len() >= TURNS
+    }
+}
