@@ -283,7 +283,7 @@ complete -c larder -n "__fish_larder_needs_command" -l site-sync-rate -d 'How mu
 complete -c larder -n "__fish_larder_needs_command" -l site-clock-difference-max -d 'How far the clock of another site may differ' -r -f
 complete -c larder -n "__fish_larder_needs_command" -s v -l version -d 'Print the version'
 complete -c larder -n "__fish_larder_needs_command" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_needs_command" -a "demo" -d 'Demonstrate cache rules on a temporary node; takes half a minute'
+complete -c larder -n "__fish_larder_needs_command" -a "demo" -d 'Show on temporary nodes how Larder protects a database; takes up to 30 s'
 complete -c larder -n "__fish_larder_needs_command" -a "config" -d 'Inspect the configuration'
 complete -c larder -n "__fish_larder_needs_command" -a "rdb" -d 'Inspect RDB files'
 complete -c larder -n "__fish_larder_needs_command" -a "cluster" -d 'Inspect or change a cluster through any of its nodes'
@@ -294,14 +294,39 @@ complete -c larder -n "__fish_larder_needs_command" -a "backup" -d 'Copy all key
 complete -c larder -n "__fish_larder_needs_command" -a "restore" -d 'Load a backup into a running node, or a cluster of any size'
 complete -c larder -n "__fish_larder_needs_command" -a "origins" -d 'Work with the origins file of read-through'
 complete -c larder -n "__fish_larder_needs_command" -a "up" -d 'Run all nodes of a directory as child processes with a common log, and stop them together'
-complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood" -l port -d 'The TCP port to listen on' -r -f
-complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
-complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood" -f -a "flood" -d '200 clients read one key that expires every second, without a rule and with several'
+complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood penetration avalanche cold-start scale-out failover" -l port -d 'The TCP port to listen on' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood penetration avalanche cold-start scale-out failover" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood penetration avalanche cold-start scale-out failover" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood penetration avalanche cold-start scale-out failover" -f -a "flood" -d '200 clients miss one key at once; a lease lets one load it'
+complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood penetration avalanche cold-start scale-out failover" -f -a "penetration" -d 'Clients ask for rows that do not exist; the cache answers'
+complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood penetration avalanche cold-start scale-out failover" -f -a "avalanche" -d 'All keys expire together; jitter staggers their TTLs'
+complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood penetration avalanche cold-start scale-out failover" -f -a "cold-start" -d 'A node restarts; a warm start reloads its hottest keys'
+complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood penetration avalanche cold-start scale-out failover" -f -a "scale-out" -d 'A node is added; consistent hashing keeps the cache valid'
+complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood penetration avalanche cold-start scale-out failover" -f -a "failover" -d 'A primary crashes; its replica takes over with the keys'
 complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from flood" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from flood" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
 complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from flood" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from flood" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from penetration" -l port -d 'The TCP port to listen on' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from penetration" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from penetration" -l json -d 'Print JSON'
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from penetration" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from avalanche" -l port -d 'The TCP port to listen on' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from avalanche" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from avalanche" -l json -d 'Print JSON'
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from avalanche" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from cold-start" -l port -d 'The TCP port to listen on' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from cold-start" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from cold-start" -l json -d 'Print JSON'
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from cold-start" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from scale-out" -l port -d 'The TCP port to listen on' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from scale-out" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from scale-out" -l json -d 'Print JSON'
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from scale-out" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from failover" -l port -d 'The TCP port to listen on' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from failover" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from failover" -l json -d 'Print JSON'
+complete -c larder -n "__fish_larder_using_subcommand demo; and __fish_seen_subcommand_from failover" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand config; and not __fish_seen_subcommand_from explain" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand config; and not __fish_seen_subcommand_from explain" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
 complete -c larder -n "__fish_larder_using_subcommand config; and not __fish_seen_subcommand_from explain" -s h -l help -d 'Print help (see more with \'--help\')'

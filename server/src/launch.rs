@@ -59,7 +59,7 @@ pub fn run(args: impl Iterator<Item = OsString>, env: impl Iterator<Item = (OsSt
             ExitCode::SUCCESS
         }
         Ok(Invocation::Rdb(job)) => rdb::run(&job).map_or_else(fail, |()| ExitCode::SUCCESS),
-        Ok(Invocation::Demo { json }) => demo::flood(json).map_or_else(fail, |()| ExitCode::SUCCESS),
+        Ok(Invocation::Demo(job)) => demo::run(job).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Up(folder)) => up::run(Path::new(&folder)).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Cluster(job, config)) => cluster::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Sites(job, config)) => sites::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),

@@ -2,14 +2,11 @@
 
 use crate::node::{StartError, StopError};
 use larder_base::files::FileIoError;
-use larder_config::ConfigErrors;
 use larder_traces::ExportError;
-use larder_wire::connection;
 use std::{fmt, io};
 
 #[derive(Debug)]
 pub enum LaunchError {
-    Config(ConfigErrors),
     File(FileIoError),
     DataDir(FileIoError),
     LogFile(FileIoError),
@@ -23,9 +20,6 @@ pub enum LaunchError {
     },
     Start(StartError),
     Stopped(StopError),
-    /// The node of the demo does not answer.
-    DemoConnection(connection::Error),
-    DemoPanicked,
 }
 
 impl LaunchError {
@@ -38,7 +32,6 @@ impl LaunchError {
 impl fmt::Display for LaunchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            LaunchError::Config(errors) => errors.fmt(f),
             LaunchError::File(error) => error.fmt(f),
             LaunchError::DataDir(error) => write!(f, "{error}. Create it, or choose another with --data-dir"),
             LaunchError::LogFile(error) => write!(f, "{error}. Choose another with --logfile"),
@@ -47,19 +40,11 @@ impl fmt::Display for LaunchError {
             LaunchError::System { operation, error } => write!(f, "{operation}: {error}"),
             LaunchError::Start(error) => error.fmt(f),
             LaunchError::Stopped(error) => error.fmt(f),
-            LaunchError::DemoConnection(error) => write!(f, "the node of the demo does not answer: {error}"),
-            LaunchError::DemoPanicked => f.write_str("a client panicked"),
         }
     }
 }
 
 impl std::error::Error for LaunchError {}
-
-impl From<ConfigErrors> for LaunchError {
-    fn from(errors: ConfigErrors) -> LaunchError {
-        LaunchError::Config(errors)
-    }
-}
 
 impl From<StartError> for LaunchError {
     fn from(error: StartError) -> LaunchError {

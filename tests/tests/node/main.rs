@@ -15,6 +15,7 @@ mod connection;
 mod crashes;
 mod dashboard;
 mod databases;
+mod demo;
 mod differential;
 mod events;
 mod expiry;

@@ -8,7 +8,7 @@ pub mod cluster;
 mod connect;
 pub mod health;
 pub mod origins;
-mod parent_death;
+pub mod parent_death;
 pub mod rdb;
 pub mod signals;
 pub mod sites;

@@ -6,6 +6,7 @@
 
 use super::backup_flags::{self, BackupCommand};
 use super::connect_flags::{self, ConnectOptions};
+use super::demo_flags::{self, DemoCommand};
 use super::explain::StyledText;
 use super::kind::SettingKind;
 use super::origins_flags::{self, OriginsCommand};
@@ -43,8 +44,8 @@ pub enum CliAction {
     Backup(BackupCommand),
     /// Check an origins file, or print its triggers.
     Origins(OriginsCommand),
-    /// Demonstrate cache rules.
-    Demo { json: bool },
+    /// Demonstrate a protection on temporary nodes.
+    Demo(DemoCommand),
     /// Run all nodes of a directory.
     Up(OsString),
 }
@@ -215,9 +216,8 @@ fn action_of(matches: &ArgMatches) -> CliAction {
             connect: ConnectOptions::of(options),
         });
     }
-    if let Some(("demo", group)) = matches.subcommand() {
-        let is_json = |(_, options): (&str, &ArgMatches)| options.get_flag("json");
-        return group.subcommand().map_or(CliAction::Run, |options| CliAction::Demo { json: is_json(options) });
+    if let Some(command) = DemoCommand::of(matches) {
+        return CliAction::Demo(command);
     }
     if let Some(("cluster", group)) = matches.subcommand() {
         return group
@@ -458,7 +458,7 @@ pub(crate) fn command() -> Command {
         .arg(file)
         .arg(version)
         .args(SETTINGS.iter().map(setting))
-        .subcommand(demo())
+        .subcommand(demo_flags::command())
         .subcommand(config())
         .subcommand(rdb())
         .subcommand(cluster())
@@ -502,20 +502,6 @@ fn rdb() -> Command {
         .arg_required_else_help(true)
         .subcommand(subcommand("check", "Read the whole file and report whether it is intact; exits with 1 if not"))
         .subcommand(subcommand("stats", "Report what takes up space: types, largest keys, prefixes, TTLs"))
-}
-
-fn demo() -> Command {
-    let json = Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON");
-    let flood = Command::new("flood")
-        .about("200 clients read one key that expires every second, without a rule and with several")
-        .disable_version_flag(true)
-        .arg(json);
-    Command::new("demo")
-        .about("Demonstrate cache rules on a temporary node; takes half a minute")
-        .disable_help_subcommand(true)
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .subcommand(flood)
 }
 
 fn sites() -> Command {
@@ -922,7 +908,8 @@ mod tests {
         assert!(
             matches!(ask(&["health", "--at", "h:1"]).action, CliAction::Health(job) if job.at == Some("h:1".into()))
         );
-        assert!(matches!(ask(&["demo", "flood", "--json"]).action, CliAction::Demo { json: true }));
+        let demo = DemoCommand { scenario: demo_flags::DemoScenario::ColdStart, json: true };
+        assert!(matches!(ask(&["demo", "cold-start", "--json"]).action, CliAction::Demo(job) if job == demo));
         assert!(
             matches!(ask(&["up", "cluster-configs/six"]).action, CliAction::Up(folder) if folder == "cluster-configs/six")
         );

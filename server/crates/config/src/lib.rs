@@ -8,6 +8,7 @@ mod backup_flags;
 pub mod checked;
 pub mod choices;
 mod connect_flags;
+mod demo_flags;
 mod embedded;
 mod empty_secrets;
 pub mod explain;
@@ -44,6 +45,7 @@ pub use choices::{
     RdbVersionCheck, Routing, Supervisor,
 };
 pub use connect_flags::ConnectOptions;
+pub use demo_flags::{DemoCommand, DemoScenario};
 pub use explain::StyledText;
 use flags::CliAction;
 pub use flags::{ClusterAction, ClusterCommand, HealthCommand, RdbAction, RdbCommand, SitesCommand, TopCommand};
@@ -87,8 +89,8 @@ pub enum Invocation {
     Backup(BackupCommand, Box<Config>),
     /// Check an origins file, or print its triggers. The configuration names the default file.
     Origins(OriginsCommand, Box<Config>),
-    /// Demonstrate cache rules, with output for people or as JSON.
-    Demo { json: bool },
+    /// Demonstrate a protection on temporary nodes.
+    Demo(DemoCommand),
     /// Run all nodes of a directory.
     Up(OsString),
 }
@@ -162,9 +164,9 @@ pub fn read_on_host(
     if let CliAction::Print(text) = command_line.action {
         return Ok(Invocation::Print(text));
     }
-    if let CliAction::Demo { json } = command_line.action {
+    if let CliAction::Demo(command) = command_line.action {
         let errors = command_line.settings.errors;
-        return if errors.is_empty() { Ok(Invocation::Demo { json }) } else { Err(ConfigErrors { errors }) };
+        return if errors.is_empty() { Ok(Invocation::Demo(command)) } else { Err(ConfigErrors { errors }) };
     }
     if let CliAction::Up(folder) = command_line.action {
         let errors = command_line.settings.errors;

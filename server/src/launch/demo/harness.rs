@@ -1,0 +1,153 @@
+//! The time limit, signals and threads of a demo.
+//!
+//! Every wait goes through [`Harness`], and fails after a signal or at the time limit. So all threads return, and
+//! dropping their nodes removes the processes and folders.
+
+use larder_base::files::FileIoError;
+use larder_base::progress::ProgressLine;
+use larder_cli::signals::Signals;
+use larder_wire::connection;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread::{self, ScopedJoinHandle};
+use std::time::{Duration, Instant};
+use std::{fmt, io, panic};
+
+const DURATION_MAX: Duration = Duration::from_secs(30);
+const RETRY_EVERY: Duration = Duration::from_millis(50);
+const PROGRESS_EVERY: Duration = Duration::from_millis(200);
+
+/// Why a demo has no result.
+#[derive(Debug)]
+pub enum DemoError {
+    File(FileIoError),
+    /// Another operation of the system failed, such as `cannot handle signals`.
+    System {
+        operation: &'static str,
+        error: io::Error,
+    },
+    /// A node ended during its start, with this log.
+    NodeExited(String),
+    Connection(connection::Error),
+    /// An error reply.
+    Refused(String),
+    /// An awaited state is not reached yet. The text describes the present one.
+    Pending(&'static str),
+    /// The time limit is over, with the error of the last attempt if there was one.
+    TimedOut(Option<Box<DemoError>>),
+    Interrupted,
+}
+
+impl DemoError {
+    /// Adds the failed operation to an I/O error, for `map_err`.
+    pub fn system(operation: &'static str) -> impl FnOnce(io::Error) -> DemoError {
+        move |error| DemoError::System { operation, error }
+    }
+
+    fn is_transient(&self) -> bool {
+        matches!(self, DemoError::Connection(_) | DemoError::Refused(_) | DemoError::Pending(_))
+    }
+}
+
+impl fmt::Display for DemoError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            DemoError::File(error) => write!(f, "{error}. Choose another temporary folder with TMPDIR"),
+            DemoError::System { operation, error } => write!(f, "{operation}: {error}"),
+            DemoError::NodeExited(log) => write!(f, "a node of the demo did not start:\n{log}"),
+            DemoError::Connection(error) => write!(f, "a node does not answer: {error}"),
+            DemoError::Refused(reply) => write!(f, "a node replies {reply}"),
+            DemoError::Pending(state) => f.write_str(state),
+            DemoError::TimedOut(Some(error)) => write!(f, "the demo did not finish in {DURATION_MAX:?}: {error}"),
+            DemoError::TimedOut(None) => write!(f, "the demo did not finish in {DURATION_MAX:?}; is the machine busy?"),
+            DemoError::Interrupted => f.write_str("the demo was interrupted"),
+        }
+    }
+}
+
+impl std::error::Error for DemoError {}
+
+impl From<connection::Error> for DemoError {
+    fn from(error: connection::Error) -> DemoError {
+        DemoError::Connection(error)
+    }
+}
+
+pub struct Harness {
+    started: Instant,
+    is_interrupted: Arc<AtomicBool>,
+}
+
+impl Harness {
+    /// Runs a scenario, and shows its progress on a terminal.
+    pub fn run<T: Send>(scenario: fn(&Harness) -> Result<T, DemoError>) -> Result<T, DemoError> {
+        let harness = Harness { started: Instant::now(), is_interrupted: Arc::default() };
+        let mut signals = Signals::listen().map_err(DemoError::system("cannot handle signals"))?;
+        let is_interrupted = Arc::clone(&harness.is_interrupted);
+        thread::spawn(move || is_interrupted.store(signals.wait().is_ok(), Relaxed));
+        let result = thread::scope(|scope| {
+            let running = scope.spawn(|| scenario(&harness));
+            let mut line = ProgressLine::on_terminal();
+            while !running.is_finished() {
+                let seconds = harness.started.elapsed().as_secs();
+                line.set(&format!("Measuring on temporary nodes: {seconds}s of at most {DURATION_MAX:?}"));
+                thread::sleep(PROGRESS_EVERY);
+            }
+            join(running)
+        });
+        // Ctrl-C also reaches the nodes, which may cause other errors first.
+        if harness.is_interrupted.load(Relaxed) { Err(DemoError::Interrupted) } else { result }
+    }
+
+    /// Fails if the demo must end.
+    pub fn check(&self) -> Result<(), DemoError> {
+        if self.is_interrupted.load(Relaxed) {
+            return Err(DemoError::Interrupted);
+        }
+        if self.started.elapsed() < DURATION_MAX { Ok(()) } else { Err(DemoError::TimedOut(None)) }
+    }
+
+    pub fn sleep_until(&self, end: Instant) -> Result<(), DemoError> {
+        while let Some(rest) = end.checked_duration_since(Instant::now()) {
+            self.check()?;
+            thread::sleep(rest.min(RETRY_EVERY));
+        }
+        Ok(())
+    }
+
+    /// Repeats `attempt` while its error may pass.
+    pub fn retry<T>(&self, mut attempt: impl FnMut() -> Result<T, DemoError>) -> Result<T, DemoError> {
+        loop {
+            match attempt() {
+                Err(error) if error.is_transient() => match self.check() {
+                    Ok(()) => thread::sleep(RETRY_EVERY),
+                    Err(DemoError::TimedOut(_)) => return Err(DemoError::TimedOut(Some(Box::new(error)))),
+                    Err(other) => return Err(other),
+                },
+                result => return result,
+            }
+        }
+    }
+}
+
+/// Runs `task` for each input on a thread of its own. Returns the results in order, or the first error.
+pub fn in_parallel<I: Send, T: Send>(
+    inputs: impl IntoIterator<Item = I>,
+    task: impl Fn(I) -> Result<T, DemoError> + Sync,
+) -> Result<Vec<T>, DemoError> {
+    let task = &task;
+    thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for input in inputs {
+            let spawned = thread::Builder::new().spawn_scoped(scope, move || task(input));
+            threads.push(spawned.map_err(DemoError::system("cannot start a thread"))?);
+        }
+        threads.into_iter().map(join).collect()
+    })
+}
+
+/// Waits for a thread, and passes on its panic.
+pub fn join<T>(handle: ScopedJoinHandle<'_, T>) -> T {
+    handle.join().unwrap_or_else(|payload| panic::resume_unwind(payload))
+}
