@@ -39,10 +39,9 @@ async function answer(cache, line) {
     loads += 1;
     return sleep(Number(loadMs), VALUE);
   };
-  const start = performance.now();
   if (verb === 'read') assert.equal(await cache.read(key), null);
   else assert.equal(await cache.fetch(key, Number(ttl), load), VALUE);
-  console.log(`${id} ${loads} ${Math.round(performance.now() - start)}`);
+  console.log(`${id} ${loads}`);
 }
 
 async function main() {

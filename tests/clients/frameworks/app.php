@@ -50,9 +50,8 @@ while ($call = fscanf(STDIN, '%d %s %s %d %d')) {
         usleep($loadMs * 1000);
         return VALUE;
     };
-    $start = hrtime(true);
     if ($verb === 'read' ? $read($key) !== null : $fetch($key, $ttl, $load) !== VALUE) {
         throw new UnexpectedValueException("$key has a wrong value");
     }
-    printf("%d %d %d\n", $id, $loads, round((hrtime(true) - $start) / 1e6));
+    printf("%d %d\n", $id, $loads);
 }

@@ -64,7 +64,6 @@ def answer(cache: Cache, line: str) -> None:
         time.sleep(int(load_ms) / 1000)
         return VALUE
 
-    start = time.monotonic()
     try:
         if verb == "read":
             assert read(key) is None
@@ -72,7 +71,7 @@ def answer(cache: Cache, line: str) -> None:
             assert fetch(key, int(ttl), load) == VALUE
     except redis.TimeoutError:
         loads = 1
-    os.write(sys.stdout.fileno(), f"{number} {loads} {round((time.monotonic() - start) * 1000)}\n".encode())
+    os.write(sys.stdout.fileno(), f"{number} {loads}\n".encode())
 
 
 def answer_or_exit(cache: Cache, line: str) -> None:

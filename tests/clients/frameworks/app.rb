@@ -20,7 +20,6 @@ $stdin.each_line do |line|
   Thread.new do
     id, verb, key, ttl, load_ms = line.split
     loads = 0
-    start = Process.clock_gettime(Process::CLOCK_MONOTONIC, :millisecond)
     if verb == "read"
       raise "#{key} exists" if cache.exist?(key)
     else
@@ -31,6 +30,6 @@ $stdin.each_line do |line|
       end
       raise "#{key} is #{value.inspect}" unless value == VALUE
     end
-    $stdout.write "#{id} #{loads} #{Process.clock_gettime(Process::CLOCK_MONOTONIC, :millisecond) - start}\n"
+    $stdout.write "#{id} #{loads}\n"
   end
 end

@@ -4,7 +4,7 @@
 use redis::aio::{ConnectionManager, ConnectionManagerConfig};
 use redis::{AsyncCommands, RedisResult};
 use std::error::Error;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 const VALUE: &str = "value";
@@ -19,7 +19,6 @@ async fn answer(mut cache: ConnectionManager, line: &str) -> Result<(), Box<dyn 
     let [id, verb, key, ttl, load_ms] = line.split(' ').collect::<Vec<_>>()[..] else {
         return Err("a call has five words".into());
     };
-    let start = Instant::now();
     let cached: Option<String> = default_on_timeout(cache.get(key).await)?;
     if cached.as_ref().is_some_and(|value| verb == "read" || value != VALUE) {
         return Err("the key has a wrong value".into());
@@ -31,7 +30,7 @@ async fn answer(mut cache: ConnectionManager, line: &str) -> Result<(), Box<dyn 
         tokio::time::sleep(load).await;
         default_on_timeout(cache.set_ex::<_, _, ()>(key, VALUE, ttl).await)?;
     }
-    println!("{id} {} {}", u8::from(loads), start.elapsed().as_millis());
+    println!("{id} {}", u8::from(loads));
     Ok(())
 }
 

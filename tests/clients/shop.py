@@ -1,0 +1,229 @@
+"""Runs a shop on Redis, on Larder without a rule, and on Larder with the rule of docs/guides/frameworks.md.
+
+Prints the tables of that guide, and exits with 1 if the rule misses a goal. The goals apply to all seeds together.
+
+Each server has its own application and database. All three get the same requests at the same time, so a busy machine
+delays them alike. Requests are sent on schedule even if earlier ones still run, and count for their scheduled phase.
+
+    wrong read        a page older than a write whose DEL was acknowledged before the request was sent; a version that
+                      the database never had; or a lost session
+    lost lock         a lock that is granted while another request holds it
+    error             an exception in the application, or no answer within 15 s
+    load              a query for a page or a 404
+    duplicate load    a load that starts while another of the same row and version is queued or running
+    latency           from the scheduled time to the answer, without the time for which a lock is held
+    other keys        sessions and locks, which are outside the rule
+    stampede          after ten fast loads, 20 callers want a missing key whose load takes 600 ms; the worse of
+                      arriving at once and 25 ms apart
+
+The programs in shop/ get calls `VERB KEY TTL_SECONDS` (see app_process.py), and answer with a number or `error`:
+
+    page       gets the key, or queries and caches it; answers the version, or 0 for a 404, which is not cached
+    write      queries, and deletes the key; answers the new version
+    session    gets the key and saves it again; answers its value, or 0
+    lock       tries to take the lock, and holds it during a query; answers 1 if it got it
+    store      sets the key to 1
+"""
+
+import argparse
+import asyncio
+import contextlib
+import functools
+import itertools
+import json
+import random
+import sys
+import time
+from collections import Counter
+from dataclasses import asdict
+from pathlib import Path
+
+import redis
+import shop_workload as workload
+from app_process import INTERPRETERS, Process, start_processes
+from children import Children, wait_for
+from frameworks import CALLERS, FRAMEWORKS
+from larder_cluster import free_ports
+from shop_report import SERVERS, Run, Tally, misses_by_goal, summarize, table
+from shop_workload import Database, Phase, Request
+
+PROCESSES = {"django": 3, "ioredis": 2}
+REQUESTS_PER_SECOND = 150
+SEEDS = (1, 2, 3, 4, 5)
+REQUEST_TIMEOUT_SECONDS = 15
+RUN_TIMEOUT_SECONDS = 120
+FAST_LOADS = 10
+STAMPEDE_GAPS_SECONDS = (0, 0.025)
+
+
+class Shop:
+    """Sends requests to one application, plays its backends, and checks the answers."""
+
+    def __init__(self, processes: list[Process], run: Run, start: float) -> None:
+        self._processes = itertools.cycle(processes)
+        self._run = run
+        self._start = start
+        self._database = Database(start)
+        # The oldest version of each product that a new request may get.
+        self._acknowledged = dict.fromkeys(workload.PRODUCTS, 1)
+        self._lock_holders: Counter[str] = Counter()
+
+    async def serve(self, at: float, phase: Phase, request: Request) -> None:
+        tally = self._run.phases[phase.name]
+        oldest = self._acknowledged.get(request.key, 0)
+        answer = await self._call(request, tally)
+        seconds = time.monotonic() - self._start - at
+        if answer is None:
+            tally.counts["errors"] += 1
+        elif request.kind == "write":
+            self._acknowledged[request.key] = max(self._acknowledged[request.key], answer)
+        elif request.kind == "lock":
+            seconds -= request.work if answer else 0
+        elif request.kind == "session":
+            tally.counts["wrong_reads"] += answer != 1
+        else:
+            tally.counts["wrong_reads"] += not oldest <= answer <= self._database.version(request.key)
+        tally.counts["requests"] += 1
+        tally.seconds_by_kind[request.kind].append(seconds)
+
+    async def _call(self, request: Request, tally: Tally) -> int | None:
+        verb = "page" if request.kind == "404" else request.kind
+        backend = functools.partial(self._query, request, tally)
+        call = next(self._processes).call(verb, request.key, request.ttl, backend=backend)
+        try:
+            # As behind a proxy that times out, the application goes on with the request.
+            answer = await asyncio.wait_for(asyncio.shield(call), REQUEST_TIMEOUT_SECONDS)
+        except TimeoutError:
+            return None
+        return int(answer) if answer.isdigit() else None
+
+    async def _query(self, request: Request, tally: Tally) -> int:
+        if request.kind == "write":
+            return await self._database.update(request)
+        if request.kind == "lock":
+            tally.counts["lost_locks"] += self._lock_holders[request.key] > 0
+            self._lock_holders[request.key] += 1
+            await asyncio.sleep(request.work)
+            self._lock_holders[request.key] -= 1
+            return 0
+        tally.counts["loads"] += 1
+        if self._database.is_loading(request.key):
+            tally.counts["duplicate_404_loads" if request.kind == "404" else "duplicate_loads"] += 1
+        return await self._database.load(request)
+
+
+async def store(processes: list[Process], keys: list[str], ttl: int) -> None:
+    calls = (process.call("store", key, ttl) for key, process in zip(keys, itertools.cycle(processes)))
+    assert set(await asyncio.gather(*calls)) == {"1"}, "the application cannot store keys"
+
+
+async def stampede(processes: list[Process], run: Run) -> None:
+    turns = itertools.cycle(processes)
+    loads: Counter[str] = Counter()
+
+    async def page(name: str, load_seconds: float, delay: float = 0) -> None:
+        async def load() -> int:
+            loads[name] += 1
+            return await asyncio.sleep(load_seconds, 1)
+
+        await asyncio.sleep(delay)
+        answer = await next(turns).call("page", workload.PRODUCT_PREFIX + name, workload.LONG_TTL, backend=load)
+        assert answer == "1", f"a caller of {name} got {answer}"
+
+    for gap in STAMPEDE_GAPS_SECONDS:
+        for number in range(FAST_LOADS):
+            await page(f"fast-{gap}-{number}", workload.FAST_LOAD)
+        await asyncio.gather(*(page(f"slow-{gap}", workload.SLOW_LOAD, caller * gap) for caller in range(CALLERS)))
+    run.stampede_loads = max(loads.values())
+
+
+async def play(apps: list[list[Process]], seed: int, rate: int) -> list[Run]:
+    runs = [Run() for _ in apps]
+    await asyncio.gather(*(store(app, workload.SESSIONS, workload.LONG_TTL) for app in apps))
+    # This comes first, while the rule has seen no slow load.
+    await asyncio.gather(*map(stampede, apps, runs))
+    start = time.monotonic()
+    await asyncio.gather(*(store(app, workload.PRODUCTS, workload.MASS_EXPIRY.start) for app in apps))
+    shops = [Shop(app, run, start) for app, run in zip(apps, runs)]
+    order = random.Random(seed)
+    async with asyncio.TaskGroup() as requests:
+        for at, phase, request in workload.schedule(seed, rate):
+            if (delay := start + at - time.monotonic()) > 0:
+                await asyncio.sleep(delay)
+            # No server is always first.
+            for shop in order.sample(shops, len(shops)):
+                requests.create_task(shop.serve(at, phase, request))
+    return runs
+
+
+async def run_apps(name: str, ports: list[int], seed: int, rate: int) -> list[Run]:
+    language = FRAMEWORKS[name].language
+    command = [INTERPRETERS[language], Path(__file__).parent / "shop" / f"app.{language}"]
+    async with contextlib.AsyncExitStack() as stack:
+        apps = [await stack.enter_async_context(start_processes(PROCESSES[name], *command, port)) for port in ports]
+        return await asyncio.wait_for(play(apps, seed, rate), RUN_TIMEOUT_SECONDS)
+
+
+def start_server(children: Children, name: str, program: Path, *flags: str) -> int:
+    """Returns its port."""
+    (port,) = free_ports(1)
+    folder = children.folder / name
+    folder.mkdir()
+    flags += ("--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder), "--save", "", "--appendonly", "no")
+    children.start(name, program.absolute(), *flags)
+
+    def answers() -> bool:
+        children.check(name)
+        with contextlib.suppress(redis.ConnectionError), redis.Redis("127.0.0.1", port, retry=None) as client:
+            return client.ping()
+        return False
+
+    wait_for(f"{name} answers", answers)
+    return port
+
+
+def run_seed(name: str, rule: str, seed: int, options: argparse.Namespace) -> dict[str, Run]:
+    prefix = FRAMEWORKS[name].prefix + workload.PRODUCT_PREFIX
+    commands = ([options.redis], [options.larder], [options.larder, "--rule", f"{prefix} {rule}"])
+    with Children() as children:
+        ports = [start_server(children, server, *command) for server, command in zip(SERVERS, commands)]
+        runs = asyncio.run(run_apps(name, ports, seed, options.rate))
+        for server in SERVERS:
+            children.check(server)
+    return dict(zip(SERVERS, runs))
+
+
+def measure(name: str, options: argparse.Namespace) -> dict:
+    """Prints a framework's table and verdicts, and returns all its figures."""
+    rule = options.rule or FRAMEWORKS[name].rule
+    seeds = {seed: run_seed(name, rule, seed, options) for seed in options.seeds}
+    total = summarize(list(seeds.values()))
+    goals = misses_by_goal(total)
+    lines = [f"Redis / Larder without a rule / with `{rule}`:", "", table(name, total), ""]
+    for goal, misses in goals.items():
+        lines += [f"* {'MISSED' if misses else 'met'}: {goal}", *(f"  * {miss}" for miss in misses)]
+    print(*lines, "", sep="\n", file=sys.stderr if options.json else sys.stdout, flush=True)
+    by_seed = {seed: summarize([runs]) for seed, runs in seeds.items()}
+    return {"framework": name, "rule": rule, "misses": goals, "total": total, "seeds": by_seed}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("larder", type=Path, help="Larder's program")
+    parser.add_argument("redis", type=Path, help="redis-server")
+    parser.add_argument("--seeds", type=int, nargs="+", default=SEEDS, metavar="SEED")
+    parser.add_argument("--framework", choices=PROCESSES, help="only this one")
+    parser.add_argument("--rule", help="fields to use instead of the documented ones, such as 'lease on'")
+    parser.add_argument("--rate", type=int, default=REQUESTS_PER_SECOND, help="requests per second")
+    parser.add_argument("--json", action="store_true", help="print all figures, also by seed; tables go to stderr")
+    options = parser.parse_args()
+    if options.rate < 1:
+        parser.error("--rate must be at least 1")
+    results = [measure(name, options) for name in PROCESSES if options.framework in (None, name)]
+    if options.json:
+        print(json.dumps(results, default=asdict))
+    sys.exit(1 if any(any(result["misses"].values()) for result in results) else 0)
+
+
+if __name__ == "__main__":
+    main()
