@@ -1,7 +1,7 @@
 //! Facts derived from a command's row.
 
 use crate::access_args::KeyPermissions;
-use crate::row::{Arg, ArgType, Command, FanOut, Flags, KeyAccess, KeySpecFlags, LockScope, Reach};
+use crate::row::{Arg, ArgType, Command, CommandGroup, FanOut, Flags, KeyAccess, KeySpecFlags, LockScope, Reach};
 use larder_request::key_range::KeyRange;
 use larder_request::words::RequestWords;
 
@@ -102,6 +102,11 @@ impl CommandInfo {
     /// Finds a subcommand by its name.
     pub fn subcommand(&'static self, word: &[u8]) -> Option<&'static CommandInfo> {
         self.subcommands.iter().find(|sub| sub.row.name.as_bytes().eq_ignore_ascii_case(word))
+    }
+
+    /// Whether the command takes the name and the arguments of an origin's query in place of a key.
+    pub fn is_named_query(&self) -> bool {
+        self.row.group == CommandGroup::Cache && self.row.flags.contains(Flags::READS_THROUGH)
     }
 
     pub fn is_write(&self) -> bool {

@@ -2,7 +2,6 @@
 //!
 //! While a session is active, a gate leads all commands past [`HotKeys::measure`]. Otherwise it costs nothing.
 
-use crate::command_info::CommandInfo;
 use larder_observe::process::{self, CpuScope};
 use larder_request::words::RequestWords;
 use larder_store::{FrequentKeys, random};
@@ -183,12 +182,11 @@ impl HotKeys {
 
     /// Adds a command that took `nanos` and whose reply has `reply_len` bytes.
     #[cold]
-    pub fn measure(&self, info: &CommandInfo, words: RequestWords<'_>, nanos: u64, reply_len: usize) {
-        let keys: Vec<&[u8]> = info.key_positions(words).into_iter().map(|at| words.get(at)).collect();
+    pub fn measure(&self, keys: &[&[u8]], words: RequestWords<'_>, nanos: u64, reply_len: usize) {
         if !keys.is_empty()
             && let Some(session) = self.lock().as_mut().filter(|session| session.is_active())
         {
-            session.add(&keys, nanos / 1000, (encoded_len(words) + reply_len) as u64);
+            session.add(keys, nanos / 1000, (encoded_len(words) + reply_len) as u64);
         }
     }
 

@@ -428,7 +428,7 @@ impl Call<'_> {
             && slot_access.is_none_or(|slot_access| self.places.iter().all(|place| slot_access.serves(place.slot)))
         {
             let nanos = Ticks::now().nanos_since(since);
-            self.engine.hot_keys.measure(info, self.words, nanos, reply.size().saturating_sub(size));
+            self.measure_keys(info, session.db, nanos, reply.size().saturating_sub(size));
         }
         done
     }

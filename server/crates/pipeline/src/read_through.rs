@@ -15,7 +15,7 @@ use larder_commands::table;
 use larder_engine::cluster::CachedView;
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::{Ctx, REPLIED};
-use larder_engine::row::{CommandGroup, Flags};
+use larder_engine::row::Flags;
 use larder_engine::session::Session;
 use larder_engine::{Engine, replication};
 use larder_operations::recording::{self, Replicate};
@@ -34,15 +34,13 @@ pub fn load_ahead(
 ) -> bool {
     let Some(info) = gate::find(words).ok().filter(|info| gate::arity(info, words.len()).is_ok()) else { return false };
     let (flags, context) = (info.row.flags, context_of(engine, session));
-    let is_query = info.row.group == CommandGroup::Cache && flags.contains(Flags::READS_THROUGH);
-    let is_permitted = Call { engine, words, places: &[], context }.is_permitted(info, session);
-    if !(info.is_key_only || is_query) || flags.contains(Flags::BLOCKING) || !is_permitted {
+    let call = Call { engine, words, places: &[], context };
+    let is_permitted = call.is_permitted(info, session);
+    if !(info.is_key_only || info.is_named_query()) || flags.contains(Flags::BLOCKING) || !is_permitted {
         return false;
     }
-    let query = engine.read_through.origins().filter(|_| is_query).and_then(|all| all.named_query(words.get(1)));
-    let query_key = query.and_then(|source| source.key_of(&words.iter().skip(2).collect::<Vec<_>>()));
-    let named = info.key_positions(words).into_iter().filter(|_| !is_query).map(|at| words.get(at));
-    named.chain(query_key.as_deref()).all(|key| {
+    let keys = call.accessed_keys(info, session.db);
+    keys.iter().all(|key| {
         let Some(source) = engine.read_through.source_of(session.db, key) else { return true };
         let key = engine.store.key(key);
         if !flags.contains(Flags::READS_THROUGH) {

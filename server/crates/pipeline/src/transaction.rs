@@ -303,7 +303,7 @@ impl TransactionRun<'_> {
         }
         call.log_if_large(info, session, reply.size().saturating_sub(size));
         if engine.hot_keys.is_active() {
-            engine.hot_keys.measure(info, call.words, nanos, reply.size().saturating_sub(size));
+            call.measure_keys(info, session.db, nanos, reply.size().saturating_sub(size));
         }
     }
 

@@ -249,6 +249,21 @@ fn negative_entries_do_not_push_out_values() {
 }
 
 #[test]
+fn hot_keys_list_the_key_of_a_named_query() {
+    let shop = shop(DatabaseKind::Sqlite);
+    let query =
+        "[query.named]\norigin = 'shop'\nargs = ['id:int']\nquery = 'SELECT name FROM products WHERE id = {id}'";
+    let mut node = start(&origins(&shop, "", &[query.to_owned()]));
+    node.check("HOTKEYS START METRICS 1 NET", "OK");
+    node.check_matches("CACHE.QUERY named 1", "*honey*");
+    node.check_matches("CACHE.QUERY named one", "ERR the query takes *");
+    for command in ["CACHE.TOP KEYS", "HOTKEYS GET"] {
+        let listed = node.text(command);
+        assert!(listed.contains("query:{named}:1") && !listed.contains(r#""named""#), "{listed}");
+    }
+}
+
+#[test]
 fn the_example_works() {
     let shop = Database::start(DatabaseKind::Sqlite);
     shop.execute(include_str!("../../../../examples/shop/shop.sql"));

@@ -7,6 +7,7 @@ use larder_engine::row::{Flags, LockScope};
 use larder_engine::session::Session;
 use larder_store::event_sampler;
 use larder_wire::slot;
+use std::borrow::Cow;
 
 impl Call<'_> {
     /// Samples the request if no other has to be skipped before. Only requests that may use keys count.
@@ -27,6 +28,26 @@ impl Call<'_> {
         }
     }
 
+    /// The keys of the request as the store knows them. That of a named query consists of its name and its arguments.
+    pub fn accessed_keys(&self, info: &CommandInfo, db: usize) -> Vec<Cow<'_, [u8]>> {
+        if !info.is_named_query() {
+            return info.key_positions(self.words).into_iter().map(|at| Cow::Borrowed(self.words.get(at))).collect();
+        }
+        let mut args = self.words.iter().skip(1);
+        let query = args.next().and_then(|name| self.engine.read_through.origins()?.named_query(name));
+        let args: Vec<&[u8]> = args.collect();
+        let key = query.filter(|query| query.db == db).and_then(|query| query.key_of(&args));
+        key.into_iter().map(Cow::Owned).collect()
+    }
+
+    /// Adds the request to the measurement that `HOTKEYS START` has begun.
+    #[cold]
+    pub fn measure_keys(&self, info: &CommandInfo, db: usize, nanos: u64, reply_len: usize) {
+        let keys = self.accessed_keys(info, db);
+        let keys: Vec<&[u8]> = keys.iter().map(|key| &**key).collect();
+        self.engine.hot_keys.measure(&keys, self.words, nanos, reply_len);
+    }
+
     /// Counts the request for itself and for those that are not sampled.
     #[cold]
     fn sample(&mut self, info: &CommandInfo, slot_access: Option<SlotAccess<'_>>, session: &Session) {
@@ -38,11 +59,10 @@ impl Call<'_> {
         if info.row.flags.contains(Flags::INSPECTS_KEY) {
             return;
         }
-        for at in info.key_positions(self.words) {
-            let key = self.words.get(at);
-            if slot_access.is_none_or(|slot_access| slot_access.serves(slot::of(key).number())) {
+        for key in self.accessed_keys(info, session.db) {
+            if slot_access.is_none_or(|slot_access| slot_access.serves(slot::of(&key).number())) {
                 let activity = &self.engine.store.activity;
-                activity.count_requests(session.db, key, weight.into(), self.context.now_ms);
+                activity.count_requests(session.db, &key, weight.into(), self.context.now_ms);
             }
         }
     }
