@@ -17,8 +17,10 @@ const SAMPLES_MAX: u32 = 256;
 /// Events that are counted exactly after a quiet time.
 const EXACT_MAX: u32 = 256;
 
-/// How many of them become available again with each call of [`refill`].
+/// How many of them become available again with each call of [`refill`], on a busy thread and on a quiet one. A quiet
+/// thread has time to count, and would get too few samples for an estimate.
 const EXACT_REFILL: u32 = 1;
+const EXACT_REFILL_QUIET: u32 = 16;
 
 /// Selects events of one kind on one thread.
 pub struct EventSampler {
@@ -66,10 +68,13 @@ impl EventSampler {
     }
 
     fn refill(&self) {
-        if self.samples.replace(0) < SAMPLES_MAX / 4 {
+        let samples = self.samples.replace(0);
+        if samples < SAMPLES_MAX / 4 {
             self.interval.set((self.interval.get() / 2).max(INTERVAL_MIN));
         }
-        self.exact.set((self.exact.get() + EXACT_REFILL).min(EXACT_MAX));
+        // The last exact event is among the samples.
+        let added = if samples <= 1 { EXACT_REFILL_QUIET } else { EXACT_REFILL };
+        self.exact.set((self.exact.get() + added).min(EXACT_MAX));
         self.skip.set(0);
     }
 }
@@ -110,7 +115,7 @@ pub(crate) fn removal_weight() -> u16 {
     })
 }
 
-/// Lets this thread count another event exactly. Called about 20 times a second.
+/// Lets this thread count more events exactly. Called about 20 times a second.
 pub fn refill() {
     REQUESTS.with(EventSampler::refill);
     REMOVALS.with(EventSampler::refill);
@@ -140,7 +145,16 @@ mod tests {
         let sampler = EventSampler::new();
         assert_eq!(count(&sampler, EXACT_MAX, u32::MAX), EXACT_MAX);
         (0..EXACT_MAX).for_each(|_| sampler.refill());
-        assert_eq!(count(&sampler, 10_000, EXACT_REFILL), 10_000);
+        assert_eq!(count(&sampler, 10_000, EXACT_REFILL_QUIET), 10_000);
+    }
+
+    #[test]
+    fn counts_are_exact_again_after_a_burst() {
+        let sampler = EventSampler::new();
+        count(&sampler, 100_000, 10_000);
+        sampler.refill();
+        // That is 300 events a second.
+        assert_eq!(count(&sampler, 10_000, 15), 10_000);
     }
 
     #[test]
