@@ -54,6 +54,7 @@ pub fn history_since(history: &History, number: u64) -> Value {
                 sample.error_kinds,
                 rounded(sample.origin_requests),
                 rounded(sample.spared_reads),
+                rounded(sample.loaded_keys),
             ])
         })
         .collect();
@@ -75,6 +76,7 @@ pub fn history_since(history: &History, number: u64) -> Value {
         "error_kinds",
         "origin_requests",
         "spared",
+        "loaded",
     ];
     json!({ "interval_ms": SAMPLE_INTERVAL.as_millis() as u64, "names": names, "samples": samples })
 }
@@ -160,7 +162,10 @@ fn origin_loads(stats: &[(String, u64)]) -> Value {
     let requests = stat(stats, "requests");
     json!({
         "requests": requests,
+        "reads": stat(stats, "reads"),
         "spared": spared_reads(stats),
+        "loaded": stat(stats, "loads"),
+        "failed": stat(stats, "failed_reads"),
         "mean_ms": (requests > 0).then(|| stat(stats, "load_ms") as f64 / requests as f64),
         "p50_ms": stat(stats, "load_ms_p50"),
         "p99_ms": stat(stats, "load_ms_p99"),
@@ -176,9 +181,13 @@ fn origin_loads(stats: &[(String, u64)]) -> Value {
 /// The loads of a rule whose clients load its keys. Each nil sends a client to the database.
 fn client_loads(engine: &Engine, rule: &Rule, counts: &[(String, u64)]) -> Value {
     let loads = stat(counts, "loads");
+    let nils = stat(counts, "misses") + stat(counts, "leases_granted");
+    let spared = stat(counts, "hits") + stat(counts, "stale_hits") + stat(counts, "guarded");
     json!({
-        "requests": stat(counts, "misses") + stat(counts, "leases_granted"),
-        "spared": stat(counts, "hits") + stat(counts, "stale_hits") + stat(counts, "guarded"),
+        "requests": nils,
+        "reads": spared + nils,
+        "spared": spared,
+        "loaded": nils,
         "mean_ms": (loads > 0).then(|| stat(counts, "load_ms") as f64 / loads as f64),
         "is_breaker_open": rule.policy.circuit_breaker.map(|_| has_open_breaker(engine, rule)),
     })

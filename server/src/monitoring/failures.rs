@@ -71,8 +71,8 @@ impl Failures {
         let percent = 100.0 * count as f64 / self.attempts.max(count).max(1) as f64;
         (count >= NOTABLE_COUNT && percent >= NOTABLE_PERCENT).then(|| {
             let kinds: Vec<String> =
-                self.leading_kinds().iter().map(|(kind, count)| format!("{count} {kind}")).collect();
-            let detail = format!("Errors in the last {seconds} s: {}.", kinds.join(", "));
+                self.leading_kinds().iter().map(|(kind, count)| format!("{kind} ({count})")).collect();
+            let detail = format!("Errors in the last {seconds} s, by kind: {}.", kinds.join(", "));
             Trouble::new(format!("{percent:.0} % of {subject} fail"), detail)
         })
     }
@@ -83,10 +83,9 @@ pub fn stat(stats: &[(String, u64)], wanted: &str) -> u64 {
     stats.iter().find(|(name, _)| name == wanted).map_or(0, |(_, count)| *count)
 }
 
-/// The reads that needed no request to an origin. Those that it has refused were not served, and do not count.
+/// The lookups that an origin was spared: the reads that were answered, less the keys that were loaded.
 pub fn spared_reads(stats: &[(String, u64)]) -> u64 {
-    let others: u64 = ["requests", "errors_busy", "errors_breaker_open"].iter().map(|name| stat(stats, name)).sum();
-    stat(stats, "reads").saturating_sub(others)
+    stat(stats, "reads").saturating_sub(stat(stats, "failed_reads") + stat(stats, "loads"))
 }
 
 #[cfg(test)]
@@ -116,11 +115,16 @@ mod tests {
     }
 
     #[test]
+    fn the_keys_of_a_bulk_query_are_not_spared() {
+        assert_eq!(spared_reads(&counts(&[("reads", 30), ("loads", 10), ("requests", 1)])), 20);
+    }
+
+    #[test]
     fn only_recent_failures_count() {
         let earlier = Failures::of_loads(&counts(&[("loads", 10), ("errors", 500), ("errors_timeout", 500)]));
         assert_eq!(earlier.since(&earlier).trouble("loads", 20), None);
         let later = counts(&[("loads", 20), ("errors", 510), ("errors_timeout", 501), ("errors_busy", 9)]);
-        let expected = Trouble::new("50 % of loads fail", "Errors in the last 20 s: 9 busy, 1 timeout.");
+        let expected = Trouble::new("50 % of loads fail", "Errors in the last 20 s, by kind: busy (9), timeout (1).");
         assert_eq!(Failures::of_loads(&later).since(&earlier).trouble("loads", 20), Some(expected));
     }
 }

@@ -37,8 +37,9 @@ pub struct Sample {
     /// Failed requests, and the most frequent error codes.
     pub errors: f64,
     pub error_kinds: Vec<String>,
-    /// Requests to all origins, and reads that needed none.
+    /// Requests to all origins, the keys that they loaded, and the reads that needed no load.
     pub origin_requests: f64,
+    pub loaded_keys: f64,
     pub spared_reads: f64,
 }
 
@@ -130,6 +131,7 @@ impl History {
                 errors: failures.count() as f64 / seconds,
                 error_kinds: failures.leading_kinds().into_iter().map(|(kind, _)| kind).collect(),
                 origin_requests: origins.iter().map(|(_, stats)| stat(stats, "requests") as f64 / seconds).sum(),
+                loaded_keys: origins.iter().map(|(_, stats)| stat(stats, "loads") as f64 / seconds).sum(),
                 spared_reads: origins.iter().map(|(_, stats)| spared_reads(stats) as f64 / seconds).sum(),
             });
             if self.samples.len() > SAMPLES_MAX {

@@ -98,6 +98,11 @@ impl Source {
         }
     }
 
+    /// Counts one of those reads as failed. Many reads can get the error of one load.
+    pub fn count_failed_read(&self) {
+        self.count(|counts| &counts.failed_reads);
+    }
+
     /// Counts a key that was answered without a load, since the origin cannot have it.
     pub fn count_invalid_key(&self) {
         self.count(|counts| &counts.invalid_keys);

@@ -27,6 +27,7 @@ type OriginStat = (&'static str, &'static str, u64);
 #[derive(Default)]
 pub(crate) struct LoadCounts {
     pub(crate) reads: AtomicU64,
+    pub(crate) failed_reads: AtomicU64,
     pub(crate) loads: AtomicU64,
     pub(crate) absent: AtomicU64,
     pub(crate) invalid_keys: AtomicU64,
@@ -185,6 +186,7 @@ impl OriginStats {
                 ("audit_checks", "Cached keys that the audit has compared.", sum(|it| &it.audit.checks)),
                 ("audit_differences", "Wrong values that the audit has removed.", sum(|it| &it.audit.differences)),
                 ("audit_unstable", "Audited keys whose query gives varying results.", sum(|it| &it.audit.unstable)),
+                ("failed_reads", "Reads that got an error in place of a value.", sum(|it| &it.failed_reads)),
             ],
             gauges: vec![
                 ("pending", "Keys being loaded from the origin, or queued.", sum(|it| &it.pending)),

@@ -25,11 +25,16 @@ function svg(tag, attributes) {
 // --- numbers
 
 const compact = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
+const rough = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 2 });
 const plain = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
 const clock = new Intl.DateTimeFormat([], { hour: '2-digit', minute: '2-digit', second: '2-digit', hour12: false });
 
 const count = (value) => (value < 10000 ? plain.format(value) : compact.format(value));
 const percent = (value) => (value == null ? '–' : `${value >= 99.95 ? '100' : value.toFixed(1)} %`);
+
+/** Figures that a busy node takes from samples. */
+const estimate = (value) => `≈ ${rough.format(value)}`;
+const estimatedPercent = (value) => (value == null ? '–' : `≈ ${value.toFixed(value > 99 && value < 100 ? 1 : 0)} %`);
 
 function bytes(value) {
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
@@ -78,9 +83,9 @@ const PLOTS = {
   },
   // A node shows one of the next two.
   origins: {
-    title: 'Origin requests per second',
+    title: 'Origin reads per second',
     format: rate,
-    series: [{ label: 'spared', of: (s) => s.spared }, { label: 'sent', of: (s) => s.origin_requests }],
+    series: [{ label: 'spared', of: (s) => s.spared }, { label: 'loaded', of: (s) => s.loaded }],
   },
   network: {
     title: 'Network per second',
@@ -90,7 +95,7 @@ const PLOTS = {
   memory: { title: 'Memory', format: bytes, series: [{ label: '', of: (s) => s.memory }] },
   removed: {
     title: 'Keys removed per second',
-    format: count,
+    format: rate,
     series: [{ label: 'expired', of: (s) => s.expired }, { label: 'evicted for room', of: (s) => s.evicted }],
   },
   clients: { title: 'Clients', format: count, series: [{ label: 'connected', of: (s) => s.clients }] },
@@ -263,25 +268,25 @@ function cut(text, lengthMax = 60) {
 const KEYS_HIDDEN = 'This needs permission for CACHE.TOP with all keys in all databases.';
 
 function showPrefixes({ prefixes, node, survey_age_ms: age, shows_keys: showsKeys }) {
-  $('#prefixes small').textContent = age == null ? '' : `keys counted ${duration(age / 1000)} ago`;
+  $('#prefixes small').textContent = age == null ? '' : `keys counted ${duration(age / 1000)} ago · ≈ is from samples, which can miss rare events`;
   fillTable('#prefixes', [
     { title: 'Prefix', of: (row) => cut(row.prefix) || '(others)', class: 'name' },
     { title: 'Share of memory', of: (row) => share(row.bytes, node.memory), class: 'wide' },
     number('Memory', (row) => bytes(row.bytes)),
     number('Keys', (row) => count(row.entries)),
-    number('Hits', (row) => count(row.hits), true),
-    number('Misses', (row) => count(row.misses), true),
-    number('Hit ratio', (row) => percent(row.hit_percent)),
-    number('Evicted', (row) => count(row.evicted), true),
-    number('Expired', (row) => count(row.expired), true),
+    number('Hits', (row) => estimate(row.hits), true),
+    number('Misses', (row) => estimate(row.misses), true),
+    number('Hit ratio', (row) => estimatedPercent(row.hit_percent)),
+    number('Evicted', (row) => estimate(row.evicted), true),
+    number('Expired', (row) => estimate(row.expired), true),
   ], prefixes, !showsKeys ? KEYS_HIDDEN : age == null ? 'The keys are being counted.' : 'There are no keys.');
 }
 
 function showKeys({ hot_keys: hot, big_keys: big, shows_keys: showsKeys }) {
   const name = { title: 'Key', of: (row) => [cut(row.key), row.db ? element('small', {}, `database ${row.db}`) : null].filter(Boolean), class: 'name' };
-  const kind = { title: 'Type', of: (row) => row.type, class: 'wide' };
-  const size = number('Size', (row) => bytes(row.bytes));
-  const requests = number('Requests/s', (row) => count(row.requests));
+  const kind = { title: 'Type', of: (row) => (row.type === 'none' ? '–' : row.type), class: 'wide' };
+  const size = number('Size', (row) => (row.type === 'none' ? 'not cached' : bytes(row.bytes)));
+  const requests = number('Requests/s', (row) => estimate(row.requests));
   fillTable('#hot', [name, kind, size, requests], hot, showsKeys ? 'No key was requested in the last seconds.' : KEYS_HIDDEN);
   fillTable('#big', [name, kind, size, requests], big, showsKeys ? 'There are no big keys.' : KEYS_HIDDEN);
 }
@@ -306,22 +311,29 @@ function breaker({ is_breaker_open: isOpen, rules_suspended: rules }) {
 
 /** The columns that origins and rules share. What does not apply to the loads of clients is a dash. */
 const LOAD_COLUMNS = [
-  number('To database', ({ loads }) => count(loads.requests)),
-  number('Spared', ({ loads: { spared, requests } }) => [
-    count(spared), element('small', {}, spared > 0 ? percent((spared / (spared + requests)) * 100) : ''),
+  number('Reads', ({ loads }) => estimate(loads.reads)),
+  number('Spared', ({ loads: { spared, reads } }) => [
+    estimate(spared), element('small', {}, spared > 0 ? estimatedPercent((spared / reads) * 100) : ''),
   ]),
+  number('Loaded', ({ loads: { loaded, requests } }) => [
+    count(loaded), element('small', {}, requests === loaded ? '' : `${count(requests)} ${requests === 1 ? 'request' : 'requests'}`),
+  ]),
+  number('Failed', ({ loads }) => (loads.failed == null ? '–' : count(loads.failed))),
   number('Load time', ({ loads }) => loadTime(loads)),
   number('Queue', ({ loads }) => (loads.queued == null ? '–' : count(loads.queued))),
-  { title: 'Errors', of: ({ loads }) => loadErrors(loads), class: 'number kinds' },
+  { title: 'Load errors', of: ({ loads }) => loadErrors(loads), class: 'number kinds' },
   number('Breaker', ({ loads }) => breaker(loads)),
-  number('Listener', ({ loads }) => (loads.is_listening == null ? '–' : loads.is_listening ? 'up' : bad('down'))),
 ];
 
 function showOrigins({ origins }) {
   $('#origins').hidden = origins.length === 0;
   $('#plot-origins').hidden = origins.length === 0;
   $('#plot-network').hidden = origins.length > 0;
-  fillTable('#origins', [{ title: 'Origin', of: (row) => cut(row.name), class: 'name' }, ...LOAD_COLUMNS], origins, '');
+  fillTable('#origins', [
+    { title: 'Origin', of: (row) => cut(row.name), class: 'name' },
+    ...LOAD_COLUMNS,
+    number('Listener', ({ loads }) => (loads.is_listening == null ? '–' : loads.is_listening ? 'up' : bad('down'))),
+  ], origins, '');
 }
 
 function showCapture({ origins }) {
@@ -398,7 +410,7 @@ function showRules({ rules }) {
     counter('Absent', 'negative_hits'),
     counter('Waited', 'waits'),
     counter('Refused', 'refused'),
-    number('Time saved', (row) => duration((row.counts.saved_ms ?? 0) / 1000), true),
+    number('Time saved', ({ loads }) => (loads.mean_ms == null ? '–' : `≈ ${duration((loads.spared * loads.mean_ms) / 1000)}`), true),
     number('', editButton),
   ], rules, element('span', {}, 'There are no rules. ', element('code', {}, 'CACHE.RULE SET user: lease on'),
     ' lets one client load a missing key while the others wait.'));

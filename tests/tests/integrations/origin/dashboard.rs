@@ -4,7 +4,7 @@ use crate::origin::WAIT_MAX;
 use crate::origin::web_server::WebServer;
 use larder_tests::http::{get, start_with_admin_port};
 use larder_tests::wait_long;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -38,6 +38,29 @@ fn an_outage_is_named_and_the_node_stays_ready() {
         (is_named && shown["rules"][0]["loads"]["is_breaker_open"] == true, shown.to_string())
     });
     assert_eq!(get(address, "/health/ready").status, 200);
+}
+
+#[test]
+fn each_read_is_spared_loaded_or_failed() {
+    let web = WebServer::start();
+    let origins = web.origins(&["retries = 0", "back-off = '1m'"]);
+    let (mut node, address) = start_with_admin_port(&[("--origins", origins.as_str())]);
+    node.check_all(&["GET p:0"; 4], "/0");
+    web.respond(503, &[], "");
+    // During the back-off, reads get the error of the first one without a request.
+    for _ in 0..5 {
+        node.check_matches("GET p:1", "ORIGIN *");
+    }
+    wait_long(WAIT_MAX, "the tables agree", || {
+        let shown = details(address);
+        let adds_up = |table: &str| {
+            let figures =
+                ["reads", "spared", "loaded", "failed", "requests"].map(|name| &shown[table][0]["loads"][name]);
+            json!(figures) == json!([9, 3, 1, 5, 2])
+        };
+        let prefix = &shown["prefixes"][0];
+        (adds_up("origins") && adds_up("rules") && prefix["hits"] == 3 && prefix["misses"] == 6, shown.to_string())
+    });
 }
 
 #[test]

@@ -218,6 +218,7 @@ fn answer(
         }
         Err(NoAnswer::Pending(..)) if !cx.session.in_transaction() => {}
         Err(_) => {
+            source.count_failed_read();
             let waited_ms = take_waited_ms(cx, key);
             count_miss(cx, key, waited_ms.unwrap_or(0));
         }
