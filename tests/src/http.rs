@@ -26,6 +26,12 @@ pub fn get(address: SocketAddr, path: &str) -> HttpReply {
     request(address, &format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"))
 }
 
+/// Sends a body with POST. `headers` are one or more lines.
+pub fn post(address: SocketAddr, path: &str, headers: &str, body: &str) -> HttpReply {
+    let head = format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}");
+    request(address, &format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()))
+}
+
 /// Sends a request, and reads until the server closes the connection.
 pub fn request(address: SocketAddr, request: &str) -> HttpReply {
     let mut stream = connect(address);

@@ -3,16 +3,11 @@
 use larder_tests::cluster::Cluster;
 use larder_tests::concurrency::{TestLoad, TestPermit};
 use larder_tests::free_address;
-use larder_tests::http::{HttpReply, get, request, start_with_admin_port};
+use larder_tests::http::{get, post, request, start_with_admin_port};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
 const JSON: &str = "Content-Type: application/json";
-
-fn post(address: SocketAddr, path: &str, headers: &str, body: &str) -> HttpReply {
-    let head = format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}");
-    request(address, &format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()))
-}
 
 /// The form for the prefix `page:`, with a login such as `user:password`.
 fn form(login: &str, fields: &str) -> String {
@@ -39,6 +34,11 @@ fn a_rule_gets_exactly_the_fields_of_the_form() {
     node.check("ACL SETUSER editor on >hush +cache.rule", "OK");
     // The third change is invalid as long as the rule has its lease-wait.
     for fields in ["lease on ttl-jitter 5%", "lease on lease-wait 5s", "lease on lease-time 1s", "max-entries 9", ""] {
+        check_save(address, "editor:hush", fields, 200, "");
+        assert_eq!(listed(address), fields);
+    }
+    // A field that is on by default must be reset before the lease that it needs.
+    for fields in ["lease on shorten-doubtful off", "lease off", ""] {
         check_save(address, "editor:hush", fields, 200, "");
         assert_eq!(listed(address), fields);
     }

@@ -4,6 +4,7 @@
 //! A node without rules pays one flag check for each miss and each write, and nothing for a hit.
 
 mod entry_state;
+mod explanation;
 mod freshness;
 mod guard;
 mod hot_copies;
@@ -23,6 +24,7 @@ mod tests;
 
 use super::help::HELP;
 use super::*;
+pub use explanation::explain_policy;
 pub use freshness::stale_at;
 pub use guard::{add_written_keys, admit_key, delete_guards_under, is_marker};
 pub use hot_copies::copy_for_node;
@@ -304,14 +306,9 @@ fn explain(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let prefix = String::from_utf8_lossy(&rule.prefix).into_owned();
     let others = cx.engine.rules.all().iter().filter(|other| key.starts_with(&other.prefix)).count() - 1;
     let why = if others == 0 { "the only one" } else { "the longest" };
-    let mut explained = rule.policy.explain(guard::exists_for(cx, key, &rule));
-    if let Some(source) = cx.engine.read_through.source_of(cx.session.db, key) {
-        // No client is asked to load such a key, so the sentences about leases do not apply.
-        explained = vec![
-            format!("If it is missing or stale, the node loads it from the origin '{}'.", source.origin.name),
-            format!("The fields of the rule are: {}.", rule.policy.line()),
-        ];
-    }
+    let source = cx.engine.read_through.source_of(cx.session.db, key);
+    let origin = source.as_ref().map(|source| source.origin.name.as_str());
+    let mut explained = explain_policy(&rule.policy, origin.as_slice(), guard::exists_for(cx, key, &rule));
     explained.extend(of_capture);
     explained.extend(hot_copies::explain(cx, key, &rule));
     explained.extend(rule.counts.uses.warnings().map(str::to_owned));

@@ -77,6 +77,9 @@ function previewLines(preview) {
     preview.keys_of_other_rules > 0 && element('p', {}, `Rules with longer prefixes keep ${keys(preview.keys_of_other_rules)}.`),
     preview.replaces && element('p', {}, 'Replaces ', element('code', {}, preview.replaces)),
     preview.error ? element('p', { class: 'error' }, preview.error) : list('effects', preview.effects),
+    ...(preview.effects_without_origin?.length > 0
+      ? [element('p', {}, 'For a key that matches no pattern of an origin:'), list('effects', preview.effects_without_origin)]
+      : []),
   ].filter(Boolean);
 }
 

@@ -2,7 +2,7 @@
 
 use crate::origin::WAIT_MAX;
 use crate::origin::web_server::WebServer;
-use larder_tests::http::{get, start_with_admin_port};
+use larder_tests::http::{get, post, start_with_admin_port};
 use larder_tests::wait_long;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -61,6 +61,33 @@ fn each_read_is_spared_loaded_or_failed() {
         let prefix = &shown["prefixes"][0];
         (adds_up("origins") && adds_up("rules") && prefix["hits"] == 3 && prefix["misses"] == 6, shown.to_string())
     });
+}
+
+#[test]
+fn the_preview_of_a_rule_knows_who_loads_its_keys() {
+    let web = WebServer::start();
+    let origins = web.origins(&["stale-while-revalidate = '30s'"]);
+    let (mut node, address) = start_with_admin_port(&[("--origins", origins.as_str())]);
+    let preview = |prefix: &str| -> Value {
+        let form = json!({ "prefix": prefix, "fields": ["lease", "on", "stale-while-revalidate", "30s"] });
+        let reply = post(address, "/data/rule-preview", "Content-Type: application/json", &form.to_string());
+        serde_json::from_str(&reply.body).unwrap()
+    };
+    node.check("GET p:1", "/1");
+    let of_origin = preview("p:");
+    let explained = node.text("CACHE.RULE EXPLAIN p:1").replace('\\', "");
+    for (at, expected) in ["the node loads it", "30s"].into_iter().enumerate() {
+        let sentence = of_origin["effects"][at].as_str().unwrap();
+        assert!(sentence.contains(expected) && explained.contains(sentence), "{of_origin} and {explained}");
+    }
+    assert!(!of_origin.to_string().contains("nil"), "{of_origin}");
+    assert_eq!(preview("p:1")["effects"], of_origin["effects"]);
+
+    // The origin's keys keep their own rule, whose prefix is longer.
+    let of_clients = preview("p");
+    assert!(of_clients["effects"].to_string().contains("nil"), "{of_clients}");
+    node.check_all(&["SELECT 1", "SET p:1 own"], "OK");
+    assert_eq!(preview("p:")["effects_without_origin"], of_clients["effects"]);
 }
 
 #[test]
