@@ -27,7 +27,7 @@ pub const SCRIPT: &str = concat!(include_str!("dashboard/dashboard.js"), include
 /// Rows in each table.
 const ROWS_MAX: usize = 15;
 
-/// Rules in their table: those with an open circuit breaker, then those that were used most.
+/// Rules in their table: those with an open circuit breaker or a warning, then those that were read most.
 const RULES_MAX: usize = 50;
 
 /// The samples after the one with this number. Each is an array in the order of `names`.
@@ -292,14 +292,16 @@ fn rules(engine: &Engine) -> Vec<Value> {
             "exact_prefix": str::from_utf8(&rule.prefix).ok(),
             "policy": if is_read_through { read_through_policy(rule) } else { rule.policy.line() },
             "fields": rule.policy.written_fields(),
+            "warnings": rule.counts.uses.warnings().collect::<Vec<_>>(),
             "loads": if is_read_through { origin_loads(&of_origins) } else { client_loads(engine, rule, &counts) },
             "counts": counts.into_iter().map(|(name, count)| (name, Value::from(count))).collect::<Map<String, Value>>(),
         })
     };
     let mut rules: Vec<Value> = engine.rules.all().iter().map(|rule| row(rule)).collect();
     rules.sort_by_cached_key(|rule| {
-        let count = |name: &str| rule["loads"][name].as_u64().unwrap_or(0);
-        std::cmp::Reverse((rule["loads"]["is_breaker_open"] == true, count("requests") + count("spared")))
+        let loads = &rule["loads"];
+        let has_warning = rule["warnings"][0].is_string();
+        std::cmp::Reverse((loads["is_breaker_open"] == true, has_warning, loads["reads"].as_u64()))
     });
     rules.truncate(RULES_MAX);
     rules

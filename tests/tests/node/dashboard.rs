@@ -47,6 +47,18 @@ fn a_rule_gets_exactly_the_fields_of_the_form() {
 }
 
 #[test]
+fn a_rule_that_covers_counters_comes_first_with_a_warning() {
+    let (mut node, address) = start_with_admin_port(&[]);
+    node.check_all(&["CACHE.RULE SET page: lease on", "CACHE.RULE SET views: lease on", "SET page:1 a EX 600"], "OK");
+    node.check("GET page:1", "a");
+    node.check("INCR views:1", "1");
+    let details: Value = serde_json::from_str(&get(address, "/data/details").body).unwrap();
+    let rules = &details["rules"];
+    assert!(rules[0]["prefix"] == "views:" && rules[0]["warnings"].to_string().contains("counters"), "{rules}");
+    assert_eq!(rules[1]["warnings"], json!([]));
+}
+
+#[test]
 fn changes_need_a_password_and_all_permissions() {
     let (mut node, address) = start_with_admin_port(&[("--rule", "page: lease on")]);
     node.check_all(&["ACL SETUSER reader on >hush +@read", "ACL SETUSER setter on >hush +cache.rule|set"], "OK");

@@ -399,12 +399,17 @@ function editButton(rule) {
   return button;
 }
 
+function ruleName({ prefix, policy, warnings = [] }) {
+  const notes = warnings.map((text) => element('small', { class: 'warning' }, `▲ ${text}`));
+  return [cut(prefix) || '(all keys)', element('small', {}, policy), ...notes];
+}
+
 function showRules({ rules }) {
   // When the form closes, the focus returns to the button that opened it.
   if ($('#rule-dialog').open) return;
   const counter = (title, name) => number(title, (row) => count(row.counts[name] ?? 0), true);
   fillTable('#rules', [
-    { title: 'Prefix', of: (row) => [cut(row.prefix) || '(all keys)', element('small', {}, row.policy)], class: 'name' },
+    { title: 'Prefix', of: ruleName, class: 'name' },
     ...LOAD_COLUMNS,
     counter('Stale', 'stale_hits'),
     counter('Absent', 'negative_hits'),
