@@ -85,7 +85,7 @@ const PLOTS = {
   origins: {
     title: 'Origin reads per second',
     format: rate,
-    series: [{ label: 'spared', of: (s) => s.spared }, { label: 'loaded', of: (s) => s.loaded }],
+    series: [{ label: 'spared', format: estimate, of: (s) => s.spared }, { label: 'loaded', of: (s) => s.loaded }],
   },
   network: {
     title: 'Network per second',
@@ -168,7 +168,7 @@ function drawPlots() {
     const y = (value) => 100 - (value / max) * 100;
     plot.series.forEach((series, index) => {
       const value = series.of(at);
-      plot.values[index].number.textContent = value == null ? '–' : plot.format(value);
+      plot.values[index].number.textContent = value == null ? '–' : (series.format ?? plot.format)(value);
       if (series.labelOf) series.note.textContent = ` ${series.labelOf(at)}`;
       const line = path(shown, x, (sample) => series.of(sample), y);
       plot.paths[index].setAttribute('d', line.map(({ d }) => d).join(''));
@@ -268,7 +268,7 @@ function cut(text, lengthMax = 60) {
 const KEYS_HIDDEN = 'This needs permission for CACHE.TOP with all keys in all databases.';
 
 function showPrefixes({ prefixes, node, survey_age_ms: age, shows_keys: showsKeys }) {
-  $('#prefixes small').textContent = age == null ? '' : `keys counted ${duration(age / 1000)} ago · ≈ is from samples, which can miss rare events`;
+  $('#prefixes small').textContent = age == null ? '' : `keys counted ${duration(age / 1000)} ago · ≈\u00a0marks estimates from samples`;
   fillTable('#prefixes', [
     { title: 'Prefix', of: (row) => cut(row.prefix) || '(others)', class: 'name' },
     { title: 'Share of memory', of: (row) => share(row.bytes, node.memory), class: 'wide' },
@@ -399,7 +399,7 @@ function editButton(rule) {
   return button;
 }
 
-function ruleName({ prefix, policy, warnings = [] }) {
+function ruleName({ prefix, policy, warnings }) {
   const notes = warnings.map((text) => element('small', { class: 'warning' }, `▲ ${text}`));
   return [cut(prefix) || '(all keys)', element('small', {}, policy), ...notes];
 }

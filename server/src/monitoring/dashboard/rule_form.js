@@ -2,11 +2,14 @@
 // The form that adds, changes and deletes a rule. It is served behind dashboard.js, and uses its functions.
 
 const PREVIEW_DELAY_MS = 300;
+const ORIGIN_LEASE_DOC = 'on or off: the node loads the keys of an origin either way, but some other fields need it on.';
 
 /** What each field of a rule does, by its name. */
 let fieldDocs = null;
 /** Counts the edits, so that the preview of an earlier one is dropped. */
 let edits = 0;
+/** Whether the form has the rule of an origin. */
+let isReadThrough = false;
 
 const post = (path, form) => request(path, {
   method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(form),
@@ -27,6 +30,7 @@ async function openRuleForm(rule) {
   } catch (error) {
     return showProblems([`the form cannot be opened: ${error.message}`]);
   }
+  isReadThrough = rule?.policy.startsWith('read-through') ?? false;
   $('#rule-title').textContent = rule ? 'Change the rule' : 'Add a rule';
   $('#rule-prefix').value = rule?.exact_prefix ?? '';
   $('#rule-prefix').readOnly = Boolean(rule);
@@ -40,7 +44,8 @@ async function openRuleForm(rule) {
 function fieldRow([name, value]) {
   const input = element('input', { name, value, autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' });
   const remove = element('button', { type: 'button', 'aria-label': `Remove ${name}` }, 'Remove');
-  const row = element('div', { class: 'field' }, element('label', {}, name, input), remove, element('small', {}, fieldDocs.get(name)));
+  const doc = isReadThrough && name === 'lease' ? ORIGIN_LEASE_DOC : fieldDocs.get(name);
+  const row = element('div', { class: 'field' }, element('label', {}, name, input), remove, element('small', {}, doc));
   remove.addEventListener('click', () => {
     row.remove();
     $('#rule-field').focus();
