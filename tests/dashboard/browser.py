@@ -2,8 +2,10 @@
 
 import random
 import shutil
+import sqlite3
 import sys
 import time
+from contextlib import closing
 from pathlib import Path
 
 from children import Children
@@ -13,6 +15,8 @@ from redis import Redis
 
 BIN = str(Path(sys.argv[1]).resolve())
 FOLDER = Path(sys.argv[2]) if len(sys.argv) > 2 else None
+SHOP = Path(__file__).resolve().parents[2] / "examples/shop"
+PRODUCTS = 5000
 SCREENS = {
     "": {"viewport": {"width": 1280, "height": 900}},
     "-phone": {"viewport": {"width": 390, "height": 1200}, "color_scheme": "dark", "is_mobile": True},
@@ -21,6 +25,14 @@ SCREENS = {
 SECONDS = 60
 
 errors = []
+
+
+def start_node(children, name, *flags):
+    """Returns a client, and the port of the dashboard."""
+    port, admin_port = free_ports(2)
+    children.start(name, BIN, "--port", str(port), "--admin-port", str(admin_port), "--bind", "127.0.0.1", "--save", "", *flags)
+    children.wait_for_line(name, "Ready to accept connections")
+    return Redis("127.0.0.1", port, decode_responses=True, protocol=2, socket_timeout=60), admin_port
 
 
 def open_page(browser, port, screen):
@@ -33,7 +45,7 @@ def open_page(browser, port, screen):
     return page
 
 
-def edit_rule(page, client, screen):
+def edit_rule(page, client):
     button = lambda name: page.get_by_role("button", name=name, exact=True)
     form, preview = page.get_by_role("dialog"), page.locator("#rule-preview")
 
@@ -58,8 +70,6 @@ def edit_rule(page, client, screen):
     page.keyboard.type("s")
     expect(preview.locator(".effects")).to_contain_text("30s")
     page.get_by_label("User").fill("editor")
-    if FOLDER:
-        form.screenshot(path=FOLDER / f"dashboard-rule{screen}.png")
     save("wrong")
     expect(page.get_by_role("alert")).to_contain_text("invalid username-password pair")
     save("hush")
@@ -80,6 +90,15 @@ def edit_rule(page, client, screen):
     page.close()
 
 
+def show_warning(browser, client, admin_port):
+    client.execute_command("CACHE.RULE", "SET", "views:", "lease", "on")
+    client.incr("views:1")
+    page = open_page(browser, admin_port, "-phone")
+    expect(page.locator("#rules .warning")).to_contain_text("counters")
+    client.execute_command("CACHE.RULE", "DEL", "views:")
+    page.close()
+
+
 def show_trouble(browser, client, admin_port):
     """Failing requests turn the first line red, and odd keys leave the page as it is."""
     page = open_page(browser, admin_port, "-phone")
@@ -87,29 +106,78 @@ def show_trouble(browser, client, admin_port):
         client.pipeline(transaction=False).get("product:1").lpush("product:1", "x").execute(raise_on_error=False)
     expect(page.locator("#state.bad")).to_contain_text("% of requests fail")
     expect(page.locator("#problems")).to_contain_text("WRONGTYPE")
+    expect(page.locator("#prefixes tr", has_text="product:").locator("[data-title=Hits]")).to_contain_text("≈")
     expect(page.locator("#big")).to_contain_text(r"odd\xe2\x80\xae")
     assert len(page.locator("#big td.name").first.inner_text()) < 100, "the key is not cut"
     page.close()
 
 
-def use_as_cache(clients):
-    """Reads popular keys more often than others, and sets those that are missing."""
-    for client in clients:
-        client.execute_command("CACHE.RULE", "SET", "product:", "lease", "on", "stale-while-revalidate", "30s")
-    end = time.monotonic() + SECONDS + 5
+def popular_id():
+    return int(random.paretovariate(0.35)) % PRODUCTS
+
+
+def read_pages(client):
+    """Reads keys without an origin, and sets those that are missing."""
+    keys = list({f"{random.choice(['page', 'user'])}:{popular_id()}" for _ in range(40)})
+    batch = client.pipeline(transaction=False)
+    for key in keys:
+        batch.get(key)
+    for key in [key for key, value in zip(keys, batch.execute()) if value is None]:
+        batch.set(key, "x" * random.randrange(100, 4000), ex=random.randrange(10, 60))
+    batch.execute()
+
+
+def read_shop(client):
+    read_pages(client)
+    for _ in range(10):
+        client.get(f"product:{popular_id()}")
+    client.mget([f"product:{popular_id()}" for _ in range(3)])
+    client.hgetall(f"stock:{popular_id()}")
+    client.execute_command("CACHE.QUERY", "cheaper-than", 300)
+
+
+def photograph(browser, name, client, admin_port, read, last_section):
+    """Calls `read` until the plots are full. Then saves the page on each screen, down to the end of a section."""
+    client.execute_command("CACHE.RULE", "SET", "page:", "lease", "on", "ttl-jitter", "10%")
+    pages = {screen: open_page(browser, admin_port, screen) for screen in SCREENS}
+    for page in pages.values():
+        page.get_by_role("combobox", name="Show").select_option(str(SECONDS))
+    # By then, the page also shows a second count of the keys.
+    end = time.monotonic() + SECONDS + 12
     while time.monotonic() < end:
-        for client in clients:
-            keys = list({f"{random.choice(['product', 'page', 'user'])}:{int(random.paretovariate(0.35))}" for _ in range(150)})
-            batch = client.pipeline(transaction=False)
-            for key in keys:
-                batch.get(key)
-            for key in [key for key, value in zip(keys, batch.execute()) if value is None]:
-                batch.set(key, "x" * random.randrange(100, 4000), ex=random.randrange(10, 60))
-            batch.execute()
+        read(client)
         time.sleep(0.02)
+    for page in pages.values():
+        page.locator("#pause").dispatch_event("click")
+    for screen, page in pages.items():
+        expect(page.locator("#state")).to_have_text("● ready")
+        expect(page.locator(".plot:visible")).to_have_count(8)
+        last = page.locator("#prefixes" if screen else last_section).bounding_box()
+        clip = {"x": 0, "y": 0, "width": page.viewport_size["width"], "height": last["y"] + last["height"] + 10}
+        page.screenshot(path=FOLDER / f"{name}{screen}.png", full_page=True, clip=clip)
+        page.close()
 
 
-def take_screenshots(browser, client, admin_port):
+def photograph_node(browser, children):
+    """A single node in front of the example shop, and the form for one of its rules."""
+    with closing(sqlite3.connect(children.folder / "shop.db")) as shop, shop:
+        shop.executescript((SHOP / "shop.sql").read_text())
+        rows = [(number, f"product {number}", 100 + number) for number in range(PRODUCTS)]
+        shop.executemany("INSERT OR IGNORE INTO products VALUES (?, ?, ?, 10, 'A1')", rows)
+    origins = shutil.copy(SHOP / "origins.toml", children.folder)
+    client, admin_port = start_node(children, "shop", "--origins", origins, "--maxmemory", "256mb")
+    photograph(browser, "dashboard", client, admin_port, read_shop, "#rules")
+    page = open_page(browser, admin_port, "")
+    page.get_by_role("button", name="Edit the rule for product:").click()
+    expect(page.locator("#rule-preview")).to_contain_text("the node loads it")
+    expect(page.locator("#rule-fields")).not_to_contain_text("gets nil")
+    page.get_by_label("Field to add").focus()
+    page.get_by_role("dialog").screenshot(path=FOLDER / "dashboard-rule.png")
+    page.close()
+    children.stop("shop")
+
+
+def photograph_cluster(browser):
     cluster, [cluster_admin_port] = Cluster(BIN, founders=5, spares=1), free_ports(1)
     try:
         first = cluster.nodes[0]
@@ -118,16 +186,7 @@ def take_screenshots(browser, client, admin_port):
         last = cluster.nodes[-1]
         is_promoted = lambda: "role:master" in last.ask("INFO") or last.ask("CLUSTER", "FAILOVER") == "+OK"
         cluster.wait_until("the node with the dashboard is a primary", is_promoted)
-        ports = {"dashboard": admin_port, "dashboard-cluster": cluster_admin_port}
-        pages = {name + screen: open_page(browser, port, screen) for name, port in ports.items() for screen in SCREENS}
-        for page in pages.values():
-            page.get_by_role("combobox", name="Show").select_option(str(SECONDS))
-        use_as_cache([client, Redis("127.0.0.1", last.port)])
-        for page in pages.values():
-            page.locator("#pause").dispatch_event("click")
-        for name, page in pages.items():
-            page.screenshot(path=FOLDER / f"{name}.png")
-            page.close()
+        photograph(browser, "dashboard-cluster", Redis("127.0.0.1", last.port), cluster_admin_port, read_pages, "#prefixes")
     finally:
         cluster.end()
 
@@ -148,22 +207,19 @@ def measure_cost(browser, client, admin_port):
 
 def main(children, playwright):
     expect.set_options(timeout=30_000)
-    port, admin_port = free_ports(2)
-    flags = ("--bind", "127.0.0.1", "--save", "", "--enable-debug-command", "local")
-    children.start("node", BIN, "--port", str(port), "--admin-port", str(admin_port), *flags)
-    children.wait_for_line("node", "Ready to accept connections")
-    client = Redis("127.0.0.1", port, decode_responses=True, protocol=2, socket_timeout=60)
+    client, admin_port = start_node(children, "node", "--enable-debug-command", "local")
     client.execute_command("ACL", "SETUSER", "editor", "on", ">hush", "+cache.rule")
     client.mset({"<b>markup</b>": ""} | {f"product:{number}": "x" for number in range(500)})
     client.set("odd\u202e" + "x" * 5000, "x" * 100_000)
     loopback_only = ["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
     browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=loopback_only)
     for screen in SCREENS:
-        edit_rule(open_page(browser, admin_port, screen), client, screen)
+        edit_rule(open_page(browser, admin_port, screen), client)
+    show_warning(browser, client, admin_port)
     show_trouble(browser, client, admin_port)
     if FOLDER:
-        client.flushall()
-        take_screenshots(browser, client, admin_port)
+        photograph_node(browser, children)
+        photograph_cluster(browser)
         measure_cost(browser, client, admin_port)
     assert not errors, errors
     print("ok")
