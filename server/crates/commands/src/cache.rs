@@ -171,6 +171,7 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         let fields = [
             ("compress", !new.compress && !topology.has_stream_epochs()),
             ("sites", new.sites.is_some() && !topology.has_stream_epochs()),
+            ("lease-wait-max", new.lease_wait_max.is_some() && !topology.has_lease_contract()),
             ("shorten-doubtful", !new.shorten_doubtful && !topology.has_lease_contract()),
             ("stale-if-error below stale-while-revalidate", is_shorter_on_error && !topology.has_lease_contract()),
             ("evict", !new.evict && !topology.has_evict_field()),

@@ -310,7 +310,7 @@ const CLUSTER: Command = Command {
                 nodes.",
             since: SINCE_LARDER,
             args: &[key("key", KeyAccess::Read)],
-            flags: Flags::READONLY.union(Flags::FAST),
+            flags: Flags::FAST,
             ..ROW
         },
         Command {

@@ -21,7 +21,7 @@ mod request;
 use super::clients::{Client, UnblockReason};
 use crate::blocking::ReadTiming;
 use crate::cluster::ClusterView;
-use crate::peer_reply::{OutgoingRequest, RemoteLease};
+use crate::peer_reply::OutgoingRequest;
 pub use fan_out::ClusterCursor;
 pub use first_ready::FirstReady;
 use larder_cluster::id::Id;
@@ -56,9 +56,8 @@ pub struct Forwarding {
     dedicated_count: u64,
     /// The node on which the client watches keys, and the number of the dedicated connection for that.
     watching: Option<(Id, u64)>,
-    /// Leases that the client got from other nodes. It may have set some of these keys since. The flag says whether it has
-    /// used the key again.
-    leases: VecDeque<(RemoteLease, bool)>,
+    /// Leases that the client got from other nodes, newest first.
+    leases: VecDeque<leases::OpenLease>,
     /// The database that a finished transaction has selected for the commands after it.
     selected_db: Option<usize>,
     /// Whether the next command waits for all pending ones.
@@ -314,6 +313,7 @@ impl Forwarding {
         self.timed_reads.extend(forwarded.timed_read());
         self.mget_waits -= usize::from(forwarded.lease_wait.role == LeaseRole::GetMany);
         let lease = forwarded.lease();
+        let lease_until_ms = forwarded.lease_wait.load_ms.map_or(u64::MAX, |load_ms| now_ms + load_ms);
         if forwarded.cancel_reply.is_some() {
             client.take_unblocked();
         }
@@ -328,7 +328,7 @@ impl Forwarding {
         let output_offset = forwarded.output_offset;
         self.pending.pop_front();
         if let Some(lease) = lease {
-            self.add_lease(lease, view);
+            self.add_lease(lease, lease_until_ms, view);
         }
         Some((output_offset, outcome))
     }

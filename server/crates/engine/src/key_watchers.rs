@@ -13,6 +13,7 @@ use super::blocking::{BlockedCommand, BlockedOn};
 use super::clients::Client;
 use larder_base::while_blocked;
 use larder_rules::LoadLease;
+use larder_rules::load_times::LoadTimes;
 use larder_store::{ChangeKind, Store};
 use parking_lot::Mutex;
 use std::cell::{Cell, RefCell};
@@ -42,6 +43,7 @@ pub struct KeyWatchers {
     blocking_group_keys: AtomicUsize,
     /// Stripes with leases that have ended or may time out, and stripes that could not be checked when a client left.
     ended: AtomicStripeSet,
+    pub load_times: LoadTimes,
 }
 
 /// The numbers of keys that clients watch or wait for.
@@ -82,7 +84,7 @@ struct StripeWatchers {
     /// The clients that have read a key, in any database.
     readers: HashMap<Box<[u8]>, Readers>,
     /// The leases of keys that are missing or stale.
-    leases: HashMap<PhysicalKey, LoadLease>,
+    leases: HashMap<PhysicalKey, Box<LoadLease>>,
     /// How many leases were left when some were last dropped for room.
     leases_kept: usize,
 }
@@ -232,6 +234,7 @@ impl KeyWatchers {
         KeyWatchers {
             parts: (0..stripes).map(|_| Mutex::default()).collect(),
             arrivals: AtomicU64::new(0),
+            load_times: LoadTimes::default(),
             tracked_keys: AtomicUsize::new(0),
             tracked_items: AtomicUsize::new(0),
             watched_keys: AtomicUsize::new(0),

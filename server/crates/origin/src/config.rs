@@ -35,7 +35,7 @@ const FILE_MAX: u64 = 1 << 20;
 const SIZE_DEFAULT: u64 = 1 << 20;
 const SIZE_MAX: u64 = 512 << 20;
 /// Fields of cache rules that only have a meaning for loads by clients.
-const CLIENT_FIELDS: [&str; 4] = ["lease", "lease-mget", "lease-blocking", "shorten-doubtful"];
+const CLIENT_FIELDS: [&str; 5] = ["lease", "lease-wait-max", "lease-mget", "lease-blocking", "shorten-doubtful"];
 #[cfg(not(feature = "sql"))]
 const NO_SQL: &str = "this build was made without the `sql` feature, so it has no SQL drivers; install a package, or \
     rebuild with the default features";

@@ -25,7 +25,7 @@ const WAIT_DEFAULT: Duration = Duration::from_millis(900);
 
 /// The longest wait for a value that another client loads under this rule.
 pub fn lease_wait(policy: &RulePolicy) -> Duration {
-    policy.lease_wait.unwrap_or(WAIT_DEFAULT.min(policy.lease_time))
+    policy.lease_wait.or(policy.lease_wait_max).unwrap_or(WAIT_DEFAULT.min(policy.lease_time))
 }
 
 /// How long a value is kept that may have been read from the database before an invalidation.
@@ -66,10 +66,12 @@ pub struct LoadLease {
     first_until_ms: Option<u64>,
     /// Whether the holder reports the end of its load, with its token.
     is_explicit: bool,
+    /// How long the key's last load took, unless a later one has failed.
+    pub usual_ms: Option<u64>,
     turns: Turns,
     open_loads: OpenLoads,
-    /// Whether the last write probably came from an outdated load, and not from that of the holder.
-    has_outdated_value: bool,
+    /// The connection of the last write, if that probably came from a load that began before an invalidation.
+    outdated_writer: Option<u64>,
     /// Set if the last write was doubtful, and has lost part of its TTL.
     shortened: Option<ShortenedTtl>,
 }
@@ -213,14 +215,11 @@ impl LoadLease {
         if self.state != LeaseState::Held {
             self.rule_id = request.rule_id;
         } else if request.may_load {
-            self.turns.add_loader(
-                connection,
-                now_ms,
-                if request.is_gradual { request.wait_ms } else { request.lease_ms },
-            );
+            self.turns.add_loader(connection, now_ms, request, self.usual_ms);
         }
         if !request.by_token {
             self.open_loads.begin(request.token, now_ms, request.lease_ms);
+            self.open_loads.add_reader(connection, request.may_load, now_ms);
         }
     }
 
@@ -231,14 +230,14 @@ impl LoadLease {
                 // The loader itself may read again. Further reads come from callers to which a pool lent the connection.
                 Sharing::Exclusive => self.turns.loads_of(connection) == 1,
                 // Its fill could not pass the read.
-                Sharing::Shared => self.open_loads.has_outdated(now_ms),
+                Sharing::Shared => self.is_next_write_outdated(connection, now_ms),
                 Sharing::Forwarded => false,
             };
         let wait_ms = match () {
             () if self.state != LeaseState::Held || request.stale.while_loading || !request.may_wait => 0,
             () if request.by_token => request.wait_ms,
             () if is_pointless => 0,
-            () => self.turns.wait_ms(now_ms, request.wait_ms, request.is_gradual),
+            () => self.turns.wait_ms(now_ms, request, self.usual_ms),
         };
         Some(wait_ms.min(self.until_ms.saturating_sub(now_ms))).filter(|ms| *ms > 0)
     }
@@ -246,6 +245,7 @@ impl LoadLease {
     /// Records that the holder has not set the key in time.
     fn record_failure(&mut self, now_ms: u64, request: &LeaseRequest) {
         self.failed_loads = self.failed_loads.saturating_add(1);
+        self.usual_ms = None;
         let pause_ms = back_off_ms(request.back_off_ms, self.failed_loads);
         (self.state, self.until_ms) = match () {
             () if request.stale.if_error => (LeaseState::BackingOff, now_ms + pause_ms),
@@ -291,23 +291,42 @@ impl LoadLease {
     }
 
     /// A value is about to be written. It is `is_verified` if it comes with the token of this lease.
-    pub fn write(&mut self, connection: u64, now_ms: u64, is_verified: bool) -> LeasedWrite {
+    pub fn write(&mut self, connection: u64, sharing: Sharing, now_ms: u64, is_verified: bool) -> LeasedWrite {
         let is_held = self.state == LeaseState::Held;
         let answers_nil = self.state != LeaseState::Ended || self.has_open_loads(now_ms);
+        // One caller that has read the key again after the deletion has the new value.
+        let is_outdated = self.is_next_write_outdated(connection, now_ms)
+            && (self.turns.loads_of(connection) == 0 || sharing != Sharing::Exclusive);
+        self.open_loads.remove_reader(connection);
         let is_doubtful = !is_verified && self.open_loads.end(now_ms);
-        let is_of_other = is_held && self.turns.loads_of(connection) == 0 && !self.has_outdated_value;
-        self.has_outdated_value = is_doubtful && is_of_other && self.has_open_loads(now_ms);
+        self.outdated_writer = (is_doubtful && is_outdated).then_some(connection);
         self.shortened = None;
-        LeasedWrite { took_ms: is_held.then(|| now_ms.saturating_sub(self.since_ms)), answers_nil, is_doubtful }
+        let took_ms = is_held.then(|| now_ms.saturating_sub(self.since_ms));
+        self.usual_ms = took_ms.filter(|_| !is_doubtful).or(self.usual_ms);
+        LeasedWrite { took_ms, answers_nil, is_doubtful }
+    }
+
+    /// Whether a connection probably still loads a value from before an invalidation. If the key was never loaded, its nil
+    /// may well have been for a missing row, so the value only gives way to another connection's load.
+    fn is_next_write_outdated(&self, connection: u64, now_ms: u64) -> bool {
+        self.open_loads.is_outdated(connection, now_ms)
+            && (self.usual_ms.is_some() || self.state == LeaseState::Held && self.turns.loads_of(connection) == 0)
+    }
+
+    /// The key was incremented, so its nils were no loads. Returns how its TTL was shortened.
+    pub fn note_counter(&mut self) -> Option<ShortenedTtl> {
+        self.open_loads = OpenLoads::default();
+        self.shortened.take()
     }
 
     /// A conditional write has found the key. It may have been the end of a load. Returns whether it has ended the lease.
-    pub fn write_refused(&mut self, now_ms: u64) -> bool {
+    pub fn write_refused(&mut self, connection: u64, now_ms: u64) -> bool {
         if !self.has_open_loads(now_ms) {
             return false;
         }
+        self.open_loads.remove_reader(connection);
         self.open_loads.end(now_ms);
-        self.has_outdated_value = false;
+        self.outdated_writer = None;
         self.end(false)
     }
 
@@ -315,25 +334,30 @@ impl LoadLease {
     pub fn end(&mut self, is_invalidation: bool) -> bool {
         if is_invalidation {
             self.open_loads.invalidate();
+            self.shortened = None;
         } else if self.has_outdated_value() {
             return false;
         }
         self.failed_loads = 0;
         self.turns = Turns::default();
         self.first_until_ms = None;
-        self.has_outdated_value = false;
+        self.outdated_writer = None;
         std::mem::replace(&mut self.state, LeaseState::Ended) != LeaseState::Ended
     }
 
-    /// Whether the readers that wait should go on waiting, although the key has a value. Without the wait they would have
-    /// loaded a newer one.
-    pub fn has_outdated_value(&self) -> bool {
-        self.has_outdated_value && self.state == LeaseState::Held
+    fn has_outdated_value(&self) -> bool {
+        self.outdated_writer.is_some() && self.shortened.is_some()
+    }
+
+    /// Whether the key counts as missing for a connection, because its value is probably outdated. Its writer still reads it
+    /// until another load begins.
+    pub fn hides_value_from(&self, connection: u64) -> bool {
+        self.has_outdated_value() && (self.state == LeaseState::Held || self.outdated_writer != Some(connection))
     }
 
     /// Whether a write from this connection is a fill that waiting readers may get.
     pub fn awaits_fill_from(&self, connection: u64, now_ms: u64) -> bool {
-        self.turns.loads_of(connection) > 0 && !self.open_loads.has_outdated(now_ms)
+        self.turns.loads_of(connection) > 0 && !self.is_next_write_outdated(connection, now_ms)
     }
 
     /// Whether the time for a load has passed since the first nil, and no client has set the key.
@@ -364,9 +388,9 @@ impl LoadLease {
         self.state != LeaseState::Ended && self.has_open_loads(now_ms)
     }
 
-    /// Stores how the value's TTL was shortened, and returns what was stored before.
-    pub fn replace_shortened(&mut self, shortened: Option<ShortenedTtl>) -> Option<ShortenedTtl> {
-        std::mem::replace(&mut self.shortened, shortened)
+    /// Stores how the TTL of the value that is being written was shortened.
+    pub fn set_shortened(&mut self, shortened: ShortenedTtl) {
+        self.shortened = Some(shortened);
     }
 
     /// Whether the lease with this token is still held. No other client has been asked to load since.

@@ -16,6 +16,7 @@ mod error;
 pub mod key_uses;
 pub mod lease;
 pub mod load_limiter;
+pub mod load_times;
 pub mod policy;
 pub mod rate_limiter;
 pub mod rule_set;

@@ -15,6 +15,8 @@ use std::time::Duration;
 pub struct RulePolicy {
     pub lease: bool,
     pub lease_wait: Option<Duration>,
+    /// The longest wait without a `lease_wait`.
+    pub lease_wait_max: Option<Duration>,
     pub lease_time: Duration,
     /// Whether `MGET` gets leases and waits, as `GET` does.
     pub lease_mget: bool,
@@ -63,6 +65,7 @@ impl Default for RulePolicy {
         RulePolicy {
             lease: false,
             lease_wait: None,
+            lease_wait_max: None,
             lease_time: Duration::from_secs(10),
             lease_mget: false,
             lease_blocking: false,
@@ -135,10 +138,21 @@ pub const RULE_FIELDS: &[RuleField] = &[
     },
     RuleField {
         name: "lease-wait",
-        doc: "How long other GETs wait while the key is loading, if there is no old value. By default they wait up to 900ms, \
-              and three of them load earlier; with 0s they get nil at once.",
-        parse: |policy, text| duration_text::parse(text).map(|span| policy.lease_wait = Some(span)),
+        doc: "How long other GETs wait while the key is loading, if there is no old value. By default some of them load it \
+              too, at growing intervals; with 0s they get nil at once.",
+        parse: |policy, text| {
+            duration_text::parse(text).map(|span| (policy.lease_wait, policy.lease_wait_max) = (Some(span), None))
+        },
         format: |policy| policy.lease_wait.map(duration_text::format),
+    },
+    RuleField {
+        name: "lease-wait-max",
+        doc: "The longest wait with growing intervals, 900ms by default. Keep it below the clients' timeout. This \
+              field and lease-wait replace each other.",
+        parse: |policy, text| {
+            duration_text::parse(text).map(|span| (policy.lease_wait, policy.lease_wait_max) = (None, Some(span)))
+        },
+        format: |policy| policy.lease_wait_max.map(duration_text::format),
     },
     RuleField {
         name: "lease-time",
@@ -391,6 +405,7 @@ impl RulePolicy {
     fn check(&self) -> Result<(), RuleError> {
         let needs_lease = [
             ("lease-wait", self.lease_wait > Some(Duration::ZERO)),
+            ("lease-wait-max", self.lease_wait_max.is_some()),
             ("lease-mget", self.lease_mget),
             ("lease-blocking", self.lease_blocking),
             ("shorten-doubtful", !self.shorten_doubtful),
@@ -427,6 +442,11 @@ impl RulePolicy {
         if self.lease_time.is_zero() {
             return Err(RuleError::Incompatible(
                 "lease-time 0 leaves no time to load: set the longest time that a load may take",
+            ));
+        }
+        if self.lease_wait_max.is_some_and(|most| most > self.lease_time) {
+            return Err(RuleError::Incompatible(
+                "lease-wait-max must be at most lease-time, after which another client loads",
             ));
         }
         if self.lease_wait > Some(self.lease_time) {
@@ -597,9 +617,10 @@ mod tests {
         assert_eq!(shown(line).join(" "), line);
         assert_eq!(shown("LEASE yes ttl-jitter 5"), ["lease on", "ttl-jitter 5%"]);
         assert!(parsed("lease off").unwrap() == RulePolicy::default());
+        assert_eq!(shown("lease on lease-wait 1s lease-wait-max 2s"), ["lease on", "lease-wait-max 2s"]);
         assert_eq!(shown("evict off"), ["evict off"]);
         assert_eq!(shown("absent-marker php negative-ttl 1s"), ["absent-marker php", "negative-ttl 1s"]);
-        assert_eq!(RULE_FIELDS.len(), 27, "the rules above set every field");
+        assert_eq!(RULE_FIELDS.len(), 28, "the rules above set every field");
     }
 
     #[test]
@@ -633,6 +654,7 @@ mod tests {
             ("early-refresh -1", "early-refresh: '-1' is not a number from 0 to 10"),
             ("lease on lease-time 0s", "lease-time 0 leaves no time"),
             ("lease on lease-wait 20s", "lease-wait is longer than lease-time"),
+            ("lease on lease-wait-max 20s", "lease-wait-max must be"),
             ("lease on soft-ttl 0s", "soft-ttl 0"),
             ("shorten-doubtful off", "shorten-doubtful needs 'lease on'"),
             ("ttl-jitter 100%", "ttl-jitter: '100%' is too high"),

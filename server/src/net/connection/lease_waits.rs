@@ -17,6 +17,7 @@ use larder_engine::Engine;
 use larder_engine::barrier::BarrierPass;
 use larder_engine::blocking::BlockedOn;
 use larder_engine::replication::HeldReply;
+use larder_engine::row::Flags;
 use larder_pipeline::dispatch::BatchEnd;
 use larder_pipeline::lease_order;
 use larder_request::reply::Reply;
@@ -89,7 +90,12 @@ impl Connection {
         while !reads.is_over
             && let Some(request) = self.find_request_behind(&mut reads, is_blocking, engine)
         {
-            let write = self.run_early(request, engine, scratch, pass);
+            // A read that changes a TTL is a write, too.
+            let write = blocked
+                .flags()
+                .contains(Flags::READONLY)
+                .then(|| self.run_early(request, engine, scratch, pass))
+                .flatten();
             self.parser.begin();
             reads.is_over = write.is_none() || !is_blocking;
             if let Some(write) = write {

@@ -6,6 +6,7 @@ use larder_rules::{RulePolicy, duration_text};
 const LOAD_FIELDS: &[&str] = &[
     "lease",
     "lease-wait",
+    "lease-wait-max",
     "lease-mget",
     "lease-blocking",
     "shorten-doubtful",

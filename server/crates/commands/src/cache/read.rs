@@ -7,7 +7,6 @@ use larder_base::cache_meta::CacheMeta;
 use larder_engine::cache::Rules;
 use larder_engine::context::REPLIED;
 use larder_engine::peer_reply::{GRANTED, KEYS_LEASED, LEASED};
-use larder_engine::session::SessionKind;
 use larder_operations::blocked_commands::BlockOnKeys;
 use larder_operations::key_events::EmitEvents;
 use larder_operations::loads::{self, admit_next_load};
@@ -36,12 +35,6 @@ pub fn get(cx: &mut Ctx<'_>, key: Key<'_>) -> Outcome {
 pub fn get_view(cx: &mut Ctx<'_>, key: Key<'_>, view: &impl ValueView) -> Outcome {
     if let Some(source) = read_through::source_of(cx, key) {
         return read_through::get(cx, key, &source, view);
-    }
-    if cx.session.kind == SessionKind::Proxy
-        && with_lease(cx, key, |lease, _| lease.has_outdated_value()) == Some(true)
-        && let Some(rule) = cx.engine.rules.find(key.bytes)
-    {
-        return get_or_lease(cx, key, &rule, false, view);
     }
     let now = cx.now_ms();
     if let Some(entry) = cx.store.get(key) {
@@ -87,6 +80,7 @@ fn get_by_rule(cx: &mut Ctx<'_>, key: Key<'_>, view: &impl ValueView) -> Outcome
 fn reply_unless_due(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, view: &impl ValueView) -> Option<bool> {
     let takes_lease = rule.policy.lease && may_take_lease(cx);
     match entry_state::look_up(cx, key, rule, StatedTimes::default) {
+        EntryState::Fresh { .. } if takes_lease && is_hidden(cx, key) => return Some(false),
         EntryState::Fresh { is_due: true } if takes_lease => return Some(true),
         EntryState::Missing(_) if takes_lease => return Some(false),
         EntryState::Absent => reply_absent(cx, key, rule),
@@ -134,6 +128,10 @@ pub fn get_many(
 /// Lets an `MGET` wait for those of its keys that other clients are loading. It takes no lease before, so two commands
 /// never wait for each other. `None` if it can be answered now.
 fn wait_for_many(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Option<Outcome> {
+    // A node of an earlier version would not end the wait.
+    if cx.session.is_forwarder() && !cx.engine.cluster.view().topology.has_lease_contract() {
+        return None;
+    }
     let mut awaited = Vec::new();
     let mut wait = LeaseWait { retry_ms: u64::MAX, timeout_ms: 0 };
     for &key in keys {
@@ -280,6 +278,7 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
     let (stripe, db, client_id) = (key.place.stripe(), cx.store.db(), cx.session.client.id);
     cx.store.report_changes(key);
     let (verdict, has_lapsed) = cx.engine.key_watchers.with_lease_or_new(stripe, db, key.bytes, steady, |lease| {
+        lease.usual_ms = cx.engine.key_watchers.load_times.take(key.place.hash).or(lease.usual_ms);
         let failed_loads = lease.failed_loads();
         (lease.request(client_id, steady, &terms), lease.failed_loads() > failed_loads)
     });
@@ -367,16 +366,27 @@ fn lease_terms(cx: &Ctx<'_>, key: Key<'_>, rule: &Rule, lookup: LeaseLookup) -> 
         wait_ms: lease_wait(policy).as_millis() as u64,
         is_gradual: policy.releases_gradually() || waits_here && closes_cycle(cx, key),
         may_wait: lookup.may_wait,
-        sharing: match () {
-            () if cx.session.is_forwarder() => Sharing::Forwarded,
-            () if cx.session.leases.is_shared || policy.lease_blocking => Sharing::Shared,
-            () => Sharing::Exclusive,
-        },
+        sharing: sharing(cx, policy.lease_blocking),
         silence_ms_max: if may_be_abandoned { rule.counts.silence_ms_max() } else { u64::MAX },
         stale,
         may_load: lookup.may_load,
         is_busy: false,
     }
+}
+
+/// Who uses the client's connection. `is_declared` tells that the rule is meant for shared ones.
+pub(super) fn sharing(cx: &Ctx<'_>, is_declared: bool) -> Sharing {
+    match () {
+        () if cx.session.is_forwarder() => Sharing::Forwarded,
+        () if cx.session.leases.is_shared || is_declared => Sharing::Shared,
+        () => Sharing::Exclusive,
+    }
+}
+
+/// Whether a value is probably outdated, and counts as missing. A client that watches keys is about to build on it.
+fn is_hidden(cx: &Ctx<'_>, key: Key<'_>) -> bool {
+    cx.session.watched.is_empty()
+        && with_lease(cx, key, |lease, _| lease.hides_value_from(cx.session.client.id)) == Some(true)
 }
 
 /// Whether the key has a value past its TTL that may only be served while a client loads the next.

@@ -29,6 +29,17 @@ impl Retention {
         Retention { expiry_ms: until, meta: CacheMeta::default(), has_write_time: false, has_version: false }
     }
 
+    /// Whether a conditional write must reach replicas as one, which would otherwise treat its value as cached data.
+    pub fn needs_condition_on_replicas(self, cx: &Ctx<'_>, key: Key<'_>) -> bool {
+        let differs = |policy: &RulePolicy| match self.meta == CacheMeta::default() {
+            true => policy.lease || policy.ttl_jitter > 0,
+            false => policy.soft_ttl.is_some(),
+        };
+        cx.engine.rules.has_any()
+            && cx.engine.rules.with_rule(key.bytes, |rule| differs(&rule.policy) && rule.policy.sites.is_none())
+                == Some(true)
+    }
+
     /// The value in the form that the store takes.
     #[inline]
     pub fn value<'a>(self, cx: &Ctx<'_>, bytes: &'a [u8]) -> NewValue<'a> {
@@ -139,6 +150,7 @@ fn apply_rule(
             true => {
                 Retention { expiry_ms: until, meta: CacheMeta::negative(), has_write_time: true, has_version: false }
             }
+            false if spec == ExpirySpec::Conditional => Retention::without_rule(until),
             false => retention_until(until, policy, now, 0),
         };
     }
@@ -155,7 +167,8 @@ fn apply_rule(
         rule.counts.loaded.fetch_add(1, Relaxed);
         rule.counts.load_ms.fetch_add(took, Relaxed);
     }
-    let is_doubtful = policy.shorten_doubtful && leased.is_some_and(|leased| leased.is_doubtful);
+    let keeps_ttl = || spec == ExpirySpec::Absolute && cx.store.entry(key).is_some_and(|entry| entry.expiry() == until);
+    let is_doubtful = policy.shorten_doubtful && leased.is_some_and(|leased| leased.is_doubtful) && !keeps_ttl();
     // A marker is no lock. Django's `get_or_set` writes it with `NX`.
     if spec == ExpirySpec::Conditional && !is_marker {
         let is_new = value.is_some() && policy.lease && cx.store.entry(key).is_none();
@@ -172,8 +185,9 @@ fn apply_rule(
     if is_doubtful && let Some(requested_ms) = until.into_iter().chain(negative_until).min() {
         rule.counts.doubtful.fetch_add(1, Relaxed);
         let expiry_ms = requested_ms.min(now + DOUBTFUL_TTL_MS);
-        with_lease(cx, key, |lease, _| lease.replace_shortened(Some(ShortenedTtl { expiry_ms, requested_ms })));
-        let meta = if is_marker { CacheMeta::negative() } else { CacheMeta::default() };
+        with_lease(cx, key, |lease, _| lease.set_shortened(ShortenedTtl { expiry_ms, requested_ms }));
+        // With a load time as long as its TTL, no read of the value is a plain hit. So each one asks the lease.
+        let meta = if is_marker { CacheMeta::negative() } else { CacheMeta::new(0, DOUBTFUL_TTL_MS) };
         return Retention { meta, ..Retention::without_rule(Some(expiry_ms)) };
     }
     let is_relative = spec == ExpirySpec::Relative;
@@ -226,8 +240,12 @@ fn exempt_counter_from_rule(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<u64> {
     cx.engine.rules.with_rule(key.bytes, |rule| warn(rule))??;
     cx.store.clear_write_time(key);
     let (expiry, meta) = cx.store.entry(key).map(|entry| (entry.expiry(), entry.cache_meta()))?;
-    let shortened = with_lease(cx, key, |lease, _| lease.replace_shortened(None)).flatten();
-    let requested = shortened.filter(|ttl| Some(ttl.expiry_ms) == expiry).map(|ttl| ttl.requested_ms);
+    let shortened = with_lease(cx, key, |lease, _| lease.note_counter()).flatten();
+    // The increment may have found the value expired.
+    let applies = |ttl: &ShortenedTtl| {
+        expiry.map_or((ttl.expiry_ms..ttl.requested_ms).contains(&cx.now_ms()), |expiry| expiry == ttl.expiry_ms)
+    };
+    let requested = shortened.filter(applies).map(|ttl| ttl.requested_ms);
     if requested.is_some() || meta != CacheMeta::default() {
         cx.store.set_expiry(key, requested.or(expiry));
     }
@@ -250,7 +268,9 @@ pub fn note_refused_fill(cx: &mut Ctx<'_>, key: Key<'_>) {
         return;
     }
     cx.store.notify_listener();
-    if let Some((token, true)) = with_lease(cx, key, |lease, now_ms| (lease.token(), lease.write_refused(now_ms))) {
+    if let Some((token, true)) =
+        with_lease(cx, key, |lease, now_ms| (lease.token(), lease.write_refused(cx.session.client.id, now_ms)))
+    {
         cx.store.clear_write_time(key);
         token.iter().for_each(|token| loads::end(cx.engine, key.bytes, *token));
         key_watchers::mark_ready(key.place.stripe(), cx.store.db(), key.bytes);
@@ -280,7 +300,11 @@ fn write_under_lease(cx: &mut Ctx<'_>, key: Key<'_>, is_verified: bool) -> Optio
     if !is_verified {
         cx.session.leases.last_load = revoke_if_invalidated(cx, key, &[]).map(|token| (key.place.hash, token));
     }
-    with_lease(cx, key, |lease, now_ms| lease.write(cx.session.client.id, now_ms, is_verified))
+    with_lease(cx, key, |lease, now_ms| {
+        let write = lease.write(cx.session.client.id, super::read::sharing(cx, false), now_ms, is_verified);
+        lease.usual_ms.inspect(|took_ms| cx.engine.key_watchers.load_times.record(key.place.hash, *took_ms));
+        write
+    })
 }
 
 /// Ends the lease of a key if its prefix or one of these tags was invalidated after a client got nil. Otherwise returns

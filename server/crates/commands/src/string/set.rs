@@ -224,7 +224,11 @@ pub(super) fn set_without_expiry_event(
     set_or_delete_expired(cx, key, kept.value(cx, value), kept.expiry_ms);
     kept.apply(cx, key);
     let applied = if kept.expiry_ms == requested { until } else { kept.expiry_ms };
-    replicate_set(cx, key, value, applied, expiry);
+    if mode == SetMode::Conditional && cx.is_recorded() && kept.needs_condition_on_replicas(cx, key) {
+        replicate_conditional_set(cx, key, value, kept.expiry_ms);
+    } else {
+        replicate_set(cx, key, value, applied, expiry);
+    }
     applied
 }
 
@@ -246,6 +250,18 @@ fn replicate_set(cx: &Ctx<'_>, key: Key<'_>, value: &[u8], until: Option<u64>, e
         Some(until) => replicate_set_with_expiry(cx, key, value, until),
         None if matches!(expiry, ExpiryOption::Keep) => cx.replicate(&[b"SET", key.bytes, value, b"KEEPTTL"]),
         None => cx.replicate(&[b"SET", key.bytes, value]),
+    }
+}
+
+/// Replicates the result of a SET with a condition that is sure to hold.
+fn replicate_conditional_set(cx: &Ctx<'_>, key: Key<'_>, value: &[u8], until: Option<u64>) {
+    cx.replicate(&[b"DEL", key.bytes]);
+    match until {
+        Some(until) if has_passed(until, cx.due_ms()) => {}
+        Some(until) => {
+            cx.replicate(&[b"SET", key.bytes, value, b"NX", b"PXAT", Digits::new().format(until).as_bytes()])
+        }
+        None => cx.replicate(&[b"SET", key.bytes, value, b"NX"]),
     }
 }
 

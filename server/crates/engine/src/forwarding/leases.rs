@@ -16,6 +16,14 @@ const LEASES_MAX: usize = 64;
 /// The token for a nil that the other node does not know of.
 pub(super) const NO_TOKEN: u64 = 0;
 
+/// A lease that the client has not answered with a write.
+pub(super) struct OpenLease {
+    lease: RemoteLease,
+    /// When its load must have ended, in `Clock::steady_ms`.
+    until_ms: u64,
+    is_read_again: bool,
+}
+
 /// A request behind reads that wait for a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LaterRequest<'a> {
@@ -55,6 +63,8 @@ pub struct RemoteLeaseWait {
     pub(super) may_wait: bool,
     /// Whether it goes on waiting when other reads arrive: its rule has `lease-blocking`.
     delays_reads: bool,
+    /// The `lease-time` of its rule, if this node knows one.
+    pub load_ms: Option<u64>,
     /// When the connection began to wait, which may have been for an earlier read.
     since_ms: Option<u64>,
     /// Set once the other node has asked it to wait.
@@ -63,7 +73,7 @@ pub struct RemoteLeaseWait {
 
 impl RemoteLeaseWait {
     pub fn new(role: LeaseRole, may_wait: bool, delays_reads: bool, since_ms: Option<u64>) -> RemoteLeaseWait {
-        RemoteLeaseWait { role, may_wait, delays_reads, since_ms, until_ms: None }
+        RemoteLeaseWait { role, may_wait, delays_reads, since_ms, until_ms: None, load_ms: None }
     }
 
     /// The other node asks the read to wait, for at most `wait_ms` in all.
@@ -89,7 +99,7 @@ impl Forwarding {
     pub fn take_leases(&mut self) -> Vec<RemoteLease> {
         self.pending.iter_mut().for_each(|forwarded| forwarded.collect_replies(0));
         let just_granted = self.pending.iter().filter_map(ForwardedRequest::lease);
-        let leases = std::mem::take(&mut self.leases).into_iter().map(|(lease, _)| lease).chain(just_granted);
+        let leases = std::mem::take(&mut self.leases).into_iter().map(|open| open.lease).chain(just_granted);
         leases.filter(|lease| lease.token != NO_TOKEN).collect()
     }
 
@@ -106,8 +116,12 @@ impl Forwarding {
         };
         let (joins, is_own_fill) = match request {
             LaterRequest::Get { key, .. } => (is_awaited(key), false),
-            LaterRequest::Set(key) if self.leases.iter().any(|(lease, _)| lease.db == db && *lease.key == *key) => {
-                (is_awaited(key), true)
+            LaterRequest::Set(key)
+                if self.leases.iter().any(|OpenLease { lease, .. }| lease.db == db && *lease.key == *key) =>
+            {
+                // A read that changes a TTL is a write, too.
+                let may_pass = self.pending.iter().all(|earlier| earlier.is_repeatable || !earlier.lease_wait.may_wait);
+                (may_pass && is_awaited(key), may_pass)
             }
             _ => (false, false),
         };
@@ -129,7 +143,8 @@ impl Forwarding {
     /// Decides whether a command that is about to be sent may wait. Returns whether it is the fill for one of the leases.
     pub(super) fn prepare_lease_wait(&mut self, forwarded: &mut ForwardedRequest, is_shared: bool) -> bool {
         let is_of_key =
-            |(lease, _): &(RemoteLease, bool)| lease.db == forwarded.db && forwarded.key() == Some(&lease.key);
+            |OpenLease { lease, .. }: &OpenLease| lease.db == forwarded.db && forwarded.key() == Some(&lease.key);
+        self.leases.retain(|open| forwarded.sent_ms < open.until_ms);
         let own = self.leases.iter().position(is_of_key);
         let wait = &mut forwarded.lease_wait;
         if wait.role == LeaseRole::Set {
@@ -139,7 +154,7 @@ impl Forwarding {
         wait.may_wait &= wait.delays_reads || self.is_idle() || self.has_yielding_reads;
         // The next read on the connection that has the lease may come from the loader, unless others share it.
         if let Some(at) = own.filter(|_| wait.may_wait) {
-            wait.may_wait = std::mem::replace(&mut self.leases[at].1, true) || is_shared;
+            wait.may_wait = std::mem::replace(&mut self.leases[at].is_read_again, true) || is_shared;
         }
         self.has_yielding_reads = self.has_yielding_reads && !self.is_idle() || wait.may_wait && !wait.delays_reads;
         self.has_delaying_reads |= wait.may_wait && wait.delays_reads;
@@ -147,10 +162,10 @@ impl Forwarding {
     }
 
     /// Remembers a nil that the client has got, unless it has sent the key's value already.
-    pub(super) fn add_lease(&mut self, lease: RemoteLease, view: &ClusterView) {
+    pub(super) fn add_lease(&mut self, lease: RemoteLease, until_ms: u64, view: &ClusterView) {
         let is_fill =
             |later: &ForwardedRequest| later.lease_wait.role == LeaseRole::Set && later.key() == Some(&lease.key);
-        let is_of_key = |(known, _): &(RemoteLease, bool)| known.db == lease.db && known.key == lease.key;
+        let is_of_key = |OpenLease { lease: known, .. }: &OpenLease| known.db == lease.db && known.key == lease.key;
         if lease.token == NO_TOKEN
             && let Some(to) = view.primary_id_of(slot::of(&lease.key).number())
         {
@@ -160,7 +175,7 @@ impl Forwarding {
         if !self.pending.iter().take(LEASES_MAX).any(is_fill) {
             let is_read_again = self.leases.iter().any(is_of_key);
             self.leases.truncate(LEASES_MAX - 1);
-            self.leases.push_front((lease, is_read_again));
+            self.leases.push_front(OpenLease { lease, until_ms, is_read_again });
         }
     }
 }

@@ -162,7 +162,7 @@ pub struct ForwardedRequest {
     /// sent.
     until_ms: u64,
     timeout_ms: u64,
-    sent_ms: u64,
+    pub(super) sent_ms: u64,
     pub lease_wait: RemoteLeaseWait,
     /// Whether its parts are sent in transactions, because its wait for the leases of several keys is over.
     is_in_transaction: bool,

@@ -7,7 +7,7 @@ use super::{KeyWatchers, PhysicalKey, StripeWatchers, WaitQueues, mark_ready};
 use larder_rules::{LeaseRequest, LoadLease};
 use larder_store::{ChangeKind, Store};
 
-/// The number of leases in a stripe from which on some are dropped, at about 350 bytes each plus the key.
+/// The number of leases in a stripe from which on some are dropped, at about 500 bytes each plus the key.
 const LEASES_MAX: usize = 512;
 
 /// How many are dropped at once, so that a flood of misses rarely has to look at all.
@@ -59,7 +59,11 @@ impl KeyWatchers {
         run: impl FnOnce(&mut LoadLease) -> R,
     ) -> Option<R> {
         let mut part = self.parts[stripe].lock();
-        if part.leases.is_empty() { None } else { part.leases.get_mut(&(db, key.into()) as &PhysicalKey).map(run) }
+        if part.leases.is_empty() {
+            None
+        } else {
+            part.leases.get_mut(&(db, key.into()) as &PhysicalKey).map(|lease| run(lease))
+        }
     }
 
     /// Gives the lease of a key to the node, in place of any other holder. The caller holds the stripe and makes it report

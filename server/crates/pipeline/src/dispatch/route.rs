@@ -163,11 +163,16 @@ impl Call<'_> {
             }
             () => LeaseRole::None,
         };
-        let delays_reads = role == LeaseRole::Get && rules.has_blocking_leases(self.words.get(1));
+        let of_rule =
+            || rules.with_rule(self.words.get(1), |rule| (rule.policy.lease_blocking, rule.policy.lease_time));
+        let of_rule = (role == LeaseRole::Get && rules.has_any()).then(of_rule).flatten();
+        let delays_reads = of_rule.is_some_and(|(is_blocking, _)| is_blocking);
         let may_wait = matches!(role, LeaseRole::Get | LeaseRole::GetMany)
             && session.leases.may_await
             && (delays_reads || self.places.iter().all(|place| session.may_wait_for(place.hash)));
-        RemoteLeaseWait::new(role, may_wait, delays_reads, session.leases.waiting_since_ms)
+        let mut wait = RemoteLeaseWait::new(role, may_wait, delays_reads, session.leases.waiting_since_ms);
+        wait.load_ms = of_rule.map(|(_, time)| time.as_millis() as u64);
+        wait
     }
 
     fn route_now(

@@ -7,6 +7,12 @@
 /// Nils within this part of the time for a load share a deadline, which bounds their list.
 const GROUPS: u64 = 8;
 
+/// The most writes that are taken to be outdated. A longer queue of loads waits at the database, and reads the new row.
+const OUTDATED_MAX: usize = 4;
+
+/// The most nils whose connections are remembered.
+const READERS_MAX: usize = 64;
+
 /// Times are milliseconds of a monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OpenLoads {
@@ -17,6 +23,17 @@ pub(super) struct OpenLoads {
     /// Whether one of them may have begun before an invalidation, and when that one must have ended.
     has_outdated: bool,
     doubt_until_ms: u64,
+    /// The connections of the nils, oldest first. These are hints, since a pool may send the write on another.
+    readers: Vec<(u64, NilKind)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NilKind {
+    /// From a command that gets no lease.
+    Look,
+    Load,
+    /// A load that began before an invalidation.
+    OutdatedLoad,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +59,8 @@ impl OpenLoads {
     pub(super) fn invalidate(&mut self) {
         if !self.nils.is_empty() {
             self.has_outdated = true;
+            let loads = self.readers.iter_mut().filter(|(_, kind)| *kind != NilKind::Look);
+            loads.take(OUTDATED_MAX).for_each(|(_, kind)| *kind = NilKind::OutdatedLoad);
             self.oldest_token = None;
             self.doubt_until_ms = self.relevant_until_ms();
         }
@@ -56,9 +75,27 @@ impl OpenLoads {
         now_ms < self.until_ms()
     }
 
-    /// Whether a write may answer a nil from before an invalidation.
-    pub(super) fn has_outdated(&self, now_ms: u64) -> bool {
-        self.has_outdated && now_ms < self.doubt_until_ms
+    /// Notes the connection of the nil that has just begun. A load after a look is one load.
+    pub(super) fn add_reader(&mut self, connection: u64, is_load: bool, now_ms: u64) {
+        let look = self.readers.iter_mut().find(|reader| **reader == (connection, NilKind::Look));
+        if let Some((_, kind)) = look.filter(|_| is_load && !self.has_outdated) {
+            *kind = NilKind::Load;
+            self.end(now_ms);
+        } else if self.readers.len() < READERS_MAX {
+            self.readers.push((connection, if is_load { NilKind::Load } else { NilKind::Look }));
+        }
+    }
+
+    /// Forgets the oldest nil of a connection that writes the key.
+    pub(super) fn remove_reader(&mut self, connection: u64) {
+        if let Some(at) = self.readers.iter().position(|(reader, _)| *reader == connection) {
+            self.readers.remove(at);
+        }
+    }
+
+    /// Whether a connection has not yet written after a nil from before an invalidation.
+    pub(super) fn is_outdated(&self, connection: u64, now_ms: u64) -> bool {
+        now_ms < self.doubt_until_ms && self.readers.contains(&(connection, NilKind::OutdatedLoad))
     }
 
     /// A client writes the key. Returns whether its value is doubtful.
@@ -75,6 +112,7 @@ impl OpenLoads {
     fn forget_ended(&mut self, now_ms: u64) {
         self.nils.retain(|group| group.count > 0 && now_ms < group.until_ms);
         self.has_outdated &= !self.nils.is_empty();
+        self.readers.retain(|_| !self.nils.is_empty());
         self.oldest_token.take_if(|_| self.nils.is_empty());
     }
 

@@ -1,7 +1,7 @@
 //! When one more of the readers that wait for a missing key gets nil, and loads it too.
 //!
-//! A slow load and one that has found nothing look the same. So readers are released one at a time, at doubling intervals
-//! that add up to `lease-wait`:
+//! A slow load and one that has found nothing look the same. So readers are released one at a time, at doubling intervals.
+//! The first is twice the time of the key's last load, and at least 60 ms:
 //!
 //! ```text
 //! ms       0    60       180             420                             900
@@ -11,7 +11,16 @@
 //! The times count from the first nil, so a reader that comes after a turn does not wait for it. If a whole round passes
 //! with fewer loaders, the next nil begins another. Once four have set nothing, nobody waits until the key is written.
 
+use super::LeaseRequest;
+
 const TURNS: usize = 4;
+const INTERVAL_MS_MIN: u64 = 60;
+
+/// When the turn after this many loaders comes, counted from the start of the round.
+fn turn_ms(loaders: usize, request: &LeaseRequest, usual_ms: Option<u64>) -> u64 {
+    let first_ms = INTERVAL_MS_MIN.max(2 * usual_ms.unwrap_or(0));
+    request.wait_ms.min(first_ms * ((1 << loaders.min(TURNS)) - 1))
+}
 
 /// Times are milliseconds of a monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,20 +33,20 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    /// How long a reader waits for the next turn. Unless that `is_gradual`, there is none before `wait_ms` have passed.
-    pub(super) fn wait_ms(&self, now_ms: u64, wait_ms: u64, is_gradual: bool) -> u64 {
-        let intervals = |turn: usize| (1 << turn.min(TURNS)) - 1;
-        let since_ms = self.since_ms.unwrap_or(now_ms);
-        if is_gradual {
-            (since_ms + wait_ms * intervals(self.loaders.len()) / intervals(TURNS)).saturating_sub(now_ms)
-        } else if self.is_exhausted() && now_ms >= since_ms + wait_ms {
+    /// How long a reader waits for the next turn. `usual_ms` is the time of the key's last load.
+    pub(super) fn wait_ms(&self, now_ms: u64, request: &LeaseRequest, usual_ms: Option<u64>) -> u64 {
+        let elapsed_ms = now_ms.saturating_sub(self.since_ms.unwrap_or(now_ms));
+        if request.is_gradual {
+            turn_ms(self.loaders.len(), request, usual_ms).saturating_sub(elapsed_ms)
+        } else if self.is_exhausted() && elapsed_ms >= request.wait_ms {
             0
         } else {
-            wait_ms
+            request.wait_ms
         }
     }
 
-    pub(super) fn add_loader(&mut self, connection: u64, now_ms: u64, round_ms: u64) {
+    pub(super) fn add_loader(&mut self, connection: u64, now_ms: u64, request: &LeaseRequest, usual_ms: Option<u64>) {
+        let round_ms = if request.is_gradual { turn_ms(TURNS, request, usual_ms) } else { request.lease_ms };
         if !self.is_exhausted() && self.since_ms.is_none_or(|since_ms| now_ms >= since_ms + round_ms) {
             self.earlier += self.loaders.len();
             self.loaders.clear();

@@ -12,7 +12,10 @@ impl RulePolicy {
             let others = match lease_wait(self) {
                 Duration::ZERO => "others get nil, too, but are not expected to set it".to_owned(),
                 wait if self.releases_gradually() => {
-                    format!("others wait for up to {}, and three of them get nil earlier", duration_text::format(wait))
+                    format!(
+                        "others wait for up to {}, and some get nil earlier, at growing intervals",
+                        duration_text::format(wait)
+                    )
                 }
                 wait => format!("others wait for up to {}", duration_text::format(wait)),
             };

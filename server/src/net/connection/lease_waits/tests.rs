@@ -345,6 +345,42 @@ fn a_load_that_is_suddenly_slow_runs_a_few_times() {
 }
 
 #[test]
+fn the_first_interval_follows_the_last_load_of_the_key() {
+    for (rule, first_ms) in [("lease on", 900), ("lease on lease-wait-max 4s", 1200)] {
+        let mut shared = SharedConnection::new(rule);
+        shared.other.check("GET hot:slow", "$-1");
+        shared.pass(600);
+        shared.other.check("SET hot:slow v", "+OK");
+        shared.other.check("DEL hot:slow", ":1");
+        // The last of these follows a load that has set nothing.
+        for (key, wait_ms) in [("slow", first_ms), ("absent", 60), ("slow", 60)] {
+            shared.other.check(&format!("GET hot:{key}"), "$-1");
+            shared.check(&[&format!("GET hot:{key}")], "");
+            assert_eq!(
+                [shared.pass(wait_ms - 1), shared.pass(1), shared.pass(10_000)],
+                ["", "$-1", ""],
+                "{rule}: {key}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_row_that_appears_after_a_miss_is_loaded_once() {
+    let mut shared = SharedConnection::new("lease on");
+    shared.check(&["GET hot:1", "DEL hot:1"], "$-1 :0");
+    shared.check(&["GET hot:1"; 3], "$-1");
+    shared.check(&["SET hot:1 v EX 60"], "$1 v $1 v +OK");
+}
+
+#[test]
+fn a_fill_passes_no_read_that_changes_a_ttl() {
+    let mut shared = SharedConnection::new("lease on");
+    shared.check(&["GET hot:1", "GETEX hot:1 PERSIST"], "$-1");
+    shared.check(&["SET hot:1 v NX EX 60", "TTL hot:1"], "$-1 +OK :60");
+}
+
+#[test]
 fn a_nil_that_ends_a_wait_counts_for_the_deletion_race() {
     for (rule, behind) in [("lease on", None), ("lease on lease-wait 100ms", None), ("lease on", Some("SET o 1"))] {
         let mut late = SharedConnection::new(rule);

@@ -94,6 +94,8 @@ fn a_deletion_during_a_load_shortens_no_lock_counter_or_lasting_value() {
     for (lines, ttl) in [
         (&["SET hot:1 v NX EX 60"][..], 60_000),
         (&["SETNX hot:1 v", "EXPIRE hot:1 60"], 60_000),
+        (&["SET hot:1 v NX EX 60", "SET hot:1 w KEEPTTL"], 60_000),
+        (&["CACHE.RULE SET hot: ttl-jitter 0", "INCR hot:1", "DEL hot:1", "SET hot:1 0 EX 60"], 60_000),
         (&["MSETNX hot:1 v"], -1),
         (&["SET hot:1 v"], -1),
         (&["MSET hot:1 v"], -1),
@@ -113,11 +115,28 @@ fn a_deletion_during_a_load_shortens_no_lock_counter_or_lasting_value() {
 }
 
 #[test]
-fn a_replica_gets_the_restored_ttl_of_a_counter() {
+fn other_readers_reload_a_value_that_is_probably_outdated() {
+    let mut test = RuleTest::new(RULE);
+    for line in ["GET hot:1", "SET hot:1 v EX 9", "DEL hot:1", "GET hot:1", "DEL hot:1", "SET hot:1 old EX 9"] {
+        test.client.run(line);
+    }
+    test.client.check("GET hot:1", "$3 old");
+    let mut other = test.client.connect();
+    other.check("GET hot:1", "$-1");
+    other.check("SET hot:1 new EX 9", "+OK");
+    test.client.check("GET hot:1", "$3 new");
+    test.client.check("TTL hot:1", ":9");
+}
+
+#[test]
+fn a_replica_keeps_counters_and_locks_as_its_primary_does() {
     let (mut client, follower) = TestClient::primary_with_replica(Default::default());
     let mut replica = TestClient::replica();
     [&client, &replica].iter().for_each(|node| node.clock.stop_at(1_700_000_000_000));
-    for line in ["CACHE.RULE SET n lease on", "GET n", "DEL n", "SET n 0 EX 600", "INCR n"] {
+    for node in [&client, &replica] {
+        node.connect().check("CACHE.RULE SET n lease on soft-ttl 1s", "+OK");
+    }
+    for line in ["SET n:lock v NX EX 600", "GET n", "DEL n", "SET n 0 EX 600", "INCR n"] {
         client.run(line);
     }
     for command in client.stream(follower) {
@@ -125,6 +144,10 @@ fn a_replica_gets_the_restored_ttl_of_a_counter() {
     }
     replica.connect().check("GET n", "$1 1");
     replica.connect().check("TTL n", ":600");
+    replica.clock.stop_at(1_700_000_002_000);
+    for key in ["n", "n:lock"] {
+        assert!(replica.connect().run(&format!("CACHE.GET {key}")).contains("hit"), "{key}");
+    }
 }
 
 #[test]
@@ -134,6 +157,27 @@ fn a_nil_without_a_lease_counts_for_the_deletion_race() {
         reads.iter().chain(&["DEL hot:1", "SET hot:1 old EX 300"]).for_each(|line| _ = test.client.run(line));
         assert_eq!(ttl_ms(&mut test.client, "hot:1"), 1000, "{reads:?}");
     }
+}
+
+#[test]
+fn a_look_and_the_load_after_it_count_once() {
+    let mut test = RuleTest::new(RULE);
+    for line in ["MGET hot:1", "GET hot:1", "SET hot:1 v EX 9", "DEL hot:1", "GET hot:1", "SET hot:1 v EX 9"] {
+        test.client.run(line);
+    }
+    assert_eq!(ttl_ms(&mut test.client, "hot:1"), 9000);
+}
+
+#[test]
+fn the_new_value_of_a_client_that_has_deleted_the_key_is_served() {
+    let mut test = RuleTest::new(RULE);
+    ["GET hot:1", "SET hot:1 v EX 9", "DEL hot:1", "GET hot:1"].iter().for_each(|line| _ = test.client.run(line));
+    test.client.connect().call_all(&["DEL hot:1", "SET hot:1 0 EX 60"]);
+    test.client.connect().check("GET hot:1", "$1 0");
+    // A counter gets its TTL back even after that second.
+    test.pass(2000);
+    test.client.check("INCR hot:1", ":1");
+    test.client.check("TTL hot:1", ":58");
 }
 
 #[test]
