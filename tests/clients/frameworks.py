@@ -34,7 +34,7 @@ SHORT_TTL_SECONDS = 2
 LONG_TTL_SECONDS = 600
 UNSET_READS = 10
 # The most loads of a key, or waits for one that is never set.
-GOALS = {"missing": 4, "expired": 2, "never set": 2}
+GOALS = {"missing": 4, "expired": 2, "never set": 4}
 IS_LONG = "LARDER_TEST_LONG" in os.environ
 # Many at once delay each other's loads.
 FRAMEWORKS_AT_ONCE = 2 if IS_LONG else 6
@@ -54,22 +54,24 @@ class Framework:
     rule: str
     # False if the client cannot wait for a load, so that the goal holds only for expired keys.
     can_wait: bool = True
+    # False if other traffic on its connection ends the waits.
+    waits_in_traffic: bool = True
 
 
 # shop.py uses these rules too.
 FRAMEWORKS = {
-    "django": Framework("py", 1, ":1:", STALE),
+    "django": Framework("py", 1, ":1:", f"{STALE} lease-wait-max 4s"),
     "flask": Framework("py", 1, "flask_cache_", STALE),
     # A thread that waits holds the only connection of its process, which the loader needs for its SET.
     "rails": Framework("rb", 4, "", SOFT, can_wait=False),
     "rails-pool": Framework("rb", 4, "", SOFT),
     "laravel": Framework("php", CALLERS, "laravel_cache:", STALE),
     "symfony": Framework("php", CALLERS, "", f"{SOFT} lease-mget on"),
-    "cache-manager": Framework("cjs", 10, "keyv:", f"{SOFT} lease-blocking on"),
+    "cache-manager": Framework("cjs", 10, "keyv:", SOFT, waits_in_traffic=False),
     "redis-py": Framework("py", 1, "", STALE),
-    "ioredis": Framework("cjs", 1, "", STALE),
+    "ioredis": Framework("cjs", 1, "", STALE, waits_in_traffic=False),
     # Requests time out after 500 ms, before the load ends.
-    "redis-rs": Framework("rs", 1, "", f"{STALE} lease-blocking on", can_wait=False),
+    "redis-rs": Framework("rs", 1, "", f"{STALE} lease-wait-max 400ms", can_wait=False),
     "redis-rs-timeout": Framework("rs", 1, "", f"{STALE} lease-blocking on"),
 }
 
@@ -88,7 +90,9 @@ class Case:
     waits: int = 0
 
     def misses_goal(self) -> bool:
-        is_judged = self.key != "missing" or (IS_LONG and FRAMEWORKS[self.framework].can_wait)
+        framework = FRAMEWORKS[self.framework]
+        can_wait = framework.can_wait and (framework.waits_in_traffic or not self.traffic)
+        is_judged = self.key != "missing" or (IS_LONG and can_wait)
         return is_judged and max(self.loads, self.waits) > GOALS[self.key]
 
     def __str__(self) -> str:

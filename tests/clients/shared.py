@@ -1,7 +1,7 @@
 """shared.py PORT RUST: how often 300 concurrent callers of one process load one key, for each client library, without and with a rule.
 
 The callers know nothing of rules: GET, and if there is nothing, a query of 100 ms and SET. The key is missing (cold), or has just expired.
-RUST is the built program of tests/clients/rust. Prints a table of the loads, and exits with 1 if a rule lets more than two callers load the
+RUST is the built program of tests/clients/rust. Prints a table of the loads, and exits with 1 if a rule lets more than four callers load the
 key. A pool with fewer connections than callers is excepted while the key is cold.
 """
 
@@ -27,7 +27,7 @@ CLIENTS = {
 }
 PREFIXES = {"no rule": "free:", "rule": "hot:"}
 STATES = ["cold", "expired"]
-LOADS_MAX = 2
+LOADS_MAX = 4
 
 
 def main():

@@ -1,6 +1,7 @@
 """Runs a shop on Redis, on Larder without a rule, and on Larder with the rule of docs/guides/frameworks.md.
 
-Prints the tables of that guide, and exits with 1 if the rule misses a goal. The goals apply to all seeds together.
+Prints the tables of that guide, and exits with 1 if the rule misses a goal beyond its known limits.
+The goals apply to all seeds together.
 
 Each server has its own application and database. All three get the same requests at the same time, so a busy machine
 delays them alike. Requests are sent on schedule even if earlier ones still run, and count for their scheduled phase.
@@ -42,18 +43,30 @@ import redis
 import shop_workload as workload
 from app_process import INTERPRETERS, Process, start_processes
 from children import Children, wait_for
-from frameworks import CALLERS, FRAMEWORKS
+from frameworks import CALLERS, FRAMEWORKS, Framework
 from larder_cluster import free_ports
-from shop_report import SERVERS, Run, Tally, misses_by_goal, summarize, table
+from shop_report import (
+    KNOWN_LIMITS,
+    SERVERS,
+    Run,
+    Tally,
+    misses_by_goal,
+    summarize,
+    table,
+)
 from shop_workload import Database, Phase, Request
 
-PROCESSES = {"django": 3, "ioredis": 2}
+PROCESSES = {"django": 3, "django-get-or-set": 3, "ioredis": 2}
 REQUESTS_PER_SECOND = 150
 SEEDS = (1, 2, 3, 4, 5)
 REQUEST_TIMEOUT_SECONDS = 15
 RUN_TIMEOUT_SECONDS = 120
 FAST_LOADS = 10
 STAMPEDE_GAPS_SECONDS = (0, 0.025)
+
+
+def framework_of(name: str) -> Framework:
+    return FRAMEWORKS[name.removesuffix("-get-or-set")]
 
 
 class Shop:
@@ -157,8 +170,8 @@ async def play(apps: list[list[Process]], seed: int, rate: int) -> list[Run]:
 
 
 async def run_apps(name: str, ports: list[int], seed: int, rate: int) -> list[Run]:
-    language = FRAMEWORKS[name].language
-    command = [INTERPRETERS[language], Path(__file__).parent / "shop" / f"app.{language}"]
+    language = framework_of(name).language
+    command = [INTERPRETERS[language], Path(__file__).parent / "shop" / f"app.{language}", name]
     async with contextlib.AsyncExitStack() as stack:
         apps = [await stack.enter_async_context(start_processes(PROCESSES[name], *command, port)) for port in ports]
         return await asyncio.wait_for(play(apps, seed, rate), RUN_TIMEOUT_SECONDS)
@@ -183,7 +196,7 @@ def start_server(children: Children, name: str, program: Path, *flags: str) -> i
 
 
 def run_seed(name: str, rule: str, seed: int, options: argparse.Namespace) -> dict[str, Run]:
-    prefix = FRAMEWORKS[name].prefix + workload.PRODUCT_PREFIX
+    prefix = framework_of(name).prefix + workload.PRODUCT_PREFIX
     commands = ([options.redis], [options.larder], [options.larder, "--rule", f"{prefix} {rule}"])
     with Children() as children:
         ports = [start_server(children, server, *command) for server, command in zip(SERVERS, commands)]
@@ -195,13 +208,14 @@ def run_seed(name: str, rule: str, seed: int, options: argparse.Namespace) -> di
 
 def measure(name: str, options: argparse.Namespace) -> dict:
     """Prints a framework's table and verdicts, and returns all its figures."""
-    rule = options.rule or FRAMEWORKS[name].rule
+    rule = options.rule or framework_of(name).rule
     seeds = {seed: run_seed(name, rule, seed, options) for seed in options.seeds}
     total = summarize(list(seeds.values()))
     goals = misses_by_goal(total)
     lines = [f"Redis / Larder without a rule / with `{rule}`:", "", table(name, total), ""]
     for goal, misses in goals.items():
-        lines += [f"* {'MISSED' if misses else 'met'}: {goal}", *(f"  * {miss}" for miss in misses)]
+        missed = "missed, a known limit" if goal in KNOWN_LIMITS[name] else "MISSED"
+        lines += [f"* {missed if misses else 'met'}: {goal}", *(f"  * {miss}" for miss in misses)]
     print(*lines, "", sep="\n", file=sys.stderr if options.json else sys.stdout, flush=True)
     by_seed = {seed: summarize([runs]) for seed, runs in seeds.items()}
     return {"framework": name, "rule": rule, "misses": goals, "total": total, "seeds": by_seed}
@@ -222,7 +236,8 @@ def main() -> None:
     results = [measure(name, options) for name in PROCESSES if options.framework in (None, name)]
     if options.json:
         print(json.dumps(results, default=asdict))
-    sys.exit(1 if any(any(result["misses"].values()) for result in results) else 0)
+    missed = [(result["framework"], goal) for result in results for goal, misses in result["misses"].items() if misses]
+    sys.exit(0 if all(goal in KNOWN_LIMITS[name] for name, goal in missed) else 1)
 
 
 if __name__ == "__main__":

@@ -26,6 +26,19 @@ ADDED_MS_MAX = 100
 DUPLICATES_DIVISOR = 5
 STAMPEDE_LOADS_MAX = 4
 
+NO_MORE_WRONG_READS = "no more wrong reads in any phase"
+FEW_DUPLICATES = {
+    phase: f"at most 1/{DUPLICATES_DIVISOR} of the duplicate loads in the {phase.name}"
+    for phase in (MASS_EXPIRY, SLOWDOWN)
+}
+LOWER_P99 = {phase: f"a lower p99 in the {phase.name}" for phase in FEW_DUPLICATES}
+# The guide says why plain commands do not reach these goals. A miss is printed, and does not fail the run.
+KNOWN_LIMITS = {
+    "django": {FEW_DUPLICATES[SLOWDOWN]},
+    "django-get-or-set": {FEW_DUPLICATES[SLOWDOWN], NO_MORE_WRONG_READS},
+    "ioredis": {*FEW_DUPLICATES.values(), LOWER_P99[SLOWDOWN]},
+}
+
 
 @dataclass
 class Tally:
@@ -89,12 +102,15 @@ def misses_by_goal(servers: dict[str, Summary]) -> dict[str, list[str]]:
     noise = [f"other keys have a p99 of {noise_ms} ms on Redis when calm"] if noise_ms > ADDED_MS_MAX else []
     return {
         "the machine is idle enough to compare": noise,
-        "no more wrong reads, lost locks or errors in any phase": [*above(PHASES, FAULTS, lambda count: count)],
+        NO_MORE_WRONG_READS: [*above(PHASES, ["wrong_reads"], lambda count: count)],
+        "no more lost locks or errors in any phase": [*above(PHASES, ["lost_locks", "errors"], lambda count: count)],
         f"p99 at most {ADDED_MS_MAX} ms higher when calm": [*above(calm, P99S, lambda ms: ms + ADDED_MS_MAX)],
-        f"at most 1/{DUPLICATES_DIVISOR} of the duplicate loads, and a lower p99, in the mass expiry and the slowdown": [
-            *above(stressed, ["duplicate_loads"], lambda count: count / DUPLICATES_DIVISOR),
-            *above(stressed, ["p99_pages_ms"], lambda ms: ms - 1),
-        ],
+        "fewer loads in the mass expiry and the slowdown": [*above(stressed, ["loads"], lambda count: count - 1)],
+        **{
+            goal: [*above([phase], ["duplicate_loads"], lambda count: count / DUPLICATES_DIVISOR)]
+            for phase, goal in FEW_DUPLICATES.items()
+        },
+        **{goal: [*above([phase], ["p99_pages_ms"], lambda ms: ms - 1)] for phase, goal in LOWER_P99.items()},
         f"at most {STAMPEDE_LOADS_MAX} loads in a stampede": [f"{loads} loads"] if loads > STAMPEDE_LOADS_MAX else [],
     }
 

@@ -1,9 +1,9 @@
-// app.cjs PORT: a Node.js process of the shop, with one ioredis connection. ../shop.py sends its calls.
+// app.cjs NAME PORT: a Node.js process of the shop, with one ioredis connection. ../shop.py sends its calls.
 
 const readline = require('node:readline');
 const Redis = require('ioredis');
 
-const cache = new Redis({ host: '127.0.0.1', port: Number(process.argv[2]) });
+const cache = new Redis({ host: '127.0.0.1', port: Number(process.argv[3]) });
 const results = new Map();
 
 const views = {

@@ -1,4 +1,4 @@
-"""app.py PORT: a threaded Django process of the shop, with the default cache settings. ../shop.py sends its calls."""
+"""app.py NAME PORT: a threaded Django process of the shop, with default settings. ../shop.py sends its calls."""
 
 import os
 import sys
@@ -23,7 +23,11 @@ def page(key: str, ttl: int, query: Query) -> int:
         raise ObjectDoesNotExist
 
     try:
-        return cache.get_or_set(key, load, ttl)
+        if sys.argv[1] == "django-get-or-set":
+            return cache.get_or_set(key, load, ttl)
+        if (version := cache.get(key)) is None:
+            cache.set(key, version := load(), ttl)
+        return version
     except ObjectDoesNotExist:
         return 0
 
@@ -74,7 +78,7 @@ def answer(number: str, verb: str, key: str, ttl: str) -> None:
 
 
 def main() -> None:
-    url = f"redis://127.0.0.1:{sys.argv[1]}"
+    url = f"redis://127.0.0.1:{sys.argv[2]}"
     settings.configure(CACHES={"default": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": url}})
     threads = ThreadPoolExecutor(THREADS)
     for line in sys.stdin:
