@@ -27,6 +27,7 @@ const OWN_SERVER: &str = "CARGO_BIN_EXE_larder-under-test";
 pub(crate) enum StartError {
     Exited(ExitStatus),
     NoReply(SocketAddr),
+    Loading,
 }
 
 impl fmt::Display for StartError {
@@ -34,6 +35,7 @@ impl fmt::Display for StartError {
         match self {
             Self::Exited(status) => write!(f, "it exited with {status}"),
             Self::NoReply(address) => write!(f, "it does not reply on {address}"),
+            Self::Loading => write!(f, "it still replies LOADING"),
         }
     }
 }
@@ -94,9 +96,9 @@ impl Process {
     pub(crate) fn wait_until_ready(&mut self) -> Result<(), StartError> {
         let answer = poll(|| match self.exit_status() {
             Some(status) => Some(Err(StartError::Exited(status))),
-            None => answers(self.address).then_some(Ok(())),
+            None => probe(self.address).ok().map(Ok),
         });
-        answer.unwrap_or(Err(StartError::NoReply(self.address)))?;
+        answer.unwrap_or_else(|| probe(self.address))?;
         // A server answers a moment before it logs that it is ready. Its log may also be elsewhere, or quiet.
         let has_logged = || ["Ready to accept", "not serving keys"].iter().any(|text| self.log().contains(text));
         poll_for(START_LINE_WAIT_MAX, || has_logged().then_some(()));
@@ -287,11 +289,11 @@ pub(crate) fn new_folder() -> PathBuf {
     folder
 }
 
-/// Whether a server at this address is ready. Any reply to PING counts, because a password may be required. The
+/// Checks that a server at this address is ready. Any reply to PING counts, because a password may be required. The
 /// exception is `LOADING`.
 ///
 /// When this returns, the server has already closed the connection that was used.
-fn answers(address: SocketAddr) -> bool {
+fn probe(address: SocketAddr) -> Result<(), StartError> {
     let reply = Connection::open(address).and_then(|mut connection| {
         let reply = connection.call(&["PING"])?;
         connection.call(&["QUIT"])?;
@@ -301,9 +303,9 @@ fn answers(address: SocketAddr) -> bool {
         }
     });
     match reply {
-        Ok(Reply::Error(text)) => !text.starts_with(b"LOADING"),
-        Ok(_) => true,
-        Err(Error::Io(_) | Error::Closed | Error::TimedOut | Error::Malformed(_) | Error::TooManyPushes) => false,
+        Ok(Reply::Error(text)) if text.starts_with(b"LOADING") => Err(StartError::Loading),
+        Ok(_) => Ok(()),
+        Err(_) => Err(StartError::NoReply(address)),
     }
 }
 
