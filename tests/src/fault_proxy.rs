@@ -90,9 +90,13 @@ impl FaultProxy {
         self.shared.change(|state| state.pending_fault = Some((bytes, ProxyFault::Cut)));
     }
 
-    /// Stops forwarding in both directions once the target has sent this many more bytes.
+    /// Stops forwarding in both directions once the target has sent this many more bytes. A stalled proxy
+    /// resumes until then.
     pub fn stall_after(&self, bytes: u64) {
-        self.shared.change(|state| state.pending_fault = Some((bytes, ProxyFault::Stall)));
+        self.shared.change(|state| {
+            state.stalls = false;
+            state.pending_fault = Some((bytes, ProxyFault::Stall));
+        });
     }
 
     /// Whether the fault of [`FaultProxy::cut_after`] or [`FaultProxy::stall_after`] has not occurred yet.

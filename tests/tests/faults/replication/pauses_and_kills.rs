@@ -38,29 +38,31 @@ fn a_replica_killed_during_a_full_resync_starts_over() {
         let writes = some_writes(seed, 10_000);
         writes.fill(&primary);
         let link = FaultProxy::to(primary.address());
-        let follow_flag = following(link.address());
-        let flags = [("--replicaof", follow_flag.as_str())];
         for (round, bytes) in [2_000, 60_000, 150_000].into_iter().enumerate() {
+            let mut victim = start_unsynced(second, &link);
             link.stall_after(bytes);
-            let mut victim = start_unsynced(second, &link, &flags);
             WriteLoad { seed: seed + round as u64, commands: 2_000, ..writes }.run(&primary);
             wait_until("the transfer is under way", || !link.is_waiting());
+            wait_until("the replica receives it", || victim.info_number("master_sync_in_progress") == 1);
             assert_eq!(victim.info("master_link_status").as_deref(), Some("down"));
             victim.signal("KILL");
             assert!(!victim.wait_for_exit().success());
-            link.heal();
+            link.cut();
         }
-        let mut replica = start_unsynced(second, &link, &flags);
+        let mut replica = start_unsynced(second, &link);
+        link.heal();
         WriteLoad { seed: seed + 9, ..writes }.run(&primary);
         settle(&mut [&mut primary, &mut replica]);
         check_same_data(&[&primary, &replica]);
     });
 }
 
-/// Starts a replica that follows from the start.
-fn start_unsynced(kind: ServerKind, link: &FaultProxy, flags: &[(&str, &str)]) -> larder_tests::Node {
+/// Starts a replica that follows from the start, and leaves its link stalled. A replica replies `LOADING` from the
+/// first bytes of a snapshot to the last, so with only a part of one it would not count as started.
+fn start_unsynced(kind: ServerKind, link: &FaultProxy) -> larder_tests::Node {
+    link.stall();
     let connections = link.connections();
-    let replica = kind.start(flags);
+    let replica = kind.start(&[("--replicaof", &following(link.address()))]);
     wait_until("the replica has connected", || link.connections() > connections);
     replica
 }
