@@ -1,6 +1,7 @@
 //! A key that may have missed a change is stale, and one that has missed none is kept.
 
 use crate::origin::sql::{NAME, origins, rule, shop};
+use crate::origin::web_server::WebServer;
 use crate::origin::{WAIT_MAX, send_all, start, stat, wait_for_reply, wait_for_stat};
 use larder_tests::cluster::Cluster;
 use larder_tests::concurrency::{TestLoad, TestPermit};
@@ -142,6 +143,27 @@ fn a_refresh_command_that_stores_nothing_leaves_a_stale_value() {
     wait_for_reply(&mut node, "EXISTS p:1", "0");
     node.check("GET p:1", "honey");
     node.check("EXISTS p:2", "1");
+}
+
+/// With an open breaker, a load can end while its command still runs. Several nodes make their threads preempt each other.
+#[test]
+fn a_refresh_that_fails_at_once_leaves_no_fresh_value() {
+    let _permit = TestPermit::acquire(TestLoad::UnderLoad);
+    let web = WebServer::start();
+    web.respond(503, &[], "");
+    let file = web.origins(&["timeout = '10m'", "circuit-breaker = 2", "probe-interval = '1h'"]);
+    let nodes = [(); 4].map(|()| start(&file));
+    let keys = &(0..1000).map(|id| format!("p:{id}")).collect::<Vec<_>>();
+    std::thread::scope(|scope| {
+        for mut node in nodes {
+            scope.spawn(move || {
+                for key in keys {
+                    node.check_all(&[&format!("SET {key} old"), &format!("CACHE.REFRESH {key}")], "OK");
+                }
+                wait_for_reply(&mut node, &format!("EXISTS {}", keys.join(" ")), "0");
+            });
+        }
+    });
 }
 
 #[test]

@@ -7,11 +7,13 @@ pub(super) fn start(cx: &mut Ctx<'_>, key: Key<'_>, source: &Arc<Source>) -> Res
     // This reaches replicas and files, which would keep the value if the node died during the load.
     let until_ms = cx.now_ms() + source.origin.timeout().as_millis() as u64 + TIMEOUT_MARGIN_MS;
     expire_by(cx, key, until_ms);
-    let started = with_requests(cx, |cx, requests| loads::start(cx, key, source, requests));
-    let token = started.map(|load| load.map(|load| load.token));
-    match &token {
-        Ok(Some(token)) => cx.engine.origin_changes.begin_reload(*token),
-        _ => make_stale(cx, key),
+    let token = with_requests(cx, |cx, requests| {
+        let token = loads::start(cx, key, source, requests)?.map(|load| load.token);
+        // Once the thread of the origins has the request, it may end the load at any time, and must know it as a reload.
+        Ok(token.inspect(|token| cx.engine.origin_changes.begin_reload(*token)))
+    });
+    if !matches!(token, Ok(Some(_))) {
+        make_stale(cx, key);
     }
     token
 }
