@@ -16,6 +16,9 @@ commands! {
         /// Returns a lease after a failed load. Returns whether the key still had this lease.
         fn cache_fail(key: key, token: arg) -> bool = "CACHE.FAIL";
 
+        /// Lets a lease last for this long from now, or with 0 releases it. Returns whether the key still had this lease.
+        fn cache_renew(key: key, token: arg, milliseconds: arg) -> bool = "CACHE.RENEW";
+
         /// Sets a key under a lease. Fails if the key was set or deleted since, or if the lease passed to another
         /// client.
         fn cache_fill(key: key, token: arg, value: arg) -> () = "CACHE.FILL";

@@ -200,6 +200,7 @@ fn categories_cover_the_commands_that_redis_lacks() {
         ("~* +@all -@string", "CACHE.SET a 1", false),
         ("~* +@all -@string", "CACHE.FILL a 1 1", false),
         ("~* +@all -@string", "CACHE.FAIL a 1 GET", false),
+        ("~* +@all -@string", "CACHE.RENEW a 1 0", false),
         ("~* +@all -@string", "CACHE.TAG a t", true),
         ("~* +@cache", "CACHE.GET a", true),
         ("%W~* +@all", "CACHE.SET a 1", true),

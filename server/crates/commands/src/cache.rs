@@ -56,6 +56,7 @@ pub const COMMANDS: &[Command] = &[
     invalidation::INVALIDATE,
     read_through::QUERY,
     read_through::REFRESH,
+    lease_commands::RENEW,
     RULE,
     invalidation::SET,
     sites::SITE,

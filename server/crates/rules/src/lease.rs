@@ -179,6 +179,9 @@ impl LoadLease {
         if self.state == LeaseState::Held && now_ms >= self.until_ms {
             self.record_failure(now_ms, request);
         }
+        if self.yields_to(connection, now_ms, request) {
+            self.state = LeaseState::Free;
+        }
         if self.state != LeaseState::Held {
             self.rule_id = request.rule_id;
         }
@@ -210,6 +213,16 @@ impl LoadLease {
         decision
     }
 
+    /// Whether a client with a token is next, because it reports the end of its load and the earlier readers may not.
+    fn yields_to(&self, connection: u64, now_ms: u64, request: &LeaseRequest) -> bool {
+        let is_own = self.holder == connection && request.sharing != Sharing::Forwarded;
+        let is_overdue = !request.stale.while_loading && now_ms > self.since_ms + request.wait_ms;
+        let is_held_by_plain_read = self.state == LeaseState::Held && !self.is_explicit && self.holder != 0;
+        request.by_token
+            && (self.state == LeaseState::Bypassed
+                || is_held_by_plain_read && request.may_wait && !request.is_busy && (is_own || is_overdue))
+    }
+
     /// Records that a client has got nil, and may write the key.
     pub fn count_nil(&mut self, connection: u64, now_ms: u64, request: &LeaseRequest) {
         if self.state != LeaseState::Held {
@@ -235,6 +248,8 @@ impl LoadLease {
             };
         let wait_ms = match () {
             () if self.state != LeaseState::Held || request.stale.while_loading || !request.may_wait => 0,
+            // Callers would otherwise queue up, to fail one after another.
+            () if request.by_token && self.failed_loads >= FAILED_LOADS_MAX => 0,
             () if request.by_token => request.wait_ms,
             () if is_pointless => 0,
             () => self.turns.wait_ms(now_ms, request, self.usual_ms),
@@ -264,6 +279,22 @@ impl LoadLease {
             self.record_failure(now_ms, request);
         }
         was_held
+    }
+
+    /// Lets a client's lease last for `lease_ms` from now. With 0 it ends, and no failure is counted. Returns whether the
+    /// token belongs to the current lease.
+    pub fn renew(&mut self, token: u64, now_ms: u64, lease_ms: u64) -> bool {
+        if !self.is_held_with(token) || self.holder == 0 {
+            return false;
+        }
+        self.until_ms = now_ms + lease_ms;
+        // A load that goes on, or that is called off, has not lapsed.
+        self.first_until_ms = (lease_ms > 0).then_some(self.until_ms);
+        self.asked_ms = now_ms;
+        if lease_ms == 0 {
+            self.connection_closed(self.holder);
+        }
+        true
     }
 
     /// Counts a failed load from an origin, and returns how many have failed in a row. The node keeps the lease for as long

@@ -35,6 +35,11 @@ impl LoadLimiter {
         has_room
     }
 
+    /// Moves the time at which a load stops counting.
+    pub fn renew(&self, token: u64, until_ms: u64) {
+        self.state().open.iter_mut().filter(|(open, _)| *open == token).for_each(|load| load.1 = until_ms);
+    }
+
     /// Ends a load. Does nothing if the token is unknown.
     pub fn finish(&self, token: u64) {
         self.state().open.retain(|(open, _)| *open != token);

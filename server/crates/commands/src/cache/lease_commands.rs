@@ -6,6 +6,7 @@ use super::read::{LeaseLookup, LookupOutcome};
 use super::*;
 use crate::string::{self, ExpiryOption, SetMode};
 use larder_base::digest;
+use larder_engine::key_watchers;
 use larder_operations::loads;
 use larder_rules::LeaseDecision;
 use larder_store::{CacheEntry, Key};
@@ -41,6 +42,15 @@ pub const FAIL: Command = Command {
     flags: Flags::FAST.union(Flags::STRING),
     sites: SiteEffect::Local,
     ..CACHE
+};
+
+pub const RENEW: Command = Command {
+    name: "CACHE.RENEW",
+    run: renew,
+    summary: "Lets the lease with this token last for this long from now, or with 0 releases it. Returns whether it was the \
+              key's lease.",
+    args: &[key("key", KeyAccess::Read), int("token"), int("milliseconds")],
+    ..FAIL
 };
 
 pub const ABSENT: Command = Command {
@@ -242,8 +252,7 @@ fn fill(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     };
     if cx.engine.recent_invalidations.may_be_invalid(lease, key.bytes, &options.tags) {
         // Release the lease, so that other clients no longer wait for this one.
-        cx.engine.key_watchers.release_lease(stripe, db, key.bytes, cx.session.client.id);
-        loads::end(cx.engine, key.bytes, lease);
+        renew_lease(cx, key, lease, 0);
         return Err(ErrorReply::owned(format!(
             "NOLEASE the value loaded under {token} may be out of date: the prefix or a tag of the key was invalidated since; call \
              CACHE.GET again"
@@ -272,6 +281,34 @@ fn fail(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         None => cx.reply.null(),
     }
     REPLIED
+}
+
+fn renew(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
+    let (key, token) = (args.key()?, args.int()?);
+    let time_ms = u64::try_from(args.int()?).ok().filter(|time| *time <= LEASE_MS_MAX);
+    let time_ms = time_ms.ok_or(ErrorReply::text("ERR a lease can be renewed for 0 to 86400000 milliseconds"))?;
+    // An earlier command of a transaction may have changed the key.
+    cx.store.notify_listener();
+    let was_lease = u64::try_from(token).is_ok_and(|token| {
+        // Nobody should go on waiting for a value that will be refused.
+        let is_valid = may_fill(cx, key, token);
+        renew_lease(cx, key, token, if is_valid { time_ms } else { 0 }) && is_valid
+    });
+    cx.reply.int(i64::from(was_lease));
+    REPLIED
+}
+
+/// Lets a lease last for `time_ms` from now, or with 0 releases it. Returns whether the key has a lease with this token.
+fn renew_lease(cx: &Ctx<'_>, key: Key<'_>, token: u64, time_ms: u64) -> bool {
+    let is_held = write::with_lease(cx, key, |lease, now_ms| lease.renew(token, now_ms, time_ms)) == Some(true);
+    if is_held && time_ms == 0 {
+        loads::end(cx.engine, key.bytes, token);
+        key_watchers::mark_ready(key.place.stripe(), cx.store.db(), key.bytes);
+    } else if is_held {
+        let until_ms = cx.engine.clock.steady_ms() + time_ms;
+        cx.engine.rules.with_rule(key.bytes, |rule| rule.counts.loads.renew(token, until_ms));
+    }
+    is_held
 }
 
 fn absent(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {

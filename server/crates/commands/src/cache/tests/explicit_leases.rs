@@ -146,3 +146,68 @@ fn stale_values_are_served_as_the_rule_says() {
         assert_eq!(cache_get(&mut test.client, "CACHE.GET hot:1 LEASE 1000").0, expected, "{rule}");
     }
 }
+
+#[test]
+fn a_renewed_lease_outlasts_its_first_time_and_keeps_its_place_under_a_limit() {
+    let mut test = RuleTest::new("lease on origin-concurrency 1");
+    let mut other = test.client.connect();
+    let (_, _, token) = cache_get(&mut test.client, "CACHE.GET hot:1 LEASE 1000");
+    for _ in 0..5 {
+        test.pass(900);
+        other.check(&format!("CACHE.RENEW hot:1 {token} 1000"), ":1");
+        assert_eq!(cache_get(&mut other, "CACHE.GET hot:1 LEASE 1000").0, "wait");
+        assert_eq!(cache_get(&mut other, "CACHE.GET hot:2 LEASE 1000").0, "wait");
+    }
+    test.pass(1_001);
+    assert_eq!(cache_get(&mut other, "CACHE.GET hot:1 LEASE 1000").0, "lease");
+    other.check(&format!("CACHE.RENEW hot:1 {token} 1000"), ":0");
+    other.check("CACHE.RENEW hot:1 1 -1", "-ERR a lease can be renewed for 0 to 86400000 milliseconds");
+}
+
+#[test]
+fn a_released_lease_is_no_failure() {
+    let mut test = RuleTest::bare();
+    test.client.check("CACHE.SET a old PX 1000 STALE 5000", "+OK");
+    test.pass(1_001);
+    for _ in 0..5 {
+        let (status, value, token) = cache_get(&mut test.client, "CACHE.GET a LEASE 1000");
+        assert_eq!((&*status, value), ("lease", some("old")));
+        test.client.check(&format!("CACHE.RENEW a {token} 0"), ":1");
+    }
+}
+
+#[test]
+fn an_invalidated_lease_ends_whichever_connection_presents_it() {
+    for (line, reply) in [("CACHE.RENEW a TOKEN 1000", ":0"), ("CACHE.FILL a TOKEN v", "-NOLEASE")] {
+        let mut test = RuleTest::bare();
+        let mut other = test.client.connect();
+        let (_, _, token) = cache_get(&mut test.client, "CACHE.GET a LEASE 1000");
+        other.check("CACHE.CLEAR a", "+OK");
+        assert!(other.run(&line.replace("TOKEN", &token.to_string())).starts_with(reply), "{line}");
+        assert_eq!(cache_get(&mut other, "CACHE.GET a LEASE 1000").0, "lease", "{line}");
+    }
+}
+
+#[test]
+fn after_three_failures_nobody_waits_and_the_next_value_is_stored() {
+    let mut test = RuleTest::bare();
+    for of_others in ["wait", "wait", "wait", "miss", "miss"] {
+        let (_, _, token) = cache_get(&mut test.client, "CACHE.GET a LEASE 1000");
+        assert_eq!(cache_get(&mut test.client, "CACHE.GET a LEASE 1000").0, of_others);
+        test.client.check(&format!("CACHE.FAIL a {token}"), ":1");
+    }
+    let (_, _, token) = cache_get(&mut test.client, "CACHE.GET a LEASE 1000");
+    test.client.check(&format!("CACHE.FILL a {token} v"), "+OK");
+}
+
+#[test]
+fn a_plain_read_holds_up_a_client_with_a_token_no_longer_than_others() {
+    let mut test = RuleTest::new("lease on lease-wait 500ms");
+    let mut other = test.client.connect();
+    test.client.check("GET hot:1", "$-1");
+    assert_eq!(cache_get(&mut other, "CACHE.GET hot:1 LEASE 1000").0, "wait");
+    test.pass(501);
+    assert_eq!(cache_get(&mut other, "CACHE.GET hot:1 LEASE 1000").0, "lease");
+    test.client.check("GET hot:2", "$-1");
+    assert_eq!(cache_get(&mut test.client, "CACHE.GET hot:2 LEASE 1000").0, "lease", "it does not wait for itself");
+}
