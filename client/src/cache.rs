@@ -1,52 +1,60 @@
 //! A cache in front of a database: [`Cache`].
 
+mod breaker;
 mod builder;
 mod clock;
 mod early_refresh;
+mod entry;
 mod key;
 mod key_versions;
 mod lease;
 mod load;
 mod loaded;
+mod local;
+mod lookup;
 mod near;
+mod observe;
 mod read;
+mod removals;
+mod server;
 mod single_flight;
 mod stats;
 mod sync_connections;
+mod update;
 
-use crate::client::Client;
 use crate::command::cmd;
 use crate::error::Error;
 use crate::from_reply::FromReply;
-use crate::io::Task;
+use crate::io::{Handle, RwLock, Task};
+use crate::meter::{CacheOutcome, Meter};
 use crate::resp::Bytes;
 use crate::to_args::ToArgs;
 pub use builder::CacheBuilder;
 use builder::Settings;
 pub use key::CacheKey;
-use load::{LoadReason, Loader};
+use load::Load;
 pub use loaded::{LoadError, Loaded};
+use local::LocalStore;
+use lookup::{LoaderTask, load_many, load_one, pick};
 use near::NearCache;
-use read::CachedValue;
-use single_flight::{FlightRole, SingleFlight};
+use removals::Removal;
+use server::CacheServer;
+use single_flight::SingleFlight;
 use stats::CacheCounters;
 pub use stats::CacheStats;
 use std::collections::HashMap;
 use std::fmt;
 use std::hash::Hash;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
-use sync_connections::SyncConnections;
+use std::time::Duration;
 
 /// Cached values under a common prefix, loaded from a slower source such as a database.
 ///
 /// [`get_or_load`](Cache::get_or_load) looks in this process first, if there is a [near cache](CacheBuilder::near),
 /// then on the server. On a miss it calls the loader: once, however many callers in however many processes want the
 /// key. Missing rows are cached as well. Values are refreshed shortly before they expire. If a refresh fails, the stale
-/// value is served for a while. If the server is unreachable, every call loads its value, so an outage of the cache
-/// makes a service slower but not wrong.
+/// value is served for a while. While a node is down, its keys are loaded without waiting for it, and
+/// [kept briefly](CacheBuilder::fallback) in this process.
 ///
 /// ```no_run
 /// use larder_client::{Cache, Client};
@@ -65,25 +73,25 @@ use sync_connections::SyncConnections;
 ///
 /// # Other servers
 ///
-/// Redis and Valkey have no leases. The loader then runs once in each *process*, a slow load may overwrite a newer
-/// value, and stale values are not served. [`invalidate`](Cache::invalidate) and [`clear`](Cache::clear) return an
+/// Redis and Valkey have no leases. The loader then runs once in each *process*, a slow load may undo another process's
+/// change, and stale values are not served. [`invalidate`](Cache::invalidate) and [`clear`](Cache::clear) return an
 /// error.
 pub struct Cache<V> {
     inner: Arc<CacheInner<V>>,
 }
 
 struct CacheInner<V> {
-    /// A separate client if there is a near cache, since the server sends invalidations over the connections that read
-    /// the keys.
-    client: Client,
+    server: Option<Arc<CacheServer>>,
     prefix: Box<[u8]>,
     settings: Settings,
     near: Option<Arc<NearCache<V>>>,
+    local: LocalStore,
     flights: Arc<SingleFlight<V>>,
+    /// Shared by loads that are storing a value without a lease. An update waits for them, so that it comes last.
+    unleased_fills: RwLock<()>,
     counters: CacheCounters,
-    /// Cleared when the server reports that it does not know the lease commands.
-    has_leases: AtomicBool,
-    sync_connections: SyncConnections,
+    meter: Option<Arc<dyn Meter>>,
+    runtime: Handle,
     /// Checks the connections of the near cache. The task ends with the cache.
     _health_check: Option<Task>,
 }
@@ -117,27 +125,48 @@ impl<V: Cacheable> Cache<V> {
         F: Future<Output = Result<L, E>> + Send + 'static,
         E: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let inner = &self.inner;
-        if let Some(found) = key.with_bytes(|key| inner.get_near(key)) {
-            if inner.is_due(&found) {
-                inner.refresh(inner.full_key(&key), Loader::of_one(load));
-            }
-            return Ok(found.value);
-        }
-        let (key, requested_at) = (inner.full_key(&key), Instant::now());
-        if let Ok(Some(found)) = inner.read(&key).await {
-            if inner.is_due(&found) {
-                inner.refresh(key, Loader::of_one(load));
-            }
-            return Ok(found.value);
-        }
         let mut load = Some(load);
-        let loader = |_: &[usize]| {
-            Loader::of_one(
-                load.take().expect("a caller that leads a load gets its result, so it needs no second round"),
-            )
+        let lead = |flights: Load<V>| {
+            flights.spawn(move |_| {
+                let load = load.take();
+                Box::pin(async move { load_one(load).await.map_err(LoadError::failed) })
+            })
         };
-        inner.load_missing(std::slice::from_ref(&key), requested_at, loader).await.remove(0)
+        let call = self.inner.get_one(key, LoaderTask::Spawned, lead);
+        self.inner.observe("Cache::get_or_load", call).await.map_err(Arc::unwrap_or_clone)
+    }
+
+    /// Like [`get_or_load`](Cache::get_or_load), for a loader that borrows, and with the loader's own error.
+    ///
+    /// The loader runs inside this future. So the one caller that refreshes a value waits for it, while the others get
+    /// the cached one. After [`CacheBuilder::timeout`], another caller takes over.
+    ///
+    /// ```no_run
+    /// # use std::{io, sync::Arc};
+    /// # struct Pool;
+    /// # async fn find_name(pool: &Pool, tenant: &str, id: u64) -> io::Result<Option<String>> { Ok(None) }
+    /// # async fn example(names: larder_client::Cache<String>, pool: Pool, tenant: &str, id: u64) {
+    /// let name: Result<Option<String>, Arc<io::Error>> =
+    ///     names.try_get_with((tenant, id), || find_name(&pool, tenant, id)).await;
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The loader's error, which all callers share that waited for it.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future ends the load and releases its lease. One of the waiting callers loads instead.
+    pub async fn try_get_with<L, F, E>(&self, key: impl CacheKey, load: impl FnOnce() -> F) -> Result<Option<V>, Arc<E>>
+    where
+        L: Into<Loaded<V>>,
+        F: Future<Output = Result<L, E>>,
+        E: Send + Sync + 'static,
+    {
+        let mut load = Some(load);
+        let lead = |flights: Load<V>| Box::pin(flights.run(move |_| load_one(load.take())));
+        self.inner.observe("Cache::try_get_with", self.inner.get_one(key, LoaderTask::Caller, lead)).await
     }
 
     /// Returns the values of many keys, with as few round trips and loader calls as possible.
@@ -169,38 +198,48 @@ impl<V: Cacheable> Cache<V> {
         F: Future<Output = Result<I, E>> + Send + 'static,
         E: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let inner = &self.inner;
-        let requested_at = Instant::now();
-        let (mut values, mut near_misses) = (HashMap::new(), Vec::new());
-        for key in keys {
-            match key.with_bytes(|key| inner.get_near(key)) {
-                Some(found) => drop(found.value.map(|value| values.insert(key, value))),
-                None => near_misses.push(key),
-            }
-        }
-        let full_keys: Vec<Bytes> = near_misses.iter().map(|key| inner.full_key(key)).collect();
-        let (mut missing, mut names) = (Vec::new(), Vec::new());
-        for ((key, name), found) in near_misses.into_iter().zip(full_keys.iter()).zip(inner.read_many(&full_keys).await)
-        {
-            match found {
-                Some(found) => drop(found.value.map(|value| values.insert(key, value))),
-                // The same key may be given twice.
-                None if names.contains(name) => {}
-                None => {
-                    missing.push(key);
-                    names.push(name.clone());
-                }
-            }
-        }
         let load = Arc::new(load);
-        let loader = |indexes: &[usize]| {
-            Loader::of_many(indexes.iter().map(|index| missing[*index].clone()).collect(), Arc::clone(&load))
+        let lead = |flights: Load<V>, keys: Vec<K>| {
+            let load = Arc::clone(&load);
+            flights.spawn(move |indexes| {
+                let keys = pick(&keys, indexes);
+                let load = Arc::clone(&load);
+                Box::pin(async move { load_many(keys, &*load).await.map_err(LoadError::failed) })
+            })
         };
-        let outcomes = inner.load_missing(&names, requested_at, loader).await;
-        for (key, outcome) in missing.iter().zip(outcomes) {
-            outcome?.map(|value| values.insert(key.clone(), value));
-        }
-        Ok(values)
+        let call = Box::pin(self.inner.get_many(keys.into_iter().collect(), LoaderTask::Spawned, lead));
+        self.inner.observe("Cache::get_or_load_many", call).await.map_err(Arc::unwrap_or_clone)
+    }
+
+    /// Like [`get_or_load_many`](Cache::get_or_load_many), with a loader as for [`try_get_with`](Cache::try_get_with).
+    ///
+    /// ```no_run
+    /// # struct Pool;
+    /// # async fn find_names(pool: &Pool, ids: Vec<u64>) -> std::io::Result<Vec<(u64, String)>> { Ok(vec![]) }
+    /// # async fn example(names: larder_client::Cache<String>, pool: Pool) {
+    /// let found = names.try_get_many_with([1, 2, 3], |ids| find_names(&pool, ids)).await;
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The loader's first error.
+    pub async fn try_get_many_with<K, I, L, F, E>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+        load: impl Fn(Vec<K>) -> F,
+    ) -> Result<HashMap<K, V>, Arc<E>>
+    where
+        K: CacheKey + Clone + Eq + Hash,
+        I: IntoIterator<Item = (K, L)>,
+        L: Into<Loaded<V>>,
+        F: Future<Output = Result<I, E>>,
+        E: Send + Sync + 'static,
+    {
+        let load = &load;
+        let lead = |flights: Load<V>, keys: Vec<K>| flights.run(move |indexes| load_many(pick(&keys, indexes), load));
+        let call = Box::pin(self.inner.get_many(keys.into_iter().collect(), LoaderTask::Caller, lead));
+        self.inner.observe("Cache::try_get_many_with", call).await
     }
 
     /// Returns the value of a key if it is cached. `None` also means that the cached result is "no value".
@@ -209,20 +248,25 @@ impl<V: Cacheable> Cache<V> {
     ///
     /// Any [`Error`] if the server cannot be reached.
     pub async fn get(&self, key: impl CacheKey) -> Result<Option<V>, Error> {
-        if let Some(found) = key.with_bytes(|key| self.inner.get_near(key)) {
-            return Ok(found.value);
-        }
-        Ok(self.inner.read(&self.inner.full_key(&key)).await?.and_then(|found| found.value))
+        let call = async move {
+            if let Some(found) = key.with_bytes(|key| self.inner.read_near(key)) {
+                return Ok((found.value, CacheOutcome::NearHit));
+            }
+            let key = self.inner.full_key(&key);
+            let found = Box::pin(self.inner.read(&key)).await?;
+            Ok(found.map_or((None, CacheOutcome::Miss), |found| (found.value, CacheOutcome::Hit)))
+        };
+        self.inner.observe("Cache::get", call).await
     }
 
     /// Stores a value in the cache. A concurrent load of the same key does not overwrite it.
     ///
     /// # Errors
     ///
-    /// Any [`Error`].
+    /// Any [`Error`]. In an outage or on a full node, the old value is then removed as by [`remove`](Cache::remove).
     pub async fn set(&self, key: impl CacheKey, value: impl Into<Loaded<V>>) -> Result<(), Error> {
-        let (key, value) = (self.inner.full_key(&key), value.into());
-        self.inner.put(&key, &value).await
+        let update = self.inner.set(self.inner.full_key(&key), value.into());
+        self.inner.observe_update("Cache::set", update).await
     }
 
     /// Removes a key from the cache, for example after the database changed. A concurrent load cannot store the old
@@ -230,7 +274,7 @@ impl<V: Cacheable> Cache<V> {
     ///
     /// # Errors
     ///
-    /// Any [`Error`]. The old value may then still be cached.
+    /// Any [`Error`]. Other processes may then still read the old value. After an outage the removal is repeated.
     ///
     /// ```no_run
     /// # async fn example(pages: larder_client::Cache<String>) -> Result<(), larder_client::Error> {
@@ -240,10 +284,8 @@ impl<V: Cacheable> Cache<V> {
     /// # }
     /// ```
     pub async fn remove(&self, key: impl CacheKey) -> Result<bool, Error> {
-        let key = self.inner.full_key(&key);
-        let removed = self.inner.update_client().run(cmd("UNLINK").key(&key)).await;
-        self.inner.invalidate(&key);
-        removed
+        let removal = Removal::Key(self.inner.full_key(&key));
+        self.inner.observe_update("Cache::remove", self.inner.remove(removal)).await
     }
 
     /// Removes all values that were [loaded](Loaded::tags) with one of these tags, from all caches on the server.
@@ -262,9 +304,10 @@ impl<V: Cacheable> Cache<V> {
     /// # }
     /// ```
     pub async fn invalidate(&self, tags: impl ToArgs) -> Result<u64, Error> {
-        let count = self.inner.update_client().run(cmd("CACHE.INVALIDATE").arg(tags)).await;
-        self.inner.invalidate_all();
-        count
+        let command = cmd("CACHE.INVALIDATE").arg(tags);
+        command.check()?;
+        let removal = Removal::Tags(command.words().skip(1).map(<[u8]>::to_vec).collect());
+        self.inner.observe_update("Cache::invalidate", self.inner.remove(removal)).await
     }
 
     /// Removes everything under the prefix of the cache, as fast as a single key.
@@ -282,9 +325,7 @@ impl<V: Cacheable> Cache<V> {
     /// # }
     /// ```
     pub async fn clear(&self) -> Result<(), Error> {
-        let done = self.inner.update_client().run(cmd("CACHE.CLEAR").arg(&*self.inner.prefix)).await;
-        self.inner.invalidate_all();
-        done
+        self.inner.observe_update("Cache::clear", self.inner.remove(Removal::Prefix(self.inner.prefix.clone()))).await
     }
 
     /// Waits until the cache reflects all that an origin's database has committed so far. Call it after a commit to read
@@ -308,8 +349,11 @@ impl<V: Cacheable> Cache<V> {
     /// # }
     /// ```
     pub async fn sync(&self, origin: &str, wait: Duration) -> Result<(), Error> {
-        let done = self.inner.sync_connections.sync(origin, wait).await;
-        self.inner.invalidate_all();
+        let done = match &self.inner.server {
+            Some(server) => self.inner.observe_update("Cache::sync", server.sync_connections.sync(origin, wait)).await,
+            None => Ok(()),
+        };
+        self.inner.forget(&Removal::Prefix(self.inner.prefix.clone()));
         done
     }
 
@@ -321,107 +365,9 @@ impl<V: Cacheable> Cache<V> {
 }
 
 impl<V: Cacheable> CacheInner<V> {
-    fn new(
-        client: Client,
-        prefix: Box<[u8]>,
-        settings: Settings,
-        near: Option<Arc<NearCache<V>>>,
-        health_check: Option<Task>,
-        sync_connections: SyncConnections,
-    ) -> Self {
-        let (flights, counters, has_leases) = (Arc::default(), CacheCounters::default(), AtomicBool::new(true));
-        Self {
-            client,
-            prefix,
-            settings,
-            near,
-            flights,
-            counters,
-            has_leases,
-            sync_connections,
-            _health_check: health_check,
-        }
-    }
-
-    /// The client for updates. It has the regular timeout, since a failed update has no fallback.
-    fn update_client(&self) -> Client {
-        self.client.with_timeout(self.client.inner.dialer.options.timeout)
-    }
-
     /// The key with the prefix.
     fn full_key(&self, key: &impl CacheKey) -> Bytes {
         key.with_bytes(|key| [&*self.prefix, key].concat().into())
-    }
-
-    /// Whether to refresh a value that is still fresh.
-    fn is_due(&self, found: &CachedValue<V>) -> bool {
-        let cost_us = self.counters.load_us();
-        found.ttl_ms.is_some_and(|left| early_refresh::is_due(left, cost_us, self.settings.early_refresh))
-    }
-
-    /// Starts a refresh in the background, unless the key is already being loaded.
-    fn refresh(self: &Arc<Self>, key: Bytes, loader: Loader<V>) {
-        if let FlightRole::Leader(flight, _) = self.flights.join(&key) {
-            self.counters.refreshes.fetch_add(1, Relaxed);
-            self.spawn_load(vec![flight], LoadReason::Refresh, loader);
-        }
-    }
-
-    /// Loads the keys that no other caller is loading, and waits for all of them. `loader` creates a loader for the
-    /// keys at the given indexes.
-    async fn load_missing(
-        self: &Arc<Self>,
-        keys: &[Bytes],
-        requested_at: Instant,
-        mut loader: impl FnMut(&[usize]) -> Loader<V>,
-    ) -> Vec<Result<Option<V>, LoadError>> {
-        let mut outcomes: Vec<Option<_>> = keys.iter().map(|_| None).collect();
-        // A caller may join a load whose key changed after it started. Such callers get no result, and need another
-        // round.
-        while outcomes.iter().any(Option::is_none) {
-            let (mut flights, mut indexes, mut waits) = (Vec::new(), Vec::new(), Vec::new());
-            for (index, key) in keys.iter().enumerate().filter(|(index, _)| outcomes[*index].is_none()) {
-                waits.push((
-                    index,
-                    match self.flights.join(key) {
-                        FlightRole::Leader(flight, waiter) => {
-                            flights.push(flight);
-                            indexes.push(index);
-                            waiter
-                        }
-                        FlightRole::Follower(waiter) => waiter,
-                    },
-                ));
-            }
-            if !flights.is_empty() {
-                self.spawn_load(flights, LoadReason::Miss, loader(&indexes));
-            }
-            for (index, waiter) in waits {
-                outcomes[index] = waiter.outcome(requested_at).await;
-            }
-        }
-        outcomes.into_iter().flatten().collect()
-    }
-
-    fn get_near(&self, key: &[u8]) -> Option<CachedValue<V>> {
-        let found = self.near.as_ref()?.get(key);
-        if found.is_some() {
-            self.counters.near_hits.fetch_add(1, Relaxed);
-        }
-        found
-    }
-
-    /// Removes a key from the near cache after a change, so that this process sees its own writes.
-    fn invalidate(&self, key: &[u8]) {
-        if let Some(near) = &self.near {
-            near.invalidate(&key[self.prefix.len()..]);
-        }
-    }
-
-    fn invalidate_all(&self) {
-        if let Some(near) = &self.near {
-            near.invalidate_all();
-        }
     }
 }
 
@@ -434,6 +380,6 @@ impl<V> Clone for Cache<V> {
 impl<V> fmt::Debug for Cache<V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let prefix = String::from_utf8_lossy(&self.inner.prefix);
-        f.debug_struct("Cache").field("prefix", &prefix).field("client", &self.inner.client).finish_non_exhaustive()
+        f.debug_struct("Cache").field("prefix", &prefix).finish_non_exhaustive()
     }
 }

@@ -189,7 +189,7 @@ impl ClientInner {
     /// Whether all nodes reply on all open connections before the deadline.
     pub(crate) async fn ping_all(&self, deadline: Instant) -> bool {
         let queues: Vec<Arc<RequestQueue>> =
-            self.map().nodes().flat_map(|(_, node)| node.queues().cloned().collect::<Vec<_>>()).collect();
+            self.map().nodes().flat_map(|(_, node)| node.open_queues().cloned().collect::<Vec<_>>()).collect();
         let ping = cmd("PING");
         let calls = queues.iter().map(|queue| queue.call(ping.wire(), 1, deadline));
         join_all(calls.collect()).await.iter().all(Result::is_ok)

@@ -87,6 +87,12 @@ impl<N> ClusterMap<N> {
         self.nodes.get(index).map(|(_, node)| node)
     }
 
+    /// Whether the map knows a primary for the slot.
+    #[cfg(feature = "cache")]
+    pub(crate) fn serves(&self, slot: Slot) -> bool {
+        !self.is_cluster() || self.shard_of(Some(slot)).is_some()
+    }
+
     /// The replicas of a slot's shard.
     pub(crate) fn replicas(&self, slot: Option<Slot>) -> impl Iterator<Item = &N> {
         self.shard_of(slot).into_iter().flat_map(|shard| &shard.replicas).map(|index| &self.nodes[*index].1)

@@ -45,6 +45,14 @@ pub trait FromReply: Sized {
     /// [`Error::WrongReply`] if the reply has another type, [`Error::Refused`] if it is or contains an error.
     fn from_reply(reply: Reply) -> Result<Self, Error>;
 
+    /// Whether the type needs an array, so that a cache cannot keep it in a string.
+    #[doc(hidden)]
+    const IS_COLLECTION: bool = false;
+
+    /// The same for a vector of the type.
+    #[doc(hidden)]
+    const IS_VEC_COLLECTION: bool = true;
+
     /// Converts a reply to a vector. Only `u8` overrides this, to accept strings.
     #[doc(hidden)]
     fn vec_from_reply(reply: Reply) -> Result<Vec<Self>, Error> {
@@ -87,6 +95,8 @@ impl FromReply for String {
 }
 
 impl FromReply for u8 {
+    const IS_VEC_COLLECTION: bool = false;
+
     fn from_reply(reply: Reply) -> Result<Self, Error> {
         integer(reply, "an integer from 0 to 255")
     }
@@ -152,6 +162,8 @@ impl FromReply for bool {
 }
 
 impl<T: FromReply> FromReply for Option<T> {
+    const IS_COLLECTION: bool = T::IS_COLLECTION;
+
     fn from_reply(reply: Reply) -> Result<Self, Error> {
         match unwrap_reply(reply)? {
             Reply::Null => Ok(None),
@@ -161,12 +173,16 @@ impl<T: FromReply> FromReply for Option<T> {
 }
 
 impl<T: FromReply> FromReply for Arc<T> {
+    const IS_COLLECTION: bool = T::IS_COLLECTION;
+
     fn from_reply(reply: Reply) -> Result<Self, Error> {
         T::from_reply(reply).map(Self::new)
     }
 }
 
 impl<T: FromReply, const N: usize> FromReply for [T; N] {
+    const IS_COLLECTION: bool = T::IS_VEC_COLLECTION;
+
     fn from_reply(reply: Reply) -> Result<Self, Error> {
         let items = Vec::<T>::from_reply(reply)?;
         let len = items.len();
@@ -184,30 +200,40 @@ impl<T: FromReply> FromReply for Result<T, Error> {
 }
 
 impl<T: FromReply> FromReply for Vec<T> {
+    const IS_COLLECTION: bool = T::IS_VEC_COLLECTION;
+
     fn from_reply(reply: Reply) -> Result<Self, Error> {
         T::vec_from_reply(reply)
     }
 }
 
 impl<T: FromReply + Eq + Hash, S: BuildHasher + Default> FromReply for HashSet<T, S> {
+    const IS_COLLECTION: bool = true;
+
     fn from_reply(reply: Reply) -> Result<Self, Error> {
         items("a set", reply)?.into_iter().map(T::from_reply).collect()
     }
 }
 
 impl<T: FromReply + Ord> FromReply for BTreeSet<T> {
+    const IS_COLLECTION: bool = true;
+
     fn from_reply(reply: Reply) -> Result<Self, Error> {
         items("a set", reply)?.into_iter().map(T::from_reply).collect()
     }
 }
 
 impl<K: FromReply + Eq + Hash, V: FromReply, S: BuildHasher + Default> FromReply for HashMap<K, V, S> {
+    const IS_COLLECTION: bool = true;
+
     fn from_reply(reply: Reply) -> Result<Self, Error> {
         pairs(reply)?.into_iter().map(|(key, value)| Ok((K::from_reply(key)?, V::from_reply(value)?))).collect()
     }
 }
 
 impl<K: FromReply + Ord, V: FromReply> FromReply for BTreeMap<K, V> {
+    const IS_COLLECTION: bool = true;
+
     fn from_reply(reply: Reply) -> Result<Self, Error> {
         pairs(reply)?.into_iter().map(|(key, value)| Ok((K::from_reply(key)?, V::from_reply(value)?))).collect()
     }
@@ -216,6 +242,8 @@ impl<K: FromReply + Ord, V: FromReply> FromReply for BTreeMap<K, V> {
 macro_rules! tuples {
     ($($expected:literal $(($name:ident))*;)*) => {$(
         impl<$($name: FromReply),*> FromReply for ($($name,)*) {
+            const IS_COLLECTION: bool = true;
+
             fn from_reply(reply: Reply) -> Result<Self, Error> {
                 const LEN: usize = [$(stringify!($name)),*].len();
                 let items = items($expected, reply)?;

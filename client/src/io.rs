@@ -13,6 +13,8 @@ pub(crate) use raw_connection::{Dialer, RawConnection};
 use std::time::{Duration, Instant};
 pub(crate) use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{AbortHandle, JoinHandle};
+#[cfg(feature = "cache")]
+pub(crate) use tokio::{runtime::Handle, sync::RwLock, sync::oneshot};
 
 /// Waits until a point in time. Returns immediately if it has passed.
 pub(crate) async fn sleep_until(time: Instant) {

@@ -49,6 +49,8 @@ mod meter;
 #[cfg(feature = "async")]
 mod node;
 #[cfg(feature = "async")]
+mod node_health;
+#[cfg(feature = "async")]
 mod options;
 #[cfg(feature = "async")]
 mod pipeline;
@@ -87,7 +89,7 @@ pub use {
     from_reply::FromReply,
     key_events::{KeyEvent, KeyEvents},
     keys::Keys,
-    meter::{Measured, Meter},
+    meter::{CacheCall, CacheOutcome, Measured, Meter},
     options::{Address, Options, Protocol, Reads, Watch},
     pipeline::Pipeline,
     script::Script,

@@ -7,8 +7,8 @@ use crate::resp::Bytes;
 use crate::trace;
 use std::time::{Duration, Instant};
 
-/// Receives the duration and the result of each command that [`Client::run`] runs. Set it with
-/// [`Options::meter`](crate::Options::meter).
+/// Receives the duration and the result of each command that [`Client::run`] runs, of each call of a cache, and of the
+/// commands that fail within such a call. Set it with [`Options::meter`](crate::Options::meter).
 ///
 /// It runs on the caller's task before the reply is returned, so it has to be fast.
 ///
@@ -39,12 +39,40 @@ pub trait Meter: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Measured<'a> {
-    /// The command's name as the caller wrote it, without a subcommand.
+    /// The command's name as the caller wrote it, without a subcommand. Or a method, such as `Cache::get_or_load`.
     pub name: &'a str,
     /// The time from the call to the reply, including retries.
     pub took: Duration,
     /// The error, if there was no reply. A failed conversion of the reply is not included.
     pub error: Option<&'a Error>,
+    /// Set for a call of a cache.
+    pub cache: Option<CacheCall<'a>>,
+}
+
+/// The cache that was called, and how the call ended.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct CacheCall<'a> {
+    /// The prefix of the cache's keys.
+    pub prefix: &'a [u8],
+    /// For many keys, the outcome of the slowest.
+    pub outcome: CacheOutcome,
+}
+
+/// How a call of a cache ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CacheOutcome {
+    /// The near cache had the value.
+    NearHit,
+    /// The server had the value, or during an outage the local fallback.
+    Hit,
+    /// There was no fresh value. A caller with a loader got a loaded or a stale one.
+    Miss,
+    /// Values were set or removed.
+    Updated,
+    /// The call returned an error.
+    Failed,
 }
 
 /// Whether anything observes commands.
@@ -59,7 +87,7 @@ pub(crate) async fn call_measured(client: &Client, command: &Cmd) -> Result<Byte
     let start = Instant::now();
     let outcome = trace::command(name, client.call(command)).await;
     if let Some(meter) = &client.inner.dialer.options.meter {
-        meter.measured(&Measured { name, took: start.elapsed(), error: outcome.as_ref().err() });
+        meter.measured(&Measured { name, took: start.elapsed(), error: outcome.as_ref().err(), cache: None });
     }
     outcome
 }

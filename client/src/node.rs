@@ -1,6 +1,7 @@
 //! One server and its shared connections.
 
 use crate::io::{ConnectionListener, Dialer, ManagedConnection, RawConnection};
+use crate::node_health::NodeHealth;
 use crate::options::Address;
 use crate::request_queue::RequestQueue;
 use std::fmt;
@@ -12,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 pub(crate) struct NodeConnections {
     address: Address,
     connections: Box<[OnceLock<ManagedConnection>]>,
+    pub(crate) health: Arc<NodeHealth>,
     dialer: Dialer,
     listener: Arc<dyn ConnectionListener>,
 }
@@ -19,7 +21,7 @@ pub(crate) struct NodeConnections {
 impl NodeConnections {
     pub(crate) fn new(address: Address, dialer: Dialer, listener: Arc<dyn ConnectionListener>) -> Self {
         let connections = (0..dialer.threads.count()).map(|_| OnceLock::new()).collect();
-        Self { address, connections, dialer, listener }
+        Self { address, connections, health: Arc::default(), dialer, listener }
     }
 
     /// Starts with an open connection.
@@ -49,15 +51,16 @@ impl NodeConnections {
         &self.started().find(|connection| connection.is_connected()).unwrap_or(connection).queue
     }
 
-    /// The request queues of all connections that were opened.
-    pub(crate) fn queues(&self) -> impl Iterator<Item = &Arc<RequestQueue>> {
-        self.started().map(|connection| &connection.queue)
+    /// The request queues of the open connections.
+    #[cfg(feature = "cache")]
+    pub(crate) fn open_queues(&self) -> impl Iterator<Item = &Arc<RequestQueue>> {
+        self.started().filter(|connection| connection.is_connected()).map(|connection| &connection.queue)
     }
 
-    /// Whether the last connection attempt succeeded, or none was made.
+    /// Whether the last connection attempt succeeded, or none was made, and no cache has found the node down.
     pub(crate) fn is_up(&self) -> bool {
         let mut connections = self.started().peekable();
-        connections.peek().is_none() || connections.any(ManagedConnection::is_up)
+        (connections.peek().is_none() || connections.any(ManagedConnection::is_up)) && self.health.outage().is_none()
     }
 
     /// The round-trip time in microseconds, or the maximum while it is unknown. Calling this opens a connection, which
@@ -90,7 +93,13 @@ impl NodeConnections {
         connection: Option<RawConnection>,
     ) -> &'a ManagedConnection {
         connection_slot.get_or_init(|| {
-            ManagedConnection::start(self.dialer.clone(), self.address.clone(), connection, Arc::clone(&self.listener))
+            ManagedConnection::start(
+                self.dialer.clone(),
+                self.address.clone(),
+                connection,
+                Arc::clone(&self.listener),
+                Arc::clone(&self.health),
+            )
         })
     }
 }

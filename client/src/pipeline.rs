@@ -6,7 +6,7 @@ use crate::command::Cmd;
 use crate::error::Error;
 use crate::from_reply::FromReply;
 use crate::node::NodeConnections;
-use crate::request_queue::{Call, Frames};
+use crate::request_queue::Frames;
 use crate::resp::{Bytes, Reply, decode};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -133,8 +133,8 @@ impl Pipeline {
 }
 
 /// Runs all calls concurrently.
-pub(crate) async fn join_all(mut calls: Vec<Call<'_>>) -> Vec<Result<Frames, Error>> {
-    let mut outcomes: Vec<Option<Result<Frames, Error>>> = calls.iter().map(|_| None).collect();
+pub(crate) async fn join_all<F: Future + Unpin>(mut calls: Vec<F>) -> Vec<F::Output> {
+    let mut outcomes: Vec<Option<F::Output>> = calls.iter().map(|_| None).collect();
     std::future::poll_fn(|cx| {
         for (call, outcome) in calls.iter_mut().zip(&mut outcomes).filter(|(_, outcome)| outcome.is_none()) {
             if let Poll::Ready(done) = Pin::new(call).poll(cx) {

@@ -1,9 +1,11 @@
-//! The only module that uses `tracing`, if the feature is enabled: spans for commands and loads, and events for
-//! connections. All have the level `DEBUG` and the target `larder_client`.
+//! The only module that uses `tracing`, if the feature is enabled: spans for commands, cache calls and loads, and events
+//! for connections and for errors that a cache hides. All have the level `DEBUG` and the target `larder_client`.
 
 #[cfg(feature = "tracing")]
+#[cfg_attr(not(feature = "cache"), allow(dead_code, reason = "some spans are for caches"))]
 mod backend {
-    use tracing::{Instrument, Level, debug, debug_span, enabled};
+    use crate::{CacheOutcome, Error};
+    use tracing::{Instrument, Level, Span, debug, debug_span, enabled, field};
 
     const TARGET: &str = "larder_client";
 
@@ -16,9 +18,30 @@ mod backend {
         work.instrument(debug_span!(target: TARGET, "command", name))
     }
 
-    #[cfg(feature = "cache")]
     pub(crate) fn load<F: Future>(keys: usize, work: F) -> impl Future<Output = F::Output> {
         work.instrument(debug_span!(target: TARGET, "load", keys))
+    }
+
+    pub(crate) fn cache_call<F: Future>(name: &str, prefix: &[u8], work: F) -> impl Future<Output = F::Output> {
+        work.instrument(
+            debug_span!(target: TARGET, "cache", name, prefix = %prefix.escape_ascii(), outcome = field::Empty),
+        )
+    }
+
+    /// Completes the span of a cache call, from within.
+    pub(crate) fn record_outcome(outcome: CacheOutcome) {
+        if is_on() {
+            Span::current().record("outcome", field::debug(outcome));
+        }
+    }
+
+    pub(crate) fn cache_error(command: &str, error: &Error) {
+        debug!(target: TARGET, command, %error, "the cache does without the server");
+    }
+
+    /// Lets work that moves to another task keep its parent.
+    pub(crate) fn in_current_span<F: Future>(work: F) -> impl Future<Output = F::Output> {
+        work.in_current_span()
     }
 
     pub(crate) fn connection(number: u64, event: &str) {
@@ -31,7 +54,9 @@ mod backend {
 }
 
 #[cfg(not(feature = "tracing"))]
+#[cfg_attr(not(feature = "cache"), allow(dead_code, reason = "some spans are for caches"))]
 mod backend {
+    use crate::{CacheOutcome, Error};
     #[inline]
     pub(crate) fn is_on() -> bool {
         false
@@ -41,8 +66,19 @@ mod backend {
         work
     }
 
-    #[cfg(feature = "cache")]
     pub(crate) fn load<F: Future>(_: usize, work: F) -> F {
+        work
+    }
+
+    pub(crate) fn cache_call<F: Future>(_: &str, _: &[u8], work: F) -> F {
+        work
+    }
+
+    pub(crate) fn record_outcome(_: CacheOutcome) {}
+
+    pub(crate) fn cache_error(_: &str, _: &Error) {}
+
+    pub(crate) fn in_current_span<F: Future>(work: F) -> F {
         work
     }
 

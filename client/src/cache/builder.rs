@@ -1,18 +1,23 @@
 //! Cache settings: [`CacheBuilder`].
 
-use super::near::NearCache;
-use super::sync_connections::SyncConnections;
+use super::entry::NOT_ONE_ARGUMENT;
+use super::local::{LocalLimits, LocalStore};
+use super::near::{NearCache, check_nodes};
+use super::server::CacheServer;
 use super::{Cache, CacheInner, Cacheable};
 use crate::client::Client;
 use crate::command::cmd;
 use crate::error::Error;
-use crate::io::Task;
+use crate::io::{Handle, Task};
 use crate::options::Reads;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Builds a [`Cache`]. Created by [`Client::cache`].
+/// Stands for longer timeouts, which an `Instant` may not be able to hold.
+const TIME_MAX: Duration = Duration::from_secs(1 << 30);
+
+/// Builds a [`Cache`]. Created by [`Client::cache`] or [`Cache::in_memory`].
 ///
 /// ```no_run
 /// # async fn example(client: larder_client::Client) -> Result<(), larder_client::Error> {
@@ -27,7 +32,7 @@ use std::time::Duration;
 ///     .build()
 ///     .await?;
 ///
-/// // All other settings, with their default values.
+/// // All other settings.
 /// let users: Cache<String> = client
 ///     .cache("user:")
 ///     .absent_ttl(Duration::from_secs(30))
@@ -35,6 +40,7 @@ use std::time::Duration;
 ///     .jitter(0.1)
 ///     .early_refresh(1.0)
 ///     .server_timeout(Duration::from_secs(1))
+///     .fallback(16 * 1024 * 1024, Duration::from_secs(1))
 ///     .near(1024 * 1024)
 ///     .near_age_max(Duration::from_secs(1))
 ///     .near_broadcast()
@@ -46,13 +52,14 @@ use std::time::Duration;
 #[derive(Debug)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct CacheBuilder<V> {
-    client: Client,
+    client: Option<Client>,
     prefix: Box<[u8]>,
     settings: Settings,
     near_bytes: u64,
     near_age_max: Duration,
     near_broadcast: bool,
     server_timeout: Duration,
+    local: LocalLimits,
     values: PhantomData<fn() -> V>,
 }
 
@@ -71,9 +78,28 @@ pub(super) struct Settings {
 impl Client {
     /// Starts building a cache for keys with a common prefix. See [`Cache`].
     pub fn cache<V: Cacheable>(&self, prefix: impl AsRef<[u8]>) -> CacheBuilder<V> {
+        let builder = CacheBuilder { client: Some(self.clone()), prefix: prefix.as_ref().into(), ..Cache::in_memory() };
+        builder.fallback(16 * 1024 * 1024, Duration::from_secs(1))
+    }
+}
+
+impl<V: Cacheable> Cache<V> {
+    /// Starts building a cache without a server, for unit tests. It encodes, expires and invalidates values like any other.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), larder_client::Error> {
+    /// let names = larder_client::Cache::<String>::in_memory().build().await?;
+    /// names.set(7, "Ada".to_owned()).await?;
+    /// assert_eq!(names.get(7).await?.as_deref(), Some("Ada"));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn in_memory() -> CacheBuilder<V> {
         CacheBuilder {
-            client: self.clone(),
-            prefix: prefix.as_ref().into(),
+            client: None,
+            prefix: Box::default(),
+            local: LocalLimits { bytes_max: 256 * 1024 * 1024, age_max: Duration::MAX },
             settings: Settings {
                 ttl: Duration::from_secs(60),
                 absent_ttl: Duration::from_secs(10),
@@ -127,16 +153,24 @@ impl<V: Cacheable> CacheBuilder<V> {
         self
     }
 
-    /// The maximum time to wait for a load, in this process or another. The default is thirty seconds.
+    /// The maximum time for a load. A caller that has waited this long for another process loads the value itself. The
+    /// default is thirty seconds.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.settings.timeout = timeout;
+        self.settings.timeout = timeout.min(TIME_MAX);
         self
     }
 
-    /// How long to wait for the server before loading a value without it. The default is half a second. Updates of the
-    /// cache use the client's timeout.
+    /// How long to wait for a node before it counts as down. The default is half a second. Updates of the cache wait
+    /// until the outage has lasted for the client's timeout.
     pub fn server_timeout(mut self, timeout: Duration) -> Self {
-        self.server_timeout = timeout;
+        self.server_timeout = timeout.min(TIME_MAX);
+        self
+    }
+
+    /// Limits the values that this process keeps while their node is down. Changes by other processes cannot reach them,
+    /// so they may be `age_max` old. The defaults are 16 MiB and one second. With 0, only concurrent callers share a load.
+    pub fn fallback(mut self, bytes_max: u64, age_max: Duration) -> Self {
+        self.local = LocalLimits { bytes_max, age_max };
         self
     }
 
@@ -173,11 +207,12 @@ impl<V: Cacheable> CacheBuilder<V> {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for an invalid setting. With a near cache, any [`Error`] if the server cannot be reached or
-    /// does not support tracking.
+    /// [`Error::Config`] for an invalid setting, or for a collection as the type of values. With a near cache and a client
+    /// that is not lazy, any [`Error`] if the server cannot be reached or does not support tracking.
     pub async fn build(self) -> Result<Cache<V>, Error> {
         let Settings { ttl, jitter, early_refresh, .. } = &self.settings;
         let problem = match () {
+            () if V::IS_COLLECTION => NOT_ONE_ARGUMENT,
             () if ttl.as_millis() == 0 => "the TTL must be at least 1 ms",
             () if !(0.0..1.0).contains(jitter) => "the TTL jitter must be at least 0 and less than 1",
             () if !(early_refresh.is_finite() && *early_refresh >= 0.0) => {
@@ -189,23 +224,32 @@ impl<V: Cacheable> CacheBuilder<V> {
         if !problem.is_empty() {
             return Err(Error::Config(problem.to_owned()));
         }
-        let sync_connections = SyncConnections::new(self.client.clone());
-        let (mut client, mut near, mut health_check) = (self.client, None, None);
-        if self.near_bytes > 0 {
-            let near_cache = Arc::new(NearCache::new(&self.prefix, self.near_bytes));
-            let options = client.inner.dialer.options.as_ref().clone().reads(Reads::Primary);
-            let broadcast = self.near_broadcast.then_some(("BCAST", "PREFIX", &*self.prefix));
-            let tracking = cmd("CLIENT TRACKING").arg("ON").arg(broadcast);
-            let options = options.on_connect(tracking).watch(Arc::clone(&near_cache) as _);
-            client = Client::connect_with(options).await?;
-            health_check = Some(Task::start(
-                Arc::clone(&near_cache).check_connections(Arc::clone(&client.inner), self.near_age_max),
-            ));
-            near = Some(near_cache);
+        let mut inner = CacheInner {
+            server: None,
+            prefix: self.prefix,
+            settings: self.settings,
+            near: None,
+            local: LocalStore::new(self.local),
+            flights: Arc::default(),
+            unleased_fills: Default::default(),
+            counters: Default::default(),
+            meter: self.client.as_ref().and_then(|client| client.inner.dialer.options.meter.clone()),
+            runtime: self.client.as_ref().map_or_else(Handle::current, |client| client.inner.dialer.runtime.clone()),
+            _health_check: None,
+        };
+        if let Some(client) = self.client {
+            let mut reader = client.clone();
+            if self.near_bytes > 0 {
+                let near = Arc::new(NearCache::new(&inner.prefix, self.near_bytes));
+                let options = client.inner.dialer.options.as_ref().clone().reads(Reads::Primary);
+                let broadcast = self.near_broadcast.then_some(("BCAST", "PREFIX", &*inner.prefix));
+                let tracking = cmd("CLIENT TRACKING").arg("ON").arg(broadcast);
+                reader = Client::connect_with(options.on_connect(tracking).watch(Arc::clone(&near) as _)).await?;
+                inner._health_check = Some(Task::start(check_nodes(Arc::clone(&reader.inner), self.near_age_max)));
+                inner.near = Some(near);
+            }
+            inner.server = Some(Arc::new(CacheServer::new(client, reader, self.server_timeout)));
         }
-        let client = client.with_timeout(self.server_timeout);
-        Ok(Cache {
-            inner: Arc::new(CacheInner::new(client, self.prefix, self.settings, near, health_check, sync_connections)),
-        })
+        Ok(Cache { inner: Arc::new(inner) })
     }
 }

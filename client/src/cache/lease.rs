@@ -1,118 +1,123 @@
-//! Requesting leases with Larder's `CACHE.GET`.
+//! Leases of Larder, which let one process load a key.
+//!
+//! Each lease is owned by a task, which requests it, renews it and releases it. Nothing cancels that task. The loader only
+//! has a [`Lease`] as its handle, so the lease is released wherever the loader stops, even before the grant has arrived.
 
 use super::load::LoadReason;
-use super::{CacheInner, Cacheable};
-use crate::command::{Cmd, cmd};
+use super::server::CacheServer;
+use crate::command::cmd;
 use crate::error::Error;
 use crate::from_reply::FromReply;
+use crate::io::{self, oneshot};
 use crate::resp::{Bytes, Reply};
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// What to do about a key.
-pub(super) enum LeaseReply<V> {
-    /// Return this value, or `None` if the key has no value.
-    Found(Option<V>),
-    /// Return this stale value. Another process is loading the key, or recently failed to.
-    Stale(V),
-    /// Load the key. There may be a stale value.
-    Load { permission: StorePermission, stale_value: Option<V> },
-    /// Wait, since another process is loading the key.
+/// How long a process that hangs can hold up the others.
+const LEASE_MS: u64 = 2000;
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The longest lease that a server grants.
+const LEASE_MS_MAX: u128 = 86_400_000;
+
+/// The right to fill a key. Dropping it releases the lease.
+pub(super) struct Lease {
+    pub(super) token: u64,
+    ended: oneshot::Sender<()>,
+}
+
+impl Lease {
+    /// The server has ended the lease, so it needs no release.
+    pub(super) fn mark_ended(self) {
+        let _ = self.ended.send(());
+    }
+}
+
+/// The reply of `CACHE.GET`.
+pub(super) enum LeaseReply {
+    Hit(Bytes),
+    Negative,
+    Stale(Bytes),
+    /// It may come with a stale value.
+    Granted(Lease, Option<Bytes>),
     Wait,
+    Miss,
 }
 
-/// Whether the loaded value may be stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StorePermission {
-    /// With this lease, unless the key changes in the meantime.
-    Lease(u64),
-    /// Without a lease, since the server does not support them.
-    Always,
-    /// Not at all: the server is unreachable, or the load is up to another process.
-    Never,
-}
-
-impl<V: Cacheable> CacheInner<V> {
-    /// Requests leases for keys. `time` is how long the load may take.
-    pub(super) async fn request_leases(
-        &self,
-        keys: &[&Bytes],
+impl CacheServer {
+    /// Requests the lease of a key, which is then renewed for up to `time_max`.
+    pub(super) async fn request_lease(
+        self: &Arc<Self>,
+        key: &Bytes,
         reason: LoadReason,
-        time: Duration,
-    ) -> Vec<LeaseReply<V>> {
-        let all = |permission| keys.iter().map(|_| LeaseReply::Load { permission, stale_value: None }).collect();
-        if !self.has_leases.load(Relaxed) {
-            return all(StorePermission::Always);
-        }
-        let requests = keys.iter().map(|key| cache_get(key, reason, time));
-        let results =
-            requests.fold(self.client.pipeline(), |pipeline, request| pipeline.then(request)).run_each().await;
-        if results.iter().any(|result| matches!(result, Err(error) if is_unknown_command(error))) {
-            self.has_leases.store(false, Relaxed);
-            return all(StorePermission::Always);
-        }
-        let mut leases = Vec::with_capacity(keys.len());
-        for (key, result) in keys.iter().zip(results) {
-            let lease = match self.parse_lease(result) {
-                Some(lease) => lease,
-                None => {
-                    // The cached value cannot be decoded. It has to be replaced, as if it were about to expire.
-                    let result = self.client.run(cache_get(key, LoadReason::Refresh, time)).await;
-                    self.parse_lease(result)
-                        .unwrap_or(LeaseReply::Load { permission: StorePermission::Never, stale_value: None })
-                }
-            };
-            leases.push(lease);
-        }
-        leases
-    }
-
-    /// Evaluates the reply. Returns `None` if the cached value cannot be decoded.
-    fn parse_lease(&self, result: Result<Reply, Error>) -> Option<LeaseReply<V>> {
-        let load_without_lease = LeaseReply::Load { permission: StorePermission::Never, stale_value: None };
-        let Ok(reply) = result.and_then(CacheGetReply::from_reply) else { return Some(load_without_lease) };
-        let value = reply.value.map(|bytes| self.decode(bytes));
-        Some(match &*reply.status {
-            "hit" => LeaseReply::Found(value??),
-            "negative" => LeaseReply::Found(None),
-            "stale" => value.flatten().flatten().map_or(load_without_lease, LeaseReply::Stale),
-            "lease" => LeaseReply::Load {
-                permission: StorePermission::Lease(reply.token),
-                stale_value: value.flatten().flatten(),
-            },
-            "wait" => LeaseReply::Wait,
-            _ => load_without_lease,
+        time_max: Duration,
+    ) -> Result<LeaseReply, Error> {
+        self.check(key)?;
+        let (caller, reply) = oneshot::channel();
+        let sent_at = Instant::now();
+        self.client().dialer.spawn(Arc::clone(self).own_lease(key.clone(), reason, time_max, caller));
+        io::with_deadline(sent_at + self.breakers.timeout, reply).await.and_then(Result::ok).unwrap_or_else(|| {
+            let error = Error::TimedOut { may_have_run: true };
+            self.breakers.open(key, sent_at, error.clone());
+            Err(error)
         })
     }
-}
 
-fn cache_get(key: &Bytes, reason: LoadReason, time: Duration) -> Cmd {
-    let mode = match reason {
-        LoadReason::Miss => "LEASE",
-        LoadReason::Refresh => "REFRESH",
-    };
-    cmd("CACHE.GET").key(key).arg((mode, time.as_millis().max(1) as u64))
-}
-
-pub(super) fn is_unknown_command(error: &Error) -> bool {
-    matches!(error, Error::Refused(error_reply) if error_reply.as_bytes().starts_with(b"ERR unknown command"))
-}
-
-struct CacheGetReply {
-    status: String,
-    value: Option<Bytes>,
-    token: u64,
-}
-
-impl FromReply for CacheGetReply {
-    fn from_reply(reply: Reply) -> Result<Self, Error> {
-        let mut fields = HashMap::<String, Reply>::from_reply(reply)?;
-        let mut take = |name| fields.remove(name).unwrap_or(Reply::Null);
-        Ok(Self {
-            status: String::from_reply(take("status"))?,
-            value: Option::from_reply(take("value"))?,
-            token: u64::from_reply(take("token"))?,
-        })
+    async fn own_lease(
+        self: Arc<Self>,
+        key: Bytes,
+        reason: LoadReason,
+        time_max: Duration,
+        caller: oneshot::Sender<Result<LeaseReply, Error>>,
+    ) {
+        let mode = if reason == LoadReason::Miss { "LEASE" } else { "REFRESH" };
+        let time_ms = match self.has_renewals.load(Relaxed) {
+            true => LEASE_MS,
+            false => time_max.as_millis().clamp(1, LEASE_MS_MAX) as u64,
+        };
+        let (ended, mut end) = oneshot::channel();
+        let reply = self.run_in_background(cmd("CACHE.GET").key(&key).arg((mode, time_ms))).await;
+        let reply = reply.and_then(|reply| parse(reply, ended));
+        let token = if let Ok(LeaseReply::Granted(lease, _)) = &reply { Some(lease.token) } else { None };
+        drop(caller.send(reply));
+        let Some(token) = token else { return };
+        let granted_at = Instant::now();
+        loop {
+            match io::with_deadline(Instant::now() + RENEWAL_INTERVAL, &mut end).await {
+                Some(Ok(())) => return,
+                Some(Err(_)) => break,
+                None if granted_at.elapsed() < time_max => self.renew(&key, token, LEASE_MS).await,
+                None => {}
+            }
+        }
+        self.renew(&key, token, 0).await;
+        if !self.has_renewals.load(Relaxed) {
+            let _ = self.run_in_background(cmd("CACHE.FAIL").key(&key).arg(token)).await;
+        }
     }
+
+    /// If the connection is lost, the server ends the lease itself.
+    async fn renew(&self, key: &Bytes, token: u64, time_ms: u64) {
+        if self.has_renewals.load(Relaxed)
+            && let Err(error) = self.run_in_background(cmd("CACHE.RENEW").key(key).arg((token, time_ms))).await
+            && matches!(error.code(), Some("ERR" | "NOPERM"))
+        {
+            self.has_renewals.store(false, Relaxed);
+        }
+    }
+}
+
+fn parse(reply: Reply, ended: oneshot::Sender<()>) -> Result<LeaseReply, Error> {
+    let mut fields = HashMap::<Bytes, Reply>::from_reply(reply)?;
+    let mut take = |name: &str| fields.remove(name.as_bytes()).unwrap_or(Reply::Null);
+    Ok(match (&*Bytes::from_reply(take("status"))?, Option::from_reply(take("value"))?) {
+        (b"hit", Some(value)) => LeaseReply::Hit(value),
+        (b"negative", _) => LeaseReply::Negative,
+        (b"stale", Some(value)) => LeaseReply::Stale(value),
+        (b"lease", stale) => LeaseReply::Granted(Lease { token: u64::from_reply(take("token"))?, ended }, stale),
+        (b"wait", _) => LeaseReply::Wait,
+        _ => LeaseReply::Miss,
+    })
 }

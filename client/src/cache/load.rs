@@ -1,20 +1,27 @@
-//! Loading missing keys: once in the whole cluster, or at least once in this process.
+//! What the leader of some flights does: it asks who may load each key, calls the loader, and stores the values.
 
-use super::lease::{LeaseReply, StorePermission, is_unknown_command};
-use super::single_flight::Flight;
+use super::entry::EncodedEntry;
+use super::lease::{Lease, LeaseReply};
+use super::local::OutageStart;
+use super::server::{CacheServer, is_unknown_command, join_in_batches};
+use super::single_flight::{AnyError, Audience, Flight};
 use super::{CacheInner, Cacheable, LoadError, Loaded};
-use crate::command::{Cmd, cmd};
+use crate::command::cmd;
 use crate::error::Error;
 use crate::from_reply::FromReply;
-use crate::io::{self, random_fraction};
 use crate::resp::Bytes;
-use crate::trace;
-use std::collections::HashMap;
-use std::hash::Hash;
+use crate::{io, trace};
+use std::future::{Ready, ready};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
+
+/// How often to ask for keys that another process is loading. In between, it is a tenth of the time waited.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(2);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
+
+type Loading<V> = Pin<Box<dyn Future<Output = Result<Vec<Loaded<V>>, LoadError>> + Send>>;
 
 /// Why keys are loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,214 +32,245 @@ pub(super) enum LoadReason {
     Refresh,
 }
 
-type LoadFuture<V> = Pin<Box<dyn Future<Output = Result<Vec<Loaded<V>>, LoadError>> + Send>>;
+/// Where a loaded value goes.
+enum Destination {
+    /// To the server, unless the key changes in the meantime.
+    Leased(Arc<CacheServer>, Lease),
+    /// To a server without leases.
+    Unleased(Arc<CacheServer>),
+    Local(OutageStart),
+    Nowhere,
+}
 
-/// The caller's loader. It receives the indexes of the keys to load, and returns as many values.
-pub(super) struct Loader<V>(Box<dyn FnMut(Vec<usize>) -> LoadFuture<V> + Send>);
+enum NextStep {
+    Done,
+    /// Another process is loading the key.
+    Wait,
+    Load(Destination),
+}
 
-impl<V: Cacheable> Loader<V> {
-    pub(super) fn of_one<L, F, E>(load: impl FnOnce() -> F + Send + 'static) -> Self
+/// Flights with one leader.
+pub(super) struct Load<V> {
+    pub(super) cache: Arc<CacheInner<V>>,
+    pub(super) flights: Vec<Flight<V>>,
+    pub(super) reason: LoadReason,
+    pub(super) asked_at: Instant,
+}
+
+impl<V: Cacheable> Load<V> {
+    /// Like [`Load::run`], but in the background and with a timeout. The load continues if the caller gives up.
+    pub(super) fn spawn(self, mut loader: impl FnMut(Vec<usize>) -> Loading<V> + Send + 'static) -> Ready<()> {
+        let runtime = self.cache.runtime.clone();
+        let timeout = self.cache.settings.timeout;
+        runtime.clone().spawn(trace::in_current_span(self.run(move |indexes| {
+            let loading = loader(indexes);
+            let runtime = runtime.clone();
+            async move {
+                // A separate task isolates panics of the loader.
+                let task = runtime.spawn(trace::in_current_span(loading));
+                let joined = io::join_with_deadline(Instant::now() + timeout, task).await;
+                joined.ok_or(LoadError::TimedOut)?.ok_or(LoadError::Lost)?
+            }
+        })));
+        ready(())
+    }
+
+    /// Gives each flight a result. The loader receives indexes of flights, each at most once, and returns as many values.
+    pub(super) async fn run<F, E>(self, mut loader: impl FnMut(Vec<usize>) -> F)
     where
-        L: Into<Loaded<V>>,
-        F: Future<Output = Result<L, E>> + Send + 'static,
-        E: Into<Box<dyn std::error::Error + Send + Sync>>,
+        F: Future<Output = Result<Vec<Loaded<V>>, E>>,
+        E: Send + Sync + 'static,
     {
-        let mut load = Some(load);
-        Self(Box::new(move |_| {
-            let load = load.take();
-            Box::pin(async move {
-                // A flight loads its key only once.
-                let loaded = load.ok_or(LoadError::Lost)?().await;
-                Ok(vec![loaded.map_err(failed)?.into()])
-            })
-        }))
-    }
-
-    pub(super) fn of_many<K, I, L, F, E>(keys: Vec<K>, load: Arc<impl Fn(Vec<K>) -> F + Send + Sync + 'static>) -> Self
-    where
-        K: Clone + Eq + Hash + Send + Sync + 'static,
-        I: IntoIterator<Item = (K, L)>,
-        L: Into<Loaded<V>>,
-        F: Future<Output = Result<I, E>> + Send + 'static,
-        E: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
-        Self(Box::new(move |indexes| {
-            let wanted: Vec<K> = indexes.into_iter().map(|index| keys[index].clone()).collect();
-            let load = Arc::clone(&load);
-            Box::pin(async move {
-                let loaded = load(wanted.clone()).await.map_err(failed)?;
-                let mut loaded: HashMap<K, Loaded<V>> =
-                    loaded.into_iter().map(|(key, value)| (key, value.into())).collect();
-                Ok(wanted.iter().map(|key| loaded.remove(key).unwrap_or_else(Loaded::absent)).collect())
-            })
-        }))
-    }
-}
-
-fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> LoadError {
-    LoadError::Failed(Arc::from(error.into()))
-}
-
-/// A key that this process loads, with its index in the loader's list.
-struct GrantedLoad<V> {
-    index: usize,
-    flight: Flight<V>,
-    permission: StorePermission,
-}
-
-impl<V: Cacheable> CacheInner<V> {
-    /// Loads keys in a separate task, so that the load continues if the caller gives up.
-    pub(super) fn spawn_load(self: &Arc<Self>, flights: Vec<Flight<V>>, reason: LoadReason, loader: Loader<V>) {
-        let work = Arc::clone(self).run_load(flights, reason, loader);
-        self.client.inner.dialer.spawn(work);
-    }
-
-    async fn run_load(self: Arc<Self>, flights: Vec<Flight<V>>, reason: LoadReason, mut loader: Loader<V>) {
-        /// How often to check keys that another process is loading.
-        const BACKOFF_MIN: Duration = Duration::from_millis(2);
-        const BACKOFF_MAX: Duration = Duration::from_millis(50);
-        let deadline = Instant::now() + self.settings.timeout;
-        let (mut waiting, mut backoff) = (flights.into_iter().enumerate().collect::<Vec<_>>(), BACKOFF_MIN);
+        let mut waiting: Vec<usize> = (0..self.flights.len()).collect();
         loop {
-            let keys: Vec<&Bytes> = waiting.iter().map(|(_, flight)| flight.key()).collect();
-            let leases = self.request_leases(&keys, reason, deadline.saturating_duration_since(Instant::now())).await;
-            let (mut grants, mut still_waiting) = (Vec::new(), Vec::new());
-            for ((index, flight), lease) in waiting.into_iter().zip(leases) {
-                match lease {
-                    LeaseReply::Found(value) => flight.finish(Ok(value)),
-                    LeaseReply::Stale(value) => {
-                        self.counters.stale.fetch_add(1, Relaxed);
-                        flight.finish(Ok(Some(value)));
-                    }
-                    LeaseReply::Wait => still_waiting.push((index, flight)),
-                    LeaseReply::Load { permission, stale_value } => {
-                        if let Some(stale_value) = stale_value {
-                            self.counters.stale.fetch_add(u64::from(reason == LoadReason::Miss), Relaxed);
-                            flight.publish_stale(stale_value);
-                        }
-                        grants.push(GrantedLoad { index, flight, permission });
-                    }
+            let steps = waiting.iter().map(|index| self.next_step(&self.flights[*index])).collect();
+            let steps = join_in_batches(steps).await;
+            let is_overdue = self.asked_at.elapsed() >= self.cache.settings.timeout;
+            let mut loads = Vec::new();
+            for (index, step) in std::mem::take(&mut waiting).into_iter().zip(steps) {
+                match step {
+                    NextStep::Done => {}
+                    NextStep::Wait | NextStep::Load(Destination::Nowhere) if self.reason == LoadReason::Refresh => {}
+                    NextStep::Wait if is_overdue => loads.push((index, Destination::Nowhere)),
+                    NextStep::Wait => waiting.push(index),
+                    NextStep::Load(destination) => loads.push((index, destination)),
                 }
             }
-            if !grants.is_empty() {
-                self.load(grants, &mut loader, deadline).await;
+            if !loads.is_empty() {
+                let loading = loader(loads.iter().map(|(index, _)| *index).collect());
+                self.load(loads, loading).await;
+            } else if waiting.is_empty() {
+                return;
+            } else {
+                let pause = (self.asked_at.elapsed() / 10).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX);
+                io::sleep_until(Instant::now() + io::jittered(pause)).await;
             }
-            let next = Instant::now() + io::jittered(backoff);
-            if still_waiting.is_empty() || next >= deadline {
-                return still_waiting.into_iter().for_each(|(_, flight)| flight.finish(Err(LoadError::TimedOut)));
-            }
-            io::sleep_until(next).await;
-            (waiting, backoff) = (still_waiting, (backoff * 3 / 2).min(BACKOFF_MAX));
         }
     }
 
-    async fn load(&self, grants: Vec<GrantedLoad<V>>, loader: &mut Loader<V>, deadline: Instant) {
-        let started = Instant::now();
-        // A separate task isolates panics of the loader.
-        let loading = trace::load(grants.len(), (loader.0)(grants.iter().map(|grant| grant.index).collect()));
-        let loading = self.client.inner.dialer.spawn(loading);
-        let loaded = io::join_with_deadline(deadline, loading).await;
-        let loaded = loaded.map_or(Err(LoadError::TimedOut), |done| done.unwrap_or(Err(LoadError::Lost)));
-        self.counters.loads.fetch_add(grants.len() as u64, Relaxed);
-        self.counters.record_load(started.elapsed());
-        match loaded {
-            Ok(loaded) => self.store_loaded(grants, loaded, started).await,
-            Err(error) => self.fail(grants, error).await,
-        }
-    }
-
-    /// Stores loaded values in the cache, and returns them to all waiting callers.
-    async fn store_loaded(&self, grants: Vec<GrantedLoad<V>>, loaded: Vec<Loaded<V>>, started: Instant) {
-        let mut pipeline = self.client.pipeline();
-        let mut pending = Vec::with_capacity(grants.len());
-        for (grant, loaded) in grants.into_iter().zip(loaded) {
-            let token = match grant.permission {
-                StorePermission::Lease(token) => Some(token),
-                StorePermission::Always => None,
-                StorePermission::Never => {
-                    grant.flight.finish(Ok(loaded.value));
-                    continue;
+    async fn next_step(&self, flight: &Flight<V>) -> NextStep {
+        let cache = &self.cache;
+        let Some(server) = cache.server.as_ref().filter(|server| server.check(&flight.key).is_ok()) else {
+            return self.next_step_without_server(flight);
+        };
+        // A cached value that cannot be decoded is replaced, as if it were about to expire.
+        for reason in [self.reason, LoadReason::Refresh] {
+            if !server.has_leases.load(Relaxed) {
+                return NextStep::Load(Destination::Unleased(Arc::clone(server)));
+            }
+            let sent_at = Instant::now();
+            let serve = |bytes, is_stale| {
+                let value = cache.settings.decode(bytes)?;
+                cache.counters.stale.fetch_add(u64::from(is_stale && reason == LoadReason::Miss), Relaxed);
+                flight.publish(Ok(value), Audience::AskedBy(sent_at));
+                Some(NextStep::Done)
+            };
+            let step = match server.request_lease(&flight.key, reason, cache.settings.timeout).await {
+                Ok(LeaseReply::Hit(bytes)) => serve(bytes, false),
+                Ok(LeaseReply::Negative) => serve(Bytes::copy_from_slice(&cache.settings.absent_value), false),
+                Ok(LeaseReply::Stale(bytes)) => serve(bytes, true),
+                Ok(LeaseReply::Granted(lease, stale)) => {
+                    // Later callers ask the server, which knows whether the stale value has been removed.
+                    stale.and_then(|bytes| serve(bytes, true));
+                    Some(NextStep::Load(Destination::Leased(Arc::clone(server), lease)))
+                }
+                Ok(LeaseReply::Wait) => Some(NextStep::Wait),
+                Ok(LeaseReply::Miss) => {
+                    // This is also how a primary answers that has become a replica.
+                    server.client().request_refresh();
+                    break;
+                }
+                Err(error) if is_unknown_command(&error) => {
+                    server.has_leases.store(false, Relaxed);
+                    None
+                }
+                Err(error) => {
+                    cache.report("CACHE.GET", sent_at, &error);
+                    Some(self.next_step_without_server(flight))
                 }
             };
-            match self.write_command(grant.flight.key(), &loaded, token) {
-                Ok(command) => {
-                    pipeline = pipeline.then(command);
-                    pending.push((grant.flight, loaded.value));
+            if let Some(step) = step {
+                return step;
+            }
+        }
+        NextStep::Load(Destination::Nowhere)
+    }
+
+    fn next_step_without_server(&self, flight: &Flight<V>) -> NextStep {
+        let cache = &self.cache;
+        let Some(outage) = cache.local_scope(&flight.key) else { return NextStep::Load(Destination::Nowhere) };
+        let found = cache.local.get(&flight.key, outage).filter(|_| self.reason == LoadReason::Miss);
+        match found.and_then(|(bytes, ttl)| Some((cache.settings.decode(bytes)?, ttl))) {
+            Some((Some(value), Duration::ZERO)) => {
+                cache.counters.stale.fetch_add(1, Relaxed);
+                flight.share_stale(value);
+            }
+            Some((value, _)) => {
+                flight.publish(Ok(value), Audience::All);
+                return NextStep::Done;
+            }
+            None if self.reason == LoadReason::Refresh && outage.is_some() => return NextStep::Done,
+            None => {}
+        }
+        NextStep::Load(Destination::Local(outage))
+    }
+
+    async fn load<E: Send + Sync + 'static>(
+        &self,
+        loads: Vec<(usize, Destination)>,
+        loading: impl Future<Output = Result<Vec<Loaded<V>>, E>>,
+    ) {
+        let counters = &self.cache.counters;
+        counters.refreshes.fetch_add(u64::from(self.reason == LoadReason::Refresh), Relaxed);
+        let started = Instant::now();
+        let values = trace::load(loads.len(), loading).await;
+        counters.loads.fetch_add(loads.len() as u64, Relaxed);
+        counters.record_load(started.elapsed());
+        match values {
+            Ok(values) => {
+                let finish = |((index, to), loaded)| self.finish(index, to, loaded, started);
+                let stores = loads.into_iter().zip(values).map(finish).collect();
+                join_in_batches(stores).await;
+            }
+            Err(error) => {
+                counters.failures.fetch_add(loads.len() as u64, Relaxed);
+                let error: AnyError = Arc::new(error);
+                let failures = loads.into_iter().map(|(index, to)| self.fail(index, to, &error)).collect();
+                join_in_batches(failures).await;
+            }
+        }
+    }
+
+    /// Stores a value and publishes it. Unless it is stored, it is only known to be as new as the start of its load.
+    async fn finish(&self, index: usize, destination: Destination, loaded: Loaded<V>, started: Instant) {
+        let flight = &self.flights[index];
+        let sent_at = Instant::now();
+        let stored = self.store(flight, destination, self.cache.settings.encode(&loaded)).await;
+        match &stored {
+            Err(error) if error.code() == Some("NOLEASE") => _ = self.cache.counters.refused.fetch_add(1, Relaxed),
+            Err(error) => self.cache.report("CACHE.FILL", sent_at, error),
+            Ok(_) => self.cache.forget_near(&flight.key),
+        }
+        flight.publish(Ok(loaded.value), stored.ok().flatten().unwrap_or(Audience::AskedBy(started)));
+    }
+
+    /// Returns who may have the value, if it was stored.
+    async fn store(
+        &self,
+        flight: &Flight<V>,
+        destination: Destination,
+        entry: Result<EncodedEntry, Error>,
+    ) -> Result<Option<Audience>, Error> {
+        let Flight { key, .. } = flight;
+        match destination {
+            Destination::Leased(server, lease) => {
+                let sent_at = Instant::now();
+                let filled = async { server.try_run([entry?.fill(key, lease.token)]).await }.await;
+                match &filled {
+                    // Other processes would be refused too. After a few failures they no longer wait for each other.
+                    Err(error) if error.code() != Some("NOLEASE") => drop(fail_lease(&server, key, lease).await),
+                    _ => lease.mark_ended(),
                 }
-                // Without this error, it would go unnoticed that nothing is ever cached.
-                Err(error) => grant.flight.finish(Err(failed(error))),
+                filled.map(|_| Some(Audience::AskedBy(sent_at)))
             }
-        }
-        for ((flight, value), reply) in pending.into_iter().zip(pipeline.run_each().await) {
-            self.invalidate(flight.key());
-            if matches!(&reply, Err(Error::Refused(error_reply)) if error_reply.code() == "NOLEASE") {
-                self.counters.refused.fetch_add(1, Relaxed);
-                flight.finish_outdated(Ok(value), started);
-            } else {
-                flight.finish(Ok(value));
+            Destination::Unleased(server) => {
+                let _before_updates = self.cache.unleased_fills.read().await;
+                if flight.if_attached(|| ()).is_some() {
+                    server.try_run([entry?.plain_set(key)]).await?;
+                }
+                Ok(Some(Audience::All))
             }
+            Destination::Local(outage) if self.cache.local_scope(key) == Some(outage) => {
+                let entry = entry?;
+                flight.if_attached(|| self.cache.local.insert(key.clone(), entry, outage));
+                Ok(Some(Audience::All))
+            }
+            Destination::Local(_) | Destination::Nowhere => Ok(None),
         }
     }
 
-    /// Releases the leases and reports the error to all waiting callers. If the key's rule permits it, they get the
-    /// stale value instead.
-    async fn fail(&self, grants: Vec<GrantedLoad<V>>, error: LoadError) {
-        self.counters.failures.fetch_add(grants.len() as u64, Relaxed);
-        let mut pipeline = self.client.pipeline();
-        for GrantedLoad { flight, permission, .. } in &grants {
-            if let StorePermission::Lease(token) = permission {
-                pipeline = pipeline.then(cmd("CACHE.FAIL").key(flight.key()).arg((*token, "GET")));
+    /// Publishes a loader's error, or the stale value if the key's rule permits that.
+    async fn fail(&self, index: usize, destination: Destination, error: &AnyError) {
+        let flight = &self.flights[index];
+        let sent_at = Instant::now();
+        let stale = match destination {
+            Destination::Leased(server, lease) => fail_lease(&server, &flight.key, lease).await,
+            _ => None,
+        };
+        match stale.and_then(|bytes| self.cache.settings.decode(bytes)) {
+            _ if flight.has_result() => {}
+            Some(value) => {
+                self.cache.counters.stale.fetch_add(1, Relaxed);
+                flight.publish(Ok(value), Audience::AskedBy(sent_at));
             }
-        }
-        let mut replies = pipeline.run_each().await.into_iter();
-        for GrantedLoad { flight, permission, .. } in grants {
-            let reply = if matches!(permission, StorePermission::Lease(_)) { replies.next() } else { None };
-            let stale_value = reply
-                .and_then(|reply| Option::from_reply(reply.ok()?).ok()?)
-                .and_then(|stale_value| self.decode(stale_value));
-            self.counters.stale.fetch_add(u64::from(stale_value.is_some()), Relaxed);
-            flight.finish(stale_value.map_or_else(|| Err(error.clone()), Ok));
+            None => flight.publish(Err(Arc::clone(error)), Audience::All),
         }
     }
+}
 
-    /// Stores a value without a lease.
-    pub(super) async fn put(&self, key: &Bytes, value: &Loaded<V>) -> Result<(), Error> {
-        let client = self.update_client();
-        let mut done = client.run(self.write_command(key, value, None)?).await;
-        if self.has_leases.load(Relaxed) && matches!(&done, Err(error) if is_unknown_command(error)) {
-            self.has_leases.store(false, Relaxed);
-            done = client.run(self.write_command(key, value, None)?).await;
-        }
-        self.invalidate(key);
-        done
-    }
-
-    /// The command that stores a value, with a lease if there is one.
-    fn write_command(&self, key: &Bytes, loaded: &Loaded<V>, token: Option<u64>) -> Result<Cmd, Error> {
-        let (settings, is_larder) = (&self.settings, self.has_leases.load(Relaxed));
-        let command = match token {
-            Some(token) => cmd("CACHE.FILL").key(key).arg(token),
-            None if is_larder => cmd("CACHE.SET").key(key),
-            None => cmd("SET").key(key),
-        };
-        let len = command.len();
-        let (command, default_ttl) = match &loaded.value {
-            Some(value) => (command.arg(value), settings.ttl),
-            None => (command.arg(&*settings.absent_value), settings.absent_ttl),
-        };
-        if command.len() != len + 1 {
-            return Err(Error::Unsendable("a cached value must be a single argument: wrap it in Json"));
-        }
-        let ttl = loaded.ttl.unwrap_or(default_ttl).mul_f64(1.0 - settings.jitter * random_fraction());
-        let command = command.arg(("PX", ttl.as_millis().max(1) as u64));
-        if !is_larder {
-            return Ok(command);
-        }
-        let stale_ms = settings.stale.as_millis() as u64;
-        let command = match &loaded.value {
-            None => command.arg("NEGATIVE"),
-            Some(_) => command.arg((stale_ms > 0).then_some(("STALE", stale_ms))),
-        };
-        Ok(command.arg((!loaded.tags.is_empty()).then_some(("TAGS", loaded.tags.len(), &loaded.tags))))
-    }
+/// Ends a lease without a value. Returns the stale one, if it may be served.
+async fn fail_lease(server: &CacheServer, key: &Bytes, lease: Lease) -> Option<Bytes> {
+    let [reply] = server.try_run([cmd("CACHE.FAIL").key(key).arg((lease.token, "GET"))]).await.ok()?.replies;
+    lease.mark_ended();
+    Option::from_reply(reply).ok()?
 }

@@ -69,6 +69,23 @@ pub enum LoadError {
     Lost,
 }
 
+impl LoadError {
+    pub(super) fn failed(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
+        Self::Failed(error.into().into())
+    }
+
+    /// The loader's error, if it has this type.
+    ///
+    /// ```
+    /// # fn example(error: larder_client::LoadError) {
+    /// let kind = error.downcast_ref::<std::io::Error>().map(std::io::Error::kind);
+    /// # }
+    /// ```
+    pub fn downcast_ref<E: Error + 'static>(&self) -> Option<&E> {
+        self.source()?.downcast_ref()
+    }
+}
+
 impl fmt::Display for LoadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,21 +1,24 @@
-//! A near cache: copies of values in this process, which the server invalidates. The only module that uses moka.
+//! A near cache: copies of values in this process, which the server invalidates.
 //!
 //! The connections that read values have `CLIENT TRACKING` enabled, so the server sends an invalidation for each
-//! change. After a connection is lost, all entries are dropped. A connection that fails silently would keep outdated
-//! entries alive. Therefore entries are valid only if all connections have replied recently, which limits their age.
+//! change. A lost connection ends the entries from its node. One that fails silently would keep outdated entries alive.
+//! Therefore an entry is valid only if all connections to its node have replied recently, which limits its age.
 
 use super::clock::{LAG_MS_MAX, now_ms};
 use super::key_versions::{KeyVersion, KeyVersions};
 use super::read::CachedValue;
 use crate::client_inner::ClientInner;
+use crate::command::cmd;
 use crate::io;
+use crate::node::NodeConnections;
+use crate::node_health::NodeHealth;
 use crate::options::Watch;
+use crate::pipeline::join_all;
 use crate::resp::Reply;
 use foldhash::fast::RandomState;
 use moka::sync::Cache;
 use std::hash::BuildHasher;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
@@ -27,8 +30,6 @@ pub(super) struct NearCache<V> {
     hasher: RandomState,
     prefix: Box<[u8]>,
     versions: KeyVersions,
-    /// Until when all invalidations are known to have arrived, in terms of [`now_ms`].
-    valid_until: AtomicU64,
 }
 
 struct NearEntry<V> {
@@ -38,8 +39,28 @@ struct NearEntry<V> {
     /// In terms of [`now_ms`].
     until_ms: Option<u64>,
     version: KeyVersion,
+    source: Source,
     /// The approximate size, including the key.
     bytes: u32,
+}
+
+/// The node that has sent a value, and will send its invalidation.
+pub(super) struct Source {
+    health: Arc<NodeHealth>,
+    closed_connections: u32,
+}
+
+impl Source {
+    /// Must be called before the request is sent.
+    pub(super) fn of(health: Arc<NodeHealth>) -> Self {
+        Self { closed_connections: health.closed_connections.load(Acquire), health }
+    }
+
+    #[inline]
+    fn is_trusted(&self, now_ms: u64) -> bool {
+        now_ms < self.health.trusted_until_ms.load(Acquire)
+            && self.closed_connections == self.health.closed_connections.load(Acquire)
+    }
 }
 
 /// A recently used entry. Only `entries` owns it.
@@ -69,15 +90,15 @@ impl<V: Clone + Send + Sync + 'static> NearCache<V> {
             hasher,
             prefix: prefix.into(),
             versions: KeyVersions::new(),
-            valid_until: AtomicU64::new(0),
         }
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<CachedValue<V>> {
         let (hash, now) = (self.hasher.hash_one(key), now_ms());
-        let (version, is_synced) = (self.versions.of(hash), now < self.valid_until.load(Relaxed));
         let is_valid = |entry: &NearEntry<V>| {
-            is_synced && entry.version == version && entry.until_ms.is_none_or(|until| now < until)
+            entry.source.is_trusted(now)
+                && entry.version == self.versions.of(hash)
+                && entry.until_ms.is_none_or(|until| now < until)
         };
         let entry = self.find(key, hash, is_valid)?;
         Some(CachedValue { value: entry.value.clone(), ttl_ms: entry.until_ms.map(|until| until - now) })
@@ -108,10 +129,19 @@ impl<V: Clone + Send + Sync + 'static> NearCache<V> {
     }
 
     /// Stores a reply of the server. `len` is the encoded length of the value.
-    pub(super) fn insert(&self, key: &[u8], value: Option<V>, until_ms: Option<u64>, version: KeyVersion, len: usize) {
+    pub(super) fn insert(
+        &self,
+        key: &[u8],
+        value: Option<V>,
+        until_ms: Option<u64>,
+        version: KeyVersion,
+        source: Source,
+        len: usize,
+    ) {
         if version == self.version(key) {
             let bytes = u32::try_from(2 * key.len() + len + OVERHEAD_BYTES).unwrap_or(u32::MAX);
-            self.entries.insert(key.into(), Arc::new(NearEntry { key: key.into(), value, until_ms, version, bytes }));
+            self.entries
+                .insert(key.into(), Arc::new(NearEntry { key: key.into(), value, until_ms, version, source, bytes }));
         }
     }
 
@@ -130,17 +160,26 @@ impl<V: Clone + Send + Sync + 'static> NearCache<V> {
         self.entries.run_pending_tasks();
         (self.entries.entry_count(), self.entries.weighted_size())
     }
+}
 
-    /// Checks periodically that all connections still work.
-    pub(super) async fn check_connections(self: Arc<Self>, client: Arc<ClientInner>, age_max: Duration) {
-        loop {
-            let (requested_at, requested_at_ms) = (Instant::now(), now_ms());
-            // The reply arrives after all earlier invalidations.
-            if client.ping_all(requested_at + age_max).await {
-                self.valid_until.store(requested_at_ms + age_max.as_millis() as u64 - LAG_MS_MAX, Relaxed);
-            }
-            io::sleep_until(requested_at + age_max / 4).await;
+/// Checks periodically that the connections to each node still work.
+pub(super) async fn check_nodes(client: Arc<ClientInner>, age_max: Duration) {
+    loop {
+        for (_, node) in client.map().nodes() {
+            client.dialer.spawn(check_node(Arc::clone(node), age_max));
         }
+        // A node that is new in the map waits for the next check.
+        io::sleep_until(Instant::now() + (age_max / 4).min(Duration::from_secs(1))).await;
+    }
+}
+
+async fn check_node(node: Arc<NodeConnections>, age_max: Duration) {
+    let until_ms = now_ms() + age_max.as_millis() as u64 - LAG_MS_MAX;
+    let ping = cmd("PING");
+    let calls = node.open_queues().map(|queue| queue.call(ping.wire(), 1, Instant::now() + age_max)).collect();
+    // A reply arrives after all earlier invalidations.
+    if join_all(calls).await.iter().all(Result::is_ok) {
+        node.health.trusted_until_ms.fetch_max(until_ms, Release);
     }
 }
 
@@ -160,7 +199,5 @@ impl<V: Clone + Send + Sync + 'static> Watch for NearCache<V> {
         }
     }
 
-    fn closed(&self, _: u64) {
-        self.invalidate_all();
-    }
+    fn closed(&self, _: u64) {}
 }

@@ -1,47 +1,43 @@
-//! Loads in progress in this process. Callers that want the same key share one load.
+//! Loads in progress in this process. Callers that want the same key share one load, its *flight*.
+//!
+//! A caller must not get a value that was removed before it asked. A change in this process detaches the flight, so later
+//! callers start another. For changes elsewhere, each result says when it was last known to be current. Callers that asked
+//! after that time ask again.
 
-use super::LoadError;
 use crate::io::watch;
 use crate::resp::Bytes;
+use std::any::Any;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-type Outcome<V> = Result<Option<V>, LoadError>;
+/// A loader's error. Callers of one key may have loaders of different types.
+pub(super) type AnyError = Arc<dyn Any + Send + Sync>;
 
-pub(super) struct SingleFlight<V>(Mutex<HashMap<Bytes, watch::Receiver<FlightProgress<V>>>>);
+pub(super) type FlightResult<V> = Result<Option<V>, AnyError>;
 
-/// The progress of a load.
-#[derive(Clone, Debug)]
-enum FlightProgress<V> {
-    Loading,
-    /// There is a stale value, so that no caller has to wait.
-    Stale(V),
-    Done {
-        outcome: Outcome<V>,
-        /// When the load started, if the key changed before it ended. The result is then valid only for callers that
-        /// asked before the start.
-        valid_before: Option<Instant>,
-    },
+pub(super) struct SingleFlight<V>(Mutex<HashMap<Bytes, FlightWaiter<V>>>);
+
+/// The callers that may have a result.
+#[derive(Clone, Copy)]
+pub(super) enum Audience {
+    All,
+    AskedBy(Instant),
 }
 
-/// The role of a caller that wants a key.
-pub(super) enum FlightRole<V> {
-    /// No load was in progress, so this caller has to start it.
-    Leader(Flight<V>, FlightWaiter<V>),
-    Follower(FlightWaiter<V>),
-}
-
-/// The load of a key. After it is dropped, the next caller starts another one.
+/// The load of a key. If it is dropped without a result, one of its waiters starts another.
 pub(super) struct Flight<V> {
-    key: Bytes,
-    progress: watch::Sender<FlightProgress<V>>,
+    pub(super) key: Bytes,
+    result: watch::Sender<Option<(FlightResult<V>, Audience)>>,
     flights: Arc<SingleFlight<V>>,
-    is_unregistered: bool,
 }
 
-/// Waits for the result of a load.
-pub(super) struct FlightWaiter<V>(watch::Receiver<FlightProgress<V>>);
+#[derive(Clone)]
+pub(super) struct FlightWaiter<V> {
+    result: watch::Receiver<Option<(FlightResult<V>, Audience)>>,
+    /// When to give up on a flight that has no timeout of its own.
+    pub(super) overdue_at: Option<Instant>,
+}
 
 impl<V> Default for SingleFlight<V> {
     fn default() -> Self {
@@ -50,73 +46,82 @@ impl<V> Default for SingleFlight<V> {
 }
 
 impl<V> SingleFlight<V> {
-    pub(super) fn join(self: &Arc<Self>, key: &Bytes) -> FlightRole<V> {
+    /// Joins the flight of a key. If it is a new one, the caller gets it and has to lead it.
+    pub(super) fn join(
+        self: &Arc<Self>,
+        key: &Bytes,
+        overdue_at: Option<Instant>,
+    ) -> (FlightWaiter<V>, Option<Flight<V>>)
+    where
+        V: Clone,
+    {
         let mut flights = self.lock();
-        if let Some(progress) = flights.get(key) {
-            return FlightRole::Follower(FlightWaiter(progress.clone()));
+        if let Some(waiter) = flights.get(key).filter(|waiter| waiter.overdue_at.is_none_or(|at| Instant::now() < at)) {
+            return (waiter.clone(), None);
         }
-        let (progress, waiter) = watch::channel(FlightProgress::Loading);
-        // The key may be a slice of a large buffer, and would keep all of it alive.
+        let (result, receiver) = watch::channel(None);
+        let waiter = FlightWaiter { result: receiver, overdue_at };
         flights.insert(key.clone(), waiter.clone());
-        FlightRole::Leader(
-            Flight { key: key.clone(), progress, flights: Arc::clone(self), is_unregistered: false },
-            FlightWaiter(waiter),
-        )
+        (waiter, Some(Flight { key: key.clone(), result, flights: Arc::clone(self) }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Bytes, watch::Receiver<FlightProgress<V>>>> {
+    pub(super) fn detach(&self, key: &Bytes) {
+        self.lock().remove(key);
+    }
+
+    pub(super) fn detach_all(&self) {
+        self.lock().clear();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Bytes, FlightWaiter<V>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl<V> Flight<V> {
-    pub(super) fn key(&self) -> &Bytes {
-        &self.key
+    /// Gives a stale value to all callers, also to those that join later.
+    pub(super) fn share_stale(&self, value: V) {
+        self.result.send_replace(Some((Ok(Some(value)), Audience::All)));
     }
 
-    /// Gives a stale value to all current callers, and to those that join before the load ends.
-    pub(super) fn publish_stale(&self, stale_value: V) {
-        self.progress.send_replace(FlightProgress::Stale(stale_value));
+    /// Gives a result to the waiting callers. A leader that still goes on to load the key may replace it.
+    pub(super) fn publish(&self, result: FlightResult<V>, audience: Audience) {
+        // A caller that sees the result may ask again at once, and must not get the same one.
+        self.detach();
+        self.result.send_replace(Some((result, audience)));
     }
 
-    pub(super) fn finish(mut self, outcome: Outcome<V>) {
-        self.unregister();
-        self.progress.send_replace(FlightProgress::Done { outcome, valid_before: None });
+    pub(super) fn has_result(&self) -> bool {
+        self.result.borrow().is_some()
     }
 
-    /// Like [`Flight::finish`], for a key that changed after the load had started.
-    pub(super) fn finish_outdated(mut self, outcome: Outcome<V>, started: Instant) {
-        self.unregister();
-        self.progress.send_replace(FlightProgress::Done { outcome, valid_before: Some(started) });
+    /// Runs `store` unless this process has changed the key. No change comes in between.
+    pub(super) fn if_attached<R>(&self, store: impl FnOnce() -> R) -> Option<R> {
+        self.lock_if_attached().map(|_flights| store())
     }
 
-    /// Lets the next caller start a new load. This has to happen before the result is published: a caller that sees the
-    /// result may ask again at once, and must not get the same one.
-    fn unregister(&mut self) {
-        if !std::mem::replace(&mut self.is_unregistered, true) {
-            self.flights.lock().remove(&self.key);
-        }
+    fn detach(&self) {
+        self.lock_if_attached().map(|mut flights| flights.remove(&self.key));
+    }
+
+    fn lock_if_attached(&self) -> Option<MutexGuard<'_, HashMap<Bytes, FlightWaiter<V>>>> {
+        let flights = self.flights.lock();
+        flights.get(&self.key)?.result.same_channel(&self.result.subscribe()).then_some(flights)
     }
 }
 
 impl<V> Drop for Flight<V> {
     fn drop(&mut self) {
-        self.unregister();
+        self.detach();
     }
 }
 
 impl<V: Clone> FlightWaiter<V> {
-    /// Waits for the result. Returns `None` if the result may be outdated for a caller with this `requested_at`, which
-    /// then has to ask again.
-    pub(super) async fn outcome(mut self, requested_at: Instant) -> Option<Outcome<V>> {
-        let Ok(progress) = self.0.wait_for(|progress| !matches!(progress, FlightProgress::Loading)).await else {
-            return Some(Err(LoadError::Lost));
-        };
-        match &*progress {
-            FlightProgress::Stale(value) => Some(Ok(Some(value.clone()))),
-            FlightProgress::Done { valid_before: Some(started), .. } if requested_at > *started => None,
-            FlightProgress::Done { outcome, .. } => Some(outcome.clone()),
-            FlightProgress::Loading => None,
+    /// Waits for the result. Returns `None` if there is none for a caller that asked at this time.
+    pub(super) async fn result(mut self, asked_at: Instant) -> Option<FlightResult<V>> {
+        match self.result.wait_for(Option::is_some).await.ok()?.as_ref()? {
+            (_, Audience::AskedBy(time)) if asked_at > *time => None,
+            (result, _) => Some(result.clone()),
         }
     }
 }
@@ -128,30 +133,22 @@ mod tests {
     use std::sync::atomic::AtomicBool;
     use std::sync::atomic::Ordering::Relaxed;
     use std::task::{Context, Poll, Wake, Waker};
+    use std::time::Duration;
 
-    /// The result, without waiting.
-    fn now<T>(future: impl Future<Output = T>) -> Option<T> {
-        match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(done) => Some(done),
-            Poll::Pending => None,
-        }
+    const KEY: Bytes = Bytes::from_static(b"key");
+
+    fn value(waiter: &FlightWaiter<i32>, asked_at: Instant) -> Poll<Option<i32>> {
+        let result = pin!(waiter.clone().result(asked_at)).poll(&mut Context::from_waker(Waker::noop()));
+        result.map(|result| result?.ok()?)
     }
 
-    fn begin(flights: &Arc<SingleFlight<i32>>) -> (Flight<i32>, FlightWaiter<i32>) {
-        match flights.join(&"key".into()) {
-            FlightRole::Leader(flight, waiter) => (flight, waiter),
-            FlightRole::Follower(_) => panic!("no load of the key is running"),
-        }
-    }
-
-    fn join(flights: &Arc<SingleFlight<i32>>) -> FlightWaiter<i32> {
-        match flights.join(&"key".into()) {
-            FlightRole::Leader(..) => panic!("the key is already being loaded"),
-            FlightRole::Follower(waiter) => waiter,
-        }
+    fn begin(flights: &Arc<SingleFlight<i32>>) -> (FlightWaiter<i32>, Flight<i32>) {
+        let (waiter, flight) = flights.join(&KEY, None);
+        (waiter, flight.expect("no load of the key is running"))
     }
 
     /// Asks again as soon as it is woken.
+    #[derive(Default)]
     struct RetryingCaller {
         flights: Arc<SingleFlight<i32>>,
         became_leader: AtomicBool,
@@ -159,62 +156,39 @@ mod tests {
 
     impl Wake for RetryingCaller {
         fn wake(self: Arc<Self>) {
-            self.became_leader.store(matches!(self.flights.join(&"key".into()), FlightRole::Leader(..)), Relaxed);
+            self.became_leader.store(self.flights.join(&KEY, None).1.is_some(), Relaxed);
         }
     }
 
     #[test]
     fn a_caller_that_saw_the_result_can_start_another_load() {
-        let caller = Arc::new(RetryingCaller { flights: Arc::default(), became_leader: AtomicBool::new(false) });
-        let (flight, waiter) = begin(&caller.flights);
-        let mut outcome = pin!(waiter.outcome(Instant::now()));
-        let waker = Waker::from(Arc::clone(&caller));
-        assert!(outcome.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-        flight.finish(Err(LoadError::TimedOut));
-        assert!(caller.became_leader.load(Relaxed), "it joined the load that had failed");
-        drop(begin(&caller.flights));
+        let caller = Arc::new(RetryingCaller::default());
+        let (waiter, flight) = begin(&caller.flights);
+        let mut result = pin!(waiter.result(Instant::now()));
+        assert!(result.as_mut().poll(&mut Context::from_waker(&Arc::clone(&caller).into())).is_pending());
+        flight.publish(Ok(None), Audience::All);
+        assert!(caller.became_leader.load(Relaxed));
     }
 
     #[test]
-    fn all_callers_share_one_load() {
-        let flights = Arc::default();
-        let (flight, first) = begin(&flights);
-        let (second, third) = (join(&flights), join(&flights));
-        let at = Instant::now();
-        assert!(now(third.outcome(at)).is_none(), "it is being loaded");
-        flight.finish(Ok(Some(7)));
-        for waiter in [first, second] {
-            assert!(matches!(now(waiter.outcome(at)), Some(Some(Ok(Some(7))))));
-        }
-        // The next caller starts a new load.
-        drop(begin(&flights));
+    fn a_result_is_only_for_callers_that_asked_while_it_was_current() {
+        let (waiter, flight) = begin(&Arc::default());
+        let now = Instant::now();
+        assert_eq!(value(&waiter, now), Poll::Pending);
+        flight.publish(Ok(Some(7)), Audience::AskedBy(now));
+        assert_eq!(value(&waiter, now), Poll::Ready(Some(7)));
+        assert_eq!(value(&waiter, now + Duration::from_nanos(1)), Poll::Ready(None));
     }
 
     #[test]
-    fn no_caller_waits_if_there_is_a_stale_value() {
+    fn a_detached_flight_stores_nothing_and_leaves_its_successor_alone() {
         let flights = Arc::default();
-        let (flight, first) = begin(&flights);
-        flight.publish_stale(1);
-        assert!(matches!(now(first.outcome(Instant::now())), Some(Some(Ok(Some(1))))));
-        assert!(matches!(now(join(&flights).outcome(Instant::now())), Some(Some(Ok(Some(1))))));
-    }
-
-    #[test]
-    fn an_outdated_result_is_only_for_earlier_callers() {
-        let flights = Arc::default();
-        let before = Instant::now();
-        let (flight, first) = begin(&flights);
-        let (late, started) = (join(&flights), before + std::time::Duration::from_secs(1));
-        flight.finish_outdated(Ok(None), started);
-        assert!(matches!(now(first.outcome(before)), Some(Some(Ok(None)))));
-        assert!(matches!(now(late.outcome(started + std::time::Duration::from_secs(1))), Some(None)));
-    }
-
-    #[test]
-    fn callers_of_an_aborted_load_get_an_error() {
-        let flights = Arc::default();
-        let (flight, waiter) = begin(&flights);
-        drop(flight);
-        assert!(matches!(now(waiter.outcome(Instant::now())), Some(Some(Err(LoadError::Lost)))));
+        let (waiter, old) = begin(&flights);
+        flights.detach(&KEY);
+        let (_, new) = begin(&flights);
+        assert_eq!(old.if_attached(|| ()), None);
+        drop(old);
+        assert_eq!(value(&waiter, Instant::now()), Poll::Ready(None));
+        assert_eq!(new.if_attached(|| ()), Some(()));
     }
 }

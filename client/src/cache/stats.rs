@@ -32,6 +32,10 @@ pub struct CacheStats {
     pub refreshes: u64,
     /// Loaded values that were not stored because the key had changed in the meantime.
     pub refused: u64,
+    /// Reads and fills that failed, or were skipped in an outage. [`Meter`](crate::Meter) receives their errors.
+    pub server_errors: u64,
+    /// Hits on values that this process has kept during an outage.
+    pub fallback_hits: u64,
     /// The average duration of a load, weighted towards recent ones.
     pub load_time: Duration,
     /// The number of entries in the near cache.
@@ -50,6 +54,8 @@ pub(super) struct CacheCounters {
     pub(super) failures: AtomicU64,
     pub(super) refreshes: AtomicU64,
     pub(super) refused: AtomicU64,
+    pub(super) server_errors: AtomicU64,
+    pub(super) fallback_hits: AtomicU64,
     load_micros: AtomicU64,
 }
 
@@ -81,6 +87,8 @@ impl CacheCounters {
             failures: of(&self.failures),
             refreshes: of(&self.refreshes),
             refused: of(&self.refused),
+            server_errors: of(&self.server_errors),
+            fallback_hits: of(&self.fallback_hits),
             load_time: Duration::from_micros(self.load_us()),
             ..CacheStats::default()
         }

@@ -4,11 +4,12 @@ use super::deadline_timer::with_request_timeouts;
 use super::driver::drive;
 use super::raw_connection::{Dialer, RawConnection};
 use crate::error::Error;
+use crate::node_health::NodeHealth;
 use crate::options::Address;
 use crate::request_queue::{QueueLimits, RequestQueue};
 use crate::resp::Reply;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
@@ -50,6 +51,7 @@ impl ManagedConnection {
         address: Address,
         connection: Option<RawConnection>,
         listener: Arc<dyn ConnectionListener>,
+        health: Arc<NodeHealth>,
     ) -> Self {
         const UNSENT_BYTES_MAX: usize = 16 * 1024 * 1024;
         let limits = QueueLimits { requests_max: dialer.options.in_flight_max, unsent_bytes_max: UNSENT_BYTES_MAX };
@@ -60,7 +62,8 @@ impl ManagedConnection {
             round_trip_micros: AtomicU64::new(u64::MAX),
         });
         let runtime = dialer.runtime.clone();
-        let task = ConnectionTask { queue: Arc::clone(&queue), state: Arc::clone(&state), dialer, address, listener };
+        let task =
+            ConnectionTask { queue: Arc::clone(&queue), state: Arc::clone(&state), dialer, address, listener, health };
         runtime.spawn(task.run(connection));
         Self { queue, state }
     }
@@ -94,13 +97,14 @@ struct ConnectionTask {
     dialer: Dialer,
     address: Address,
     listener: Arc<dyn ConnectionListener>,
+    health: Arc<NodeHealth>,
 }
 
 impl ConnectionTask {
     /// Connects, serves requests, and reconnects. The pause between failed attempts grows.
     async fn run(self, mut connection: Option<RawConnection>) {
         const BACKOFF_MIN: Duration = Duration::from_millis(10);
-        const BACKOFF_MAX: Duration = Duration::from_secs(1);
+        const BACKOFF_MAX: Duration = Duration::from_millis(250);
         let mut backoff = Duration::ZERO;
         while !self.queue.is_finished() {
             let connected = match connection.take() {
@@ -139,6 +143,7 @@ impl ConnectionTask {
         self.state.is_connected.store(true, Relaxed);
         let mut push = |push| self.listener.pushed(number, push);
         let end = drive(&self.queue, connection, self.dialer.options.timeout, &mut push).await;
+        self.health.closed_connections.fetch_add(1, Release);
         self.state.is_connected.store(false, Relaxed);
         self.listener.closed(number);
         if let Err(error) = end {

@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 pub(crate) struct Dialer {
     pub(crate) options: Arc<Options>,
     /// The runtime on which the client was created. All its tasks run there.
-    pub(super) runtime: Handle,
+    pub(crate) runtime: Handle,
     pub(crate) threads: Arc<ThreadConnections>,
     #[cfg(feature = "tls")]
     tls: Option<super::tls::Tls>,

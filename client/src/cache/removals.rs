@@ -1,0 +1,127 @@
+//! Removals that the server has not confirmed. They are repeated when it is back, since it may still have the old values.
+
+use super::breaker::is_outage;
+use super::server::{CacheServer, join_in_batches};
+use crate::command::{Cmd, cmd};
+use crate::error::Error;
+use crate::io;
+use crate::resp::Bytes;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+/// Further removals are not repeated. Their callers have got an error, like all others.
+const PENDING_MAX: usize = 100_000;
+
+/// How often a removal may fail while its nodes seem to be up. Each attempt may remove new values from some of them.
+const ATTEMPTS_MAX: u32 = 10;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What a change makes outdated.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Removal {
+    Key(Bytes),
+    Tags(Vec<Vec<u8>>),
+    Prefix(Box<[u8]>),
+}
+
+impl Removal {
+    pub(super) fn command(&self) -> Cmd {
+        // A removal may run twice.
+        match self {
+            Self::Key(key) => cmd("UNLINK").key(key).read_only(true),
+            Self::Tags(tags) => cmd("CACHE.INVALIDATE").arg(tags).read_only(true),
+            Self::Prefix(prefix) => cmd("CACHE.CLEAR").arg(prefix).read_only(true),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct PendingRemovals(Mutex<RemovalQueue>);
+
+#[derive(Default)]
+struct RemovalQueue {
+    failures: HashMap<Removal, FailedRemoval>,
+    has_task: bool,
+}
+
+struct FailedRemoval {
+    at: Instant,
+    cause: Error,
+    attempts: u32,
+}
+
+impl PendingRemovals {
+    fn lock(&self) -> MutexGuard<'_, RemovalQueue> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fails if the server may still have a removed value of this key.
+    pub(super) fn check(&self, key: &[u8]) -> Result<(), Error> {
+        let failures = &self.lock().failures;
+        let failure = if failures.is_empty() { None } else { failures.get(&Removal::Key(key.to_vec().into())) };
+        failure.map_or(Ok(()), |failure| Err(failure.cause.clone()))
+    }
+
+    /// The server has confirmed an update that was sent at this time.
+    pub(super) fn confirm(&self, removal: &Removal, sent_at: Instant) {
+        let failures = &mut self.lock().failures;
+        if failures.get(removal).is_some_and(|failure| failure.at <= sent_at) {
+            failures.remove(removal);
+        }
+    }
+}
+
+impl CacheServer {
+    /// Repeats a removal in the background, if its error may pass.
+    pub(super) fn repeat_later(self: &Arc<Self>, removal: Removal, cause: &Error) {
+        // After a `set` on a full node, the old value is still there.
+        let may_pass = is_outage(cause) || matches!(cause.code(), Some("READONLY" | "TRYAGAIN" | "OOM"));
+        let mut queue = self.pending_removals.lock();
+        if may_pass && queue.failures.len() < PENDING_MAX {
+            queue.failures.insert(removal, FailedRemoval { at: Instant::now(), cause: cause.clone(), attempts: 0 });
+            if !std::mem::replace(&mut queue.has_task, true) {
+                self.client().dialer.spawn(repeat_all(Arc::downgrade(self)));
+            }
+        }
+    }
+
+    fn is_ready_for(&self, removal: &Removal) -> bool {
+        match removal {
+            Removal::Key(key) => self.breakers.outage(key).is_none(),
+            _ => self.client().map().primaries().all(|(_, node)| node.is_up()),
+        }
+    }
+
+    async fn repeat(&self, removal: Removal) {
+        let sent_at = Instant::now();
+        let count_attempt = |failure: &mut FailedRemoval| {
+            failure.attempts += 1;
+            failure.attempts
+        };
+        let Some(attempts) = self.pending_removals.lock().failures.get_mut(&removal).map(count_attempt) else { return };
+        if self.run_in_background(removal.command()).await.is_ok() || attempts >= ATTEMPTS_MAX {
+            self.pending_removals.confirm(&removal, sent_at);
+        }
+    }
+}
+
+async fn repeat_all(server: Weak<CacheServer>) {
+    while let Some(server) = server.upgrade() {
+        let started = Instant::now();
+        let mut removals: Vec<Removal> = {
+            let mut queue = server.pending_removals.lock();
+            if queue.failures.is_empty() {
+                return *queue = RemovalQueue::default();
+            }
+            queue.failures.keys().cloned().collect()
+        };
+        removals.retain(|removal| server.is_ready_for(removal));
+        // Looking through a long queue takes at most a twentieth of the time.
+        let pause = RETRY_INTERVAL.max(started.elapsed() * 20);
+        let attempts = removals.into_iter().map(|removal| server.repeat(removal)).collect();
+        join_in_batches(attempts).await;
+        io::sleep_until(Instant::now() + pause).await;
+    }
+}

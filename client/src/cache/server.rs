@@ -1,0 +1,143 @@
+//! The requests of a cache to its server or cluster. Each is for one key; concurrent ones are pipelined.
+
+use super::breaker::{Breakers, is_outage};
+use super::near::Source;
+use super::removals::PendingRemovals;
+use super::sync_connections::SyncConnections;
+use crate::client::{Client, check_reply, is_error_reply};
+use crate::client_inner::{ClientInner, EncodedRequest};
+use crate::command::Cmd;
+use crate::error::Error;
+use crate::request_queue::Frames;
+use crate::resp::{Reply, decode};
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+pub(super) struct CacheServer {
+    pub(super) breakers: Breakers,
+    pub(super) pending_removals: PendingRemovals,
+    pub(super) sync_connections: SyncConnections,
+    /// Cleared when the server refuses `CACHE.GET` or `CACHE.RENEW`. After an outage it may be another server.
+    pub(super) has_leases: AtomicBool,
+    pub(super) has_renewals: AtomicBool,
+}
+
+/// The replies to some commands.
+pub(super) struct Replies<const N: usize> {
+    pub(super) replies: [Reply; N],
+    /// The node that has sent them, unless the request was retried or redirected.
+    pub(super) source: Option<Source>,
+}
+
+impl CacheServer {
+    /// `reader` differs from `client` with a near cache, whose invalidations come over the connections that read the keys.
+    pub(super) fn new(client: Client, reader: Client, timeout: Duration) -> Self {
+        Self {
+            breakers: Breakers::new(reader.inner, timeout),
+            pending_removals: PendingRemovals::default(),
+            sync_connections: SyncConnections::new(client),
+            has_leases: AtomicBool::new(true),
+            has_renewals: AtomicBool::new(true),
+        }
+    }
+
+    pub(super) fn client(&self) -> &Arc<ClientInner> {
+        &self.breakers.client
+    }
+
+    /// Fails if the cache has to do without the server for this key.
+    pub(super) fn check(&self, key: &[u8]) -> Result<(), Error> {
+        let Some(outage) = self.breakers.outage(key) else { return self.pending_removals.check(key) };
+        self.has_leases.store(true, Relaxed);
+        self.has_renewals.store(true, Relaxed);
+        Err(outage.cause)
+    }
+
+    /// Runs commands that the caller can do without: briefly, and not at all during an outage.
+    pub(super) async fn try_run<const N: usize>(&self, commands: [Cmd; N]) -> Result<Replies<N>, Error> {
+        commands[0].first_key().map_or(Ok(()), |key| self.check(key))?;
+        self.run_until(commands, Instant::now() + self.breakers.timeout, false).await
+    }
+
+    /// Runs a command that nobody waits for, whatever the breaker says.
+    pub(super) async fn run_in_background(&self, command: Cmd) -> Result<Reply, Error> {
+        let timeout = self.client().dialer.options.timeout.max(self.breakers.timeout);
+        let [reply] = self.run_until([command], Instant::now() + timeout, false).await?.replies;
+        Ok(reply)
+    }
+
+    /// Runs a command that has no fallback. The client's timeout counts from the start of an outage, so updates outlast a
+    /// short one and fail at once in a long one.
+    pub(super) async fn update(&self, command: Cmd) -> Result<Reply, Error> {
+        let timeout = self.client().dialer.options.timeout;
+        let outage = self.breakers.route(command.first_key()).health.outage().clone();
+        let since = match outage {
+            Some(outage) if outage.silent_since.elapsed() >= timeout => return Err(outage.cause),
+            Some(outage) => outage.silent_since,
+            None => Instant::now(),
+        };
+        let [reply] = self.run_until([command], since + timeout, true).await?.replies;
+        Ok(reply)
+    }
+
+    async fn run_until<const N: usize>(
+        &self,
+        commands: [Cmd; N],
+        deadline: Instant,
+        awaits_reconnect: bool,
+    ) -> Result<Replies<N>, Error> {
+        commands.iter().try_for_each(Cmd::check)?;
+        let wire = match &commands[..] {
+            [command] => Cow::Borrowed(command.wire()),
+            _ => Cow::Owned(commands.each_ref().map(Cmd::wire).concat()),
+        };
+        let request = EncodedRequest { wire: &wire, replies: N as u32, ..EncodedRequest::of(&commands[0], deadline) };
+        let key = commands[0].first_key();
+        let route = self.breakers.route(key);
+        let sent_at = Instant::now();
+        let mut source = Some(Source::of(route.health));
+        let frames = match self.client().attempt(&route.node, request).await {
+            Ok(Frames::Many(frames)) if !frames.iter().any(is_error_reply) => Ok(Frames::Many(frames)),
+            Ok(Frames::One(frame)) if !is_error_reply(&frame) => Ok(Frames::One(frame)),
+            Err(error @ Error::Unreachable { .. }) if !awaits_reconnect => Err(error),
+            first => {
+                source = None;
+                Box::pin(self.client().retry_and_redirect(request, first)).await
+            }
+        };
+        let replies = frames.and_then(decode_all);
+        if let (Err(error), Some(key)) = (&replies, key)
+            && is_outage(error)
+        {
+            self.breakers.open(key, sent_at, error.clone());
+        }
+        Ok(Replies { replies: replies?, source })
+    }
+}
+
+fn decode_all<const N: usize>(frames: Frames) -> Result<[Reply; N], Error> {
+    let mut replies = [const { Reply::Null }; N];
+    for (reply, frame) in replies.iter_mut().zip(frames.into_vec()) {
+        *reply = decode(check_reply(frame)?)?;
+    }
+    Ok(replies)
+}
+
+pub(super) fn is_unknown_command(error: &Error) -> bool {
+    matches!(error, Error::Refused(error_reply) if error_reply.as_bytes().starts_with(b"ERR unknown command"))
+}
+
+/// Runs futures concurrently, in batches that a server answers well within the timeout of each request.
+pub(super) async fn join_in_batches<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    const BATCH_MAX: usize = 512;
+    let mut outputs = Vec::with_capacity(futures.len());
+    let mut futures = futures.into_iter();
+    while futures.len() > 0 {
+        let batch = futures.by_ref().take(BATCH_MAX).map(Box::pin).collect();
+        outputs.extend(crate::pipeline::join_all(batch).await);
+    }
+    outputs
+}

@@ -1,0 +1,76 @@
+//! Changes of cached values. They reach the server, this process's copies, and its loads in progress.
+
+use super::removals::Removal;
+use super::server::{CacheServer, is_unknown_command};
+use super::{CacheInner, Cacheable, Loaded};
+use crate::error::Error;
+use crate::from_reply::FromReply;
+use crate::resp::{Bytes, Reply};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+
+impl<V: Cacheable> CacheInner<V> {
+    /// Removes values. Returns the server's reply, or without a server their number.
+    pub(super) async fn remove<T: FromReply>(&self, removal: Removal) -> Result<T, Error> {
+        T::from_reply(match &self.server {
+            Some(server) => self.update(server, server.update(removal.command()), removal).await?,
+            None => Reply::Int(self.forget(&removal) as i64),
+        })
+    }
+
+    pub(super) async fn set(&self, key: Bytes, value: Loaded<V>) -> Result<(), Error> {
+        let entry = self.settings.encode(&value)?;
+        let removal = Removal::Key(key.clone());
+        let Some(server) = &self.server else {
+            self.forget(&removal);
+            self.local.insert(key, entry, None);
+            return Ok(());
+        };
+        let write = async {
+            if server.has_leases.load(Relaxed) {
+                match server.update(entry.cache_set(&key)).await {
+                    Err(error) if is_unknown_command(&error) => server.has_leases.store(false, Relaxed),
+                    done => return done,
+                }
+            }
+            server.update(entry.plain_set(&key)).await
+        };
+        self.update(server, write, removal).await.map(drop)
+    }
+
+    async fn update(
+        &self,
+        server: &Arc<CacheServer>,
+        request: impl Future<Output = Result<Reply, Error>>,
+        removal: Removal,
+    ) -> Result<Reply, Error> {
+        self.forget(&removal);
+        drop(self.unleased_fills.write().await);
+        let sent_at = Instant::now();
+        let reply = request.await;
+        match &reply {
+            Ok(_) => server.pending_removals.confirm(&removal, sent_at),
+            Err(error) => server.repeat_later(removal.clone(), error),
+        }
+        // The old value may have been read again in the meantime.
+        self.forget(&removal);
+        reply
+    }
+
+    /// Drops what this process knows of some keys. Returns how many had a value in the local store.
+    pub(super) fn forget(&self, removal: &Removal) -> usize {
+        if let Removal::Key(key) = removal {
+            self.flights.detach(key);
+            self.forget_near(key);
+        } else {
+            self.flights.detach_all();
+            self.near.iter().for_each(|near| near.invalidate_all());
+        }
+        self.local.remove(removal)
+    }
+
+    pub(super) fn forget_near(&self, key: &[u8]) {
+        self.near.iter().for_each(|near| near.invalidate(&key[self.prefix.len()..]));
+    }
+}

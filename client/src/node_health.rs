@@ -1,0 +1,32 @@
+//! What the caches of a client know about a node: whether it answers, and whether its invalidations have arrived.
+#![cfg_attr(not(feature = "cache"), allow(dead_code, reason = "only caches record outages"))]
+
+use crate::error::Error;
+use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+#[derive(Debug, Default)]
+pub(crate) struct NodeHealth {
+    outage: Mutex<Option<Outage>>,
+    /// How many connections have closed. Each may have lost invalidations.
+    pub(crate) closed_connections: AtomicU32,
+    /// Until when a near cache may use the node's values, on that cache's clock.
+    pub(crate) trusted_until_ms: AtomicU64,
+}
+
+/// A time in which a node does not answer, or too slowly.
+#[derive(Clone, Debug)]
+pub(crate) struct Outage {
+    /// Tells this outage from others.
+    pub(crate) since: Instant,
+    /// When the node last answered, however slowly.
+    pub(crate) silent_since: Instant,
+    pub(crate) cause: Error,
+}
+
+impl NodeHealth {
+    pub(crate) fn outage(&self) -> MutexGuard<'_, Option<Outage>> {
+        self.outage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
