@@ -30,7 +30,13 @@ impl Tls {
         if let Some(file) = ca {
             roots.add_parsable_certificates(read_certificates(file)?);
         } else {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            let system = rustls_native_certs::load_native_certs();
+            roots.add_parsable_certificates(system.certs);
+            if let Some(error) = system.errors.first().filter(|_| roots.is_empty()) {
+                return Err(config_error(format!(
+                    "cannot read the system's CA certificates: {error}; specify a file with the `ca` option"
+                )));
+            }
         }
         if roots.is_empty() {
             let source = ca.unwrap_or("the system's store");
