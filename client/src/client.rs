@@ -49,7 +49,7 @@ impl Client {
     /// # Errors
     ///
     /// [`Error::Config`] for an invalid URL, [`Error::Unreachable`] if no server answers, [`Error::Refused`] for a
-    /// wrong password.
+    /// wrong password. A [lazy](Options::lazy) client reports the last two in the errors of its requests.
     pub async fn connect(url: &str) -> Result<Self, Error> {
         Self::connect_with(Options::parse(url)?).await
     }

@@ -1,27 +1,27 @@
 //! The state that all clones of a client share: the cluster map, and the logic for redirections and retries.
 
-use crate::cluster_map::{ClusterMap, SlotAssignment, parse_cluster_slots};
+use crate::cluster_map::ClusterMap;
 use crate::command::{Cmd, cmd};
 use crate::connection_events::ConnectionEventHub;
+use crate::discovery::Discovery;
 use crate::error::Error;
-use crate::io::{self, ConnectionListener, Dialer, RawConnection, Task};
+use crate::io::{self, Dialer, RawConnection, Task};
 use crate::node::NodeConnections;
 use crate::options::{Address, Options, Reads};
-use crate::pipeline::join_all;
 use crate::reply_verdict::{self, ReplyVerdict};
 use crate::request_queue::{Frames, RequestQueue};
-use crate::resp::{Bytes, decode};
+use crate::resp::Bytes;
 use crate::slot::Slot;
 use crate::trace;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
 pub(crate) struct ClientInner {
     map: RwLock<ClusterMap<Arc<NodeConnections>>>,
     pub(crate) dialer: Dialer,
-    events: Arc<ConnectionEventHub>,
+    pub(crate) events: Arc<ConnectionEventHub>,
     /// Selects the next replica in turn.
     next_replica: AtomicUsize,
     refresh_task: OnceLock<Task>,
@@ -46,11 +46,16 @@ impl<'a> EncodedRequest<'a> {
 }
 
 impl ClientInner {
-    /// Connects to a server, and discovers its cluster.
+    /// Finds the servers. A lazy client leaves that to its background task.
     pub(crate) async fn connect(options: Options) -> Result<Arc<Self>, Error> {
         let events = Arc::new(ConnectionEventHub::new(options.watch.clone()));
+        let address = match options.servers.as_slice() {
+            [only] if options.is_lazy && options.sentinel.is_none() => only.clone(),
+            _ => Address::UNDISCOVERED,
+        };
         let dialer = Dialer::new(options)?;
-        let map = connect_any(&dialer, &events).await?;
+        let node = NodeConnections::new(address.clone(), dialer.clone(), Arc::clone(&events) as _);
+        let map = ClusterMap::single(address, Arc::new(node));
         let inner = Arc::new(Self {
             map: RwLock::new(map),
             dialer,
@@ -58,9 +63,28 @@ impl ClientInner {
             next_replica: AtomicUsize::new(0),
             refresh_task: OnceLock::new(),
         });
-        let refresh_task = Task::start(refresh_on_demand(Arc::downgrade(&inner), Arc::clone(&inner.events)));
+        let mut discovery = Discovery::new(&inner)?;
+        if inner.dialer.options.is_lazy {
+            inner.request_refresh();
+        } else {
+            discovery.refresh(&inner).await?;
+        }
+        let refresh_task = Task::start(discovery.run(Arc::downgrade(&inner), Arc::clone(&inner.events)));
         let _ = inner.refresh_task.set(refresh_task);
         Ok(inner)
+    }
+
+    /// Waits until a lazy client has found its servers, for callers that need the complete map.
+    pub(crate) async fn wait_for_discovery(&self, deadline: Instant) -> Result<(), Error> {
+        let is_final = |error: &Error| reply_verdict::classify_error(error, true) == ReplyVerdict::Deliver;
+        let mut receiver = self.dialer.discovered.subscribe();
+        let settled = receiver.wait_for(|outcome| match outcome {
+            Some(Err(error)) => is_final(error),
+            other => other.is_some(),
+        });
+        let _ = io::with_deadline(deadline, settled).await;
+        let outcome = receiver.borrow().clone();
+        outcome.unwrap_or(Err(Error::TimedOut { may_have_run: false })).map(drop)
     }
 
     pub(crate) fn map(&self) -> RwLockReadGuard<'_, ClusterMap<Arc<NodeConnections>>> {
@@ -118,7 +142,9 @@ impl ClientInner {
         /// The maximum number of redirections without a pause. Nodes that disagree could redirect a request back and
         /// forth.
         const REDIRECTIONS_MAX: u32 = 4;
-        let (mut backoff, mut redirections) = (BACKOFF_MIN, 0);
+        // The first retry is immediate: for all but the first command of a pipeline, the map is already refreshed.
+        let mut backoff = Duration::ZERO;
+        let mut redirections = 0;
         loop {
             let mut verdict = self.classify(&request, &outcome);
             if matches!(verdict, ReplyVerdict::Moved { .. } | ReplyVerdict::Ask { .. }) {
@@ -128,7 +154,13 @@ impl ClientInner {
                 }
             }
             let next = match verdict {
-                ReplyVerdict::Deliver => return outcome,
+                ReplyVerdict::Deliver => {
+                    if matches!(outcome, Err(Error::TimedOut { .. })) {
+                        // A silent primary may have been replaced.
+                        self.request_refresh();
+                    }
+                    return outcome;
+                }
                 ReplyVerdict::Moved { slot, to } => {
                     self.record_moved(slot, &to);
                     self.attempt(&self.node(&to), request).await
@@ -142,12 +174,15 @@ impl ClientInner {
                     if until >= request.deadline {
                         return outcome;
                     }
-                    io::sleep_until(until).await;
-                    backoff = (backoff * 2).min(BACKOFF_MAX);
+                    if !backoff.is_zero() {
+                        io::sleep_until(until).await;
+                    }
+                    backoff = (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
                     self.attempt(&self.primary(request.slot), request).await
                 }
             };
             if matches!(next, Err(Error::TimedOut { may_have_run: false })) {
+                self.request_refresh();
                 // The earlier error explains more than the timeout.
                 return outcome;
             }
@@ -186,15 +221,6 @@ impl ClientInner {
         Ok(if request.replies == 1 { Frames::One(frames.remove(0)) } else { Frames::Many(frames) })
     }
 
-    /// Whether all nodes reply on all open connections before the deadline.
-    pub(crate) async fn ping_all(&self, deadline: Instant) -> bool {
-        let queues: Vec<Arc<RequestQueue>> =
-            self.map().nodes().flat_map(|(_, node)| node.open_queues().cloned().collect::<Vec<_>>()).collect();
-        let ping = cmd("PING");
-        let calls = queues.iter().map(|queue| queue.call(ping.wire(), 1, deadline));
-        join_all(calls.collect()).await.iter().all(Result::is_ok)
-    }
-
     /// The primary of a slot.
     pub(crate) fn primary(&self, slot: Option<Slot>) -> Arc<NodeConnections> {
         Arc::clone(primary_of(&self.map(), slot))
@@ -202,174 +228,50 @@ impl ClientInner {
 
     /// The node at an address. Adds a new node to the map, so that later requests reuse its connection.
     pub(crate) fn node(&self, address: &Address) -> Arc<NodeConnections> {
+        self.node_with(address, None)
+    }
+
+    /// Like [`ClientInner::node`]. A new node starts with `connection`.
+    pub(crate) fn node_with(&self, address: &Address, mut connection: Option<RawConnection>) -> Arc<NodeConnections> {
         let known = self.map().find(address).map(Arc::clone);
-        known.unwrap_or_else(|| Arc::clone(self.map_mut().add(address, |address| self.new_node(address))))
+        known.unwrap_or_else(|| {
+            Arc::clone(self.map_mut().add(address, |address| self.new_node(address, connection.take())))
+        })
     }
 
     fn map_mut(&self) -> RwLockWriteGuard<'_, ClusterMap<Arc<NodeConnections>>> {
         self.map.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn new_node(&self, address: &Address) -> Arc<NodeConnections> {
-        Arc::new(NodeConnections::new(address.clone(), self.dialer.clone(), listener(&self.events)))
+    fn new_node(&self, address: &Address, connection: Option<RawConnection>) -> Arc<NodeConnections> {
+        let events = Arc::clone(&self.events);
+        Arc::new(match connection {
+            Some(connection) => {
+                NodeConnections::with_connection(connection, address.clone(), self.dialer.clone(), events)
+            }
+            None => NodeConnections::new(address.clone(), self.dialer.clone(), events),
+        })
     }
 
-    /// Requests a refresh of the cluster map.
+    /// Requests a refresh of the map. Outside a cluster, it checks that the server is still the primary.
     pub(crate) fn request_refresh(&self) {
         self.events.refresh_needed.notify_one();
     }
 
     fn record_moved(&self, slot: Slot, to: &Address) {
-        self.map_mut().record_moved(slot, to, |address| self.new_node(address));
+        self.map_mut().record_moved(slot, to, |address| self.new_node(address, None));
         self.events.refresh_needed.notify_one();
     }
 
-    fn install(&self, map: ClusterMap<Arc<NodeConnections>>) {
+    pub(crate) fn install(&self, map: ClusterMap<Arc<NodeConnections>>) {
         trace::nodes(map.nodes().count());
         let old = std::mem::replace(&mut *self.map_mut(), map);
         // This closes the connections to nodes that have left, after their pending requests finish.
         drop(old);
     }
-
-    /// Refreshes the cluster map.
-    async fn refresh(&self) {
-        let is_cluster = self.map().is_cluster();
-        if !is_cluster {
-            return self.switch_server().await;
-        }
-        let mut nodes: Vec<Arc<NodeConnections>> = self.map().primaries().map(|(_, node)| Arc::clone(node)).collect();
-        nodes.extend(self.map().nodes().map(|(_, node)| Arc::clone(node)));
-        // Starts with a different node each time, and tries unreachable nodes last.
-        let turn = self.next_replica.fetch_add(1, Relaxed) % nodes.len().max(1);
-        nodes.rotate_left(turn);
-        nodes.sort_by_key(|node| !node.is_up());
-        for node in nodes.iter().take(REFRESH_NODES_MAX) {
-            if let Ok(assignments) = fetch_slots(node).await
-                && !assignments.is_empty()
-            {
-                let known = |address: &Address| self.node(address);
-                return self.install(ClusterMap::cluster(&assignments, known));
-            }
-        }
-        if let Ok(map) = connect_any(&self.dialer, &self.events).await {
-            self.install(map);
-        }
-    }
-
-    /// Without a cluster, switches to the server that the current one named before stopping, or to another configured
-    /// one.
-    async fn switch_server(&self) {
-        let (address, is_up) = {
-            let map = self.map();
-            let node = primary_of(&map, None);
-            (node.address().clone(), node.is_up())
-        };
-        if let Some(next) = self.events.take_handover_address().filter(|next| *next != address) {
-            let node = self.new_node(&next);
-            return self.install(ClusterMap::single(next, node));
-        }
-        let is_only_one = self.dialer.options.servers == [address];
-        if !is_up
-            && !is_only_one
-            && let Ok(map) = connect_any(&self.dialer, &self.events).await
-        {
-            self.install(map);
-        }
-    }
 }
-
-/// The number of known nodes to ask for the map before connecting to the configured servers again.
-const REFRESH_NODES_MAX: usize = 5;
 
 fn primary_of(map: &ClusterMap<Arc<NodeConnections>>, slot: Option<Slot>) -> &Arc<NodeConnections> {
     map.primary(slot)
         .expect("the map is never empty: `single` has a node, and a cluster without slots is not installed")
-}
-
-fn listener(events: &Arc<ConnectionEventHub>) -> Arc<dyn ConnectionListener> {
-    let events: Arc<ConnectionEventHub> = Arc::clone(events);
-    events
-}
-
-/// Refreshes the map on demand: one refresh at a time, with a pause between them.
-async fn refresh_on_demand(inner: Weak<ClientInner>, events: Arc<ConnectionEventHub>) {
-    const PAUSE: Duration = Duration::from_millis(100);
-    loop {
-        events.refresh_needed.notified().await;
-        let Some(inner) = inner.upgrade() else { return };
-        inner.refresh().await;
-        drop(inner);
-        io::sleep_until(Instant::now() + io::jittered(PAUSE)).await;
-    }
-}
-
-/// Connects to the first configured server that answers, and discovers its cluster if it belongs to one.
-///
-/// Uses a replica outside a cluster only if no other server is available.
-async fn connect_any(
-    dialer: &Dialer,
-    events: &Arc<ConnectionEventHub>,
-) -> Result<ClusterMap<Arc<NodeConnections>>, Error> {
-    let mut first_error = None;
-    let mut replica = None;
-    for address in &dialer.options.servers {
-        match dialer.dial(address).await {
-            Ok((connection, server)) if server.is_cluster => {
-                match discover_cluster(dialer, events, connection, address).await {
-                    Ok(map) => return Ok(map),
-                    Err(error) => first_error = first_error.or(Some(error)),
-                }
-            }
-            Ok((connection, server)) if server.is_replica => replica = replica.or(Some((connection, address))),
-            Ok((connection, _)) => return Ok(single_server(dialer, events, connection, address)),
-            Err(error) => first_error = first_error.or(Some(error)),
-        }
-    }
-    match (replica, first_error) {
-        (Some((connection, address)), _) => Ok(single_server(dialer, events, connection, address)),
-        (None, Some(error)) => Err(error),
-        (None, None) => Err(Error::Config("no server is configured".to_owned())),
-    }
-}
-
-fn single_server(
-    dialer: &Dialer,
-    events: &Arc<ConnectionEventHub>,
-    connection: RawConnection,
-    address: &Address,
-) -> ClusterMap<Arc<NodeConnections>> {
-    let node = NodeConnections::with_connection(connection, address.clone(), dialer.clone(), listener(events));
-    ClusterMap::single(address.clone(), Arc::new(node))
-}
-
-async fn discover_cluster(
-    dialer: &Dialer,
-    events: &Arc<ConnectionEventHub>,
-    connection: RawConnection,
-    address: &Address,
-) -> Result<ClusterMap<Arc<NodeConnections>>, Error> {
-    let first =
-        Arc::new(NodeConnections::with_connection(connection, address.clone(), dialer.clone(), listener(events)));
-    let assignments = fetch_slots(&first).await?;
-    if assignments.is_empty() {
-        return Err(Error::Unreachable {
-            address: address.to_string().into(),
-            reason: "its cluster serves no slots yet".into(),
-        });
-    }
-    Ok(ClusterMap::cluster(&assignments, |other| {
-        if other == address {
-            Arc::clone(&first)
-        } else {
-            Arc::new(NodeConnections::new(other.clone(), dialer.clone(), listener(events)))
-        }
-    }))
-}
-
-async fn fetch_slots(node: &NodeConnections) -> Result<Vec<SlotAssignment>, Error> {
-    const TIMEOUT: Duration = Duration::from_secs(1);
-    match node.queue().call(cmd("CLUSTER SLOTS").wire(), 1, Instant::now() + TIMEOUT).await? {
-        Frames::One(frame) => parse_cluster_slots(decode(frame)?, &node.address().host),
-        Frames::Many(_) => Ok(Vec::new()),
-    }
 }

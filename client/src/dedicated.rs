@@ -17,6 +17,9 @@ use std::time::{Duration, Instant};
 /// It opens with the first command, to the node that serves the command's key. It does not reconnect, since the server
 /// forgets the watched keys. Create a new one instead.
 ///
+/// Outside a cluster, it follows a failover to the new primary, unless it may have state on the old one: after `WATCH`,
+/// or after a command without a key, such as `SELECT`.
+///
 /// ```no_run
 /// # async fn example(client: larder_client::Client) -> Result<(), larder_client::Error> {
 /// use larder_client::cmd;
@@ -36,14 +39,16 @@ use std::time::{Duration, Instant};
 #[derive(Debug)]
 pub struct Dedicated {
     client: Client,
-    connection: Option<RawConnection>,
+    connection: Option<(Address, RawConnection)>,
+    /// Whether the connection may have state that a new one would lack.
+    has_state: bool,
     /// Set if a request was cancelled halfway or the connection was lost.
     is_unusable: bool,
 }
 
 impl Dedicated {
     pub(crate) fn new(client: Client) -> Self {
-        Self { client, connection: None, is_unusable: false }
+        Self { client, connection: None, has_state: false, is_unusable: false }
     }
 
     /// Runs a command that does not block.
@@ -84,51 +89,74 @@ impl Dedicated {
 
     /// Sends all requests at once and waits for all replies.
     pub(crate) async fn exchange(&mut self, commands: &[Cmd], time: Duration) -> Result<Vec<Bytes>, Error> {
+        const RETRY_PAUSE: Duration = Duration::from_millis(50);
         commands.iter().try_for_each(Cmd::check)?;
         let deadline = Instant::now() + time;
+        let retry_deadline = deadline.min(Instant::now() + self.client.timeout);
+        self.client.inner.wait_for_discovery(retry_deadline).await?;
         let is_first = self.connection.is_none();
+        let uses_state = match commands {
+            [_multi, queued @ .., _exec] => queued.iter().any(may_use_state),
+            single => single.iter().any(may_use_state),
+        };
+        let may_move = is_first || !(self.has_state || uses_state || self.client.inner.map().is_cluster());
+        let mut node = self.node_for(commands);
+        loop {
+            if may_move {
+                self.connection.take_if(|(address, _)| *address != node);
+            }
+            let outcome = self.attempt(&node, commands, deadline).await;
+            // A transaction in which any command was redirected or refused has not run.
+            let verdict = match &outcome {
+                Ok(frames) => frames
+                    .iter()
+                    .map(|frame| reply_verdict::classify_reply(frame, &node.host))
+                    .find(|verdict| *verdict != ReplyVerdict::Deliver),
+                Err(error) => Some(reply_verdict::classify_error(error, false)),
+            };
+            if verdict.is_some() {
+                self.client.inner.request_refresh();
+            }
+            match verdict {
+                Some(ReplyVerdict::Moved { to, .. }) if is_first && Instant::now() < deadline => node = to,
+                Some(ReplyVerdict::Retry { .. }) if may_move && Instant::now() + 2 * RETRY_PAUSE < retry_deadline => {
+                    io::sleep_until(Instant::now() + io::jittered(RETRY_PAUSE)).await;
+                    node = self.node_for(commands);
+                }
+                _ => {
+                    self.has_state |= uses_state && outcome.is_ok();
+                    return outcome;
+                }
+            }
+        }
+    }
+
+    fn node_for(&self, commands: &[Cmd]) -> Address {
         let node = match commands {
             [command] => self.client.inner.node_for(command),
             transaction => self.client.inner.primary(transaction.iter().find_map(Cmd::slot)),
         };
-        let mut node = node.address().clone();
-        loop {
-            let frames = self.attempt(&node, commands, deadline).await?;
-            // Only a new connection can follow a redirection, since it has no state on the server.
-            // A transaction in which any command was redirected has not run.
-            let moved_to = frames.iter().find_map(|frame| match reply_verdict::classify_reply(frame, &node.host) {
-                ReplyVerdict::Moved { to, .. } => Some(to),
-                _ => None,
-            });
-            match moved_to {
-                Some(to) if is_first && Instant::now() < deadline => {
-                    node = to;
-                    self.connection = None;
-                }
-                _ => return Ok(frames),
-            }
-        }
+        node.address().clone()
     }
 
     async fn attempt(&mut self, node: &Address, commands: &[Cmd], deadline: Instant) -> Result<Vec<Bytes>, Error> {
         if self.is_unusable {
             return Err(LOST);
         }
-        let connection = match &mut self.connection {
+        let (_, connection) = match &mut self.connection {
             Some(connection) => connection,
-            none => none.insert(self.client.inner.dialer.dial(node).await?.0),
+            none => none.insert((node.clone(), self.client.inner.dialer.dial(node).await?.0)),
         };
         self.is_unusable = true;
-        let requests: Vec<u8> = commands.iter().flat_map(Cmd::wire).copied().collect();
-        let exchange = async {
-            connection.send(&requests).await?;
-            connection.replies(commands.len()).await
-        };
-        let frames =
-            io::with_deadline(deadline, exchange).await.unwrap_or(Err(Error::TimedOut { may_have_run: true }))?;
+        let frames = connection.exchange(commands, deadline).await?;
         self.is_unusable = false;
         Ok(frames)
     }
+}
+
+/// Whether a command may set or depend on the state of its connection.
+fn may_use_state(command: &Cmd) -> bool {
+    command.slot().is_none() || command.words().next().is_some_and(|name| name.eq_ignore_ascii_case(b"WATCH"))
 }
 
 const LOST: Error =

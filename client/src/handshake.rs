@@ -6,7 +6,7 @@
 use crate::command::{Cmd, cmd};
 use crate::error::{Error, ErrorReply};
 use crate::from_reply::FromReply;
-use crate::options::{Options, Reads};
+use crate::options::{Address, Options, Reads};
 use crate::resp::Reply;
 use std::collections::HashMap;
 
@@ -27,10 +27,33 @@ enum HandshakeCommandKind {
 }
 
 /// What the handshake revealed about the server.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ServerRole {
     pub(crate) is_cluster: bool,
-    pub(crate) is_replica: bool,
+    pub(crate) role: Role,
+}
+
+/// A server's part in replication.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// The server does not say, like some proxies.
+    #[default]
+    Unknown,
+    Primary,
+    Replica {
+        primary: Option<Address>,
+    },
+}
+
+impl Role {
+    /// Reads the reply to `HELLO`, which does not name a replica's primary.
+    pub(crate) fn from_hello(hello: Reply) -> Self {
+        match role(hello).as_deref() {
+            None => Self::Unknown,
+            Some("master") => Self::Primary,
+            Some(_) => Self::Replica { primary: None },
+        }
+    }
 }
 
 /// The requests of the handshake, which are sent together. `hello` is the protocol version for `HELLO`, if it is used.
@@ -80,9 +103,7 @@ pub(crate) fn check_replies(steps: &[HandshakeCommand], replies: Vec<Reply>) -> 
                 );
                 return if supports_hello { Err(Error::Refused(error_reply)) } else { Ok(None) };
             }
-            (HandshakeCommandKind::Hello, reply) => {
-                server.is_replica = role(reply).is_some_and(|role| role != "master")
-            }
+            (HandshakeCommandKind::Hello, reply) => server.role = Role::from_hello(reply),
             (HandshakeCommandKind::Required, Reply::Error(text)) => return Err(Error::Refused(ErrorReply::new(text))),
             (HandshakeCommandKind::Cluster, reply) => server.is_cluster = !reply.is_error(),
             (HandshakeCommandKind::Optional | HandshakeCommandKind::Required, _) => {}
@@ -134,6 +155,9 @@ mod tests {
         let hello = Reply::Map(vec![(Reply::Bulk("role".into()), Reply::Bulk("replica".into()))]);
         let unknown = || Reply::Error("ERR unknown subcommand".into());
         let replies = vec![hello, unknown(), unknown(), ok(), unknown()];
-        assert_eq!(check_replies(&steps, replies), Ok(Some(ServerRole { is_cluster: true, is_replica: true })));
+        assert_eq!(
+            check_replies(&steps, replies),
+            Ok(Some(ServerRole { is_cluster: true, role: Role::Replica { primary: None } }))
+        );
     }
 }

@@ -63,6 +63,9 @@ impl Keys {
     ///
     /// No key is lost if the future is dropped.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        if self.nodes.is_none() {
+            self.client.inner.wait_for_discovery(Instant::now() + self.client.timeout).await?;
+        }
         loop {
             if let Some(key) = self.found.next() {
                 return Ok(Some(key));
@@ -71,7 +74,7 @@ impl Keys {
                 self.client.inner.map().primaries().map(|(address, _)| address.clone()).collect()
             });
             let Some(node) = nodes.last().cloned() else { return Ok(None) };
-            let (cursor, found) = self.scan(&node).await?;
+            let (cursor, found) = self.scan(&node).await.inspect_err(|_| self.client.inner.request_refresh())?;
             if cursor == START {
                 self.nodes.as_mut().map(Vec::pop);
             }

@@ -31,6 +31,8 @@ mod connection_events;
 #[cfg(feature = "async")]
 mod dedicated;
 #[cfg(feature = "async")]
+mod discovery;
+#[cfg(feature = "async")]
 mod error;
 #[cfg(feature = "async")]
 mod from_reply;

@@ -4,9 +4,10 @@ mod url;
 
 use crate::command::Cmd;
 use crate::error::Error;
+use crate::from_reply::FromReply;
 use crate::meter::Meter;
 use crate::resp::{Limits, Reply};
-use std::net::TcpStream;
+use std::net::{IpAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
@@ -52,6 +53,10 @@ use std::{fmt, io};
 /// | `user` or `username`, `pass` or `password` | the login. It can also precede the `@` | none |
 /// | `name` | the name in `CLIENT LIST` | none |
 /// | `in-flight` | maximum number of requests per connection that wait for replies | 65536 |
+/// | `lazy` | `true` or no value: connect in the background. See [`Options::lazy`] | `false` |
+/// | `sentinel` or `sentinelServiceName` | the name of a service. The hosts are then its Sentinels | none |
+/// | `sentinel-user` or `sentinelUsername`, `sentinel-password` or `sentinelPassword` | the login at the Sentinels | none |
+/// | `node` | another `HOST:PORT`. It can be repeated | none |
 /// | `ca` | a file of certificates (PEM) to trust instead of the system's. Requires TLS | none |
 /// | `cert`, `key` | the files (PEM) of the client's own certificate and its private key. Requires TLS | none |
 #[derive(Clone)]
@@ -60,6 +65,10 @@ pub struct Options {
     pub(crate) servers: Vec<Address>,
     pub(crate) user: Option<String>,
     pub(crate) password: Option<String>,
+    pub(crate) is_lazy: bool,
+    pub(crate) sentinel: Option<String>,
+    pub(crate) sentinel_user: Option<String>,
+    pub(crate) sentinel_password: Option<String>,
     pub(crate) database: u32,
     pub(crate) tls: bool,
     pub(crate) ca: Option<String>,
@@ -144,6 +153,10 @@ impl Options {
             servers: vec![Address { host: host.into(), port }],
             user: None,
             password: None,
+            is_lazy: false,
+            sentinel: None,
+            sentinel_user: None,
+            sentinel_password: None,
             database: 0,
             tls: false,
             ca: None,
@@ -168,6 +181,9 @@ impl Options {
     /// schemes `redis://` and `valkey://` are equivalent. `larders://`, `rediss://` and `valkeys://` use TLS.
     /// `unix://[[USER]:PASSWORD@]/PATH` and `redis+unix://` name a Unix socket.
     ///
+    /// `redis+sentinel://[[USER]:PASSWORD@]HOST[:PORT][,...]/SERVICE[/DATABASE]` names Sentinels, by default on port
+    /// 26379. Each scheme for TCP or TLS takes the suffix `+sentinel` or `-sentinel`.
+    ///
     /// Users, passwords and values may be percent-encoded. The default port is 6379.
     ///
     /// # Errors
@@ -186,6 +202,41 @@ impl Options {
     /// The servers to connect to, in this order.
     pub fn servers(&self) -> &[Address] {
         &self.servers
+    }
+
+    /// Makes `connect` return at once. The client looks for its servers in the background until they appear.
+    ///
+    /// Requests wait for them within their timeout, and report what `connect` would have, such as a wrong password.
+    ///
+    /// ```
+    /// let options = larder_client::Options::new("cache", 6379).lazy(true);
+    /// ```
+    pub fn lazy(mut self, is_lazy: bool) -> Self {
+        self.is_lazy = is_lazy;
+        self
+    }
+
+    /// Treats the servers as Redis Sentinels, and uses the primary that they monitor under the name `service`.
+    ///
+    /// The client asks each Sentinel four times a second. TLS applies to the Sentinels too, but the login does not.
+    ///
+    /// ```
+    /// let options = larder_client::Options::new("sentinel-1", 26379)
+    ///     .server("sentinel-2", 26379)
+    ///     .sentinel("cache")
+    ///     .sentinel_login("default", "secret of the Sentinels")
+    ///     .password("secret of the primary");
+    /// ```
+    pub fn sentinel(mut self, service: impl Into<String>) -> Self {
+        self.sentinel = Some(service.into());
+        self
+    }
+
+    /// Logs in to the Sentinels as this user, which is `default` if they have only a password.
+    pub fn sentinel_login(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
+        self.sentinel_user = Some(user.into());
+        self.sentinel_password = Some(password.into());
+        self
     }
 
     /// Logs in as this user.
@@ -316,6 +367,7 @@ impl fmt::Debug for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options")
             .field("servers", &self.servers)
+            .field("sentinel", &self.sentinel)
             .field("user", &self.user)
             .field("database", &self.database)
             .field("tls", &self.tls)
@@ -337,6 +389,26 @@ pub struct Address {
 }
 
 impl Address {
+    /// Stands for the primary until the client has found it. Connections to it wait for the search, and go there.
+    pub(crate) const UNDISCOVERED: Self = Self { host: String::new(), port: 0 };
+
+    /// Parses the host and port with which a replica or a Sentinel names its primary. A loopback address means the
+    /// sender's machine, which need not be the client's.
+    pub(crate) fn of_primary(fields: &[Reply], sender: &Self) -> Option<Self> {
+        let is_loopback = |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        let host = String::from_reply(fields.first()?.clone()).ok()?;
+        let port = u16::from_reply(fields.get(1)?.clone()).ok()?;
+        let is_remote = !is_loopback(&sender.host) && sender.socket_path().is_none();
+        let host = if is_remote && is_loopback(&host) { sender.host.clone() } else { host };
+        Some(Self { host, port }).filter(|address| address.socket_path().is_none())
+    }
+
+    /// The error for a failed attempt to connect to this address.
+    pub(crate) fn unreachable(&self, reason: &str) -> Error {
+        let address = if *self == Self::UNDISCOVERED { "any server".to_owned() } else { self.to_string() };
+        Error::Unreachable { address: address.into(), reason: reason.into() }
+    }
+
     /// Parses `host:port` from a redirection. `sender_host` is the host that sent it.
     pub(crate) fn parse(text: &str, sender_host: &str) -> Option<Self> {
         let (host, port) = text.rsplit_once(':')?;

@@ -30,6 +30,8 @@ pub(crate) fn classify_reply(frame: &Bytes, sender_host: &str) -> ReplyVerdict {
 }
 
 fn classify_error_reply(text: &[u8], sender_host: &str) -> ReplyVerdict {
+    // The node was demoted between the last command of a transaction and `EXEC`.
+    let text = text.strip_prefix(b"EXECABORT Transaction discarded because of: ").unwrap_or(text);
     let mut words = str::from_utf8(text).unwrap_or_default().split_ascii_whitespace();
     match words.next().unwrap_or_default() {
         code @ ("MOVED" | "ASK") => {
@@ -91,6 +93,8 @@ mod tests {
     fn temporary_errors_are_retried() {
         assert_eq!(classify("-TRYAGAIN Multiple keys\r\n"), ReplyVerdict::Retry { refresh_map: false });
         assert_eq!(classify("-CLUSTERDOWN Hash slot not served\r\n"), ReplyVerdict::Retry { refresh_map: true });
+        let aborted = classify("-EXECABORT Transaction discarded because of: READONLY You can't write\r\n");
+        assert_eq!(aborted, ReplyVerdict::Retry { refresh_map: true });
         for reply in ["-ERR MOVED 1 a:1\r\n", "-WRONGTYPE x\r\n", "+MOVED 1 a:1\r\n", "$1\r\n-\r\n"] {
             assert_eq!(classify(reply), ReplyVerdict::Deliver);
         }

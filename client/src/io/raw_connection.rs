@@ -1,6 +1,7 @@
 //! A raw connection after its handshake, with simple requests and replies.
 
 use super::socket::Socket;
+use crate::command::Cmd;
 use crate::error::Error;
 use crate::handshake::{self, ServerRole};
 use crate::options::{Address, Options, Protocol};
@@ -14,6 +15,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// Opens connections with the same settings.
@@ -23,6 +25,8 @@ pub(crate) struct Dialer {
     /// The runtime on which the client was created. All its tasks run there.
     pub(crate) runtime: Handle,
     pub(crate) threads: Arc<ThreadConnections>,
+    /// What [`Address::UNDISCOVERED`] stands for, or why no server was found yet. `None` until the first search ends.
+    pub(crate) discovered: watch::Sender<Option<Result<Address, Error>>>,
     #[cfg(feature = "tls")]
     tls: Option<super::tls::Tls>,
 }
@@ -34,6 +38,7 @@ impl Dialer {
             tls: if options.tls { Some(super::tls::Tls::new(&options)?) } else { None },
             threads: Arc::new(ThreadConnections::new(options.connections)),
             options: Arc::new(options),
+            discovered: watch::Sender::new(None),
             runtime: Handle::current(),
         })
     }
@@ -45,13 +50,12 @@ impl Dialer {
 
     /// Connects to a server, and performs the handshake.
     pub(crate) async fn dial(&self, address: &Address) -> Result<(RawConnection, ServerRole), Error> {
-        let unreachable =
-            |reason: String| Error::Unreachable { address: address.to_string().into(), reason: reason.into() };
         let dialing = async {
-            let socket = self.socket(address).await.map_err(|error| unreachable(error.to_string()))?;
+            let address = self.resolve(address).await?;
+            let socket = self.socket(&address).await.map_err(|error| address.unreachable(&error.to_string()))?;
             let mut connection = RawConnection::new(socket, &self.options);
             let server = connection.handshake(&self.options).await.map_err(|error| match error {
-                Error::Closed { reason, .. } => unreachable(reason.to_string()),
+                Error::Closed { reason, .. } => address.unreachable(&reason),
                 other => other,
             })?;
             Ok((connection, server))
@@ -59,7 +63,32 @@ impl Dialer {
         let deadline = Instant::now() + self.options.connect_timeout;
         super::with_deadline(deadline, dialing)
             .await
-            .unwrap_or_else(|| Err(unreachable("the connection attempt timed out".to_owned())))
+            .unwrap_or_else(|| Err(address.unreachable("the connection attempt timed out")))
+    }
+
+    /// Replaces [`Address::UNDISCOVERED`] with the result of the search for a server.
+    async fn resolve(&self, address: &Address) -> Result<Address, Error> {
+        if *address != Address::UNDISCOVERED {
+            return Ok(address.clone());
+        }
+        let _ = self.discovered.subscribe().wait_for(Option::is_some).await;
+        self.discovered.borrow().clone().unwrap_or(Err(Error::TimedOut { may_have_run: false }))
+    }
+
+    /// Sends a command that is part of finding a server. Without a reply, the server counts as unreachable.
+    pub(crate) async fn query(
+        &self,
+        connection: &mut RawConnection,
+        address: &Address,
+        command: Cmd,
+    ) -> Result<Reply, Error> {
+        let deadline = Instant::now() + self.options.connect_timeout;
+        match connection.exchange(&[command], deadline).await {
+            Ok(mut frames) => Ok(decode(frames.remove(0))?),
+            Err(Error::Closed { reason, .. }) => Err(address.unreachable(&reason)),
+            Err(Error::TimedOut { .. }) => Err(address.unreachable("it stopped responding")),
+            Err(other) => Err(other),
+        }
     }
 
     async fn socket(&self, address: &Address) -> io::Result<Socket> {
@@ -128,6 +157,16 @@ impl RawConnection {
             }
         }
         Err(Error::Unsendable("the server understands neither RESP3 nor RESP2"))
+    }
+
+    /// Sends all commands at once and waits for their replies. After an error, the connection is unusable.
+    pub(crate) async fn exchange(&mut self, commands: &[Cmd], deadline: Instant) -> Result<Vec<Bytes>, Error> {
+        let requests: Vec<u8> = commands.iter().flat_map(Cmd::wire).copied().collect();
+        let exchange = async {
+            self.send(&requests).await?;
+            self.replies(commands.len()).await
+        };
+        super::with_deadline(deadline, exchange).await.unwrap_or(Err(Error::TimedOut { may_have_run: true }))
     }
 
     /// Writes encoded requests.

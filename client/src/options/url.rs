@@ -5,6 +5,7 @@ use crate::error::Error;
 use std::time::Duration;
 
 const PORT: u16 = 6379;
+const SENTINEL_PORT: u16 = 26379;
 
 /// The transport that a scheme selects.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -91,6 +92,26 @@ const URL_OPTIONS: &[UrlOption] = &[
         allowed: "the file of a private key, with larders://, rediss:// or valkeys://",
         set: |options, text| options.tls.then(|| Options { key: Some(text.to_owned()), ..options }),
     },
+    UrlOption {
+        name: "lazy",
+        allowed: "true or false",
+        set: |options, text| Some(options.lazy(text.is_empty() || text.parse::<bool>().ok()?)),
+    },
+    UrlOption { name: "sentinel", allowed: "a name", set: set_sentinel },
+    UrlOption { name: "sentinel-user", allowed: "a name", set: set_sentinel_user },
+    UrlOption { name: "sentinel-password", allowed: "a password", set: set_sentinel_password },
+    // The names in the URLs of fred.
+    UrlOption { name: "sentinelServiceName", allowed: "a name", set: set_sentinel },
+    UrlOption { name: "sentinelUsername", allowed: "a name", set: set_sentinel_user },
+    UrlOption { name: "sentinelPassword", allowed: "a password", set: set_sentinel_password },
+    UrlOption {
+        name: "node",
+        allowed: "HOST:PORT",
+        set: |options, text| {
+            let node = address(text, 0).ok().filter(|node| node.port != 0)?;
+            Some(options.server(node.host, node.port))
+        },
+    },
 ];
 
 const TIME: &str = "a time such as 500ms or 5s";
@@ -101,7 +122,9 @@ pub(super) fn parse(url: &str) -> Result<Options, Error> {
     let Some((scheme, rest)) = url.split_once("://") else {
         return Err(Error::Config(format!("the URL has no scheme; expected {syntax}")));
     };
-    let Some((_, transport)) = SCHEMES.iter().find(|(known, _)| *known == scheme) else {
+    let base_scheme = scheme.strip_suffix("+sentinel").or(scheme.strip_suffix("-sentinel")).unwrap_or(scheme);
+    let is_sentinel = base_scheme != scheme;
+    let Some((_, transport)) = SCHEMES.iter().find(|(known, _)| *known == base_scheme) else {
         return Err(unknown("scheme", scheme, SCHEMES.iter().map(|(known, _)| *known)));
     };
     if *transport == Transport::Tls && !cfg!(feature = "tls") {
@@ -122,8 +145,14 @@ pub(super) fn parse(url: &str) -> Result<Options, Error> {
     } else {
         // A password may contain an `@` or a `/` that is not encoded.
         let (login, rest) = rest.rsplit_once('@').map_or((None, rest), |(login, rest)| (Some(login), rest));
-        let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
-        options.servers = hosts.split(',').map(address).collect::<Result<_, _>>()?;
+        let (hosts, mut database) = rest.split_once('/').unwrap_or((rest, ""));
+        let port = if is_sentinel { SENTINEL_PORT } else { PORT };
+        options.servers = hosts.split(',').map(|host| address(host, port)).collect::<Result<_, _>>()?;
+        if is_sentinel && !database.bytes().all(|byte| byte.is_ascii_digit()) {
+            let (service, rest) = database.split_once('/').unwrap_or((database, ""));
+            options.sentinel = Some(decoded(service)?);
+            database = rest;
+        }
         if !database.is_empty() {
             options.database =
                 database.parse().map_err(|_| Error::Config(format!("the database '{database}' is not {NUMBER}")))?;
@@ -136,6 +165,9 @@ pub(super) fn parse(url: &str) -> Result<Options, Error> {
     let options = settings.split('&').filter(|setting| !setting.is_empty()).try_fold(options, apply)?;
     if options.user.is_some() && options.password.is_none() {
         return Err(Error::Config("the URL has a user but no password; write USER:PASSWORD@ or :PASSWORD@".to_owned()));
+    }
+    if is_sentinel && options.sentinel.is_none() {
+        return Err(Error::Config(format!("the URL names no service; write {scheme}://HOST/SERVICE")));
     }
     if options.cert.is_some() != options.key.is_some() {
         return Err(Error::Config("cert and key must be given together; write cert=FILE&key=FILE".to_owned()));
@@ -179,7 +211,19 @@ fn set_password(options: Options, text: &str) -> Option<Options> {
     Some(options.password(text))
 }
 
-fn address(text: &str) -> Result<Address, Error> {
+fn set_sentinel(options: Options, text: &str) -> Option<Options> {
+    (!text.is_empty()).then(|| options.sentinel(text))
+}
+
+fn set_sentinel_user(options: Options, text: &str) -> Option<Options> {
+    Some(Options { sentinel_user: Some(text.to_owned()), ..options })
+}
+
+fn set_sentinel_password(options: Options, text: &str) -> Option<Options> {
+    Some(Options { sentinel_password: Some(text.to_owned()), ..options })
+}
+
+fn address(text: &str, default_port: u16) -> Result<Address, Error> {
     let invalid = |problem: &str| {
         Error::Config(format!("the server '{text}' has {problem}; write HOST or HOST:PORT, and [::1]:6379 for IPv6"))
     };
@@ -192,7 +236,7 @@ fn address(text: &str) -> Result<Address, Error> {
     }
     let port = match port.strip_prefix(':') {
         Some(port) => port.parse().ok().filter(|port| *port > 0).ok_or_else(|| invalid("no port from 1 to 65535"))?,
-        None if port.is_empty() => PORT,
+        None if port.is_empty() => default_port,
         None => return Err(invalid("unexpected text after its closing bracket")),
     };
     Ok(Address { host: host.to_owned(), port })
@@ -313,6 +357,21 @@ mod tests {
         assert_eq!(protocol("valkey://a?protocol=resp2"), Protocol::Resp2);
     }
 
+    #[test]
+    fn sentinels_have_their_own_port_and_login() {
+        for url in [
+            "redis+sentinel://:data@a,b:7/cache/2?sentinel-user=me&sentinel-password=pw",
+            "redis-sentinel://:data@a/2?node=b:7&sentinelServiceName=cache&sentinelUsername=me&sentinelPassword=pw",
+            "larder://:data@a:26379,b:7/2?sentinel=cache&sentinel-user=me&sentinel-password=pw",
+        ] {
+            let options = parse(url).unwrap();
+            assert_eq!(options.servers, Options::new("a", 26379).server("b", 7).servers, "{url}");
+            assert_eq!(options.database, 2, "{url}");
+            let texts = [options.sentinel, options.sentinel_user, options.sentinel_password, options.password];
+            assert_eq!(texts.map(Option::unwrap), ["cache", "me", "pw", "data"], "{url}");
+        }
+    }
+
     #[cfg(unix)]
     #[test]
     fn a_socket_is_named_by_its_path() {
@@ -345,6 +404,8 @@ mod tests {
             ("larder://a?protocol=4", "protocol can't be '4'; expected resp2 or resp3"),
             ("unix://run/redis.sock", "'run/redis.sock' is not a socket path; write unix:///PATH"),
             ("unix:///", "'/' is not a socket path"),
+            ("redis+sentinel://a/0", "the URL names no service"),
+            ("larder://a?lazy=maybe", "lazy can't be 'maybe'; expected true or false"),
             ("larder://a/x", "the database 'x' is not a number"),
             ("larder://a?time-out=1s", "unknown option 'time-out'; did you mean 'timeout'?"),
             ("larder://a?timeout=5", "timeout can't be '5'; expected a time such as 500ms or 5s"),

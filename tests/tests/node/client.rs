@@ -7,6 +7,7 @@ mod cache;
 mod chaos;
 mod cluster;
 mod dedicated_connections;
+mod discovery;
 mod embedded;
 mod redis_cluster;
 mod replies;
