@@ -1,15 +1,18 @@
 //! Keyspace events of a whole cluster: [`KeyEvents`].
 
 use crate::client::Client;
-use crate::command::{Cmd, cmd};
 use crate::io::{self, Task, mpsc};
 use crate::options::Address;
 use crate::resp::Bytes;
-use crate::subscription::{Event, Subscription};
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use crate::subscription::{CHECK_INTERVAL, Event, Subscriber};
+use futures_core::Stream;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
-/// Reports when keys are set, deleted, expire, and so on, on any node.
+/// Reports when keys are set, deleted, expire, and so on, on any node. It is an endless [`Stream`].
 ///
 /// Servers send these events only if `notify-keyspace-events` enables them: `CONFIG SET notify-keyspace-events Ex` for
 /// keys that expire. The Redis documentation lists the names of events.
@@ -30,12 +33,11 @@ use std::time::{Duration, Instant};
 #[derive(Debug)]
 pub struct KeyEvents {
     client: Client,
-    request: Cmd,
-    /// One for each primary.
-    listeners: BTreeMap<Address, Task>,
+    patterns: BTreeSet<Bytes>,
+    /// Starts on first use.
+    task: Option<Task>,
     sender: mpsc::Sender<Event>,
     receiver: mpsc::Receiver<Event>,
-    checked_at: Option<Instant>,
 }
 
 /// An event from [`KeyEvents`].
@@ -57,15 +59,11 @@ pub enum KeyEvent {
 /// The maximum number of events to buffer. Beyond that, the servers buffer them, up to their own limits.
 const QUEUED_EVENTS_MAX: usize = 1024;
 
-/// How often to check for new primaries.
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
-
 impl KeyEvents {
     pub(crate) fn new<'a>(client: &Client, events: impl IntoIterator<Item = &'a str>) -> Self {
-        let patterns: Vec<String> = events.into_iter().map(|event| format!("__keyevent@*__:{event}")).collect();
+        let patterns = events.into_iter().map(|event| Bytes::from(format!("__keyevent@*__:{event}"))).collect();
         let (sender, receiver) = mpsc::channel(QUEUED_EVENTS_MAX);
-        let (client, request) = (client.clone(), cmd("PSUBSCRIBE").arg(patterns));
-        Self { client, request, listeners: BTreeMap::new(), sender, receiver, checked_at: None }
+        Self { client: client.clone(), patterns, task: None, sender, receiver }
     }
 
     /// Waits for the next event. The first events are one [`KeyEvent::Gap`] for each primary.
@@ -74,40 +72,40 @@ impl KeyEvents {
     ///
     /// No event is lost if the future is dropped.
     pub async fn next(&mut self) -> KeyEvent {
-        loop {
-            if self.checked_at.is_none_or(|checked_at| checked_at.elapsed() >= CHECK_INTERVAL) {
-                self.update_listeners();
-            }
-            let next_check = Instant::now() + CHECK_INTERVAL;
-            match io::with_deadline(next_check, self.receiver.recv()).await.flatten() {
-                Some(Event::Gap) => return KeyEvent::Gap,
-                Some(Event::Message { channel, payload, .. }) => {
-                    if let Some(event) = parse_event(&channel, payload) {
-                        return event;
-                    }
-                }
-                None => {}
-            }
-        }
-    }
-
-    /// Subscribes to all current primaries, and unsubscribes from other nodes.
-    fn update_listeners(&mut self) {
-        let primaries: Vec<Address> =
-            self.client.inner.map().primaries().map(|(_, node)| node.address().clone()).collect();
-        self.listeners.retain(|address, _| primaries.contains(address));
-        for address in primaries {
-            self.listeners.entry(address).or_insert_with_key(|address| {
-                let subscription = Subscription::new(&self.client, self.request.clone(), Some(address.clone()));
-                Task::start(listen(subscription, self.sender.clone()))
-            });
-        }
-        self.checked_at = Some(Instant::now());
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await.expect("`self.sender` keeps the queue open")
     }
 }
 
-async fn listen(mut subscription: Subscription, sender: mpsc::Sender<Event>) {
-    while sender.send(subscription.next().await).await.is_ok() {}
+impl Stream for KeyEvents {
+    type Item = KeyEvent;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<KeyEvent>> {
+        let Self { client, patterns, task, sender, receiver } = self.get_mut();
+        if task.is_none() {
+            *task = Some(Task::start(follow_primaries(client.clone(), patterns.clone(), sender.clone())));
+        }
+        while let Some(Event::Message { channel, payload, .. }) = ready!(receiver.poll_recv(cx)) {
+            if let Some(event) = parse_event(&channel, payload) {
+                return Poll::Ready(Some(event));
+            }
+        }
+        Poll::Ready(Some(KeyEvent::Gap))
+    }
+}
+
+/// Keeps a subscriber on each current primary, and on no other node.
+async fn follow_primaries(client: Client, patterns: BTreeSet<Bytes>, events: mpsc::Sender<Event>) {
+    let mut subscribers: BTreeMap<Address, Task> = BTreeMap::new();
+    loop {
+        let primaries: Vec<Address> = client.inner.map().primaries().map(|(address, _)| address.clone()).collect();
+        subscribers.retain(|address, _| primaries.contains(address));
+        for address in primaries {
+            subscribers
+                .entry(address)
+                .or_insert_with_key(|node| Subscriber::start_on(&client, node, &patterns, &events));
+        }
+        io::sleep_until(Instant::now() + CHECK_INTERVAL).await;
+    }
 }
 
 /// Parses a channel name of the form `__keyevent@DATABASE__:EVENT`.

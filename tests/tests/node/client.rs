@@ -11,6 +11,7 @@ mod discovery;
 mod embedded;
 mod redis_cluster;
 mod replies;
+mod subscriptions;
 mod tls;
 mod typed;
 
