@@ -107,5 +107,6 @@ pub type Refusal = ErrorReply;
 
 /// Runs the examples in the user documentation.
 #[cfg(all(doctest, feature = "async"))]
-#[doc = include_str!("../../docs/guides/rust-client.md")]
+#[doc = include_str!("../guide.md")]
+#[doc = include_str!("../README.md")]
 struct UserGuide;
