@@ -1,7 +1,7 @@
 //! The subcommand `client`: compares Larder's Rust client with redis-rs and fred, against one server.
 //!
-//! All callers share one thread, as in a worker of a service, or several threads. Each caller repeats nine GETs
-//! and a SET, and waits for each reply. The clients take turns, in a different order each round, so that
+//! All callers share one thread, as in a worker of a service, or several threads. Each caller repeats a GET,
+//! and waits for each reply. The clients take turns, in a different order each round, so that
 //! changes in the machine's speed affect all of them.
 
 mod libraries;
@@ -15,7 +15,6 @@ use crate::{os, proc};
 use larder_base::progress::ProgressLine;
 use libraries::ClientLibrary;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime;
 
@@ -62,7 +61,6 @@ pub fn run(options: &ClientArgs) -> Result<(), BenchError> {
     if options.threads > 1 {
         libraries.push(runtime.block_on(ClientLibrary::connect_per_thread(server.address(), options.threads))?);
     }
-    let libraries: Vec<Arc<ClientLibrary>> = libraries.into_iter().map(Arc::new).collect();
 
     let mut rows = Vec::new();
     let mut progress = ProgressLine::on_terminal();
@@ -113,7 +111,7 @@ fn row(callers: usize, library: &ClientLibrary, rounds: &[CallerRound], ours: &[
 
 /// Runs `callers` concurrent callers for `time`.
 async fn measure(
-    library: &Arc<ClientLibrary>,
+    library: &ClientLibrary,
     server: u32,
     callers: usize,
     time: Duration,
@@ -121,8 +119,7 @@ async fn measure(
     let cpu_time = |pid| proc::cpu_time(pid).map_err(BenchError::io("cannot read the CPU time of a process"));
     let own = std::process::id();
     let (start, cpu_start, server_start) = (Instant::now(), cpu_time(own)?, cpu_time(server)?);
-    let tasks: Vec<_> =
-        (0..callers).map(|number| tokio::spawn(call(Arc::clone(library), number, start + time))).collect();
+    let tasks: Vec<_> = (0..callers).map(|number| tokio::spawn(call(library.clone(), number, start + time))).collect();
     let mut latencies = LatencyHistogram::new();
     for task in tasks {
         for nanos in task.await.map_err(|error| BenchError::Server(error.to_string()))?? {
@@ -140,15 +137,13 @@ async fn measure(
 }
 
 /// Sends requests until the time is over. Returns the latencies in nanoseconds.
-async fn call(library: Arc<ClientLibrary>, number: usize, until: Instant) -> Result<Vec<u64>, BenchError> {
+async fn call(mut library: ClientLibrary, number: usize, until: Instant) -> Result<Vec<u64>, BenchError> {
     let (key, value) = (format!("caller:{number}"), "v".repeat(100));
     library.set(&key, &value).await?;
     let mut latencies = Vec::new();
     let mut sent_at = Instant::now();
     while sent_at < until {
-        if latencies.len() % 10 == 0 {
-            library.set(&key, &value).await?;
-        } else if library.get(&key).await? != value.len() {
+        if library.get(&key).await? != value.len() {
             return Err(BenchError::Server(format!("{} read a different value than it wrote", library.name())));
         }
         let now = Instant::now();

@@ -6,6 +6,8 @@ use fred::interfaces::{ClientLike, KeysInterface};
 use larder_client::{Client, Options, cmd};
 use std::net::SocketAddr;
 
+/// Clones share their connection.
+#[derive(Clone)]
 pub enum ClientLibrary {
     Larder(Client),
     /// Larder's client, with a connection for each thread.
@@ -61,14 +63,14 @@ impl ClientLibrary {
         }
     }
 
-    pub async fn set(&self, key: &str, value: &str) -> Result<(), BenchError> {
+    pub async fn set(&mut self, key: &str, value: &str) -> Result<(), BenchError> {
         match self {
             Self::Larder(client) | Self::LarderPerThread(client) => {
                 client.run(cmd("SET").key(key).arg(value)).await.map_err(failed)
             }
             #[cfg(feature = "other-clients")]
             Self::Redis(connection) => {
-                redis::cmd("SET").arg(key).arg(value).query_async(&mut connection.clone()).await.map_err(failed)
+                redis::cmd("SET").arg(key).arg(value).query_async(connection).await.map_err(failed)
             }
             #[cfg(feature = "other-clients")]
             Self::Fred(client) => client.set(key, value, None, None, false).await.map_err(failed),
@@ -76,15 +78,13 @@ impl ClientLibrary {
     }
 
     /// Returns the length of the value.
-    pub async fn get(&self, key: &str) -> Result<usize, BenchError> {
+    pub async fn get(&mut self, key: &str) -> Result<usize, BenchError> {
         let value: String = match self {
             Self::Larder(client) | Self::LarderPerThread(client) => {
                 client.run(cmd("GET").key(key)).await.map_err(failed)?
             }
             #[cfg(feature = "other-clients")]
-            Self::Redis(connection) => {
-                redis::cmd("GET").arg(key).query_async(&mut connection.clone()).await.map_err(failed)?
-            }
+            Self::Redis(connection) => redis::cmd("GET").arg(key).query_async(connection).await.map_err(failed)?,
             #[cfg(feature = "other-clients")]
             Self::Fred(client) => client.get(key).await.map_err(failed)?,
         };

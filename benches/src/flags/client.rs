@@ -11,7 +11,7 @@ pub(super) fn command() -> Command {
     Command::new("client").about("Compares Larder's Rust client with redis-rs and fred").args([
         larder(),
         choice("server", compare::LARDER_AND_REDIS).default_value("larder").help("The server for all clients"),
-        number("callers").value_delimiter(',').default_value("1,64,1024").help("Concurrent callers"),
+        number("callers").value_delimiter(',').default_value("1,100,1024").help("Concurrent callers"),
         number("threads").default_value("1").help("Threads for the callers, and workers of Larder"),
         number("rounds").default_value("5").help("Rounds; each runs every client"),
         float("seconds").default_value("0.5").help("The length of each measurement"),
