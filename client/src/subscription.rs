@@ -182,6 +182,7 @@ impl Subscription {
     async fn change(&mut self, request: Cmd) -> Result<(), Error> {
         request.check()?;
         let deadline = Instant::now() + self.client.timeout;
+        self.client.inner.wait_for_discovery(deadline).await?;
         loop {
             let result = self.try_change(&request).await;
             let retry_at = Instant::now() + io::jittered(CHECK_INTERVAL);

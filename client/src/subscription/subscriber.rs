@@ -54,8 +54,6 @@ pub(crate) struct Subscriber {
     /// The part of `wanted` that the current connection is not subscribed to.
     missing: Channels,
     connection: Option<(Address, RawConnection)>,
-    /// Whether the connected node belongs to a cluster. A lazy client may not know that yet.
-    is_cluster: bool,
     /// Selects the next node of the route in turn.
     dials: usize,
     /// Whether a connection was lost since the last [`Event::Gap`].
@@ -98,7 +96,6 @@ impl Subscriber {
             missing: wanted.clone(),
             wanted,
             connection: None,
-            is_cluster: false,
             dials: 0,
             is_gap_due: false,
             ping_at: Instant::now(),
@@ -168,10 +165,6 @@ impl Subscriber {
             remove(&mut self.missing, &command, names);
         } else {
             self.restore().await?;
-            if command == "SSUBSCRIBE" && self.is_cluster && matches!(self.route, Route::AnyPrimary) {
-                self.client.inner.request_refresh();
-                return Err(closed("the cluster's slots are not known yet"));
-            }
             self.request(command, names, self.client.timeout).await?;
             self.wanted.entry(command.to_owned()).or_default().extend(names.iter().cloned());
         }
@@ -212,9 +205,8 @@ impl Subscriber {
             let address = nodes.swap_remove(self.dials % nodes.len());
             self.dials += 1;
             let dialed = self.client.inner.dialer.dial(&address).await;
-            let (connection, server) = dialed.inspect_err(|_| self.client.inner.request_refresh())?;
+            let (connection, _) = dialed.inspect_err(|_| self.client.inner.request_refresh())?;
             self.connection = Some((address, connection));
-            self.is_cluster = server.is_cluster;
         }
         let mut batches: Vec<(String, Vec<Bytes>)> =
             self.missing.iter().map(|(command, names)| (command.clone(), names.iter().cloned().collect())).collect();
