@@ -96,8 +96,17 @@ impl Pipeline {
             }
         }
         let mut replies = Vec::with_capacity(self.commands.len());
-        for (command, outcome) in self.commands.iter().zip(outcomes.into_iter().flatten()) {
-            replies.push(self.finish(command, outcome, deadline).await);
+        let mut is_demoted = false;
+        for (command, mut outcome) in self.commands.iter().zip(outcomes.into_iter().flatten()) {
+            // A demoted primary has answered this read without the writes before it, which it refused.
+            if is_demoted && command.is_read_only() && outcome.is_ok() {
+                let primary = self.client.inner.primary(command.slot());
+                outcome = self.client.inner.attempt(&primary, EncodedRequest::of(command, deadline)).await;
+            }
+            let was_refused = matches!(&outcome, Ok(Frames::One(frame)) if frame.starts_with(b"-READONLY"));
+            let reply = self.finish(command, outcome, deadline).await;
+            is_demoted |= was_refused && reply.is_ok();
+            replies.push(reply);
         }
         replies
     }

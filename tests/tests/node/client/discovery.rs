@@ -111,7 +111,7 @@ fn check_failover(mut old: Node, mut new: Node) {
         let listing = options_for_both(new.address(), old.address()).login("app", "secret");
         let listing = Client::connect_with(listing).await.unwrap();
         let plain = connect(&old).await;
-        let pipeline = connect(&old).await.pipeline().then(incr("count")).then(incr("count"));
+        let pipeline = connect(&old).await.pipeline().then(incr("count")).then(cmd("GET").key("count"));
         let transacting = connect(&old).await;
         let scripting = connect_with(&old, |options| options.protocol(larder_client::Protocol::Resp2)).await;
         let mut dedicated = connect(&old).await.dedicated();
@@ -124,7 +124,7 @@ fn check_failover(mut old: Node, mut new: Node) {
 
         assert_eq!(listing.run(incr("count")).await, Ok(2));
         assert_eq!(plain.run(incr("count")).await, Ok(3));
-        assert_eq!(pipeline.run().await, Ok((4, 5)));
+        assert_eq!(pipeline.then(incr("count")).run().await, Ok((4, 4, 5)));
         assert_eq!(transacting.transaction().then(incr("count")).run().await, Ok((6,)));
         assert_eq!(Script::new("return redis.call('INCR', KEYS[1])").run(&scripting, "count", ()).await, Ok(7));
         assert_eq!(dedicated.run(incr("count")).await, Ok(8));
