@@ -138,8 +138,7 @@ impl Client {
         Subscription::start(self, cmd("PSUBSCRIBE").arg(patterns)).await
     }
 
-    /// Subscribes to shard channels. All of them must be in one slot, since the node that serves the slot delivers
-    /// them. Publish to them with `SPUBLISH`.
+    /// Subscribes to shard channels. In a cluster, each slot has its own connection. Publish to them with `SPUBLISH`.
     ///
     /// If the slot moves, the subscription continues on its new node, after an [`Event::Gap`](crate::Event::Gap).
     ///

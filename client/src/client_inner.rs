@@ -243,7 +243,8 @@ impl ClientInner {
         self.map.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn new_node(&self, address: &Address, connection: Option<RawConnection>) -> Arc<NodeConnections> {
+    /// Connections to a node that the map does not share.
+    pub(crate) fn new_node(&self, address: &Address, connection: Option<RawConnection>) -> Arc<NodeConnections> {
         let events = Arc::clone(&self.events);
         Arc::new(match connection {
             Some(connection) => {

@@ -88,3 +88,24 @@ mod backend {
 }
 
 pub(crate) use backend::*;
+
+#[cfg(all(test, feature = "tracing", feature = "cache"))]
+mod tests {
+    use tracing::{Instrument, Span, info_span};
+    use tracing_subscriber::registry::{LookupSpan, Registry};
+
+    #[tokio::test]
+    async fn a_loader_runs_within_the_span_of_its_caller() {
+        let _subscriber = tracing::subscriber::set_default(Registry::default());
+        let cache = crate::Cache::<String>::in_memory().build().await.unwrap();
+        let spans = async || {
+            let names = Span::current().with_subscriber(|(id, dispatch)| {
+                let span = dispatch.downcast_ref::<Registry>().unwrap().span(id).unwrap();
+                span.scope().from_root().map(|span| span.name()).collect::<Vec<_>>().join(" ")
+            });
+            std::io::Result::Ok(names)
+        };
+        let names = cache.get_or_load(1, spans).instrument(info_span!("request")).await;
+        assert_eq!(names.unwrap().as_deref(), Some("request cache load"));
+    }
+}

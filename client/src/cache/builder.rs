@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::command::cmd;
 use crate::error::Error;
 use crate::io::{Handle, Task};
-use crate::options::Reads;
+use crate::options::{Address, Reads};
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
@@ -168,7 +168,8 @@ impl<V: Cacheable> CacheBuilder<V> {
     }
 
     /// Limits the values that this process keeps while their node is down. Changes by other processes cannot reach them,
-    /// so they may be `age_max` old. The defaults are 16 MiB and one second. With 0, only concurrent callers share a load.
+    /// so they may be `age_max` old. The defaults are 16 MiB and one second. With 0 nothing is kept, and callers only share
+    /// a load that began after they asked.
     pub fn fallback(mut self, bytes_max: u64, age_max: Duration) -> Self {
         self.local = LocalLimits { bytes_max, age_max };
         self
@@ -241,7 +242,13 @@ impl<V: Cacheable> CacheBuilder<V> {
             let mut reader = client.clone();
             if self.near_bytes > 0 {
                 let near = Arc::new(NearCache::new(&inner.prefix, self.near_bytes));
-                let options = client.inner.dialer.options.as_ref().clone().reads(Reads::Primary);
+                let mut options = client.inner.dialer.options.as_ref().clone().reads(Reads::Primary);
+                // The client may have left the configured servers since it connected.
+                let current = client.inner.primary(None).address().clone();
+                if options.sentinel.is_none() && current != Address::UNDISCOVERED && !options.servers.contains(&current)
+                {
+                    options.servers.push(current);
+                }
                 let broadcast = self.near_broadcast.then_some(("BCAST", "PREFIX", &*inner.prefix));
                 let tracking = cmd("CLIENT TRACKING").arg("ON").arg(broadcast);
                 reader = Client::connect_with(options.on_connect(tracking).watch(Arc::clone(&near) as _)).await?;

@@ -16,11 +16,27 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// How long a process that hangs can hold up the others.
-const LEASE_MS: u64 = 2000;
-const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
+const LEASE_TIME: Duration = Duration::from_secs(2);
+
+/// A load of many keys has longer leases, so that it sends at most a thousand renewals a second.
+const LEASE_TIME_PER_KEY: Duration = Duration::from_millis(4);
+const RENEWALS_PER_LEASE_TIME: u32 = 4;
 
 /// The longest lease that a server grants.
 const LEASE_MS_MAX: u128 = 86_400_000;
+
+#[derive(Clone, Copy)]
+pub(super) struct LeaseTerms {
+    pub(super) reason: LoadReason,
+    /// How many keys are loaded together.
+    pub(super) keys: usize,
+    /// For how long the lease is renewed.
+    pub(super) time_max: Duration,
+}
+
+fn millis(time: Duration) -> u64 {
+    time.as_millis().clamp(1, LEASE_MS_MAX) as u64
+}
 
 /// The right to fill a key. Dropping it releases the lease.
 pub(super) struct Lease {
@@ -47,17 +63,11 @@ pub(super) enum LeaseReply {
 }
 
 impl CacheServer {
-    /// Requests the lease of a key, which is then renewed for up to `time_max`.
-    pub(super) async fn request_lease(
-        self: &Arc<Self>,
-        key: &Bytes,
-        reason: LoadReason,
-        time_max: Duration,
-    ) -> Result<LeaseReply, Error> {
+    pub(super) async fn request_lease(self: &Arc<Self>, key: &Bytes, terms: LeaseTerms) -> Result<LeaseReply, Error> {
         self.check(key)?;
         let (caller, reply) = oneshot::channel();
         let sent_at = Instant::now();
-        self.client().dialer.spawn(Arc::clone(self).own_lease(key.clone(), reason, time_max, caller));
+        self.client().dialer.spawn(Arc::clone(self).own_lease(key.clone(), terms, caller));
         io::with_deadline(sent_at + self.breakers.timeout, reply).await.and_then(Result::ok).unwrap_or_else(|| {
             let error = Error::TimedOut { may_have_run: true };
             self.breakers.open(key, sent_at, error.clone());
@@ -68,15 +78,13 @@ impl CacheServer {
     async fn own_lease(
         self: Arc<Self>,
         key: Bytes,
-        reason: LoadReason,
-        time_max: Duration,
+        terms: LeaseTerms,
         caller: oneshot::Sender<Result<LeaseReply, Error>>,
     ) {
+        let LeaseTerms { reason, keys, time_max } = terms;
         let mode = if reason == LoadReason::Miss { "LEASE" } else { "REFRESH" };
-        let time_ms = match self.has_renewals.load(Relaxed) {
-            true => LEASE_MS,
-            false => time_max.as_millis().clamp(1, LEASE_MS_MAX) as u64,
-        };
+        let time = (LEASE_TIME_PER_KEY * keys as u32).min(time_max).max(LEASE_TIME);
+        let time_ms = millis(if self.has_renewals.load(Relaxed) { time } else { time_max });
         let (ended, mut end) = oneshot::channel();
         let reply = self.run_in_background(cmd("CACHE.GET").key(&key).arg((mode, time_ms))).await;
         let reply = reply.and_then(|reply| parse(reply, ended));
@@ -85,10 +93,10 @@ impl CacheServer {
         let Some(token) = token else { return };
         let granted_at = Instant::now();
         loop {
-            match io::with_deadline(Instant::now() + RENEWAL_INTERVAL, &mut end).await {
+            match io::with_deadline(Instant::now() + time / RENEWALS_PER_LEASE_TIME, &mut end).await {
                 Some(Ok(())) => return,
                 Some(Err(_)) => break,
-                None if granted_at.elapsed() < time_max => self.renew(&key, token, LEASE_MS).await,
+                None if granted_at.elapsed() < time_max => self.renew(&key, token, millis(time)).await,
                 None => {}
             }
         }

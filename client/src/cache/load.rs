@@ -1,7 +1,7 @@
 //! What the leader of some flights does: it asks who may load each key, calls the loader, and stores the values.
 
 use super::entry::EncodedEntry;
-use super::lease::{Lease, LeaseReply};
+use super::lease::{Lease, LeaseReply, LeaseTerms};
 use super::local::OutageStart;
 use super::server::{CacheServer, is_unknown_command, join_in_batches};
 use super::single_flight::{AnyError, Audience, Flight};
@@ -125,7 +125,8 @@ impl<V: Cacheable> Load<V> {
                 flight.publish(Ok(value), Audience::AskedBy(sent_at));
                 Some(NextStep::Done)
             };
-            let step = match server.request_lease(&flight.key, reason, cache.settings.timeout).await {
+            let terms = LeaseTerms { reason, keys: self.flights.len(), time_max: cache.settings.timeout };
+            let step = match server.request_lease(&flight.key, terms).await {
                 Ok(LeaseReply::Hit(bytes)) => serve(bytes, false),
                 Ok(LeaseReply::Negative) => serve(Bytes::copy_from_slice(&cache.settings.absent_value), false),
                 Ok(LeaseReply::Stale(bytes)) => serve(bytes, true),

@@ -38,6 +38,10 @@ impl LocalStore {
         Self { entries: OnceLock::new(), limits }
     }
 
+    pub(super) fn is_enabled(&self) -> bool {
+        self.limits.bytes_max > 0 && !self.limits.age_max.is_zero()
+    }
+
     /// A value, and how long it stays fresh: zero if it is stale.
     pub(super) fn get(&self, key: &Bytes, outage: OutageStart) -> Option<(Bytes, Duration)> {
         let found = self.entries.get()?.get(key).filter(|found| found.outage == outage)?;

@@ -198,6 +198,4 @@ impl<V: Clone + Send + Sync + 'static> Watch for NearCache<V> {
             None => self.invalidate_all(),
         }
     }
-
-    fn closed(&self, _: u64) {}
 }

@@ -73,6 +73,7 @@ impl<V: Cacheable> CacheInner<V> {
     /// Which entries of the local store count for a key. `None` while its node is up, where others can change it.
     pub(super) fn local_scope(&self, key: &[u8]) -> Option<OutageStart> {
         match &self.server {
+            _ if !self.local.is_enabled() => None,
             Some(server) => Some(Some(server.breakers.outage(key)?.since)),
             None => Some(None),
         }

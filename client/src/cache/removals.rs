@@ -1,7 +1,6 @@
 //! Removals that the server has not confirmed. They are repeated when it is back, since it may still have the old values.
 
-use super::breaker::is_outage;
-use super::server::{CacheServer, join_in_batches};
+use super::server::{CacheServer, join_in_batches, may_pass};
 use crate::command::{Cmd, cmd};
 use crate::error::Error;
 use crate::io;
@@ -31,7 +30,11 @@ impl Removal {
         // A removal may run twice.
         match self {
             Self::Key(key) => cmd("UNLINK").key(key).read_only(true),
-            Self::Tags(tags) => cmd("CACHE.INVALIDATE").arg(tags).read_only(true),
+            Self::Tags(tags) => {
+                // In the last place, this tag would be an option. No key has an empty tag.
+                let is_like_option = tags.last().is_some_and(|tag| tag.eq_ignore_ascii_case(b"SOFT"));
+                cmd("CACHE.INVALIDATE").arg((tags, is_like_option.then_some(""))).read_only(true)
+            }
             Self::Prefix(prefix) => cmd("CACHE.CLEAR").arg(prefix).read_only(true),
         }
     }
@@ -77,7 +80,7 @@ impl CacheServer {
     /// Repeats a removal in the background, if its error may pass.
     pub(super) fn repeat_later(self: &Arc<Self>, removal: Removal, cause: &Error) {
         // After a `set` on a full node, the old value is still there.
-        let may_pass = is_outage(cause) || matches!(cause.code(), Some("READONLY" | "TRYAGAIN" | "OOM"));
+        let may_pass = may_pass(cause) || cause.code() == Some("OOM");
         let mut queue = self.pending_removals.lock();
         if may_pass && queue.failures.len() < PENDING_MAX {
             queue.failures.insert(removal, FailedRemoval { at: Instant::now(), cause: cause.clone(), attempts: 0 });

@@ -8,18 +8,22 @@ use crate::client::{Client, check_reply, is_error_reply};
 use crate::client_inner::{ClientInner, EncodedRequest};
 use crate::command::Cmd;
 use crate::error::Error;
+use crate::io;
+use crate::node::NodeConnections;
 use crate::request_queue::Frames;
 use crate::resp::{Reply, decode};
 use std::borrow::Cow;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 pub(super) struct CacheServer {
     pub(super) breakers: Breakers,
     pub(super) pending_removals: PendingRemovals,
     pub(super) sync_connections: SyncConnections,
+    /// Where commands for all shards go. They may wait for one that is down, and would delay the replies behind them.
+    broadcast_node: Mutex<Option<Arc<NodeConnections>>>,
     /// Cleared when the server refuses `CACHE.GET` or `CACHE.RENEW`. After an outage it may be another server.
     pub(super) has_leases: AtomicBool,
     pub(super) has_renewals: AtomicBool,
@@ -39,6 +43,7 @@ impl CacheServer {
             breakers: Breakers::new(reader.inner, timeout),
             pending_removals: PendingRemovals::default(),
             sync_connections: SyncConnections::new(client),
+            broadcast_node: Mutex::default(),
             has_leases: AtomicBool::new(true),
             has_renewals: AtomicBool::new(true),
         }
@@ -96,6 +101,9 @@ impl CacheServer {
         };
         let request = EncodedRequest { wire: &wire, replies: N as u32, ..EncodedRequest::of(&commands[0], deadline) };
         let key = commands[0].first_key();
+        if key.is_none() && self.client().map().is_cluster() {
+            return Ok(Replies { replies: Box::pin(self.broadcast(request)).await?, source: None });
+        }
         let route = self.breakers.route(key);
         let sent_at = Instant::now();
         let mut source = Some(Source::of(route.health));
@@ -111,11 +119,37 @@ impl CacheServer {
         let replies = frames.and_then(decode_all);
         if let (Err(error), Some(key)) = (&replies, key)
             && is_outage(error)
+            // One lost connection is no outage.
+            && (request.is_repeatable || !matches!(error, Error::Closed { may_have_run: true, .. }))
         {
             self.breakers.open(key, sent_at, error.clone());
         }
         Ok(Replies { replies: replies?, source })
     }
+
+    /// Sends a repeatable request to a node that is up, which passes it on to all shards.
+    async fn broadcast<const N: usize>(&self, request: EncodedRequest<'_>) -> Result<[Reply; N], Error> {
+        const RETRY_PAUSE: Duration = Duration::from_millis(100);
+        loop {
+            let address = self.breakers.route(None).node.address().clone();
+            let node = {
+                let mut node = self.broadcast_node.lock().unwrap_or_else(PoisonError::into_inner);
+                node.take_if(|node| *node.address() != address);
+                Arc::clone(node.get_or_insert_with(|| self.client().new_node(&address, None)))
+            };
+            match self.client().attempt(&node, request).await.and_then(decode_all) {
+                Err(error) if may_pass(&error) && Instant::now() + RETRY_PAUSE < request.deadline => {}
+                result => return result,
+            }
+            self.client().request_refresh();
+            io::sleep_until(Instant::now() + RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// Whether a request may succeed later.
+pub(super) fn may_pass(error: &Error) -> bool {
+    is_outage(error) || matches!(error.code(), Some("READONLY" | "TRYAGAIN"))
 }
 
 fn decode_all<const N: usize>(frames: Frames) -> Result<[Reply; N], Error> {

@@ -1,5 +1,9 @@
 //! Caches in front of a slow origin, on Larder and on Redis.
 
+mod every_await;
+mod interface;
+mod outages;
+
 use crate::client::connect;
 use larder_client::{Cache, CacheBuilder, LoadError, Loaded, cmd};
 use larder_tests::{Node, WAIT_MAX, runtime};
