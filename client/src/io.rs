@@ -10,6 +10,9 @@ mod tls;
 
 pub(crate) use managed_connection::{ConnectionListener, ManagedConnection};
 pub(crate) use raw_connection::{Dialer, RawConnection};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 pub(crate) use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{AbortHandle, JoinHandle};
@@ -24,6 +27,17 @@ pub(crate) async fn sleep_until(time: Instant) {
 /// Waits for a future until a deadline. Returns `None` if the deadline passes first.
 pub(crate) async fn with_deadline<T>(time: Instant, event: impl Future<Output = T>) -> Option<T> {
     tokio::time::timeout_at(time.into(), event).await.ok()
+}
+
+/// Waits for either future, and prefers the first.
+pub(crate) async fn race<T>(first: impl Future<Output = T>, second: impl Future<Output = T>) -> T {
+    let mut first = pin!(first);
+    let mut second = pin!(second);
+    poll_fn(|cx| match first.as_mut().poll(cx) {
+        Poll::Pending => second.as_mut().poll(cx),
+        ready => ready,
+    })
+    .await
 }
 
 /// Waits for a task until a deadline, and then aborts it. Returns `None` after the deadline, and `Some(None)` if the

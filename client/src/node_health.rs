@@ -4,7 +4,7 @@
 use crate::error::Error;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
 pub(crate) struct NodeHealth {
@@ -22,6 +22,8 @@ pub(crate) struct Outage {
     pub(crate) since: Instant,
     /// When the node last answered, however slowly.
     pub(crate) silent_since: Instant,
+    /// The time for a reply that the node misses.
+    pub(crate) timeout: Duration,
     pub(crate) cause: Error,
 }
 

@@ -8,7 +8,7 @@ mod subscriber;
 use crate::client::Client;
 use crate::command::{Cmd, cmd};
 use crate::error::Error;
-use crate::io::{self, Task, mpsc};
+use crate::io::{self, Task, mpsc, race};
 use crate::resp::Bytes;
 use crate::slot::{self, Slot};
 use crate::to_args::ToArgs;
@@ -19,7 +19,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Instant;
 pub(crate) use subscriber::{CHECK_INTERVAL, Subscriber};
-use subscriber::{Change, closed, is_transient, race};
+use subscriber::{Change, closed, is_transient};
 
 /// Subscribed channels on a separate connection, and an endless [`Stream`] of their events. Dropping this value ends
 /// the subscription.

@@ -47,7 +47,12 @@ impl Breakers {
             let address = node.address().to_string().into();
             self.open(key, Instant::now(), Error::Unreachable { address, reason: "the last attempt failed".into() });
         }
-        health.outage().clone()
+        // A node that is too slow for one cache of the client may be fast enough for another.
+        let is_bearable = |outage: &Outage| {
+            matches!(outage.cause, Error::TimedOut { .. })
+                && self.timeout > outage.timeout.max(outage.silent_since.elapsed())
+        };
+        health.outage().clone().filter(|outage| !is_bearable(outage))
     }
 
     /// Opens the breaker of a key's node, because a request that was sent at `since` has failed.
@@ -55,14 +60,13 @@ impl Breakers {
         let health = self.route(Some(key)).health;
         let mut outage = health.outage();
         if outage.is_none() {
-            *outage = Some(Outage { since, silent_since: since, cause });
+            *outage = Some(Outage { since, silent_since: since, timeout: self.timeout, cause });
             drop(outage);
             let probe = Probe {
                 client: Arc::downgrade(&self.client),
                 unassigned: Arc::clone(&self.unassigned),
                 health,
                 key: Bytes::copy_from_slice(key),
-                timeout: self.timeout,
             };
             self.client.dialer.spawn(probe.run());
         }
@@ -90,7 +94,6 @@ struct Probe {
     unassigned: Arc<NodeHealth>,
     health: Arc<NodeHealth>,
     key: Bytes,
-    timeout: Duration,
 }
 
 impl Probe {
@@ -103,7 +106,7 @@ impl Probe {
             let sent_at = Instant::now();
             match (self.ask(&client, &route.node).await, &mut *self.health.outage()) {
                 (Err(error), Some(outage)) => outage.cause = error,
-                (Ok(()), Some(outage)) if sent_at.elapsed() > self.timeout => outage.silent_since = Instant::now(),
+                (Ok(()), Some(outage)) if sent_at.elapsed() > outage.timeout => outage.silent_since = Instant::now(),
                 _ => break,
             }
             io::sleep_until(sent_at + PROBE_INTERVAL).await;

@@ -5,6 +5,7 @@
 
 use super::load::LoadReason;
 use super::server::CacheServer;
+use super::single_flight::LostLease;
 use crate::command::cmd;
 use crate::error::Error;
 use crate::from_reply::FromReply;
@@ -25,13 +26,13 @@ const RENEWALS_PER_LEASE_TIME: u32 = 4;
 /// The longest lease that a server grants.
 const LEASE_MS_MAX: u128 = 86_400_000;
 
-#[derive(Clone, Copy)]
 pub(super) struct LeaseTerms {
     pub(super) reason: LoadReason,
     /// How many keys are loaded together.
     pub(super) keys: usize,
     /// For how long the lease is renewed.
     pub(super) time_max: Duration,
+    pub(super) on_loss: LostLease,
 }
 
 fn millis(time: Duration) -> u64 {
@@ -81,7 +82,7 @@ impl CacheServer {
         terms: LeaseTerms,
         caller: oneshot::Sender<Result<LeaseReply, Error>>,
     ) {
-        let LeaseTerms { reason, keys, time_max } = terms;
+        let LeaseTerms { reason, keys, time_max, on_loss } = terms;
         let mode = if reason == LoadReason::Miss { "LEASE" } else { "REFRESH" };
         let time = (LEASE_TIME_PER_KEY * keys as u32).min(time_max).max(LEASE_TIME);
         let time_ms = millis(if self.has_renewals.load(Relaxed) { time } else { time_max });
@@ -96,8 +97,12 @@ impl CacheServer {
             match io::with_deadline(Instant::now() + time / RENEWALS_PER_LEASE_TIME, &mut end).await {
                 Some(Ok(())) => return,
                 Some(Err(_)) => break,
-                None if granted_at.elapsed() < time_max => self.renew(&key, token, millis(time)).await,
-                None => {}
+                None if granted_at.elapsed() >= time_max || on_loss.borrow().is_some() => {}
+                None => {
+                    if self.renew(&key, token, millis(time)).await == Some(false) {
+                        on_loss.send_replace(Some(granted_at));
+                    }
+                }
             }
         }
         self.renew(&key, token, 0).await;
@@ -106,14 +111,16 @@ impl CacheServer {
         }
     }
 
-    /// If the connection is lost, the server ends the lease itself.
-    async fn renew(&self, key: &Bytes, token: u64, time_ms: u64) {
-        if self.has_renewals.load(Relaxed)
-            && let Err(error) = self.run_in_background(cmd("CACHE.RENEW").key(key).arg((token, time_ms))).await
-            && matches!(error.code(), Some("ERR" | "NOPERM"))
-        {
+    /// Returns whether the lease was still held, if the server has said so. It ends the leases of a lost connection itself.
+    async fn renew(&self, key: &Bytes, token: u64, time_ms: u64) -> Option<bool> {
+        if !self.has_renewals.load(Relaxed) {
+            return None;
+        }
+        let reply = self.run_in_background(cmd("CACHE.RENEW").key(key).arg((token, time_ms))).await;
+        if reply.as_ref().is_err_and(|error| matches!(error.code(), Some("ERR" | "NOPERM"))) {
             self.has_renewals.store(false, Relaxed);
         }
+        reply.and_then(bool::from_reply).ok()
     }
 }
 

@@ -125,7 +125,12 @@ impl<V: Cacheable> Load<V> {
                 flight.publish(Ok(value), Audience::AskedBy(sent_at));
                 Some(NextStep::Done)
             };
-            let terms = LeaseTerms { reason, keys: self.flights.len(), time_max: cache.settings.timeout };
+            let terms = LeaseTerms {
+                reason,
+                keys: self.flights.len(),
+                time_max: cache.settings.timeout,
+                on_loss: flight.lost_lease.clone(),
+            };
             let step = match server.request_lease(&flight.key, terms).await {
                 Ok(LeaseReply::Hit(bytes)) => serve(bytes, false),
                 Ok(LeaseReply::Negative) => serve(Bytes::copy_from_slice(&cache.settings.absent_value), false),

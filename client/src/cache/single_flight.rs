@@ -4,7 +4,7 @@
 //! callers start another. For changes elsewhere, each result says when it was last known to be current. Callers that asked
 //! after that time ask again.
 
-use crate::io::watch;
+use crate::io::{race, watch};
 use crate::resp::Bytes;
 use std::any::Any;
 use std::collections::HashMap;
@@ -25,9 +25,13 @@ pub(super) enum Audience {
     AskedBy(Instant),
 }
 
+/// Set when a flight loses its lease, to the start of that lease. Callers that asked later need not wait for its result.
+pub(super) type LostLease = watch::Sender<Option<Instant>>;
+
 /// The load of a key. If it is dropped without a result, one of its waiters starts another.
 pub(super) struct Flight<V> {
     pub(super) key: Bytes,
+    pub(super) lost_lease: LostLease,
     result: watch::Sender<Option<(FlightResult<V>, Audience)>>,
     flights: Arc<SingleFlight<V>>,
 }
@@ -35,6 +39,7 @@ pub(super) struct Flight<V> {
 #[derive(Clone)]
 pub(super) struct FlightWaiter<V> {
     result: watch::Receiver<Option<(FlightResult<V>, Audience)>>,
+    lost_lease: LostLease,
     /// When to give up on a flight that has no timeout of its own.
     pub(super) overdue_at: Option<Instant>,
 }
@@ -56,13 +61,14 @@ impl<V> SingleFlight<V> {
         V: Clone,
     {
         let mut flights = self.lock();
-        if let Some(waiter) = flights.get(key).filter(|waiter| waiter.overdue_at.is_none_or(|at| Instant::now() < at)) {
+        if let Some(waiter) = flights.get(key).filter(|waiter| waiter.may_be_joined()) {
             return (waiter.clone(), None);
         }
         let (result, receiver) = watch::channel(None);
-        let waiter = FlightWaiter { result: receiver, overdue_at };
+        let lost_lease = LostLease::new(None);
+        let waiter = FlightWaiter { result: receiver, lost_lease: lost_lease.clone(), overdue_at };
         flights.insert(key.clone(), waiter.clone());
-        (waiter, Some(Flight { key: key.clone(), result, flights: Arc::clone(self) }))
+        (waiter, Some(Flight { key: key.clone(), lost_lease, result, flights: Arc::clone(self) }))
     }
 
     pub(super) fn detach(&self, key: &Bytes) {
@@ -117,12 +123,23 @@ impl<V> Drop for Flight<V> {
 }
 
 impl<V: Clone> FlightWaiter<V> {
+    fn may_be_joined(&self) -> bool {
+        self.lost_lease.borrow().is_none() && self.overdue_at.is_none_or(|at| Instant::now() < at)
+    }
+
     /// Waits for the result. Returns `None` if there is none for a caller that asked at this time.
     pub(super) async fn result(mut self, asked_at: Instant) -> Option<FlightResult<V>> {
-        match self.result.wait_for(Option::is_some).await.ok()?.as_ref()? {
-            (_, Audience::AskedBy(time)) if asked_at > *time => None,
-            (result, _) => Some(result.clone()),
-        }
+        let result = async {
+            match self.result.wait_for(Option::is_some).await.ok()?.as_ref()? {
+                (_, Audience::AskedBy(time)) if asked_at > *time => None,
+                (result, _) => Some(result.clone()),
+            }
+        };
+        let in_vain = async {
+            let _ = self.lost_lease.subscribe().wait_for(|since| since.is_some_and(|since| asked_at > since)).await;
+            None
+        };
+        race(result, in_vain).await
     }
 }
 

@@ -4,15 +4,13 @@ use super::Event;
 use crate::client::Client;
 use crate::command::cmd;
 use crate::error::{Error, ErrorReply};
-use crate::io::{self, RawConnection, Task, mpsc};
+use crate::io::{self, RawConnection, Task, mpsc, race};
 use crate::options::Address;
 use crate::reply_verdict::{ReplyVerdict, classify_error};
 use crate::resp::{Bytes, Reply};
 use crate::slot::Slot;
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::{pending, poll_fn};
-use std::pin::pin;
-use std::task::Poll;
+use std::future::pending;
 use std::time::{Duration, Instant};
 
 /// How often to check for new primaries.
@@ -306,17 +304,6 @@ pub(super) fn closed(reason: &str) -> Error {
 
 async fn within<T>(timeout: Duration, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     io::with_deadline(Instant::now() + timeout, work).await.unwrap_or(Err(Error::TimedOut { may_have_run: true }))
-}
-
-/// Waits for either future, and prefers the first.
-pub(super) async fn race<T>(first: impl Future<Output = T>, second: impl Future<Output = T>) -> T {
-    let mut first = pin!(first);
-    let mut second = pin!(second);
-    poll_fn(|cx| match first.as_mut().poll(cx) {
-        Poll::Pending => second.as_mut().poll(cx),
-        ready => ready,
-    })
-    .await
 }
 
 /// The first word of a reply.

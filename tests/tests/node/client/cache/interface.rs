@@ -39,6 +39,22 @@ fn a_removal_beats_a_refresh() {
 }
 
 #[test]
+fn nobody_waits_for_a_load_that_another_process_has_overtaken() {
+    let mut node = Node::start();
+    runtime::run(async {
+        let cache = cache(&node, |cache| cache.timeout(HOUR)).await;
+        let overtaken = async || {
+            node.check("DEL test:row", "0");
+            let later = tokio::time::timeout(WAIT_MAX, cache.get_or_load("row", async || io::Result::Ok(2))).await;
+            assert!(matches!(later, Ok(Ok(Some(2)))));
+            io::Result::Ok(1)
+        };
+        assert_eq!(cache.try_get_with("row", overtaken).await.unwrap(), Some(1));
+        assert_eq!(cache.get("row").await, Ok(Some(2)));
+    });
+}
+
+#[test]
 #[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_removal_beats_a_load_of_the_same_process_on_redis() {
     let node = Node::reference(&[]);

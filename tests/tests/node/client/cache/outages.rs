@@ -177,3 +177,18 @@ fn a_dead_shard_affects_only_its_own_keys() {
         }
     });
 }
+
+#[test]
+fn an_impatient_cache_does_not_take_the_server_from_others() {
+    let mut node = Node::start();
+    node.check("SET row 1", "OK");
+    let proxy = FaultProxy::to(node.address());
+    runtime::run(async {
+        let client = Client::connect_with(options_for(proxy.address())).await.unwrap();
+        let with_timeout = async |timeout| client.cache::<u64>("").server_timeout(timeout).build().await.unwrap();
+        proxy.stall();
+        assert_eq!(get_or(&with_timeout(QUICK).await, "row", 2).await, 2);
+        proxy.heal();
+        assert_eq!(get_or(&with_timeout(WAIT_MAX).await, "row", 2).await, 1);
+    });
+}
