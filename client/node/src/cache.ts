@@ -1,0 +1,336 @@
+// Every call asks the server itself, so a hit is one command. Calls that are told to wait share one poll for their key.
+//
+// Calls also share loads, but another process may delete the key during one. So a logical clock orders the starts of
+// calls, loads and fills, and a call takes a result only if its load or its accepted fill began after the call did.
+// Without leases (in an outage, or on Redis), calls share a load until this cache itself removes the key.
+// Results are shared as text, which each call parses for itself.
+
+import { Broadcast } from "./broadcast";
+import { type Client, driverFor, ignore } from "./drivers";
+import { Lease, LEASE_MS } from "./lease";
+import { codeOf, isUnknownCommand, Node, type NodeContext, UnavailableError } from "./nodes";
+import { type CacheOptions, type Codec, DEFAULTS, type LoadOptions, validate, withDefaults } from "./options";
+import { Removals } from "./removals";
+
+export { type CacheOptions, type Client, type Codec, type LoadOptions, UnavailableError };
+
+/** A value that begins with `ESCAPE` is stored with a second one, so none equals `ABSENT`. */
+const ESCAPE = "\0";
+const ABSENT = `${ESCAPE}absent`;
+const UNDECODABLE = Symbol();
+const POLL_MS_MIN = 2;
+const POLL_MS_MAX = 50;
+const REDIS_RECHECK_MS = 1000;
+
+interface Call extends Required<LoadOptions> {
+  key: string;
+  loader: () => unknown;
+  began: number;
+}
+
+interface Lookup {
+  /** A status of `CACHE.GET`, or `redis` for the reply to a plain `GET`, or `offline` if there is no usable reply. */
+  status: "hit" | "negative" | "stale" | "lease" | "wait" | "miss" | "redis" | "offline";
+  text?: string | null;
+  /** Removed by the call that takes it. */
+  lease?: Lease;
+}
+
+/** `asOf` is the logical time up to which the result is known to be current. */
+type LoadResult = ({ text: string } | { error: unknown }) & { asOf: number };
+
+interface Load {
+  began: number;
+  tags: readonly string[];
+  lease?: Lease;
+  /** Equal for overlapping loads of a key with no removal between them. */
+  generation: number;
+  /** Whether the loader has ended, and only the server's reply is missing. */
+  isLoaded: boolean;
+  result: Promise<LoadResult>;
+  /** Calls share the load until this time of `performance.now()`, since its loader may hang. */
+  sharedUntil: number;
+}
+
+/** A cache on the application's own client. Create it once and share it. */
+export class Cache {
+  readonly #options: Required<CacheOptions>;
+  readonly #prefix: string;
+  readonly #context: NodeContext;
+  readonly #deletions: Removals;
+  readonly #invalidations: Removals;
+  readonly #closer = new AbortController();
+  readonly #nodes = new Map<string, Node>();
+  /** The latest load of each key, unless a removal has overtaken it. */
+  readonly #loads = new Map<string, Load>();
+  /** The polls that are not yet sent. */
+  readonly #polls = new Map<string, { lookup: Promise<Lookup>; cancel(): void }>();
+  #clock = 0;
+
+  /** The client need not be connected yet. Throws a `TypeError` for an unknown or invalid option. */
+  constructor(client: Client, options?: CacheOptions) {
+    const driver = driverFor(client);
+    const closed = this.#closer.signal;
+    this.#options = withDefaults(DEFAULTS, options);
+    this.#prefix = String(driver.keyPrefix ?? "") + this.#options.prefix;
+    this.#deletions = new Removals((key) => this.#nodeOf(key).send(["DEL", key]), closed);
+    const connect = driver.connect?.bind(driver, (address) => !this.#nodes.get(address)?.outage);
+    const broadcast = connect && new Broadcast(connect, this.#options.serverTimeoutMs);
+    this.#invalidations = new Removals((tag) => {
+      if (!broadcast) return this.#nodeOf(tag).send(["CACHE.INVALIDATE", tag]);
+      return broadcast.invalidate(tag, [...this.#nodes.values()].find((node) => node.outage)?.outage);
+    }, closed);
+    this.#context = {
+      driver,
+      closed,
+      timeoutMs: this.#options.serverTimeoutMs,
+      onOutage: (error) => this.#report(error),
+      onRecovery: () => void Promise.all([this.#deletions.repeat(), this.#invalidations.repeat()]),
+    };
+  }
+
+  /**
+   * Returns the cached value, or loads and stores it. A loader's `null` or `undefined` means "does not exist", and is
+   * returned as `null`. Rejects with errors of the loader or the codec, never with those of the server.
+   */
+  async getOrLoad<T>(key: string, loader: () => T | PromiseLike<T>, options?: LoadOptions): Promise<NonNullable<T> | null> {
+    const { ttlMs, tags } = withDefaults<Required<LoadOptions>>({ ttlMs: this.#options.ttlMs, tags: [] }, options);
+    const call = { key: this.#fullKey(key), loader, ttlMs, tags, began: ++this.#clock };
+    let lookup = await this.#lookUp(call);
+    let waitingSince;
+    let result;
+    for (;;) {
+      let value = this.#tryDecode(lookup.text);
+      if (value === UNDECODABLE && lookup.status === "hit") {
+        lookup = await this.#lookUp(call, "REFRESH");
+        value = this.#tryDecode(lookup.text);
+      }
+      const { lease, status } = lookup;
+      lookup.lease = undefined;
+      if (value !== UNDECODABLE) {
+        if (lease) setImmediate(() => void this.#refresh(call, lease));
+        return value as NonNullable<T> | null;
+      }
+      waitingSince ??= performance.now();
+      const waitedMs = performance.now() - waitingSince;
+      result = await (lease ? this.#load(call, lease) : this.#share(call, status, waitedMs));
+      if (result) break;
+      lookup = await this.#poll(call, waitedMs);
+    }
+    if ("error" in result) throw result.error;
+    return this.#decode(result.text) as NonNullable<T> | null;
+  }
+
+  /** Removes a key. If that fails, it rejects, bypasses the key, and repeats the deletion in the background. */
+  async delete(key: string): Promise<void> {
+    const fullKey = this.#fullKey(key);
+    this.#loads.delete(fullKey);
+    await this.#deletions.remove(fullKey);
+  }
+
+  /** Removes all keys with any of these tags. Fails as `delete` does, and always on Redis. */
+  async invalidate(...tags: string[]): Promise<void> {
+    this.#closer.signal.throwIfAborted();
+    validate("tags", tags);
+    for (const [key, load] of this.#loads) {
+      if (load.tags.some((tag) => tags.includes(tag))) this.#loads.delete(key);
+    }
+    await Promise.all(tags.map((tag) => this.#invalidations.remove(tag)));
+  }
+
+  /** Stops probing nodes and repeating removals. Later calls reject. The client stays open. */
+  close(): void {
+    this.#closer.abort(new Error("the cache is closed"));
+  }
+
+  async #lookUp(call: Call, mode = "LEASE"): Promise<Lookup> {
+    const { key, tags } = call;
+    const node = this.#nodeOf(key);
+    if (node.outage || this.#isBeingRemoved(call)) return { status: "offline" };
+    try {
+      if (node.redisSeenAt !== undefined) {
+        const text = (await node.send(["GET", key])) as string | null;
+        // A miss checks whether this is still Redis. With tags it always does, because `SET` would drop them.
+        const isRecent = performance.now() - (node.redisSeenAt ?? -Infinity) < REDIS_RECHECK_MS;
+        if (text !== null || (isRecent && tags.length === 0)) return { status: "redis", text };
+      }
+      const leaseMs = node.canRenew ? LEASE_MS : Math.ceil(this.#options.loadMaxMs);
+      const onLateReply = (reply: unknown) => this.#parseLookup(node, key, reply).lease?.release();
+      const reply = await node.send(["CACHE.GET", key, mode, String(leaseMs)], onLateReply);
+      node.redisSeenAt = undefined;
+      return this.#parseLookup(node, key, reply);
+    } catch (error) {
+      if (!isUnknownCommand(error)) return this.#offline(error);
+      if (node.redisSeenAt === undefined && this.#options.staleMs > 0) this.#report(new Error("staleMs needs a Larder server"));
+      node.redisSeenAt = performance.now();
+      return node.send(["GET", key]).then(
+        (text) => ({ status: "redis", text: text as string | null }),
+        (error) => this.#offline(error),
+      );
+    }
+  }
+
+  #offline(error: unknown): Lookup {
+    if (!(error instanceof UnavailableError)) this.#report(error);
+    return { status: "offline" };
+  }
+
+  #parseLookup(node: Node, key: string, reply: unknown): Lookup {
+    const isList = (reply: unknown): reply is unknown[] => Array.isArray(reply);
+    const fields = isList(reply) ? { status: reply[1], value: reply[3], token: reply[7] } : reply;
+    const { status, value, token } = fields as { status: Lookup["status"]; value: string | null; token: number };
+    const lease = status === "lease" ? new Lease(this.#context.driver, node, key, String(token)) : undefined;
+    return { status, text: status === "negative" ? ABSENT : value, lease };
+  }
+
+  /** Looks the key up after a pause, once for all calls that wait for it. */
+  #poll(call: Call, waitedMs: number): Promise<Lookup> {
+    const shared = this.#polls.get(call.key);
+    if (shared) return shared.lookup;
+    if (this.#loads.get(call.key)?.isLoaded) return Promise.resolve({ status: "wait" });
+    let cancel = ignore;
+    const lookup = new Promise<Lookup>((resolve) => {
+      const finish = (lookup: Lookup | Promise<Lookup>) => {
+        clearTimeout(timer);
+        this.#polls.delete(call.key);
+        resolve(lookup);
+      };
+      const timer = setTimeout(() => finish(this.#lookUp(call)), Math.min(POLL_MS_MIN + waitedMs / 10, POLL_MS_MAX));
+      cancel = () => finish({ status: "wait" });
+    });
+    this.#polls.set(call.key, { lookup, cancel });
+    return lookup;
+  }
+
+  /** Finds a result for a call that has neither a value nor the lease. Without one, the call asks again. */
+  async #share(call: Call, status: Lookup["status"], waitedMs: number): Promise<LoadResult | undefined> {
+    const load = this.#loads.get(call.key);
+    if (status === "miss" || waitedMs >= this.#options.waitMaxMs) {
+      return load && !load.lease && load.began > call.began ? load.result : this.#load(call, undefined, status === "redis");
+    }
+    if (status === "redis" || status === "offline") {
+      if (!load || performance.now() > load.sharedUntil) return this.#load(call, undefined, status === "redis");
+      const result = await within(this.#options.waitMaxMs - waitedMs, load.result);
+      return result && (!load.lease || result.asOf > call.began) ? result : undefined;
+    }
+    const result = load?.isLoaded ? await load.result : undefined;
+    return result && result.asOf > call.began ? result : undefined;
+  }
+
+  async #refresh(call: Call, lease: Lease): Promise<void> {
+    const result = await this.#load(call, lease);
+    if ("error" in result) this.#report(result.error);
+  }
+
+  /** Runs the loader, and stores its value under the lease or with `SET`, or else not at all. Never rejects. */
+  #load(call: Call, lease?: Lease, withSet = false): Promise<LoadResult> {
+    const { key, loader, tags } = call;
+    const began = ++this.#clock;
+    const generation = this.#loads.get(key)?.generation ?? began;
+    const run = async (): Promise<LoadResult> => {
+      const renewal = lease?.keepAlive(this.#options.loadMaxMs);
+      let result: LoadResult;
+      try {
+        result = { text: this.#encode(await loader()), asOf: began };
+      } catch (error) {
+        result = { error, asOf: began };
+      }
+      clearInterval(renewal);
+      load.isLoaded = true;
+      this.#polls.get(key)?.cancel();
+      const node = this.#nodeOf(key);
+      const maySet = withSet && node.redisSeenAt !== undefined && this.#loads.get(key)?.generation === generation;
+      if (lease) {
+        result = await this.#endLease(call, lease, result);
+        if (node.outage) result.asOf = Infinity;
+      } else if (maySet && "text" in result) {
+        await node.send(["SET", key, result.text, "PX", this.#ttlOf(call, result.text)]).catch((error) => this.#offline(error));
+      }
+      if (this.#loads.get(key) === load) this.#loads.delete(key);
+      return result;
+    };
+    const sharedUntil = performance.now() + this.#options.waitMaxMs;
+    const load: Load = { began, tags, lease, generation, sharedUntil, isLoaded: false, result: Promise.resolve().then(run) };
+    this.#loads.set(key, load);
+    return load.result;
+  }
+
+  async #endLease(call: Call, lease: Lease, result: LoadResult): Promise<LoadResult> {
+    const asOf = ++this.#clock;
+    if (this.#isBeingRemoved(call)) {
+      lease.release();
+      return result;
+    }
+    if ("error" in result) {
+      const text = await lease.fail();
+      if (typeof text !== "string" || this.#tryDecode(text) === UNDECODABLE) return result;
+      this.#report(result.error);
+      return { text, asOf };
+    }
+    const { text } = result;
+    const args = [text, "PX", this.#ttlOf(call, text)];
+    if (text === ABSENT) args.push("NEGATIVE");
+    else if (this.#options.staleMs > 0) args.push("STALE", String(Math.ceil(this.#options.staleMs)));
+    try {
+      await lease.fill(call.tags.length > 0 ? [...args, "TAGS", String(call.tags.length), ...call.tags] : args);
+      return { text, asOf };
+    } catch (error) {
+      if (codeOf(error) !== "NOLEASE") this.#offline(error);
+      return result;
+    }
+  }
+
+  #isBeingRemoved({ key, tags }: Call): boolean {
+    return this.#deletions.isPending(key) || tags.some((tag) => this.#invalidations.isPending(tag));
+  }
+
+  #ttlOf(call: Call, text: string): string {
+    const ttlMs = text === ABSENT ? this.#options.negativeTtlMs : call.ttlMs;
+    return String(Math.ceil(ttlMs * (1 - this.#options.jitter * Math.random())));
+  }
+
+  #encode(value: unknown): string {
+    if (value === null || value === undefined) return ABSENT;
+    const text = this.#options.codec.stringify(value);
+    if (typeof text !== "string") throw new TypeError(`the codec cannot turn this ${typeof value} into a string`);
+    return text.startsWith(ESCAPE) ? ESCAPE + text : text;
+  }
+
+  #decode(text: string): unknown {
+    return text === ABSENT ? null : this.#options.codec.parse(text.startsWith(ESCAPE) ? text.slice(1) : text);
+  }
+
+  #tryDecode(text?: string | null): unknown {
+    try {
+      return typeof text === "string" ? this.#decode(text) : UNDECODABLE;
+    } catch {
+      return UNDECODABLE;
+    }
+  }
+
+  #fullKey(key: string): string {
+    this.#closer.signal.throwIfAborted();
+    validate("key", key);
+    return this.#prefix + key;
+  }
+
+  #nodeOf(key: string): Node {
+    const address = this.#context.driver.addressOf(key);
+    let node = this.#nodes.get(address);
+    if (!node) this.#nodes.set(address, (node = new Node(address, this.#context)));
+    return node;
+  }
+
+  /** A handler that throws or rejects must not fail a call, or end the process. */
+  #report(error: unknown): void {
+    Promise.resolve(error).then(this.#options.onError).catch(DEFAULTS.onError);
+  }
+}
+
+/** The value of a promise that never rejects, or nothing after `ms`. */
+function within<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
+  return new Promise((resolve) => {
+    const timer = setTimeout(resolve, ms, undefined);
+    void promise.then(resolve).then(() => clearTimeout(timer));
+  });
+}

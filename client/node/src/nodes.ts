@@ -1,0 +1,132 @@
+// A circuit breaker for each node. By default, the libraries queue commands for a dead node and wait for a silent one.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { type Command, type Driver, ignore } from "./drivers";
+
+const WATCHDOG_TICKS_MIN = 5;
+const WATCHDOG_TICK_MS_MAX = 100;
+const PROBE_INTERVAL_MS = 100;
+const REDISCOVER_EVERY_PROBES = 5;
+/** An unanswered probe waits in the library's queue. It is repeated only in case the library has dropped it. */
+const REPEAT_EVERY_PROBES = 50;
+
+/** A node cannot be reached, or serves no keys for now. */
+export class UnavailableError extends Error {
+  override name = "UnavailableError";
+  /** When the outage was noticed, on the clock of `performance.now()`. */
+  readonly since = performance.now();
+}
+
+/** The code of an error reply, such as `OOM`. Errors of the connection have none. */
+export function codeOf(error: unknown): string | undefined {
+  return error instanceof Error ? /^[A-Z]{3,}(?= |$)/.exec(error.message)?.[0] : undefined;
+}
+
+/** Whether a working node has refused the command. */
+export function isRefusal(error: unknown): boolean {
+  return ![undefined, "CLUSTERDOWN", "MASTERDOWN", "LOADING", "BUSY", "TRYAGAIN", "MOVED", "ASK"].includes(codeOf(error));
+}
+
+export function isUnknownCommand(error: unknown): boolean {
+  return error instanceof Error && error.message.startsWith("ERR unknown command");
+}
+
+export interface NodeContext {
+  driver: Driver;
+  timeoutMs: number;
+  closed: AbortSignal;
+  onOutage(error: UnavailableError): void;
+  onRecovery(): void;
+}
+
+export class Node {
+  /** Set while the breaker is open. */
+  outage?: UnavailableError;
+  /** When the node was last found to lack the `CACHE` commands, if it does. */
+  redisSeenAt?: number;
+  canRenew = true;
+  #hasAnswered = false;
+  #watchdog?: NodeJS.Timeout;
+  /** The unanswered requests, oldest first. */
+  readonly #requests = new Set<{ key: string; ticks: number; reject(error: Error): void }>();
+
+  constructor(
+    private readonly address: string,
+    private readonly context: NodeContext,
+  ) {}
+
+  /** Sends a command, unless the breaker is open. */
+  send(command: Command, onLateReply?: (reply: unknown) => void): Promise<unknown> {
+    return this.outage ? Promise.reject(this.outage) : this.watch(command[1], this.context.driver.send(command), onLateReply);
+  }
+
+  /** Waits for the reply to a command on `key`, but only as long as the breaker is closed. */
+  watch<T>(key: string, reply: Promise<T>, onLateReply?: (reply: T) => void): Promise<T> {
+    return new Promise((resolve, reject) => {
+      const request = { key, ticks: 0, reject };
+      if (this.outage) reject(this.outage);
+      else this.#requests.add(request);
+      this.#watchdog ??= this.#startWatchdog();
+      reply.then(
+        (value) => {
+          this.#hasAnswered = true;
+          if (this.#requests.delete(request)) resolve(value);
+          else onLateReply?.(value);
+        },
+        (error: Error) => {
+          if (this.#requests.has(request) && !isRefusal(error)) this.#open(key, error);
+          this.#requests.delete(request);
+          reject(error);
+        },
+      );
+    });
+  }
+
+  // Only the oldest request ages, so a long queue that moves is no outage. Its age is counted in ticks, not read from
+  // a clock: a stalled event loop costs one tick, and the socket is read before the next.
+  #startWatchdog(): NodeJS.Timeout {
+    const { driver, timeoutMs } = this.context;
+    const tickMs = Math.min(timeoutMs / WATCHDOG_TICKS_MIN, WATCHDOG_TICK_MS_MAX);
+    return setInterval(() => {
+      const [oldest] = this.#requests;
+      if (!oldest) {
+        clearInterval(this.#watchdog);
+        this.#watchdog = undefined;
+      } else if (++oldest.ticks * tickMs >= timeoutMs) {
+        this.#open(oldest.key, new Error(`no reply in ${timeoutMs} ms`));
+      } else if (this.#hasAnswered && !driver.isConnected(this.address)) {
+        this.#open(oldest.key, new Error("the connection is lost"));
+      }
+    }, tickMs).unref();
+  }
+
+  #open(key: string, cause: Error): void {
+    const outage = new UnavailableError(`cache ${this.address || "server"} is unavailable: ${cause.message}`, { cause });
+    this.outage = outage;
+    for (const request of this.#requests) request.reject(outage);
+    this.#requests.clear();
+    void this.#probe(key, outage);
+    this.context.onOutage(outage);
+  }
+
+  async #probe(key: string, outage: UnavailableError): Promise<void> {
+    const { driver, closed } = this.context;
+    const recover = () => {
+      if (this.outage !== outage) return;
+      // Another kind of server may have taken the address.
+      this.outage = this.redisSeenAt = undefined;
+      this.canRenew = true;
+      this.context.onRecovery();
+    };
+    let isWaiting = false;
+    for (let round = 0; this.outage === outage && !closed.aborted; round++) {
+      if (driver.addressOf(key) !== this.address) return recover();
+      if (round % REDISCOVER_EVERY_PROBES === 1) Promise.resolve(driver.rediscover(this.address)).catch(ignore);
+      if (!isWaiting || round % REPEAT_EVERY_PROBES === 0) {
+        isWaiting = true;
+        driver.send(["EXISTS", key]).then(recover, (error) => (isRefusal(error) ? recover() : (isWaiting = false)));
+      }
+      await sleep(PROBE_INTERVAL_MS, undefined, { ref: false });
+    }
+  }
+}
