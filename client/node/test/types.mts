@@ -1,0 +1,18 @@
+// Compiled against the installed package, never run.
+
+import { Cluster, Redis } from "ioredis";
+import { Cache } from "larder-cache";
+import { createClient, createCluster, RESP_TYPES } from "redis";
+
+const cache = new Cache(new Redis(), { codec: JSON, onError: console.error });
+new Cache(new Cluster([]));
+new Cache(createClient({ RESP: 2 }));
+new Cache(createClient({ RESP: 3 }).withTypeMapping({ [RESP_TYPES.BLOB_STRING]: Buffer }));
+new Cache(createCluster({ rootNodes: [] }));
+// @ts-expect-error: a promise is not a client
+new Cache(createClient().connect());
+
+declare function find(): Promise<{ id: number } | undefined>;
+export const row: { id: number } | null = await cache.getOrLoad("k", find, { tags: ["t"] as const });
+// @ts-expect-error: the row may not exist
+export const certain: { id: number } = await cache.getOrLoad("k", find);
