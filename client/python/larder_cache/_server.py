@@ -1,0 +1,288 @@
+"""Sends each command to its node, within a timeout and behind a circuit breaker for each shard.
+
+The user's client supplies only addresses and settings. Its timeouts and retries cannot be changed for one command, so
+requests use separate redis-py connections.
+"""
+
+import logging
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from time import monotonic
+from typing import Any
+
+import redis
+import redis.asyncio
+from redis import exceptions
+from redis.crc import REDIS_CLUSTER_HASH_SLOTS, key_slot
+
+from ._runtime import Command, Runtime, Signal, Work
+
+log = logging.getLogger("larder_cache")
+
+# None is the address of a plain client, or a shard that is not known.
+Address = tuple[str, int] | None
+
+CONNECTIONS_MAX = 32
+REDIRECTS_MAX = 5
+PROBE_INTERVAL = 0.05
+FAULTS = (
+    OSError,
+    exceptions.ConnectionError,
+    exceptions.TimeoutError,
+    exceptions.InvalidResponse,
+    exceptions.ClusterDownError,
+    exceptions.ReadOnlyError,
+    exceptions.TryAgainError,
+)
+# Codes for which some versions of redis-py raise a plain ResponseError.
+UNTYPED_ERRORS: dict[str, type[Exception]] = {
+    "MOVED": exceptions.MovedError,
+    "ASK": exceptions.AskError,
+    **dict.fromkeys(("BUSY", "CLUSTERDOWN", "MASTERDOWN", "TRYAGAIN"), exceptions.TryAgainError),
+}
+# Prefixes of the settings that retry, extend timeouts, or tie a connection to the user's pool.
+POOL_SETTINGS = ("retry", "health_", "maint", "oss_", "orig_", "connection_", "max_connections", "response_callbacks")
+
+
+class Unavailable(exceptions.ConnectionError):
+    """The server has not confirmed a deletion or an invalidation."""
+
+
+def fields(reply: Any) -> dict[bytes, Any]:
+    return reply if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2], strict=True))
+
+
+class Server:
+    def __init__(self, client: Any, runtime: Runtime, timeout: float, report: Callable[[Exception], None]) -> None:
+        library: Any = redis if runtime.blocks else redis.asyncio
+        if not isinstance(client, (library.Redis, library.RedisCluster)):
+            raise TypeError(f"expected a Redis or RedisCluster client of {library.__name__}")
+        self.runtime = runtime
+        self.timeout = timeout
+        self.report = report
+        self.seeds: list[Address] = [None]
+        self.remap: Callable[[Address], Address] = lambda address: address
+        self.is_cluster = isinstance(client, library.RedisCluster)
+        if self.is_cluster:
+            nodes = [*client.get_nodes(), *client.nodes_manager.startup_nodes.values()]
+            self.seeds = list(dict.fromkeys((node.host, int(node.port)) for node in nodes))
+            self.remap = client.nodes_manager.address_remap or self.remap
+            self.template = client.get_redis_connection(nodes[0]).connection_pool if runtime.blocks else nodes[0]
+        else:
+            self.template = client.connection_pool
+        self.connection_class = self.template.connection_class
+        self.sentinel = getattr(self.template, "sentinel_manager", None)
+        if self.sentinel:
+            if not self.template.is_master:
+                raise ValueError("leases need the primary: use Sentinel.master_for")
+            has_tls = issubclass(self.connection_class, library.SSLConnection)
+            self.connection_class = library.SSLConnection if has_tls else library.Connection
+            self.sentinels = [sentinel.connection_pool for sentinel in self.sentinel.sentinels]
+        self.routes = self.is_cluster or bool(self.sentinel)
+        self.owners: list[Address] = []
+        # Until this time the server is taken for Redis. 0 once it may have been replaced.
+        self.plain_until = 0.0
+        self.is_closed = False
+        self.reset()
+
+    def reset(self) -> None:
+        """Forgets all that belongs to another process or event loop."""
+        self.lock = threading.RLock()
+        self.pools: dict[Address, tuple[Any, list[Any]]] = {}
+        self.outages: dict[Address, float] = {}
+        self.discovery: Signal | None = None
+        self.refresh_at = 0.0
+
+    def shard(self, key: bytes) -> Address:
+        return self.owners[key_slot(key)] if self.owners else None
+
+    def outage(self, key: bytes) -> float | None:
+        """Since when the key's shard is down, if it is."""
+        return self.outages.get(self.shard(key)) if self.outages else None
+
+    async def call(self, *command: Any) -> Any:
+        """Runs a command on the node of its first argument. Raises `Unavailable`, or the server's error reply."""
+        key = command[1]
+        if self.outage(key):
+            raise Unavailable("the cache server is down")
+        since = monotonic()
+        if self.routes and (not self.owners or since > self.refresh_at):
+            discovery = self.refresh()
+            if not self.owners:
+                await self.runtime.wait(discovery, self.timeout)
+        shard = self.shard(key)
+        try:
+            return await self._route(shard, command, key)
+        except (exceptions.AuthenticationError, Unavailable):
+            raise
+        except FAULTS as cause:
+            error = Unavailable(f"the cache server is down: {str(cause) or 'no reply in time'}")
+            # An invalidation needs all shards, so its failure says nothing about this one.
+            if command[0] != "CACHE.INVALIDATE" and self.outages.setdefault(shard, since) is since:
+                self.runtime.spawn(self._probe(shard, key, since))
+                self.report(error)
+            raise error from cause
+
+    async def _route(self, shard: Address, command: Command, key: bytes | None = None) -> Any:
+        if not self.routes:
+            return await self._send(None, [command], key)
+        commands = [command]
+        for _ in range(REDIRECTS_MAX):
+            if shard is None:
+                break
+            try:
+                return await self._send(shard, commands, key)
+            except exceptions.AskError as redirect:
+                shard = self.remap((redirect.host or shard[0], redirect.port))
+                is_moved = isinstance(redirect, exceptions.MovedError)
+                commands = [command] if is_moved else [("ASKING",), command]
+                if is_moved:
+                    self.owners[redirect.slot_id] = shard
+        raise exceptions.ConnectionError("no primary is known for the key")
+
+    async def _send(self, address: Address, commands: list[Command], key: bytes | None) -> Any:
+        permits, idle = self.pools.get(address) or self.pools.setdefault(
+            address, (self.runtime.semaphore(min(self.template.max_connections, CONNECTIONS_MAX)), [])
+        )
+        await self.runtime.resolve(permits.acquire())
+        try:
+            if key is not None and self.outage(key):
+                raise Unavailable("the cache server is down")
+            with self.lock:
+                connection = idle.pop() if idle else None
+            if connection:
+                try:
+                    return await self._exchange(connection, commands, idle)
+                except (exceptions.ConnectionError, exceptions.ReadOnlyError):
+                    # The server may have closed an idle connection. A SET is meant for Redis, not for its successor.
+                    if commands[-1][0] == "SET":
+                        raise
+            return await self._exchange(self._connection(address), commands, idle)
+        finally:
+            permits.release()
+
+    def _connection(self, address: Address, sentinel: Any = None) -> Any:
+        given = (sentinel or self.template).connection_kwargs
+        settings = {name: value for name, value in given.items() if not name.startswith(POOL_SETTINGS)}
+        timeout = self.timeout if self.runtime.blocks else None
+        settings.update(decode_responses=False, socket_timeout=timeout, socket_connect_timeout=timeout)
+        if address:
+            settings["host"], settings["port"] = address
+        if self.is_cluster:  # The client's own hook may send READONLY, and a replica grants no leases.
+            client = getattr(settings.get("redis_connect_func"), "__self__", None)
+            hook = getattr(client, "user_on_connect_func", None)
+            settings["redis_connect_func"] = hook and (lambda connection: (connection.on_connect(), hook(connection)))
+        return (sentinel.connection_class if sentinel else self.connection_class)(**settings)
+
+    async def _exchange(self, connection: Any, commands: list[Command], idle: list[Any] | None = None) -> Any:
+        """Returns the last reply. The connection then goes to `idle` if it is sound, and is closed otherwise."""
+
+        async def talk() -> Any:
+            for command in commands:
+                await self.runtime.resolve(connection.send_command(*command))
+                reply = await self.runtime.resolve(connection.read_response())
+            return reply
+
+        try:
+            return await self.runtime.limit(talk(), self.timeout)
+        except BaseException as error:
+            # After READONLY, a new connection may reach the new primary.
+            if isinstance(error, exceptions.ReadOnlyError) or not isinstance(error, exceptions.ResponseError):
+                if idle is not None:
+                    self.plain_until = 0
+                idle = None
+            elif kind := UNTYPED_ERRORS.get(str(error).partition(" ")[0]):
+                raise kind(str(error).partition(" ")[2]) from error
+            raise
+        finally:
+            if idle is None or self.is_closed:
+                await self._disconnect(connection)
+            else:
+                idle.append(connection)
+
+    def _disconnect(self, connection: Any) -> Work[None]:
+        return self.runtime.resolve(connection.disconnect(**({} if self.runtime.blocks else {"nowait": True})))
+
+    async def _probe(self, shard: Address, key: bytes, since: float) -> None:
+        try:
+            while not self.is_closed and self.shard(key) == shard:
+                self.refresh()
+                try:
+                    await self._route(shard, ("EXISTS", key))
+                    return
+                except (exceptions.RedisError, OSError) as error:
+                    if isinstance(error, exceptions.AuthenticationError) or not isinstance(error, FAULTS):
+                        return
+                await self.runtime.sleep(PROBE_INTERVAL * min(4, 1 + monotonic() - since))
+        finally:
+            self.outages.pop(shard, None)
+
+    def refresh(self) -> Signal:
+        """Looks up the primaries in the background. A plain client uses them only to tell the shards' outages apart."""
+        with self.lock:
+            if self.discovery is None or self.discovery.done():
+                self.refresh_at = monotonic() + (1 if self.sentinel else 5)
+                self.discovery = Signal()
+                self.runtime.spawn(self._discover(self.discovery))
+            return self.discovery
+
+    async def _discover(self, done: Signal) -> None:
+        sources = self.sentinels if self.sentinel else self.seeds
+        try:
+            for source in list(sources):
+                try:
+                    return await (self._ask_sentinel(source) if self.sentinel else self._ask_node(source))
+                except (exceptions.RedisError, OSError) as error:
+                    sources.append(sources.pop(0))
+                    if self.routes and not self.owners:
+                        self.report(error)
+        finally:
+            if self.outages:  # This source may be the one that is cut off.
+                sources.append(sources.pop(0))
+            done.set_result(None)
+
+    async def _ask_sentinel(self, pool: Any) -> None:
+        manager = self.template.sentinel_manager
+        command = ("SENTINEL", "MASTER", self.template.service_name)
+        state = fields(await self._exchange(self._connection(None, pool), [command]))
+        if b"_down" in state[b"flags"] or int(state[b"num-other-sentinels"]) < manager.min_other_sentinels:
+            raise exceptions.ConnectionError("the sentinel knows no usable primary")
+        host = getattr(manager, "_force_master_ip", None) or state[b"ip"].decode()
+        self.owners = [(host, int(state[b"port"]))] * REDIS_CLUSTER_HASH_SLOTS
+
+    async def _ask_node(self, seed: Address) -> None:
+        connection = self._connection(
+            seed
+        )  # Never reused: after CLUSTER SLOTS, a node redirects instead of forwarding.
+        ranges = await self._exchange(connection, [("CLUSTER", "SLOTS")])
+        owners = list(self.owners) or [None] * REDIS_CLUSTER_HASH_SLOTS
+        for first, last, *nodes in ranges:
+            found = [self.remap((host.decode() if host else connection.host, port)) for host, port, *_ in nodes]
+            owners[first : last + 1] = found[:1] * (last + 1 - first)
+            if self.is_cluster:
+                self.seeds.extend(address for address in found if address not in self.seeds)
+        self.owners = owners
+
+    async def key_per_shard(self) -> list[bytes]:
+        """A key of each shard behind a plain client, or none if it sees a single server."""
+        if self.routes:
+            return []
+        try:
+            await self._ask_node(None)
+        except exceptions.ResponseError:
+            return []
+        shards = set(self.owners)
+        keys: dict[Address, bytes] = {}
+        for number in range(200_000):  # These reach every slot.
+            keys.setdefault(self.shard(b"%d" % number), b"%d" % number)
+            if shards <= keys.keys():
+                break
+        return list(keys.values())
+
+    async def close(self) -> None:
+        self.is_closed = True
+        for _, idle in list(self.pools.values()):
+            with suppress(IndexError):
+                while True:
+                    await self._disconnect(idle.pop())

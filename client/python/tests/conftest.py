@@ -1,0 +1,83 @@
+import itertools
+from contextlib import ExitStack, closing
+
+import pytest
+import redis
+import redis.asyncio
+from redis.crc import key_slot
+from support import HOST, PATIENT, Blocking, Node, until
+
+from larder_cache import AsyncCache, Cache, _runtime
+
+
+@pytest.fixture
+def stack():
+    with ExitStack() as stack:
+        yield stack
+
+
+@pytest.fixture
+def start(stack, tmp_path):
+    numbers = itertools.count()
+    return lambda *flags, **options: stack.enter_context(Node(tmp_path / str(next(numbers)), *flags, **options))
+
+
+@pytest.fixture
+def node(start):
+    return start()
+
+
+@pytest.fixture(params=["LARDER", "REDIS"])
+def either(start, request):
+    return start(kind=request.param)
+
+
+@pytest.fixture
+def cluster(start):
+    """Three shards. Each node's `key` is a hash tag that it owns."""
+    nodes = [start("--cluster-enabled", "yes", is_cluster=True)]
+    nodes += [start("--join", nodes[0].bus, is_cluster=True) for _ in range(2)]
+
+    def owners(node):
+        with redis.Redis(host=HOST, port=node.port, protocol=2) as client:
+            ranges = client.execute_command("CLUSTER", "SLOTS")
+        ports = [primary[1] for first, last, primary, *_ in sorted(ranges) for _ in range(first, last + 1)]
+        return all(ports.count(each.port) >= 5461 for each in nodes) and ports
+
+    for node in nodes:
+        ports = until(lambda node=node: owners(node))
+        node.key = next(f"{{{n}}}" for n in itertools.count() if ports[key_slot(b"%d" % n)] == node.port)
+    return nodes
+
+
+@pytest.fixture(params=[redis, redis.asyncio], ids=["sync", "async"])
+def library(request):
+    return request.param
+
+
+@pytest.fixture
+def connect(library, stack):
+    def connect(target, **options):
+        client = library.Redis(host=HOST, port=target.port) if isinstance(target, Node) else target
+        options = PATIENT | options
+        cache = Cache(client, **options) if library is redis else Blocking(AsyncCache(client, **options))
+        return stack.enter_context(closing(cache))
+
+    return connect
+
+
+@pytest.fixture
+def waiting(monkeypatch):
+    """The callers that are waiting for another one in this process, which no server can see."""
+    callers = []
+    for runtime in _runtime.Threads, _runtime.Tasks:
+
+        async def wait(self, signal, seconds, original=runtime.wait):
+            callers.append(None)
+            try:
+                await original(self, signal, 600)
+            finally:
+                callers.pop()
+
+        monkeypatch.setattr(runtime, "wait", wait)
+    return callers
