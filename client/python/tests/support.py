@@ -107,7 +107,7 @@ class Node:
         return reservation.getsockname()[1]
 
     def start(self, kind=None):
-        command = [os.environ[f"{kind or self.kind}_SERVER"], *map(str, self.flags)]
+        command = [os.environ[f"TEST_{kind or self.kind}"], *map(str, self.flags)]
         self.process = subprocess.Popen(command, cwd=self.folder, stdout=subprocess.DEVNULL)
         try:
             until(self.client.ping)
@@ -129,6 +129,12 @@ class Node:
 
     def resume(self):
         self.process.send_signal(signal.SIGCONT)
+
+    def is_replicated(self):
+        """Whether the cluster has recorded that a replica may take over."""
+        command = [self.process.args[0], "cluster", "status", "--at", f"{HOST}:{self.port}"]
+        status = subprocess.run(command, capture_output=True, text=True, check=False)
+        return status.returncode == 0 and "not in sync" not in status.stdout and "only copy" not in status.stdout
 
     def calls(self, command):
         return self.client.info("commandstats").get(f"cmdstat_{command}", {}).get("calls", 0)

@@ -105,6 +105,7 @@ def test_a_cluster_client_finds_the_successor(start, library, connect):
     start("--join", primary.bus, "--cluster-witness", "yes", is_cluster=True)
     until(lambda: b"cluster_voters:3" in replica.run("CLUSTER", "INFO"))
     until(lambda: [len(shard) for shard in primary.run("CLUSTER", "SLOTS")] == [4])
+    until(lambda: primary.is_replicated() and replica.is_replicated())
     cache = connect(library.RedisCluster(HOST, primary.port), server_timeout=0.5)
     until(lambda: is_cached(cache.get_or_load, "before"))
     primary.pause()
