@@ -3,7 +3,9 @@
 Prints the tables of that guide, and exits with 1 if the rule misses a goal beyond its known limits.
 The goals apply to all seeds together.
 
-Each server has its own application and database. All three get the same requests at the same time, so a busy machine
+With --adapters, it compares plain code on Redis with the adapters on Larder without a rule. Both then cache 404s.
+
+Each server has its own application and database. All get the same requests at the same time, so a busy machine
 delays them alike. Requests are sent on schedule even if earlier ones still run, and count for their scheduled phase.
 
     wrong read        a page older than a write whose DEL was acknowledged before the request was sent; a version that
@@ -12,6 +14,7 @@ delays them alike. Requests are sent on schedule even if earlier ones still run,
     error             an exception in the application, or no answer within 15 s
     load              a query for a page or a 404
     duplicate load    a load that starts while another of the same row and version is queued or running
+    herd load         a load that starts during another of the same row, whose request no write has overlapped
     latency           from the scheduled time to the answer, without the time for which a lock is held
     other keys        sessions and locks, which are outside the rule
     stampede          after ten fast loads, 20 callers want a missing key whose load takes 600 ms; the worse of
@@ -19,7 +22,7 @@ delays them alike. Requests are sent on schedule even if earlier ones still run,
 
 The programs in shop/ get calls `VERB KEY TTL_SECONDS` (see app_process.py), and answer with a number or `error`:
 
-    page       gets the key, or queries and caches it; answers the version, or 0 for a 404, which is not cached
+    page       gets the key, or queries and caches it; answers the version, or 0 for a 404
     write      queries, and deletes the key; answers the new version
     session    gets the key and saves it again; answers its value, or 0
     lock       tries to take the lock, and holds it during a query; answers 1 if it got it
@@ -35,7 +38,7 @@ import json
 import random
 import sys
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from dataclasses import asdict
 from pathlib import Path
 
@@ -47,9 +50,9 @@ from frameworks import CALLERS, FRAMEWORKS, Framework
 from larder_cluster import free_ports
 from shop_report import (
     KNOWN_LIMITS,
-    SERVERS,
     Run,
     Tally,
+    adapter_misses_by_goal,
     misses_by_goal,
     summarize,
     table,
@@ -57,9 +60,9 @@ from shop_report import (
 from shop_workload import Database, Phase, Request
 
 PROCESSES = {"django": 3, "django-get-or-set": 3, "ioredis": 2}
+ADAPTERS = ("django", "ioredis")
 REQUESTS_PER_SECOND = 150
 SEEDS = (1, 2, 3, 4, 5)
-REQUEST_TIMEOUT_SECONDS = 15
 RUN_TIMEOUT_SECONDS = 120
 FAST_LOADS = 10
 STAMPEDE_GAPS_SECONDS = (0, 0.025)
@@ -80,6 +83,10 @@ class Shop:
         # The oldest version of each product that a new request may get.
         self._acknowledged = dict.fromkeys(workload.PRODUCTS, 1)
         self._lock_holders: Counter[str] = Counter()
+        self._writes_committed: Counter[str] = Counter()
+        self._writes_answered: Counter[str] = Counter()
+        # For each running load of a key, the writes that were answered when its request was sent.
+        self._loads: dict[str, list[int]] = defaultdict(list)
 
     async def serve(self, at: float, phase: Phase, request: Request) -> None:
         tally = self._run.phases[phase.name]
@@ -89,6 +96,7 @@ class Shop:
         if answer is None:
             tally.counts["errors"] += 1
         elif request.kind == "write":
+            self._writes_answered[request.key] += 1
             self._acknowledged[request.key] = max(self._acknowledged[request.key], answer)
         elif request.kind == "lock":
             seconds -= request.work if answer else 0
@@ -101,18 +109,14 @@ class Shop:
 
     async def _call(self, request: Request, tally: Tally) -> int | None:
         verb = "page" if request.kind == "404" else request.kind
-        backend = functools.partial(self._query, request, tally)
-        call = next(self._processes).call(verb, request.key, request.ttl, backend=backend)
-        try:
-            # As behind a proxy that times out, the application goes on with the request.
-            answer = await asyncio.wait_for(asyncio.shield(call), REQUEST_TIMEOUT_SECONDS)
-        except TimeoutError:
-            return None
-        return int(answer) if answer.isdigit() else None
+        backend = functools.partial(self._query, request, tally, self._writes_answered[request.key])
+        return await next(self._processes).request(verb, request.key, request.ttl, backend=backend)
 
-    async def _query(self, request: Request, tally: Tally) -> int:
+    async def _query(self, request: Request, tally: Tally, writes_answered: int) -> int:
         if request.kind == "write":
-            return await self._database.update(request)
+            version = await self._database.update(request)
+            self._writes_committed[request.key] += 1
+            return version
         if request.kind == "lock":
             tally.counts["lost_locks"] += self._lock_holders[request.key] > 0
             self._lock_holders[request.key] += 1
@@ -122,7 +126,12 @@ class Shop:
         tally.counts["loads"] += 1
         if self._database.is_loading(request.key):
             tally.counts["duplicate_404_loads" if request.kind == "404" else "duplicate_loads"] += 1
-        return await self._database.load(request)
+        loads = self._loads[request.key]
+        tally.counts["herd_loads"] += self._writes_committed[request.key] in loads
+        loads.append(writes_answered)
+        version = await self._database.load(request)
+        loads.remove(writes_answered)
+        return version
 
 
 async def store(processes: list[Process], keys: list[str], ttl: int) -> None:
@@ -169,19 +178,21 @@ async def play(apps: list[list[Process]], seed: int, rate: int) -> list[Run]:
     return runs
 
 
-async def run_apps(name: str, ports: list[int], seed: int, rate: int) -> list[Run]:
+async def run_apps(name: str, arguments: list[tuple[str, int]], seed: int, rate: int) -> list[Run]:
     language = framework_of(name).language
-    command = [INTERPRETERS[language], Path(__file__).parent / "shop" / f"app.{language}", name]
+    command = [INTERPRETERS[language], Path(__file__).parent / "shop" / f"app.{language}"]
     async with contextlib.AsyncExitStack() as stack:
-        apps = [await stack.enter_async_context(start_processes(PROCESSES[name], *command, port)) for port in ports]
+        apps = [
+            await stack.enter_async_context(start_processes(PROCESSES[name], *command, *each)) for each in arguments
+        ]
         return await asyncio.wait_for(play(apps, seed, rate), RUN_TIMEOUT_SECONDS)
 
 
-def start_server(children: Children, name: str, program: Path, *flags: str) -> int:
+def start_server(children: Children, name: str, program: Path, *flags: str, port: int = 0) -> int:
     """Returns its port."""
-    (port,) = free_ports(1)
+    port = port or free_ports(1)[0]
     folder = children.folder / name
-    folder.mkdir()
+    folder.mkdir(exist_ok=True)
     flags += ("--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder), "--save", "", "--appendonly", "no")
     children.start(name, program.absolute(), *flags)
 
@@ -197,22 +208,31 @@ def start_server(children: Children, name: str, program: Path, *flags: str) -> i
 
 def run_seed(name: str, rule: str, seed: int, options: argparse.Namespace) -> dict[str, Run]:
     prefix = framework_of(name).prefix + workload.PRODUCT_PREFIX
-    commands = ([options.redis], [options.larder], [options.larder, "--rule", f"{prefix} {rule}"])
+    # By server, the NAME for the programs in shop/, and the server's command.
+    if options.adapters:
+        setups = {"redis": (f"{name}-control", options.redis), "adapter": (f"{name}-adapter", options.larder)}
+    else:
+        setups = {
+            "redis": (name, options.redis),
+            "no_rule": (name, options.larder),
+            "rule": (name, options.larder, "--rule", f"{prefix} {rule}"),
+        }
     with Children() as children:
-        ports = [start_server(children, server, *command) for server, command in zip(SERVERS, commands)]
-        runs = asyncio.run(run_apps(name, ports, seed, options.rate))
-        for server in SERVERS:
+        arguments = [(app, start_server(children, server, *command)) for server, (app, *command) in setups.items()]
+        runs = asyncio.run(run_apps(name, arguments, seed, options.rate))
+        for server in setups:
             children.check(server)
-    return dict(zip(SERVERS, runs))
+    return dict(zip(setups, runs))
 
 
 def measure(name: str, options: argparse.Namespace) -> dict:
     """Prints a framework's table and verdicts, and returns all its figures."""
-    rule = options.rule or framework_of(name).rule
+    rule = "" if options.adapters else options.rule or framework_of(name).rule
     seeds = {seed: run_seed(name, rule, seed, options) for seed in options.seeds}
     total = summarize(list(seeds.values()))
-    goals = misses_by_goal(total)
-    lines = [f"Redis / Larder without a rule / with `{rule}`:", "", table(name, total), ""]
+    goals = adapter_misses_by_goal(total) if options.adapters else misses_by_goal(total)
+    others = "Larder with the adapter" if options.adapters else f"Larder without a rule / with `{rule}`"
+    lines = [f"Redis / {others}:", "", table(name, total), ""]
     for goal, misses in goals.items():
         missed = "missed, a known limit" if goal in KNOWN_LIMITS[name] else "MISSED"
         lines += [f"* {missed if misses else 'met'}: {goal}", *(f"  * {miss}" for miss in misses)]
@@ -228,12 +248,16 @@ def main() -> None:
     parser.add_argument("--seeds", type=int, nargs="+", default=SEEDS, metavar="SEED")
     parser.add_argument("--framework", choices=PROCESSES, help="only this one")
     parser.add_argument("--rule", help="fields to use instead of the documented ones, such as 'lease on'")
+    parser.add_argument("--adapters", action="store_true", help="measure the adapters instead of a rule")
     parser.add_argument("--rate", type=int, default=REQUESTS_PER_SECOND, help="requests per second")
     parser.add_argument("--json", action="store_true", help="print all figures, also by seed; tables go to stderr")
     options = parser.parse_args()
     if options.rate < 1:
         parser.error("--rate must be at least 1")
-    results = [measure(name, options) for name in PROCESSES if options.framework in (None, name)]
+    if options.adapters and (options.rule or options.framework not in (None, *ADAPTERS)):
+        parser.error(f"--adapters takes no rule, and only the frameworks {' and '.join(ADAPTERS)}")
+    names = ADAPTERS if options.adapters else PROCESSES
+    results = [measure(name, options) for name in names if options.framework in (None, name)]
     if options.json:
         print(json.dumps(results, default=asdict))
     missed = [(result["framework"], goal) for result in results for goal, misses in result["misses"].items() if misses]

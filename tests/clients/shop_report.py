@@ -1,5 +1,6 @@
 """The figures of shop.py, its goals, and its table."""
 
+import functools
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator
@@ -7,9 +8,8 @@ from dataclasses import dataclass, field
 
 from shop_workload import FIRST_CALM, MASS_EXPIRY, PHASES, SECOND_CALM, SLOWDOWN
 
-SERVERS = ("redis", "no_rule", "rule")
 FAULTS = ("wrong_reads", "lost_locks", "errors")
-COUNTS = (*FAULTS, "requests", "loads", "duplicate_loads", "duplicate_404_loads")
+COUNTS = (*FAULTS, "requests", "loads", "duplicate_loads", "duplicate_404_loads", "herd_loads")
 # The kinds of request behind each percentile.
 P99S = {"p99_pages_ms": ("page",), "p99_404s_ms": ("404",), "p99_outside_ms": ("session", "lock")}
 COLUMNS = {
@@ -20,9 +20,17 @@ COLUMNS = {
     "p99_404s_ms": "p99 ms, 404s",
     "p99_outside_ms": "p99 ms, other keys",
 }
-TOTALS = {"lost_locks": "Lost locks", "errors": "Errors", "duplicate_404_loads": "Duplicate loads of 404s"}
+TOTALS = {
+    "lost_locks": "Lost locks",
+    "errors": "Errors",
+    "duplicate_404_loads": "Duplicate loads of 404s",
+    "herd_loads": "Extra loads in herds",
+}
 
+CALM = (FIRST_CALM, SECOND_CALM)
 ADDED_MS_MAX = 100
+# Two runs of the same code differ by about this much.
+NOISE_MS = 10
 DUPLICATES_DIVISOR = 5
 STAMPEDE_LOADS_MAX = 4
 
@@ -82,29 +90,47 @@ def summarize(seeds: list[dict[str, Run]]) -> dict[str, Summary]:
             {phase.name: figures([runs[server].phases[phase.name] for runs in seeds]) for phase in PHASES},
             max(runs[server].stampede_loads for runs in seeds),
         )
-        for server in SERVERS
+        for server in seeds[0]
+    }
+
+
+def figures_above(servers: dict[str, Summary], server: str, phases, names, limit) -> Iterator[str]:
+    """The figures of a server that exceed the limit, which is a function of Redis's figure."""
+    for phase in phases:
+        redis, larder = (servers[each].phases[phase.name] for each in ("redis", server))
+        for name in names:
+            if larder[name] > limit(redis[name]):
+                yield f"{phase.name}: {name} {larder[name]}, Redis {redis[name]}"
+
+
+def idle_machine_goal(redis: Summary) -> dict[str, list[str]]:
+    # These requests need no database, so on Redis only a busy machine delays them.
+    noise_ms = max(redis.phases[phase.name]["p99_outside_ms"] for phase in CALM)
+    noise = [f"other keys have a p99 of {noise_ms} ms on Redis when calm"] if noise_ms > ADDED_MS_MAX else []
+    return {"the machine is idle enough to compare": noise}
+
+
+def adapter_misses_by_goal(servers: dict[str, Summary]) -> dict[str, list[str]]:
+    above = functools.partial(figures_above, servers, "adapter")
+    loads = servers["adapter"].stampede_loads
+    return {
+        **idle_machine_goal(servers["redis"]),
+        "one load in a stampede": [f"{loads} loads"] if loads != 1 else [],
+        "one load for each herd in any phase": [*above(PHASES, ["herd_loads"], lambda _: 0)],
+        "no wrong reads, lost locks or errors": [*above(PHASES, FAULTS, lambda _: 0)],
+        f"p99 no higher when calm, within {NOISE_MS} ms": [*above(CALM, P99S, lambda ms: ms + NOISE_MS)],
     }
 
 
 def misses_by_goal(servers: dict[str, Summary]) -> dict[str, list[str]]:
-    def above(phases, names, limit) -> Iterator[str]:
-        for phase in phases:
-            redis, rule = (servers[server].phases[phase.name] for server in ("redis", "rule"))
-            for name in names:
-                if rule[name] > limit(redis[name]):
-                    yield f"{phase.name}: {name} {rule[name]}, Redis {redis[name]}"
-
-    calm = (FIRST_CALM, SECOND_CALM)
+    above = functools.partial(figures_above, servers, "rule")
     stressed = (MASS_EXPIRY, SLOWDOWN)
     loads = servers["rule"].stampede_loads
-    # These requests need no database, so on Redis only a busy machine delays them.
-    noise_ms = max(servers["redis"].phases[phase.name]["p99_outside_ms"] for phase in calm)
-    noise = [f"other keys have a p99 of {noise_ms} ms on Redis when calm"] if noise_ms > ADDED_MS_MAX else []
     return {
-        "the machine is idle enough to compare": noise,
+        **idle_machine_goal(servers["redis"]),
         NO_MORE_WRONG_READS: [*above(PHASES, ["wrong_reads"], lambda count: count)],
         "no more lost locks or errors in any phase": [*above(PHASES, ["lost_locks", "errors"], lambda count: count)],
-        f"p99 at most {ADDED_MS_MAX} ms higher when calm": [*above(calm, P99S, lambda ms: ms + ADDED_MS_MAX)],
+        f"p99 at most {ADDED_MS_MAX} ms higher when calm": [*above(CALM, P99S, lambda ms: ms + ADDED_MS_MAX)],
         "fewer loads in the mass expiry and the slowdown": [*above(stressed, ["loads"], lambda count: count - 1)],
         **{
             goal: [*above([phase], ["duplicate_loads"], lambda count: count / DUPLICATES_DIVISOR)]

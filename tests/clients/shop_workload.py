@@ -30,6 +30,8 @@ PERCENT_BY_KIND = {"page": 81, "404": 5, "write": 2, "session": 10, "lock": 2}
 PRODUCT_PREFIX = "product:"
 # The most popular comes first.
 PRODUCTS = [f"{PRODUCT_PREFIX}{rank}" for rank in range(150)]
+# Cumulative weights, by Zipf's law.
+POPULARITY = list(itertools.accumulate(1 / rank for rank in range(1, len(PRODUCTS) + 1)))
 SESSIONS = [f"session:{number}" for number in range(50)]
 LOCKS = [f"lock:{number}" for number in range(3)]
 # Half of the 404s go to these few ids. The others never repeat.
@@ -66,12 +68,11 @@ def schedule(seed: int, rate: int) -> Iterator[tuple[float, Phase, Request]]:
     """Poisson arrivals. Pages and writes choose their product by Zipf's law."""
     rng = random.Random(seed)
     loads = load_times(rng)
-    popularity = list(itertools.accumulate(1 / rank for rank in range(1, len(PRODUCTS) + 1)))
     unknown_ids = (f"{PRODUCT_PREFIX}unknown-{number}" for number in itertools.count())
 
     def request(at: float) -> Request:
         (kind,) = rng.choices(list(PERCENT_BY_KIND), list(PERCENT_BY_KIND.values()))
-        (product,) = rng.choices(PRODUCTS, cum_weights=popularity)
+        (product,) = rng.choices(PRODUCTS, cum_weights=POPULARITY)
         match kind:
             case "page":
                 # All prices are valid until a sale starts, which causes the mass expiry.
