@@ -72,6 +72,13 @@ class Phase:
     seconds: int = CALM_SECONDS
     # After how many seconds the clients must cache again. None if the server stays unusable.
     recovery: int | None = RECOVERY_SECONDS
+    # How many seconds of traffic come before `begin`.
+    lead: float = 0
+
+
+def outage(name: str, begin: Callable[[], object], recovery: int | None = None) -> Phase:
+    """Its traffic starts early, so that the requests that the fault interrupts do not count for a calm phase."""
+    return Phase(name, begin, OUTAGE_SECONDS, recovery, lead=0.5)
 
 
 class Application:
@@ -182,22 +189,26 @@ def choose_request(rng: random.Random) -> tuple[Callable, str]:
 
 async def play(apps: list[Application], phases: list[Phase], options: argparse.Namespace) -> None:
     rng = random.Random(options.seed)
+
+    async def traffic(phase: str, seconds: float) -> None:
+        start = at = time.monotonic()
+        while (at := at + rng.expovariate(options.rate)) < start + seconds:
+            await asyncio.sleep(at - time.monotonic())
+            send, key = choose_request(rng)
+            process = rng.randrange(PROCESSES)
+            # No client is always first.
+            for app in rng.sample(apps, len(apps)):
+                requests.create_task(send(app, phase, process, key))
+
     for app in apps:
         await asyncio.gather(*(app.read("warm-up", rank % PROCESSES, key) for rank, key in enumerate(PRODUCTS)))
-    async with asyncio.TaskGroup() as tasks:
+    async with asyncio.TaskGroup() as requests:
         for phase in phases:
+            await traffic(phase.name, phase.lead)
             await asyncio.to_thread(phase.begin)
             checked = [app for app in apps if phase.recovery and app.client != CONTROL]
-            checks = asyncio.gather(*(app.check_recovery(phase.name, phase.recovery) for app in checked))
-            start = at = time.monotonic()
-            while (at := at + rng.expovariate(options.rate)) < start + phase.seconds:
-                await asyncio.sleep(at - time.monotonic())
-                send, key = choose_request(rng)
-                process = rng.randrange(PROCESSES)
-                # No client is always first.
-                for app in rng.sample(apps, len(apps)):
-                    tasks.create_task(send(app, phase.name, process, key))
-            await checks
+            checks = (app.check_recovery(phase.name, phase.recovery) for app in checked)
+            await asyncio.gather(traffic(phase.name, phase.seconds), *checks)
 
 
 async def run_apps(ports: list[int], phases: list[Phase], options: argparse.Namespace) -> list[Application]:
@@ -232,11 +243,11 @@ def one_node(larder: Path) -> Iterator[tuple[list[int], list[Phase]]]:
         start()
         phases = [
             Phase("calm"),
-            Phase("paused", lambda: children.signal("node", signal.SIGSTOP), OUTAGE_SECONDS, recovery=None),
+            outage("paused", lambda: children.signal("node", signal.SIGSTOP)),
             Phase("back: resumed", lambda: children.signal("node", signal.SIGCONT)),
-            Phase("killed", lambda: children.kill("node"), OUTAGE_SECONDS, recovery=None),
+            outage("killed", lambda: children.kill("node")),
             Phase("back: restarted empty", start),
-            Phase("full", lambda: limit_memory(1), recovery=None),
+            outage("full", lambda: limit_memory(1)),
             Phase("back: has room", lambda: limit_memory(0)),
         ]
         yield [port], phases
@@ -258,8 +269,8 @@ def three_shards(larder: Path) -> Iterator[tuple[list[int], list[Phase]]]:
 
         phases = [
             Phase("cluster: calm"),
-            Phase("failover: primary killed", killed.kill, OUTAGE_SECONDS, FAILOVER_SECONDS),
-            Phase("failover: primary paused", pause, OUTAGE_SECONDS, FAILOVER_SECONDS),
+            outage("failover: primary killed", killed.kill, FAILOVER_SECONDS),
+            outage("failover: primary paused", pause, FAILOVER_SECONDS),
             Phase("cluster: both back", bring_back),
         ]
         yield [node.port for node in cluster.nodes], phases
