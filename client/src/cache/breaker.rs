@@ -55,6 +55,16 @@ impl Breakers {
         health.outage().clone().filter(|outage| !is_bearable(outage))
     }
 
+    /// Waits until another node serves a key.
+    pub(super) async fn wait_for_successor(&self, key: Option<&[u8]>) {
+        let address = self.route(key).node.address().clone();
+        io::sleep_until(Instant::now() + self.timeout).await;
+        while *self.route(key).node.address() == address {
+            self.client.request_refresh();
+            io::sleep_until(Instant::now() + PROBE_INTERVAL).await;
+        }
+    }
+
     /// Opens the breaker of a key's node, because a request that was sent at `since` has failed.
     pub(super) fn open(&self, key: &[u8], since: Instant, cause: Error) {
         let health = self.route(Some(key)).health;

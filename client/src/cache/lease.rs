@@ -76,6 +76,18 @@ impl CacheServer {
         })
     }
 
+    pub(super) async fn is_held(&self, key: &Bytes, lease: &Lease) -> bool {
+        let renewed = self.try_run([cmd("CACHE.RENEW").key(key).arg((lease.token, millis(LEASE_TIME)))]).await;
+        renewed.is_ok_and(|renewed| renewed.replies == [Reply::Int(1)])
+    }
+
+    /// Ends a lease without a value. Returns the stale one, if it may be served.
+    pub(super) async fn fail_lease(&self, key: &Bytes, lease: Lease) -> Option<Bytes> {
+        let [reply] = self.try_run([cmd("CACHE.FAIL").key(key).arg((lease.token, "GET"))]).await.ok()?.replies;
+        lease.mark_ended();
+        Option::from_reply(reply).ok()?
+    }
+
     async fn own_lease(
         self: Arc<Self>,
         key: Bytes,

@@ -6,9 +6,7 @@ use super::local::OutageStart;
 use super::server::{CacheServer, is_unknown_command, join_in_batches};
 use super::single_flight::{AnyError, Audience, Flight};
 use super::{CacheInner, Cacheable, LoadError, Loaded};
-use crate::command::cmd;
 use crate::error::Error;
-use crate::from_reply::FromReply;
 use crate::resp::Bytes;
 use crate::{io, trace};
 use std::future::{Ready, ready};
@@ -220,7 +218,7 @@ impl<V: Cacheable> Load<V> {
         flight.publish(Ok(loaded.value), stored.ok().flatten().unwrap_or(Audience::AskedBy(started)));
     }
 
-    /// Returns who may have the value, if it was stored.
+    /// Returns who may have the value, if it is known to be still current.
     async fn store(
         &self,
         flight: &Flight<V>,
@@ -231,13 +229,18 @@ impl<V: Cacheable> Load<V> {
         match destination {
             Destination::Leased(server, lease) => {
                 let sent_at = Instant::now();
+                let has_tags = entry.as_ref().map_or(true, |entry| !entry.tags.is_empty());
                 let filled = async { server.try_run([entry?.fill(key, lease.token)]).await }.await;
-                match &filled {
-                    // Other processes would be refused too. After a few failures they no longer wait for each other.
-                    Err(error) if error.code() != Some("NOLEASE") => drop(fail_lease(&server, key, lease).await),
-                    _ => lease.mark_ended(),
-                }
-                filled.map(|_| Some(Audience::AskedBy(sent_at)))
+                let Some(error) = filled.as_ref().err().filter(|error| error.code() != Some("NOLEASE")) else {
+                    lease.mark_ended();
+                    return filled.map(|_| Some(Audience::AskedBy(sent_at)));
+                };
+                self.cache.report("CACHE.FILL", sent_at, error);
+                // A lease that is still held shows that nobody has removed the key. Only a fill checks tags.
+                let is_current = !has_tags && server.is_held(key, &lease).await;
+                // Other processes would be refused too. After failures they no longer wait for each other.
+                server.fail_lease(key, lease).await;
+                Ok(is_current.then_some(Audience::AskedBy(sent_at)))
             }
             Destination::Unleased(server) => {
                 let _before_updates = self.cache.unleased_fills.read().await;
@@ -260,7 +263,7 @@ impl<V: Cacheable> Load<V> {
         let flight = &self.flights[index];
         let sent_at = Instant::now();
         let stale = match destination {
-            Destination::Leased(server, lease) => fail_lease(&server, &flight.key, lease).await,
+            Destination::Leased(server, lease) => server.fail_lease(&flight.key, lease).await,
             _ => None,
         };
         match stale.and_then(|bytes| self.cache.settings.decode(bytes)) {
@@ -272,11 +275,4 @@ impl<V: Cacheable> Load<V> {
             None => flight.publish(Err(Arc::clone(error)), Audience::All),
         }
     }
-}
-
-/// Ends a lease without a value. Returns the stale one, if it may be served.
-async fn fail_lease(server: &CacheServer, key: &Bytes, lease: Lease) -> Option<Bytes> {
-    let [reply] = server.try_run([cmd("CACHE.FAIL").key(key).arg((lease.token, "GET"))]).await.ok()?.replies;
-    lease.mark_ended();
-    Option::from_reply(reply).ok()?
 }

@@ -84,8 +84,18 @@ impl CacheServer {
             Some(outage) => outage.silent_since,
             None => Instant::now(),
         };
-        let [reply] = self.run_until([command], since + timeout, true).await?.replies;
-        Ok(reply)
+        loop {
+            let attempt = async { Some(self.run_until([command.clone()], since + timeout, true).await) };
+            // A silent primary would keep the request beyond its failover.
+            let rerouted = async {
+                self.breakers.wait_for_successor(command.first_key()).await;
+                if command.is_read_only() { None } else { std::future::pending().await }
+            };
+            if let Some(replies) = io::race(attempt, rerouted).await {
+                let [reply] = replies?.replies;
+                return Ok(reply);
+            }
+        }
     }
 
     async fn run_until<const N: usize>(

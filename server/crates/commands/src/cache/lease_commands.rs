@@ -184,7 +184,10 @@ fn request_status(
     let rule = rule.filter(|rule| rule.policy.lease).cloned();
     let rule = rule.or_else(|| (option != LeaseOption::ByRule).then(|| cx.engine.rules.default_lease_rule()));
     let load_ms_max = option.time_ms();
-    let lookup = LeaseLookup { is_refresh: exists, may_wait: true, may_load: true, by_token: true, load_ms_max };
+    // A full node has probably refused the last fill, and will refuse the next.
+    let may_wait =
+        !(cx.engine.store.is_over() && write::with_lease(cx, key, |lease, _| lease.failed_loads()) > Some(0));
+    let lookup = LeaseLookup { is_refresh: exists, may_wait, may_load: true, by_token: true, load_ms_max };
     match rule.filter(|_| read::may_take_lease(cx)).map(|rule| read::request_lease(cx, key, &rule, lookup)) {
         Some(LookupOutcome { verdict: LeaseDecision::Granted, token, has_stale }) => Status::Lease { token, has_stale },
         _ if exists => Status::Hit,

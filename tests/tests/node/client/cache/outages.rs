@@ -92,6 +92,10 @@ fn a_refused_fill_is_reported_and_frees_the_key() {
             assert_eq!(get_or(&cache, "row", value).await, value);
         }
         assert_eq!(cache.stats().server_errors, 7);
+        let (first, second) = tokio::join!(get_or(&cache, "herd", 1), get_or(&cache, "herd", 2));
+        assert_eq!(first, second, "they share a load");
+        assert!(node.text("CACHE.GET test:herd LEASE 3600000").contains("lease"));
+        assert!(node.text("CACHE.GET test:herd LEASE 3600000").contains("miss"), "nobody waits for another refusal");
         node.check("CONFIG SET maxmemory 0", "OK");
         get_or(&cache, "row", 8).await;
         assert_eq!(cache.get("row").await, Ok(Some(8)));
@@ -190,5 +194,21 @@ fn an_impatient_cache_does_not_take_the_server_from_others() {
         assert_eq!(get_or(&with_timeout(QUICK).await, "row", 2).await, 2);
         proxy.heal();
         assert_eq!(get_or(&with_timeout(WAIT_MAX).await, "row", 2).await, 1);
+    });
+}
+
+#[test]
+fn a_removal_leaves_a_silent_server_for_its_successor() {
+    let old = Node::start();
+    let mut new = Node::start();
+    new.check("SET row 1", "OK");
+    let proxies = [FaultProxy::to(old.address()), FaultProxy::to(new.address())];
+    proxies[1].refuse();
+    runtime::run(async {
+        let url = format!("larder://{},{}?timeout=60s&connect-timeout=60s", proxies[0].address(), proxies[1].address());
+        let cache = Client::connect(&url).await.unwrap().cache::<u64>("").build().await.unwrap();
+        proxies[0].stall();
+        proxies[1].heal();
+        assert_eq!(cache.remove("row").await, Ok(true));
     });
 }
