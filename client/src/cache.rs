@@ -25,7 +25,7 @@ mod update;
 use crate::command::cmd;
 use crate::error::Error;
 use crate::from_reply::FromReply;
-use crate::io::{Handle, RwLock, Task};
+use crate::io::{Handle, Task};
 use crate::meter::{CacheOutcome, Meter};
 use crate::resp::Bytes;
 use crate::to_args::ToArgs;
@@ -87,8 +87,7 @@ struct CacheInner<V> {
     near: Option<Arc<NearCache<V>>>,
     local: LocalStore,
     flights: Arc<SingleFlight<V>>,
-    /// Shared by loads that are storing a value without a lease. An update waits for them, so that it comes last.
-    unleased_fills: RwLock<()>,
+    refreshes: Arc<SingleFlight<()>>,
     counters: CacheCounters,
     meter: Option<Arc<dyn Meter>>,
     runtime: Handle,

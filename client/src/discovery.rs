@@ -119,8 +119,14 @@ impl Discovery {
         }
         match role_of(&node).await {
             Some(Role::Replica { primary }) => candidates.extend(primary.filter(|_| self.has_used_primary)),
-            // The shared connection may be busy while the server is well, so the server gets the first chance.
-            None if !candidates.is_empty() => candidates.insert(0, current.clone()),
+            // Other processes stay with a server that only pauses, and the next one may have other data.
+            None if !candidates.is_empty() => {
+                let own = find_server(&client.dialer, vec![current.clone()], false).await;
+                if own.is_ok_and(|found| found.role == Role::Primary) {
+                    return Ok(());
+                }
+                candidates.push(current.clone());
+            }
             _ => return Ok(()),
         }
         let found = find_server(&client.dialer, candidates, self.has_used_primary).await?;

@@ -55,6 +55,15 @@ impl Breakers {
         health.outage().clone().filter(|outage| !is_bearable(outage))
     }
 
+    pub(super) async fn wait_for_outage(&self, key: &[u8]) -> Outage {
+        loop {
+            io::sleep_until(Instant::now() + PROBE_INTERVAL / 5).await;
+            if let Some(outage) = self.outage(key) {
+                return outage;
+            }
+        }
+    }
+
     /// Waits until another node serves a key.
     pub(super) async fn wait_for_successor(&self, key: Option<&[u8]>) {
         let address = self.route(key).node.address().clone();
@@ -114,9 +123,12 @@ impl Probe {
                 break;
             }
             let sent_at = Instant::now();
-            match (self.ask(&client, &route.node).await, &mut *self.health.outage()) {
+            match (self.ask(client, route.node).await, &mut *self.health.outage()) {
                 (Err(error), Some(outage)) => outage.cause = error,
-                (Ok(()), Some(outage)) if sent_at.elapsed() > outage.timeout => outage.silent_since = Instant::now(),
+                (Ok(()), Some(outage)) if sent_at.elapsed() > outage.timeout => {
+                    outage.silent_since = Instant::now();
+                    outage.cause = Error::TimedOut { may_have_run: false };
+                }
                 _ => break,
             }
             io::sleep_until(sent_at + PROBE_INTERVAL).await;
@@ -124,11 +136,13 @@ impl Probe {
         *self.health.outage() = None;
     }
 
-    async fn ask(&self, client: &ClientInner, node: &NodeConnections) -> Result<(), Error> {
+    async fn ask(&self, client: Arc<ClientInner>, node: Arc<NodeConnections>) -> Result<(), Error> {
         let request = cmd("PTTL").key(&self.key);
         let mut call = node.queue().call(request.wire(), 1, Instant::now() + client.dialer.options.timeout);
+        // Probes must not keep a dropped client alive for each other.
+        drop(client);
         loop {
-            client.request_refresh();
+            self.client.upgrade().inspect(|client| client.request_refresh());
             if let Some(frames) = io::with_deadline(Instant::now() + PROBE_INTERVAL, &mut call).await {
                 return check_reply(frames?.into_vec().remove(0)).err().filter(is_outage).map_or(Ok(()), Err);
             }

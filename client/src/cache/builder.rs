@@ -232,7 +232,7 @@ impl<V: Cacheable> CacheBuilder<V> {
             near: None,
             local: LocalStore::new(self.local),
             flights: Arc::default(),
-            unleased_fills: Default::default(),
+            refreshes: Arc::default(),
             counters: Default::default(),
             meter: self.client.as_ref().and_then(|client| client.inner.dialer.options.meter.clone()),
             runtime: self.client.as_ref().map_or_else(Handle::current, |client| client.inner.dialer.runtime.clone()),

@@ -10,10 +10,10 @@ use crate::command::cmd;
 use crate::error::Error;
 use crate::from_reply::FromReply;
 use crate::io::{self, oneshot};
+use crate::node_health::Feature;
 use crate::resp::{Bytes, Reply};
 use std::collections::HashMap;
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long a process that hangs can hold up the others.
@@ -33,6 +33,23 @@ pub(super) struct LeaseTerms {
     /// For how long the lease is renewed.
     pub(super) time_max: Duration,
     pub(super) on_loss: LostLease,
+}
+
+/// When a lease could last not be renewed in time, and for how long. A loader that blocks its runtime needs longer leases,
+/// or processes take them from each other and no value is ever stored.
+#[derive(Default)]
+pub(super) struct LastStall(Mutex<Option<(Instant, Duration)>>);
+
+impl LastStall {
+    fn note(&self, length: Duration) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), length));
+    }
+
+    fn recent(&self) -> Duration {
+        const AGE_MAX: Duration = Duration::from_secs(600);
+        let stall = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        stall.filter(|(at, _)| at.elapsed() < AGE_MAX).map_or(Duration::ZERO, |(_, length)| length)
+    }
 }
 
 fn millis(time: Duration) -> u64 {
@@ -69,6 +86,7 @@ impl CacheServer {
         let (caller, reply) = oneshot::channel();
         let sent_at = Instant::now();
         self.client().dialer.spawn(Arc::clone(self).own_lease(key.clone(), terms, caller));
+        let reply = io::race(reply, async { Ok(Err(self.breakers.wait_for_outage(key).await.cause)) });
         io::with_deadline(sent_at + self.breakers.timeout, reply).await.and_then(Result::ok).unwrap_or_else(|| {
             let error = Error::TimedOut { may_have_run: true };
             self.breakers.open(key, sent_at, error.clone());
@@ -96,8 +114,8 @@ impl CacheServer {
     ) {
         let LeaseTerms { reason, keys, time_max, on_loss } = terms;
         let mode = if reason == LoadReason::Miss { "LEASE" } else { "REFRESH" };
-        let time = (LEASE_TIME_PER_KEY * keys as u32).min(time_max).max(LEASE_TIME);
-        let time_ms = millis(if self.has_renewals.load(Relaxed) { time } else { time_max });
+        let time = (LEASE_TIME_PER_KEY * keys as u32).max(2 * self.last_stall.recent()).min(time_max).max(LEASE_TIME);
+        let time_ms = millis(if self.health(&key).has(Feature::Renewals) { time } else { time_max });
         let (ended, mut end) = oneshot::channel();
         let reply = self.run_in_background(cmd("CACHE.GET").key(&key).arg((mode, time_ms))).await;
         let reply = reply.and_then(|reply| parse(reply, ended));
@@ -106,7 +124,12 @@ impl CacheServer {
         let Some(token) = token else { return };
         let granted_at = Instant::now();
         loop {
-            match io::with_deadline(Instant::now() + time / RENEWALS_PER_LEASE_TIME, &mut end).await {
+            let since = Instant::now();
+            let end = io::with_deadline(since + time / RENEWALS_PER_LEASE_TIME, &mut end).await;
+            if since.elapsed() >= time {
+                self.last_stall.note(since.elapsed());
+            }
+            match end {
                 Some(Ok(())) => return,
                 Some(Err(_)) => break,
                 None if granted_at.elapsed() >= time_max || on_loss.borrow().is_some() => {}
@@ -118,19 +141,19 @@ impl CacheServer {
             }
         }
         self.renew(&key, token, 0).await;
-        if !self.has_renewals.load(Relaxed) {
+        if !self.health(&key).has(Feature::Renewals) {
             let _ = self.run_in_background(cmd("CACHE.FAIL").key(&key).arg(token)).await;
         }
     }
 
     /// Returns whether the lease was still held, if the server has said so. It ends the leases of a lost connection itself.
     async fn renew(&self, key: &Bytes, token: u64, time_ms: u64) -> Option<bool> {
-        if !self.has_renewals.load(Relaxed) {
+        if !self.health(key).has(Feature::Renewals) {
             return None;
         }
         let reply = self.run_in_background(cmd("CACHE.RENEW").key(key).arg((token, time_ms))).await;
         if reply.as_ref().is_err_and(|error| matches!(error.code(), Some("ERR" | "NOPERM"))) {
-            self.has_renewals.store(false, Relaxed);
+            self.health(key).note_refused(Feature::Renewals);
         }
         reply.and_then(bool::from_reply).ok()
     }

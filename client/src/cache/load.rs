@@ -3,10 +3,12 @@
 use super::entry::EncodedEntry;
 use super::lease::{Lease, LeaseReply, LeaseTerms};
 use super::local::OutageStart;
+use super::removals::Removal;
 use super::server::{CacheServer, is_unknown_command, join_in_batches};
 use super::single_flight::{AnyError, Audience, Flight};
 use super::{CacheInner, Cacheable, LoadError, Loaded};
 use crate::error::Error;
+use crate::node_health::Feature;
 use crate::resp::Bytes;
 use crate::{io, trace};
 use std::future::{Ready, ready};
@@ -53,6 +55,8 @@ pub(super) struct Load<V> {
     pub(super) flights: Vec<Flight<V>>,
     pub(super) reason: LoadReason,
     pub(super) asked_at: Instant,
+    /// Keeps other hits from starting the same refresh.
+    pub(super) _refresh: Option<Flight<()>>,
 }
 
 impl<V: Cacheable> Load<V> {
@@ -113,7 +117,7 @@ impl<V: Cacheable> Load<V> {
         };
         // A cached value that cannot be decoded is replaced, as if it were about to expire.
         for reason in [self.reason, LoadReason::Refresh] {
-            if !server.has_leases.load(Relaxed) {
+            if !server.health(&flight.key).has(Feature::Leases) {
                 return NextStep::Load(Destination::Unleased(Arc::clone(server)));
             }
             let sent_at = Instant::now();
@@ -145,7 +149,7 @@ impl<V: Cacheable> Load<V> {
                     break;
                 }
                 Err(error) if is_unknown_command(&error) => {
-                    server.has_leases.store(false, Relaxed);
+                    server.health(&flight.key).note_refused(Feature::Leases);
                     None
                 }
                 Err(error) => {
@@ -237,15 +241,19 @@ impl<V: Cacheable> Load<V> {
                 };
                 self.cache.report("CACHE.FILL", sent_at, error);
                 // A lease that is still held shows that nobody has removed the key. Only a fill checks tags.
-                let is_current = !has_tags && server.is_held(key, &lease).await;
+                let is_held = server.is_held(key, &lease).await;
+                if is_held && self.reason == LoadReason::Miss && flight.has_result() {
+                    // The stale value would go on being served, although a newer one is known.
+                    let _ = server.try_run([Removal::Key(key.clone()).command()]).await;
+                }
                 // Other processes would be refused too. After failures they no longer wait for each other.
                 server.fail_lease(key, lease).await;
-                Ok(is_current.then_some(Audience::AskedBy(sent_at)))
+                Ok((is_held && !has_tags).then_some(Audience::AskedBy(sent_at)))
             }
             Destination::Unleased(server) => {
-                let _before_updates = self.cache.unleased_fills.read().await;
-                if flight.if_attached(|| ()).is_some() {
-                    server.try_run([entry?.plain_set(key)]).await?;
+                let command = entry?.plain_set(key);
+                if let Some(fill) = flight.if_attached(|| server.fill_unleased(key, command)) {
+                    fill.await?;
                 }
                 Ok(Some(Audience::All))
             }

@@ -51,9 +51,17 @@ impl<V: Cacheable> CacheInner<V> {
                     }
                 },
             };
-            if let (_, Some(flight)) = self.flights.join(&key, self.overdue_at(task)) {
-                lead(Load { cache: Arc::clone(self), flights: vec![flight], reason: LoadReason::Refresh, asked_at })
-                    .await;
+            if let (_, _refresh @ Some(_)) = self.refreshes.join(&key, self.overdue_at(task))
+                && let (_, Some(flight)) = self.flights.join(&key, self.overdue_at(task))
+            {
+                lead(Load {
+                    cache: Arc::clone(self),
+                    flights: vec![flight],
+                    reason: LoadReason::Refresh,
+                    asked_at,
+                    _refresh,
+                })
+                .await;
             }
             Ok(found)
         })
@@ -121,7 +129,11 @@ impl<V: Cacheable> CacheInner<V> {
             }
             if !led.is_empty() {
                 let (indexes, flights) = led.into_iter().unzip();
-                lead(Load { cache: Arc::clone(self), flights, reason: LoadReason::Miss, asked_at }, indexes).await;
+                lead(
+                    Load { cache: Arc::clone(self), flights, reason: LoadReason::Miss, asked_at, _refresh: None },
+                    indexes,
+                )
+                .await;
             }
             for (index, waiter, is_leader) in waiters {
                 let result = match waiter.overdue_at.filter(|_| may_leave && !is_leader) {

@@ -4,6 +4,7 @@ use super::server::{CacheServer, join_in_batches, may_pass};
 use crate::command::{Cmd, cmd};
 use crate::error::Error;
 use crate::io;
+use crate::options::Address;
 use crate::resp::Bytes;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -26,6 +27,10 @@ pub(super) enum Removal {
 }
 
 impl Removal {
+    fn is_group(&self) -> bool {
+        !matches!(self, Self::Key(_))
+    }
+
     pub(super) fn command(&self) -> Cmd {
         // A removal may run twice.
         match self {
@@ -46,6 +51,8 @@ pub(super) struct PendingRemovals(Mutex<RemovalQueue>);
 #[derive(Default)]
 struct RemovalQueue {
     failures: HashMap<Removal, FailedRemoval>,
+    /// Set while tags or the prefix are pending: the nodes that their removal has reached, and why not all.
+    groups: Option<(Vec<Address>, Error)>,
     has_task: bool,
 }
 
@@ -60,13 +67,6 @@ impl PendingRemovals {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Fails if the server may still have a removed value of this key.
-    pub(super) fn check(&self, key: &[u8]) -> Result<(), Error> {
-        let failures = &self.lock().failures;
-        let failure = if failures.is_empty() { None } else { failures.get(&Removal::Key(key.to_vec().into())) };
-        failure.map_or(Ok(()), |failure| Err(failure.cause.clone()))
-    }
-
     /// The server has confirmed an update that was sent at this time.
     pub(super) fn confirm(&self, removal: &Removal, sent_at: Instant) {
         let failures = &mut self.lock().failures;
@@ -77,12 +77,40 @@ impl PendingRemovals {
 }
 
 impl CacheServer {
+    /// Fails if the server may still have a removed value of this key.
+    pub(super) fn check_removals(&self, key: &[u8]) -> Result<(), Error> {
+        let queue = self.pending_removals.lock();
+        match &queue.groups {
+            _ if queue.failures.is_empty() => Ok(()),
+            Some((reached, cause)) if !reached.contains(self.breakers.route(Some(key)).node.address()) => {
+                Err(cause.clone())
+            }
+            _ => queue
+                .failures
+                .get(&Removal::Key(key.to_vec().into()))
+                .map_or(Ok(()), |failure| Err(failure.cause.clone())),
+        }
+    }
+
+    /// The nodes that the removal of a group reaches even if it fails: a cluster's primaries that are up.
+    fn live_shards(&self) -> Vec<Address> {
+        let map = self.client().map();
+        map.primaries()
+            .filter(|(_, node)| map.is_cluster() && node.is_up())
+            .map(|(address, _)| address.clone())
+            .collect()
+    }
+
     /// Repeats a removal in the background, if its error may pass.
     pub(super) fn repeat_later(self: &Arc<Self>, removal: Removal, cause: &Error) {
         // After a `set` on a full node, the old value is still there.
         let may_pass = may_pass(cause) || cause.code() == Some("OOM");
         let mut queue = self.pending_removals.lock();
         if may_pass && queue.failures.len() < PENDING_MAX {
+            if removal.is_group() {
+                let live = self.live_shards();
+                queue.groups.get_or_insert((live.clone(), cause.clone())).0.retain(|address| live.contains(address));
+            }
             queue.failures.insert(removal, FailedRemoval { at: Instant::now(), cause: cause.clone(), attempts: 0 });
             if !std::mem::replace(&mut queue.has_task, true) {
                 self.client().dialer.spawn(repeat_all(Arc::downgrade(self)));
@@ -90,11 +118,31 @@ impl CacheServer {
         }
     }
 
-    fn is_ready_for(&self, removal: &Removal) -> bool {
-        match removal {
+    /// Repeats the removals that can get further than last time. Returns the pause until the next round.
+    async fn repeat_round(&self, mut removals: Vec<Removal>) -> Duration {
+        let started = Instant::now();
+        let mut live = self.live_shards();
+        let is_any_back = self
+            .pending_removals
+            .lock()
+            .groups
+            .as_ref()
+            .is_some_and(|(reached, _)| live.iter().any(|address| !reached.contains(address)));
+        let are_groups_due = is_any_back || self.client().map().primaries().all(|(_, node)| node.is_up());
+        removals.retain(|removal| match removal {
             Removal::Key(key) => self.breakers.outage(key).is_none(),
-            _ => self.client().map().primaries().all(|(_, node)| node.is_up()),
-        }
+            _ => are_groups_due,
+        });
+        // Looking through a long queue takes at most a twentieth of the time.
+        let pause = RETRY_INTERVAL.max(started.elapsed() * 20);
+        let attempts = removals.into_iter().map(|removal| self.repeat(removal)).collect();
+        join_in_batches(attempts).await;
+        let mut queue = self.pending_removals.lock();
+        let still_live = self.live_shards();
+        live.retain(|address| still_live.contains(address));
+        let has_groups = queue.failures.keys().any(Removal::is_group);
+        queue.groups = queue.groups.take().filter(|_| has_groups).map(|(_, cause)| (live, cause));
+        pause
     }
 
     async fn repeat(&self, removal: Removal) {
@@ -112,19 +160,14 @@ impl CacheServer {
 
 async fn repeat_all(server: Weak<CacheServer>) {
     while let Some(server) = server.upgrade() {
-        let started = Instant::now();
-        let mut removals: Vec<Removal> = {
+        let removals: Vec<Removal> = {
             let mut queue = server.pending_removals.lock();
             if queue.failures.is_empty() {
                 return *queue = RemovalQueue::default();
             }
             queue.failures.keys().cloned().collect()
         };
-        removals.retain(|removal| server.is_ready_for(removal));
-        // Looking through a long queue takes at most a twentieth of the time.
-        let pause = RETRY_INTERVAL.max(started.elapsed() * 20);
-        let attempts = removals.into_iter().map(|removal| server.repeat(removal)).collect();
-        join_in_batches(attempts).await;
+        let pause = server.repeat_round(removals).await;
         io::sleep_until(Instant::now() + pause).await;
     }
 }

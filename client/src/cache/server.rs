@@ -1,6 +1,7 @@
 //! The requests of a cache to its server or cluster. Each is for one key; concurrent ones are pipelined.
 
 use super::breaker::{Breakers, is_outage};
+use super::lease::LastStall;
 use super::near::Source;
 use super::removals::PendingRemovals;
 use super::sync_connections::SyncConnections;
@@ -8,13 +9,12 @@ use crate::client::{Client, check_reply, is_error_reply};
 use crate::client_inner::{ClientInner, EncodedRequest};
 use crate::command::Cmd;
 use crate::error::Error;
-use crate::io;
+use crate::io::{self, watch};
 use crate::node::NodeConnections;
+use crate::node_health::NodeHealth;
 use crate::request_queue::Frames;
-use crate::resp::{Reply, decode};
+use crate::resp::{Bytes, Reply, decode};
 use std::borrow::Cow;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -24,9 +24,9 @@ pub(super) struct CacheServer {
     pub(super) sync_connections: SyncConnections,
     /// Where commands for all shards go. They may wait for one that is down, and would delay the replies behind them.
     broadcast_node: Mutex<Option<Arc<NodeConnections>>>,
-    /// Cleared when the server refuses `CACHE.GET` or `CACHE.RENEW`. After an outage it may be another server.
-    pub(super) has_leases: AtomicBool,
-    pub(super) has_renewals: AtomicBool,
+    /// The keys that are being stored without a lease. Each channel closes with the reply.
+    unleased_fills: Mutex<Vec<(Bytes, watch::Sender<()>)>>,
+    pub(super) last_stall: LastStall,
 }
 
 /// The replies to some commands.
@@ -44,8 +44,8 @@ impl CacheServer {
             pending_removals: PendingRemovals::default(),
             sync_connections: SyncConnections::new(client),
             broadcast_node: Mutex::default(),
-            has_leases: AtomicBool::new(true),
-            has_renewals: AtomicBool::new(true),
+            unleased_fills: Mutex::default(),
+            last_stall: LastStall::default(),
         }
     }
 
@@ -55,10 +55,29 @@ impl CacheServer {
 
     /// Fails if the cache has to do without the server for this key.
     pub(super) fn check(&self, key: &[u8]) -> Result<(), Error> {
-        let Some(outage) = self.breakers.outage(key) else { return self.pending_removals.check(key) };
-        self.has_leases.store(true, Relaxed);
-        self.has_renewals.store(true, Relaxed);
-        Err(outage.cause)
+        self.breakers.outage(key).map_or_else(|| self.check_removals(key), |outage| Err(outage.cause))
+    }
+
+    pub(super) fn health(&self, key: &[u8]) -> Arc<NodeHealth> {
+        self.breakers.route(Some(key)).health
+    }
+
+    /// Starts to store a loaded value without a lease. Later updates of its key wait for that, so that they win.
+    pub(super) fn fill_unleased(
+        self: &Arc<Self>,
+        key: &Bytes,
+        command: Cmd,
+    ) -> impl Future<Output = Result<(), Error>> {
+        let (sender, receiver) = watch::channel(());
+        let mut fills = self.unleased_fills.lock().unwrap_or_else(PoisonError::into_inner);
+        fills.retain(|(_, fill)| !fill.is_closed());
+        fills.push((key.clone(), sender));
+        let server = Arc::clone(self);
+        let task = self.client().dialer.spawn(async move {
+            let _until_the_reply = receiver;
+            server.try_run([command]).await.map(drop)
+        });
+        async { task.await.unwrap_or(Err(Error::TimedOut { may_have_run: true })) }
     }
 
     /// Runs commands that the caller can do without: briefly, and not at all during an outage.
@@ -70,13 +89,20 @@ impl CacheServer {
     /// Runs a command that nobody waits for, whatever the breaker says.
     pub(super) async fn run_in_background(&self, command: Cmd) -> Result<Reply, Error> {
         let timeout = self.client().dialer.options.timeout.max(self.breakers.timeout);
-        let [reply] = self.run_until([command], Instant::now() + timeout, false).await?.replies;
+        let [reply] = self.run_until([command], Instant::now() + timeout, true).await?.replies;
         Ok(reply)
     }
 
     /// Runs a command that has no fallback. The client's timeout counts from the start of an outage, so updates outlast a
     /// short one and fail at once in a long one.
     pub(super) async fn update(&self, command: Cmd) -> Result<Reply, Error> {
+        let fills: Vec<_> = {
+            let fills = self.unleased_fills.lock().unwrap_or_else(PoisonError::into_inner);
+            fills.iter().filter(|(key, _)| command.first_key() == Some(key)).cloned().collect()
+        };
+        for (_, fill) in fills {
+            fill.closed().await;
+        }
         let timeout = self.client().dialer.options.timeout;
         let outage = self.breakers.route(command.first_key()).health.outage().clone();
         let since = match outage {
@@ -116,19 +142,31 @@ impl CacheServer {
         }
         let route = self.breakers.route(key);
         let sent_at = Instant::now();
-        let mut source = Some(Source::of(route.health));
+        let mut source = Some(Source::of(Arc::clone(&route.health)));
         let frames = match self.client().attempt(&route.node, request).await {
             Ok(Frames::Many(frames)) if !frames.iter().any(is_error_reply) => Ok(Frames::Many(frames)),
             Ok(Frames::One(frame)) if !is_error_reply(&frame) => Ok(Frames::One(frame)),
             Err(error @ Error::Unreachable { .. }) if !awaits_reconnect => Err(error),
+            Ok(frames)
+                if !awaits_reconnect && decode_all::<N>(frames.clone()).is_err_and(|error| is_outage(&error)) =>
+            {
+                Ok(frames)
+            }
             first => {
                 source = None;
-                Box::pin(self.client().retry_and_redirect(request, first)).await
+                let given_up = async {
+                    match key.filter(|_| !awaits_reconnect) {
+                        Some(key) => Err(self.breakers.wait_for_outage(key).await.cause),
+                        None => std::future::pending().await,
+                    }
+                };
+                Box::pin(io::race(self.client().retry_and_redirect(request, first), given_up)).await
             }
         };
         let replies = frames.and_then(decode_all);
         if let (Err(error), Some(key)) = (&replies, key)
             && is_outage(error)
+            && Arc::ptr_eq(&route.health, &self.health(key))
             // One lost connection is no outage.
             && (request.is_repeatable || !matches!(error, Error::Closed { may_have_run: true, .. }))
         {

@@ -5,10 +5,30 @@ use super::server::{CacheServer, is_unknown_command};
 use super::{CacheInner, Cacheable, Loaded};
 use crate::error::Error;
 use crate::from_reply::FromReply;
+use crate::node_health::Feature;
 use crate::resp::{Bytes, Reply};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
+
+/// An update on its way. It ends in `drop`, so a cancelled one counts as timed out.
+struct Update<'a, V: Cacheable> {
+    cache: &'a CacheInner<V>,
+    server: &'a Arc<CacheServer>,
+    removal: Removal,
+    sent_at: Instant,
+    result: Result<(), Error>,
+}
+
+impl<V: Cacheable> Drop for Update<'_, V> {
+    fn drop(&mut self) {
+        match &self.result {
+            Ok(()) => self.server.pending_removals.confirm(&self.removal, self.sent_at),
+            Err(error) => self.server.repeat_later(self.removal.clone(), error),
+        }
+        // The old value may have been read again in the meantime.
+        self.cache.forget(&self.removal);
+    }
+}
 
 impl<V: Cacheable> CacheInner<V> {
     /// Removes values. Returns the server's reply, or without a server their number.
@@ -28,9 +48,9 @@ impl<V: Cacheable> CacheInner<V> {
             return Ok(());
         };
         let write = async {
-            if server.has_leases.load(Relaxed) {
+            if server.health(&key).has(Feature::Leases) {
                 match server.update(entry.cache_set(&key)).await {
-                    Err(error) if is_unknown_command(&error) => server.has_leases.store(false, Relaxed),
+                    Err(error) if is_unknown_command(&error) => server.health(&key).note_refused(Feature::Leases),
                     done => return done,
                 }
             }
@@ -46,15 +66,10 @@ impl<V: Cacheable> CacheInner<V> {
         removal: Removal,
     ) -> Result<Reply, Error> {
         self.forget(&removal);
-        drop(self.unleased_fills.write().await);
-        let sent_at = Instant::now();
+        let cause = Error::TimedOut { may_have_run: true };
+        let mut update = Update { cache: self, server, removal, sent_at: Instant::now(), result: Err(cause) };
         let reply = request.await;
-        match &reply {
-            Ok(_) => server.pending_removals.confirm(&removal, sent_at),
-            Err(error) => server.repeat_later(removal.clone(), error),
-        }
-        // The old value may have been read again in the meantime.
-        self.forget(&removal);
+        update.result = reply.as_ref().map(drop).map_err(Error::clone);
         reply
     }
 

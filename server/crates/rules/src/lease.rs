@@ -249,7 +249,7 @@ impl LoadLease {
         let wait_ms = match () {
             () if self.state != LeaseState::Held || request.stale.while_loading || !request.may_wait => 0,
             // Callers would otherwise queue up, to fail one after another.
-            () if request.by_token && self.failed_loads >= FAILED_LOADS_MAX => 0,
+            () if request.by_token && self.failed_loads >= FAILED_LOADS_MAX && !request.is_busy => 0,
             () if request.by_token => request.wait_ms,
             () if is_pointless => 0,
             () => self.turns.wait_ms(now_ms, request, self.usual_ms),

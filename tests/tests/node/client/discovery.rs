@@ -155,7 +155,7 @@ fn a_silent_primary_is_left_once_its_replica_is_promoted() {
     replicate(&mut new, &mut old);
     let link = FaultProxy::to(old.address());
     runtime::run(async {
-        let options = options_for_both(link.address(), new.address());
+        let options = options_for_both(link.address(), new.address()).connect_timeout(WAIT_MAX / 12);
         let running = Client::connect_with(options.clone()).await.unwrap();
         link.stall();
         let starting = Client::connect_with(options.lazy(true)).await.unwrap();

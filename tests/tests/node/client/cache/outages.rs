@@ -74,7 +74,10 @@ fn a_cache_starts_in_an_outage_keeps_few_copies_and_repeats_an_invalidation() {
         cache.get(0).await.unwrap_err();
         cache.invalidate("shop").await.unwrap_err();
         proxy.heal();
-        eventually("the tag is invalidated", async || cache.get("row").await == Ok(None)).await;
+        eventually("the tag is invalidated", async || {
+            cache.get("row").await.inspect(|row| assert_eq!(*row, None)).is_ok()
+        })
+        .await;
     });
 }
 
@@ -205,10 +208,59 @@ fn a_removal_leaves_a_silent_server_for_its_successor() {
     let proxies = [FaultProxy::to(old.address()), FaultProxy::to(new.address())];
     proxies[1].refuse();
     runtime::run(async {
-        let url = format!("larder://{},{}?timeout=60s&connect-timeout=60s", proxies[0].address(), proxies[1].address());
+        let url = format!("larder://{},{}?timeout=60s&connect-timeout=5s", proxies[0].address(), proxies[1].address());
         let cache = Client::connect(&url).await.unwrap().cache::<u64>("").build().await.unwrap();
         proxies[0].stall();
         proxies[1].heal();
         assert_eq!(cache.remove("row").await, Ok(true));
+    });
+}
+
+#[test]
+fn a_cancelled_removal_is_repeated() {
+    let mut node = Node::start();
+    node.check("SET test:row 1", "OK");
+    let proxy = FaultProxy::to(node.address());
+    proxy.refuse();
+    runtime::run(async {
+        let cache = behind(&proxy).await;
+        assert!(pin!(cache.remove("row")).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        cache.get("other").await.unwrap_err();
+        proxy.heal();
+        eventually("it is read", async || cache.get("row").await.inspect(|row| assert_eq!(*row, None)).is_ok()).await;
+    });
+}
+
+#[test]
+fn a_loader_that_blocks_its_runtime_gets_a_longer_lease() {
+    let mut node = Node::start();
+    runtime::run(async {
+        let cache = cache(&node, |cache| cache).await;
+        for (key, expected) in [("first", None), ("second", Some(1))] {
+            let blocking = async || {
+                std::thread::sleep(Duration::from_millis(if expected.is_none() { 4000 } else { 2200 }));
+                node.call(&format!("CACHE.GET test:{key} LEASE 1000"));
+                io::Result::Ok(1)
+            };
+            cache.try_get_with(key, blocking).await.unwrap();
+            assert_eq!(cache.get(key).await, Ok(expected));
+        }
+    });
+}
+
+#[test]
+#[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
+fn tags_work_once_larder_has_replaced_redis() {
+    let redis = Node::reference(&[]);
+    let larder = Node::start();
+    let proxy = FaultProxy::to(redis.address());
+    runtime::run(async {
+        let client = Client::connect_with(options_for(proxy.address())).await.unwrap();
+        let cache = client.cache("").server_timeout(WAIT_MAX).build().await.unwrap();
+        get_or(&cache, "row", 1).await;
+        proxy.set_target(larder.address());
+        proxy.cut();
+        cache.try_get_with("row", async || io::Result::Ok(Loaded::from(2).tags(["shop"]))).await.unwrap();
+        assert_eq!(cache.invalidate("shop").await, Ok(1));
     });
 }
