@@ -5,23 +5,29 @@ loads, while the others in the process wait for it. A flight's result is as rece
 request by which the server confirmed it. A caller that began later asks again, since a deletion may lie in between.
 """
 
+import asyncio
 import itertools
+import json
+import logging
 import math
 import os
 import random
 import threading
 import weakref
+from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from contextvars import ContextVar
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from time import monotonic
-from typing import Any, NamedTuple, Protocol
+from typing import Any, ClassVar, Generic, NamedTuple, Protocol
 
-from redis.exceptions import NoPermissionError, RedisError, ResponseError
+from redis.exceptions import NoPermissionError, ReadOnlyError, RedisError, ResponseError
 
-from ._runtime import Command, Runtime, Signal, Work
-from ._server import PROBE_INTERVAL, Server, Unavailable, fields, log
+from ._runtime import Command, Runtime, Signal, T, Tasks, Threads, Work
+from ._server import PROBE_INTERVAL, Server, Unavailable, fields, identity_of
+
+log = logging.getLogger("larder_cache")
 
 LEASE_MS = 2000
 RENEW_INTERVAL = 0.5
@@ -47,6 +53,7 @@ class Serializer(Protocol):
 
 
 class Request(NamedTuple):
+    cache: "Settings[Any]"
     key: bytes
     loader: Callable[[], Any]
     ttl: float
@@ -64,7 +71,7 @@ class Reply(NamedTuple):
 
 @dataclass(eq=False)
 class Flight:
-    tags: tuple[bytes, ...]
+    request: Request
     since: float = field(default_factory=monotonic)
     thread: int = field(default_factory=threading.get_ident)
     done: Signal = field(default_factory=Signal)
@@ -76,18 +83,10 @@ class Flight:
     is_overtaken: bool = False
     # The end of its SET on Redis, which a deletion must not pass.
     stored: Signal | None = None
-    # The flight that its loader waits for.
-    blocked_on: "Flight | None" = None
 
 
 # The flights whose loaders have led to the current call.
 loading: ContextVar[tuple[Flight, ...]] = ContextVar("larder_cache.loading", default=())
-
-
-def duration(name: str, seconds: float) -> float:
-    if not seconds >= 0:
-        raise ValueError(f"{name} must be 0 or more seconds")
-    return seconds
 
 
 def encode_tags(tags: Iterable[str]) -> tuple[bytes, ...]:
@@ -96,53 +95,115 @@ def encode_tags(tags: Iterable[str]) -> tuple[bytes, ...]:
     return tuple(map(str.encode, tags))
 
 
-def is_unknown(error: ResponseError) -> bool:
-    return str(error).lower().startswith("unknown command")  # It has no error code of its own.
+def is_refused(error: RedisError) -> bool:
+    return isinstance(error, NoPermissionError) or str(error).lower().startswith("unknown command")  # It has no code.
+
+
+@dataclass(eq=False, repr=False)
+class Settings(Generic[T]):
+    """Takes the client's addresses and settings, and connects on first use. Times are in seconds."""
+
+    redis_client: T
+    prefix: str = ""
+    ttl: float = 60
+    negative_ttl: float = 10
+    stale: float = 0
+    jitter: float = 0.1
+    _: KW_ONLY
+    serializer: Serializer = json
+    server_timeout: float = 0.5
+    wait_max: float = 10
+    load_max: float = 60
+    on_error: Callable[[Exception], object] | None = None
+
+    _runtime: ClassVar[type[Runtime]] = Threads
+    # After waiting for this many failed loads, a caller runs its own loader rather than queue up again.
+    _failures_max = 2
+    # Exceptions that are the loader's answer rather than a fault. No stale value stands in for them.
+    _answers: ClassVar[tuple[type[Exception], ...]] = ()
+    # Whether a caller whose load loses against a write returns the written value.
+    _returns_winner = False
+
+    def __post_init__(self) -> None:
+        if not (self.ttl >= 0 and self.negative_ttl >= 0 and self.wait_max >= 0 and 0 <= self.stale < math.inf):
+            raise ValueError("ttl, negative_ttl, wait_max and stale must be 0 or more, and stale must be finite")
+        if not 0 <= self.jitter < 1:
+            raise ValueError("jitter must be at least 0 and less than 1")
+        if not (0 < self.server_timeout <= 86_400 and 0 < self.load_max <= 86_400):
+            raise ValueError("server_timeout and load_max must be positive, and at most a day")
+        self._joined = Core(self)
+
+    @property
+    def _core(self) -> "Core":
+        loop = None if self._runtime.blocks else asyncio.get_running_loop()
+        core = self._joined
+        if core.loop is not loop or self not in core.users:
+            core = self._joined = Core(self).join(self, loop)
+        return core
+
+    def _request(self, key: str, loader: Callable[[], object], ttl: float | None, tags: Iterable[str]) -> Request:
+        ttl = self.ttl if ttl is None else ttl
+        if not ttl >= 0:
+            raise ValueError("ttl must be 0 or more seconds")
+        return Request(self, (self.prefix + key).encode(), loader, ttl, self.jitter, encode_tags(tags))
+
+    def _encode(self, value: Any) -> bytes:
+        if value is None:
+            return ABSENT
+        data = self.serializer.dumps(value)
+        data = data.encode() if isinstance(data, str) else data
+        return b"\0" + data if data.startswith(b"\0") else data
+
+    def _decode(self, data: bytes) -> Any:
+        return None if data == ABSENT else self.serializer.loads(data.removeprefix(b"\0"))
 
 
 class Core:
-    # After waiting for this many failed loads, a caller runs its own loader rather than queue up again.
-    failures_max = 2
-    # Exceptions that are the loader's answer rather than a fault. No stale value stands in for them.
-    answers: tuple[type[Exception], ...] = ()
-    # Whether a caller whose load loses against a write returns the written value.
-    returns_winner = False
+    """The state of one server. Caches with equal connection settings share it, so they may be short-lived."""
 
-    def __init__(
-        self,
-        client: Any,
-        runtime: Runtime,
-        serializer: Serializer,
-        negative_ttl: float | None,
-        /,
-        stale: float = 0,
-        jitter: float = 0.1,
-        server_timeout: float = 0.5,
-        wait_max: float = 10,
-        load_max: float = 60,
-        on_error: Callable[[Exception], object] | None = None,
-    ) -> None:
-        if not 0 <= jitter < 1:
-            raise ValueError("jitter must be at least 0 and less than 1")
-        if not (0 < server_timeout <= 86_400 and 0 < load_max <= 86_400):
-            raise ValueError("server_timeout and load_max must be positive, and at most a day")
-        self.runtime = runtime
-        self.serializer = serializer
-        self.negative_ttl = negative_ttl
-        self.stale_ms = math.ceil(duration("stale", stale) * 1000)
-        self.jitter = jitter
-        self.wait_max = duration("wait_max", wait_max)
-        self.load_max = load_max
-        self.on_error = on_error
-        self.server = Server(client, runtime, server_timeout, self.report)
-        self.lease_ms = LEASE_MS
+    def __init__(self, cache: Settings[Any]) -> None:
+        self.runtime = cache._runtime()
+        self.server = Server(cache.redis_client, self.runtime, cache.server_timeout, self.report)
+        self.identity = (type(cache), cache.server_timeout, identity_of(cache.redis_client))
+        self.users: weakref.WeakSet[Settings[Any]] = weakref.WeakSet()
+        self.loop: asyncio.AbstractEventLoop | None = None
+        self.on_error = cache.on_error
+        # For Django: keys that `get_or_set` was recently asked for, and other keys whose change has failed.
+        self.loaded: set[bytes] = set()
+        self.doubtful: set[bytes] = set()
+        self.may_renew = True
+        # The error with which the server last refused CACHE.GET.
+        self.refusal: type[ResponseError] | None = None
         self.logged_at: dict[type, float] = {}
-        self.has_seen_redis = False
         # Commands to repeat until the server confirms them, each with the tick of its last failure.
         self.pending: dict[Command, int] = {}
-        self.tags_down_since: float | None = None
+        # Since when a command fails although its node is up: another shard is down, or the node is a replica.
+        self.failing_since: dict[str, float] = {}
         self.reset()
-        cores.add(self)
+
+    def join(self, cache: Settings[Any], loop: asyncio.AbstractEventLoop | None) -> "Core":
+        """Adds the cache to an equal core or, without one, to this one."""
+        with cores_lock:
+            equal = (each for each in cores if each.identity == self.identity and not each.server.is_closed)
+            core = next((each for each in equal if each.loop is loop or (each.loop and each.loop.is_closed())), self)
+            if core.loop is not loop:
+                core.loop = loop
+                core.reset()
+            if core is self:
+                cores.add(core)
+                recent_cores.append(core)
+            core.users.add(cache)
+            return core
+
+    async def leave(self, cache: Settings[Any]) -> None:
+        with cores_lock:
+            self.users.discard(cache)
+            self.server.is_closed = not self.users
+        if self.server.is_closed:
+            await self.server.disconnect()
+            if isinstance(self.runtime, Tasks):
+                running = [task for task in self.runtime.running if task.get_loop() is self.loop and task.cancel()]
+                await asyncio.gather(*running, return_exceptions=True)
 
     def reset(self) -> None:
         """Forgets all that belongs to another process or event loop."""
@@ -152,51 +213,45 @@ class Core:
         self.leases: dict[tuple[bytes, int], tuple[Flight, float]] = {}
         self.jobs: set[object] = set()
 
-    def report(self, error: Exception) -> None:
-        if self.on_error:
-            try:
-                self.on_error(error)
-            except Exception:  # noqa: BLE001 - a report must not fail the call
-                log.exception("on_error has failed")
-        elif monotonic() > self.logged_at.get(type(error), -math.inf) + 1:
-            self.logged_at[type(error)] = monotonic()
-            log.warning("%s: %s", type(error).__name__, error)
+    def report(self, error: Exception, cache: Settings[Any] | None = None) -> None:
+        """Reports to one cache, or to all."""
+        with cores_lock:
+            handlers = [each.on_error for each in ([cache] if cache else self.users)] or [self.on_error]
+        for handler in (each for index, each in enumerate(handlers) if each not in handlers[:index]):
+            if handler:
+                try:
+                    handler(error)
+                except Exception:  # A report must not fail the call.
+                    log.exception("on_error has failed")
+            elif monotonic() > self.logged_at.get(type(error), -math.inf) + 1:
+                self.logged_at[type(error)] = monotonic()
+                log.warning("%s: %s", type(error).__name__, error)
 
-    def encode(self, value: Any) -> bytes:
-        if value is None:
-            return ABSENT
-        data = self.serializer.dumps(value)
-        data = data.encode() if isinstance(data, str) else data
-        return b"\0" + data if data.startswith(b"\0") else data
-
-    def decode(self, data: bytes) -> Any:
-        return None if data == ABSENT else self.serializer.loads(data.removeprefix(b"\0"))
-
-    def _usable(self, data: bytes | None) -> Any:
+    def _usable(self, cache: Settings[Any], data: bytes | None) -> Any:
         try:
-            return None if data is None else self.decode(data)
+            return None if data is None else cache._decode(data)
         except Exception as error:  # noqa: BLE001 - a serializer may raise anything
-            self.report(error)
+            self.report(error, cache)
             return UNUSABLE
 
     async def get(self, caller: Runtime, request: Request) -> Any:
-        key = request.key
+        cache, key, *_ = request
         began = tick()
         since = monotonic()
         mode = "LEASE"
         failures = 0
         own: Flight | None = None
         # Noted before the request, since the flight may end while the miss is on its way.
-        other = self._newest(key)
+        other = self._newest(cache, key)
         try:
             while True:
                 asked = tick()
                 if self.server.outage(key) or self.is_pending(key, request.tags):
                     reply = Reply(b"down")
                 else:
-                    reply = await caller.shield(self._ask(key, mode), lambda late: self._abandon(key, late.token))
+                    reply = await caller.shield(self._ask(cache, key, mode), lambda got: self._abandon(key, got.token))
                 if reply.status in (b"hit", b"stale", b"negative"):
-                    if (value := self._usable(reply.data)) is not UNUSABLE:
+                    if (value := self._usable(cache, reply.data)) is not UNUSABLE:
                         if own:
                             own.data = reply.data
                             own.valid_at = asked
@@ -210,25 +265,25 @@ class Core:
                 waited = monotonic() - since
                 with self.lock:
                     if not (other and other.done.done()):
-                        other = self._newest(key)
+                        other = self._newest(cache, key)
                     may_wait = (
                         reply.status in (b"wait", b"plain", b"down")
                         and request.ttl > 0
-                        and waited < self.wait_max
-                        and failures < self.failures_max
+                        and waited < cache.wait_max
+                        and failures < cache._failures_max
                         and not self._would_deadlock(caller, key, own)
                     )
                     if not own and not (may_wait and other):
-                        own = Flight(request.tags)
+                        own = Flight(request)
                         self.flights.setdefault(key, []).append(own)
                 if own:
                     if not may_wait or reply.status != b"wait":
                         return await self._load(caller, request, reply, own)
                     await caller.sleep(min(max(waited / 10, 0.002), 0.05))
                 elif other:
-                    data = await self._follow(caller, other, reply, began, since + self.wait_max)
-                    if data is not None:
-                        return self.decode(data)
+                    data = await self._follow(caller, other, reply, began, since + cache.wait_max)
+                    if data is not None and (value := self._usable(cache, data)) is not UNUSABLE:
+                        return value
                     failures += other.has_failed
                     other = None
         finally:
@@ -240,58 +295,50 @@ class Core:
 
     async def _follow(self, caller: Runtime, flight: Flight, reply: Reply, began: int, deadline: float) -> bytes | None:
         """Waits for a flight while it may yet have a result for this caller, and returns that."""
-        for outer in loading.get():
-            outer.blocked_on = flight
         while True:
             is_done = flight.done.done()
             # Without leases only this process's changes count, and the caller has joined before any of them.
             may_take = flight.valid_at > began or (reply.status != b"wait" and not flight.has_lost_lease)
-            if is_done:
-                return flight.data if may_take else None
-            if monotonic() >= deadline or (flight.has_lost_lease and not may_take):
-                return None
+            if is_done or monotonic() >= deadline or (flight.has_lost_lease and not may_take):
+                return flight.data if is_done and may_take else None
             await caller.wait(flight.done, min(RENEW_INTERVAL / 2, deadline - monotonic()))
 
-    def _newest(self, key: bytes) -> Flight | None:
-        for flight in reversed(self.flights.get(key, ())):
-            if not (flight.is_overtaken or flight.has_lost_lease) and monotonic() - flight.since < self.wait_max:
-                return flight
-        return None
+    def _newest(self, cache: Settings[Any], key: bytes) -> Flight | None:
+        current = (each for each in self.flights.get(key, ())[::-1] if not (each.is_overtaken or each.has_lost_lease))
+        return next((each for each in current if monotonic() - each.since < cache.wait_max), None)
 
     def _would_deadlock(self, caller: Runtime, key: bytes, own: Flight | None) -> bool:
-        """Whether a load of the key waits, directly or through other loads, for this caller or its thread."""
-        seen = {own}
-        flight: Flight | None
-        for flight in self.flights.get(key, ()):
-            while flight and flight not in seen and not flight.done.done():
-                if flight in loading.get() or (caller.blocks and flight.thread == threading.get_ident()):
-                    return True
-                seen.add(flight)
-                flight = flight.blocked_on
-        return False
+        """Whether a load of the key waits for this caller or its thread."""
+        others = (each for each in self.flights.get(key, ()) if each is not own)
+        return any(each in loading.get() or (caller.blocks and each.thread == threading.get_ident()) for each in others)
 
-    async def _ask(self, key: bytes, mode: str) -> Reply:
+    async def _ask(self, cache: Settings[Any], key: bytes, mode: str) -> Reply:
         server = self.server
+        lease_ms = LEASE_MS if self.may_renew else math.ceil(cache.load_max * 1000)
         with suppress(Unavailable):
-            for _ in range(2):
-                if monotonic() >= server.plain_until:
-                    try:
-                        reply = fields(await server.call("CACHE.GET", key, mode, self.lease_ms))
-                        server.plain_until = 0
-                        return Reply(reply[b"status"], reply[b"value"], reply[b"token"])
-                    except ResponseError as error:
-                        if not is_unknown(error):
-                            raise
-                    server.plain_until = monotonic() + 2
-                    if not self.has_seen_redis:
-                        self.has_seen_redis = True
-                        log.warning("the server is not Larder: there are no leases, stale values or tags")
+            if monotonic() < server.plain_until:
                 data = await server.call("GET", key)
                 if data is not None or server.plain_until:
                     return Reply(b"plain" if data is None else b"hit", data)
+            try:
+                reply = fields(await server.call("CACHE.GET", key, mode, lease_ms))
+            except ResponseError as error:
+                if not is_refused(error):
+                    raise
+                data = await server.call("GET", key)  # Raises if it is the key that is forbidden.
+                if self.refusal is not type(error):
+                    log.warning("CACHE.GET is unknown or forbidden: there are no leases, stale values or tags")
+                self.refusal = type(error)
+                server.plain_until = monotonic() + 2
+                return Reply(b"plain" if data is None else b"hit", data)
+            server.plain_until = 0
+            if reply[b"status"] == b"miss":
+                await server.check_role()
+            return Reply(reply[b"status"], reply[b"value"], reply[b"token"])
         return Reply(b"down")
 
     async def _load(self, caller: Runtime, request: Request, reply: Reply, flight: Flight) -> Any:
+        cache = request.cache
         lease = (request.key, reply.token)
         context = loading.set((*loading.get(), flight))
         try:
@@ -299,14 +346,18 @@ class Core:
                 self.leases[lease] = (flight, monotonic())
                 self._repeat(self._renew_all, self.leases)
             flight.valid_at = tick()
-            data = self.encode(await caller.load(request.loader))
-            value = self.decode(data)
+            data = cache._encode(await caller.resolve(request.loader()))
+            value = cache._decode(data)
         except Exception as error:
             flight.has_failed = True
-            stale = await caller.shield(self._fail(request.key, reply, error)) if reply.token else None
-            if stale is None or (value := self._usable(stale)) is UNUSABLE:
+            stale = await caller.shield(self._release("CACHE.FAIL", *lease, "GET")) if reply.token else None
+            if isinstance(error, cache._answers) or (cache._returns_winner and reply.data is None):
+                if stale is not None and stale == reply.data:
+                    await caller.shield(self._release("DEL", request.key))
                 raise
-            self.report(error)
+            if stale is None or (value := self._usable(cache, stale)) is UNUSABLE:
+                raise
+            self.report(error, cache)
             return value
         except BaseException:
             self._abandon(*lease)
@@ -316,41 +367,30 @@ class Core:
             loading.reset(context)
         if reply.token or reply.status == b"plain":
             winner = await caller.shield(self._store(request, reply, flight, data))
-            if winner not in (None, reply.data) and (written := self._usable(winner)) is not UNUSABLE:
+            if winner not in (None, reply.data) and (written := self._usable(cache, winner)) is not UNUSABLE:
                 return written
         flight.data = data
         return value
 
-    async def _fail(self, key: bytes, reply: Reply, error: Exception) -> Any:
-        """Releases the lease of a failed load. Returns the stale value that may be served instead."""
-        stale = await self._release("CACHE.FAIL", key, reply.token, "GET")
-        if not isinstance(error, self.answers):
-            return stale if reply.data is not None or not self.returns_winner else None
-        if stale is not None and stale == reply.data:
-            with suppress(RedisError):
-                await self.server.call("DEL", key)
-        return None
-
     async def _store(self, request: Request, reply: Reply, flight: Flight, data: bytes) -> Any:
         """Stores a loaded value. If a write came first and `returns_winner` is set, returns the written value."""
-        key = request.key
-        ttl = request.ttl
-        if data == ABSENT and self.negative_ttl is not None:
-            ttl = min(ttl, self.negative_ttl)
+        cache, key, *_ = request
+        ttl = min(request.ttl, cache.negative_ttl) if data == ABSENT else request.ttl
         if ttl == 0:
             if reply.token and await self._renew(key, reply.token, 0) and reply.data is not None:
                 await self._release("DEL", key)  # The stale value is now known to be outdated.
             return None
-        options: Command = ()
-        if ttl != math.inf:
-            options = ("PX", math.ceil(ttl * 1000 * (1 - request.jitter * random.random())))
+        ttl *= 1 - request.jitter * random.random()
+        options: Command = () if ttl == math.inf else ("PX", math.ceil(ttl * 1000))
         try:
             if not reply.token:
+                if request.tags and self.refusal is NoPermissionError:  # Other users' invalidations would miss it.
+                    raise NoPermissionError("a value with tags is not stored without the CACHE commands")
                 return await self._set(key, flight, data, *options, *(["NX"] if reply.data is None else []))
             if options and data == ABSENT:
                 options += ("NEGATIVE",)
-            elif options and self.stale_ms:
-                options += ("STALE", self.stale_ms)
+            elif options and cache.stale:
+                options += ("STALE", math.ceil(cache.stale * 1000))
             if request.tags:
                 options += ("TAGS", len(request.tags), *request.tags)
             if not self.is_pending(key, request.tags):
@@ -363,8 +403,8 @@ class Core:
         except RedisError as error:
             if str(error).startswith("NOLEASE"):
                 flight.has_lost_lease = True
-                return await self._release("CACHE.FAIL", key, reply.token, "GET") if self.returns_winner else None
-            self.report(error)
+                return await self._release("CACHE.FAIL", key, reply.token, "GET") if cache._returns_winner else None
+            self.report(error, cache)
         if reply.token:
             asked = tick()
             # A lease that is still held proves that nobody has deleted the key. It says nothing about tags.
@@ -379,7 +419,7 @@ class Core:
         try:
             if may_store and await self.server.call("SET", key, *arguments):
                 return None
-            return await self.server.call("GET", key) if self.returns_winner else None
+            return await self.server.call("GET", key) if flight.request.cache._returns_winner else None
         finally:
             flight.stored.set_result(None)
 
@@ -403,8 +443,8 @@ class Core:
                 lost[0].has_lost_lease = True
             return is_held
         except RedisError as error:
-            if isinstance(error, ResponseError) and (is_unknown(error) or isinstance(error, NoPermissionError)):
-                self.lease_ms = math.ceil(self.load_max * 1000)
+            if is_refused(error):
+                self.may_renew = False
                 self.leases.pop((key, token), None)
                 self.report(error)
             return ms == 0 and bool(await self._release("CACHE.FAIL", key, token))
@@ -412,11 +452,11 @@ class Core:
     async def _renew_all(self) -> None:
         await self.runtime.sleep(RENEW_INTERVAL)
         for lease, (flight, since) in self.leases.copy().items():
-            if monotonic() - since > self.load_max:
+            if monotonic() - since > flight.request.cache.load_max:
                 flight.has_lost_lease = True
                 self.leases.pop(lease, None)
                 self._abandon(*lease)
-                self.report(TimeoutError("a loader has exceeded load_max, so its result will not be stored"))
+                self.report(TimeoutError("a loader has exceeded load_max, so nothing is stored"), flight.request.cache)
             elif monotonic() - since > RENEW_INTERVAL / 2:
                 self.runtime.spawn(self._renew(*lease, LEASE_MS))
 
@@ -450,36 +490,34 @@ class Core:
         await self.overtake(keys)
         return bool(await self._remove("DEL", keys))
 
-    async def invalidate(self, tags: tuple[bytes, ...]) -> int:
+    async def invalidate(self, names: Iterable[str]) -> int:
+        tags = encode_tags(names)
         if len(tags) > 1 and tags[-1].upper() == b"SOFT":  # The server would take it for the option.
             tags += (b"\0",)
-        with self.lock:
-            keys = [key for key, flights in self.flights.items() if any({*tags} & {*each.tags} for each in flights)]
-        await self.overtake(keys)
+        flights = itertools.chain(*self.flights.copy().values())
+        await self.overtake(each.request.key for each in flights if {*tags} & {*each.request.tags})
         for lease, (flight, _) in self.leases.copy().items():
-            if {*tags} & {*flight.tags}:  # The server learns a load's tags only from its fill.
+            if {*tags} & {*flight.request.tags}:  # The server learns a load's tags only from its fill.
                 self._abandon(*lease)
         try:
             return await self._remove("CACHE.INVALIDATE", tags) if tags else 0
         except ResponseError as error:
-            if is_unknown(error):
+            if is_refused(error) and not isinstance(error, NoPermissionError):
                 raise Unsupported("invalidating tags needs Larder, and this server has no CACHE.INVALIDATE") from error
             raise
 
     async def _remove(self, name: str, targets: tuple[bytes, ...]) -> int:
         since = monotonic()
-        has_tags = name != "DEL"
         while True:
             try:
-                if has_tags and self.tags_down_since and monotonic() - self.tags_down_since >= DELETE_WAIT:
-                    raise Unavailable("a shard is down")
+                if self.pending and monotonic() - self.failing_since.get(name, math.inf) >= DELETE_WAIT:
+                    raise Unavailable("a shard is down or read-only")
                 return int(await self._confirm((name, *targets), [(name, target) for target in targets]))
             except Unavailable as error:
                 forgotten = sum(not self.remember((name, target)) for target in targets)
-                if outage := self.server.outage(targets[0]):
-                    since = min(since, outage)
-                if has_tags and not forgotten:
-                    since = self.tags_down_since = min(since, self.tags_down_since or since)
+                since = min(since, self.server.outage(targets[0]) or since, self.failing_since.get(name, since))
+                if not forgotten and (name != "DEL" or isinstance(error.__cause__, ReadOnlyError)):
+                    self.failing_since[name] = since
                 if monotonic() - since >= DELETE_WAIT or self.server.is_closed:
                     fate = "too many are pending to repeat it" if forgotten else "it is repeated in the background"
                     raise Unavailable(f"the cache server has not confirmed {name}; {fate}") from error
@@ -496,8 +534,7 @@ class Core:
             for each in covered:
                 if self.pending.get(each, asked) < asked:
                     del self.pending[each]
-            if command[0] == "CACHE.INVALIDATE":
-                self.tags_down_since = None
+            self.failing_since.pop(command[0], None)
         if isinstance(reply, ResponseError):
             raise reply
         return reply
@@ -530,10 +567,17 @@ class Core:
 
 
 cores: weakref.WeakSet[Core] = weakref.WeakSet()
+# These outlive their caches.
+recent_cores: deque[Core] = deque(maxlen=16)
+cores_lock = threading.RLock()
+
+
+def reset_all() -> None:
+    global cores_lock
+    cores_lock = threading.RLock()
+    for core in cores:
+        core.reset()
+
+
 if hasattr(os, "register_at_fork"):
-
-    def reset_all() -> None:
-        for core in cores:
-            core.reset()
-
     os.register_at_fork(after_in_child=reset_all)

@@ -10,7 +10,8 @@ import threading
 import time
 from collections.abc import Callable, Coroutine
 from concurrent import futures
-from typing import Any, TypeVar
+from contextlib import suppress
+from typing import Any, TypeVar, cast
 
 T = TypeVar("T")
 Work = Coroutine[Any, Any, T]
@@ -26,29 +27,29 @@ class Signal(futures.Future[None]):
         self.set_running_or_notify_cancel()  # A cancelled waiter must not cancel the others.
 
 
-class LoaderStopped(Exception):
-    """Carries a loader's StopIteration, which a coroutine would turn into RuntimeError."""
-
-
 def run(work: Work[T]) -> T:
     try:
         work.send(None)
     except StopIteration as end:
-        result: T = end.value
-        return result
-    except LoaderStopped as error:
-        raise error.args[0] from None
+        return cast(T, end.value)
+    except RuntimeError as error:  # A coroutine turns a loader's StopIteration into this.
+        if error.__cause__ and error.args == ("coroutine raised StopIteration",):
+            raise error.__cause__ from None
+        raise
     raise AssertionError("a blocking call has suspended")
 
 
 class Threads:
     blocks = True
-
-    def semaphore(self, count: int) -> Any:
-        return threading.Semaphore(count)
+    semaphore = threading.Semaphore
 
     def spawn(self, work: Work[Any]) -> None:
-        threading.Thread(target=run, args=(work,), name="larder-cache", daemon=True).start()
+        try:
+            threading.Thread(target=run, args=(work,), name="larder-cache", daemon=True).start()
+        except RuntimeError:  # Python refuses new threads while it exits.
+            work.close()
+            if threading.main_thread().is_alive():
+                raise
 
     async def resolve(self, result: Any) -> Any:
         return result
@@ -62,24 +63,20 @@ class Threads:
     def shield(self, work: Work[T], abandoned: Callable[[T], None] | None = None) -> Work[T]:
         return work
 
-    def limit(self, work: Work[T], seconds: float) -> Work[T]:
-        return work  # The socket has the timeout.
-
-    async def load(self, loader: Callable[[], Any]) -> Any:
-        try:
-            return loader()
-        except StopIteration as error:
-            raise LoaderStopped(error) from error
+    def limit(self, work: Callable[[], Work[T]], connection: Any, seconds: float) -> Work[T]:
+        if not connection._sock:
+            connection.connect()
+        connection._sock.settimeout(seconds)
+        return work()
 
 
 class Tasks:
     blocks = False
+    semaphore = asyncio.Semaphore
+    sleep = staticmethod(asyncio.sleep)
 
     def __init__(self) -> None:
         self.running: set[asyncio.Future[Any]] = set()
-
-    def semaphore(self, count: int) -> Any:
-        return asyncio.Semaphore(count)
 
     def spawn(self, work: Work[T]) -> asyncio.Future[T]:
         task = asyncio.create_task(work)
@@ -88,17 +85,12 @@ class Tasks:
         return task
 
     async def resolve(self, result: Any) -> Any:
-        return await result
-
-    async def sleep(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
+        return await result if inspect.isawaitable(result) else result
 
     async def wait(self, signal: Signal, seconds: float) -> None:
-        waiter = asyncio.wrap_future(signal)
-        try:
-            await asyncio.wait([waiter], timeout=seconds)
-        finally:
-            waiter.cancel()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await asyncio.wrap_future(signal)
 
     async def shield(self, work: Work[T], abandoned: Callable[[T], None] | None = None) -> T:
         """Completes `work` even if the caller is cancelled, and then passes the result to `abandoned`.
@@ -117,29 +109,24 @@ class Tasks:
             task.add_done_callback(finish)
             raise
 
-    async def limit(self, work: Work[T], seconds: float) -> T:
-        """Counts the timeout in steps, so that a blocked event loop is not taken for a silent server."""
-
+    async def limit(self, work: Callable[[], Work[T]], connection: Any, seconds: float) -> T:
+        """Limits silence. It is counted in steps, so that a blocked event loop is not taken for a silent server."""
         timer: asyncio.TimerHandle
 
-        def step(left: int) -> None:
+        def step(count: int, previous: object) -> None:
             nonlocal timer
-            if left:
-                timer = loop.call_later(seconds / TIMEOUT_STEPS, step, left - 1)
-            else:
+            read = getattr(connection._reader, "_waiter", None)  # The stream replaces it whenever bytes arrive.
+            timer = loop.call_later(seconds / TIMEOUT_STEPS, step, count + 1 if read is previous else 1, read)
+            if count == TIMEOUT_STEPS and not timeout.expired():
                 timeout.reschedule(0)
 
         loop = asyncio.get_running_loop()
         async with asyncio.timeout(None) as timeout:
-            timer = loop.call_later(seconds / TIMEOUT_STEPS, step, TIMEOUT_STEPS - 1)
+            timer = loop.call_later(seconds / TIMEOUT_STEPS, step, 1, None)
             try:
-                return await work
+                return await work()
             finally:
                 timer.cancel()
-
-    async def load(self, loader: Callable[[], Any]) -> Any:
-        value = loader()
-        return await value if inspect.isawaitable(value) else value
 
 
 Runtime = Threads | Tasks

@@ -4,7 +4,6 @@ The user's client supplies only addresses and settings. Its timeouts and retries
 requests use separate redis-py connections.
 """
 
-import logging
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -18,14 +17,14 @@ from redis.crc import REDIS_CLUSTER_HASH_SLOTS, key_slot
 
 from ._runtime import Command, Runtime, Signal, Work
 
-log = logging.getLogger("larder_cache")
-
 # None is the address of a plain client, or a shard that is not known.
 Address = tuple[str, int] | None
 
 CONNECTIONS_MAX = 32
 REDIRECTS_MAX = 5
 PROBE_INTERVAL = 0.05
+# The server is silent during an upload, which gets up to 30 s more at this speed.
+UPLOAD_BYTES_PER_SECOND = 200_000
 FAULTS = (
     OSError,
     exceptions.ConnectionError,
@@ -42,15 +41,28 @@ UNTYPED_ERRORS: dict[str, type[Exception]] = {
     **dict.fromkeys(("BUSY", "CLUSTERDOWN", "MASTERDOWN", "TRYAGAIN"), exceptions.TryAgainError),
 }
 # Prefixes of the settings that retry, extend timeouts, or tie a connection to the user's pool.
-POOL_SETTINGS = ("retry", "health_", "maint", "oss_", "orig_", "connection_", "max_connections", "response_callbacks")
+POOL_SETTINGS = ("retry", "health_", "maint", "oss_", "orig_", "connection_", "max_conn", "response_", "himport")
 
 
 class Unavailable(exceptions.ConnectionError):
-    """The server has not confirmed a deletion or an invalidation."""
+    """The server is down, or has not confirmed a deletion or an invalidation."""
 
 
 def fields(reply: Any) -> dict[bytes, Any]:
     return reply if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2], strict=True))
+
+
+def settings_of(pool: Any) -> dict[str, Any]:
+    return {name: value for name, value in pool.connection_kwargs.items() if not name.startswith(POOL_SETTINGS)}
+
+
+def identity_of(client: Any) -> object:
+    """Equal for clients that reach the same data in the same way."""
+    if not (pool := getattr(client, "connection_pool", None)):
+        return client
+    sentinels = map(identity_of, getattr(getattr(pool, "sentinel_manager", None), "sentinels", ()))
+    sentinel = (getattr(pool, "service_name", None), *sentinels)
+    return pool.connection_class, pool.max_connections, settings_of(pool), sentinel
 
 
 class Server:
@@ -61,7 +73,7 @@ class Server:
         self.runtime = runtime
         self.timeout = timeout
         self.report = report
-        self.seeds: list[Address] = [None]
+        self.seeds: list[Any] = [None]  # Addresses of nodes, or pools of sentinels.
         self.remap: Callable[[Address], Address] = lambda address: address
         self.is_cluster = isinstance(client, library.RedisCluster)
         if self.is_cluster:
@@ -72,19 +84,18 @@ class Server:
         else:
             self.template = client.connection_pool
         self.connection_class = self.template.connection_class
-        self.sentinel = getattr(self.template, "sentinel_manager", None)
+        self.sentinel: Any = getattr(self.template, "sentinel_manager", None)
         if self.sentinel:
             if not self.template.is_master:
                 raise ValueError("leases need the primary: use Sentinel.master_for")
             has_tls = issubclass(self.connection_class, library.SSLConnection)
             self.connection_class = library.SSLConnection if has_tls else library.Connection
-            self.sentinels = [sentinel.connection_pool for sentinel in self.sentinel.sentinels]
+            self.seeds = [sentinel.connection_pool for sentinel in self.sentinel.sentinels]
         self.routes = self.is_cluster or bool(self.sentinel)
         self.owners: list[Address] = []
         # Until this time the server is taken for Redis. 0 once it may have been replaced.
         self.plain_until = 0.0
         self.is_closed = False
-        self.reset()
 
     def reset(self) -> None:
         """Forgets all that belongs to another process or event loop."""
@@ -117,12 +128,27 @@ class Server:
         except (exceptions.AuthenticationError, Unavailable):
             raise
         except FAULTS as cause:
-            error = Unavailable(f"the cache server is down: {str(cause) or 'no reply in time'}")
             # An invalidation needs all shards, so its failure says nothing about this one.
-            if command[0] != "CACHE.INVALIDATE" and self.outages.setdefault(shard, since) is since:
-                self.runtime.spawn(self._probe(shard, key, since))
-                self.report(error)
-            raise error from cause
+            if command[0] != "CACHE.INVALIDATE":
+                self.trip(shard, key, since, cause)
+            raise Unavailable("the cache server is down") from cause
+
+    def trip(self, shard: Address, key: bytes, since: float, cause: Exception) -> None:
+        if isinstance(cause, exceptions.ReadOnlyError) and not self.routes:
+            self.report(cause)  # A replica still serves hits.
+        elif self.outages.setdefault(shard, since) is since:
+            self.runtime.spawn(self._probe(shard, key, since))
+            self.report(Unavailable(f"the cache server is down: {str(cause) or 'no reply in time'}"))
+
+    async def check_role(self) -> None:
+        """Leaves a replica, which grants no leases. A new connection to the same address may reach its primary."""
+        if not self.routes and monotonic() > self.refresh_at:
+            self.refresh_at = monotonic() + 1
+            with suppress(exceptions.RedisError, OSError):
+                hello = fields(await self._route(None, ("HELLO",)))
+                if (hello[b"mode"], hello[b"role"]) == (b"standalone", b"replica"):
+                    self.report(exceptions.ReadOnlyError("the cache server is a replica, so nothing is stored"))
+                    await self.disconnect()
 
     async def _route(self, shard: Address, command: Command, key: bytes | None = None) -> Any:
         if not self.routes:
@@ -163,8 +189,7 @@ class Server:
             permits.release()
 
     def _connection(self, address: Address, sentinel: Any = None) -> Any:
-        given = (sentinel or self.template).connection_kwargs
-        settings = {name: value for name, value in given.items() if not name.startswith(POOL_SETTINGS)}
+        settings = settings_of(sentinel or self.template)
         timeout = self.timeout if self.runtime.blocks else None
         settings.update(decode_responses=False, socket_timeout=timeout, socket_connect_timeout=timeout)
         if address:
@@ -184,8 +209,9 @@ class Server:
                 reply = await self.runtime.resolve(connection.read_response())
             return reply
 
+        upload = sum(len(part) for part in commands[-1] if isinstance(part, bytes)) / UPLOAD_BYTES_PER_SECOND
         try:
-            return await self.runtime.limit(talk(), self.timeout)
+            return await self.runtime.limit(talk, connection, self.timeout + min(upload, 30))
         except BaseException as error:
             # After READONLY, a new connection may reach the new primary.
             if isinstance(error, exceptions.ReadOnlyError) or not isinstance(error, exceptions.ResponseError):
@@ -228,33 +254,29 @@ class Server:
             return self.discovery
 
     async def _discover(self, done: Signal) -> None:
-        sources = self.sentinels if self.sentinel else self.seeds
         try:
-            for source in list(sources):
+            for source in list(self.seeds):
                 try:
                     return await (self._ask_sentinel(source) if self.sentinel else self._ask_node(source))
                 except (exceptions.RedisError, OSError) as error:
-                    sources.append(sources.pop(0))
+                    self.seeds.append(self.seeds.pop(0))
                     if self.routes and not self.owners:
                         self.report(error)
         finally:
             if self.outages:  # This source may be the one that is cut off.
-                sources.append(sources.pop(0))
+                self.seeds.append(self.seeds.pop(0))
             done.set_result(None)
 
     async def _ask_sentinel(self, pool: Any) -> None:
-        manager = self.template.sentinel_manager
         command = ("SENTINEL", "MASTER", self.template.service_name)
         state = fields(await self._exchange(self._connection(None, pool), [command]))
-        if b"_down" in state[b"flags"] or int(state[b"num-other-sentinels"]) < manager.min_other_sentinels:
+        if b"_down" in state[b"flags"] or int(state[b"num-other-sentinels"]) < self.sentinel.min_other_sentinels:
             raise exceptions.ConnectionError("the sentinel knows no usable primary")
-        host = getattr(manager, "_force_master_ip", None) or state[b"ip"].decode()
+        host = getattr(self.sentinel, "_force_master_ip", None) or state[b"ip"].decode()
         self.owners = [(host, int(state[b"port"]))] * REDIS_CLUSTER_HASH_SLOTS
 
     async def _ask_node(self, seed: Address) -> None:
-        connection = self._connection(
-            seed
-        )  # Never reused: after CLUSTER SLOTS, a node redirects instead of forwarding.
+        connection = self._connection(seed)  # Never reused: after CLUSTER SLOTS, a node stops forwarding.
         ranges = await self._exchange(connection, [("CLUSTER", "SLOTS")])
         owners = list(self.owners) or [None] * REDIS_CLUSTER_HASH_SLOTS
         for first, last, *nodes in ranges:
@@ -264,24 +286,7 @@ class Server:
                 self.seeds.extend(address for address in found if address not in self.seeds)
         self.owners = owners
 
-    async def key_per_shard(self) -> list[bytes]:
-        """A key of each shard behind a plain client, or none if it sees a single server."""
-        if self.routes:
-            return []
-        try:
-            await self._ask_node(None)
-        except exceptions.ResponseError:
-            return []
-        shards = set(self.owners)
-        keys: dict[Address, bytes] = {}
-        for number in range(200_000):  # These reach every slot.
-            keys.setdefault(self.shard(b"%d" % number), b"%d" % number)
-            if shards <= keys.keys():
-                break
-        return list(keys.values())
-
-    async def close(self) -> None:
-        self.is_closed = True
+    async def disconnect(self) -> None:
         for _, idle in list(self.pools.values()):
             with suppress(IndexError):
                 while True:

@@ -7,7 +7,21 @@ import redis.asyncio
 from redis.crc import key_slot
 from support import HOST, PATIENT, Blocking, Node, until
 
-from larder_cache import AsyncCache, Cache, _runtime
+from larder_cache import AsyncCache, Cache, _core, _runtime
+
+
+@pytest.fixture(autouse=True)
+def no_shared_state():
+    """Ends the background work for a test's ports, which another test may get."""
+    yield
+    for core in _core.cores:
+        core.server.is_closed = True
+
+
+@pytest.fixture(autouse=True)
+def long_leases(monkeypatch):
+    """No lease lapses, whether the machine stalls or a release is missing."""
+    monkeypatch.setattr("larder_cache._core.LEASE_MS", 600_000)
 
 
 @pytest.fixture
@@ -45,7 +59,7 @@ def cluster(start):
         return all(ports.count(each.port) >= 5461 for each in nodes) and ports
 
     for node in nodes:
-        ports = until(lambda node=node: owners(node))
+        ports = until(lambda node=node: owners(node), patience=300)
         node.key = next(f"{{{n}}}" for n in itertools.count() if ports[key_slot(b"%d" % n)] == node.port)
     return nodes
 
@@ -57,11 +71,13 @@ def library(request):
 
 @pytest.fixture
 def connect(library, stack):
+    """Each cache has a class of its own, so it shares nothing, as if in another process."""
+
     def connect(target, **options):
         client = library.Redis(host=HOST, port=target.port) if isinstance(target, Node) else target
         options = PATIENT | options
-        cache = Cache(client, **options) if library is redis else Blocking(AsyncCache(client, **options))
-        return stack.enter_context(closing(cache))
+        cache = type("Separate", (Cache if library is redis else AsyncCache,), {})(client, **options)
+        return stack.enter_context(closing(cache if library is redis else Blocking(cache)))
 
     return connect
 

@@ -20,8 +20,8 @@ PATIENCE = 40
 PATIENT = {"server_timeout": PATIENCE, "wait_max": 600, "load_max": 600}
 
 
-def until(condition):
-    deadline = time.monotonic() + PATIENCE
+def until(condition, patience=PATIENCE):
+    deadline = time.monotonic() + patience
     while time.monotonic() < deadline:
         with suppress(redis.RedisError):
             if result := condition():
@@ -108,7 +108,7 @@ class Node:
 
     def start(self, kind=None):
         command = [os.environ[f"TEST_{kind or self.kind}"], *map(str, self.flags)]
-        self.process = subprocess.Popen(command, cwd=self.folder, stdout=subprocess.DEVNULL)
+        self.process = subprocess.Popen(command, cwd=self.folder)
         try:
             until(self.client.ping)
         except BaseException:

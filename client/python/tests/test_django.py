@@ -1,23 +1,24 @@
 """What the backend adds to Django's. `check-django` tests what it keeps."""
 
 import asyncio
+import uuid
 
 import pytest
 import redis
+from django.conf import settings
 from django.core.cache.backends.redis import RedisCache
 from django.core.exceptions import ImproperlyConfigured
-from django.http import Http404
-from support import HOST, PATIENT, Call, Gate, is_cached, never, until
+from django.http import Http404, HttpResponse
+from django.test import RequestFactory
+from django.views.decorators.cache import cache_page
+from support import HOST, PATIENCE, PATIENT, Call, Gate, is_cached, never, until
 
-from larder_cache.django import LarderCache, _cores
+from larder_cache.django import LarderCache
 
 
 @pytest.fixture(autouse=True)
-def isolated(monkeypatch):
-    monkeypatch.setattr("larder_cache._core.LEASE_MS", 600_000)
-    yield
-    while _cores:
-        _cores.pop()[1].server.is_closed = True
+def patient_sockets(monkeypatch):
+    monkeypatch.setattr("larder_cache.django.SOCKET_TIMEOUT", PATIENCE)
 
 
 def backend(node, **settings):
@@ -146,3 +147,31 @@ def test_a_cluster_works_on_both_ports(cluster):
             assert cache.get_many(data) == data
             remove(cache)
             assert cache.get_many(data) == {}
+    cluster[0].run("ACL", "SETUSER", "default", "-cache.clear")
+    with pytest.raises(redis.exceptions.NoPermissionError):
+        backend(cluster[0]).clear()
+
+
+@pytest.mark.parametrize("fault", ["pause", "kill"])
+def test_an_outage_spares_pages_and_blocks_no_method(node, monkeypatch, fault):
+    monkeypatch.setattr("larder_cache.django.SOCKET_TIMEOUT", 0.5)
+    if not settings.configured:
+        settings.configure(ALLOWED_HOSTS=["*"])
+    cache = backend(node)
+    monkeypatch.setattr("django.middleware.cache.caches", {"default": cache})
+    view = cache_page(600)(lambda _: HttpResponse(uuid.uuid4().hex))
+
+    def page():
+        return view(RequestFactory().get("/")).content
+
+    def requests():
+        for _ in range(100):  # With a timeout for each call, these would outlast the test's patience.
+            assert page() != page()
+            for name in "get", "get_many", "has_key", "touch", "incr", "delete", "delete_many", "set", "add":
+                with pytest.raises(redis.RedisError):
+                    getattr(cache, name)("k", 1)
+
+    getattr(node, fault)()
+    Call(requests).result()
+    node.resume() if fault == "pause" else node.start()
+    until(lambda: page() == page() and cache.get("other", 1))

@@ -18,8 +18,7 @@ def test_starting_during_an_outage(node, connect, waiting):
     until(lambda: is_cached(cache.get_or_load, "k"))
 
 
-def test_a_pause_costs_one_request_and_leaves_no_lease(node, connect, monkeypatch):
-    monkeypatch.setattr("larder_cache._core.LEASE_MS", 600_000)
+def test_a_pause_costs_one_request_and_leaves_no_lease(node, connect):
     cache = connect(node, server_timeout=0.5)
     until(lambda: is_cached(cache.get_or_load, "warm"))
     gate = Gate(1).start(cache.get_or_load, "running")
