@@ -1,24 +1,19 @@
 // Invalidations on a cluster. A node answers one only after every shard has, so on the application's connection a dead
 // shard would hold up the keys of a healthy one. They use a connection of their own, one batch of tags at a time.
 
-import { type Connection, ignore } from "./drivers";
+import { type Connection, ignore, within } from "./drivers";
 import { isRefusal, UnavailableError } from "./nodes";
 
 /** Leaves time to connect, and for the node to reach the others. */
 const TIMEOUT_FACTOR = 4;
-const IDLE_MS_MAX = 5000;
 
 export class Broadcast {
   #connection?: Connection;
-  #timer?: NodeJS.Timeout;
   #outage?: UnavailableError;
   #lastBatch = Promise.resolve();
   readonly #queued = new Set<string>();
 
-  constructor(
-    private readonly connect: () => Connection,
-    private readonly timeoutMs: number,
-  ) {}
+  constructor(private readonly connect: () => Connection, private readonly timeoutMs: number) {}
 
   /** During a known outage it rejects at once, but still sends the tag for the shards that are up. */
   invalidate(tag: string, outage = this.#outage): Promise<void> {
@@ -35,27 +30,16 @@ export class Broadcast {
     this.#queued.clear();
     // In the last place, the server would read this tag as an option.
     if (tags.at(-1)?.toUpperCase() === "SOFT") tags.push("");
-    clearTimeout(this.#timer);
-    const timeout = new Promise((_, reject) => {
-      this.#timer = setTimeout(() => reject(new Error("no reply")), this.timeoutMs * TIMEOUT_FACTOR).unref();
-    });
     try {
-      this.#connection ??= this.connect();
-      await Promise.race([this.#connection.send(["CACHE.INVALIDATE", ...tags]), timeout]);
+      if (!this.#connection?.isOpen) this.#connection = this.connect();
+      const count = await within(this.timeoutMs * TIMEOUT_FACTOR, this.#connection.send(["CACHE.INVALIDATE", ...tags]));
+      if (count === undefined) throw new Error("no reply");
       this.#outage = undefined;
     } catch (cause) {
-      this.#disconnect();
+      this.#connection?.close();
       if (isRefusal(cause)) this.#outage = undefined;
       else this.#outage ??= new UnavailableError(`a shard is unavailable: ${String(cause)}`, { cause });
       throw this.#outage ?? cause;
-    } finally {
-      clearTimeout(this.#timer);
-      this.#timer = setTimeout(() => this.#disconnect(), IDLE_MS_MAX).unref();
     }
-  }
-
-  #disconnect(): void {
-    this.#connection?.close();
-    this.#connection = undefined;
   }
 }

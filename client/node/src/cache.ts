@@ -1,12 +1,13 @@
-// Every call asks the server itself, so a hit is one command. Calls that are told to wait share one poll for their key.
+// Calls share a lookup only until it is sent, so each gets a current reply. Calls that must wait share one poll for their key.
 //
 // Calls also share loads, but another process may delete the key during one. So a logical clock orders the starts of
 // calls, loads and fills, and a call takes a result only if its load or its accepted fill began after the call did.
 // Without leases (in an outage, or on Redis), calls share a load until this cache itself removes the key.
 // Results are shared as text, which each call parses for itself.
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { Broadcast } from "./broadcast";
-import { type Client, driverFor, ignore } from "./drivers";
+import { type Client, driverFor, ignore, within } from "./drivers";
 import { Lease, LEASE_MS } from "./lease";
 import { codeOf, isUnknownCommand, Node, type NodeContext, UnavailableError } from "./nodes";
 import { type CacheOptions, type Codec, DEFAULTS, type LoadOptions, validate, withDefaults } from "./options";
@@ -34,14 +35,16 @@ interface Lookup {
   text?: string | null;
   /** Removed by the call that takes it. */
   lease?: Lease;
+  /** The load whose end has cut the wait short. */
+  load?: Load;
 }
 
 /** `asOf` is the logical time up to which the result is known to be current. */
 type LoadResult = ({ text: string } | { error: unknown }) & { asOf: number };
 
-interface Load {
-  began: number;
-  tags: readonly string[];
+interface Load extends Pick<Call, "key" | "tags" | "began"> {
+  /** The keys that its loader has asked for. */
+  needs?: Set<string>;
   lease?: Lease;
   /** Equal for overlapping loads of a key with no removal between them. */
   generation: number;
@@ -63,8 +66,10 @@ export class Cache {
   readonly #nodes = new Map<string, Node>();
   /** The latest load of each key, unless a removal has overtaken it. */
   readonly #loads = new Map<string, Load>();
-  /** The polls that are not yet sent. */
-  readonly #polls = new Map<string, { lookup: Promise<Lookup>; cancel(): void }>();
+  readonly #unsentLookups = new Map<string, Promise<Lookup>>();
+  /** The polls that are not yet sent, each with the start of its longest wait. */
+  readonly #polls = new Map<string, { lookup: Promise<Lookup>; since: number; cancel: () => void }>();
+  readonly #currentLoad = new AsyncLocalStorage<Load>();
   #clock = 0;
 
   /** The client need not be connected yet. Throws a `TypeError` for an unknown or invalid option. */
@@ -80,13 +85,8 @@ export class Cache {
       if (!broadcast) return this.#nodeOf(tag).send(["CACHE.INVALIDATE", tag]);
       return broadcast.invalidate(tag, [...this.#nodes.values()].find((node) => node.outage)?.outage);
     }, closed);
-    this.#context = {
-      driver,
-      closed,
-      timeoutMs: this.#options.serverTimeoutMs,
-      onOutage: (error) => this.#report(error),
-      onRecovery: () => void Promise.all([this.#deletions.repeat(), this.#invalidations.repeat()]),
-    };
+    const onRecovery = () => void Promise.all([this.#deletions.repeat(), this.#invalidations.repeat()]);
+    this.#context = { driver, closed, timeoutMs: this.#options.serverTimeoutMs, onOutage: this.#report.bind(this), onRecovery };
   }
 
   /**
@@ -96,29 +96,27 @@ export class Cache {
   async getOrLoad<T>(key: string, loader: () => T | PromiseLike<T>, options?: LoadOptions): Promise<NonNullable<T> | null> {
     const { ttlMs, tags } = withDefaults<Required<LoadOptions>>({ ttlMs: this.#options.ttlMs, tags: [] }, options);
     const call = { key: this.#fullKey(key), loader, ttlMs, tags, began: ++this.#clock };
-    let lookup = await this.#lookUp(call);
+    if (this.#wouldDeadlock(call.key)) return this.#decode(this.#encode(await loader())) as NonNullable<T> | null;
+    let lookup = await (this.#isBeingRemoved(call) ? this.#lookUp(call) : this.#joinLookup(call));
     let waitingSince;
-    let result;
     for (;;) {
       let value = this.#tryDecode(lookup.text);
       if (value === UNDECODABLE && lookup.status === "hit") {
         lookup = await this.#lookUp(call, "REFRESH");
         value = this.#tryDecode(lookup.text);
       }
-      const { lease, status } = lookup;
+      const { lease } = lookup;
       lookup.lease = undefined;
       if (value !== UNDECODABLE) {
-        if (lease) setImmediate(() => void this.#refresh(call, lease));
+        if (lease) setImmediate(() => void this.#load(call, lease).then((result) => "error" in result && this.#report(result.error)));
         return value as NonNullable<T> | null;
       }
       waitingSince ??= performance.now();
-      const waitedMs = performance.now() - waitingSince;
-      result = await (lease ? this.#load(call, lease) : this.#share(call, status, waitedMs));
-      if (result) break;
-      lookup = await this.#poll(call, waitedMs);
+      const result = await (lease ? this.#load(call, lease) : this.#share(call, lookup, performance.now() - waitingSince));
+      if (result && "error" in result) throw result.error;
+      if (result) return this.#decode(result.text) as NonNullable<T> | null;
+      lookup = await this.#poll(call, waitingSince);
     }
-    if ("error" in result) throw result.error;
-    return this.#decode(result.text) as NonNullable<T> | null;
   }
 
   /** Removes a key. If that fails, it rejects, bypasses the key, and repeats the deletion in the background. */
@@ -132,15 +130,30 @@ export class Cache {
   async invalidate(...tags: string[]): Promise<void> {
     this.#closer.signal.throwIfAborted();
     validate("tags", tags);
-    for (const [key, load] of this.#loads) {
-      if (load.tags.some((tag) => tags.includes(tag))) this.#loads.delete(key);
-    }
+    for (const load of this.#loads.values()) if (load.tags.some((tag) => tags.includes(tag))) this.#loads.delete(load.key);
     await Promise.all(tags.map((tag) => this.#invalidations.remove(tag)));
   }
 
   /** Stops probing nodes and repeating removals. Later calls reject. The client stays open. */
   close(): void {
     this.#closer.abort(new Error("the cache is closed"));
+  }
+
+  /** Whether the caller is a loader for which the load of `key` waits, directly or through other loads. */
+  #wouldDeadlock(key: string): boolean {
+    const outer = this.#currentLoad.getStore();
+    if (!outer || outer.isLoaded) return false;
+    (outer.needs ??= new Set()).add(key);
+    const keys = new Set([key]);
+    for (const next of keys) this.#loads.get(next)?.needs?.forEach((needed) => keys.add(needed));
+    return keys.has(outer.key);
+  }
+
+  #joinLookup(call: Call): Promise<Lookup> {
+    const send = () => (this.#unsentLookups.delete(call.key), this.#lookUp(call));
+    const lookup = this.#unsentLookups.get(call.key) ?? Promise.resolve().then(send);
+    this.#unsentLookups.set(call.key, lookup);
+    return lookup;
   }
 
   async #lookUp(call: Call, mode = "LEASE"): Promise<Lookup> {
@@ -163,10 +176,7 @@ export class Cache {
       if (!isUnknownCommand(error)) return this.#offline(error);
       if (node.redisSeenAt === undefined && this.#options.staleMs > 0) this.#report(new Error("staleMs needs a Larder server"));
       node.redisSeenAt = performance.now();
-      return node.send(["GET", key]).then(
-        (text) => ({ status: "redis", text: text as string | null }),
-        (error) => this.#offline(error),
-      );
+      return node.send(["GET", key]).then((text) => ({ status: "redis", text }) as Lookup, this.#offline.bind(this));
     }
   }
 
@@ -176,35 +186,33 @@ export class Cache {
   }
 
   #parseLookup(node: Node, key: string, reply: unknown): Lookup {
-    const isList = (reply: unknown): reply is unknown[] => Array.isArray(reply);
-    const fields = isList(reply) ? { status: reply[1], value: reply[3], token: reply[7] } : reply;
+    const fields: unknown = Array.isArray(reply) ? { status: String(reply[1]), value: reply[3] as unknown, token: String(reply[7]) } : reply;
     const { status, value, token } = fields as { status: Lookup["status"]; value: string | null; token: number };
-    const lease = status === "lease" ? new Lease(this.#context.driver, node, key, String(token)) : undefined;
+    const lease = status === "lease" ? new Lease(node, key, String(token)) : undefined;
     return { status, text: status === "negative" ? ABSENT : value, lease };
   }
 
-  /** Looks the key up after a pause, once for all calls that wait for it. */
-  #poll(call: Call, waitedMs: number): Promise<Lookup> {
+  /** Polls once for all calls that wait for the key. They sleep until the reply changes or one has waited too long. */
+  #poll(call: Call, since: number): Promise<Lookup> {
+    const load = this.#loads.get(call.key);
+    if (load?.isLoaded) return Promise.resolve({ status: "wait", load });
     const shared = this.#polls.get(call.key);
-    if (shared) return shared.lookup;
-    if (this.#loads.get(call.key)?.isLoaded) return Promise.resolve({ status: "wait" });
+    if (shared) return Object.assign(shared, { since: Math.min(shared.since, since) }).lookup;
     let cancel = ignore;
-    const lookup = new Promise<Lookup>((resolve) => {
-      const finish = (lookup: Lookup | Promise<Lookup>) => {
-        clearTimeout(timer);
-        this.#polls.delete(call.key);
-        resolve(lookup);
-      };
-      const timer = setTimeout(() => finish(this.#lookUp(call)), Math.min(POLL_MS_MIN + waitedMs / 10, POLL_MS_MAX));
-      cancel = () => finish({ status: "wait" });
+    const cancelled = new Promise<Lookup>((resolve) => (cancel = () => resolve({ status: "wait" })));
+    const lookup = within(Math.min(POLL_MS_MIN + (performance.now() - since) / 10, POLL_MS_MAX), cancelled).then(async (early) => {
+      since = this.#polls.get(call.key)?.since ?? since;
+      this.#polls.delete(call.key);
+      const reply = early ?? (await this.#lookUp(call));
+      return reply.status === "wait" && performance.now() - since < this.#options.waitMaxMs ? this.#poll(call, since) : reply;
     });
-    this.#polls.set(call.key, { lookup, cancel });
+    this.#polls.set(call.key, { lookup, since, cancel });
     return lookup;
   }
 
   /** Finds a result for a call that has neither a value nor the lease. Without one, the call asks again. */
-  async #share(call: Call, status: Lookup["status"], waitedMs: number): Promise<LoadResult | undefined> {
-    const load = this.#loads.get(call.key);
+  async #share(call: Call, lookup: Lookup, waitedMs: number): Promise<LoadResult | undefined> {
+    const { status, load = this.#loads.get(call.key) } = lookup;
     if (status === "miss" || waitedMs >= this.#options.waitMaxMs) {
       return load && !load.lease && load.began > call.began ? load.result : this.#load(call, undefined, status === "redis");
     }
@@ -217,11 +225,6 @@ export class Cache {
     return result && result.asOf > call.began ? result : undefined;
   }
 
-  async #refresh(call: Call, lease: Lease): Promise<void> {
-    const result = await this.#load(call, lease);
-    if ("error" in result) this.#report(result.error);
-  }
-
   /** Runs the loader, and stores its value under the lease or with `SET`, or else not at all. Never rejects. */
   #load(call: Call, lease?: Lease, withSet = false): Promise<LoadResult> {
     const { key, loader, tags } = call;
@@ -229,12 +232,8 @@ export class Cache {
     const generation = this.#loads.get(key)?.generation ?? began;
     const run = async (): Promise<LoadResult> => {
       const renewal = lease?.keepAlive(this.#options.loadMaxMs);
-      let result: LoadResult;
-      try {
-        result = { text: this.#encode(await loader()), asOf: began };
-      } catch (error) {
-        result = { error, asOf: began };
-      }
+      const loadText = async () => ({ text: this.#encode(await loader()), asOf: began });
+      let result: LoadResult = await this.#currentLoad.run(load, loadText).catch((error: unknown) => ({ error, asOf: began }));
       clearInterval(renewal);
       load.isLoaded = true;
       this.#polls.get(key)?.cancel();
@@ -247,10 +246,12 @@ export class Cache {
         await node.send(["SET", key, result.text, "PX", this.#ttlOf(call, result.text)]).catch((error) => this.#offline(error));
       }
       if (this.#loads.get(key) === load) this.#loads.delete(key);
+      // While it is enabled, it slows down every promise of the process.
+      if (this.#loads.size === 0) this.#currentLoad.disable();
       return result;
     };
     const sharedUntil = performance.now() + this.#options.waitMaxMs;
-    const load: Load = { began, tags, lease, generation, sharedUntil, isLoaded: false, result: Promise.resolve().then(run) };
+    const load: Load = { key, began, tags, lease, generation, sharedUntil, isLoaded: false, result: Promise.resolve().then(run) };
     this.#loads.set(key, load);
     return load.result;
   }
@@ -276,7 +277,8 @@ export class Cache {
       return { text, asOf };
     } catch (error) {
       if (codeOf(error) !== "NOLEASE") this.#offline(error);
-      return result;
+      // A lease says nothing about tags, which only an accepted fill checks.
+      return lease.hasOutlivedFill && call.tags.length === 0 ? { text, asOf } : result;
     }
   }
 
@@ -325,12 +327,4 @@ export class Cache {
   #report(error: unknown): void {
     Promise.resolve(error).then(this.#options.onError).catch(DEFAULTS.onError);
   }
-}
-
-/** The value of a promise that never rejects, or nothing after `ms`. */
-function within<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
-  return new Promise((resolve) => {
-    const timer = setTimeout(resolve, ms, undefined);
-    void promise.then(resolve).then(() => clearTimeout(timer));
-  });
 }

@@ -2,6 +2,10 @@
 
 import type { Socket } from "node:net";
 
+const IDLE_MS_MAX = 5000;
+/** For node-redis: replies have the default types, and the breaker replaces the timer of each command. */
+const COMMAND_OPTIONS = { typeMapping: {}, timeout: undefined };
+
 /** A `Redis` or `Cluster` of ioredis, or a client or cluster of node-redis. */
 export interface Client {
   sendCommand(...args: never[]): unknown;
@@ -16,143 +20,198 @@ export interface Driver {
   /** The address of the key's primary. Empty outside a cluster, and while the topology is unknown. */
   addressOf(key: string): string;
   isConnected(address: string): boolean;
-  /** Looks for the successor of a node, which neither library does while that node is merely silent. */
-  rediscover(address: string): unknown;
+  /** Tries to reach a node without the client's backoff, and looks for its successor. */
+  reconnect(address: string): Promise<unknown>;
   /** On a cluster, opens another connection to one of the primaries that are up. */
   connect?: (isUp: (address: string) => boolean) => Connection;
 }
 
-/** A connection that neither reconnects nor keeps the process alive. */
-export interface Connection {
-  send(command: Command): Promise<unknown>;
-  close(): void;
+/** What the two libraries have in common. */
+interface Connectable {
+  duplicate(...options: object[]): this;
+  on(event: string, listener: () => void): this;
+  connect(): Promise<unknown>;
+  disconnect(): unknown;
+  sendCommand(...args: unknown[]): Promise<unknown>;
 }
 
-interface Ioredis {
+interface Ioredis extends Connectable {
   status: string;
   options: { keyPrefix?: string | Buffer; enableAutoPipelining?: boolean };
   stream?: Socket;
+  reconnectTimeout: NodeJS.Timeout | null;
   slots?: string[][];
-  connectionPool?: { getInstanceByKey(address: string): Ioredis | undefined };
-  call(...command: Command): Promise<unknown>;
-  sendCommand(command: unknown): unknown;
+  connectionPool?: { getInstanceByKey(address: string): Ioredis | undefined; findOrCreate(node: object): Ioredis };
+  call(name: string, args: string[]): Promise<unknown>;
   refreshSlotsCache?(): void;
-  duplicate(options: object): Ioredis;
-  on(event: string, listener: () => void): Ioredis;
-  connect(): Promise<unknown>;
-  disconnect(): void;
 }
 
-interface NodeRedis {
+interface NodeRedis extends Connectable {
   isOpen: boolean;
   isReady: boolean;
   _keyPrefix?: string | Buffer;
   options: { socket?: object };
-  sendCommand(...args: unknown[]): Promise<unknown>;
-  duplicate(options: object): NodeRedis;
-  on(event: string, listener: () => void): NodeRedis;
-  connect(): Promise<unknown>;
-  disconnect(): Promise<void>;
+  slots?: { master: { address: string } }[];
+  masters?: { address: string; client?: NodeRedis }[];
+  _slots?: { rediscover(startWith: NodeRedis | undefined, excluded: Set<string>): Promise<void> };
+  nodeClient(node: unknown): unknown;
   unref(): void;
 }
 
-interface NodeRedisCluster extends NodeRedis {
-  slots: { master: { address: string } }[];
-  masters: { address: string; client?: NodeRedis }[];
-  _slots?: { rediscover(startWith: NodeRedis | undefined, excluded: Set<string>): Promise<void> };
-  nodeClient(node: unknown): NodeRedis | Promise<NodeRedis>;
+/** A connection of the cache's own. It neither reconnects nor keeps the process alive, and closes when it is idle. */
+export class Connection {
+  isOpen = true;
+  #unanswered = 0;
+  readonly #idleTimer = setTimeout(() => this.#unanswered > 0 || this.close(), IDLE_MS_MAX).unref();
+  readonly ready: Promise<unknown>;
+
+  constructor(private readonly client: Connectable, private readonly call: Driver["send"]) {
+    this.ready = client.on("error", () => this.close()).on("end", () => (this.isOpen = false)).connect();
+  }
+
+  send(command: Command): Promise<unknown> {
+    this.#unanswered++;
+    return this.ready.then(() => this.call(command)).finally(() => --this.#unanswered > 0 || this.#idleTimer.refresh());
+  }
+
+  close(): void {
+    clearTimeout(this.#idleTimer);
+    if (this.isOpen) Promise.resolve().then(() => this.client.disconnect()).catch(ignore);
+    this.isOpen = false;
+  }
 }
 
 export function driverFor(client: object): Driver {
   if ("callBuffer" in client) return ioredis(client as unknown as Ioredis);
-  if ("masters" in client) return nodeRedisCluster(client as NodeRedisCluster);
-  if ("isPubSubActive" in client) return nodeRedis(client as unknown as NodeRedis);
+  if ("masters" in client || "isPubSubActive" in client) return nodeRedis(client as NodeRedis);
   throw new TypeError("expected a Redis or Cluster of ioredis, or a client or cluster of node-redis");
 }
 
 function ioredis(client: Ioredis): Driver {
+  const pool = client.connectionPool;
   const addressOf = (key: string) => client.slots?.[slotOf(key)]?.[0] ?? "";
-  const connection = (address?: string) => (address ? client.connectionPool?.getInstanceByKey(address) : client);
-  // ioredis routes and prefixes only the commands in its own table. With this stand-in as `this`, `call` builds
+  const nodeAt = (address: string) => {
+    if (!pool || !address || client.status !== "ready") return client;
+    return pool.getInstanceByKey(address) ?? pool.findOrCreate({ host: address.replace(/:\d+$/, ""), port: Number(/\d+$/.exec(address)) });
+  };
+  // ioredis routes and prefixes only the commands in its own table. With a stand-in as `this`, `call` builds
   // a command without a prefix, and hands it over so that it can be given its slot.
-  const call = client.call.bind({
-    options: {},
-    sendCommand(command: { args: [string]; slot?: number }) {
-      const address = client.slots?.[(command.slot = slotOf(command.args[0]))]?.[0];
+  const sendTo = (target: Ioredis, [name, ...args]: Command) => {
+    const sendCommand = (built: object) => target.sendCommand(target.slots ? Object.assign(built, { slot: slotOf(args[0]) }) : built);
+    return client.call.call({ options: {}, sendCommand }, name, args);
+  };
+  const open = (node: Ioredis) => {
+    const options = { retryStrategy: null, clusterRetryStrategy: null, sentinelRetryStrategy: null, lazyConnect: true, disconnectTimeout: 0 };
+    const own = node.slots ? node.duplicate([], options) : node.duplicate(options);
+    return new Connection(own.on("connect", () => own.stream?.unref()), (command) => sendTo(own, command));
+  };
+  const connect: Driver["connect"] = (isUp) => {
+    if (client.status === "wait") client.connect().catch(ignore);
+    return open(nodeAt(pick([...new Set(client.slots?.flatMap((nodes) => nodes.slice(0, 1)))].filter(isUp))));
+  };
+  return {
+    connect: pool && connect,
+    keyPrefix: client.options.keyPrefix,
+    send(command) {
+      const node = nodeAt(addressOf(command[1]));
+      const { stream } = node;
       // Corking batches writes as auto-pipelining does, while each command follows its own redirects.
-      const stream = connection(address)?.stream;
       if (stream && !stream.writableCorked) {
         stream.cork();
         if (client.options.enableAutoPipelining) setImmediate(() => stream.uncork());
         else process.nextTick(() => stream.uncork());
       }
-      return client.sendCommand(command);
+      // A `Cluster` sends a dead node's commands to any other, where they wait to be forwarded and hold up its own keys.
+      return node === client ? sendTo(client, command) : sendTo(node, command).catch(onRedirect(() => sendTo(client, command)));
     },
-  });
-  const connect: Driver["connect"] = (isUp) => {
-    if (client.status === "wait") client.connect().catch(ignore);
-    const addresses = [...new Set(client.slots?.flatMap((nodes) => nodes.slice(0, 1)))];
-    const primary = pick(addresses.filter(isUp).flatMap((address) => connection(address) ?? []));
-    const own = primary.duplicate({ retryStrategy: null, enableOfflineQueue: true });
-    own.on("error", ignore).on("connect", () => own.stream?.unref());
-    return { send: (command) => own.call(...command), close: () => own.status === "end" || own.disconnect() };
-  };
-  return {
-    connect: client.slots && connect,
-    keyPrefix: client.options.keyPrefix,
-    send: (command) => call(...command),
     addressOf,
-    isConnected: (address) => connection(address)?.status === "ready",
-    rediscover() {
+    isConnected: (address) => !["reconnecting", "end"].includes(nodeAt(address).status),
+    async reconnect(address) {
       if (client.status === "ready") client.refreshSlotsCache?.();
+      const node = nodeAt(address);
+      if (!node.reconnectTimeout) return;
+      // The backoff ends only once the server answers, because failed attempts would use up the client's retries.
+      const trial = open(node);
+      await trial.ready.finally(() => trial.close());
+      if (!node.reconnectTimeout) return;
+      clearTimeout(node.reconnectTimeout);
+      node.reconnectTimeout = null;
+      await node.connect();
     },
   };
 }
 
-/** Replies have the default types, whatever the application has chosen. The breaker replaces the timer of each command. */
-const COMMAND_OPTIONS = { typeMapping: {}, timeout: undefined };
-
+// The backoff of node-redis cannot be cut short, so a spare connection stands in. It is used until it fails or is idle,
+// which keeps commands in order and leases alive.
 function nodeRedis(client: NodeRedis): Driver {
+  const spares = new Map<string, Connection>();
+  const addressOf = (key: string) => client.slots?.[slotOf(key)]?.master.address ?? "";
+  const nodeAt = (address: string) => (client.masters ? client.masters.find((node) => node.address === address)?.client : client);
+  const route = (command: Command) => client.sendCommand(...(client.masters ? [command[1], false] : []), command, COMMAND_OPTIONS);
+  const open = (node: NodeRedis) => {
+    const own = node.duplicate({ socket: { ...node.options.socket, reconnectStrategy: false }, clientSideCache: undefined });
+    own.unref();
+    return new Connection(own, (command) => own.sendCommand(command, COMMAND_OPTIONS));
+  };
+  const connect: Driver["connect"] = (isUp) => {
+    const primary = pick(client.masters?.filter((node) => isUp(node.address)) ?? []);
+    Promise.resolve(client.nodeClient(primary)).catch(ignore);
+    return open(primary.client as NodeRedis);
+  };
+  // Only the server can tell which database the application has selected.
+  let database: string | undefined;
+  const askDatabase = async () => {
+    database = "";
+    database = / db=(\d+)/.exec(String(await route(["CLIENT", "INFO"])))?.[1] ?? "";
+    if (database) await spares.get("")?.send(["SELECT", database]);
+  };
+  // A `SET` in the client's queue would undo a deletion on the spare.
+  let queuedSets = 0;
+  // Unlike the other clients, a cluster gives up if no node answers its first `connect`.
+  let isStarting = client.masters?.length === 0;
+  if (isStarting) client.on("disconnect", () => (isStarting = false));
   return {
+    connect: client.masters && connect,
     keyPrefix: client._keyPrefix,
-    send: (command) => client.sendCommand(command, COMMAND_OPTIONS),
-    addressOf: () => "",
-    isConnected: () => client.isReady,
-    rediscover() {},
+    send(command) {
+      if (database === undefined && !client.masters && client.isOpen) askDatabase().catch(ignore);
+      const spare = spares.size > 0 && client.isOpen && spares.get(addressOf(command[1]));
+      if (spare && spare.isOpen) return spare.send(command).catch(onRedirect(() => route(command)));
+      if (command[0] !== "SET") return route(command);
+      if (!nodeAt(addressOf(command[1]))?.isReady) return Promise.reject(new Error("the connection is lost"));
+      queuedSets++;
+      return route(command).finally(() => queuedSets--);
+    },
+    addressOf,
+    isConnected: (address) => spares.get(address)?.isOpen || nodeAt(address)?.isReady !== false,
+    async reconnect(address) {
+      if (!client.isOpen) return isStarting && client.connect();
+      // node-redis 5 needs a node to ask.
+      const peer = client.masters?.find((node) => node.address !== address && node.client?.isReady)?.client;
+      if (peer || client.isReady) client._slots?.rediscover(peer, new Set([address])).catch(ignore);
+      const node = nodeAt(address);
+      if (!node || node.isReady) return spares.get(address)?.close();
+      if (spares.get(address)?.isOpen || queuedSets > 0) return;
+      const spare = open(node);
+      await (database ? spare.send(["SELECT", database]) : spare.ready);
+      if (!node.isReady && !spares.get(address)?.isOpen) spares.set(address, spare);
+    },
   };
 }
 
-function nodeRedisCluster(cluster: NodeRedisCluster): Driver {
-  // Unlike the other clients, this one gives up if no node answers its first `connect`.
-  let isStarting = cluster.masters.length === 0;
-  if (isStarting) cluster.on("disconnect", () => (isStarting = false));
-  return {
-    keyPrefix: cluster._keyPrefix,
-    send: (command) => cluster.sendCommand(command[1], false, command, COMMAND_OPTIONS),
-    addressOf: (key) => cluster.slots[slotOf(key)]?.master.address ?? "",
-    isConnected: (address) => cluster.masters.some((node) => node.address === address && node.client?.isReady),
-    async rediscover(address) {
-      // node-redis 5 needs a node to ask.
-      const peer = cluster.masters.find((node) => node.address !== address && node.client?.isReady)?.client;
-      if (peer || cluster.isReady) await cluster._slots?.rediscover(peer, new Set([address]));
-      else if (!cluster.isOpen && isStarting) await cluster.connect();
-    },
-    connect(isUp) {
-      const own = Promise.resolve(cluster.nodeClient(pick(cluster.masters.filter((node) => isUp(node.address))))).then((node) => {
-        const client = node.duplicate({ socket: { ...node.options.socket, reconnectStrategy: false }, clientSideCache: undefined });
-        client.on("error", ignore).unref();
-        return client;
-      });
-      const connected = own.then((client) => client.connect()).then(() => own);
-      return {
-        send: (command) => connected.then((client) => client.sendCommand(command, COMMAND_OPTIONS)),
-        close: () => void own.then((client) => client.disconnect()).catch(ignore),
-      };
-    },
-  };
+function onRedirect(follow: () => Promise<unknown>) {
+  return (error: Error) => (/^(MOVED|ASK|TRYAGAIN) /.test(error.message) ? follow() : Promise.reject(error));
 }
 
 export function ignore(): void {}
+
+/** The result of a promise, or nothing after `ms`. */
+export function within<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(resolve, ms, undefined).unref();
+    void promise.then(resolve, reject).then(() => clearTimeout(timer));
+  });
+}
 
 function pick<T>(nodes: T[]): T {
   const node = nodes[Math.floor(Math.random() * nodes.length)];

@@ -1,26 +1,27 @@
 // The right to load a key. Its commands are sent even while the breaker is open, so that the key is usable as soon as
 // the node is. The token makes them harmless if they arrive late.
 
-import { type Driver, ignore } from "./drivers";
+import { ignore } from "./drivers";
 import { codeOf, isRefusal, type Node } from "./nodes";
 
 export const LEASE_MS = 2000;
 const RENEW_INTERVAL_MS = 500;
 
 export class Lease {
-  constructor(
-    private readonly driver: Driver,
-    private readonly node: Node,
-    private readonly key: string,
-    private readonly token: string,
-  ) {}
+  /** Whether the lease was still held after a refused fill, which proves that nobody had deleted the key. */
+  hasOutlivedFill = false;
+
+  constructor(private readonly node: Node, private readonly key: string, private readonly token: string) {}
 
   /** Renews the lease until the returned timer is cleared. After `limitMs`, it is left to expire. */
   keepAlive(limitMs: number): NodeJS.Timeout {
     const deadline = performance.now() + limitMs;
+    // Each renewal waits for the last, so that they do not pile up behind a burst or a silent node.
+    let isDue = true;
     const timer = setInterval(() => {
       if (!this.node.canRenew || performance.now() > deadline) return clearInterval(timer);
-      this.#renew(LEASE_MS).then((isHeld) => Number(isHeld) || clearInterval(timer), ignore);
+      if (isDue) this.#renew(LEASE_MS).then((isHeld) => (isDue = Number(isHeld) === 1), () => (isDue = true));
+      isDue = false;
     }, RENEW_INTERVAL_MS);
     return timer.unref();
   }
@@ -28,7 +29,7 @@ export class Lease {
   /** Stores a value with its options. If that is refused, releases the lease. */
   fill(args: string[]): Promise<unknown> {
     const reply = this.#send("CACHE.FILL", ...args).catch(async (error: unknown) => {
-      if (codeOf(error) !== "NOLEASE") await this.#send("CACHE.FAIL").catch(ignore);
+      if (codeOf(error) !== "NOLEASE") this.hasOutlivedFill = Number(await this.#send("CACHE.FAIL").catch(ignore)) === 1;
       throw error;
     });
     return this.node.watch(this.key, reply);
@@ -41,9 +42,7 @@ export class Lease {
 
   /** Gives the lease back unused. */
   release(): void {
-    this.#renew(0)
-      .catch(() => this.#send("CACHE.FAIL"))
-      .catch(ignore);
+    this.#renew(0).catch(() => this.#send("CACHE.FAIL").catch(ignore));
   }
 
   #renew(ms: number): Promise<unknown> {
@@ -54,6 +53,6 @@ export class Lease {
   }
 
   #send(name: string, ...args: string[]): Promise<unknown> {
-    return this.driver.send([name, this.key, this.token, ...args]);
+    return this.node.context.driver.send([name, this.key, this.token, ...args]);
   }
 }

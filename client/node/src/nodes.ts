@@ -1,14 +1,14 @@
 // A circuit breaker for each node. By default, the libraries queue commands for a dead node and wait for a silent one.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Command, type Driver, ignore } from "./drivers";
+import { type Command, type Driver, ignore, within } from "./drivers";
 
 const WATCHDOG_TICKS_MIN = 5;
 const WATCHDOG_TICK_MS_MAX = 100;
+const RECONNECT_WAIT_MS = 500;
 const PROBE_INTERVAL_MS = 100;
-const REDISCOVER_EVERY_PROBES = 5;
-/** An unanswered probe waits in the library's queue. It is repeated only in case the library has dropped it. */
-const REPEAT_EVERY_PROBES = 50;
+/** Longer, since each round also fetches the topology. */
+const CLUSTER_PROBE_INTERVAL_MS = 300;
 
 /** A node cannot be reached, or serves no keys for now. */
 export class UnavailableError extends Error {
@@ -50,10 +50,7 @@ export class Node {
   /** The unanswered requests, oldest first. */
   readonly #requests = new Set<{ key: string; ticks: number; reject(error: Error): void }>();
 
-  constructor(
-    private readonly address: string,
-    private readonly context: NodeContext,
-  ) {}
+  constructor(private readonly address: string, readonly context: NodeContext) {}
 
   /** Sends a command, unless the breaker is open. */
   send(command: Command, onLateReply?: (reply: unknown) => void): Promise<unknown> {
@@ -67,18 +64,15 @@ export class Node {
       if (this.outage) reject(this.outage);
       else this.#requests.add(request);
       this.#watchdog ??= this.#startWatchdog();
-      reply.then(
-        (value) => {
-          this.#hasAnswered = true;
-          if (this.#requests.delete(request)) resolve(value);
-          else onLateReply?.(value);
-        },
-        (error: Error) => {
-          if (this.#requests.has(request) && !isRefusal(error)) this.#open(key, error);
-          this.#requests.delete(request);
-          reject(error);
-        },
-      );
+      const onReply = (value: T) => {
+        this.#hasAnswered = true;
+        return this.#requests.delete(request) ? resolve(value) : onLateReply?.(value);
+      };
+      reply.then(onReply, (error: Error) => {
+        if (this.#requests.has(request) && !isRefusal(error)) this.#open(key, error);
+        this.#requests.delete(request);
+        reject(error);
+      });
     });
   }
 
@@ -101,32 +95,24 @@ export class Node {
   }
 
   #open(key: string, cause: Error): void {
-    const outage = new UnavailableError(`cache ${this.address || "server"} is unavailable: ${cause.message}`, { cause });
-    this.outage = outage;
+    const outage = (this.outage = new UnavailableError(`cache ${this.address || "server"} is unavailable: ${cause.message}`, { cause }));
     for (const request of this.#requests) request.reject(outage);
     this.#requests.clear();
-    void this.#probe(key, outage);
+    void this.#probe(key);
     this.context.onOutage(outage);
   }
 
-  async #probe(key: string, outage: UnavailableError): Promise<void> {
-    const { driver, closed } = this.context;
-    const recover = () => {
-      if (this.outage !== outage) return;
-      // Another kind of server may have taken the address.
-      this.outage = this.redisSeenAt = undefined;
-      this.canRenew = true;
-      this.context.onRecovery();
-    };
-    let isWaiting = false;
-    for (let round = 0; this.outage === outage && !closed.aborted; round++) {
-      if (driver.addressOf(key) !== this.address) return recover();
-      if (round % REDISCOVER_EVERY_PROBES === 1) Promise.resolve(driver.rediscover(this.address)).catch(ignore);
-      if (!isWaiting || round % REPEAT_EVERY_PROBES === 0) {
-        isWaiting = true;
-        driver.send(["EXISTS", key]).then(recover, (error) => (isRefusal(error) ? recover() : (isWaiting = false)));
-      }
-      await sleep(PROBE_INTERVAL_MS, undefined, { ref: false });
+  async #probe(key: string): Promise<void> {
+    const { driver, closed, timeoutMs } = this.context;
+    while (!closed.aborted && driver.addressOf(key) === this.address) {
+      await within(RECONNECT_WAIT_MS, driver.reconnect(this.address)).catch(ignore);
+      const probe = driver.isConnected(this.address) && driver.send(["EXISTS", key]).then(() => true, isRefusal);
+      if (probe && (await within(timeoutMs, probe))) break;
+      await sleep(this.address ? CLUSTER_PROBE_INTERVAL_MS : PROBE_INTERVAL_MS, undefined, { ref: false });
     }
+    // Another kind of server may have taken the address.
+    this.outage = this.redisSeenAt = undefined;
+    this.canRenew = true;
+    this.context.onRecovery();
   }
 }

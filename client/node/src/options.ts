@@ -46,42 +46,29 @@ function warn(error: unknown): void {
   process.emitWarning(String(error), "LarderCacheWarning");
 }
 
-export const DEFAULTS: Required<CacheOptions> = {
-  prefix: "",
-  ttlMs: 60_000,
-  negativeTtlMs: 10_000,
-  staleMs: 0,
-  jitter: 0.1,
-  serverTimeoutMs: 500,
-  waitMaxMs: 10_000,
-  loadMaxMs: 30_000,
-  codec: JSON,
-  onError: warn,
-};
-
 type Rule = [expected: string, holds: (value: unknown) => boolean];
 
-function range(min: number, max = Number.MAX_SAFE_INTEGER): Rule {
-  return [`a number from ${min} to ${max}`, (value) => typeof value === "number" && value >= min && value <= max];
-}
-
-const RULES: Record<keyof CacheOptions | keyof LoadOptions | "key", Rule> = {
-  key: ["a string", (value) => typeof value === "string"],
-  prefix: ["a string", (value) => typeof value === "string"],
-  tags: ["an array of strings", (value) => Array.isArray(value) && value.every((tag) => typeof tag === "string")],
-  ttlMs: range(1),
-  negativeTtlMs: range(1),
-  staleMs: range(0),
-  jitter: range(0, 1),
-  serverTimeoutMs: range(1, DAY_MS),
-  waitMaxMs: range(0, DAY_MS),
-  loadMaxMs: range(1, DAY_MS),
-  codec: ["an object with stringify and parse", (value) => "stringify" in Object(value) && "parse" in Object(value)],
-  onError: ["a function", (value) => typeof value === "function"],
+const range = (min: number, max = Number.MAX_SAFE_INTEGER): Rule =>
+  [`a number from ${min} to ${max}`, (value) => typeof value === "number" && value >= min && value <= max];
+const STRING: Rule = ["a string", (value) => typeof value === "string"];
+const SETTINGS: { [Name in keyof CacheOptions]-?: [byDefault: CacheOptions[Name], ...Rule] } = {
+  prefix: ["", ...STRING],
+  ttlMs: [60_000, ...range(1)],
+  negativeTtlMs: [10_000, ...range(1)],
+  staleMs: [0, ...range(0)],
+  jitter: [0.1, ...range(0, 1)],
+  serverTimeoutMs: [500, ...range(1, DAY_MS)],
+  waitMaxMs: [10_000, ...range(0, DAY_MS)],
+  loadMaxMs: [30_000, ...range(1, DAY_MS)],
+  codec: [JSON, "an object with stringify and parse", (value) => "stringify" in Object(value) && "parse" in Object(value)],
+  onError: [warn, "a function", (value) => typeof value === "function"],
 };
+const STRINGS: Rule = ["an array of strings", (value) => Array.isArray(value) && value.every(STRING[1])];
+const RULES = { ...SETTINGS, key: [undefined, ...STRING], tags: [undefined, ...STRINGS] } as const;
+export const DEFAULTS = Object.fromEntries(Object.entries(SETTINGS).map(([name, [value]]) => [name, value])) as Required<CacheOptions>;
 
 export function validate(name: keyof typeof RULES, value: unknown): void {
-  const [expected, holds] = RULES[name];
+  const [, expected, holds] = RULES[name];
   if (!holds(value)) throw new TypeError(`${name} must be ${expected}`);
 }
 
@@ -91,10 +78,9 @@ export function withDefaults<T extends object>(defaults: T, options?: Partial<T>
   const merged = { ...defaults };
   for (const name in options) {
     if (!(name in defaults)) throw new TypeError(`unknown option ${name}`);
-    const value = options[name];
-    if (value === undefined) continue;
-    validate(name as keyof typeof RULES, value);
-    merged[name] = value;
+    if (options[name] === undefined) continue;
+    validate(name as keyof typeof RULES, options[name]);
+    merged[name] = options[name];
   }
   return merged;
 }

@@ -13,12 +13,9 @@ const BATCH_MAX = 500;
 export class Removals {
   /** Each name with its latest failure. Only a command sent after that failure clears it. */
   readonly #pending = new Map<string, symbol>();
-  #timer?: NodeJS.Timeout;
+  #isRepeating = false;
 
-  constructor(
-    private readonly send: (name: string) => Promise<unknown>,
-    private readonly closed: AbortSignal,
-  ) {}
+  constructor(private readonly send: (name: string) => Promise<unknown>, private readonly closed: AbortSignal) {}
 
   isPending(name: string): boolean {
     return this.#pending.size > 0 && this.#pending.has(name);
@@ -35,7 +32,7 @@ export class Removals {
           throw new RangeError(`the removal failed and will not be repeated: ${PENDING_MAX} others are pending`, { cause });
         }
         this.#pending.set(name, Symbol());
-        this.#schedule();
+        if (!this.#isRepeating) void this.#keepRepeating();
         const mayWait = cause instanceof UnavailableError && performance.now() < Math.min(start, cause.since) + OUTAGE_WAIT_MS;
         if (!mayWait || this.closed.aborted) throw cause;
       }
@@ -53,24 +50,19 @@ export class Removals {
     }
   }
 
-  #schedule(): void {
-    if (this.#timer || this.#pending.size === 0 || this.closed.aborted) return;
-    this.#timer = setTimeout(() => {
-      void this.repeat().then(() => {
-        this.#timer = undefined;
-        this.#schedule();
-      });
-    }, REPEAT_INTERVAL_MS).unref();
+  async #keepRepeating(): Promise<void> {
+    while ((this.#isRepeating = this.#pending.size > 0 && !this.closed.aborted)) {
+      await sleep(REPEAT_INTERVAL_MS, undefined, { ref: false });
+      await this.repeat();
+    }
   }
 
   async #attempt(name: string): Promise<void> {
     const failure = this.#pending.get(name);
-    try {
-      await this.send(name);
-    } catch (error) {
+    await this.send(name).catch((error: unknown) => {
       if (isUnknownCommand(error)) this.#pending.delete(name);
       throw error;
-    }
+    });
     if (this.#pending.get(name) === failure) this.#pending.delete(name);
   }
 }

@@ -1,6 +1,7 @@
 // The installed package on real servers, with both libraries. A second `Cache` stands for another process.
 
 import assert from "node:assert/strict";
+import { createHook } from "node:async_hooks";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
@@ -8,6 +9,7 @@ import { describe, it } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Cache, UnavailableError } from "larder-cache";
 import { RESP_TYPES } from "redis";
+import stretchLeases from "./stretch-leases.cjs";
 import { connect, gate, host, ignore, LARDER_SERVER, newServer, PATIENCE_MS, REDIS_SERVER, startCluster, until } from "./support.mjs";
 
 const { equal, deepEqual, ok, match, rejects, throws } = assert;
@@ -51,15 +53,21 @@ function suite(library) {
     test(name, async (t) => {
       const server = await (await newServer(t)).start(binary);
       const client = connect(t, library, server.port, clientOptions);
+      if (!options.loadMaxMs) stretchLeases(client);
       await client.ping();
-      const other = () => newCache(t, connect(t, library, server.port));
+      const other = () => newCache(t, stretchLeases(connect(t, library, server.port)));
       await body({ t, server, admin: server.admin, client, other, cache: newCache(t, client, options) });
     });
 
-  async function newCluster(t, size, options) {
+  const backoff =
+    library === "ioredis"
+      ? { retryStrategy: () => NEVER_MS, clusterRetryStrategy: () => NEVER_MS }
+      : { defaults: { socket: { reconnectStrategy: NEVER_MS } } };
+
+  async function newCluster(t, size, options, clientOptions) {
     const servers = await Promise.all(Array.from({ length: size }, () => newServer(t)));
     const ports = servers.map(({ port }) => port);
-    const client = connect(t, library, ports, { keyPrefix: "app:", enableAutoPipelining: true });
+    const client = connect(t, library, ports, { keyPrefix: "app:", enableAutoPipelining: true, ...clientOptions });
     const early = newCache(t, client, IMPATIENT);
     equal(await early.getOrLoad("early", () => 1), 1);
     const primaries = await startCluster(servers);
@@ -68,11 +76,11 @@ function suite(library) {
     for (const key of keys) await until(async () => (await isCaching(early, key)) && isCaching(cache, key));
     const lost = (await primaries[0].admin.keys("*")).map((key) => key.slice("app:".length));
     ok(lost.length > 0 && lost.length < keys.length);
-    return { cache, primaries, keys, lost, kept: keys.filter((key) => !lost.includes(key)) };
+    return { client, cache, primaries, keys, lost, kept: keys.filter((key) => !lost.includes(key)) };
   }
 
   test("a cluster routes keys, and a dead shard affects only its own", async (t) => {
-    const { cache, primaries, keys, lost, kept } = await newCluster(t, 3);
+    const { client, cache, primaries, keys, lost, kept } = await newCluster(t, 3);
     for (const { admin } of primaries) await admin.config("RESETSTAT");
     for (const key of keys) {
       await cache.delete(key);
@@ -81,11 +89,51 @@ function suite(library) {
     await cache.invalidate("t");
     for (const key of keys) equal(await cache.getOrLoad(key, () => "new"), "new");
     for (const { admin } of primaries) assert.doesNotMatch(await admin.info("errorstats"), /MOVED/);
+    // An outdated topology leads to redirects.
+    const [first] = client.slots;
+    for (const slot of client.slots.keys()) client.slots[slot] = library === "ioredis" ? [...first] : first;
+    for (const key of keys) equal(await cache.getOrLoad(key, unexpected), "new");
     await primaries[0].kill();
     await rejects(cache.invalidate("other"), UnavailableError);
     equal(await cache.getOrLoad(lost[0], () => "loaded"), "loaded");
     for (const key of lost) equal(await atOnce(cache.getOrLoad(key, () => "loaded")), "loaded");
     for (const key of kept) equal(await cache.getOrLoad(key, unexpected), "new");
+  });
+
+  test("no command for a dead primary goes to another node, which would wait to forward it", async (t) => {
+    const { cache, primaries, lost } = await newCluster(t, 3);
+    for (const { admin } of primaries) await admin.config("RESETSTAT");
+    await primaries[0].kill();
+    await Promise.all(lost.map((key) => cache.getOrLoad(key, () => 1)));
+    await rejects(cache.delete(lost[0]), UnavailableError);
+    for (const { admin } of primaries.slice(1)) assert.doesNotMatch(await admin.info("commandstats"), /_(cache.get|exists|del):/);
+  });
+
+  test("uses a restarted cluster during the client's backoff", async (t) => {
+    const { cache, primaries, keys } = await newCluster(t, 3, IMPATIENT, backoff);
+    await Promise.all(primaries.map((server) => server.kill()));
+    for (const key of keys) equal(await cache.getOrLoad(key, () => 2), 2);
+    await Promise.all(primaries.map((server) => server.restart()));
+    for (const key of keys) await until(() => isCaching(cache, key));
+    await until(() => cache.invalidate("t").then(() => true, ignore));
+  });
+
+  onServer("uses a restarted server during the client's backoff", { client: backoff }, async ({ server, admin, client, cache }) => {
+    await client.select(3);
+    ok(await isCaching(cache));
+    let hasEnded = false;
+    client.on("end", () => (hasEnded = true));
+    for (const key of ["first", "second"]) {
+      await server.kill();
+      equal(await cache.getOrLoad(key, () => 2), 2);
+      await server.restart();
+      await until(() => isCaching(cache, key));
+      await admin.select(3);
+      equal(await admin.get(key), "1");
+      await cache.delete(key);
+      equal(await admin.get(key), null);
+    }
+    ok(!hasEnded);
   });
 
   test("an invalidation that waits for a silent shard holds up no other shard", async (t) => {
@@ -133,8 +181,8 @@ function suite(library) {
       t.after(() => child.kill());
       return once(child, "exit");
     });
-    // Five renewals outlast the first lease.
-    await until(async () => (await admin.get("started")) === "2" && (await server.calls("cache.renew")) >= 5);
+    // A renewal follows only one that the server has accepted.
+    await until(async () => (await admin.get("started")) === "2" && (await server.calls("cache.renew")) >= 2);
     await admin.set("open", 1);
     for (const exit of exits) deepEqual(await exit, [0, null]);
     equal(await admin.get("loads"), "1");
@@ -192,6 +240,18 @@ function suite(library) {
       deepEqual(await herd(cache, () => 1), all(1));
     });
 
+    onServer(`a loader may ask for its own key, or for one that waits for it, on ${kind}`, { binary }, async ({ cache }) => {
+      const nested = (outer, inner, ready) => cache.getOrLoad(outer, () => ready().then(() => cache.getOrLoad(inner, () => 1)));
+      equal(await nested("k", "k", nextTurn), 1);
+      const both = gate();
+      const calls = Promise.all([nested("a", "b", both), nested("b", "a", both)]);
+      await until(() => both.calls === 2);
+      both.resolve();
+      deepEqual(await calls, [1, 1]);
+      await nested("c", "d", nextTurn);
+      for (const key of "kabcd") equal(await cache.getOrLoad(key, unexpected), 1);
+    });
+
     onServer(`a full ${kind} costs a herd one load`, { binary }, async ({ server, admin, cache }) => {
       await admin.config("SET", "maxmemory-policy", "noeviction", "maxmemory", 1);
       await until(() => admin.set("ballast", 1).then(ignore, Boolean));
@@ -201,6 +261,30 @@ function suite(library) {
       if (kind === "Larder") equal(await server.calls("cache.fail"), 1);
     });
   }
+
+  onServer("a refused fill serves later calls, unless a removal may have come first", {}, async ({ admin, client, cache }) => {
+    await admin.config("SET", "maxmemory-policy", "noeviction", "maxmemory", 1);
+    await until(() => admin.set("ballast", 1).then(ignore, Boolean));
+    for (const [expected, tags, meanwhile] of [
+      ["old", [], ignore],
+      ["new", ["t"], () => admin.call("CACHE.INVALIDATE", "t")],
+      ["new", [], () => admin.del("k").then(() => statusOf(admin))],
+    ]) {
+      const load = await startLoad(cache, { tags });
+      await meanwhile();
+      const later = herd(cache, () => "new", { tags });
+      await client.ping();
+      load.resolve("old");
+      await load.result;
+      await admin.del("k");
+      deepEqual(await later, all(expected));
+    }
+  });
+
+  onServer("a refresh that asks for its own key does not renew the stale value", { staleMs: NEVER_MS }, async ({ cache }) => {
+    await cache.getOrLoad("k", () => "old", { ttlMs: 1 });
+    await until(async () => (await cache.getOrLoad("k", () => cache.getOrLoad("k", () => "new"))) === "new");
+  });
 
   onServer("no value is taken for the absent marker", { codec: { stringify: String, parse: String } }, async ({ admin, cache }) => {
     await cache.getOrLoad("absent", () => null);
@@ -296,9 +380,18 @@ function suite(library) {
     await until(() => isCaching(cache));
   });
 
-  onServer("a load that ends during a pause is stored after it", {}, async ({ t, server, admin, client }) => {
-    const cache = newCache(t, client, { serverTimeoutMs: 3000 });
-    const load = await startLoad(cache);
+  onServer("a load that ends during a pause is stored after it", IMPATIENT, async ({ server, admin, cache }) => {
+    // A slow reply leaves the load without a lease, so it starts again.
+    let load;
+    await until(async () => {
+      load?.resolve(0);
+      await load?.result;
+      await until(() => isCaching(cache));
+      await admin.del("k");
+      cache.errors.length = 0;
+      load = await startLoad(cache);
+      return cache.errors.length === 0;
+    });
     await server.pause();
     load.resolve(1);
     equal(await load.result, 1);
@@ -329,7 +422,7 @@ function suite(library) {
     equal(await atOnce(cache.getOrLoad("k", () => 2)), 2);
     await server.start(REDIS_SERVER);
     await until(() => isCaching(cache));
-    await rejects(cache.invalidate("t"), /needs a Larder server/);
+    await until(async () => /needs a Larder server/.test(await cache.invalidate("t").catch(String)));
     match(String(cache.errors), /staleMs/);
     await server.kill();
     await server.start();
@@ -385,4 +478,32 @@ it("a stalled event loop is not an outage", async (t) => {
   const call = cache.getOrLoad("k", unexpected);
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);
   equal(await call, 1);
+});
+
+it("renewals do not pile up behind an unanswered one", async (t) => {
+  t.mock.timers.enable({ apis: ["setInterval"] });
+  const renewal = gate();
+  const sendCommand = async ([name]) => (name === "CACHE.RENEW" ? renewal() : { status: "lease", token: 1 });
+  await startLoad(newCache(t, { isPubSubActive: false, isReady: true, sendCommand }, { loadMaxMs: NEVER_MS }));
+  for (let n = 0; n < 5; n++) t.mock.timers.tick(500);
+  equal(renewal.calls, 1);
+});
+
+it("a burst for one key shares its lookup, and sleeps through the polls", async (t) => {
+  const WAITERS = 5000;
+  let requests = 0;
+  let promises = 0;
+  const hook = createHook({ init: () => promises++ });
+  const sendCommand = async () => {
+    if (++requests === 3) hook.enable();
+    if (requests < 6) return { status: "wait" };
+    hook.disable();
+    return { status: "hit", value: "1" };
+  };
+  const cache = newCache(t, { isPubSubActive: false, isReady: true, sendCommand });
+  const calls = Promise.all(Array.from({ length: WAITERS }, () => cache.getOrLoad("k", unexpected)));
+  await until(() => requests >= 6);
+  await calls;
+  equal(requests, 6);
+  ok(promises < WAITERS, String(promises));
 });

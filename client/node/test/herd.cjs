@@ -3,11 +3,12 @@
 const assert = require("node:assert/strict");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Cache } = require("larder-cache");
+const stretchLeases = require("./stretch-leases.cjs");
 
 async function main(library, port) {
   const socket = { host: "127.0.0.1", port: Number(port) };
   const client = library === "ioredis" ? new (require("ioredis"))(socket) : await require("redis").createClient({ socket }).connect();
-  const cache = new Cache(client, { serverTimeoutMs: 60_000, waitMaxMs: 60_000, onError() {} });
+  const cache = new Cache(stretchLeases(client), { serverTimeoutMs: 60_000, waitMaxMs: 60_000, onError() {} });
   const loader = async () => {
     await client.incr("loads");
     while (!(await client.exists("open"))) await sleep(20);

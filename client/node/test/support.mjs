@@ -7,7 +7,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
+import timers, { setTimeout as sleep } from "node:timers/promises";
 import { Cluster, Redis } from "ioredis";
 import { createClient, createCluster } from "redis";
 
@@ -15,6 +15,9 @@ export const { LARDER_SERVER, REDIS_SERVER } = process.env;
 export const PATIENCE_MS = 60_000;
 export const host = "127.0.0.1";
 export const ignore = () => {};
+
+// node-redis cannot cancel its backoff, so a long one would keep the tests from exiting.
+timers.setTimeout = (ms, value, options) => sleep(ms, value, { ref: ms < PATIENCE_MS, ...options });
 
 const cleanUps = [];
 process.on("exit", () => cleanUps.forEach((cleanUp) => cleanUp()));
@@ -65,6 +68,7 @@ export async function newServer(t) {
     folder,
     admin,
     async start(binary = LARDER_SERVER, args = []) {
+      this.restart = () => this.start(binary, args);
       child = spawn(binary, [...args, "--port", port, "--bind", host, "--dir", folder], { stdio: "ignore" });
       await until(() => (assert.equal(child.exitCode, null, `${binary} has exited`), admin.ping().catch(ignore)));
       return this;
@@ -107,7 +111,7 @@ export function connect(t, library, port, options) {
   }
   const client = nodes
     ? createCluster({ rootNodes: nodes.map((socket) => ({ socket })), ...options })
-    : createClient({ socket: { host, port }, ...options });
+    : createClient({ socket: { host, port, ...options?.defaults?.socket }, ...options });
   client.on("error", ignore).connect().catch(ignore);
   t.after(() => client.isOpen && client.destroy());
   return client;
