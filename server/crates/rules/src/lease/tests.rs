@@ -77,7 +77,9 @@ fn a_wait_that_the_user_has_set_is_kept_until_four_loaders_have_set_nothing() {
         assert_eq!(lease.request(2, now_ms + 900, &LeaseRequest { may_wait: false, ..patient }), Nil);
     }
     assert_eq!(lease.request(2, 4000, &patient), Nil);
-    assert_eq!(lease.request(2, 4000, &LeaseRequest { by_token: true, ..patient }), Wait(900));
+    // Clients with a token still load one at a time: the first takes the overdue lease.
+    let by_token = LeaseRequest { by_token: true, ..patient };
+    assert_eq!([lease.request(2, 4000, &by_token), lease.request(3, 4000, &by_token)], [Granted, Wait(900)]);
 }
 
 #[test]

@@ -161,7 +161,7 @@ fn a_missing_filter_denies_nothing() {
     client.check("GET p:nosuch", "$-1");
     assert_eq!((count(&mut client, "guarded"), count(&mut client, "leases_granted")), (0, 1));
     client.check(&format!("SET {filter} text"), "+OK");
-    assert!(client.run("CACHE.GET p:nosuch").starts_with("*16\r\n$6\r\nstatus\r\n$4\r\nwait"));
+    assert!(client.connect().run("CACHE.GET p:nosuch").starts_with("*16\r\n$6\r\nstatus\r\n$4\r\nwait"));
     // A full filter does not know all keys.
     client.check(&format!("DEL {filter}"), ":1");
     client.check(&format!("BF.RESERVE {filter} 0.01 1 NONSCALING"), "+OK");
