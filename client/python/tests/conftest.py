@@ -47,10 +47,13 @@ def either(start, request):
 
 
 @pytest.fixture
-def cluster(start):
+def cluster(stack, tmp_path):
     """Three shards. Each node's `key` is a hash tag that it owns."""
-    nodes = [start("--cluster-enabled", "yes", is_cluster=True)]
-    nodes += [start("--join", nodes[0].bus, is_cluster=True) for _ in range(2)]
+    flags = ["--cluster-secret", "of the tests", "--cluster-replicas", 0]
+    nodes = [Node(tmp_path / f"shard-{number}", *flags, is_cluster=True) for number in range(3)]
+    for node in nodes:
+        node.flags += ["--cluster-nodes", " ".join(founder.bus for founder in nodes)]
+        stack.enter_context(node)
 
     def owners(node):
         with redis.Redis(host=HOST, port=node.port, protocol=2) as client:
@@ -59,7 +62,8 @@ def cluster(start):
         return all(ports.count(each.port) >= 5461 for each in nodes) and ports
 
     for node in nodes:
-        ports = until(lambda node=node: owners(node), patience=300)
+        until(lambda node=node: b"cluster_state:ok" in node.run("CLUSTER", "INFO"))
+        ports = until(lambda node=node: owners(node))
         node.key = next(f"{{{n}}}" for n in itertools.count() if ports[key_slot(b"%d" % n)] == node.port)
     return nodes
 

@@ -20,8 +20,8 @@ PATIENCE = 40
 PATIENT = {"server_timeout": PATIENCE, "wait_max": 600, "load_max": 600}
 
 
-def until(condition, patience=PATIENCE):
-    deadline = time.monotonic() + patience
+def until(condition):
+    deadline = time.monotonic() + PATIENCE
     while time.monotonic() < deadline:
         with suppress(redis.RedisError):
             if result := condition():
