@@ -188,6 +188,52 @@ fn an_invalidated_lease_ends_whichever_connection_presents_it() {
     }
 }
 
+/// The commands that present a token, each with its reply if the lease is held, and if it is not.
+const USES_OF_A_TOKEN: [(&str, &str, &str); 3] = [
+    ("CACHE.RENEW a TOKEN 1000", ":1", ":0"),
+    ("CACHE.FAIL a TOKEN", ":1", ":0"),
+    ("CACHE.FILL a TOKEN v", "+OK", "-NOLEASE"),
+];
+
+#[test]
+fn a_change_ends_the_lease_within_its_own_transaction_or_script() {
+    let call = |line: &str| format!("redis.pcall('{}')", line.replace(' ', "', '"));
+    for (line, if_held, if_ended) in USES_OF_A_TOKEN {
+        for (change, expected) in [
+            ("DEL b", if_held),
+            ("DEL a", if_ended),
+            ("SET a new", if_ended),
+            ("RPUSH a new", if_ended),
+            ("FLUSHDB", if_ended),
+        ] {
+            for is_script in [false, true] {
+                let mut test = RuleTest::bare();
+                let (_, _, token) = cache_get(&mut test.client, "CACHE.GET a LEASE 1000");
+                let line = line.replace("TOKEN", &token.to_string());
+                let script = format!(r#"EVAL "{} return {}" 2 a b"#, call(change), call(&line));
+                let lines = if is_script { &[&*script][..] } else { &["MULTI", change, &line, "EXEC"] };
+                let replies: Vec<String> = lines.iter().map(|line| test.client.run(line)).collect();
+                let last = replies.last().unwrap().lines().last().unwrap();
+                assert!(last.starts_with(expected), "{lines:?}: {last}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_token_is_valid_only_in_its_database() {
+    for (line, if_held, if_ended) in USES_OF_A_TOKEN {
+        let mut test = RuleTest::bare();
+        let (_, _, token) = cache_get(&mut test.client, "CACHE.GET a LEASE 1000");
+        let line = line.replace("TOKEN", &token.to_string());
+        let mut other = test.client.connect();
+        other.check("SELECT 1", "+OK");
+        assert_eq!(cache_get(&mut other, "CACHE.GET a LEASE 1000").0, "lease");
+        assert!(other.run(&line).starts_with(if_ended), "{line}");
+        test.client.check(&line, if_held);
+    }
+}
+
 #[test]
 fn after_three_failures_nobody_waits_and_the_next_value_is_stored() {
     let mut test = RuleTest::bare();
