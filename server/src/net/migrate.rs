@@ -1,7 +1,7 @@
 //! Sends the keys of `MIGRATE` to another server.
 
-use super::tls::open_blocking;
 use larder_engine::migration::{MigrationError, MigrationJob, MigrationResult};
+use larder_link::outgoing::open_blocking;
 use larder_wire::connection::{Connection, Error, Options};
 use larder_wire::resp::Reply;
 use std::io::ErrorKind;

@@ -14,7 +14,6 @@ pub mod listen;
 pub mod log_limit;
 pub mod memcached;
 pub mod migrate;
-pub mod outgoing;
 pub mod parser;
 pub mod peer_connections;
 pub mod replay;

@@ -1,76 +1,22 @@
-//! Connections with TLS: a socket whose bytes are encrypted and decrypted on the way.
-//!
-//! Everything behind the socket treats such a connection like any other.
+//! Clients with TLS: the login by certificate, and the log of failures. [`larder_link::tls`] encrypts their bytes.
 
 use super::log_limit::LogLimit;
-use super::outgoing;
 use larder_commands::acl;
 use larder_config::choices::TlsUserField;
 use larder_engine::Engine;
 use larder_engine::acl::{DenialContext, DenialReason, DeniedCall};
 use larder_engine::clients::Client;
-use larder_tls::blocking;
-use larder_tls::context::ClientConfig;
+use larder_link::tls::{TlsConnection, TlsObserver};
 use larder_tls::session::{TlsError, TlsSession};
-use larder_wire::connection::{self, Connection, Options};
-use socket2::SockRef;
-use std::cell::RefCell;
-use std::net::{IpAddr, Shutdown};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll, ready};
 use std::time::Instant;
-use std::{fmt, io};
-use tokio::io::{Interest, ReadBuf};
-use tokio::net::TcpStream;
-
-/// Ciphertext that is read from a socket at a time, at least and at most.
-const READ_BYTES_MIN: usize = 20 * 1024;
-const READ_BYTES_MAX: usize = 80 * 1024;
-
-/// Plaintext that is encrypted at a time.
-const WRITE_BYTES: usize = 64 * 1024;
-
-/// Bytes of a long value that are read at a time.
-const VALUE_BYTES: usize = 128 * 1024;
 
 /// The reply to a client without TLS.
 const PLAIN_REPLY: &[u8] = b"-ERR this port expects TLS: use redis-cli --tls, or rediss:// in URLs\r\n";
 
 /// Limits the lines about clients that fail at TLS, on any port.
 pub static FAILURES: LogLimit = LogLimit::new("TLS errors of clients");
-
-thread_local! {
-    /// What a thread has read from a socket, before and after it is decrypted.
-    static CIPHERTEXT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-    /// What a thread has encrypted, while no connection owns it.
-    static OUTPUT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-    /// Replies of several parts, which are encrypted together.
-    static GATHERED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-}
-
-/// Opens a blocking connection to another server, with TLS if there is a configuration for it.
-///
-/// # Errors
-///
-/// That of the socket or of the handshake.
-pub fn open_blocking(
-    to: (&str, u16),
-    source: Option<IpAddr>,
-    options: Options,
-    tls: Option<Arc<ClientConfig>>,
-) -> Result<Connection, connection::Error> {
-    let connection = match source {
-        Some(source) => {
-            Connection::from_stream(outgoing::connect_blocking(to, source, options.connect_timeout)?, options)?
-        }
-        None => Connection::open_with(to, options)?,
-    };
-    match tls {
-        Some(tls) => connection.with_layer(|socket| blocking::connect(tls, to.0, socket)),
-        None => Ok(connection),
-    }
-}
 
 /// The client of a connection that the node has accepted.
 pub struct AcceptedClient {
@@ -79,6 +25,10 @@ pub struct AcceptedClient {
 }
 
 impl AcceptedClient {
+    pub fn into_connection(self, session: TlsSession) -> TlsConnection {
+        TlsConnection::new(session, Some(Box::new(ClientObserver { accepted: Some(self) })))
+    }
+
     /// Logs the client in as the first user that its certificate names and that is on. Without one, it stays `default`.
     fn log_in(&self, session: &TlsSession) {
         let names = match self.engine.settings.tls_auth_clients_user() {
@@ -105,61 +55,23 @@ impl AcceptedClient {
     }
 }
 
-/// The state of a connection without its socket, so that it can move to another thread.
-pub struct TlsConnection {
-    session: TlsSession,
+struct ClientObserver {
     /// Until the end of the handshake.
     accepted: Option<AcceptedClient>,
-    /// Whether errors go to the log. Those of links to other nodes go to the caller, which may try again and again.
-    is_of_client: bool,
-    /// Ciphertext for the peer, and how much of it was sent.
-    out: Vec<u8>,
-    sent: usize,
-    /// The length of the replies that `out` stands for.
-    replies_len: usize,
-    /// Whether the last read has taken everything that had arrived at the socket.
-    is_drained: bool,
-    /// Whether the connection has failed.
-    is_over: bool,
 }
 
-impl fmt::Debug for TlsConnection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.session.fmt(f)
-    }
-}
-
-impl TlsConnection {
-    pub fn new(session: TlsSession, accepted: Option<AcceptedClient>) -> TlsConnection {
-        TlsConnection {
-            session,
-            is_of_client: accepted.is_some(),
-            accepted,
-            out: Vec::new(),
-            sent: 0,
-            replies_len: 0,
-            is_drained: false,
-            is_over: false,
-        }
-    }
-
-    /// Records the end of the handshake.
-    fn established(&mut self) {
+impl TlsObserver for ClientObserver {
+    fn established(&mut self, session: &TlsSession) {
         if let Some(accepted) = self.accepted.take() {
-            accepted.log_in(&self.session);
+            accepted.log_in(session);
             accepted.client.tls.is_in_handshake.store(false, Relaxed);
         }
     }
 
-    /// Records why the connection has to be closed, and prepares the last message for the peer.
-    fn fail(&mut self, error: &TlsError) {
-        self.is_over = true;
-        if !self.is_of_client {
-            return;
-        }
+    fn failed(&self, error: &TlsError, out: &mut Vec<u8>) {
         let is_plain = self.accepted.is_some() && matches!(error, TlsError::NotTls);
         if is_plain {
-            self.out.extend_from_slice(PLAIN_REPLY);
+            out.extend_from_slice(PLAIN_REPLY);
         }
         if !FAILURES.admits(Instant::now()) {
             return;
@@ -180,276 +92,6 @@ impl TlsConnection {
         } else {
             tracing::warn!(%address, "closed: a client's TLS handshake failed: {error}");
         }
-    }
-
-    /// Sends all ciphertext. After an error, the rest is kept.
-    fn flush(&mut self, mut write: impl FnMut(&[u8]) -> io::Result<usize>) -> io::Result<()> {
-        while self.sent < self.out.len() {
-            match write(&self.out[self.sent..])? {
-                0 => return Err(io::ErrorKind::WriteZero.into()),
-                len => self.sent += len,
-            }
-        }
-        self.sent = 0;
-        let mut out = std::mem::take(&mut self.out);
-        out.clear();
-        if out.capacity() > 0 {
-            OUTPUT.set(out);
-        }
-        Ok(())
-    }
-
-    fn borrow_output(&mut self) {
-        if self.out.capacity() == 0 {
-            self.out = OUTPUT.take();
-        }
-    }
-
-    /// Encrypts a part of the replies.
-    fn encrypt<'a>(&mut self, replies: impl Iterator<Item = &'a [u8]>) -> io::Result<()> {
-        self.borrow_output();
-        let mut replies = replies.filter(|part| !part.is_empty()).peekable();
-        let Some(first) = replies.next() else { return Ok(()) };
-        let (session, out) = (&mut self.session, &mut self.out);
-        let encrypted = if replies.peek().is_none() || first.len() >= WRITE_BYTES {
-            let part = &first[..first.len().min(WRITE_BYTES)];
-            self.replies_len = part.len();
-            session.encrypt(part, out)
-        } else {
-            GATHERED.with_borrow_mut(|gathered| {
-                gathered.clear();
-                for part in std::iter::once(first).chain(replies) {
-                    let room = WRITE_BYTES - gathered.len();
-                    gathered.extend_from_slice(&part[..part.len().min(room)]);
-                }
-                self.replies_len = gathered.len();
-                session.encrypt(gathered, out)
-            })
-        };
-        encrypted.map_err(io::Error::other)
-    }
-}
-
-/// A socket with TLS on the runtime of the current thread.
-#[derive(Debug)]
-pub struct TlsStream {
-    pub socket: TcpStream,
-    connection: RefCell<TlsConnection>,
-}
-
-impl TlsStream {
-    pub fn new(socket: TcpStream, connection: TlsConnection) -> TlsStream {
-        TlsStream { socket, connection: RefCell::new(connection) }
-    }
-
-    pub fn into_parts(self) -> (TcpStream, TlsConnection) {
-        (self.socket, self.connection.into_inner())
-    }
-
-    /// Performs the handshake with another node. That with a client is part of the first reads.
-    ///
-    /// # Errors
-    ///
-    /// That of the socket, or a [`TlsError`], for example if the certificate of the peer is not trusted.
-    pub async fn handshake(&mut self) -> io::Result<()> {
-        self.process(&mut [], &mut self.connection.borrow_mut(), &mut [])?;
-        loop {
-            loop {
-                let sent = self.connection.borrow_mut().flush(|bytes| self.socket.try_write(bytes));
-                match sent {
-                    Ok(()) => break,
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.socket.writable().await?,
-                    Err(error) => return Err(error),
-                }
-            }
-            if self.connection.borrow().session.is_established() {
-                return Ok(());
-            }
-            if !self.connection.borrow().session.has_records() {
-                self.socket.readable().await?;
-            }
-            match self.receive(&mut self.connection.borrow_mut(), &mut [], |socket, chunk| socket.try_read(chunk)) {
-                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
-                _ => {}
-            }
-        }
-    }
-
-    /// Reads ciphertext, if that is needed, and processes it. Returns the length of the plaintext in `room`.
-    fn receive(
-        &self,
-        connection: &mut TlsConnection,
-        room: &mut [u8],
-        mut read: impl FnMut(&TcpStream, &mut [u8]) -> io::Result<usize>,
-    ) -> io::Result<usize> {
-        CIPHERTEXT.with_borrow_mut(|ciphertext| {
-            let session = &connection.session;
-            let start = session.pending().len();
-            let read_max = room.len().clamp(READ_BYTES_MIN, READ_BYTES_MAX);
-            if ciphertext.len() < start + read_max {
-                ciphertext.resize(start + read_max, 0);
-            }
-            let mut len = 0;
-            if !session.has_records() {
-                len = read(&self.socket, &mut ciphertext[start..start + read_max])?;
-                if len == 0 {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                }
-                connection.is_drained = len < read_max;
-            }
-            ciphertext[..start].copy_from_slice(session.pending());
-            self.process(&mut ciphertext[..start + len], connection, room)
-        })
-    }
-
-    /// Processes ciphertext, and answers messages of the handshake.
-    fn process(&self, ciphertext: &mut [u8], connection: &mut TlsConnection, room: &mut [u8]) -> io::Result<usize> {
-        connection.borrow_output();
-        let received = connection.session.receive(ciphertext, room, &mut connection.out);
-        match &received {
-            Ok(_) if connection.session.is_established() => connection.established(),
-            Ok(_) => {}
-            Err(error) => connection.fail(error),
-        }
-        // If the socket takes no more, a later call continues.
-        let sent = connection.flush(|bytes| SockRef::from(&self.socket).send(bytes));
-        match sent {
-            Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
-            _ => received.map_err(io::Error::other),
-        }
-    }
-
-    pub fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let connection = self.connection.borrow();
-        match connection.is_over || connection.session.has_plaintext() {
-            true => Poll::Ready(Ok(())),
-            false => self.socket.poll_read_ready(cx),
-        }
-    }
-
-    /// Whether the last read has taken everything that had arrived at the socket.
-    pub fn is_drained(&self) -> bool {
-        self.connection.borrow().is_drained
-    }
-
-    /// After a read that has drained the socket, saves the system call by which the runtime would learn that.
-    fn clear_read_ready(&self) {
-        if cfg!(unix) && self.is_drained() {
-            let _ = self.socket.try_io(Interest::READABLE, || Err::<(), _>(io::ErrorKind::WouldBlock.into()));
-        }
-    }
-
-    /// The bytes of an incomplete write. The peer may have any part of them.
-    pub fn bytes_in_flight(&self) -> usize {
-        self.connection.borrow().replies_len
-    }
-
-    /// Reads plaintext. `read` reads from the socket.
-    pub fn read_with(
-        &self,
-        room: &mut [u8],
-        mut read: impl FnMut(&TcpStream, &mut [u8]) -> io::Result<usize>,
-    ) -> io::Result<usize> {
-        let connection = &mut *self.connection.borrow_mut();
-        // Plaintext from an earlier read says nothing about what has arrived since.
-        connection.is_drained = false;
-        loop {
-            let len = connection.session.take_plaintext(room);
-            if len > 0 || connection.is_over || connection.session.is_closed() {
-                return Ok(len);
-            }
-            match self.receive(connection, room, &mut read) {
-                Ok(0) => {}
-                // The log has the reason. For the worker, the connection has ended.
-                Err(_) if connection.is_over && connection.is_of_client => return Ok(0),
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
-                result => return result,
-            }
-        }
-    }
-
-    /// Reads plaintext into the spare capacity of a buffer.
-    pub fn try_read_buf(&self, buffer: &mut Vec<u8>) -> io::Result<usize> {
-        let from = buffer.len();
-        buffer.resize(from + (buffer.capacity() - from).min(VALUE_BYTES), 0);
-        let result = self.read_with(&mut buffer[from..], |socket, chunk| socket.try_read(chunk));
-        self.clear_read_ready();
-        buffer.truncate(from + result.as_ref().copied().unwrap_or(0));
-        result
-    }
-
-    /// Sends replies. `write` writes to the socket. Returns how many of their bytes were sent, which is a part of them or,
-    /// after an earlier attempt, that of the attempt.
-    pub fn write_with<'a>(
-        &self,
-        replies: impl Iterator<Item = &'a [u8]>,
-        mut write: impl FnMut(&TcpStream, &[u8]) -> io::Result<usize>,
-    ) -> io::Result<usize> {
-        let connection = &mut *self.connection.borrow_mut();
-        if !connection.session.is_established() {
-            // The end of the handshake wakes the connection.
-            return Err(io::ErrorKind::WouldBlock.into());
-        }
-        if connection.replies_len == 0 {
-            connection.encrypt(replies)?;
-        }
-        connection.flush(|bytes| write(&self.socket, bytes))?;
-        Ok(std::mem::take(&mut connection.replies_len))
-    }
-
-    pub fn poll_read(&self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        loop {
-            match self.read_with(buffer.initialize_unfilled(), |socket, chunk| socket.try_read(chunk)) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    if self.is_answering() && self.socket.poll_write_ready(cx)?.is_ready() {
-                        let sent = self.connection.borrow_mut().flush(|bytes| self.socket.try_write(bytes));
-                        match sent {
-                            Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Poll::Ready(Err(error)),
-                            _ => continue,
-                        }
-                    }
-                    ready!(self.socket.poll_read_ready(cx))?;
-                }
-                result => {
-                    self.clear_read_ready();
-                    return Poll::Ready(result.map(|len| buffer.advance(len)));
-                }
-            }
-        }
-    }
-
-    /// Whether a message of the handshake waits for room in the socket.
-    fn is_answering(&self) -> bool {
-        let connection = self.connection.borrow();
-        !connection.session.is_established() && !connection.out.is_empty()
-    }
-
-    pub fn poll_write<'a>(
-        &self,
-        cx: &mut Context<'_>,
-        replies: impl Iterator<Item = &'a [u8]> + Clone,
-    ) -> Poll<io::Result<usize>> {
-        loop {
-            match self.write_with(replies.clone(), |socket, bytes| socket.try_write(bytes)) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    if !self.connection.borrow().session.is_established() {
-                        return Poll::Pending;
-                    }
-                    ready!(self.socket.poll_write_ready(cx))?;
-                }
-                result => return Poll::Ready(result),
-            }
-        }
-    }
-
-    /// Tells the peer that the connection ends, if the socket takes that at once, and shuts both directions down.
-    pub fn shut_down(&self) -> io::Result<()> {
-        let socket = SockRef::from(&self.socket);
-        let connection = &mut *self.connection.borrow_mut();
-        connection.session.close(&mut connection.out);
-        // The peer may be gone.
-        let _ = connection.flush(|bytes| socket.send(bytes));
-        socket.shutdown(Shutdown::Both)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Connected stream sockets. The rest of the server does not depend on the kind of socket that a peer uses.
 
 use super::memcached::{MemcachedStream, Translation};
-use super::outgoing;
-use super::tls::{TlsConnection, TlsStream};
+use larder_link::outgoing;
+use larder_link::tls::{TlsConnection, TlsStream};
 use larder_tls::context::{ClientConfig, ServerConfig};
 use larder_tls::session::TlsSession;
 use socket2::SockRef;
@@ -80,7 +80,7 @@ impl Transport {
         stream.set_nodelay(true)?;
         let Some(config) = tls else { return Ok(Transport::Tcp(stream)) };
         let session = TlsSession::connect(config.clone(), to.0).map_err(io::Error::other)?;
-        Transport::with_tls(stream, session).await
+        TlsStream::establish(stream, session).await.map(Transport::Tls)
     }
 
     /// Performs the TLS handshake on a TCP connection from another node.
@@ -90,13 +90,7 @@ impl Transport {
     /// The system's error, or that of the handshake.
     pub async fn accept_tls(self, config: Arc<ServerConfig>) -> io::Result<Transport> {
         let Transport::Tcp(stream) = self else { return Err(io::ErrorKind::Unsupported.into()) };
-        Transport::with_tls(stream, TlsSession::accept(config).map_err(io::Error::other)?).await
-    }
-
-    async fn with_tls(stream: TcpStream, session: TlsSession) -> io::Result<Transport> {
-        let mut stream = TlsStream::new(stream, TlsConnection::new(session, None));
-        stream.handshake().await?;
-        Ok(Transport::Tls(Box::new(stream)))
+        TlsStream::establish(stream, TlsSession::accept(config).map_err(io::Error::other)?).await.map(Transport::Tls)
     }
 
     /// Adds a socket to the runtime of this thread.

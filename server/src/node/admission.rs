@@ -5,7 +5,7 @@ use crate::net::connection::Connection;
 use crate::net::descriptors;
 use crate::net::listen::{ClientProtocol, ConnectionRefusal};
 use crate::net::memcached::Translation;
-use crate::net::tls::{AcceptedClient, TlsConnection};
+use crate::net::tls::AcceptedClient;
 use crate::net::transport::DetachedTransport;
 use crate::net::worker::ConnectionHandoff;
 use larder_engine::Engine;
@@ -80,7 +80,7 @@ pub(super) fn assign_to_worker(
             client.tls.is_on.store(true, Relaxed);
             client.tls.is_in_handshake.store(true, Relaxed);
             let accepted = AcceptedClient { client: client.clone(), engine: engine.clone() };
-            DetachedTransport::Tls(stream, Box::new(TlsConnection::new(session, Some(accepted))))
+            DetachedTransport::Tls(stream, Box::new(accepted.into_connection(session)))
         }
         (_, stream) => stream,
     };

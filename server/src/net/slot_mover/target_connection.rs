@@ -1,7 +1,7 @@
 //! The connection to the new owner of slots. Commands are pipelined, and their replies are checked later.
 
-use crate::net::tls::open_blocking;
 use larder_engine::cluster::NOT_IMPORTING;
+use larder_link::outgoing::open_blocking;
 use larder_replication::command_encoding::{push_command, push_select};
 use larder_store::DATABASES_USUAL;
 use larder_tls::context::ClientConfig;

@@ -1,8 +1,8 @@
 //! What callers may assume of any socket also holds with the buffers of TLS.
 
-use super::*;
 use crate::net::transport::Transport;
 use larder_config::Config;
+use larder_link::tls::WRITE_BYTES;
 use larder_testing::certificates::Authority;
 use larder_tls::context::TlsContext;
 use std::time::Duration;

@@ -1,0 +1,4 @@
+//! Links to other nodes.
+
+pub mod outgoing;
+pub mod tls;
