@@ -26,7 +26,7 @@ use larder_engine::capture::encoding::decode_batches;
 use larder_engine::cluster::Health;
 use larder_operations::capture::may_read;
 use larder_origin::{Capture, FeedBatch, Origin};
-use links::{LinkError, NodeLinks};
+use links::{CallError, NodeLinks};
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -244,11 +244,11 @@ impl OriginFeed<'_> {
     }
 
     /// Takes the batches of another node until that fails. A batch that is missing afterwards is a gap for the origin.
-    async fn follow(&self, links: &mut NodeLinks<'_>, reader: Id) -> LinkError {
+    async fn follow(&self, links: &mut NodeLinks<'_>, reader: Id) -> CallError {
         loop {
             let position = self.newest.get().map_or([0, -1], |head| [head.session as i64, head.number as i64]);
             let batches = links.call(reader, "FEED", &position).await.and_then(|reply| {
-                decode_batches(reply.as_bytes().ok_or(LinkError::UnexpectedReply)?).map_err(LinkError::Undecodable)
+                decode_batches(reply.as_bytes().ok_or(CallError::UnexpectedReply)?).map_err(CallError::Undecodable)
             });
             match batches {
                 Ok(batches) => self.receive(batches),

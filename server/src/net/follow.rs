@@ -18,6 +18,7 @@ use larder_engine::cluster::Cluster;
 use larder_engine::databases::MissingDatabase;
 use larder_engine::replication::{LinkState, ReplicationGoal, Superseded};
 use larder_engine::session::{Session, SessionKind};
+use larder_link::Dialer;
 use larder_observe::spans;
 use larder_operations::full_resync::{SnapshotReceiveError, SnapshotReceiver};
 use larder_operations::loading::SnapshotLoadError;
@@ -29,12 +30,12 @@ use larder_replication::handshake::{
 use larder_replication::history::Ancestry;
 use larder_store::Defragmenter;
 use retry_delay::RetryDelay;
+use std::io;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{fmt, io};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -77,67 +78,57 @@ const SYNC_CHECK_EVERY: Duration = Duration::from_millis(1);
 const DEFRAGMENT_AFTER_READ: Duration = Duration::from_micros(100);
 const DEFRAGMENT_AT_CHECK: Duration = Duration::from_millis(10);
 
-type RunningProbe<'a> = Pin<Box<dyn Future<Output = LinkError> + 'a>>;
+type RunningProbe<'a> = Pin<Box<dyn Future<Output = FollowError> + 'a>>;
 
 /// Why the link to the primary is down. The texts continue a sentence that starts with the primary.
-#[derive(Debug)]
-pub enum LinkError {
+#[derive(Debug, thiserror::Error)]
+pub enum FollowError {
     /// The node has been given another primary meanwhile.
+    #[error("is no longer the configured primary")]
     Superseded,
+    #[error("cannot be reached: {0}")]
     Unreachable(io::Error),
+    #[error("does not answer")]
     NoAnswer,
+    #[error("{}", .0.0)]
     Handshake(HandshakeError),
     /// The other node is not a primary yet, or no longer.
+    #[error("{}", .0.0)]
     NotPrimary(HandshakeError),
+    #[error("cannot be read: {0}")]
     Read(io::Error),
+    #[error("cannot be written to: {0}")]
     Write(io::Error),
+    #[error("has closed the connection")]
     Closed,
     /// The link is silent, although the primary answers on a new connection.
+    #[error("answers only on a new connection")]
     Broken,
+    #[error("has been silent for {time:?}{}", if *.is_configured { " (repl-timeout)" } else { "" })]
     Silent {
         time: Duration,
         /// Whether the limit is the setting `repl-timeout`.
         is_configured: bool,
     },
     /// The snapshot could not be received or loaded.
+    #[error("{0}")]
     Snapshot(SnapshotReceiveError),
+    #[error("{0}")]
     InvalidStream(StreamClosed),
     /// The next command of the stream names a database that the node does not have.
+    #[error("uses {0}")]
     NoDatabase(MissingDatabase),
     /// A client closed the link with `CLIENT KILL`.
+    #[error("was disconnected by CLIENT KILL")]
     Killed,
 }
 
-impl fmt::Display for LinkError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LinkError::Superseded => f.write_str("is no longer the configured primary"),
-            LinkError::Unreachable(error) => write!(f, "cannot be reached: {error}"),
-            LinkError::NoAnswer => f.write_str("does not answer"),
-            LinkError::Handshake(error) | LinkError::NotPrimary(error) => f.write_str(&error.0),
-            LinkError::Read(error) => write!(f, "cannot be read: {error}"),
-            LinkError::Write(error) => write!(f, "cannot be written to: {error}"),
-            LinkError::Closed => f.write_str("has closed the connection"),
-            LinkError::Broken => f.write_str("answers only on a new connection"),
-            LinkError::Silent { time, is_configured } => {
-                write!(f, "has been silent for {time:?}{}", if *is_configured { " (repl-timeout)" } else { "" })
-            }
-            LinkError::Snapshot(error) => error.fmt(f),
-            LinkError::InvalidStream(error) => error.fmt(f),
-            LinkError::NoDatabase(missing) => write!(f, "uses {missing}"),
-            LinkError::Killed => f.write_str("was disconnected by CLIENT KILL"),
-        }
-    }
-}
-
-impl std::error::Error for LinkError {}
-
-impl LinkError {
+impl FollowError {
     /// The value of `databases` with which the link would not have ended.
     fn needed_databases(&self) -> Option<u64> {
         match self {
-            LinkError::NoDatabase(missing)
-            | LinkError::Snapshot(SnapshotReceiveError::Rejected(SnapshotLoadError::NoDatabase(missing))) => {
+            FollowError::NoDatabase(missing)
+            | FollowError::Snapshot(SnapshotReceiveError::Rejected(SnapshotLoadError::NoDatabase(missing))) => {
                 Some(missing.needed())
             }
             _ => None,
@@ -145,9 +136,9 @@ impl LinkError {
     }
 }
 
-impl From<Superseded> for LinkError {
-    fn from(_: Superseded) -> LinkError {
-        LinkError::Superseded
+impl From<Superseded> for FollowError {
+    fn from(_: Superseded) -> FollowError {
+        FollowError::Superseded
     }
 }
 
@@ -191,7 +182,7 @@ async fn follow(engine: &Arc<Engine>, mut upstream_changed: watch::Receiver<u64>
         // A newly promoted primary accepts replicas as soon as it has its lease, so this is no problem worth a
         // warning.
         let text = why.to_string();
-        if text != last_error && !matches!(why, LinkError::NotPrimary(_)) {
+        if text != last_error && !matches!(why, FollowError::NotPrimary(_)) {
             let later = if retry_delay.grows() { ", then less and less often" } else { "" };
             tracing::warn!(%host, port, "the link to the primary is down: it {text}. Retrying in {retry:?}{later}");
             last_error = text;
@@ -227,14 +218,13 @@ async fn run_link(
     goal: &ReplicationGoal,
     (host, port): (&str, u16),
     receiver: &mut Option<SnapshotReceiver>,
-) -> Result<(), LinkError> {
+) -> Result<(), FollowError> {
     let timeout = engine.settings.repl_timeout();
     engine.replication.set_link(goal.generation, LinkState::Connecting)?;
     let is_in_cluster = engine.cluster.is_on();
-    let source = engine.settings.source_address();
     let stream = match is_in_cluster {
-        true => connect_quickly((host, port), source, engine.tls.for_cluster()).await?,
-        false => connect((host, port), source, timeout, tls_to_primary(engine)?.as_ref()).await?,
+        true => connect_quickly(Dialer::for_cluster(engine), (host, port)).await?,
+        false => connect(&Dialer::new(engine, tls_to_primary(engine)?), (host, port), timeout).await?,
     };
     let identity = engine.cluster.replica_identity();
     let announced_epoch = identity.as_ref().map(|(_, data_epoch)| *data_epoch);
@@ -306,7 +296,7 @@ async fn run_link(
 }
 
 /// Waits for the end of a probe. Returns `None` at once if there is none.
-async fn outcome_of(probe: &mut Option<RunningProbe<'_>>) -> Option<LinkError> {
+async fn outcome_of(probe: &mut Option<RunningProbe<'_>>) -> Option<FollowError> {
     Some(probe.as_mut()?.await)
 }
 
@@ -345,27 +335,27 @@ struct PrimaryLink<'a> {
 
 impl PrimaryLink<'_> {
     /// Reads some bytes, within a time limit.
-    async fn read(&mut self, within: Duration) -> Result<usize, LinkError> {
+    async fn read(&mut self, within: Duration) -> Result<usize, FollowError> {
         let reading = tokio::time::timeout(within, self.stream.read(&mut self.buffer)).await;
         let read = reading.map_err(|_| self.silent_for(within))?;
-        match read.map_err(LinkError::Read)? {
-            0 => Err(LinkError::Closed),
+        match read.map_err(FollowError::Read)? {
+            0 => Err(FollowError::Closed),
             read => Ok(read),
         }
     }
 
-    fn silent_for(&self, time: Duration) -> LinkError {
-        LinkError::Silent { time, is_configured: time == self.timeout }
+    fn silent_for(&self, time: Duration) -> FollowError {
+        FollowError::Silent { time, is_configured: time == self.timeout }
     }
 
-    async fn handshake(&mut self, handshake: &mut SyncHandshake) -> Result<HandshakeAction, LinkError> {
+    async fn handshake(&mut self, handshake: &mut SyncHandshake) -> Result<HandshakeAction, FollowError> {
         loop {
             let next = handshake.advance().map_err(|error| match handshake.psync_error() {
-                Some(NOT_PRIMARY) => LinkError::NotPrimary(error),
-                _ => LinkError::Handshake(error),
+                Some(NOT_PRIMARY) => FollowError::NotPrimary(error),
+                _ => FollowError::Handshake(error),
             });
             match next? {
-                HandshakeAction::Send(bytes) => self.stream.write_all(&bytes).await.map_err(LinkError::Write)?,
+                HandshakeAction::Send(bytes) => self.stream.write_all(&bytes).await.map_err(FollowError::Write)?,
                 HandshakeAction::Read => {
                     let within = match (self.is_in_cluster, handshake.has_sent_psync()) {
                         (false, _) => self.timeout,
@@ -382,12 +372,12 @@ impl PrimaryLink<'_> {
 
     /// Waits until the cluster has removed the node from the in-sync set, because its data is about to be
     /// discarded.
-    async fn renounce(&mut self, generation: u64) -> Result<(), LinkError> {
+    async fn renounce(&mut self, generation: u64) -> Result<(), FollowError> {
         let cluster = &self.engine.cluster;
         let _renouncing = RenounceGuard::begin(cluster);
         while cluster.view().is_promotable() {
             if !self.engine.replication.is_current(generation) {
-                return Err(LinkError::Superseded);
+                return Err(FollowError::Superseded);
             }
             tokio::time::sleep(RENOUNCE_CHECK_EVERY).await;
             let _ = self.stream.try_write(b"\n");
@@ -397,13 +387,13 @@ impl PrimaryLink<'_> {
 
     /// Tells the primary this node's data epoch if it has changed. The primary ignores acknowledgements from another
     /// epoch than that of the topology, and a request to discard the data may take effect long after the resync.
-    async fn announce_data_epoch(&mut self) -> Result<(), LinkError> {
+    async fn announce_data_epoch(&mut self) -> Result<(), FollowError> {
         let current = self.engine.cluster.replica_identity().map(|(_, data_epoch)| data_epoch);
         let Some(data_epoch) = current.filter(|_| current != self.announced_epoch) else { return Ok(()) };
         self.announced_epoch = current;
         let (mut out, memory) = (Vec::new(), data_epoch.to_string());
         push_command(&mut out, [&b"REPLCONF"[..], b"memory", memory.as_bytes()].into_iter());
-        self.stream.write_all(&out).await.map_err(LinkError::Write)
+        self.stream.write_all(&out).await.map_err(FollowError::Write)
     }
 
     /// Replaces the node's data by the primary's snapshot, whose first bytes are `first`. Returns the bytes that followed it.
@@ -414,7 +404,7 @@ impl PrimaryLink<'_> {
         framing: SnapshotFraming,
         first: Vec<u8>,
         receiver: &mut Option<SnapshotReceiver>,
-    ) -> Result<Vec<u8>, LinkError> {
+    ) -> Result<Vec<u8>, FollowError> {
         let engine = self.engine;
         let shared = goal.position.as_ref().and_then(|(own, _)| ancestry.shared_until(own));
         let report_lost = || {
@@ -427,7 +417,7 @@ impl PrimaryLink<'_> {
             report_lost();
         }
         let started = SnapshotReceiver::start(engine, goal.generation, (id, offset, ancestry), framing);
-        *receiver = Some(started.map_err(LinkError::Snapshot)?);
+        *receiver = Some(started.map_err(FollowError::Snapshot)?);
         self.receive_all(goal.generation, first, receiver).await?;
         report_lost();
         self.take_over(receiver)
@@ -439,17 +429,17 @@ impl PrimaryLink<'_> {
         generation: u64,
         first: Vec<u8>,
         receiver: &mut Option<SnapshotReceiver>,
-    ) -> Result<(), LinkError> {
+    ) -> Result<(), FollowError> {
         let mut is_whole = match receiver {
-            Some(receiver) if !first.is_empty() => receiver.feed(self.engine, &first).map_err(LinkError::Snapshot)?,
+            Some(receiver) if !first.is_empty() => receiver.feed(self.engine, &first).map_err(FollowError::Snapshot)?,
             _ => false,
         };
         let mut last_keepalive = Instant::now();
         while !is_whole {
             let read = self.read(self.timeout).await?;
             is_whole = match receiver {
-                Some(receiver) => receiver.feed(self.engine, &self.buffer[..read]).map_err(LinkError::Snapshot)?,
-                None => return Err(LinkError::Superseded),
+                Some(receiver) => receiver.feed(self.engine, &self.buffer[..read]).map_err(FollowError::Snapshot)?,
+                None => return Err(FollowError::Superseded),
             };
             if last_keepalive.elapsed() > ACK_EVERY {
                 // This keeps the connection alive. If the socket's buffer is full, it is not needed.
@@ -461,18 +451,18 @@ impl PrimaryLink<'_> {
     }
 
     /// Replaces the current data by the snapshot. Returns the bytes that followed it.
-    fn take_over(&self, receiver: &mut Option<SnapshotReceiver>) -> Result<Vec<u8>, LinkError> {
+    fn take_over(&self, receiver: &mut Option<SnapshotReceiver>) -> Result<Vec<u8>, FollowError> {
         let stream = &self.stream;
-        let rest = receiver.as_mut().ok_or(LinkError::Superseded)?.finish(self.engine, &mut || {
+        let rest = receiver.as_mut().ok_or(FollowError::Superseded)?.finish(self.engine, &mut || {
             let _ = stream.try_write(b"\n");
         });
-        let rest = rest.map_err(LinkError::Snapshot)?;
+        let rest = rest.map_err(FollowError::Snapshot)?;
         *receiver = None;
         Ok(rest)
     }
 
     /// Applies the stream, and acknowledges offsets to the primary.
-    async fn run_stream(&mut self, mut applier: StreamApplier<'_>, rest: Vec<u8>) -> Result<(), LinkError> {
+    async fn run_stream(&mut self, mut applier: StreamApplier<'_>, rest: Vec<u8>) -> Result<(), FollowError> {
         // The first acknowledgement. A primary that has sent a snapshot waits for it before it sends the
         // stream.
         let mut offset = applier.apply(&rest)?;
@@ -490,8 +480,8 @@ impl PrimaryLink<'_> {
         sync_check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                read = self.stream.read(&mut self.buffer) => match read.map_err(LinkError::Read)? {
-                    0 => return Err(LinkError::Closed),
+                read = self.stream.read(&mut self.buffer) => match read.map_err(FollowError::Read)? {
+                    0 => return Err(FollowError::Closed),
                     read => {
                         (last_received, silent_checks) = (Instant::now(), 0);
                         probing = None;
@@ -523,8 +513,7 @@ impl PrimaryLink<'_> {
                         return Err(self.silent_for(CHECK_EVERY * SILENT_CHECKS_MAX));
                     }
                     if self.is_in_cluster && silent_checks == SILENT_CHECKS_BEFORE_PROBE {
-                        let source = self.engine.settings.source_address();
-                        probing = Some(Box::pin(probe(self.primary, source, self.engine.tls.for_cluster())));
+                        probing = Some(Box::pin(probe(Dialer::for_cluster(self.engine), self.primary)));
                     }
                     self.announce_data_epoch().await?;
                     defragmenter.run_for(&self.engine.store, DEFRAGMENT_AT_CHECK);
@@ -539,7 +528,7 @@ impl PrimaryLink<'_> {
         }
     }
 
-    async fn acknowledge(&mut self, offset: u64) -> Result<(), LinkError> {
+    async fn acknowledge(&mut self, offset: u64) -> Result<(), FollowError> {
         let (mut out, offset) = (Vec::new(), offset.to_string());
         let synced = self.engine.replication.aof_synced_offset().map(|synced| synced.to_string());
         match &synced {
@@ -549,7 +538,7 @@ impl PrimaryLink<'_> {
             }
             None => push_command(&mut out, [&b"REPLCONF"[..], b"ACK", offset.as_bytes()].into_iter()),
         }
-        self.stream.write_all(&out).await.map_err(LinkError::Write)
+        self.stream.write_all(&out).await.map_err(FollowError::Write)
     }
 }
 
@@ -590,16 +579,16 @@ impl<'a> StreamApplier<'a> {
     /// # Errors
     ///
     /// Why the link has to be closed.
-    pub fn apply(&mut self, bytes: &[u8]) -> Result<u64, LinkError> {
+    pub fn apply(&mut self, bytes: &[u8]) -> Result<u64, FollowError> {
         let number = self.engine.follow_thread_index();
         let mut pass = self.engine.barrier.enter(number);
         // A change of the upstream needs the barrier. So it has happened before this check, or it waits, or it
         // interrupts a command that leaves the gate.
         if !self.engine.replication.is_current(self.generation) {
-            return Err(LinkError::Superseded);
+            return Err(FollowError::Superseded);
         }
         if self.connection.session.client.is_killed() {
-            return Err(LinkError::Killed);
+            return Err(FollowError::Killed);
         }
         let StreamApplier { engine, generation, connection, scratch, pending, relayed, skips_empty_lines } = self;
         pending.extend_from_slice(bytes);
@@ -623,9 +612,9 @@ impl<'a> StreamApplier<'a> {
         if let Some(missing) = connection.missing_database.take() {
             drop(pass);
             engine.replication.wake_feed_if_needed();
-            return Err(LinkError::NoDatabase(*missing));
+            return Err(FollowError::NoDatabase(*missing));
         }
-        ran.map_err(LinkError::InvalidStream)?;
+        ran.map_err(FollowError::InvalidStream)?;
         let offset = offset?;
         connection.clear_empty_lines();
         drop(pass);

@@ -15,6 +15,7 @@ use larder_cluster::id::Id;
 use larder_engine::Engine;
 use larder_engine::cluster::Availability;
 use larder_engine::peer_reply::{OutgoingRequest, PeerConnectionOptions, PeerResult};
+use larder_link::LinkError;
 use pipeline::{PeerConnectionError, RequestPipeline};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -197,7 +198,7 @@ async fn run(connection: Rc<PeerConnection>, idle: IdleConnections, engine: Arc<
         Err(why) => why,
     };
     connection.is_closed.set(true);
-    if matches!(why, PeerConnectionError::NoAnswer | PeerConnectionError::Silent(_)) {
+    if matches!(why, PeerConnectionError::Link(LinkError::Silent) | PeerConnectionError::Silent(_)) {
         let mut timeouts = connection.timeouts.borrow_mut();
         timeouts.retain(|_, at| at.elapsed() < TIMEOUT_PROOF_MAX);
         timeouts.insert(connection.to, Instant::now());

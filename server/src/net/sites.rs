@@ -5,7 +5,7 @@
 
 mod connection;
 
-use connection::LinkError;
+use connection::ContactError;
 use larder_engine::Engine;
 use larder_engine::sites::PeerStatus;
 use larder_sites::{LinkReport, Links, Site};
@@ -41,7 +41,7 @@ struct Contact {
     task: JoinHandle<()>,
     /// The addresses that its node has named, while it is connected.
     named: Option<Vec<Address>>,
-    failure: Option<LinkError>,
+    failure: Option<ContactError>,
 }
 
 /// Another site.
@@ -151,7 +151,7 @@ impl Peer {
         let failure = match self.configured.iter().chain(contacts.keys()).find_map(failure_at) {
             _ if report.unlinked_slots == 0 => String::new(),
             Some(((host, port), error)) => {
-                if let LinkError::Mismatch(mismatch) = error {
+                if let ContactError::Mismatch(mismatch) = error {
                     report.mismatch = Some(mismatch.clone());
                 }
                 format!("{host}:{port}: {error}")
@@ -177,7 +177,7 @@ impl Peer {
 async fn keep_connected(thread: Rc<SiteThread>, peer: Rc<Peer>, address: Address) {
     loop {
         let Err(failure) = connection::run(&thread, &peer, &address).await;
-        let is_refused = matches!(failure, LinkError::Refused(_) | LinkError::Mismatch(_));
+        let is_refused = matches!(failure, ContactError::Refused { .. } | ContactError::Mismatch(_));
         peer.with_contact(&address, |contact| {
             contact.named = None;
             contact.failure = Some(failure);

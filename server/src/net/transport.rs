@@ -1,13 +1,13 @@
 //! Connected stream sockets. The rest of the server does not depend on the kind of socket that a peer uses.
 
 use super::memcached::{MemcachedStream, Translation};
-use larder_link::outgoing;
+use larder_link::Stream;
 use larder_link::tls::{TlsConnection, TlsStream};
-use larder_tls::context::{ClientConfig, ServerConfig};
+use larder_tls::context::ServerConfig;
 use larder_tls::session::TlsSession;
 use socket2::SockRef;
 use std::io::{self, IoSlice, Read};
-use std::net::{IpAddr, Shutdown, SocketAddr};
+use std::net::{Shutdown, SocketAddr};
 #[cfg(unix)]
 use std::os::fd::AsRawFd;
 use std::pin::Pin;
@@ -64,25 +64,16 @@ macro_rules! with_socket {
     };
 }
 
-impl Transport {
-    /// Connects by TCP, from `source` if there is one, with TLS if there is a configuration for it. Small writes are sent
-    /// without delay.
-    ///
-    /// # Errors
-    ///
-    /// The system's error, or that of the handshake.
-    pub async fn connect_with(
-        to: (&str, u16),
-        source: Option<IpAddr>,
-        tls: Option<&Arc<ClientConfig>>,
-    ) -> io::Result<Transport> {
-        let stream = outgoing::connect(to, source).await?;
-        stream.set_nodelay(true)?;
-        let Some(config) = tls else { return Ok(Transport::Tcp(stream)) };
-        let session = TlsSession::connect(config.clone(), to.0).map_err(io::Error::other)?;
-        TlsStream::establish(stream, session).await.map(Transport::Tls)
+impl From<Stream> for Transport {
+    fn from(stream: Stream) -> Transport {
+        match stream {
+            Stream::Tcp(socket) => Transport::Tcp(socket),
+            Stream::Tls(stream) => Transport::Tls(stream),
+        }
     }
+}
 
+impl Transport {
     /// Performs the TLS handshake on a TCP connection from another node.
     ///
     /// # Errors

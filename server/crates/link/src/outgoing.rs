@@ -13,12 +13,8 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
 
-/// Connects to the first address of a host that answers.
-///
-/// # Errors
-///
-/// The system's error for the last address.
-pub async fn connect(to: (&str, u16), source: Option<IpAddr>) -> io::Result<TcpStream> {
+/// Connects to the first address of a host that answers. The error is that of the last address.
+pub(crate) async fn connect(to: (&str, u16), source: Option<IpAddr>) -> io::Result<TcpStream> {
     let Some(source) = source else { return TcpStream::connect(to).await };
     let mut last = Err(no_address());
     let addresses = peers(tokio::net::lookup_host(to).await?, source);

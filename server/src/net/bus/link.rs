@@ -9,6 +9,7 @@ use larder_cluster::bus::{
 };
 use larder_cluster::id::Id;
 use larder_cluster::topology::NodeFacts;
+use larder_link::{Dialer, LinkError};
 use larder_tls::context::ClusterTls;
 use larder_tls::session::TlsError;
 use std::io;
@@ -110,17 +111,14 @@ pub struct LinkSetup {
 
 /// Connects to an address, and runs the link.
 pub async fn dial(setup: LinkSetup, host: String, port: u16) {
-    let tls = setup.tls.as_ref().map(|tls| &tls.client);
-    let connecting =
-        tokio::time::timeout(CONNECT_TIMEOUT, Transport::connect_with((&host, port), setup.source, tls)).await;
-    match connecting {
-        Ok(Ok(stream)) => run(setup, stream).await,
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            report_closed(setup, LinkCloseReason::Refused).await;
-        }
-        Ok(Err(error)) => report_closed(setup, LinkCloseReason::Unreachable(reason(&error))).await,
-        Err(_) => report_closed(setup, LinkCloseReason::Unreachable("does not answer".to_owned())).await,
-    }
+    let dialer = Dialer { source: setup.source, tls: setup.tls.as_ref().map(|tls| tls.client.clone()) };
+    let why = match dialer.connect((&host, port), CONNECT_TIMEOUT).await {
+        Ok(stream) => return run(setup, stream.into()).await,
+        Err(LinkError::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused => LinkCloseReason::Refused,
+        Err(LinkError::Io(error)) => LinkCloseReason::Unreachable(reason(&error)),
+        Err(_) => LinkCloseReason::Unreachable("does not answer".to_owned()),
+    };
+    report_closed(setup, why).await;
 }
 
 /// Runs the link of a peer that has connected.

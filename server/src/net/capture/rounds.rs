@@ -8,7 +8,7 @@
 //! that has the writes, and a later slot move copies keys that are up to date. If the reader's session ends, its batches
 //! may never be applied, so the round begins again.
 
-use super::links::{LinkError, NodeLinks};
+use super::links::{CallError, NodeLinks};
 use super::{BatchHead, LogReader, OriginFeed};
 use larder_cluster::id::Id;
 use larder_engine::cluster::ClusterView;
@@ -81,7 +81,7 @@ impl SyncRounds<'_> {
         self.note_delay(doubt_about(self.feed.origin, self.feed.capture).unwrap_or_else(|| cause.to_owned()));
     }
 
-    fn note_failure(&self, role: &str, node: Id, error: &LinkError) {
+    fn note_failure(&self, role: &str, node: Id, error: &CallError) {
         self.note_delay(format!("the {role} at {} has not confirmed them: {error}", self.links.address_of(node)));
     }
 
@@ -105,7 +105,7 @@ impl SyncRounds<'_> {
         self.note_doubt_or(&format!("the reader at {} has not answered", self.links.address_of(reader)));
         let ticket = self.links.call(reader, "TICKET", &[]).await.and_then(|reply| match reply.as_slice() {
             Some([Reply::Int(session), Reply::Int(ticket)]) => Ok((*session as u64, *ticket as u64)),
-            _ => Err(LinkError::UnexpectedReply),
+            _ => Err(CallError::UnexpectedReply),
         });
         ticket.inspect_err(|error| self.note_failure("reader", reader, error)).ok()
     }

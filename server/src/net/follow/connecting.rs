@@ -1,11 +1,11 @@
 //! How a replica opens a connection to its primary, and tells a broken link from a slow primary.
 
-use super::LinkError;
+use super::FollowError;
 use crate::net::transport::Transport;
 use larder_engine::Engine;
+use larder_link::{Dialer, LinkError};
 use larder_tls::context::ClientConfig;
 use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -23,37 +23,31 @@ const GRACE_MIN: Duration = Duration::from_millis(50);
 const GRACE_MAX: Duration = Duration::from_millis(500);
 
 /// The configuration for TLS, if `tls-replication` is on.
-pub fn tls_to_primary(engine: &Engine) -> Result<Option<Arc<ClientConfig>>, LinkError> {
+pub fn tls_to_primary(engine: &Engine) -> Result<Option<Arc<ClientConfig>>, FollowError> {
     if !engine.settings.tls_replication() {
         return Ok(None);
     }
     let client = engine.tls.context().client.clone();
-    client.map(Some).ok_or_else(|| LinkError::Unreachable(io::Error::other("there is no certificate for TLS")))
+    client.map(Some).ok_or_else(|| FollowError::Unreachable(io::Error::other("there is no certificate for TLS")))
 }
 
 /// Connects within a time limit.
-pub async fn connect(
-    to: (&str, u16),
-    source: Option<IpAddr>,
-    within: Duration,
-    tls: Option<&Arc<ClientConfig>>,
-) -> Result<Transport, LinkError> {
-    let connecting = tokio::time::timeout(within, Transport::connect_with(to, source, tls)).await;
-    connecting.map_err(|_| LinkError::NoAnswer)?.map_err(LinkError::Unreachable)
+pub async fn connect(dialer: &Dialer, to: (&str, u16), within: Duration) -> Result<Transport, FollowError> {
+    dialer.connect(to, within).await.map(Transport::from).map_err(|error| match error {
+        LinkError::Io(error) => FollowError::Unreachable(error),
+        _ => FollowError::NoAnswer,
+    })
 }
 
 /// Starts another attempt to connect at each interval, and uses the first that finishes.
-pub async fn connect_quickly(
-    (host, port): (&str, u16),
-    source: Option<IpAddr>,
-    tls: Option<Arc<ClientConfig>>,
-) -> Result<Transport, LinkError> {
+pub async fn connect_quickly(dialer: Dialer, (host, port): (&str, u16)) -> Result<Transport, FollowError> {
     let mut attempts = tokio::task::JoinSet::new();
     loop {
-        let (host, tls) = (host.to_owned(), tls.clone());
-        attempts.spawn(async move { connect((&host, port), source, CONNECT_MAX, tls.as_ref()).await });
+        let host = host.to_owned();
+        let dialer = dialer.clone();
+        attempts.spawn(async move { connect(&dialer, (&host, port), CONNECT_MAX).await });
         tokio::select! {
-            Some(ended) = attempts.join_next() => return ended.unwrap_or_else(|error| Err(LinkError::Unreachable(io::Error::other(error)))),
+            Some(ended) = attempts.join_next() => return ended.unwrap_or_else(|error| Err(FollowError::Unreachable(io::Error::other(error)))),
             () = tokio::time::sleep(CONNECT_EVERY) => {}
         }
     }
@@ -64,8 +58,8 @@ pub async fn connect_quickly(
 ///
 /// A primary that is only paused answers on neither connection. Its link is kept, since a new one takes many round
 /// trips, during which the replica would leave the in-sync members.
-pub async fn probe(primary: (&str, u16), source: Option<IpAddr>, tls: Option<Arc<ClientConfig>>) -> LinkError {
-    let mut stream = match connect_quickly(primary, source, tls).await {
+pub async fn probe(dialer: Dialer, primary: (&str, u16)) -> FollowError {
+    let mut stream = match connect_quickly(dialer, primary).await {
         Ok(stream) => stream,
         Err(error) => return error,
     };
@@ -75,5 +69,5 @@ pub async fn probe(primary: (&str, u16), source: Option<IpAddr>, tls: Option<Arc
         let _ = stream.read_u8().await;
     }
     tokio::time::sleep(sent_at.elapsed().clamp(GRACE_MIN, GRACE_MAX)).await;
-    LinkError::Broken
+    FollowError::Broken
 }

@@ -24,13 +24,13 @@ fn run_silent_link(test: &TestClient, announced_epoch: Option<u64>) -> String {
     });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let error = runtime.block_on(async {
-        let stream = Transport::connect_with(primary, None, None).await.unwrap();
+        let stream = connect(&Dialer::default(), primary, Duration::from_secs(60)).await.unwrap();
         let (buffer, timeout) = (vec![0; READ_BYTES], Duration::from_secs(60));
         let mut link = PrimaryLink { engine, primary, stream, buffer, timeout, is_in_cluster: true, announced_epoch };
         let applier = StreamApplier::new(engine, engine.replication.goal().generation, 0, (address, address));
         link.run_stream(applier, Vec::new()).await.unwrap_err()
     });
-    assert!(matches!(error, LinkError::Broken), "{error}");
+    assert!(matches!(error, FollowError::Broken), "{error}");
     serving.join().unwrap()
 }
 

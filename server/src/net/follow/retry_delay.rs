@@ -1,6 +1,6 @@
 //! How long a replica waits before it connects to its primary again.
 
-use super::LinkError;
+use super::FollowError;
 use larder_operations::full_resync::SnapshotReceiveError;
 use std::time::Duration;
 
@@ -36,11 +36,11 @@ impl RetryDelay {
     }
 
     /// The delay after a link to this upstream that ended like this.
-    pub fn after(&mut self, error: &LinkError, generation: u64, is_in_cluster: bool) -> Duration {
+    pub fn after(&mut self, error: &FollowError, generation: u64, is_in_cluster: bool) -> Duration {
         if std::mem::replace(&mut self.generation, generation) != generation {
             self.rejected = 0;
         }
-        if matches!(error, LinkError::NoDatabase(_)) {
+        if matches!(error, FollowError::NoDatabase(_)) {
             // A partial resync ends at the same command. Only a restart, or a later snapshot, gets past it.
             self.rejected = 0;
             return DELAY_MAX;
@@ -48,12 +48,12 @@ impl RetryDelay {
         if !is_rejected(error) {
             self.rejected = 0;
             let usual = match error {
-                LinkError::Broken => DELAY_IF_REACHABLE,
+                FollowError::Broken => DELAY_IF_REACHABLE,
                 _ if is_in_cluster => DELAY_IN_CLUSTER,
                 _ => DELAY,
             };
             // Any other end of a link would repeat itself at once.
-            let is_transport = matches!(error, LinkError::Closed | LinkError::Read(_) | LinkError::Write(_));
+            let is_transport = matches!(error, FollowError::Closed | FollowError::Read(_) | FollowError::Write(_));
             let short = self.short.filter(|short| *short < usual && (is_transport || *short > DELAY_MIN));
             self.short = short.map(|short| short * 4);
             return short.unwrap_or(usual);
@@ -70,8 +70,8 @@ impl RetryDelay {
 }
 
 /// Whether a snapshot was received in vain.
-fn is_rejected(error: &LinkError) -> bool {
-    matches!(error, LinkError::Snapshot(why) if !matches!(why, SnapshotReceiveError::Superseded))
+fn is_rejected(error: &FollowError) -> bool {
+    matches!(error, FollowError::Snapshot(why) if !matches!(why, SnapshotReceiveError::Superseded))
 }
 
 #[cfg(test)]
@@ -82,19 +82,19 @@ mod tests {
     fn a_healthy_link_is_opened_again_at_once() {
         let mut delay = RetryDelay::default();
         delay.note_healthy();
-        let delays = [(); 7].map(|()| delay.after(&LinkError::Closed, 1, false).as_millis());
+        let delays = [(); 7].map(|()| delay.after(&FollowError::Closed, 1, false).as_millis());
         assert_eq!(delays, [1, 4, 16, 64, 256, 1000, 1000]);
     }
 
     #[test]
     fn only_rejected_snapshots_lengthen_the_delay() {
-        let rejected = LinkError::Snapshot(SnapshotReceiveError::NoEndMark { length: 9 });
+        let rejected = FollowError::Snapshot(SnapshotReceiveError::NoEndMark { length: 9 });
         let mut delay = RetryDelay::default();
         let delays: Vec<u64> = (0..12).map(|_| delay.after(&rejected, 1, true).as_secs()).collect();
         assert_eq!(delays, [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600]);
         assert!(delay.grows());
-        assert_eq!(delay.after(&LinkError::Closed, 1, false), DELAY);
-        assert_eq!(delay.after(&LinkError::Snapshot(SnapshotReceiveError::Superseded), 1, true), DELAY_IN_CLUSTER);
+        assert_eq!(delay.after(&FollowError::Closed, 1, false), DELAY);
+        assert_eq!(delay.after(&FollowError::Snapshot(SnapshotReceiveError::Superseded), 1, true), DELAY_IN_CLUSTER);
         assert!(!delay.grows());
         // Another primary may do better.
         let delays = [1, 1, 2, 2].map(|generation| delay.after(&rejected, generation, false).as_secs());

@@ -5,15 +5,16 @@ use crate::net::transport::Transport;
 use larder_cluster::bus::ProofPurpose;
 use larder_engine::Engine;
 use larder_engine::peer_reply::{OutgoingRequest, PeerResult, ReplyHandle, ResultDelivery, is_refusal};
+use larder_link::{Dialer, LinkError, NodeLink, within};
 use larder_operations::users;
-use larder_replication::command_encoding::{push_command, push_select};
+use larder_replication::command_encoding::push_select;
 use larder_store::DATABASES_USUAL;
 use larder_wire::resp::{Limits, Malformed, Scan};
 use std::collections::VecDeque;
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{fmt, io};
 
 /// Time limit for connecting and authenticating.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
@@ -32,55 +33,38 @@ const SEND_BATCH_BYTES: usize = 256 * 1024;
 const READ_BYTES: usize = 64 * 1024;
 
 /// Why a connection to another node could not be opened, or was closed. Clients see the texts.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum PeerConnectionError {
+    #[error("it is no longer in the cluster")]
     NotInCluster,
+    #[error("this node has no proof of the cluster secret")]
     NoProof,
-    NoAnswer,
-    Io(io::Error),
-    Malformed(Malformed),
-    /// The other node rejected the handshake.
-    Rejected(String),
+    #[error(transparent)]
+    Link(LinkError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
+    #[error("it sent an unexpected reply")]
     UnexpectedReply,
+    #[error("it was idle")]
     Idle,
     /// The only client of a dedicated connection has disconnected.
+    #[error("its client has disconnected")]
     ClientGone,
+    #[error("it is no longer the primary of its shard")]
     NotPrimary,
-    /// There was no reply for this time.
+    #[error("it has been silent for {0:?} (forward-timeout)")]
     Silent(Duration),
 }
 
-impl fmt::Display for PeerConnectionError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            PeerConnectionError::NotInCluster => "it is no longer in the cluster",
-            PeerConnectionError::NoProof => "this node has no proof of the cluster secret",
-            PeerConnectionError::NoAnswer => "it does not answer",
-            PeerConnectionError::Io(error) => return error.fmt(f),
-            PeerConnectionError::Malformed(error) => return error.fmt(f),
-            PeerConnectionError::Rejected(reply) => return write!(f, "it replied with an error: {reply}"),
-            PeerConnectionError::UnexpectedReply => "it sent an unexpected reply",
-            PeerConnectionError::Idle => "it was idle",
-            PeerConnectionError::ClientGone => "its client has disconnected",
-            PeerConnectionError::NotPrimary => "it is no longer the primary of its shard",
-            PeerConnectionError::Silent(time) => {
-                return write!(f, "it has been silent for {time:?} (forward-timeout)");
-            }
-        })
-    }
-}
-
-impl std::error::Error for PeerConnectionError {}
-
-impl From<io::Error> for PeerConnectionError {
-    fn from(error: io::Error) -> PeerConnectionError {
-        PeerConnectionError::Io(error)
-    }
-}
-
-impl From<Malformed> for PeerConnectionError {
-    fn from(error: Malformed) -> PeerConnectionError {
-        PeerConnectionError::Malformed(error)
+impl From<LinkError> for PeerConnectionError {
+    fn from(error: LinkError) -> PeerConnectionError {
+        match error {
+            LinkError::Io(error) => PeerConnectionError::Io(error),
+            LinkError::Malformed(error) => PeerConnectionError::Malformed(error),
+            error => PeerConnectionError::Link(error),
+        }
     }
 }
 
@@ -120,7 +104,7 @@ impl PeerDatabases {
             None => self.present = self.present.max(db + 1),
             Some(error) if is_question && error.starts_with(b"ERR DB index") => self.absent = db,
             Some(error) => {
-                return Err(PeerConnectionError::Rejected(String::from_utf8_lossy(error).trim_end().to_owned()));
+                return Err(LinkError::Rejected(String::from_utf8_lossy(error).trim_end().to_owned()).into());
             }
         }
         self.is_asking &= !is_question;
@@ -151,80 +135,55 @@ impl RequestPipeline {
     ///
     /// Why clients whose requests are queued get an error.
     pub async fn open(connection: &PeerConnection, engine: &Engine) -> Result<RequestPipeline, PeerConnectionError> {
-        let opening = tokio::time::timeout(CONNECT_MAX, RequestPipeline::connect(connection, engine));
-        opening.await.unwrap_or_else(|_| Err(PeerConnectionError::NoAnswer))
-    }
-
-    async fn connect(connection: &PeerConnection, engine: &Engine) -> Result<RequestPipeline, PeerConnectionError> {
-        let view = engine.cluster.view();
-        let known = view.topology.node(connection.to).ok_or(PeerConnectionError::NotInCluster)?;
-        let address = &known.facts.address;
-        let source = engine.settings.source_address();
-        let stream =
-            Transport::connect_with((&address.host, address.port), source, engine.tls.for_cluster().as_ref()).await?;
-        let (out, input, pending) = Default::default();
-        let (scan, last_reply) = (Scan::new(Limits::NONE), Instant::now());
-        let selected_db = Some(0);
-        let databases = PeerDatabases { present: DATABASES_USUAL, absent: usize::MAX, is_asking: false };
-        let mut pipeline = RequestPipeline {
-            stream,
-            out,
+        let (stream, input) = within(CONNECT_MAX, RequestPipeline::log_in(connection, engine)).await?.into_parts();
+        Ok(RequestPipeline {
+            stream: stream.into(),
+            out: Vec::new(),
             sent: 0,
             sent_before: 0,
-            pending,
-            selected_db,
-            databases,
+            pending: VecDeque::new(),
+            selected_db: Some(0),
+            databases: PeerDatabases { present: DATABASES_USUAL, absent: usize::MAX, is_asking: false },
             input,
-            scan,
-            last_reply,
-        };
-        let proof = engine.cluster.proof(ProofPurpose::Forward, connection.to, known.facts.incarnation);
-        let proof = proof.ok_or(PeerConnectionError::NoProof)?;
-        let requests = pipeline.send_handshake(connection, engine, &view.me.to_string(), &proof);
-        pipeline.flush()?;
-        for is_required in requests {
-            let reply = pipeline.next_reply().await?;
-            if let Some(error) = reply.strip_prefix(b"-").filter(|_| is_required) {
-                return Err(PeerConnectionError::Rejected(String::from_utf8_lossy(error).trim_end().to_owned()));
-            }
-        }
-        Ok(pipeline)
+            scan: Scan::new(Limits::NONE),
+            last_reply: Instant::now(),
+        })
     }
 
-    /// Authenticates the node, and sets the connection's options. Returns for each request whether it must succeed.
-    fn send_handshake(&mut self, connection: &PeerConnection, engine: &Engine, me: &str, proof: &str) -> Vec<bool> {
-        let password = users::password_for_nodes(engine);
-        let mut requests = Vec::new();
-        if let Some(password) = &password {
+    /// Opens a link on which this node is authenticated, and the connection's options are set.
+    async fn log_in(connection: &PeerConnection, engine: &Engine) -> Result<NodeLink, PeerConnectionError> {
+        let view = engine.cluster.view();
+        let facts = &view.topology.node(connection.to).ok_or(PeerConnectionError::NotInCluster)?.facts;
+        let to = (facts.address.host.as_str(), facts.address.port);
+        let stream = Dialer::for_cluster(engine).connect(to, CONNECT_MAX).await?;
+        let mut link = NodeLink::new(stream, Limits::DEFAULT, CONNECT_MAX);
+        let proof = engine.cluster.proof(ProofPurpose::Forward, connection.to, facts.incarnation);
+        let proof = proof.ok_or(PeerConnectionError::NoProof)?;
+        let me = view.me.to_string();
+        if let Some(password) = users::password_for_nodes(engine) {
             // Only earlier versions need it. While the password changes, the nodes have different ones.
-            push_command(&mut self.out, [b"AUTH", password.as_bytes()].into_iter());
-            requests.push(false);
+            link.push_optional_login(&["AUTH", &password]);
         }
-        let mut add = |words: &[&[u8]]| {
-            push_command(&mut self.out, words.iter().copied());
-            requests.push(true);
-        };
-        add(&[b"CLUSTER", b"FORWARD", me.as_bytes(), proof.as_bytes()]);
+        link.push_login(&["CLUSTER", "FORWARD", &me, &proof]);
         if connection.options.protocol == 3 {
-            add(&[b"HELLO", b"3"]);
+            link.push_login(&["HELLO", "3"]);
         }
         if let Some(durability) = connection.options.durability_name() {
-            add(&[b"CLIENT", b"DURABILITY", durability.as_bytes()]);
+            link.push_login(&["CLIENT", "DURABILITY", durability]);
         }
         if connection.options.is_quiet {
-            add(&[b"CLIENT", b"NO-TOUCH", b"ON"]);
+            link.push_login(&["CLIENT", "NO-TOUCH", "ON"]);
         }
-        if let Some(user) = &connection.options.user {
+        if let Some(user) = connection.options.user.as_deref() {
             // The user may not be permitted to run the commands above.
-            add(&[b"CLUSTER", b"FORWARD", me.as_bytes(), proof.as_bytes(), user]);
+            link.push_login(&[&b"CLUSTER"[..], b"FORWARD", me.as_bytes(), proof.as_bytes(), user]);
         }
         if connection.options.reply_bytes_max > 0 {
-            let bytes = connection.options.reply_bytes_max.to_string();
-            push_command(&mut self.out, [&b"CLUSTER"[..], b"MAXREPLY", bytes.as_bytes()].into_iter());
             // Nodes up to `1c803b1` do not know it.
-            requests.push(false);
+            link.push_optional_login(&["CLUSTER", "MAXREPLY", &connection.options.reply_bytes_max.to_string()]);
         }
-        requests
+        link.log_in().await?;
+        Ok(link)
     }
 
     /// Sends queued requests and delivers their replies until the connection breaks. Returns why it did.
@@ -368,17 +327,6 @@ impl RequestPipeline {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error),
             }
-        }
-    }
-
-    /// Waits for the next reply. Only used during the handshake.
-    async fn next_reply(&mut self) -> Result<Vec<u8>, PeerConnectionError> {
-        loop {
-            if let Some(len) = self.scan.advance(&self.input)? {
-                return Ok(self.input.drain(..len).collect());
-            }
-            self.stream.readable().await?;
-            self.receive()?;
         }
     }
 

@@ -1,19 +1,17 @@
 //! One connection to a node of another site: the login, then a pipeline of batches and requests for greetings.
 
 use super::{Address, Peer, SiteThread};
-use crate::net::transport::Transport;
+use larder_link::{Dialer, LinkError, NodeLink, ReplyReader, RequestWriter};
 use larder_operations::sites::SiteKeys;
 use larder_sites::{Greeting, Link, Malformed, Mismatch, PROTOCOL, Wire};
-use larder_wire::resp::{Decoder, Limits, Reply, encode_request};
+use larder_wire::resp::{Limits, Reply};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
-use std::{fmt, io};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// For how long a node may be silent, beyond the time that a request takes at [`BYTES_PER_MS_MIN`].
 const SILENCE_MAX: Duration = Duration::from_secs(4);
@@ -29,48 +27,40 @@ const COLLECT_TIME: Duration = Duration::from_millis(1);
 const ALLOWANCE_EVERY: Duration = Duration::from_millis(20);
 const BURST_MAX: Duration = Duration::from_millis(100);
 
-const READ_BYTES: usize = 16 << 10;
-const KEPT_BYTES_MAX: usize = 256 << 10;
-
 /// A reply is one string.
 const LIMITS: Limits =
     Limits { elements_max: 1, bulk_bytes_max: 64 << 20, frame_bytes_max: 65 << 20, ..Limits::DEFAULT };
 
 /// Why a connection has ended.
-#[derive(Debug)]
-pub(super) enum LinkError {
-    Io(io::Error),
-    Closed,
-    Silent,
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ContactError {
+    #[error(transparent)]
+    Link(LinkError),
+    #[error("its reply is invalid: check the port, and tls-sites")]
     Invalid,
-    /// The node has replied with this error.
-    Refused(String),
+    #[error("{advice}it replies: {reply}")]
+    Refused { advice: &'static str, reply: String },
+    #[error("{0}")]
     Mismatch(Mismatch),
 }
 
-impl fmt::Display for LinkError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LinkError::Io(error) => write!(f, "it cannot be reached: {error}"),
-            LinkError::Closed => f.write_str("it has closed the connection"),
-            LinkError::Silent => f.write_str("it does not answer"),
-            LinkError::Invalid => f.write_str("its reply is invalid: check the port, and tls-sites"),
-            LinkError::Refused(reply) => match reply.split(' ').next() {
-                Some("NOAUTH" | "WRONGPASS") => {
-                    write!(f, "check site-user and site-password, since it replies: {reply}")
-                }
-                _ => write!(f, "it replies: {reply}"),
-            },
-            LinkError::Mismatch(mismatch) => mismatch.fmt(f),
+impl From<LinkError> for ContactError {
+    fn from(error: LinkError) -> ContactError {
+        match error {
+            LinkError::Malformed(_) => ContactError::Invalid,
+            LinkError::Rejected(reply) => {
+                let is_login = matches!(reply.split(' ').next(), Some("NOAUTH" | "WRONGPASS"));
+                let advice = if is_login { "check site-user and site-password, since " } else { "" };
+                ContactError::Refused { advice, reply: reply[..reply.floor_char_boundary(300)].to_owned() }
+            }
+            error => ContactError::Link(error),
         }
     }
 }
 
-impl std::error::Error for LinkError {}
-
-impl From<Malformed> for LinkError {
-    fn from(_: Malformed) -> LinkError {
-        LinkError::Invalid
+impl From<Malformed> for ContactError {
+    fn from(_: Malformed) -> ContactError {
+        ContactError::Invalid
     }
 }
 
@@ -81,47 +71,8 @@ enum OpenRequest {
     Batch { bytes: usize },
 }
 
-struct ReplyReader {
-    stream: ReadHalf<Transport>,
-    decoder: Decoder,
-    buffer: Vec<u8>,
-}
-
-impl ReplyReader {
-    /// The next reply. `request_bytes` gives the length of the request that it answers.
-    async fn next(&mut self, request_bytes: impl Fn() -> usize) -> Result<Reply, LinkError> {
-        let mut since = Instant::now();
-        loop {
-            match self.decoder.next().map_err(|_| LinkError::Invalid)? {
-                Some(Reply::Error(text)) => {
-                    return Err(LinkError::Refused(String::from_utf8_lossy(&text[..text.len().min(300)]).into_owned()));
-                }
-                Some(reply) => return Ok(reply),
-                None => self.buffer.clear(),
-            }
-            match timeout(SILENCE_MAX / 4, self.stream.read_buf(&mut self.buffer)).await {
-                Ok(Ok(0)) => return Err(LinkError::Closed),
-                Ok(Ok(_)) => since = Instant::now(),
-                Ok(Err(error)) => return Err(LinkError::Io(error)),
-                Err(_)
-                    if since.elapsed()
-                        < SILENCE_MAX + Duration::from_millis((request_bytes() / BYTES_PER_MS_MIN) as u64) => {}
-                Err(_) => return Err(LinkError::Silent),
-            }
-            self.decoder.extend(&self.buffer);
-        }
-    }
-}
-
-async fn write(stream: &mut WriteHalf<Transport>, out: &mut Vec<u8>) -> Result<(), LinkError> {
-    stream.write_all(out).await.map_err(LinkError::Io)?;
-    out.clear();
-    out.shrink_to(KEPT_BYTES_MAX);
-    stream.flush().await.map_err(LinkError::Io)
-}
-
-fn push_hello(out: &mut Vec<u8>) {
-    encode_request(&["CACHE.SITE", "HELLO", &PROTOCOL.to_string()], out);
+fn push_hello(writer: &mut RequestWriter) {
+    writer.push(&["CACHE.SITE", "HELLO", &PROTOCOL.to_string()]);
 }
 
 fn greeting_of(reply: &Reply) -> Result<Greeting, Malformed> {
@@ -133,26 +84,22 @@ fn is_loopback(host: &str) -> bool {
 }
 
 /// Connects, and serves the link to the node at an address until that fails.
-pub(super) async fn run(thread: &SiteThread, peer: &Peer, address: &Address) -> Result<Infallible, LinkError> {
+pub(super) async fn run(thread: &SiteThread, peer: &Peer, address: &Address) -> Result<Infallible, ContactError> {
     let (engine, site) = (&thread.engine, thread.site());
-    let tls = engine.tls.for_sites();
-    let connecting = Transport::connect_with((&address.0, address.1), engine.settings.source_address(), tls.as_ref());
-    let stream = timeout(SILENCE_MAX, connecting).await.map_err(|_| LinkError::Silent)?.map_err(LinkError::Io)?;
-    let (stream, mut writer) = tokio::io::split(stream);
-    let mut reader = ReplyReader { stream, decoder: Decoder::new(LIMITS), buffer: Vec::with_capacity(READ_BYTES) };
-    let mut out = Vec::new();
+    let stream = Dialer::new(engine, engine.tls.for_sites()).connect((&address.0, address.1), SILENCE_MAX).await?;
+    let mut node_link = NodeLink::new(stream, LIMITS, SILENCE_MAX);
     let (user, password) = (engine.settings.site_user(), engine.settings.site_password());
     if !user.is_empty() || !password.is_empty() {
-        encode_request(&["AUTH", if user.is_empty() { "default" } else { &user }, &password], &mut out);
-        write(&mut writer, &mut out).await?;
-        reader.next(|| 0).await?;
+        node_link.push_login(&["AUTH", if user.is_empty() { "default" } else { &user }, &password]);
+        node_link.log_in().await?;
     }
+    let NodeLink { mut writer, mut reader, .. } = node_link;
     let connection = loop {
         let asked_ms = engine.clock.now_ms();
-        push_hello(&mut out);
-        write(&mut writer, &mut out).await?;
-        let greeting = greeting_of(&reader.next(|| 0).await?)?;
-        if thread.links.borrow_mut().connect(site, peer.index, &greeting, asked_ms).map_err(LinkError::Mismatch)? {
+        push_hello(&mut writer);
+        writer.flush().await?;
+        let greeting = greeting_of(&reader.read().await?)?;
+        if thread.links.borrow_mut().connect(site, peer.index, &greeting, asked_ms).map_err(ContactError::Mismatch)? {
             let connection = LinkConnection {
                 thread,
                 peer,
@@ -205,15 +152,17 @@ impl LinkConnection<'_> {
         self.with_link(|link, _| link.greeted(self.thread.site(), greeting, asked_ms, now_ms));
     }
 
-    async fn receive(&self, mut reader: ReplyReader) -> Result<Infallible, LinkError> {
+    async fn receive(&self, mut reader: ReplyReader) -> Result<Infallible, ContactError> {
         loop {
-            let request_bytes =
-                || if let Some(OpenRequest::Batch { bytes }) = self.open.borrow().front() { *bytes } else { 0 };
-            let reply = reader.next(request_bytes).await?;
-            match self.open.borrow_mut().pop_front().ok_or(LinkError::Invalid)? {
+            let transfer_time = || match self.open.borrow().front() {
+                Some(OpenRequest::Batch { bytes }) => Duration::from_millis((bytes / BYTES_PER_MS_MIN) as u64),
+                _ => Duration::ZERO,
+            };
+            let reply = reader.read_with_grace(transfer_time).await?;
+            match self.open.borrow_mut().pop_front().ok_or(ContactError::Invalid)? {
                 OpenRequest::Greeting { asked_ms } => {
                     let greeting = Some(greeting_of(&reply)?).filter(|greeting| greeting.node == self.node);
-                    self.take_greeting(greeting.ok_or(LinkError::Invalid)?, asked_ms);
+                    self.take_greeting(greeting.ok_or(ContactError::Invalid)?, asked_ms);
                     self.peer.with_contact(self.address, |contact| contact.failure = None);
                 }
                 OpenRequest::Batch { .. } => {
@@ -225,10 +174,9 @@ impl LinkConnection<'_> {
         }
     }
 
-    async fn send(&self, mut writer: WriteHalf<Transport>) -> Result<Infallible, LinkError> {
+    async fn send(&self, mut writer: RequestWriter) -> Result<Infallible, ContactError> {
         let engine = &self.thread.engine;
         let mut queued = self.thread.queued.clone();
-        let mut out = Vec::new();
         let mut greeted = Instant::now();
         let mut may_sleep = false;
         loop {
@@ -236,19 +184,17 @@ impl LinkConnection<'_> {
             let greet_every = if has_slots { GREET_EVERY } else { self.peer.retry_pause() };
             if greeted.elapsed() >= greet_every {
                 greeted = Instant::now();
-                push_hello(&mut out);
+                push_hello(&mut writer);
                 self.open.borrow_mut().push_back(OpenRequest::Greeting { asked_ms: engine.clock.now_ms() });
             }
             if may_sleep && has_slots {
                 queued.mark_unchanged();
                 engine.sites.request_wake();
             }
-            let before = out.len();
-            let has_more = self.push_batches(&mut out);
-            let is_idle = out.len() == before && !has_more;
-            if !out.is_empty() {
-                write(&mut writer, &mut out).await?;
-            }
+            let before = writer.queued_bytes();
+            let has_more = self.push_batches(&mut writer);
+            let is_idle = writer.queued_bytes() == before && !has_more;
+            writer.flush().await?;
             if is_idle && may_sleep {
                 let is_throttled = self.peer.allowance.get().0 <= 0;
                 let time = if is_throttled { ALLOWANCE_EVERY } else { greet_every.saturating_sub(greeted.elapsed()) };
@@ -268,7 +214,7 @@ impl LinkConnection<'_> {
     }
 
     /// Appends the batches that are due. Returns whether there is more to do at once.
-    fn push_batches(&self, out: &mut Vec<u8>) -> bool {
+    fn push_batches(&self, writer: &mut RequestWriter) -> bool {
         let site = self.thread.site();
         let (left, since) = self.peer.allowance.get();
         let bytes_in =
@@ -282,7 +228,7 @@ impl LinkConnection<'_> {
             let has_more = !self.thread.engine.loading.is_on() && link.fill(site, keys, &mut allowance);
             while let Some((header, batch)) = link.next_to_send(site) {
                 let name: &[u8] = if batch.is_exclusive { b"CLEAR" } else { b"APPLY" };
-                encode_request(&[b"CACHE.SITE", name, &header, &batch.changes], out);
+                writer.push(&[b"CACHE.SITE", name, &header, &batch.changes]);
                 self.open.borrow_mut().push_back(OpenRequest::Batch { bytes: batch.changes.len() });
             }
             has_more

@@ -2,6 +2,7 @@
 
 use crate::net::transport::Transport;
 use larder_config::Config;
+use larder_link::Dialer;
 use larder_link::tls::WRITE_BYTES;
 use larder_testing::certificates::Authority;
 use larder_tls::context::TlsContext;
@@ -21,10 +22,14 @@ fn with_pair(name: &str, test: impl AsyncFnOnce(Transport, Transport)) {
     std::fs::remove_dir_all(folder).unwrap();
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let near = Transport::connect_with(("127.0.0.1", listener.local_addr().unwrap().port()), None, client.as_ref());
+        let dialer = Dialer { source: None, tls: client };
+        let to = ("127.0.0.1", listener.local_addr().unwrap().port());
+        let near = async { dialer.connect(to, Duration::from_secs(60)).await.map_err(std::io::Error::other) };
         let far = async { Transport::Tcp(listener.accept().await?.0).accept_tls(server.unwrap()).await };
         let (near, far) = tokio::try_join!(near, far).unwrap();
-        tokio::time::timeout(Duration::from_secs(60), test(near, far)).await.expect("the test is not stuck");
+        tokio::time::timeout(Duration::from_secs(60), test(Transport::from(near), far))
+            .await
+            .expect("the test is not stuck");
     });
 }
 
