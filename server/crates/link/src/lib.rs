@@ -32,6 +32,21 @@ pub enum LinkError {
     Rejected(String),
 }
 
+/// Pauses between attempts, which grow by a factor up to a limit.
+pub struct Backoff {
+    pub first: Duration,
+    pub factor: f64,
+    pub max: Duration,
+}
+
+impl Backoff {
+    /// The pause that follows this many earlier ones.
+    pub fn pause(&self, earlier: u32) -> Duration {
+        let seconds = self.first.as_secs_f64() * self.factor.powf(f64::from(earlier));
+        Duration::from_secs_f64(seconds.min(self.max.as_secs_f64()))
+    }
+}
+
 /// Limits the time of a step, which then fails with [`LinkError::Silent`].
 pub async fn within<T, E: From<LinkError>>(limit: Duration, step: impl Future<Output = Result<T, E>>) -> Result<T, E> {
     tokio::time::timeout(limit, step).await.unwrap_or_else(|_| Err(E::from(LinkError::Silent)))

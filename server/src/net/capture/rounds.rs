@@ -12,6 +12,7 @@ use super::links::{CallError, NodeLinks};
 use super::{BatchHead, LogReader, OriginFeed};
 use larder_cluster::id::Id;
 use larder_engine::cluster::ClusterView;
+use larder_link::Backoff;
 use larder_operations::capture::doubt_about;
 use larder_wire::resp::Reply;
 use std::collections::BTreeSet;
@@ -25,8 +26,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// How often a round that waits for its batch checks whether that can still come.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The first pause between two checks whether a batch is applied. Later ones grow to [`CHECK_INTERVAL`].
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The pauses between checks whether a batch is applied.
+const POLLING: Backoff = Backoff { first: Duration::from_millis(1), factor: 1.25, max: CHECK_INTERVAL };
 
 /// Runs a round whenever there are callers.
 pub(super) async fn run(feed: &OriginFeed<'_>, mut requests: watch::Receiver<()>) {
@@ -57,18 +58,17 @@ impl SyncRounds<'_> {
         let (session, ticket) = self.take_ticket().await?;
         let batch = self.await_batch(session, ticket).await?;
         let is_in_cluster = self.feed.engine.cluster.is_on();
-        let mut is_first_attempt = true;
-        let mut pause = POLL_INTERVAL;
+        let mut attempt = 0;
         loop {
             let confirmed = match is_in_cluster {
-                true => self.ask_primaries(batch, std::mem::take(&mut is_first_attempt)).await,
+                true => self.ask_primaries(batch, attempt == 0).await,
                 false => self.check_own_keys(batch),
             };
             if confirmed.is_some() || !self.is_worth_waiting(session) {
                 return confirmed;
             }
-            sleep(pause).await;
-            pause = (pause * 5 / 4).min(CHECK_INTERVAL);
+            sleep(POLLING.pause(attempt)).await;
+            attempt += 1;
         }
     }
 

@@ -1,6 +1,7 @@
 //! How long a replica waits before it connects to its primary again.
 
 use super::FollowError;
+use larder_link::Backoff;
 use larder_operations::full_resync::SnapshotReceiveError;
 use std::time::Duration;
 
@@ -11,11 +12,11 @@ const DELAY_IN_CLUSTER: Duration = Duration::from_millis(200);
 /// The delay if the primary is known to answer.
 const DELAY_IF_REACHABLE: Duration = Duration::from_millis(10);
 
-/// The first delay after a healthy link has closed. It grows fourfold with each attempt, up to the usual one.
-const DELAY_MIN: Duration = Duration::from_millis(1);
+/// The delays after a healthy link has closed, while they are shorter than the usual one.
+const AFTER_HEALTHY: Backoff = Backoff { first: Duration::from_millis(1), factor: 4.0, max: DELAY };
 
-/// The longest delay after snapshots that could not be loaded.
-const DELAY_MAX: Duration = Duration::from_secs(600);
+/// The delays after snapshots that could not be loaded.
+const AFTER_REJECTED: Backoff = Backoff { first: DELAY, factor: 2.0, max: Duration::from_secs(600) };
 
 /// The delay between attempts. It doubles while the primary's snapshots cannot be loaded: the next one is probably like
 /// the last, and costs the primary as much as any other.
@@ -25,14 +26,14 @@ pub struct RetryDelay {
     generation: u64,
     /// Snapshots in a row from it that could not be loaded.
     rejected: u32,
-    /// The next delay, while it is shorter than usual.
-    short: Option<Duration>,
+    /// The number of delays since a healthy link, while they are shorter than usual.
+    short: Option<u32>,
 }
 
 impl RetryDelay {
     /// Notes that the link which has just ended was receiving the stream.
     pub fn note_healthy(&mut self) {
-        self.short = Some(DELAY_MIN);
+        self.short = Some(0);
     }
 
     /// The delay after a link to this upstream that ended like this.
@@ -43,7 +44,7 @@ impl RetryDelay {
         if matches!(error, FollowError::NoDatabase(_)) {
             // A partial resync ends at the same command. Only a restart, or a later snapshot, gets past it.
             self.rejected = 0;
-            return DELAY_MAX;
+            return AFTER_REJECTED.max;
         }
         if !is_rejected(error) {
             self.rejected = 0;
@@ -54,13 +55,12 @@ impl RetryDelay {
             };
             // Any other end of a link would repeat itself at once.
             let is_transport = matches!(error, FollowError::Closed | FollowError::Read(_) | FollowError::Write(_));
-            let short = self.short.filter(|short| *short < usual && (is_transport || *short > DELAY_MIN));
-            self.short = short.map(|short| short * 4);
-            return short.unwrap_or(usual);
+            let short = self.short.filter(|&count| AFTER_HEALTHY.pause(count) < usual && (is_transport || count > 0));
+            self.short = short.map(|count| count + 1);
+            return short.map_or(usual, |count| AFTER_HEALTHY.pause(count));
         }
-        let delay = DELAY * 2u32.saturating_pow(self.rejected.min(10));
         self.rejected += 1;
-        delay.min(DELAY_MAX)
+        AFTER_REJECTED.pause(self.rejected - 1)
     }
 
     /// Whether the delay grows with the next failure of this kind.
