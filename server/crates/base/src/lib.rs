@@ -10,6 +10,7 @@
 pub mod allocator;
 pub mod cache_meta;
 pub mod calendar;
+pub mod change_log;
 pub mod crc32c;
 pub mod crc64;
 pub mod digest;

@@ -10,8 +10,9 @@ mod target;
 
 use crate::feed::{CaptureReport, FeedBatch};
 use crate::host::Change;
+use larder_base::change_log::ChangeLog;
 use parking_lot::Mutex;
-use ring::{BatchQueue, BatchRing};
+use ring::BatchRing;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +62,7 @@ pub struct Capture {
     /// Wakes the reader for a sync or a new definition.
     pub(crate) has_request: Notify,
     on_batch: Mutex<Option<Arc<dyn Fn() + Send + Sync>>>,
-    inbox: Mutex<BatchQueue>,
+    inbox: Mutex<ChangeLog<Arc<FeedBatch>>>,
     pub(crate) has_batches: Notify,
     /// Without the fields that [`Capture::status`] computes.
     pub(crate) received: Mutex<CaptureStatus>,
@@ -136,7 +137,7 @@ impl Capture {
     /// Takes batches of the reader, in order. Repeated ones are ignored.
     pub fn receive(&self, batches: Vec<Arc<FeedBatch>>) {
         let mut inbox = self.inbox.lock();
-        batches.into_iter().for_each(|batch| inbox.push(batch));
+        batches.into_iter().for_each(|batch| ring::enqueue(&mut inbox, batch));
         self.has_batches.notify_one();
     }
 

@@ -6,7 +6,6 @@
 
 mod codec;
 mod groups;
-mod journal;
 mod keyspace;
 mod link;
 mod links;

@@ -5,8 +5,8 @@
 //! last invalidation that it cannot send again. A receiver with a lower mark has missed something, and clears the slot.
 
 use crate::codec::Wire;
-use crate::journal::Journal;
 use crate::messages::Change;
+use larder_base::change_log::ChangeLog;
 use larder_base::stamp::Stamp;
 use std::ops::Range;
 
@@ -29,7 +29,7 @@ pub struct Marks {
     pub by_site: Vec<Vec<Stamp>>,
     pub slots: Vec<QueuedSlot>,
     /// Encoded [`Change`]s.
-    pub queue: Journal,
+    pub queue: ChangeLog<Vec<u8>>,
     /// Whether the own marks are from a file that may lack the last invalidations.
     pub is_suspect: bool,
 }
@@ -39,7 +39,7 @@ impl Marks {
         Marks {
             by_site: vec![vec![Stamp::NONE; slots.into()]; sites],
             slots: vec![QueuedSlot::default(); slots.into()],
-            queue: Journal::default(),
+            queue: ChangeLog::default(),
             is_suspect: false,
         }
     }
@@ -51,13 +51,13 @@ impl Marks {
     }
 
     pub fn push(&mut self, change: &Change<'_>, budget: usize) {
-        let excess = self.queue.push(budget, |out| change.put(out));
+        let excess = self.queue.append(budget, |out| change.put(out));
         self.trim(excess);
     }
 
     /// Removes the blocks of the queue before an offset.
     pub fn trim(&mut self, offset: u64) {
-        while let Some((_, block)) = self.queue.pop_before(offset) {
+        while let Some(block) = self.queue.pop_before(offset) {
             let mut entries = &block[..];
             let mut groups: Vec<(Vec<Range<u16>>, Stamp)> = Vec::new();
             while let Ok(change) = Change::take(&mut entries) {

@@ -4,12 +4,12 @@
 
 use crate::codec::{Wire, wire_enum};
 use crate::groups::GroupTombstones;
-use crate::journal::Journal;
 use crate::keyspace::{Keyspace, LockedKey, SiteRule};
 use crate::marks::{Marks, QueuedSlot};
 use crate::messages::{Change, Fact, Greeting, Group, KeyName, KeyState, ranges, runs};
 use crate::receive::SenderState;
 use crate::tombstones::{Tombstones, by_stripe};
+use larder_base::change_log::ChangeLog;
 use larder_base::digest;
 use larder_base::stamp::{Stamp, Version};
 use larder_rules::SiteMode;
@@ -96,7 +96,7 @@ pub struct Site {
     pub(crate) groups: Mutex<GroupTombstones>,
     pub(crate) marks: Mutex<Marks>,
     /// Each entry has the receivers, a [`QueueReason`] and the key.
-    pub(crate) queue: Mutex<Journal>,
+    pub(crate) queue: Mutex<ChangeLog<Vec<u8>>>,
     tenures: Mutex<Arc<Tenures>>,
     pub(crate) senders: Mutex<HashMap<u64, SenderState>>,
 }
@@ -233,7 +233,7 @@ impl Site {
             return;
         }
         let mut queue = self.queue.lock();
-        let excess = queue.push(self.budget() / 4, |out| (receivers, (reason, key)).put(out));
+        let excess = queue.append(self.budget() / 4, |out| (receivers, (reason, key)).put(out));
         while queue.pop_before(excess).is_some() {}
     }
 

@@ -17,6 +17,7 @@
 #[cfg(test)]
 mod tests;
 
+use larder_base::change_log::ChangeLog;
 use larder_origin::Change;
 use std::collections::VecDeque;
 
@@ -47,10 +48,8 @@ pub struct WorkTicket {
 
 /// The account of one origin, with positions of the type `P`.
 pub struct ChangeLedger<P> {
-    /// Changes with their databases. The first one has the number `log_start`.
-    log: VecDeque<(usize, Change)>,
-    log_start: u64,
-    name_bytes: usize,
+    /// Changes with their databases. Only their names count as bytes.
+    log: ChangeLog<(usize, Change)>,
     changes_max: usize,
     /// The marks since the last interruption, each with the number of the change that follows it.
     marks: VecDeque<(P, u64)>,
@@ -70,9 +69,7 @@ impl<P> Default for ChangeLedger<P> {
     /// Nothing is known about the keys.
     fn default() -> ChangeLedger<P> {
         ChangeLedger {
-            log: VecDeque::new(),
-            log_start: 0,
-            name_bytes: 0,
+            log: ChangeLog::default(),
             changes_max: CHANGES_MAX,
             marks: VecDeque::new(),
             cursor: 0,
@@ -88,19 +85,14 @@ impl<P> Default for ChangeLedger<P> {
 impl<P: Clone + PartialEq> ChangeLedger<P> {
     /// Logs a change.
     pub fn add_change(&mut self, db: usize, change: Change) {
-        self.name_bytes += change.name().len();
-        self.log.push_back((db, change));
-        while (self.log.len() > self.changes_max || self.name_bytes > NAME_BYTES_MAX)
-            && let Some((_, oldest)) = self.log.pop_front()
-        {
-            self.name_bytes -= oldest.name().len();
-            self.log_start += 1;
-        }
-        while self.marks.front().is_some_and(|(_, number)| *number < self.log_start) {
+        let name_bytes = change.name().len();
+        self.log.push((db, change), name_bytes);
+        self.log.trim(self.changes_max, NAME_BYTES_MAX);
+        while self.marks.front().is_some_and(|(_, number)| *number < self.log.numbers().start) {
             self.marks.pop_front();
         }
-        if self.cursor < self.log_start {
-            self.cursor = self.log_start;
+        if self.cursor < self.log.numbers().start {
+            self.cursor = self.log.numbers().start;
             self.open_gap();
         }
     }
@@ -108,13 +100,13 @@ impl<P: Clone + PartialEq> ChangeLedger<P> {
     /// Logs a mark.
     pub fn add_mark(&mut self, position: P) {
         if self.awaited.contains(&position) {
-            self.cursor = self.log_end();
+            self.cursor = self.log.numbers().end;
             self.has_gap = false;
         }
         if self.marks.len() >= MARKS_MAX {
             self.marks.pop_front();
         }
-        self.marks.push_back((position, self.log_end()));
+        self.marks.push_back((position, self.log.numbers().end));
     }
 
     /// Notes that changes may be missing at the end of the log.
@@ -132,7 +124,7 @@ impl<P: Clone + PartialEq> ChangeLedger<P> {
 
     /// Notes that the keys are replaced, or that another node decides about them from now on.
     pub fn forget(&mut self) {
-        self.cursor = self.log_start;
+        self.cursor = self.log.numbers().start;
         self.awaited.clear();
         self.open_gap();
     }
@@ -168,7 +160,7 @@ impl<P: Clone + PartialEq> ChangeLedger<P> {
 
     /// All changes in the log, whether or not they are applied.
     pub fn logged(&self) -> impl Iterator<Item = &(usize, Change)> {
-        self.log.iter()
+        self.log.since(0)
     }
 
     /// The next piece of work of a primary, with up to `changes_max` changes.
@@ -183,8 +175,7 @@ impl<P: Clone + PartialEq> ChangeLedger<P> {
     }
 
     fn unapplied(&self, changes_max: usize) -> Option<Vec<(usize, Change)>> {
-        let behind = self.log.range((self.cursor - self.log_start) as usize..);
-        (self.cursor < self.log_end()).then(|| behind.take(changes_max).cloned().collect())
+        (self.cursor < self.log.numbers().end).then(|| self.log.since(self.cursor).take(changes_max).cloned().collect())
     }
 
     /// Notes that a piece of work is done.
@@ -200,7 +191,7 @@ impl<P: Clone + PartialEq> ChangeLedger<P> {
     pub fn take_backlog(&mut self) -> Vec<LedgerWork> {
         let gap = std::mem::take(&mut self.has_gap).then_some(LedgerWork::CloseGap);
         let backlog = gap.into_iter().chain(self.unapplied(usize::MAX).map(LedgerWork::Apply)).collect();
-        self.cursor = self.log_end();
+        self.cursor = self.log.numbers().end;
         self.awaited.clear();
         self.is_statement_due = true;
         backlog
@@ -239,9 +230,5 @@ impl<P: Clone + PartialEq> ChangeLedger<P> {
 
     fn number_of(&self, position: &P) -> Option<u64> {
         self.marks.iter().rev().find(|(known, _)| known == position).map(|(_, number)| *number)
-    }
-
-    fn log_end(&self) -> u64 {
-        self.log_start + self.log.len() as u64
     }
 }

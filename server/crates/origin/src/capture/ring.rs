@@ -2,7 +2,7 @@
 
 use crate::feed::{DependentReport, FeedBatch};
 use crate::host::Change;
-use std::collections::VecDeque;
+use larder_base::change_log::ChangeLog;
 use std::sync::Arc;
 
 /// The limit of a queue. It holds some seconds of the fastest feed.
@@ -10,27 +10,11 @@ const BYTES_MAX: usize = 8 << 20;
 /// About what an entry of a report takes, besides its sentences.
 const REPORT_ENTRY_BYTES: usize = 128;
 
-/// Batches in their order. The oldest ones make room for new ones.
-#[derive(Default)]
-pub(super) struct BatchQueue {
-    /// Each with its bytes.
-    batches: VecDeque<(Arc<FeedBatch>, usize)>,
-    bytes: usize,
-}
-
-impl BatchQueue {
-    pub(super) fn push(&mut self, batch: Arc<FeedBatch>) {
-        let bytes = bytes_of(&batch);
-        while self.bytes + bytes > BYTES_MAX && self.pop().is_some() {}
-        self.bytes += bytes;
-        self.batches.push_back((batch, bytes));
-    }
-
-    pub(super) fn pop(&mut self) -> Option<Arc<FeedBatch>> {
-        let (batch, bytes) = self.batches.pop_front()?;
-        self.bytes -= bytes;
-        Some(batch)
-    }
+/// Adds a batch of any size. The oldest ones make room for it.
+pub(super) fn enqueue(queue: &mut ChangeLog<Arc<FeedBatch>>, batch: Arc<FeedBatch>) {
+    let bytes = bytes_of(&batch);
+    queue.trim(usize::MAX, BYTES_MAX.saturating_sub(bytes));
+    queue.push(batch, bytes);
 }
 
 fn bytes_of(batch: &FeedBatch) -> usize {
@@ -46,8 +30,7 @@ fn bytes_of(batch: &FeedBatch) -> usize {
 /// The batches of one session of a reader.
 pub(super) struct BatchRing {
     session: u64,
-    queue: BatchQueue,
-    next_number: u64,
+    queue: ChangeLog<Arc<FeedBatch>>,
     /// The last batch that had a report.
     reported: Option<Arc<FeedBatch>>,
     was_relied_on: bool,
@@ -55,7 +38,7 @@ pub(super) struct BatchRing {
 
 impl BatchRing {
     pub(super) fn new(session: u64) -> BatchRing {
-        BatchRing { session, queue: BatchQueue::default(), next_number: 0, reported: None, was_relied_on: false }
+        BatchRing { session, queue: ChangeLog::default(), reported: None, was_relied_on: false }
     }
 
     pub(super) fn session(&self) -> u64 {
@@ -69,24 +52,22 @@ impl BatchRing {
 
     /// Gives a batch the session and the next number.
     pub(super) fn push(&mut self, batch: FeedBatch) {
-        let batch = Arc::new(FeedBatch { session: self.session, number: self.next_number, ..batch });
-        self.next_number += 1;
+        let batch = Arc::new(FeedBatch { session: self.session, number: self.queue.numbers().end, ..batch });
         self.was_relied_on |= batch.problem.is_none();
         if batch.report.is_some() {
             self.reported = Some(batch.clone());
         }
-        self.queue.push(batch);
+        enqueue(&mut self.queue, batch);
     }
 
     /// The batches after one, or else the newest one with the report that is in effect.
     pub(super) fn after(&self, session: u64, number: Option<u64>) -> Vec<Arc<FeedBatch>> {
-        let batches = &self.queue.batches;
-        let oldest = self.next_number - batches.len() as u64;
+        let kept = self.queue.numbers();
         let wanted = number.filter(|_| session == self.session).and_then(|number| number.checked_add(1));
-        if let Some(wanted) = wanted.filter(|wanted| (oldest..=self.next_number).contains(wanted)) {
-            return batches.range((wanted - oldest) as usize..).map(|(batch, _)| batch.clone()).collect();
+        if let Some(wanted) = wanted.filter(|wanted| (kept.start..=kept.end).contains(wanted)) {
+            return self.queue.since(wanted).cloned().collect();
         }
-        let Some((newest, _)) = batches.back() else { return Vec::new() };
+        let Some(newest) = self.queue.since(0).next_back() else { return Vec::new() };
         let report = self.reported.as_ref().and_then(|batch| batch.report.clone());
         vec![Arc::new(FeedBatch { report, ..FeedBatch::clone(newest) })]
     }
