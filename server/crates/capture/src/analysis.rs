@@ -19,12 +19,15 @@
 mod built_ins;
 mod conditions;
 mod expressions;
+mod outline;
 mod queries;
 mod scope;
 mod tables;
 
 use crate::catalog::{Catalog, Dialect, Equality, TableName};
 use crate::dependent::PartKind;
+use outline::OutlineNotes;
+pub use outline::outline_query;
 use scope::Scope;
 use sqlparser::ast::Query;
 use sqlparser::dialect::{MySqlDialect, PostgreSqlDialect};
@@ -74,6 +77,8 @@ struct Analyzer<'a> {
     /// Whether a placeholder stands for the parts of several keys.
     is_bulk: bool,
     found: Analysis,
+    /// `None` unless the analysis is for [`outline_query`].
+    outline: Option<OutlineNotes>,
     nodes: Vec<Node>,
     /// The addresses of the `WITH` queries that are being analysed.
     open_ctes: Vec<usize>,
@@ -159,6 +164,7 @@ impl<'a> Analyzer<'a> {
             parts,
             is_bulk,
             found: Analysis::default(),
+            outline: None,
             nodes: Vec::new(),
             open_ctes: Vec::new(),
             depth: 0,

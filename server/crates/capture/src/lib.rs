@@ -17,10 +17,13 @@ mod part_tags;
 mod plan;
 #[cfg(feature = "sql")]
 mod problem;
+mod query_outline;
 mod row_change;
 #[cfg(all(test, feature = "sql"))]
 mod tests;
 
+#[cfg(feature = "sql")]
+pub use analysis::outline_query;
 pub use catalog::{
     Catalog, Column, Dialect, Equality, ForeignKey, Function, Relation, RelationKind, Spelling, TableName,
 };
@@ -32,4 +35,5 @@ pub use part_tags::{PART_TAG_LEN_MAX, TAGS_PER_PART_MAX, part_tags};
 pub use plan::{Plan, check_query};
 #[cfg(feature = "sql")]
 pub use problem::Problem;
+pub use query_outline::{QueryOutline, TableMention};
 pub use row_change::{Cell, RowChange};

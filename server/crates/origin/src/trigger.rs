@@ -7,7 +7,6 @@
 //!
 //! Only the database knows the types of columns, and what is a view or a partition. So `attach.sql` decides about those.
 
-mod tables;
 #[cfg(all(test, feature = "sql"))]
 mod tests;
 
@@ -15,11 +14,11 @@ use crate::config::{self, OriginFile, OriginFileError};
 use crate::origin::Origin;
 use crate::pattern::{PartType, Template};
 use crate::source::Source;
+use larder_capture::QueryOutline;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
-use tables::{TableRead, tables_of};
 
 /// PostgreSQL refuses payloads of this many bytes. Keys and tags that long are never loaded.
 const PAYLOAD_LIMIT: usize = 8000;
@@ -92,21 +91,22 @@ pub fn trigger_script(path: &Path, name: Option<&str>, more_tables: &[String]) -
 fn script_for(file: &OriginFile, name: Option<&str>, more_tables: &[String]) -> Result<String, TriggerError> {
     let (origin, channel) = listening_origin(file, name)?;
     let sources = file.sources.iter().zip(&file.source_entries).filter(|(source, _)| source.origin.name == origin.name);
-    let queries: Vec<_> = sources.map(|(source, entry)| (source, entry, tables_of(&source.request))).collect();
-    let are_all_known = queries.iter().all(|(.., tables)| tables.doubt.is_none());
+    let queries: Vec<_> = sources.map(|(source, entry)| (source, entry, outline_of(&source.request))).collect();
+    let are_all_known = queries.iter().all(|(.., outline)| outline.doubt.is_none());
     let mut functions: BTreeMap<String, TableFunction> = BTreeMap::new();
-    for (source, entry, mut tables) in queries {
-        if let Some(reason) = tables.doubt.clone().filter(|_| more_tables.is_empty()) {
+    for (source, entry, outline) in queries {
+        if let Some(reason) = outline.doubt.clone().filter(|_| more_tables.is_empty()) {
             let place = format!("{}:{}", file.path.display(), file.line_of(&entry.place, "query"));
             return Err(TriggerError::UnknownTables { place, reason });
         }
-        if are_all_known || tables.doubt.is_some() {
-            let whole = |table: &String| TableRead { table: table.clone(), columns: BTreeMap::new() };
-            tables.reads.extend(more_tables.iter().map(whole));
-        }
         let notifier = Notifier { source, channel, neighbours: file.sources_of(origin) };
-        for read in tables.reads {
-            notifier.add(&read.columns, functions.entry(read.table).or_default());
+        for table in &outline.tables {
+            notifier.add(&table.columns, functions.entry(table_name(&table.path)).or_default());
+        }
+        if are_all_known || outline.doubt.is_some() {
+            for table in more_tables {
+                notifier.add(&BTreeMap::new(), functions.entry(table.clone()).or_default());
+            }
         }
     }
     let mut script = format!("{HEADER}\n{}", include_str!("trigger/attach.sql"));
@@ -114,6 +114,27 @@ fn script_for(file: &OriginFile, name: Option<&str>, more_tables: &[String]) -> 
         script.push_str(&function.script(table, &function_name(&origin.name, channel, table)));
     }
     Ok(script + "\nDROP FUNCTION pg_temp.larder_attach(regclass, text, text[], text[]);\nCOMMIT;\n")
+}
+
+#[cfg(feature = "sql")]
+fn outline_of(query: &Template) -> QueryOutline {
+    larder_capture::outline_query(&query.render(|text, part| text.push_str(&format!(" ${part} "))))
+}
+
+/// Without SQL drivers, no origin listens.
+#[cfg(not(feature = "sql"))]
+fn outline_of(_: &Template) -> QueryOutline {
+    QueryOutline::default()
+}
+
+/// The name of a table, with quotes where `regclass` needs them.
+fn table_name(path: &[String]) -> String {
+    let spelled = path.iter().map(|name| {
+        let is_plain = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+            && name.starts_with(|first: char| !first.is_ascii_digit());
+        if is_plain { name.clone() } else { identifier(name) }
+    });
+    spelled.collect::<Vec<_>>().join(".")
 }
 
 /// The origin and its channel.

@@ -18,7 +18,13 @@ enum Operand {
 
 impl Analyzer<'_> {
     /// Reads a condition. It removes rows of the sources in `filtered`, so their columns can be bound by it.
-    pub(super) fn condition(&mut self, condition: &Expr, scope: &Scope<'_>, filtered: &Range<usize>) {
+    /// Returns the sides of each required `=` for an outline, which leaves out those beside a `CASE`.
+    pub(super) fn condition<'e>(
+        &mut self,
+        condition: &'e Expr,
+        scope: &Scope<'_>,
+        filtered: &Range<usize>,
+    ) -> Vec<(&'e Expr, &'e Expr)> {
         let mut conjuncts = Vec::new();
         let mut open = vec![condition];
         while let Some(expr) = open.pop() {
@@ -28,14 +34,21 @@ impl Analyzer<'_> {
             }
         }
         let mut is_loose = false;
+        let mut has_case = false;
         for conjunct in conjuncts.iter().filter(|it| !matches!(it, Expr::Nested(_))) {
-            is_loose |= self.walk(*conjunct, scope).has_loose_operator;
+            let traits = self.walk(*conjunct, scope);
+            is_loose |= traits.has_loose_operator;
+            has_case |= traits.has_case;
         }
         let filtered = if is_loose { 0..0 } else { filtered.clone() };
+        let mut equalities = Vec::new();
         for conjunct in conjuncts {
             match conjunct {
-                Expr::Nested(inner) => self.condition(inner, scope, &filtered),
-                Expr::BinaryOp { left, op: BinaryOperator::Eq, right } => self.equate(left, right, scope, &filtered),
+                Expr::Nested(inner) => equalities.extend(self.condition(inner, scope, &filtered)),
+                Expr::BinaryOp { left, op: BinaryOperator::Eq, right } => {
+                    self.equate(left, right, scope, &filtered);
+                    equalities.push((&**left, &**right));
+                }
                 Expr::In { expr, target: InTarget::List(list), negated: false, .. } => {
                     if let [only] = &list[..] {
                         self.equate(expr, only, scope, &filtered);
@@ -56,6 +69,7 @@ impl Analyzer<'_> {
                 _ => {}
             }
         }
+        if is_loose || has_case { Vec::new() } else { equalities }
     }
 
     fn equate(&mut self, left: &Expr, right: &Expr, scope: &Scope<'_>, filtered: &Range<usize>) {
@@ -134,7 +148,7 @@ impl Analyzer<'_> {
 }
 
 /// The number of `$1`, which is a name for the parser of MySQL.
-fn placeholder(expr: &Expr) -> Option<usize> {
+pub(super) fn placeholder(expr: &Expr) -> Option<usize> {
     let text = match expr {
         Expr::Identifier(ident) if ident.quote_style.is_none() => &ident.value,
         Expr::Value(value) => match &value.value {

@@ -14,6 +14,8 @@ use std::ops::ControlFlow;
 #[derive(Clone, Copy, Default)]
 pub(super) struct Traits {
     pub(super) has_window: bool,
+    /// Whether it has `CASE` outside of parentheses.
+    pub(super) has_case: bool,
     /// Whether it has `OR`, or an operator that MySQL may give a lower precedence than `AND`, outside of parentheses.
     /// The parser may have attached it to one conjunct although it spans all.
     pub(super) has_loose_operator: bool,
@@ -54,8 +56,10 @@ impl Visitor for Walk<'_, '_> {
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
         if self.subqueries == 0 {
             self.analyzer.read_expression(expr, self.scope);
+            self.analyzer.note_expression(expr);
             match expr {
                 Expr::Function(call) => self.traits.has_window |= call.over.is_some(),
+                Expr::Case { .. } => self.traits.has_case |= self.enclosures == 0,
                 Expr::BinaryOp { op, .. } if self.enclosures == 0 => {
                     self.traits.has_loose_operator |= match op {
                         BinaryOperator::Or | BinaryOperator::Xor | BinaryOperator::Assignment => true,

@@ -31,6 +31,7 @@ impl Analyzer<'_> {
         self.depth += 1;
         let mut scope = Scope::inside(outer, &[]);
         if let Some(with) = &query.with {
+            self.note_unsupported_syntax();
             scope.ctes = &with.cte_tables;
             scope.is_recursive = with.recursive;
         }
@@ -94,6 +95,7 @@ impl Analyzer<'_> {
                 Fields::unknown()
             }
             SetExpr::Table(table) => {
+                self.note_unsupported_syntax();
                 let path: Vec<String> =
                     table.schema_name.iter().chain(&table.table_name).map(|it| self.name(it)).collect();
                 self.named(&path, scope).columns
@@ -145,9 +147,8 @@ impl Analyzer<'_> {
         }
         let scope = Scope::inside(outer, &sources);
         let aggregates_before = self.aggregates;
-        if let Some(condition) = &select.selection {
-            self.condition(condition, &scope, &(0..sources.len()));
-        }
+        let equalities = select.selection.as_ref().map(|it| self.condition(it, &scope, &(0..sources.len())));
+        self.note_select(select, &equalities.unwrap_or_default());
         let mut result = Fields::default();
         let mut outputs = Vec::new();
         let mut has_window = false;

@@ -182,7 +182,7 @@ impl Analyzer<'_> {
         } else if let Some(table) = table {
             source.schema = Some(table.schema.clone());
             source.columns = self.relation(table);
-        } else {
+        } else if self.outline.is_none() {
             self.doubt(format!("the catalog has no table {}", path.join(".")));
         }
         source

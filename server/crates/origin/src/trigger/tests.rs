@@ -2,15 +2,16 @@
 
 use super::*;
 use crate::pattern::KeyPattern;
+use larder_capture::TableMention;
 
 /// Each table with the columns that equal parts, and `?` if there may be more tables.
 fn summary(query: &str) -> String {
-    let found = tables_of(&KeyPattern::parse("k:{a}:{b}").unwrap().template(query).unwrap());
-    let describe = |read: &TableRead| {
+    let found = outline_of(&KeyPattern::parse("k:{a}:{b}").unwrap().template(query).unwrap());
+    let describe = |read: &TableMention| {
         let columns: Vec<String> = read.columns.iter().map(|(part, column)| format!("{column}={part}")).collect();
-        format!("{}({})", read.table, columns.join(","))
+        format!("{}({})", table_name(&read.path), columns.join(","))
     };
-    found.reads.iter().map(describe).chain(found.doubt.map(|_| "?".to_owned())).collect::<Vec<_>>().join(" ")
+    found.tables.iter().map(describe).chain(found.doubt.map(|_| "?".to_owned())).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
@@ -21,11 +22,14 @@ fn required_equalities_are_found() {
         ("SELECT count(*), x AS from FROM t WHERE x = {a} GROUP BY x LIMIT {b}", "t(x=1)"),
         ("SELECT 1 FROM t LEFT JOIN u ON u.t = t.id, v WHERE t.id = {a} AND y = {b}", "t(id=1) u() v()"),
         ("SELECT (SELECT max(n) FROM t) FROM t WHERE id = {a}", "t(id=1) t()"),
-        ("SELECT 1 FROM (SELECT 1 FROM t WHERE x = {a}) s UNION ALL SELECT 2 FROM u", "u() t(x=1)"),
+        ("SELECT 1 FROM (SELECT 1 FROM t WHERE x = {a}) s UNION ALL SELECT 2 FROM u", "t(x=1) u()"),
         ("SELECT extract(year FROM d), x IS DISTINCT FROM y, 'FROM u' /* FROM v */ FROM t -- , w", "t()"),
         ("SELECT 1 FROM t WHERE d BETWEEN 1 AND 2 AND x = {a}", "t(x=1)"),
         ("SELECT 1. FROM t, unnest(tags) tag", "t()"),
+        ("SELECT current_date FROM ONLY t WHERE k = {key}", "t(k=0)"),
+        ("SELECT 1 FROM t JOIN u ON u.id = {a}", "t() u()"),
         ("SELECT {a}", ""),
+        (" ; ", ""),
     ] {
         assert_eq!(summary(query), expected, "{query}");
     }
@@ -37,6 +41,7 @@ fn other_conditions_do_not_narrow() {
         "x = {a} OR y = 1",
         "(x = {a} OR y = 1) AND z",
         "x = {a} AND y OR z",
+        "x = {a} AND y IS DISTINCT FROM 1 OR z",
         "NOT x = {a}",
         "x >= {a}",
         "x = {a} + 1",
@@ -59,6 +64,7 @@ fn unknown_syntax_and_functions_raise_doubt() {
         ("SELECT 1 FROM (t JOIN u USING (id))", "?"),
         ("SELECT 1 FROM t AS s (x, y) WHERE x = {a}", "?"),
         ("SELECT 1 FROM t WHERE x IN (TABLE u)", "?"),
+        ("SELECT 1 FROM t WHERE x ISNULL", "?"),
         ("SELECT $$ FROM u $$ FROM t", "?"),
         ("SELECT E'\\' FROM u --' FROM t", "?"),
     ] {
