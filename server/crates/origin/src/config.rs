@@ -23,11 +23,11 @@ use larder_base::{secret, text_file};
 use larder_rules::rule_set::check_prefix;
 use larder_rules::{RULE_FIELDS, RuleError, RulePolicy, RuleValueError, duration_text};
 use std::collections::BTreeMap;
+use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
 /// The largest file of origins or credentials, in bytes.
 const FILE_MAX: u64 = 1 << 20;
@@ -41,7 +41,8 @@ const NO_SQL: &str = "this build was made without the `sql` feature, so it has n
     rebuild with the default features";
 
 /// An error in the origins file. Its text never contains a URL or a credential.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{place}: {problem}")]
 pub struct OriginFileError {
     /// The file, the line and the field.
     place: String,
@@ -58,56 +59,38 @@ impl OriginFileError {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum OriginFileProblem {
+    #[error("cannot read {0}: {1}")]
     Unreadable(PathBuf, io::Error),
+    #[error("{0}")]
     Certificates(Box<larder_tls::error::TlsConfigError>),
+    #[error("invalid TOML: {0}")]
     Syntax(String),
     /// With the names that the table may have.
+    #[error("there is no such field here; valid fields: {0}")]
     UnknownField(String),
+    #[error("'{0}' is not an integer from {min} to {max}", min = .1.start(), max = .1.end())]
     Number(String, RangeInclusive<u64>),
+    #[error("{0}")]
     Value(RuleValueError),
+    #[error("{0}")]
     Rule(RuleError),
+    #[error("{0}")]
     Pattern(PatternError),
     /// A query whose changes cannot be followed.
     #[cfg(feature = "sql")]
+    #[error("{0}")]
     Capture(larder_capture::Problem),
+    #[error(
+        "the URL is not valid; use http://HOST, https://HOST, postgres://USER@HOST/DATABASE, \
+         mysql://USER@HOST/DATABASE or sqlite:FILE"
+    )]
     Url,
     /// With what to do instead.
+    #[error("{0}")]
     Invalid(&'static str),
 }
-
-impl fmt::Display for OriginFileError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}: {}", self.place, self.problem)
-    }
-}
-
-impl fmt::Display for OriginFileProblem {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            OriginFileProblem::Unreadable(path, error) => write!(out, "cannot read {}: {error}", path.display()),
-            OriginFileProblem::Certificates(error) => error.fmt(out),
-            OriginFileProblem::Syntax(message) => write!(out, "invalid TOML: {message}"),
-            OriginFileProblem::UnknownField(known) => write!(out, "there is no such field here; valid fields: {known}"),
-            OriginFileProblem::Number(text, range) => {
-                write!(out, "'{text}' is not an integer from {} to {}", range.start(), range.end())
-            }
-            OriginFileProblem::Value(error) => error.fmt(out),
-            OriginFileProblem::Rule(error) => error.fmt(out),
-            OriginFileProblem::Pattern(error) => error.fmt(out),
-            #[cfg(feature = "sql")]
-            OriginFileProblem::Capture(problem) => problem.fmt(out),
-            OriginFileProblem::Url => out.write_str(
-                "the URL is not valid; use http://HOST, https://HOST, postgres://USER@HOST/DATABASE, \
-                 mysql://USER@HOST/DATABASE or sqlite:FILE",
-            ),
-            OriginFileProblem::Invalid(advice) => out.write_str(advice),
-        }
-    }
-}
-
-impl std::error::Error for OriginFileError {}
 
 #[derive(Default)]
 pub(crate) struct OriginFile {

@@ -1,7 +1,7 @@
 //! Key patterns such as `product:{id}`, and templates that use their parts: paths, queries and tags.
 
 use larder_base::key_shape::Hole;
-use std::fmt::{self, Write};
+use std::fmt::Write;
 
 /// What a part of a key may be. Each value has one spelling, so that a row has one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,33 +36,22 @@ impl PartType {
     }
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PatternError {
+    #[error("a brace is unmatched; write {{{{ and }}}} for literal braces")]
     Brace,
+    #[error("there is no type '{0}'; use int, uuid, text or any")]
     UnknownType(String),
+    #[error("there is no part '{0}'; write {{{{ and }}}} for literal braces")]
     UnknownPart(String),
+    #[error("'{0}' cannot name a part: choose another name, and use it only once")]
     PartName(String),
+    #[error("the part '{0}' has two types")]
     TwoTypes(String),
+    #[error("each part needs text in front of it, as in product:{{id}}")]
     NoSeparator,
+    #[error("parts have names instead of *, as in product:{{id}}")]
     Glob,
-}
-
-impl fmt::Display for PatternError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            PatternError::Brace => out.write_str("a brace is unmatched; write {{ and }} for literal braces"),
-            PatternError::UnknownType(name) => write!(out, "there is no type '{name}'; use int, uuid, text or any"),
-            PatternError::UnknownPart(name) => {
-                write!(out, "there is no part '{name}'; write {{{{ and }}}} for literal braces")
-            }
-            PatternError::PartName(name) => {
-                write!(out, "'{name}' cannot name a part: choose another name, and use it only once")
-            }
-            PatternError::TwoTypes(name) => write!(out, "the part '{name}' has two types"),
-            PatternError::NoSeparator => out.write_str("each part needs text in front of it, as in product:{id}"),
-            PatternError::Glob => out.write_str("parts have names instead of *, as in product:{id}"),
-        }
-    }
 }
 
 /// A text with placeholders for parts of a key. Part 0 is the whole key.

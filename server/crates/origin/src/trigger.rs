@@ -16,7 +16,6 @@ use crate::pattern::{PartType, Template};
 use crate::source::Source;
 use larder_capture::QueryOutline;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -38,14 +37,18 @@ END $$;
 ";
 
 /// Why there is no script.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum TriggerError {
+    #[error("{0}")]
     File(OriginFileError),
     /// No origin has `listen`, or not the one of this name.
+    #[error("{}", no_listener(.0.as_deref()))]
     NoListener(Option<String>),
     /// With the names of the origins that listen.
+    #[error("a script is for one database; choose among {} with --origin", .0.join(", "))]
     SeveralOrigins(Vec<String>),
     /// The tables of a query are not known.
+    #[error("{place}: query: cannot tell which tables it reads, since {reason}; name each of them with --table")]
     UnknownTables {
         /// The file and the line.
         place: String,
@@ -53,28 +56,14 @@ pub enum TriggerError {
     },
 }
 
-impl fmt::Display for TriggerError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            TriggerError::File(error) => error.fmt(out),
-            TriggerError::NoListener(None) => {
-                out.write_str("no origin listens for notifications; add listen = \"larder\" to a PostgreSQL origin")
-            }
-            TriggerError::NoListener(Some(name)) => {
-                write!(out, "there is no origin '{name}' that listens; check the name, or give it listen = \"larder\"")
-            }
-            TriggerError::SeveralOrigins(names) => {
-                write!(out, "a script is for one database; choose among {} with --origin", names.join(", "))
-            }
-            TriggerError::UnknownTables { place, reason } => write!(
-                out,
-                "{place}: query: cannot tell which tables it reads, since {reason}; name each of them with --table"
-            ),
+fn no_listener(name: Option<&str>) -> String {
+    match name {
+        None => "no origin listens for notifications; add listen = \"larder\" to a PostgreSQL origin".to_owned(),
+        Some(name) => {
+            format!("there is no origin '{name}' that listens; check the name, or give it listen = \"larder\"")
         }
     }
 }
-
-impl std::error::Error for TriggerError {}
 
 /// The script for the origin of a file that has `listen`. `name` chooses among several. Connects to nothing.
 ///

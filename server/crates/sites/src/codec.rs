@@ -3,23 +3,15 @@
 //! Byte strings are borrowed from the input, so that a value is copied only into the store.
 
 use larder_base::stamp::{Stamp, Version};
-use std::fmt;
 use std::ops::Range;
 
 /// The longest list: one item for each slot.
 const LIST_LEN_MAX: u32 = 1 << 14;
 
 /// The bytes are not a message of this version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the message is damaged, or from a later version of Larder")]
 pub struct Malformed;
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the message is damaged, or from a later version of Larder")
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 /// A type with a binary form.
 pub trait Wire<'a>: Sized {

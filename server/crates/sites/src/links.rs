@@ -4,7 +4,6 @@ use crate::link::Link;
 use crate::messages::Greeting;
 use crate::site::{OWN, Site};
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// For how long a delivered change may still be lost in a failover of its receiver.
@@ -14,46 +13,31 @@ const SETTLE_MS: u64 = 10_000;
 const KEPT_MS: u64 = 3_600_000;
 
 /// How two sites disagree.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
+    #[error("its site has the same name as this one: give each site its own --site")]
     SameName,
     /// The node belongs to the site with this name.
+    #[error("it belongs to the site '{0}': correct --site-peer")]
     OtherName(String),
     /// The other site does not list this one, or lists other sites and has taken the same number.
+    #[error("its --site-peer lacks a site: each site must list all others")]
     Peers,
-    Rules {
-        ours: Vec<String>,
-        theirs: Vec<String>,
-    },
+    #[error("keys cross only where the rules agree{}{}", only("here", .ours, .theirs), only("there", .theirs, .ours))]
+    Rules { ours: Vec<String>, theirs: Vec<String> },
     /// The other clock is ahead by this many milliseconds.
+    #[error("its clock is {}, so deletions cross and values do not: synchronize the clocks", skew(*.0))]
     Clocks(i64),
 }
 
-impl fmt::Display for Mismatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Mismatch::SameName => f.write_str("its site has the same name as this one: give each site its own --site"),
-            Mismatch::OtherName(name) => write!(f, "it belongs to the site '{name}': correct --site-peer"),
-            Mismatch::Peers => f.write_str("its --site-peer lacks a site: each site must list all others"),
-            Mismatch::Rules { ours, theirs } => {
-                f.write_str("keys cross only where the rules agree")?;
-                for (place, one, other) in [("here", ours, theirs), ("there", theirs, ours)] {
-                    let mut only = one.iter().filter(|rule| !other.contains(rule)).take(3);
-                    only.try_for_each(|rule| write!(f, "; only {place}: {rule}"))?;
-                }
-                Ok(())
-            }
-            Mismatch::Clocks(ms) => write!(
-                f,
-                "its clock is {} s {}, so deletions cross and values do not: synchronize the clocks",
-                (ms.unsigned_abs() + 500) / 1000,
-                if *ms > 0 { "ahead" } else { "behind" }
-            ),
-        }
-    }
+/// Lists the first of the rules that only one place has.
+fn only(place: &str, rules: &[String], others: &[String]) -> String {
+    rules.iter().filter(|rule| !others.contains(rule)).take(3).map(|rule| format!("; only {place}: {rule}")).collect()
 }
 
-impl std::error::Error for Mismatch {}
+fn skew(ms: i64) -> String {
+    format!("{} s {}", (ms.unsigned_abs() + 500) / 1000, if ms > 0 { "ahead" } else { "behind" })
+}
 
 /// The links to one site, taken together.
 #[derive(Clone, Debug, Default)]

@@ -11,7 +11,6 @@ use crate::tombstones::Bounds;
 use larder_base::stamp::{Stamp, Version};
 use larder_rules::SiteMode;
 use std::collections::BTreeSet;
-use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -22,25 +21,16 @@ const WORK_MAX: usize = 4096;
 const SENDERS_MAX: usize = 4096;
 
 /// Why a batch was refused. The sender connects again, and repeats it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReceiveError {
+    #[error("{}", Malformed)]
     Malformed,
+    #[error("the sender's site is not a site-peer of this node")]
     UnknownSite,
     /// An earlier batch was refused, or this one is for another process.
+    #[error("the batch does not follow the last one")]
     OutOfOrder,
 }
-
-impl fmt::Display for ReceiveError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReceiveError::Malformed => Malformed.fmt(f),
-            ReceiveError::UnknownSite => f.write_str("the sender's site is not a site-peer of this node"),
-            ReceiveError::OutOfOrder => f.write_str("the batch does not follow the last one"),
-        }
-    }
-}
-
-impl std::error::Error for ReceiveError {}
 
 impl From<Malformed> for ReceiveError {
     fn from(_: Malformed) -> ReceiveError {
