@@ -129,8 +129,8 @@ impl SurveyPart {
     ) -> Duration {
         let current = survey.current.load(Acquire);
         if current != self.number {
-            let stripes = store.stripes().skip(worker).step_by(workers);
-            *self = SurveyPart { number: current, walk: Some(UsageWalk::over(stripes)), spent: Duration::ZERO };
+            let walk = UsageWalk::of_part(worker, workers);
+            *self = SurveyPart { number: current, walk: Some(walk), spent: Duration::ZERO };
         }
         let Some(walk) = &mut self.walk else { return Duration::ZERO };
         let began = Instant::now();

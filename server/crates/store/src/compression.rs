@@ -18,8 +18,9 @@ use super::hash::STRIPES;
 use super::locked_keys::LockedKeys;
 use super::pieces::PIECES_MAX;
 use super::store::Store;
-use super::stripe::compression::CompressionCursor;
+use super::stripe::compression::CompressionPass;
 use super::stripe::{AccessContext, Key, Stripe};
+use super::walk::StoreWalk;
 use std::iter::Sum;
 use std::ops::Add;
 use std::sync::Arc;
@@ -187,9 +188,8 @@ impl PlainValue {
 /// While the store [awaits compression](Store::awaits_compression), the walk makes no pauses, and offers hot values, too.
 pub struct CompressionWalk {
     scope: CompressionScope,
-    stripe: usize,
-    /// The position in that stripe, `None` before its start.
-    cursor: Option<CompressionCursor>,
+    /// The pass is `None` before the start of a stripe.
+    walk: StoreWalk<Option<CompressionPass>>,
     /// The bytes of hot values that it may still leave plain although the store needs room.
     hot_bytes_left: usize,
 }
@@ -197,7 +197,7 @@ pub struct CompressionWalk {
 impl CompressionWalk {
     /// A walk that starts at the first stripe.
     pub fn new(scope: CompressionScope) -> CompressionWalk {
-        CompressionWalk { scope, stripe: 0, cursor: None, hot_bytes_left: 0 }
+        CompressionWalk { scope, walk: StoreWalk::all(), hot_bytes_left: 0 }
     }
 
     /// Visits some records under one lock, for some microseconds. Returns the copies, which may be none, or `None` if
@@ -210,29 +210,23 @@ impl CompressionWalk {
         context: AccessContext,
         mut choose: impl FnMut(CompressionCandidate<'_>) -> CandidateChoice,
     ) -> Option<Vec<PlainValue>> {
-        if self.stripe == STRIPES {
+        if self.walk.is_over() {
             return None;
         }
-        let (scope, cursor) = (self.scope, self.cursor.take());
         let mut copies = Vec::new();
         let mut choose =
             |db: usize, key: &[u8], len: usize| choose(CompressionCandidate { db: store.logical(db), key, len });
         let is_urgent = store.awaits_compression();
-        self.cursor = store.with_stripe(self.stripe, |stripe| {
-            let cursor = cursor.or_else(|| {
-                let cursor = stripe.begin_compression(scope, is_urgent, context.now_ms)?;
+        self.walk.advance(store, |stripe, pass| {
+            *pass = pass.take().or_else(|| {
+                let pass = stripe.begin_compression(self.scope, is_urgent, context.now_ms)?;
                 self.hot_bytes_left += usize::from(is_urgent) * (store.memory_max() / HOT_PART) as usize / STRIPES;
-                Some(cursor)
-            })?;
-            stripe.offer_values(
-                cursor,
-                is_urgent.then_some(&mut self.hot_bytes_left),
-                context,
-                &mut choose,
-                &mut copies,
-            )
+                Some(pass)
+            });
+            let Some(pass) = pass else { return false };
+            let hot_bytes_left = is_urgent.then_some(&mut self.hot_bytes_left);
+            stripe.offer_values(pass, hot_bytes_left, context, &mut choose, &mut copies)
         });
-        self.stripe += usize::from(self.cursor.is_none());
         Some(copies)
     }
 }

@@ -4,9 +4,9 @@
 //! values walks over all stripes, and moves those blocks that are in its own sparse pages. They fill the gaps of its
 //! other pages, so a round needs no additional memory.
 
-use super::hash::STRIPES;
 use super::store::Store;
-use super::stripe::relocation::RelocationCursor;
+use super::stripe::relocation::RelocationPass;
+use super::walk::StoreWalk;
 use larder_base::allocator;
 use larder_types::relocation::Relocation;
 use std::time::{Duration, Instant};
@@ -27,8 +27,8 @@ enum DefragmentationPhase {
     Idle,
     /// Takes over the pages of threads that have ended, such as the one that loaded the data.
     Adopting { steps_left: usize },
-    /// `db` is a physical number.
-    Walking { stripe: usize, db: usize, cursor: RelocationCursor },
+    /// Moves the blocks, stripe by stripe.
+    Walking(StoreWalk<RelocationPass>),
 }
 
 impl Defragmenter {
@@ -52,8 +52,12 @@ impl Defragmenter {
             self.phase = match std::mem::take(&mut self.phase) {
                 DefragmentationPhase::Idle => return false,
                 DefragmentationPhase::Adopting { steps_left } => adopt(steps_left),
-                DefragmentationPhase::Walking { stripe: STRIPES, .. } => self.finish(store),
-                DefragmentationPhase::Walking { stripe, db, cursor } => walk(store, stripe, db, cursor),
+                DefragmentationPhase::Walking(walk) if walk.is_over() => self.finish(store),
+                DefragmentationPhase::Walking(mut walk) => {
+                    let mut relocation = Relocation::new(allocator::is_in_sparse_page);
+                    walk.advance(store, |stripe, pass| stripe.relocate_some(pass, &mut relocation));
+                    DefragmentationPhase::Walking(walk)
+                }
             };
             if began.elapsed() >= time {
                 return true;
@@ -77,21 +81,5 @@ fn adopt(steps_left: usize) -> DefragmentationPhase {
     }
     // Until a purge, blocks that other threads have freed count as used, and their pages look dense.
     allocator::purge();
-    walk_from(0, 0)
-}
-
-fn walk(store: &Store, number: usize, from: usize, mut cursor: RelocationCursor) -> DefragmentationPhase {
-    let Some(db) = store.first_filled(number, from) else { return walk_from(number + 1, 0) };
-    if db != from {
-        cursor = RelocationCursor::default();
-    }
-    let mut relocation = Relocation::new(allocator::is_in_sparse_page);
-    match store.with_stripe(number, |stripe| stripe.relocate_some(db, &mut cursor, &mut relocation)) {
-        true => DefragmentationPhase::Walking { stripe: number, db, cursor },
-        false => walk_from(number, db + 1),
-    }
-}
-
-fn walk_from(stripe: usize, db: usize) -> DefragmentationPhase {
-    DefragmentationPhase::Walking { stripe, db, cursor: RelocationCursor::default() }
+    DefragmentationPhase::Walking(StoreWalk::all())
 }

@@ -57,6 +57,7 @@ mod tenants;
 #[cfg(test)]
 mod tests;
 mod usage_walk;
+mod walk;
 pub mod wheel;
 mod write_time;
 

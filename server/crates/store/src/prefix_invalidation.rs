@@ -10,7 +10,7 @@
 //! A [shape](key_shape) may take the place of a prefix. It is filed under its fixed start, and always removes its keys.
 
 use super::key_tags::{ExpiryPlan, KeyId, KeyIdMap};
-use super::table::SlotScanPosition;
+use super::walk::WalkCursor;
 use larder_base::key_shape;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, VecDeque};
@@ -176,14 +176,6 @@ impl PrefixIndex {
     }
 }
 
-/// How far the sweep has examined the keys.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct SweepCursor {
-    pub db: usize,
-    pub local: usize,
-    pub from: SlotScanPosition,
-}
-
 /// The invalidations by prefix that are pending in one stripe.
 #[derive(Default)]
 pub struct PrefixInvalidations {
@@ -195,7 +187,7 @@ pub struct PrefixInvalidations {
     /// Invalidated keys that were written again, with the number of the last invalidation before the write. The second
     /// map has the writes after `first_of_next_pass`, so the end of a pass drops the first one as a whole.
     rewritten: [KeyIdMap<u64>; 2],
-    sweep: Option<SweepCursor>,
+    sweep: Option<WalkCursor>,
 }
 
 impl PrefixInvalidations {
@@ -239,13 +231,13 @@ impl PrefixInvalidations {
     }
 
     /// The position of the sweep.
-    pub fn sweep(&mut self) -> SweepCursor {
+    pub fn sweep(&mut self) -> WalkCursor {
         *self.sweep.get_or_insert_default()
     }
 
-    /// Advances the sweep to a position; `None` when it has examined all keys.
-    pub fn advance_sweep(&mut self, to: Option<(usize, usize, SlotScanPosition)>) {
-        self.sweep = to.map(|(db, local, from)| SweepCursor { db, local, from });
+    /// Advances the sweep to a position, which may end the pass.
+    pub fn advance_sweep(&mut self, to: WalkCursor) {
+        self.sweep = (!to.is_over()).then_some(to);
         if self.sweep.is_none() {
             self.oldest = self.first_of_next_pass.take();
             self.rewritten[0] = std::mem::take(&mut self.rewritten[1]);

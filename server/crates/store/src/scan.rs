@@ -5,12 +5,10 @@ use super::policy::lfu::random;
 use super::store::Store;
 use super::stripe::{AccessContext, CacheEntry, ExpiryMode, Stripe};
 use super::table::SlotScanPosition;
+use super::walk::{LINES_PER_LOCK, StoreWalk, WalkCursor};
 
 /// Table lines that a call may visit for each requested key. Redis visits ten buckets.
 const LINES_PER_KEY: usize = 10;
-
-/// Table lines visited under one lock, which takes some tens of microseconds.
-const LINES_PER_LOCK: usize = 64;
 
 /// Stripes that are sampled for a random key, if all of them have keys.
 const STRIPES_WEIGHED: usize = 16;
@@ -18,33 +16,8 @@ const STRIPES_WEIGHED: usize = 16;
 /// Random draws that may hit an expired key. After that, the first live key from a random position on is taken.
 const DRAWS_MAX: usize = 100;
 
-/// A position: the slot, and the position in its table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ScanCursor {
-    slot: usize,
-    at: SlotScanPosition,
-}
-
+/// The cursor of a client is the number of a stop times this, plus the slot. It is below 2^31.
 const SLOTS: u64 = (STRIPES * SLOTS_PER_STRIPE) as u64;
-
-impl ScanCursor {
-    fn of(number: u64) -> Option<ScanCursor> {
-        Some(ScanCursor { slot: (number % SLOTS) as usize, at: SlotScanPosition::of_stop_number(number / SLOTS)? })
-    }
-
-    /// For a position at a stop. It is below 2^31.
-    fn number(self) -> u64 {
-        self.at.to_stop_number() * SLOTS + self.slot as u64
-    }
-
-    fn start_of(slot: usize) -> ScanCursor {
-        ScanCursor { slot, at: SlotScanPosition(0) }
-    }
-
-    fn stripe(self) -> usize {
-        self.slot / SLOTS_PER_STRIPE
-    }
-}
 
 /// How much a call may still visit.
 struct ScanBudget {
@@ -76,36 +49,22 @@ impl Store {
     ) -> u64 {
         let db = self.database(db);
         let mut budget = ScanBudget { keys: keys_max.max(1), lines: keys_max.max(1).saturating_mul(LINES_PER_KEY) };
-        let Some(mut cursor) = ScanCursor::of(cursor) else { return 0 };
-        while cursor.stripe() < STRIPES {
-            let number = cursor.stripe();
-            match self.with_stripe(number, |stripe| scan_stripe(stripe, db, cursor, context, &mut budget, &mut visit)) {
-                Some(next) if budget.is_done() => return next.number(),
-                Some(next) => cursor = next,
-                None => cursor = ScanCursor::start_of((number + 1) * SLOTS_PER_STRIPE),
+        let Some(at) = SlotScanPosition::of_stop_number(cursor / SLOTS) else { return 0 };
+        let slot = (cursor % SLOTS) as usize;
+        let mut start = WalkCursor::over(db, slot % SLOTS_PER_STRIPE..SLOTS_PER_STRIPE);
+        start.at = at;
+        let mut walk = StoreWalk::<Option<WalkCursor>>::over(slot / SLOTS_PER_STRIPE, 1);
+        walk.progress = Some(start);
+        while !walk.is_over() {
+            walk.advance(self, |stripe, cursor| {
+                let cursor = cursor.get_or_insert_with(|| WalkCursor::over(db, 0..SLOTS_PER_STRIPE));
+                scan_stripe(stripe, cursor, context, &mut budget, &mut visit)
+            });
+            if let Some(next) = walk.progress.filter(|_| budget.is_done()) {
+                return next.at.to_stop_number() * SLOTS + (walk.stripe * SLOTS_PER_STRIPE + next.local()) as u64;
             }
         }
         0
-    }
-
-    /// Visits some keys of a stripe in a database that has some, given by its physical number. It starts at a position
-    /// in that stripe, or at the first key. Returns the next position, or `None` at the end.
-    pub(super) fn scan_stripe(
-        &self,
-        number: usize,
-        db: usize,
-        from: Option<ScanCursor>,
-        context: AccessContext,
-        mut visit: impl FnMut(CacheEntry<'_>),
-    ) -> Option<ScanCursor> {
-        let from = from.unwrap_or(ScanCursor::start_of(number * SLOTS_PER_STRIPE));
-        let mut budget = ScanBudget { keys: usize::MAX, lines: usize::MAX };
-        self.with_stripe(number, |stripe| scan_stripe(stripe, db, from, context, &mut budget, &mut visit))
-    }
-
-    /// The first database of a stripe with keys, from `from` on. Both are physical numbers.
-    pub(super) fn first_filled(&self, number: usize, from: usize) -> Option<usize> {
-        self.with_stripe(number, |stripe| stripe.filled_databases().find(|&db| db >= from))
     }
 
     /// Visits every key of a database that has not expired.
@@ -171,18 +130,18 @@ impl Store {
     ) -> Vec<T> {
         let (number, local) = (usize::from(slot) / SLOTS_PER_STRIPE, usize::from(slot) % SLOTS_PER_STRIPE);
         let mut results = Vec::new();
-        let (mut at, mut steps) = (Some(SlotScanPosition(0)), 0);
+        let mut cursor = WalkCursor::over(self.database(db), local..local + 1);
+        let mut steps = 0;
         // The stripe is unlocked between two steps.
-        while let Some(from) = at.filter(|_| results.len() < most) {
+        while !cursor.is_over() && results.len() < most {
             steps += 1;
-            at = self.with_stripe(number, |stripe| {
-                let mut next = Some(from);
+            self.with_stripe(number, |stripe| {
                 for _ in 0..LINES_PER_LOCK {
-                    let Some(from) = next.filter(|_| results.len() < most) else { break };
-                    next =
-                        stripe.scan(self.database(db), local, from, context, |entry| results.extend(describe(entry)));
+                    stripe.scan_line(&mut cursor, context, |entry| results.extend(describe(entry)));
+                    if cursor.is_over() || results.len() >= most {
+                        break;
+                    }
                 }
-                next
             });
         }
         if steps > 1 {
@@ -204,8 +163,7 @@ impl Store {
                 return drawn;
             }
         }
-        let start = ScanCursor::start_of(random() as usize % (STRIPES * SLOTS_PER_STRIPE)).number();
-        self.first_key(db, start, context).or_else(|| self.first_key(db, 0, context))
+        self.first_key(db, random() % SLOTS, context).or_else(|| self.first_key(db, 0, context))
     }
 
     /// A random stripe, weighted by its number of keys.
@@ -241,42 +199,37 @@ impl Store {
     }
 }
 
-/// Visits keys of one stripe. Returns the next position, or `None` at the end.
+/// Visits keys of one stripe. Returns whether more are left there.
 ///
-/// The next position is always in a slot with keys, so that a scan does not end with an empty call.
+/// Then the cursor is in a slot with keys, so that a scan does not end with an empty call.
 fn scan_stripe(
     stripe: &Stripe,
-    db: usize,
-    mut cursor: ScanCursor,
+    cursor: &mut WalkCursor,
     context: AccessContext,
     budget: &mut ScanBudget,
     visit: &mut impl FnMut(CacheEntry<'_>),
-) -> Option<ScanCursor> {
+) -> bool {
     let mut lines = LINES_PER_LOCK;
-    loop {
-        let local = cursor.slot % SLOTS_PER_STRIPE;
-        let filled = stripe.next_filled(db, local)?;
-        if filled != local {
-            cursor = ScanCursor::start_of(cursor.slot - local + filled);
-        }
+    while stripe.seek(cursor).is_some() {
         let stop = cursor.at.next_stop().filter(|_| budget.is_done());
         if stop == Some(cursor.at) || lines == 0 && !budget.is_done() {
-            return Some(cursor);
+            return true;
         }
         lines = lines.saturating_sub(1);
         budget.lines = budget.lines.saturating_sub(1);
-        let next = stripe.scan(db, filled, cursor.at, context, |entry| {
+        let mut stopped = *cursor;
+        stripe.scan_line(cursor, context, |entry| {
             if stop.is_none_or(|stop| stop.is_after(stripe.hasher.hash(entry.key()))) {
                 budget.keys = budget.keys.saturating_sub(1);
                 visit(entry);
             }
         });
-        cursor = match next.into_iter().chain(stop).min() {
-            Some(at) => ScanCursor { at, ..cursor },
-            None if filled + 1 == SLOTS_PER_STRIPE => return None,
-            None => ScanCursor::start_of(cursor.slot + 1),
-        };
+        if let Some(stop) = stop {
+            stopped.at = stop;
+            *cursor = stopped.min(*cursor);
+        }
     }
+    false
 }
 
 /// A random key of a stripe. `None` if there is none, or if the chosen key had expired. Then it is deleted.

@@ -30,6 +30,7 @@ use super::long_string::LongString;
 use super::record::{ValueRef, WriteTime};
 use super::store::Store;
 use super::stripe::{Key, Stripe};
+use super::walk::StoreWalk;
 use larder_types::object::Object;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -261,8 +262,8 @@ pub struct Snapshot<'a> {
     store: &'a Store,
     /// Keys that are captured first.
     first: std::vec::IntoIter<HotKey>,
-    /// The stripe in progress.
-    stripe: usize,
+    /// Each stripe has its own cursor, which stays with the records if they are flushed.
+    walk: StoreWalk<()>,
     /// Later stripes below this number were not asked yet for the records that commands captured there.
     uncollected_end: usize,
 }
@@ -283,7 +284,7 @@ impl Store {
         self.uncollected.reset(uncollected_max);
         self.snapshots.fetch_add(1, Ordering::Relaxed);
         self.each_stripe(|stripe| stripe.begin_snapshot(encoder(), Arc::clone(&self.uncollected)));
-        Some(Snapshot { store: self, first: Vec::new().into_iter(), stripe: 0, uncollected_end: 0 })
+        Some(Snapshot { store: self, first: Vec::new().into_iter(), walk: StoreWalk::all(), uncollected_end: 0 })
     }
 
     /// Whether a snapshot is in progress.
@@ -336,7 +337,7 @@ impl Snapshot<'_> {
 
     /// The progress from 0 to 1.
     pub fn progress(&self) -> f64 {
-        self.stripe as f64 / self.store.stripes().len() as f64
+        self.walk.stripe as f64 / self.store.stripes().len() as f64
     }
 
     /// Whether the snapshot failed, because too many captured records were waiting.
@@ -357,8 +358,8 @@ impl Snapshot<'_> {
     fn copy_buffer(&self, mut copy: BufferCopy) -> Option<LargeRecord> {
         loop {
             copy.make_room();
-            let reading = if self.stripe < self.store.stripes().len() {
-                self.store.with_stripe(self.stripe, |stripe| stripe.copy_next_block(&mut copy))
+            let reading = if !self.walk.is_over() {
+                self.store.with_stripe(self.walk.stripe, |stripe| stripe.copy_next_block(&mut copy))
             } else {
                 self.store.flushed.lock().last_mut()?.copy_next_block(&mut copy)
             };
@@ -378,7 +379,7 @@ impl Snapshot<'_> {
             }
         }
         loop {
-            if self.uncollected_end > self.stripe {
+            if self.uncollected_end > self.walk.stripe {
                 // After each stripe, collect what commands captured in the later ones, so that it does not pile up.
                 self.uncollected_end -= 1;
                 if let Some(step) = self.store.with_stripe(self.uncollected_end, Stripe::collect_snapshot) {
@@ -386,20 +387,19 @@ impl Snapshot<'_> {
                 }
                 continue;
             }
-            if self.stripe < self.store.stripes().len() {
-                match self.store.with_stripe(self.stripe, Stripe::next_snapshot_step) {
-                    Some(step) => {
-                        if self.store.uncollected.is_urgent() {
-                            self.uncollected_end = self.store.stripes().len();
-                        }
-                        return Some(step);
-                    }
-                    None => {
-                        self.stripe += 1;
-                        self.uncollected_end = self.store.stripes().len();
-                        continue;
-                    }
+            if !self.walk.is_over() {
+                let mut step = None;
+                self.walk.advance(self.store, |stripe, _| {
+                    step = stripe.next_snapshot_step();
+                    step.is_some()
+                });
+                if step.is_none() || self.store.uncollected.is_urgent() {
+                    self.uncollected_end = self.store.stripes().len();
                 }
+                if step.is_some() {
+                    return step;
+                }
+                continue;
             }
             // Stripes that were flushed before their turn.
             let mut flushed = self.store.flushed.lock();

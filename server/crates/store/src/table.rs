@@ -15,8 +15,8 @@ use super::fingerprints;
 use super::line_allocator::{LINE_BYTES, LineAllocator, LineRun, RUN_MAX};
 use super::prefetch_hints::{self, LineHint};
 use inline_refs::{INLINE_MAX, InlineRefs};
+use scan_position::SCAN_LINE_BITS;
 pub use scan_position::SlotScanPosition;
-use scan_position::{SCAN_END, SCAN_LINE_BITS};
 use std::ptr::NonNull;
 
 mod inline_refs;
@@ -71,17 +71,6 @@ pub fn short_hash(hash: u64) -> u32 {
 /// Whether the first `bits` bits of the short hash are `prefix`.
 pub fn matches_short_hash(hash: u64, prefix: u32, bits: u8) -> bool {
     short_hash(hash) >> (32 - bits) == prefix
-}
-
-/// A position in the order of leaves: the reversed low bits of the hash. Leaves split and merge in this order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LeafPosition(u16);
-
-impl LeafPosition {
-    /// The position of a hash.
-    pub fn of(hash: u64) -> LeafPosition {
-        LeafPosition((hash as u16).reverse_bits())
-    }
 }
 
 #[derive(Default)]
@@ -371,21 +360,16 @@ impl SlotTable {
     }
 
     /// Visits the keys of one line in `SCAN` order. Returns the position of the next line, or `None` at the end.
-    ///
-    /// A full scan visits every key that exists throughout the scan. Keys that are added, deleted or moved meanwhile
-    /// may be missed.
     pub fn scan(
         &self,
         from: SlotScanPosition,
         hash_of: &dyn Fn(BlockRef) -> u64,
         mut each: impl FnMut(BlockRef),
     ) -> Option<SlotScanPosition> {
-        let low = ((from.0 >> SCAN_LINE_BITS) as u16).reverse_bits();
-        let Some((number, leaf)) = self.leaf_of(low as u64) else {
+        let Some((number, leaf)) = self.leaf_of(from.leaf()) else {
             self.each(each);
             return None;
         };
-        let depth = self.depth_of(number) as u32;
         let top = (from.0 & ((1 << SCAN_LINE_BITS) - 1)) << (64 - SCAN_LINE_BITS);
         let preferred_line = leaf.preferred_line(top);
         let is_inside_line = top > 0 && leaf.preferred_line(top - (1 << (64 - SCAN_LINE_BITS))) == preferred_line;
@@ -399,23 +383,18 @@ impl SlotTable {
             let next = ((preferred_line as u64 + 1) << SCAN_LINE_BITS).div_ceil(u64::from(leaf.count));
             return Some(SlotScanPosition(from.0 >> SCAN_LINE_BITS << SCAN_LINE_BITS | next));
         }
-        let width = 1u64 << (16 - depth);
-        let leaf_start = (from.0 >> SCAN_LINE_BITS) / width * width;
-        let next = (leaf_start + width) << SCAN_LINE_BITS;
-        (next < SCAN_END).then_some(SlotScanPosition(next))
+        from.next_leaf(self.depth_of(number))
     }
 
     /// Visits all keys of the leaf at a position, including those before the position. Returns the position of the next
     /// leaf, or `None` at the end.
-    pub fn each_in_leaf(&self, at: LeafPosition, mut each: impl FnMut(BlockRef)) -> Option<LeafPosition> {
-        let Some((number, leaf)) = self.leaf_of(at.0.reverse_bits().into()) else {
+    pub fn each_in_leaf(&self, at: SlotScanPosition, mut each: impl FnMut(BlockRef)) -> Option<SlotScanPosition> {
+        let Some((number, leaf)) = self.leaf_of(at.leaf()) else {
             self.each(each);
             return None;
         };
         leaf.each(&mut each);
-        let width = 1u32 << (16 - self.depth_of(number));
-        let next = u32::from(at.0) / width * width + width;
-        u16::try_from(next).ok().map(LeafPosition)
+        at.next_leaf(self.depth_of(number))
     }
 
     /// A reference chosen by a random number; `None` if that hits an empty place.

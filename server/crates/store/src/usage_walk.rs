@@ -5,9 +5,9 @@
 
 use super::hash::KeyPlace;
 use super::prefix_stats::{KeyStats, PrefixStats};
-use super::scan::ScanCursor;
 use super::store::Store;
-use super::stripe::{AccessContext, CacheEntry, DATABASES_MAX};
+use super::stripe::{AccessContext, CacheEntry};
+use super::walk::{LINES_PER_LOCK, StoreWalk, WalkCursor};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
@@ -33,13 +33,13 @@ pub struct KeyspaceUsage {
 }
 
 impl KeyspaceUsage {
-    fn add(&mut self, store: &Store, db: usize, entry: CacheEntry<'_>) {
+    fn add(&mut self, store: &Store, entry: CacheEntry<'_>) {
         let (key, bytes) = (entry.key(), entry.memory() as u64);
         let compression_saved = entry.saved_bytes() as u64;
         self.prefixes.add(key, KeyStats { entries: 1, bytes, compression_saved, ..KeyStats::default() });
         if self.largest.len() < LARGEST_MAX || self.largest.peek().is_some_and(|Reverse(least)| bytes > least.bytes) {
             let KeyPlace { slot, hash } = store.place(key);
-            self.offer(LargeKey { bytes, db: db as u16, slot, hash });
+            self.offer(LargeKey { bytes, db: entry.db() as u16, slot, hash });
         }
     }
 
@@ -68,36 +68,22 @@ impl KeyspaceUsage {
 
 /// A walk over all keys of some stripes.
 pub struct UsageWalk {
-    /// The stripes that are left. The last one is next.
-    stripes: Vec<usize>,
-    /// The position in that stripe: the physical number of the database, and the cursor, `None` at the start.
-    db: usize,
-    cursor: Option<ScanCursor>,
+    walk: StoreWalk<WalkCursor>,
     pub usage: KeyspaceUsage,
 }
 
 impl UsageWalk {
-    pub fn over(stripes: impl Iterator<Item = usize>) -> UsageWalk {
-        UsageWalk { stripes: stripes.collect(), db: 0, cursor: None, usage: KeyspaceUsage::default() }
+    /// One of `parts` walks that share the stripes, numbered from 0.
+    pub fn of_part(part: usize, parts: usize) -> UsageWalk {
+        UsageWalk { walk: StoreWalk::over(part, parts), usage: KeyspaceUsage::default() }
     }
 
     /// Visits some keys. Returns whether there are more.
     pub fn step(&mut self, store: &Store, context: AccessContext) -> bool {
-        let Some(&stripe) = self.stripes.last() else { return false };
-        let usage = &mut self.usage;
-        match store.first_filled(stripe, self.db) {
-            Some(db) => {
-                let from = self.cursor.filter(|_| db == self.db);
-                self.cursor = store.scan_stripe(stripe, db, from, context, |entry| usage.add(store, db, entry));
-                self.db = if self.cursor.is_some() { db } else { db + 1 };
-            }
-            None => self.db = DATABASES_MAX,
-        }
-        if self.db == DATABASES_MAX {
-            self.stripes.pop();
-            self.db = 0;
-        }
-        !self.stripes.is_empty()
+        self.walk.advance(store, |stripe, cursor| {
+            (0..LINES_PER_LOCK).all(|_| stripe.scan_line(cursor, context, |entry| self.usage.add(store, entry)))
+        });
+        !self.walk.is_over()
     }
 }
 
@@ -143,7 +129,7 @@ mod tests {
         store.swap_databases(7, 2);
         let mut usage = KeyspaceUsage::default();
         for part in 0..3 {
-            let mut walk = UsageWalk::over(store.stripes().skip(part).step_by(3));
+            let mut walk = UsageWalk::of_part(part, 3);
             while walk.step(&store, context) {}
             usage.merge(walk.usage);
         }

@@ -306,7 +306,7 @@ fn savings_are_counted_by_prefix() {
     set(&store, "cold:1", &[b'x'; 2_000]);
     ToyCodec::Runs.run(&store, &dictionary, CompressionScope::All, NOW_MS);
     set(&store, "new:1", &[b'x'; 2_000]);
-    let mut walk = crate::usage_walk::UsageWalk::over(store.stripes());
+    let mut walk = crate::usage_walk::UsageWalk::of_part(0, 1);
     while walk.step(&store, store.context(NOW_MS)) {}
     let rows = walk.usage.prefixes.rows();
     let saved = |prefix: &[u8]| rows.iter().find(|row| *row.0 == *prefix).unwrap().1.compression_saved;

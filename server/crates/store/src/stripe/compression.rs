@@ -16,8 +16,9 @@ use super::super::pages::SEGMENT_BYTES;
 use super::super::pieces::{self, PIECE_LEN};
 use super::super::policy::{PolicyFamily, lfu};
 use super::super::record::{self, NewValue, PlacedValue, ValueRef};
-use super::super::table::{self, LeafPosition};
-use super::{AccessContext, BlockRef, CacheEntry, DATABASES_MAX, Key, NIL, SLOTS_PER_STRIPE, Stripe};
+use super::super::table;
+use super::super::walk::{Stride, WalkCursor};
+use super::{AccessContext, BlockRef, CacheEntry, Key, NIL, Stripe};
 use std::sync::Arc;
 
 /// A value is cold after this long without an access.
@@ -79,14 +80,11 @@ impl CompressionSchedule {
     }
 }
 
-/// The position of a pass over a stripe.
-#[derive(Clone, Copy)]
-pub(crate) struct CompressionCursor {
+/// The progress of a pass over a stripe.
+pub(crate) struct CompressionPass {
     scope: CompressionScope,
-    db: usize,
-    local: usize,
-    leaf: LeafPosition,
-    /// The records of that leaf that were visited. If it changes, some may be left for the next pass.
+    cursor: WalkCursor,
+    /// The records of its leaf that were visited. If it changes, some may be left for the next pass.
     visited: usize,
     /// Whether the pass has met a value that it did not decline.
     has_untried: bool,
@@ -165,7 +163,7 @@ impl Stripe {
         scope: CompressionScope,
         is_urgent: bool,
         now_ms: u64,
-    ) -> Option<CompressionCursor> {
+    ) -> Option<CompressionPass> {
         if scope == CompressionScope::Untried && !self.is_compression_due(is_urgent, now_ms) {
             return None;
         }
@@ -177,15 +175,7 @@ impl Stripe {
             began_ms: now_ms,
             ..CompressionSchedule::default()
         };
-        Some(CompressionCursor {
-            scope,
-            db: 0,
-            local: 0,
-            leaf: LeafPosition::default(),
-            visited: 0,
-            has_untried: false,
-            is_read,
-        })
+        Some(CompressionPass { scope, cursor: WalkCursor::default(), visited: 0, has_untried: false, is_read })
     }
 
     fn is_compression_due(&self, is_urgent: bool, now_ms: u64) -> bool {
@@ -202,82 +192,68 @@ impl Stripe {
     }
 
     /// Offers the next values to `choose`, with their database, key and length, and adds those that it wants to
-    /// `copies`. Returns where to go on, or `None` at the end of the stripe.
+    /// `copies`. Returns whether the stripe has more.
     ///
     /// With `hot_bytes_left`, only so many more bytes of hot values stay plain.
     pub(crate) fn offer_values(
         &mut self,
-        mut cursor: CompressionCursor,
+        pass: &mut CompressionPass,
         mut hot_bytes_left: Option<&mut usize>,
         context: AccessContext,
         choose: &mut impl FnMut(usize, &[u8], usize) -> CandidateChoice,
         copies: &mut Vec<PlainValue>,
-    ) -> Option<CompressionCursor> {
+    ) -> bool {
         let (mut records, mut bytes) = (0, 0);
         let mut leaf = Vec::new();
-        while cursor.db < DATABASES_MAX {
-            let Some(next) = self.list_leaf(&mut cursor, &mut leaf) else { continue };
-            let rest = leaf.get(cursor.visited..).unwrap_or_default();
+        let mut next = pass.cursor;
+        while self.seek(&mut next).is_some() {
+            if next != pass.cursor {
+                pass.cursor = next;
+                pass.visited = 0;
+            }
+            leaf.clear();
+            self.walk_step(&mut next, Stride::Leaf, |found| leaf.push(found));
+            let rest = leaf.get(pass.visited..).unwrap_or_default();
             for &found in rest.iter().take(STEP_RECORDS - records) {
                 table::prefetch(self.arena.at(found).as_ptr());
             }
             for &found in rest {
                 if records == STEP_RECORDS || bytes >= STEP_BYTES {
-                    return Some(cursor);
+                    return true;
                 }
                 records += 1;
-                cursor.visited += 1;
-                if let Some(copy) = self.offer_value(found, &mut cursor, hot_bytes_left.as_deref_mut(), context, choose)
-                {
+                pass.visited += 1;
+                if let Some(copy) = self.offer_value(found, pass, hot_bytes_left.as_deref_mut(), context, choose) {
                     bytes += copy.bytes.len();
                     copies.push(copy);
                 }
             }
-            cursor.local += usize::from(next.is_none());
-            cursor.leaf = next.unwrap_or_default();
-            cursor.visited = 0;
         }
-        self.compression.has_untried = cursor.has_untried;
-        None
-    }
-
-    /// Lists the first leaf from the cursor on, and returns the position of the next one in its table. If the database
-    /// has no more, moves the cursor to the next database and returns `None`.
-    fn list_leaf(&self, cursor: &mut CompressionCursor, leaf: &mut Vec<BlockRef>) -> Option<Option<LeafPosition>> {
-        let start = CompressionCursor { leaf: LeafPosition::default(), visited: 0, ..*cursor };
-        let filled = if cursor.local < SLOTS_PER_STRIPE { self.next_filled(cursor.db, cursor.local) } else { None };
-        let (Some(local), Some(db)) = (filled, &self.dbs[cursor.db]) else {
-            *cursor = CompressionCursor { db: self.dbs.after(start.db), local: 0, ..start };
-            return None;
-        };
-        if local != cursor.local {
-            *cursor = CompressionCursor { local, ..start };
-        }
-        leaf.clear();
-        Some(db.tables[local].each_in_leaf(cursor.leaf, |found| leaf.push(found)))
+        self.compression.has_untried = pass.has_untried;
+        false
     }
 
     fn offer_value(
         &mut self,
         found: BlockRef,
-        cursor: &mut CompressionCursor,
+        pass: &mut CompressionPass,
         hot_bytes_left: Option<&mut usize>,
         context: AccessContext,
         choose: &mut impl FnMut(usize, &[u8], usize) -> CandidateChoice,
     ) -> Option<PlainValue> {
-        let (entry, scope) = (self.entry(found), cursor.scope);
+        let (entry, scope) = (self.entry(found), pass.scope);
         let len = entry.candidate_len(scope)?;
         let is_urgent = hot_bytes_left.is_some();
         let mut is_offered = scope == CompressionScope::All || entry.is_cold(context);
         match hot_bytes_left {
-            Some(left) if !is_offered && cursor.is_read && *left >= len => *left -= len,
+            Some(left) if !is_offered && pass.is_read && *left >= len => *left -= len,
             Some(_) => is_offered = true,
             None => {}
         }
-        let choice = if is_offered { choose(cursor.db, entry.key(), len) } else { CandidateChoice::Postpone };
-        cursor.has_untried |= choice != CandidateChoice::Decline;
+        let choice = if is_offered { choose(entry.db(), entry.key(), len) } else { CandidateChoice::Postpone };
+        pass.has_untried |= choice != CandidateChoice::Decline;
         match choice {
-            CandidateChoice::Copy => return Some(entry.plain_value(cursor.db, scope, is_urgent)),
+            CandidateChoice::Copy => return Some(entry.plain_value(entry.db(), scope, is_urgent)),
             CandidateChoice::Decline => self.set_declined(found, true),
             CandidateChoice::Postpone => {
                 // The passes that will find it cold leave out declined values.

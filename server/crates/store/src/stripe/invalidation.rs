@@ -10,10 +10,8 @@ use super::super::key_labels::{KeyLabels, MemcachedKeys, MemcachedMeta};
 use super::super::key_tags::{CountStep, ExpiryPlan, KeyId, KeyTags, TagList, TagSearch};
 use super::super::prefix_invalidation::{PrefixInvalidations, PrefixTicket};
 use super::super::record;
-use super::super::table::SlotScanPosition;
-use super::{
-    AccessContext, BlockRef, DATABASES_MAX, Key, KeyPlace, NonNull, SLOTS_PER_STRIPE, Stripe, TablePosition, expiry,
-};
+use super::super::walk::{Stride, WalkCursor};
+use super::{AccessContext, BlockRef, Key, KeyPlace, NonNull, Stripe, TablePosition, expiry};
 use larder_base::cache_meta::CacheMeta;
 use std::sync::Arc;
 use string_flush::StringFlushes;
@@ -406,7 +404,9 @@ impl Stripe {
             self.sweep_key(id, context);
         }
         if self.invalidation.all.prefixes.is_pending() {
-            self.sweep_prefixes(context, records_max);
+            let mut cursor = self.invalidation.all.prefixes.sweep();
+            self.sweep_records(&mut cursor, context, records_max);
+            self.invalidation.all.prefixes.advance_sweep(cursor);
         }
         self.sweep_strings(context, records_max);
         self.invalidation.changed();
@@ -431,36 +431,20 @@ impl Stripe {
         }
     }
 
-    /// Examines the next records in `SCAN` order for pending prefixes.
-    fn sweep_prefixes(&mut self, context: AccessContext, records_max: usize) {
-        let sweep = self.invalidation.all.prefixes.sweep();
-        let (mut db, mut local, mut from) = (sweep.db, sweep.local, sweep.from);
+    /// Applies the pending invalidations to about `records_max` records from a cursor on. Returns how many it examined.
+    fn sweep_records(&mut self, cursor: &mut WalkCursor, context: AccessContext, records_max: usize) -> usize {
         let mut seen = 0;
-        while db < DATABASES_MAX && seen < records_max {
-            let Some(filled) = (local < SLOTS_PER_STRIPE).then(|| self.next_filled(db, local)).flatten() else {
-                (db, local, from) = (self.dbs.after(db), 0, SlotScanPosition::default());
-                continue;
-            };
-            if filled != local {
-                (local, from) = (filled, SlotScanPosition::default());
-            }
-            let mut line = Vec::new();
-            let hash_of = |found: BlockRef| self.hasher.hash(record::key(self.arena.at(found)));
-            let tables = &self.dbs[db].as_ref().expect("the database has keys").tables;
-            let next = tables[local].scan(from, &hash_of, |found| line.push(found));
+        let mut line = Vec::new();
+        while seen < records_max && self.walk_step(cursor, Stride::Line, |found| line.push(found)) {
             seen += line.len().max(1);
-            for found in line {
+            for found in line.drain(..) {
                 if self.is_invalidated(self.arena.at(found)) {
                     let (db, place, at) = self.locate(found);
                     self.apply_invalidation(db, place, at, found, context);
                 }
             }
-            match next {
-                Some(next) => from = next,
-                None => (local, from) = (local + 1, SlotScanPosition::default()),
-            }
         }
-        self.invalidation.all.prefixes.advance_sweep((db < DATABASES_MAX).then_some((db, local, from)));
+        seen
     }
 
     /// Whether a record has expired or was invalidated. Does not delete it.

@@ -105,7 +105,7 @@ impl Stripe {
     pub(super) fn prefetch_leaf_records(&self, db: usize, place: KeyPlace) {
         if let Some(db) = &self.dbs[db] {
             let prefetch = |found| record::prefetch(self.arena.at(found).as_ptr());
-            db.tables[place.local()].each_in_leaf(table::LeafPosition::of(place.hash), prefetch);
+            db.tables[place.local()].each_in_leaf(table::SlotScanPosition::of_leaf(place.hash), prefetch);
         }
     }
 

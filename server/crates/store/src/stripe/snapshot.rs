@@ -12,8 +12,8 @@ use super::super::snapshot::{
     BLOCK, BufferCopy, CopyProgress, LargeRecord, LargeValue, OriginalBuffer, RecordView, SnapshotEncoder,
     SnapshotStep, UncollectedBytes,
 };
-use super::super::table::SlotScanPosition;
-use super::{BlockRef, DATABASES_MAX, Key, KeyPlace, SLOTS_PER_STRIPE, Stripe};
+use super::super::walk::{Stride, WalkCursor};
+use super::{BlockRef, Key, KeyPlace, Stripe};
 use std::collections::HashMap;
 use std::ptr::NonNull;
 use std::sync::Arc;
@@ -34,9 +34,7 @@ pub(crate) struct StripeSnapshot {
     uncollected: Arc<UncollectedBytes>,
     /// The share of this stripe in `uncollected`.
     held: usize,
-    db: usize,
-    local: usize,
-    from: SlotScanPosition,
+    cursor: WalkCursor,
     /// Large values that commands were about to edit, delete or replace.
     large: Vec<LargeRecord>,
     /// The original content of buffers that were edited before they were copied, by database and key.
@@ -55,10 +53,9 @@ impl Stripe {
     pub(crate) fn begin_snapshot(&mut self, encoder: Box<dyn SnapshotEncoder>, uncollected: Arc<UncollectedBytes>) {
         debug_assert!(self.snapshot.is_none(), "one snapshot at a time");
         self.era = !self.era;
-        let (held, db, local, from) = Default::default();
+        let (held, cursor) = Default::default();
         let (large, originals) = Default::default();
-        self.snapshot =
-            Some(Box::new(StripeSnapshot { encoder, uncollected, held, db, local, from, large, originals }));
+        self.snapshot = Some(Box::new(StripeSnapshot { encoder, uncollected, held, cursor, large, originals }));
     }
 
     /// Whether a snapshot is in progress here.
@@ -250,18 +247,18 @@ impl Stripe {
     /// is in progress here.
     pub(crate) fn next_snapshot_step(&mut self) -> Option<SnapshotStep> {
         let mut line = Vec::new();
-        let next = self.next_line(&mut line)?;
+        let mut next = self.snapshot.as_ref()?.cursor;
+        while line.is_empty() && self.walk_step(&mut next, Stride::Line, |found| line.push(found)) {}
+        let is_over = line.is_empty();
         let mut unfinished = None;
         for found in line {
             if !self.capture_in_turn(found) && unfinished.is_none() {
                 unfinished = self.start_copy(found);
             }
         }
-        let is_over = next.is_none();
-        let snapshot = self.snapshot.as_mut()?;
-        if let (Some(next), None) = (next, &unfinished) {
+        if unfinished.is_none() {
             // A line with large buffers is repeated until all of them are copied.
-            (snapshot.db, snapshot.local, snapshot.from) = next;
+            self.snapshot.as_mut()?.cursor = next;
         }
         let step = self.collect(unfinished);
         if is_over {
@@ -317,32 +314,6 @@ impl Stripe {
             }
             None => SnapshotStep::default(),
         }
-    }
-
-    /// Adds the records of the next line that has any, and returns the position after it. `Some(None)` at the end.
-    fn next_line(&self, line: &mut Vec<BlockRef>) -> Option<Option<(usize, usize, SlotScanPosition)>> {
-        let snapshot = self.snapshot.as_ref()?;
-        let (mut db, mut local, mut from) = (snapshot.db, snapshot.local, snapshot.from);
-        let hash_of = |found: BlockRef| self.hasher.hash(record::key(self.arena.at(found)));
-        while db < DATABASES_MAX {
-            let Some(filled) = (local < SLOTS_PER_STRIPE).then(|| self.next_filled(db, local)).flatten() else {
-                (db, local, from) = (self.dbs.after(db), 0, SlotScanPosition::default());
-                continue;
-            };
-            if filled != local {
-                (local, from) = (filled, SlotScanPosition::default());
-            }
-            let table = &self.dbs[db].as_ref()?.tables[local];
-            let next = match table.scan(from, &hash_of, |found| line.push(found)) {
-                Some(next) => (db, local, next),
-                None => (db, local + 1, SlotScanPosition::default()),
-            };
-            if !line.is_empty() {
-                return Some(Some(next));
-            }
-            (db, local, from) = next;
-        }
-        Some(None)
     }
 
     /// Starts a copy of a large buffer.

@@ -5,6 +5,7 @@
 //! whether it was counted. Without tenants, all this only tests one pointer.
 
 use super::super::tenants::Tenants;
+use super::super::walk::{Stride, WalkCursor};
 use super::*;
 use larder_base::hash::ProcessHasher;
 use larder_types::dict::Dict;
@@ -22,7 +23,7 @@ pub(crate) struct TenantShares {
     number: usize,
     by_tenant: HashMap<u32, TenantShare, ProcessHasher>,
     /// Records before this position were counted; `None` if all were.
-    next: Option<CountingCursor>,
+    next: Option<WalkCursor>,
     /// Tenants that exceed their quota, as noticed in this stripe.
     over: Vec<u32>,
     /// The size of all member sets.
@@ -38,14 +39,6 @@ struct TenantShare {
     bytes: usize,
     /// The keys of the tenant by [`member_id`], if it has a quota.
     members: Option<Box<Dict<false>>>,
-}
-
-/// A position in the order of databases, slots and table leaves.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct CountingCursor {
-    db: usize,
-    local: usize,
-    leaf: table::LeafPosition,
 }
 
 /// Hash bits that tables do not use. In a member id, they hold the slot and database.
@@ -138,7 +131,7 @@ impl Stripe {
     /// Sets the tenants, and starts to count the records that exist.
     pub(crate) fn set_tenants(&mut self, number: usize, tenants: Option<Arc<Tenants>>) {
         self.tenant_shares.clear();
-        let next = (tenants.is_some() || self.queues.has_parked()).then(CountingCursor::default);
+        let next = (tenants.is_some() || self.queues.has_parked()).then(WalkCursor::default);
         self.tenant_shares = TenantShares { tenants, number, next, ..TenantShares::default() };
         self.count_next();
     }
@@ -201,38 +194,26 @@ impl Stripe {
     /// The tenant of a record, if records at its position were counted already.
     fn tenant_of(&self, place: KeyPlace, found: BlockRef) -> Option<u32> {
         let at = self.arena.at(found);
-        let here =
-            CountingCursor { db: record::db(at), local: place.local(), leaf: table::LeafPosition::of(place.hash) };
-        let is_counted = self.tenant_shares.next.is_none_or(|next| here < next);
+        let is_counted = self.tenant_shares.next.is_none_or(|next| next.has_passed(record::db(at), place));
         self.tenant_shares.tenants.as_ref().filter(|_| is_counted)?.find(record::key(at))
     }
 
     /// Counts more of the records that existed before the tenants changed. Returns whether some are left.
     pub(crate) fn count_next(&mut self) -> bool {
         let mut seen = 0;
-        while let Some(next) = self.tenant_shares.next
+        while let Some(from) = self.tenant_shares.next
             && seen < COUNTED_MAX
         {
-            let CountingCursor { db, local, leaf } = next;
-            let filled = (local < SLOTS_PER_STRIPE).then(|| self.next_filled(db, local)).flatten();
-            if filled != Some(local) {
-                let next_db = CountingCursor { db: self.dbs.after(db), ..CountingCursor::default() };
-                let next = filled.map_or(next_db, |local| CountingCursor { db, local, ..CountingCursor::default() });
-                self.tenant_shares.next = (next.db < DATABASES_MAX).then_some(next);
-                continue;
-            }
-            let mut found = Vec::new();
-            let tables = &self.dbs[db].as_ref().expect("the database has keys").tables;
-            let behind = tables[local].each_in_leaf(leaf, |one| found.push(one));
-            self.tenant_shares.next =
-                Some(behind.map_or(CountingCursor { db, local: local + 1, ..CountingCursor::default() }, |leaf| {
-                    CountingCursor { leaf, ..next }
-                }));
-            seen += found.len();
-            for found in found {
+            let mut next = from;
+            let mut leaf = Vec::new();
+            self.walk_step(&mut next, Stride::Leaf, |found| leaf.push(found));
+            self.tenant_shares.next = (!next.is_over()).then_some(next);
+            seen += leaf.len();
+            for found in leaf {
+                let db = self.entry(found).db();
                 let place = self.key_place_of(found);
                 // Leaves may merge during the recount. Then a leaf also has keys that were counted before.
-                let is_new = table::LeafPosition::of(place.hash) >= leaf;
+                let is_new = !from.has_passed(db, place);
                 if is_new && !record::cache_meta(self.arena.at(found)).is_uncounted() {
                     self.count_added(place, found);
                 }

@@ -1,21 +1,24 @@
 //! Iterates over the records of a stripe, in `SCAN` order or at random.
 
-use super::super::table::SlotScanPosition;
-use super::{AccessContext, BlockRef, CacheEntry, SLOTS_PER_STRIPE, Stripe, record};
+use super::super::walk::{Stride, WalkCursor};
+use super::{AccessContext, BlockRef, CacheEntry, SLOTS_PER_STRIPE, SlotTable, Stripe, record};
+
+impl CacheEntry<'_> {
+    /// The physical number of its database.
+    pub(crate) fn db(self) -> usize {
+        record::db(self.at)
+    }
+}
 
 impl Stripe {
-    /// Visits the keys of a slot from a position on; see [`SlotTable::scan`](crate::table::SlotTable::scan). Skips expired keys.
-    pub fn scan(
+    /// Like [`Stripe::walk_step`] over a line, for the entries that clients may list.
+    pub(crate) fn scan_line(
         &self,
-        db: usize,
-        local: usize,
-        from: SlotScanPosition,
+        cursor: &mut WalkCursor,
         context: AccessContext,
         mut each: impl FnMut(CacheEntry<'_>),
-    ) -> Option<SlotScanPosition> {
-        let table = &self.dbs[db].as_ref()?.tables[local];
-        let hash_of = |found: BlockRef| self.hasher.hash(record::key(self.arena.at(found)));
-        table.scan(from, &hash_of, |found| {
+    ) -> bool {
+        self.walk_step(cursor, Stride::Line, |found| {
             let at = self.arena.at(found);
             if !self.is_unlisted(at, context) {
                 each(CacheEntry { at, arena: &self.arena });
@@ -35,10 +38,16 @@ impl Stripe {
         }
     }
 
-    /// The first slot from `local` on that has keys in a database.
-    pub fn next_filled(&self, db: usize, local: usize) -> Option<usize> {
-        let filled = self.dbs[db].as_ref()?.filled >> local;
-        (filled != 0).then(|| local + filled.trailing_zeros() as usize)
+    /// The first slot from `local` on that has keys in a database, with its table.
+    pub(crate) fn next_filled(&self, db: usize, local: usize) -> Option<(usize, &SlotTable)> {
+        let db = self.dbs[db].as_ref()?;
+        let local = local + (db.filled >> local).trailing_zeros() as usize;
+        Some((local, db.tables.get(local)?))
+    }
+
+    /// The next database that may have keys, or `DATABASES_MAX`.
+    pub(crate) fn database_after(&self, db: usize) -> usize {
+        self.dbs.after(db)
     }
 
     /// A random record of a database, `None` if it has no keys.
@@ -52,7 +61,7 @@ impl Stripe {
 
     /// The table of the first slot with keys at or after a random one.
     #[inline]
-    pub(crate) fn random_table(&self, db: usize, random: u64) -> Option<&super::SlotTable> {
+    pub(crate) fn random_table(&self, db: usize, random: u64) -> Option<&SlotTable> {
         let db = self.dbs[db].as_ref().filter(|db| db.keys > 0)?;
         let start = (random % SLOTS_PER_STRIPE as u64) as u32;
         Some(&db.tables[(start + db.filled.rotate_right(start).trailing_zeros()) as usize % SLOTS_PER_STRIPE])

@@ -7,7 +7,7 @@ pub(super) const SCAN_LINE_BITS: u32 = 22;
 const LINE_MASK: u64 = (1 << SCAN_LINE_BITS) - 1;
 
 /// One past the last [`SlotScanPosition`].
-pub(super) const SCAN_END: u64 = 1 << (16 + SCAN_LINE_BITS);
+const SCAN_END: u64 = 1 << (16 + SCAN_LINE_BITS);
 
 /// The bits that number the stops of a leaf, and the positions between two of them.
 const STOP_BITS: u32 = 5;
@@ -21,8 +21,19 @@ const STOP_DISTANCE: u64 = 1 << (SCAN_LINE_BITS - STOP_BITS);
 pub struct SlotScanPosition(pub u64);
 
 impl SlotScanPosition {
+    /// The position of a hash in the order of leaves.
+    pub(crate) fn of_leaf(hash: u64) -> SlotScanPosition {
+        SlotScanPosition(u64::from((hash as u16).reverse_bits()) << SCAN_LINE_BITS)
+    }
+
+    /// The start of the next leaf, if `depth` low bits choose the leaf at this position. `None` after the last.
+    pub(super) fn next_leaf(self, depth: u8) -> Option<SlotScanPosition> {
+        let next = (self.0 | ((SCAN_END >> depth) - 1)) + 1;
+        (next < SCAN_END).then_some(SlotScanPosition(next))
+    }
+
     /// The low bits of the hashes in its leaf.
-    fn leaf(self) -> u64 {
+    pub(super) fn leaf(self) -> u64 {
         ((self.0 >> SCAN_LINE_BITS) as u16).reverse_bits().into()
     }
 

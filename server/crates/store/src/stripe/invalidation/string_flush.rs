@@ -5,21 +5,18 @@
 
 use super::super::super::header::BlockKind;
 use super::super::super::record;
-use super::super::super::table::SlotScanPosition;
-use super::super::{AccessContext, BlockRef, KeyPlace, NonNull, SLOTS_PER_STRIPE, Stripe};
+use super::super::super::walk::WalkCursor;
+use super::super::{AccessContext, KeyPlace, NonNull, SLOTS_PER_STRIPE, Stripe};
 use std::collections::{BTreeMap, HashSet};
 
 /// The flushes that the sweep has not completed, by database.
 #[derive(Default)]
 pub(super) struct StringFlushes(BTreeMap<usize, StringFlush>);
 
-#[derive(Default)]
 struct StringFlush {
     /// The slot and hash of the keys that were written since, unless the sweep had passed their slot.
     written: HashSet<(u16, u64)>,
-    /// The slot in which the sweep is, and its position there.
-    local: usize,
-    from: SlotScanPosition,
+    cursor: WalkCursor,
 }
 
 impl StringFlushes {
@@ -36,14 +33,15 @@ impl StringFlushes {
     /// Whether a record with this place is a string that was flushed.
     pub(super) fn covers(&self, at: NonNull<u8>, place: KeyPlace) -> bool {
         let header = record::header(at);
-        let is_covered =
-            |flush: &StringFlush| place.local() >= flush.local && !flush.written.contains(&(place.slot, place.hash));
+        let is_covered = |flush: &StringFlush| {
+            place.local() >= flush.cursor.local() && !flush.written.contains(&(place.slot, place.hash))
+        };
         !header.is_kind(BlockKind::Object) && self.0.get(&record::db(at)).is_some_and(is_covered)
     }
 
     /// Records that a key gets a new value.
     pub(super) fn record_write(&mut self, db: usize, place: KeyPlace) {
-        if let Some(flush) = self.0.get_mut(&db).filter(|flush| place.local() >= flush.local) {
+        if let Some(flush) = self.0.get_mut(&db).filter(|flush| place.local() >= flush.cursor.local()) {
             flush.written.insert((place.slot, place.hash));
         }
     }
@@ -54,7 +52,8 @@ impl Stripe {
     pub fn flush_strings(&mut self, db: usize) {
         if self.keys(db) > 0 {
             self.counters.changes += 1;
-            self.invalidation.all.strings.0.insert(db, StringFlush::default());
+            let flush = StringFlush { written: HashSet::new(), cursor: WalkCursor::over(db, 0..SLOTS_PER_STRIPE) };
+            self.invalidation.all.strings.0.insert(db, flush);
             self.invalidation.changed();
         }
     }
@@ -62,29 +61,15 @@ impl Stripe {
     /// Examines about `records_max` records in `SCAN` order, and deletes the flushed strings among them.
     pub(super) fn sweep_strings(&mut self, context: AccessContext, records_max: usize) {
         let mut seen = 0;
-        while seen < records_max {
-            let Some((&db, &StringFlush { local, from, .. })) = self.invalidation.all.strings.0.first_key_value()
-            else {
-                return;
-            };
-            let Some(table) = self.dbs[db].as_ref().filter(|_| local < SLOTS_PER_STRIPE).map(|db| &db.tables[local])
-            else {
+        while seen < records_max
+            && let Some((&db, flush)) = self.invalidation.all.strings.0.first_key_value()
+        {
+            let mut cursor = flush.cursor;
+            seen += self.sweep_records(&mut cursor, context, records_max - seen);
+            if cursor.is_over() {
                 self.invalidation.all.strings.0.remove(&db);
-                continue;
-            };
-            let mut line = Vec::new();
-            let hash_of = |found: BlockRef| self.hasher.hash(record::key(self.arena.at(found)));
-            let next = if table.is_empty() { None } else { table.scan(from, &hash_of, |found| line.push(found)) };
-            seen += line.len().max(1);
-            for found in line {
-                if self.is_invalidated(self.arena.at(found)) {
-                    let (db, place, at) = self.locate(found);
-                    self.apply_invalidation(db, place, at, found, context);
-                }
-            }
-            if let Some(flush) = self.invalidation.all.strings.0.get_mut(&db) {
-                flush.local += usize::from(next.is_none());
-                flush.from = next.unwrap_or_default();
+            } else if let Some(flush) = self.invalidation.all.strings.0.get_mut(&db) {
+                flush.cursor = cursor;
             }
         }
     }
