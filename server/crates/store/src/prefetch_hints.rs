@@ -37,10 +37,13 @@ impl LineHint {
     }
 }
 
+/// The top bits of a hash that choose its line. The cursor of a walk has all of them, so it can point to where a line starts.
+pub(crate) const SCAN_LINE_BITS: u32 = 22;
+
 /// The preferred line of a hash among `count` lines.
 #[inline]
 pub fn preferred_line(hash: u64, count: u8) -> u32 {
-    (((hash >> 32) * u64::from(count)) >> 32) as u32
+    (((hash >> (64 - SCAN_LINE_BITS)) * u64::from(count)) >> SCAN_LINE_BITS) as u32
 }
 
 /// The address of a value, as a hint. It is never dereferenced, so it may outlive the value.
@@ -126,5 +129,6 @@ mod tests {
     #[test]
     fn hashes_are_spread_over_all_lines() {
         assert_eq!([0, 1 << 63, u64::MAX].map(|hash| preferred_line(hash, 10)), [0, 5, 9]);
+        assert_eq!(preferred_line((u64::MAX / 3) | (u64::MAX >> SCAN_LINE_BITS), 3), 0, "lower bits do not count");
     }
 }

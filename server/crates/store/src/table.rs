@@ -7,15 +7,14 @@
 //! splits in two by the low bits of the hash (extendible hashing, Fagin et al. 1979). So growing takes microseconds
 //! even if very many keys share a hash tag. A slot with up to three keys needs no line: see `inline_refs`.
 //!
-//! Bits 32..64 of a hash choose the line (by multiplication, so the number of lines need not be a power of two). Bits
+//! Bits 42..64 of a hash choose the line (by multiplication, so the number of lines need not be a power of two). Bits
 //! 44..60 are the fingerprint, and the low bits choose the leaf.
 
 use super::arena::BlockRef;
 use super::fingerprints;
 use super::line_allocator::{LINE_BYTES, LineAllocator, LineRun, RUN_MAX};
-use super::prefetch_hints::{self, LineHint};
+use super::prefetch_hints::{self, LineHint, SCAN_LINE_BITS};
 use inline_refs::{INLINE_MAX, InlineRefs};
-use scan_position::SCAN_LINE_BITS;
 pub use scan_position::SlotScanPosition;
 use std::ptr::NonNull;
 
@@ -261,8 +260,10 @@ impl SlotTable {
 
     /// Frees the lines if so few keys are left that they fit the table itself. The limit is one lower than when
     /// growing, so that a key that is set and deleted again and again causes no allocations.
+    ///
+    /// A table that has split must be empty. Otherwise keys of later leaves could end up behind the cursor of a walk.
     fn shrink_to_inline(&mut self, lines: &mut LineAllocator, hash_of: &dyn Fn(BlockRef) -> u64) {
-        if self.len() < INLINE_MAX {
+        if self.is_empty() || !self.is_wide() && self.len() < INLINE_MAX {
             let mut inline = InlineRefs::default();
             self.each(|found| _ = inline.insert(hash_of(found), found));
             self.clear(lines);
@@ -814,6 +815,24 @@ mod tests {
             grow = if next > 30_000 { false } else { grow || next <= 500 };
         }
         assert!((0..500).all(|key| seen.contains(&key)));
+    }
+
+    #[test]
+    fn a_scan_sees_the_last_key_of_a_split_table_that_grows_again() {
+        let (mut table, mut lines) = filled(0..1_500);
+        // It is early in the second leaf, and the scan is in the middle of the first.
+        let last = (0..1_500).find(|&key| hash(key) & 1 == 1 && hash(key) >> 62 == 0).unwrap();
+        let mut at = Some(SlotScanPosition(1 << (SCAN_LINE_BITS - 1)));
+        for key in (0..1_500).filter(|&key| key != last) {
+            let position = find(&table, key).unwrap();
+            table.remove(position, hash(key), &mut lines, &hash);
+        }
+        (1_500..1_510).for_each(|key| table.insert(hash(key), key, &mut lines, &hash));
+        let mut seen = Vec::new();
+        while let Some(from) = at {
+            at = table.scan(from, &hash, |key| seen.push(key));
+        }
+        assert!(seen.contains(&last));
     }
 
     proptest! {

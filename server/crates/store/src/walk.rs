@@ -10,7 +10,7 @@
 //! * **Growth.** A leaf that gets more lines keeps the order of its hashes. If the leaf at the cursor splits, the walk
 //!   visits some of its keys again.
 //! * **Shrinking.** Fewer lines keep the order, too. A table that gives up its last line is visited as a whole, which
-//!   may repeat keys.
+//!   may repeat keys. Leaves merge only when their table is empty.
 //! * **Removal.** The cursor skips tables and databases without keys. A key that is added or removed during the walk
 //!   may or may not be visited.
 

@@ -3,7 +3,8 @@
 //! Many clients keep a cursor in a signed 32-bit integer, and the slot takes 14 bits of it. So a call of `SCAN` ends only
 //! at a **stop**: the start of a leaf, or one of 31 places inside each of the first 2,048 leaves. A stop fits 17 bits.
 
-pub(super) const SCAN_LINE_BITS: u32 = 22;
+use crate::prefetch_hints::SCAN_LINE_BITS;
+
 const LINE_MASK: u64 = (1 << SCAN_LINE_BITS) - 1;
 
 /// One past the last [`SlotScanPosition`].
