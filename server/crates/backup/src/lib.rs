@@ -9,7 +9,6 @@ mod format;
 mod location;
 mod nodes;
 mod restore;
-pub mod retention;
 mod s3;
 mod timestamp;
 

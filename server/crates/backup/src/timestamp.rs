@@ -12,8 +12,3 @@ pub fn now_ms() -> u64 {
 pub fn format(unix_s: u64) -> String {
     UtcTime::from_unix(unix_s).basic_format()
 }
-
-/// Whether a text looks like a result of [`format()`].
-pub fn is_timestamp(text: &str) -> bool {
-    text.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte }).eq(*b"00000000T000000Z")
-}

@@ -4,6 +4,7 @@
 //! Only one snapshot is written at a time.
 
 pub mod flush;
+mod retention;
 mod schedule;
 #[cfg(test)]
 mod tests;

@@ -17,6 +17,7 @@ pub mod error;
 pub mod explain;
 mod fields;
 pub mod file_stamps;
+#[cfg(feature = "https")]
 pub mod https;
 mod identity;
 mod name_constraints;

@@ -2,8 +2,8 @@
 //!
 //! They are independent of `save`. A node never loads one by itself, and a failure does not stop writes.
 
+use super::retention;
 use crate::snapshot::{self, SnapshotTarget, write_snapshot};
-use larder_backup::retention;
 use larder_base::files::{self, FileIoError};
 use larder_engine::Engine;
 use larder_engine::saving::{TEMPORARY_END, file};

@@ -1,19 +1,18 @@
 //! The names of scheduled snapshots, and which of them to delete.
 
-use crate::timestamp;
+use larder_base::calendar::UtcTime;
 
 /// The name of a snapshot that is written at this time: `dump-20270101T030000Z.rdb` for the `dbfilename` `dump.rdb`.
 pub fn snapshot_name(dbfilename: &str, unix_s: u64) -> String {
-    format!("{}-{}.rdb", stem(dbfilename), timestamp::format(unix_s))
+    format!("{}-{}.rdb", stem(dbfilename), UtcTime::from_unix(unix_s).basic_format())
 }
 
 /// The scheduled snapshots among the names in a folder, except for the newest `keep`. The one that was `just_written`
 /// counts as the newest, even if the clock was set back.
 pub fn surplus(names: impl Iterator<Item = String>, dbfilename: &str, just_written: &str, keep: usize) -> Vec<String> {
     let start = format!("{}-", stem(dbfilename));
-    let is_scheduled = |name: &str| {
-        name.strip_prefix(&start).and_then(|rest| rest.strip_suffix(".rdb")).is_some_and(timestamp::is_timestamp)
-    };
+    let is_scheduled =
+        |name: &str| name.strip_prefix(&start).and_then(|rest| rest.strip_suffix(".rdb")).is_some_and(is_timestamp);
     let mut older: Vec<String> = names.filter(|name| name != just_written && is_scheduled(name)).collect();
     older.sort_unstable();
     older.truncate((older.len() + 1).saturating_sub(keep));
@@ -22,6 +21,11 @@ pub fn surplus(names: impl Iterator<Item = String>, dbfilename: &str, just_writt
 
 fn stem(dbfilename: &str) -> &str {
     dbfilename.strip_suffix(".rdb").unwrap_or(dbfilename)
+}
+
+/// Whether a text looks like the time in a name.
+fn is_timestamp(text: &str) -> bool {
+    text.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte }).eq(*b"00000000T000000Z")
 }
 
 #[cfg(test)]
