@@ -137,6 +137,7 @@ fn node() -> Engine {
         tls: Default::default(),
         clock: Arc::new(SystemClock::default()),
         commands: larder::internals::table::CATALOG,
+        features: Default::default(),
         store,
         live,
         port: 6379,

@@ -26,6 +26,7 @@ pub fn start() -> Engine {
         tls: Default::default(),
         clock: Arc::new(SystemClock::default()),
         commands: larder::internals::table::CATALOG,
+        features: Default::default(),
         store,
         live,
         port: 6379,

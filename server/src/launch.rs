@@ -23,7 +23,7 @@ use larder_base::allocator;
 use larder_base::files::FileIoError;
 use larder_base::memory;
 use larder_cli::signals::Signals;
-use larder_cli::{backup, cluster, health, origins, rdb, sites, top, up};
+use larder_cli::{backup, cluster, health, rdb, sites, top, up};
 use larder_config::{Config, Invocation, NamedVariants, NodeConfig};
 use larder_engine::Engine;
 use larder_engine::cache::RULES_FILE;
@@ -66,7 +66,12 @@ pub fn run(args: impl Iterator<Item = OsString>, env: impl Iterator<Item = (OsSt
         Ok(Invocation::Top(job, config)) => top::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Health(job, config)) => health::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Backup(job, config)) => backup::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
-        Ok(Invocation::Origins(job, config)) => origins::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
+        #[cfg(larder_without = "origins")]
+        Ok(Invocation::Origins(..)) => fail(crate::StartError::NotBuilt("origins")),
+        #[cfg(not(larder_without = "origins"))]
+        Ok(Invocation::Origins(job, config)) => {
+            larder_origin_feature::cli::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS)
+        }
         Ok(Invocation::Run(run)) => serve(*run).unwrap_or_else(|error| fail_with_time_limit(error.to_string())),
         Err(errors) => fail(errors),
     }

@@ -26,6 +26,7 @@ pub mod internals {
     pub use crate::net::connection::{Connection, NextAction, WorkerScratch};
     pub use crate::net::follow::StreamApplier;
     pub use crate::net::parser::{Parsed, Parser, RequestLimits};
+    pub use crate::node::features::add_commands;
     pub use larder_commands::table::{self, CATALOG};
     pub use larder_engine::acl::{User, parse_users};
     pub use larder_engine::clients::Client;

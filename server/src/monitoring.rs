@@ -3,14 +3,12 @@
 //! Everything here is read from the engine by a thread of its own, beside the workers.
 
 mod dashboard;
-mod exposition;
 mod failures;
 mod health;
 mod history;
 mod info_fields;
 mod key_usage;
 mod larder_metrics;
-mod origin_metrics;
 mod redis_metrics;
 mod rule_form;
 mod sites;
@@ -21,10 +19,10 @@ pub use history::{History, SAMPLE_INTERVAL};
 pub use key_usage::KeyNames;
 pub use rule_form::{RuleForm, rule_fields};
 
-pub use exposition::CONTENT_TYPE;
-use exposition::Exposition;
 use info_fields::InfoFields;
 use larder_engine::Engine;
+pub use larder_observe::exposition::CONTENT_TYPE;
+use larder_observe::exposition::Exposition;
 
 /// All metrics in Prometheus' text format.
 pub fn metrics(engine: &Engine, names: KeyNames) -> String {
@@ -32,6 +30,7 @@ pub fn metrics(engine: &Engine, names: KeyNames) -> String {
     let fields = InfoFields::read(engine);
     redis_metrics::write(engine, &fields, &mut out);
     larder_metrics::write(engine, &fields, names, &mut out);
+    engine.features.all.iter().for_each(|feature| feature.metrics(engine, &mut out));
     if let Some(report) = sites::report(engine) {
         sites::write_metrics(&report, &mut out);
     }

@@ -5,6 +5,7 @@ mod admission;
 mod connector;
 mod error;
 mod fault_injection;
+pub(crate) mod features;
 mod listeners;
 mod membership;
 mod own_address;
@@ -21,13 +22,12 @@ use fault_injection::SlotMoveBreakpoint;
 use larder_commands::table;
 use larder_config::{Config, LiveSettings, NamedVariants, NodeConfig};
 use larder_engine::clock::SystemClock;
-use larder_engine::databases::MissingDatabase;
+use larder_engine::feature::NodeEvent;
 use larder_engine::tls::NodeTls;
 use larder_engine::{Engine, EngineParts, warm};
 use larder_observe::process;
 use larder_operations::users;
 use larder_operations::{aof, key_changes, roles, rules, saving, settings};
-use larder_origin::Origins;
 use larder_pipeline::preload;
 use larder_store::{Eviction, Store};
 use listeners::{ClientListeners, OpenListenersError};
@@ -74,13 +74,9 @@ impl Node {
     ) -> Result<Node, StartError> {
         let NodeConfig { mut config, raw, machine, .. } = run;
         let bytes_before = process::anonymous_bytes();
+        features::add_commands();
         table::rename(&config.rename_command).map_err(StartError::Rename)?;
-        let origins = config.origins.as_deref().map(Origins::read).transpose().map_err(StartError::Origins)?;
-        let count = (config.databases as usize).max(larder_store::DATABASES_USUAL);
-        let highest = origins.as_ref().and_then(Origins::highest_db);
-        if let Some(db) = highest.filter(|db| *db >= count) {
-            return Err(StartError::OriginDatabase(MissingDatabase { number: db as u64, count }));
-        }
+        let (features, feature_threads) = features::configured(&config)?;
         let reserve = Reserve::new(config.workers.into(), config.is_clustered()).with_admin_port(config.admin_port > 0);
         config.maxclients = reserve.fit_clients(config.maxclients).map_err(StartError::Descriptors)?;
         let tls = NodeTls::default();
@@ -107,6 +103,7 @@ impl Node {
         let engine = Arc::new(Engine::new(EngineParts {
             clock: Arc::new(SystemClock::default()),
             commands: table::CATALOG,
+            features,
             store: Store::new(store_options(&config)),
             live: Arc::new(LiveSettings::new(&config, raw, machine)),
             port,
@@ -121,7 +118,6 @@ impl Node {
             pause_slot_moves: Box::new(move |step| breakpoint_setter.set(step)),
         }));
         engine.migrations.set_runner(Arc::new(migrate::run));
-        origins.into_iter().for_each(|origins| rules::set_origins(&engine, origins));
         configure_engine(&engine, &config, rules_file);
         users::load(&engine).map_err(StartError::Users)?;
         let may_load = membership.as_ref().is_none_or(|membership| membership.may_load_data(&config));
@@ -134,7 +130,15 @@ impl Node {
         let startup_bytes = process::anonymous_bytes().saturating_sub(bytes_before + engine.store.used_bytes());
         engine.startup_bytes.store(startup_bytes, Relaxed);
         engine.foreign_bytes.store(bytes_before, Relaxed);
-        let inputs = ThreadInputs { listeners, admin_listeners, bus, breakpoint, stop: stop.clone(), admin_stop };
+        let inputs = ThreadInputs {
+            listeners,
+            admin_listeners,
+            bus,
+            breakpoint,
+            stop: stop.clone(),
+            admin_stop,
+            feature_threads,
+        };
         let (plan, connector) = ThreadPlan::new(&engine, inputs).map_err(StartError::Runtime)?;
         let loader = restore::start(&engine, &config, may_load);
         if !engine.loading.is_on() {
@@ -259,6 +263,7 @@ fn store_options(config: &Config) -> larder_store::StoreOptions {
 /// Applies the configuration to a new engine.
 fn configure_engine(engine: &Arc<Engine>, config: &Config, rules_file: Option<&Path>) {
     key_changes::listen(engine);
+    engine.announce(NodeEvent::Created);
     // The rules of a cluster are in its log.
     rules_file.filter(|_| !config.is_clustered()).into_iter().for_each(|path| rules::restore(engine, path));
     settings::apply(engine);

@@ -6,16 +6,15 @@ use super::history::{History, SAMPLE_INTERVAL};
 use super::info_fields::InfoFields;
 use super::larder_metrics::largest_prefixes;
 use super::sites;
-use crate::monitoring::key_usage::{KeyNames, abridged, printable, survey};
+use crate::monitoring::key_usage::{KeyNames, survey};
 use larder_commands::cache::{rule_counters, top_report};
 use larder_commands::cluster::topology_json;
-use larder_commands::server::info::info_text;
 use larder_engine::Engine;
 use larder_engine::top_report::{KeyRow, PrefixRow, TopRows, TopView, hit_percent};
+use larder_observe::names::{abridged, printable};
 use larder_observe::site_report::{SiteLinkReport, SiteReport};
 use larder_observe::slowlog::SlowLogEntry;
-use larder_observe::trouble::{Trouble, origin_trouble};
-use larder_origin::{CaptureStatus, Origin};
+use larder_observe::trouble::Trouble;
 use larder_rules::Rule;
 use serde_json::{Map, Value, json};
 
@@ -87,11 +86,10 @@ pub fn details(engine: &Engine, history: &History, names: KeyNames) -> Value {
     let site = sites::report(engine);
     let slow: Vec<Value> = engine.slowlog.newest(ROWS_MAX).iter().map(|it| slow_command(it, names)).collect();
     let named = |rows: fn(&Engine) -> Vec<Value>| if names == KeyNames::Shown { rows(engine) } else { Vec::new() };
-    json!({
+    let mut details = json!({
         "time": engine.clock.now_ms(),
         "node": node(engine, &fields),
         "health": health_json(&ready_problems(engine), &cluster_warnings(engine)),
-        "trouble": trouble(engine, history, site.as_ref()),
         "site": site.as_ref().map(sites::dashboard_json),
         "origins": origins(engine),
         "replication": replication(&fields),
@@ -103,20 +101,22 @@ pub fn details(engine: &Engine, history: &History, names: KeyNames) -> Value {
         "rules": rules(engine),
         "slow": slow,
         "cluster": cluster(engine),
-    })
+    });
+    let of_features = engine.features.all.iter().flat_map(|feature| feature.dashboard(engine, &mut details)).collect();
+    details["trouble"] = trouble(engine, history, of_features, site.as_ref()).into();
+    details
 }
 
 /// What is wrong although the node may be ready: first what clients notice, then its causes.
-fn trouble(engine: &Engine, history: &History, site: Option<&SiteReport>) -> Vec<Value> {
+fn trouble(engine: &Engine, history: &History, of_features: Vec<Trouble>, site: Option<&SiteReport>) -> Vec<Value> {
     let (of_requests, of_loads) = history.recent_trouble(engine);
-    let of_origins = origin_trouble(&info_text(engine, engine.clock.now_ms(), &[b"origins"]));
     let rules = engine.rules.all();
     let suspended = rules.iter().filter(|rule| has_open_breaker(engine, rule)).take(ROWS_MAX).map(|rule| {
         let title = format!("loads of the rule \"{}\" are suspended", abridged(&rule.prefix));
         Trouble::new(title, "Its circuit breaker is open after several failed loads.")
     });
     let of_links = site.into_iter().flat_map(|site| &site.links).filter_map(SiteLinkReport::trouble);
-    let all = of_requests.into_iter().chain(of_origins).chain(of_links).chain(of_loads).chain(suspended);
+    let all = of_requests.into_iter().chain(of_features).chain(of_links).chain(of_loads).chain(suspended);
     all.map(|trouble| json!({ "title": trouble.title, "detail": trouble.detail })).collect()
 }
 
@@ -126,34 +126,8 @@ fn has_open_breaker(engine: &Engine, rule: &Rule) -> bool {
 }
 
 fn origins(engine: &Engine) -> Vec<Value> {
-    let origins = engine.read_through.all_origins();
-    let row = |origin: &Origin| {
-        let stats = origin.stats();
-        let capture = origin.capture().map(|it| capture(&it.status(), &stats));
-        json!({ "name": origin.name, "loads": origin_loads(&stats), "capture": capture })
-    };
-    origins.iter().map(|origin| row(origin)).collect()
-}
-
-/// How an origin follows its database. `stats` are those of the origin.
-fn capture(status: &CaptureStatus, stats: &[(String, u64)]) -> Value {
-    let table = |(name, rows, invalidations): (&str, u64, u64)| {
-        let name = abridged(name.as_bytes());
-        json!({ "name": name, "rows": rows, "invalidations": invalidations })
-    };
-    json!({
-        "is_up": stat(stats, "capturing") > 0,
-        "is_reader": status.is_reader,
-        "lag_ms": status.lag_ms,
-        "lag_max_ms": stat(stats, "capture_lag_max_ms"),
-        "rows": status.rows,
-        "invalidations": status.invalidations,
-        "gaps": status.gaps,
-        "checks": stat(stats, "audit_checks"),
-        "unstable": stat(stats, "audit_unstable"),
-        "differences": stat(stats, "audit_differences"),
-        "tables": status.busiest_tables().into_iter().take(ROWS_MAX).map(table).collect::<Vec<_>>(),
-    })
+    let all = engine.features.loader.iter().flat_map(|loader| loader.stats());
+    all.map(|(name, stats)| json!({ "name": name, "loads": origin_loads(&stats) })).collect()
 }
 
 /// The loads of an origin or of a read-through rule, from its statistics.
@@ -282,9 +256,8 @@ fn rules(engine: &Engine) -> Vec<Value> {
     let row = |rule: &Rule| {
         let counts: Vec<(String, u64)> =
             rule_counters(rule, &usage).into_iter().map(|(name, count)| (name.to_owned(), count)).collect();
-        let of_origins: Vec<(String, u64)> = (engine.read_through.stats_of_rule(&rule.prefix).into_iter())
-            .filter_map(|(name, count)| Some((name.strip_prefix("origin_")?.to_owned(), count)))
-            .collect();
+        let of_origins: Vec<(String, u64)> =
+            engine.features.loader.iter().flat_map(|loader| loader.stats_of_rule(&rule.prefix)).collect();
         let is_read_through = !of_origins.is_empty();
         json!({
             "prefix": abridged(&rule.prefix),

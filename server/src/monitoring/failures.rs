@@ -1,9 +1,9 @@
 //! Failed requests and loads, and when there are enough of them to be trouble.
 
-use super::key_usage::abridged;
 use larder_commands::table;
 use larder_engine::Engine;
 use larder_engine::peer_reply::{GRANTED, LEASED};
+use larder_observe::names::abridged;
 use larder_observe::trouble::Trouble;
 use std::collections::BTreeMap;
 

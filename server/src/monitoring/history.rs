@@ -77,7 +77,7 @@ impl Counters {
             output_bytes: traffic.output_bytes,
             latency: engine.stats.total_latency(),
             failures: Failures::of_requests(engine),
-            origins: engine.read_through.all_origins().iter().map(|it| (it.name.clone(), it.stats())).collect(),
+            origins: engine.features.loader.iter().flat_map(|loader| loader.stats()).collect(),
         }
     }
 

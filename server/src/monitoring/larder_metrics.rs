@@ -1,14 +1,15 @@
 //! The metrics that only Larder has: rules, prefixes, load times and the cluster.
 
-use super::exposition::Exposition;
-use super::exposition::MetricType::{self, Counter, Gauge};
 use super::health::ready_problems;
 use super::info_fields::InfoFields;
-use crate::monitoring::key_usage::{KeyNames, printable, survey};
+use crate::monitoring::key_usage::{KeyNames, survey};
 use larder_commands::cache::{rule_counters, top_report};
 use larder_engine::Engine;
 use larder_engine::cluster::{Availability, ClusterView, Health, PeerStatuses};
 use larder_engine::top_report::{PrefixRow, TopRows, TopView};
+use larder_observe::exposition::Exposition;
+use larder_observe::exposition::MetricType::{self, Counter, Gauge};
+use larder_observe::names::printable;
 use larder_store::KeyStats;
 use larder_wire::slot::SLOTS;
 
@@ -71,7 +72,6 @@ pub fn write(engine: &Engine, fields: &InfoFields, names: KeyNames, out: &mut Ex
     node(engine, fields, out);
     certificates(engine, out);
     rules(engine, out);
-    super::origin_metrics::write(engine, out);
     if names == KeyNames::Shown {
         prefixes(engine, out);
     }

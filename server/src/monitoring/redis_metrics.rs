@@ -1,12 +1,12 @@
 //! The metrics that Redis's users know from redis_exporter, with its names, types and labels, so that their dashboards
 //! and alerts work.
 
-use super::exposition::Exposition;
-use super::exposition::MetricType::{self, Counter, Gauge, Histogram, Summary};
 use super::info_fields::InfoFields;
 use larder_commands::table;
 use larder_engine::Engine;
 use larder_engine::command_info::CommandInfo;
+use larder_observe::exposition::Exposition;
+use larder_observe::exposition::MetricType::{self, Counter, Gauge, Histogram, Summary};
 use larder_store::DATABASES_USUAL;
 
 /// Calls, microseconds, rejections and failures of a command.

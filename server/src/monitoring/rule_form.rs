@@ -1,14 +1,11 @@
 //! The dashboard's form for a rule: what the rule would do, and the commands that set it.
 
-use crate::monitoring::key_usage::printable;
-use larder_commands::cache::explain_policy;
 use larder_engine::Engine;
-use larder_origin::Source;
-use larder_rules::rule_set::{PREFIX_MAX, check_prefix};
+use larder_observe::names::printable;
+use larder_rules::rule_set::check_prefix;
 use larder_rules::{RULE_FIELDS, RuleError, RulePolicy};
 use serde_json::{Value, json};
 use std::fmt;
-use std::sync::Arc;
 
 /// The keys that a preview reads in each database, and under one lock.
 const SAMPLE_KEYS: usize = 50_000;
@@ -98,13 +95,6 @@ impl RuleForm {
         }
     }
 
-    /// The sources whose keys the rule may cover. Those with a longer prefix have rules of their own.
-    fn sources(&self, engine: &Engine) -> Vec<Arc<Source>> {
-        let Some(origins) = engine.read_through.origins() else { return Vec::new() };
-        let prefix = self.prefix.as_bytes();
-        (0..=prefix.len().min(PREFIX_MAX)).flat_map(|len| origins.sources_of_rule(&prefix[..len])).collect()
-    }
-
     /// What the rule would do, and to which keys of this node.
     pub fn preview(&self, engine: &Engine) -> Value {
         let mut keys = MatchingKeys::default();
@@ -112,18 +102,17 @@ impl RuleForm {
             keys.add_database(engine, self.prefix.as_bytes(), db, total);
         }
         keys.examples.sort_unstable();
-        let sources = self.sources(engine);
-        let mut origins: Vec<&str> = sources.iter().map(|source| source.origin.name.as_str()).collect();
-        origins.sort_unstable();
-        origins.dedup();
-        let is_rule_of_origin = sources.iter().any(|source| source.prefix() == self.prefix);
-        let is_mixed = !sources.is_empty() && (keys.has_key_without_origin || !is_rule_of_origin);
-        let effects =
-            |origins: &[&str]| self.policy().map(|policy| explain_policy(&policy, origins, true)).unwrap_or_default();
+        let prefix = self.prefix.as_bytes();
+        let loader = engine.features.loader.as_ref();
+        let policy = self.policy().unwrap_or_default();
+        let of_loader = loader.and_then(|loader| loader.explain_rule(prefix, &policy));
+        let is_rule_of_loader = loader.is_some_and(|loader| !loader.stats_of_rule(prefix).is_empty());
+        let is_mixed = of_loader.is_some() && (keys.has_key_without_origin || !is_rule_of_loader);
+        let if_valid = |effects| if self.policy().is_ok() { effects } else { Vec::new() };
         json!({
             "error": self.policy().err().map(|error| error.to_string()),
-            "effects": effects(&origins),
-            "effects_without_origin": is_mixed.then(|| effects(&[])),
+            "effects": if_valid(of_loader.unwrap_or_else(|| policy.explain(true))),
+            "effects_without_origin": is_mixed.then(|| if_valid(policy.explain(true))),
             "replaces": engine.rules.all().get(self.prefix.as_bytes()).map(|rule| rule.policy.line()),
             "keys": keys.matching,
             "keys_of_other_rules": keys.of_other_rules,
@@ -161,7 +150,7 @@ impl MatchingKeys {
                     return;
                 }
                 matching += 1;
-                self.has_key_without_origin |= engine.read_through.source_of(db, key).is_none();
+                self.has_key_without_origin |= !engine.features.loads(db, key);
                 if self.examples.len() < EXAMPLES_MAX {
                     self.examples.push(printable(&key[..key.len().min(EXAMPLE_BYTES_MAX)]));
                 }

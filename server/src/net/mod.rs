@@ -4,7 +4,6 @@ pub mod acceptor;
 pub mod admin;
 pub mod balance;
 pub mod bus;
-pub mod capture;
 pub mod connection;
 pub mod descriptors;
 pub mod feed;

@@ -31,6 +31,7 @@ use larder_cluster::topology::TopologyChange;
 use larder_engine::Engine;
 use larder_engine::cluster::{ClusterRequest, ClusterView, SlotState};
 use larder_engine::command_info::CommandInfo;
+use larder_engine::feature::RecordPlace;
 use larder_engine::replication::ReplicaInfo;
 use larder_engine::row::Flags;
 use larder_engine::session::{Session, SessionKind};
@@ -388,15 +389,16 @@ impl<'a> OutgoingMove<'a> {
             let slots = self.slots.clone();
             // Invalidations of key groups are applied here first, so that they reach the target through the stream.
             sweep_slots(engine, &self.slots);
-            let statements = engine.barrier.run_exclusive(|| {
+            let mut records = Vec::new();
+            engine.barrier.run_exclusive(|| {
                 engine.cluster.freeze(slots.iter().copied(), true);
-                engine.origin_changes.statements(&engine.cluster.view().me.to_string())
+                engine.export_records(RecordPlace::FrozenSlots, |record| records.push(record.to_vec()));
             });
             let held_slots = FrozenSlots { engine, slots };
             sweep_slots(engine, &self.slots);
             let end = engine.barrier.run_exclusive(|| engine.replication.offset());
             self.step_done(SlotMoveStep::WritesHeld);
-            if self.copy_rest(end, &statements, confirm_max)? {
+            if self.copy_rest(end, records, confirm_max)? {
                 self.step_done(SlotMoveStep::CaughtUp);
                 self.hand_over(held_slots)?;
                 return Ok(self.keys);
@@ -432,9 +434,8 @@ impl<'a> OutgoingMove<'a> {
 
     /// Copies the rest while writes are held. Returns `false` if they must be released, as it would take long.
     ///
-    /// `statements` follow the last key. They say which changes of origins the keys reflect. The target has `confirm_max`
-    /// to confirm everything.
-    fn copy_rest(&mut self, end: u64, statements: &[String], confirm_max: Duration) -> Result<bool, MoveError> {
+    /// The `records` of features follow the last key. The target has `confirm_max` to confirm everything.
+    fn copy_rest(&mut self, end: u64, records: Vec<Vec<u8>>, confirm_max: Duration) -> Result<bool, MoveError> {
         let until = Instant::now() + HOLD_MAX;
         self.replay(end)?;
         let must_end = self.releases >= RELEASES_MAX;
@@ -452,7 +453,7 @@ impl<'a> OutgoingMove<'a> {
             }
         }
         let of_site = sites::facts::of_slots(self.engine, self.slots.iter().map(|slot| slot.number()));
-        for statement in statements.iter().map(String::as_bytes).chain(of_site.iter().map(Vec::as_slice)) {
+        for statement in records.iter().chain(&of_site) {
             self.connection.send(&[b"REPLCONF", b"CAPA", statement])?;
         }
         self.connection.wait_for_replies(confirm_max)?;

@@ -11,6 +11,7 @@ use crate::net::listen::{ClientProtocol, ConnectionRefusal};
 use crate::net::worker::ConnectionHandoff;
 use larder_config::Config;
 use larder_engine::Engine;
+use larder_engine::feature::NodeEvent;
 use larder_engine::ports::OpenedPort;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
@@ -161,17 +162,15 @@ impl ServedSockets {
     }
 }
 
-/// Reads changed certificates and origins. This thread may wait for the disk, as the system queues new connections
-/// meanwhile.
+/// Reads changed certificates and files of features. This thread may wait for the disk, as the system queues new
+/// connections meanwhile.
 async fn watch_files(engine: Arc<Engine>) {
     let mut ticks = tokio::time::interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         engine.tls.maintain(&engine.settings, &*engine.clock);
-        if let Some(origins) = engine.read_through.origins() {
-            origins.watch_files(larder_engine::databases::kept(&engine.settings));
-        }
+        engine.announce(NodeEvent::FilesDue);
     }
 }
 

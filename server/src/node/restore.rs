@@ -7,13 +7,13 @@ use append_only::AofLoadError;
 use larder_base::files::{self, FileIoError};
 use larder_config::Config;
 use larder_engine::aof::AofError;
+use larder_engine::feature::NodeEvent;
 use larder_engine::saving::file_locks::FileInUse;
 use larder_engine::{Engine, saving};
 use larder_observe::spans;
 use larder_operations::aof::{self, AofStart};
 use larder_operations::loading::{self, LoadSummary, SnapshotLoadError};
 use larder_operations::shard_role;
-use larder_pipeline::read_through;
 use source::DataSource;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -141,7 +141,7 @@ pub fn start(engine: &Arc<Engine>, config: &Config, may_load: bool) -> Option<Jo
         });
         spans::record_result(&span, &result);
         if result.is_ok() {
-            read_through::distrust_loaded_keys(&engine);
+            engine.announce(NodeEvent::Started { has_files: true });
             larder_operations::sites::loaded(&engine);
         }
         match &result {

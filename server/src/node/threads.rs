@@ -8,11 +8,10 @@ use super::listeners::ClientListener;
 use crate::net::bus::{BusError, BusOptions};
 use crate::net::worker::load_board::LoadBoard;
 use crate::net::worker::{self, ConnectionHandoff, WorkerChannels};
-use crate::net::{admin, bus, capture, feed, follow, sites, slot_mover};
+use crate::net::{admin, bus, feed, follow, sites, slot_mover};
 use larder_engine::{Engine, warm};
 use larder_operations as operations;
 use larder_pipeline::preload;
-use larder_pipeline::read_through::origin_host;
 use std::io;
 use std::net::TcpListener;
 use std::path::Path;
@@ -33,7 +32,11 @@ pub(super) struct ThreadInputs {
     pub breakpoint: Arc<SlotMoveBreakpoint>,
     pub stop: Arc<Notify>,
     pub admin_stop: Arc<Notify>,
+    pub feature_threads: Vec<FeatureThread>,
 }
+
+/// The name of a thread, and what it runs until the node stops.
+pub(super) type FeatureThread = (&'static str, fn(Runtime, &Arc<Engine>));
 
 /// Only the bus can fail. That stops the node.
 pub(super) type ThreadResult = Result<(), BusError>;
@@ -51,7 +54,7 @@ impl ThreadPlan {
     ///
     /// If the system has no resources for a runtime.
     pub(super) fn new(engine: &Arc<Engine>, inputs: ThreadInputs) -> io::Result<(ThreadPlan, Connector)> {
-        let ThreadInputs { listeners, admin_listeners, bus, breakpoint, stop, admin_stop } = inputs;
+        let ThreadInputs { listeners, admin_listeners, bus, breakpoint, stop, admin_stop, feature_threads } = inputs;
         let mut plan = ThreadPlan::default();
         let (hand_over, handoffs) = unbounded_channel();
         plan.add_replication(engine, handoffs)?;
@@ -66,9 +69,8 @@ impl ThreadPlan {
                 operations::warm::write_periodically(engine);
             });
         }
-        if engine.read_through.origins().is_some() {
-            plan.add_with_runtime("larder-origin", run_origins)?;
-            plan.add_with_runtime("larder-capture", capture::run)?;
+        for (name, run) in feature_threads {
+            plan.add_with_runtime(name, run)?;
         }
         if engine.sites.site().is_some() {
             plan.add_with_runtime("larder-sites", sites::run)?;
@@ -175,12 +177,6 @@ impl ThreadPlan {
         let runtime = PendingRuntime::new(LOOKUP_THREAD)?;
         self.add(name, move |engine| run(runtime.take(), engine));
         Ok(())
-    }
-}
-
-fn run_origins(runtime: Runtime, engine: &Arc<Engine>) {
-    if let Some(origins) = engine.read_through.origins() {
-        origins.run(runtime, &origin_host(engine), &|| operations::origins::maintain(engine));
     }
 }
 

@@ -10,6 +10,7 @@ mod backup;
 mod blocking;
 mod client;
 mod clients_expect;
+mod command_reference;
 mod compression;
 mod connection;
 mod crashes;

@@ -1,4 +1,4 @@
-//! The subcommands of `larder` that work on nodes from outside: `cluster`, `top`, `health`, `backup`, `rdb`, `origins`,
+//! The subcommands of `larder` that work on nodes from outside: `cluster`, `top`, `health`, `backup`, `rdb`,
 //! `sites` and `up`.
 //!
 //! The package `larder` reads the command line and calls them. It has the subcommands that run a node in the process.
@@ -7,7 +7,6 @@ pub mod backup;
 pub mod cluster;
 mod connect;
 pub mod health;
-pub mod origins;
 pub mod parent_death;
 pub mod rdb;
 pub mod signals;

@@ -3,19 +3,15 @@
 //!
 //! A node without rules pays one flag check for each miss and each write, and nothing for a hit.
 
-mod entry_state;
-mod explanation;
+pub mod entry_state;
 mod freshness;
 mod guard;
 mod hot_copies;
 mod invalidation;
 mod lease_commands;
 mod read;
-pub mod read_through;
 mod sites;
-mod sync;
 mod top;
-mod view;
 mod warm;
 mod write;
 
@@ -24,24 +20,23 @@ mod tests;
 
 use super::help::HELP;
 use super::*;
-pub use explanation::explain_policy;
-pub use freshness::stale_at;
-pub use guard::{add_written_keys, admit_key, delete_guards_under, is_marker};
+pub use freshness::{fresh_until, stale_at};
+pub use guard::{add_written_keys, is_marker};
 pub use hot_copies::copy_for_node;
-pub use invalidation::remove_invalidated;
-use larder_engine::access_args::KeyPermissions;
+pub use invalidation::{add_tags, remove_invalidated};
 use larder_engine::cache::GuardScan;
+pub use larder_engine::value_view::{ValueView, WholeString};
 use larder_operations::rules;
 use larder_rules::rule_set::{RULES_MAX, check_prefix};
 use larder_rules::{AbsentMarker, Rule, RuleError, RulePolicy};
 use larder_store::TenantUsages;
 pub use read::{
-    count_nil_of_node, count_read, get, get_many, get_view, is_plain_hit, may_fill, reply_without_lease, request_load,
+    count_hit, count_nil_of_node, count_read, get, get_many, get_view, is_plain_hit, may_fill, read_hash,
+    reply_without_lease, request_load,
 };
 pub use sites::{invalidate_group, refuse_across_sites, refuse_lock, run_across_sites, set_replicated};
 use std::sync::Arc;
 pub use top::top_report;
-pub use view::{ValueView, WholeString};
 pub use write::{
     ExpirySpec, WrittenValue, answers_lease, exempt_counter, note_refused_fill, remove_stale, retention_of, set_expiry,
 };
@@ -54,14 +49,11 @@ pub const COMMANDS: &[Command] = &[
     lease_commands::GET,
     guard::GUARD,
     invalidation::INVALIDATE,
-    read_through::QUERY,
-    read_through::REFRESH,
     lease_commands::RENEW,
     RULE,
     invalidation::SET,
     sites::SITE,
     STATS,
-    sync::SYNC,
     invalidation::TAG,
     invalidation::TAGS_OF,
     top::TOP,
@@ -69,7 +61,8 @@ pub const COMMANDS: &[Command] = &[
     freshness::WRITTEN,
 ];
 
-const CACHE: Command = Command { group: CommandGroup::Cache, since: SINCE_LARDER, ..COMMAND };
+/// What the rows of all `CACHE.*` commands share.
+pub const CACHE: Command = Command { group: CommandGroup::Cache, since: SINCE_LARDER, ..COMMAND };
 
 /// The version of Larder that introduced these commands.
 const SINCE_LARDER: &str = "Larder 0.1";
@@ -220,7 +213,7 @@ fn change_error(error: &RuleError, old: Option<&RulePolicy>) -> ErrorReply {
 fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let prefix = args.word()?;
     let names = rule_words(args)?;
-    if names.is_empty() && cx.session.pending.cluster_request().is_none() && cx.engine.rules.is_of_origins(prefix) {
+    if names.is_empty() && cx.session.pending.cluster_request().is_none() && cx.engine.rules.is_of_loader(prefix) {
         return Err(ErrorReply::text("ERR the rule is in the origins file: delete it there"));
     }
     let mut count = 0;
@@ -293,44 +286,32 @@ fn reply_fields(reply: &mut Reply, rule: &Rule) {
 
 fn explain(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.word()?;
-    let of_capture = explain_capture(cx, key);
-    let Some(rule) = cx.engine.rules.find(key) else {
+    let rule = cx.engine.rules.find(key);
+    let policy = rule.as_ref().map(|rule| (&rule.policy, guard::exists_for(cx, key, rule)));
+    let mut explained = match &cx.engine.features.loader {
+        Some(loader) => loader.explain_key(cx.session, key, policy),
+        None => policy.map(|(policy, has_guard)| policy.explain(has_guard)).unwrap_or_default(),
+    };
+    let Some(rule) = rule else {
         let text = match cx.engine.rules.all().len() {
-            _ if !of_capture.is_empty() => "No rule matches this key.".to_owned(),
+            _ if !explained.is_empty() => "No rule matches this key.".to_owned(),
             0 => "There are no rules: the key behaves as in Redis.".to_owned(),
             count => format!("None of the {count} rules matches this key: it behaves as in Redis."),
         };
-        cx.reply.array(1 + of_capture.len());
+        cx.reply.array(1 + explained.len());
         cx.reply.text(&text);
-        of_capture.iter().for_each(|text| cx.reply.text(text));
+        explained.iter().for_each(|text| cx.reply.text(text));
         return REPLIED;
     };
     let prefix = String::from_utf8_lossy(&rule.prefix).into_owned();
     let others = cx.engine.rules.all().iter().filter(|other| key.starts_with(&other.prefix)).count() - 1;
     let why = if others == 0 { "the only one" } else { "the longest" };
-    let source = cx.engine.read_through.source_of(cx.session.db, key);
-    let origin = source.as_ref().map(|source| source.origin.name.as_str());
-    let mut explained = explain_policy(&rule.policy, origin.as_slice(), guard::exists_for(cx, key, &rule));
-    explained.extend(of_capture);
     explained.extend(hot_copies::explain(cx, key, &rule));
     explained.extend(rule.counts.uses.warnings().map(str::to_owned));
     cx.reply.array(1 + explained.len());
     cx.reply.text(&format!("The rule for '{prefix}' applies: it is {why} whose prefix the key begins with."));
     explained.iter().for_each(|text| cx.reply.text(text));
     REPLIED
-}
-
-/// What a key depends on in a database. That names tables and columns, so it is only for users who may read the key.
-fn explain_capture(cx: &Ctx<'_>, key: &[u8]) -> Vec<String> {
-    let Some(origins) = cx.engine.read_through.origins() else { return Vec::new() };
-    let db = cx.session.db;
-    let source = origins.source_of(db, key);
-    let query = source.as_ref().and_then(|source| source.query_name());
-    let may_read = |name: &[u8]| {
-        cx.session.user.selectors.iter().any(|it| it.permits_database(db) && it.covers_key(name, KeyPermissions::READ))
-    };
-    let is_permitted = !cx.session.is_restricted() || may_read(key) || query.is_some_and(|it| may_read(it.as_bytes()));
-    if is_permitted { origins.explain_capture(db, key) } else { Vec::new() }
 }
 
 /// The counters of a rule and of the keys under its prefix, with their names.
@@ -363,9 +344,10 @@ fn stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     for rule in chosen {
         cx.reply.bulk(&rule.prefix);
         let counts = rule_counters(&rule, &holdings);
-        let of_origins = cx.engine.read_through.stats_of_rule(&rule.prefix);
-        cx.reply.map(counts.len() + of_origins.len());
-        for (name, count) in counts.into_iter().chain(of_origins.iter().map(|(name, count)| (&**name, *count))) {
+        let of_loads = cx.engine.features.loader.iter().flat_map(|loader| loader.stats_of_rule(&rule.prefix));
+        let of_loads: Vec<_> = of_loads.map(|(name, count)| (format!("origin_{name}"), count)).collect();
+        cx.reply.map(counts.len() + of_loads.len());
+        for (name, count) in counts.into_iter().chain(of_loads.iter().map(|(name, count)| (&**name, *count))) {
             cx.reply.text(name);
             cx.reply.int(count as i64);
         }

@@ -5,7 +5,6 @@
 //!
 //! Operators may assemble the cluster by hand, as in Redis. Their commands are requests to the cluster's log.
 
-mod capture;
 mod cluster_requests;
 mod members;
 mod peer;
@@ -63,7 +62,8 @@ const DISABLED: ErrorReply = ErrorReply::text("ERR This instance has cluster sup
 /// # Errors
 ///
 /// As in Redis, if the node is in no cluster.
-fn view(cx: &Ctx<'_>) -> Result<Arc<ClusterView>, ErrorReply> {
+/// The view of the cluster, or the error of a node without one.
+pub fn view(cx: &Ctx<'_>) -> Result<Arc<ClusterView>, ErrorReply> {
     if cx.engine.cluster.is_on() { Ok(cx.engine.cluster.view()) } else { Err(DISABLED) }
 }
 
@@ -151,33 +151,6 @@ const CLUSTER: Command = Command {
             summary: "Returns the epoch of this node's shard, which only the cluster advances.",
             flags: ADMIN,
             tips: VARIES,
-            ..ROW
-        },
-        Command {
-            name: "CAPTURE",
-            run: capture::run,
-            summary: "Returns the changes of an origin, or how far a node has followed them. Used internally by \
-                cluster nodes.",
-            complexity: "O(N) for N changes",
-            since: SINCE_LARDER,
-            args: &[
-                text("origin"),
-                one_of(
-                    "request",
-                    &[
-                        token("state", "STATE"),
-                        token("ticket", "TICKET"),
-                        block("feed", &[int("session").after("FEED"), int("number")]),
-                        block("applied", &[int("session").after("APPLIED"), int("number"), int("epoch")]),
-                    ],
-                ),
-            ],
-            flags: ASK_ADMIN
-                .union(Flags::BLOCKING)
-                .union(Flags::NO_MULTI)
-                .union(Flags::NOSCRIPT)
-                .union(Flags::SKIP_SLOWLOG)
-                .union(Flags::IGNORES_PAUSE),
             ..ROW
         },
         Command {

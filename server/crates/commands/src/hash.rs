@@ -4,7 +4,7 @@
 //! Both remove a limited number at a time, so a few may remain. Write handlers therefore call [`remove_expired_field`]
 //! for each field they touch.
 
-use super::cache::read_through::read_hash;
+use super::cache::read_hash;
 use super::*;
 use larder_base::number::Digits;
 use larder_operations::key_events::EmitEvents;

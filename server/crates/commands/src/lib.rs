@@ -15,7 +15,7 @@ mod field_value;
 mod generic;
 mod geo;
 mod hash;
-mod help;
+pub mod help;
 mod hyperloglog;
 mod introspect;
 pub mod json;
@@ -23,9 +23,7 @@ mod key_type;
 mod list;
 pub mod memcached;
 mod module_list;
-mod notation;
-#[cfg(test)]
-mod page;
+pub mod notation;
 mod pubsub;
 pub mod replication;
 mod scan;
@@ -34,24 +32,29 @@ pub mod server;
 mod sets;
 mod sort;
 mod stream;
-mod string;
+pub mod string;
 pub mod table;
 mod transaction;
 mod zset;
 
-use larder_engine::Engine;
-use larder_engine::blocking::{BlockedOn, BlockingWait};
-use larder_engine::context::{Ctx, Done, FastCall, Outcome, REPLIED, Wait};
-use larder_engine::keyspace_events::EventClass;
-use larder_engine::row::{
-    Arg, COMMAND, ChannelArgs, Command, CommandGroup, DatabaseArgs, Deprecated, Flags, KeyAccess, KeySpecFlags,
-    LockScope, Reach, ReplyMerge, SiteEffect, block, double, int, key, one_of, pattern, text, token, unix_time,
-};
-use larder_engine::session::{Session, SessionKind};
-use larder_request::error_reply::ErrorReply;
-use larder_request::key_spec::{BeginSearch, FindKeys, KeySpec};
-use larder_request::reply::Reply;
-use larder_request::words::Args;
+use prelude::*;
+
+/// What rows and handlers need, here and in features.
+pub mod prelude {
+    pub use larder_engine::Engine;
+    pub use larder_engine::blocking::{BlockedOn, BlockingWait};
+    pub use larder_engine::context::{Ctx, Done, FastCall, Outcome, REPLIED, Wait};
+    pub use larder_engine::keyspace_events::EventClass;
+    pub use larder_engine::row::{
+        Arg, COMMAND, ChannelArgs, Command, CommandGroup, DatabaseArgs, Deprecated, Flags, KeyAccess, KeySpecFlags,
+        LockScope, Reach, ReplyMerge, SiteEffect, block, double, int, key, one_of, pattern, text, token, unix_time,
+    };
+    pub use larder_engine::session::{Session, SessionKind};
+    pub use larder_request::error_reply::ErrorReply;
+    pub use larder_request::key_spec::{BeginSearch, FindKeys, KeySpec};
+    pub use larder_request::reply::Reply;
+    pub use larder_request::words::Args;
+}
 
 /// The length up to which a command may extend a string. What another node has accepted must arrive whatever the setting is:
 /// a slot move also sends the text of a large document as a string.

@@ -61,7 +61,7 @@ fn set_flags(cx: &mut Ctx<'_>, key: Key<'_>, flags: u32) {
 }
 
 /// The CAS value of a key. A key gets one when a client first asks for it after a change. A value that is served without
-/// being stored, as from an origin, gets one that matches nothing.
+/// being stored, as from the loader, gets one that matches nothing.
 fn cas_of(cx: &mut Ctx<'_>, key: Key<'_>) -> u64 {
     let mut meta = cx.store.memcached_meta(key);
     if meta.cas == 0 {

@@ -251,13 +251,13 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
                 return REPLIED;
             }
             b"capa" if cx.session.is_primary() => {
-                cx.engine.origin_changes.follow_primary(value);
+                cx.engine.import_record(value, false);
                 cx.engine.replication.follow_provenance(value);
                 facts::learn(cx.engine, value);
                 continue;
             }
             b"capa" if cx.session.kind == SessionKind::SlotImport => {
-                cx.engine.origin_changes.import(value, &cx.engine.replication);
+                cx.engine.import_record(value, true);
                 if facts::learn(cx.engine, value) {
                     cx.engine.replication.append_capability(value);
                 }

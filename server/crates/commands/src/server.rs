@@ -25,7 +25,7 @@ mod memory_usage;
 mod modules;
 mod persistence;
 mod reload;
-mod settings;
+pub mod settings;
 mod slowlog;
 #[cfg(test)]
 mod tests;

@@ -87,7 +87,7 @@ fn get_fast_path(call: &FastCall<'_>, reply: &mut Reply) -> bool {
         None => reply_from_view(view, call, reply),
     }
     if has_rules {
-        count_hit(&engine.rules, &engine.read_through, db, key, context.now_ms);
+        count_hit(&engine.rules, &engine.features, db, key, context.now_ms);
     }
     true
 }
@@ -238,13 +238,13 @@ pub(super) fn write(cx: &mut Ctx<'_>, key: Key<'_>, value: NewValue<'_>, expiry:
 
 /// Scratch space for a value that the store does not keep as one slice.
 #[derive(Default)]
-pub(super) struct ValueBuffer {
+pub struct ValueBuffer {
     digits: Digits,
     joined: Vec<u8>,
 }
 
 /// Returns the value as one slice. Uses `text` as scratch space where the store does not keep it that way.
-pub(super) fn value_bytes<'a>(value: ValueRef<'a>, text: &'a mut ValueBuffer) -> &'a [u8] {
+pub fn value_bytes<'a>(value: ValueRef<'a>, text: &'a mut ValueBuffer) -> &'a [u8] {
     match value {
         ValueRef::Bytes(bytes) => bytes,
         ValueRef::Int(n) => text.digits.format(n).as_bytes(),

@@ -2,24 +2,16 @@
 
 mod active_rules;
 mod admission;
-mod change_ledger;
 mod guard_scan;
 mod hits;
 mod leases;
-mod origin_changes;
-mod origin_loads;
-mod reload_queue;
 mod saved_rules;
 mod slot_tags;
 
 pub use active_rules::Rules;
 pub use admission::{ConnectionPermit, admit_connection, admit_rate};
-pub use change_ledger::{ChangeLedger, LedgerWork, WorkTicket};
 pub use guard_scan::GuardScan;
 pub use hits::{count_hit, reset_sampling};
 pub use leases::{InvalidationTarget, RecentInvalidations, TOKEN_BEFORE_START};
-pub use origin_changes::{OriginAccount, OriginChanges};
-pub use origin_loads::{JoinedLoads, OriginLoad, OutdatedKeys, PolledReads, ReadThrough};
-pub use reload_queue::{ReloadKey, ReloadQueue};
 pub use saved_rules::FILE as RULES_FILE;
 pub use slot_tags::{SLOT_TAGS, TAG_MAX, prepare_slot_tags};

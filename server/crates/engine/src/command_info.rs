@@ -104,7 +104,7 @@ impl CommandInfo {
         self.subcommands.iter().find(|sub| sub.row.name.as_bytes().eq_ignore_ascii_case(word))
     }
 
-    /// Whether the command takes the name and the arguments of an origin's query in place of a key.
+    /// Whether the command takes the name and the arguments of a query in place of a key.
     pub fn is_named_query(&self) -> bool {
         self.row.group == CommandGroup::Cache && self.row.flags.contains(Flags::READS_THROUGH)
     }

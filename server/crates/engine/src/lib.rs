@@ -1,7 +1,7 @@
 //! The engine: the state that all workers of a node share.
 //!
 //! [`Engine`] is a plain struct of parts. A part does not know the struct: its methods take the other parts that they need
-//! as arguments. Only [`session`] and [`context`] refer to the whole. Work that involves many parts is in
+//! as arguments. Only [`session`], [`context`] and [`feature`] refer to the whole. Work that involves many parts is in
 //! `larder_operations`.
 
 pub mod access_args;
@@ -10,7 +10,6 @@ pub mod aof;
 pub mod barrier;
 pub mod blocking;
 pub mod cache;
-pub mod capture;
 pub mod clients;
 pub mod clock;
 pub mod cluster;
@@ -21,6 +20,7 @@ pub mod databases;
 pub mod delayed_flushes;
 pub mod dump;
 pub mod endpoint;
+pub mod feature;
 pub mod forwarding;
 pub mod functions;
 pub mod hot_key_session;
@@ -49,15 +49,16 @@ pub mod transaction;
 pub mod tuning;
 pub mod usage_survey;
 pub mod value_size;
+pub mod value_view;
 pub mod warm;
 
 use crate::acl::{CommandCatalog, Users};
 use crate::aof::AppendOnlyFile;
-use crate::capture::FeedWaiters;
 use crate::clients::{Client, Clients};
 use crate::clock::Clock;
 use crate::cluster::Cluster;
 use crate::compression::ValueCompression;
+use crate::feature::{Feature, Features, NodeEvent, RecordPlace};
 use crate::functions::FunctionRegistry;
 use crate::hot_key_session::HotKeys;
 use crate::hot_reads::HotReads;
@@ -77,7 +78,7 @@ use crate::tuning::Tuning;
 use crate::usage_survey::UsageSurvey;
 use crate::warm::WarmStart;
 use barrier::Barrier;
-use cache::{OriginChanges, ReadThrough, RecentInvalidations, Rules};
+use cache::{RecentInvalidations, Rules};
 use delayed_flushes::DelayedFlushes;
 use key_watchers::KeyWatchers;
 use larder_cluster::id::Id;
@@ -94,9 +95,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 /// Threads other than workers that run commands. They follow the primary, read from replicas, move slots, load and
-/// list hot keys, load from origins, and send to other sites.
+/// list hot keys, and send to other sites.
 /// Each has a gate of the barrier and a block of counters, after those of the workers.
-const EXTRA_THREADS: usize = 6;
+const EXTRA_THREADS: usize = 5;
 
 pub struct Engine {
     pub clock: Arc<dyn Clock>,
@@ -158,12 +159,7 @@ pub struct Engine {
     pub latency: LatencyMonitor,
     pub barrier: Barrier,
     pub rules: Rules,
-    /// Origins, and the loads from them.
-    pub read_through: ReadThrough,
-    /// Which changes of the origins the keys reflect.
-    pub origin_changes: OriginChanges,
-    /// Commands that wait for the changes of origins.
-    pub feed_waiters: FeedWaiters,
+    pub features: Features,
     /// Recent invalidations.
     pub recent_invalidations: RecentInvalidations,
     pub pubsub: PubSub,
@@ -205,6 +201,7 @@ pub struct EngineParts {
     pub workers: usize,
     pub tls: NodeTls,
     pub commands: CommandCatalog,
+    pub features: Features,
     /// The node's id in its cluster, if it is in one.
     pub cluster_id: Option<Id>,
     /// Called once to stop the node.
@@ -228,6 +225,7 @@ pub struct ConnectionPolicy {
 impl Engine {
     pub fn new(parts: EngineParts) -> Engine {
         let stripes = parts.store.stripes().len();
+        let threads = parts.workers + EXTRA_THREADS + parts.features.all.len();
         let own = parts.live.rule().into_iter().map(|rule| (rule.prefix.into_bytes().into(), rule.policy));
         let rules = Rules::new(own);
         parts.store.set_tenants(&rules.room_limits());
@@ -241,7 +239,7 @@ impl Engine {
             tracking_prefixes: BroadcastPrefixes::default(),
             soft_expiries: SoftExpiries::default(),
             delayed_flushes: DelayedFlushes::default(),
-            stats: Stats::new(parts.workers + EXTRA_THREADS, (parts.commands.count)()),
+            stats: Stats::new(threads, (parts.commands.count)()),
             replication: Replication::default(),
             cluster: Cluster::new(parts.cluster_id, parts.clock.clone()),
             hot_reads: Arc::new(HotReads::new(parts.clock.clone())),
@@ -257,18 +255,16 @@ impl Engine {
             hot_keys: HotKeys::default(),
             tls: parts.tls,
             functions: FunctionRegistry::default(),
-            scripts: ScriptRegistry::new(parts.workers + EXTRA_THREADS),
+            scripts: ScriptRegistry::new(threads),
             saves_last: AtomicBool::new(false),
             slowlog: SlowLog::default(),
             large_requests: SlowLog::default(),
             large_replies: SlowLog::default(),
             latency: LatencyMonitor::default(),
             rules,
-            read_through: ReadThrough::default(),
-            origin_changes: OriginChanges::default(),
-            feed_waiters: FeedWaiters::default(),
+            features: parts.features,
             recent_invalidations: RecentInvalidations::new(parts.clock.now_ms()),
-            barrier: Barrier::new(parts.workers + EXTRA_THREADS),
+            barrier: Barrier::new(threads),
             pubsub: PubSub::default(),
             events: EnabledEvents::default(),
             run_id: random_id(),
@@ -416,14 +412,29 @@ impl Engine {
         self.workers + 3
     }
 
-    /// The index of the thread that loads from origins, after those of the workers.
-    pub fn origin_thread_index(&self) -> usize {
-        self.workers + 4
+    /// The index of the thread on which a feature runs commands.
+    pub fn thread_index_of<F: Feature>(&self) -> usize {
+        self.workers + EXTRA_THREADS + self.features.position::<F>()
+    }
+
+    /// Passes an event to all features.
+    pub fn announce(&self, event: NodeEvent<'_>) {
+        self.features.all.iter().for_each(|feature| feature.handle(self, event));
+    }
+
+    /// Collects the records of all features.
+    pub fn export_records(&self, place: RecordPlace, mut emit: impl FnMut(&[u8])) {
+        self.features.all.iter().for_each(|feature| feature.export(self, place, &mut emit));
+    }
+
+    /// Passes a record to all features.
+    pub fn import_record(&self, record: &[u8], is_of_slot_move: bool) {
+        self.features.all.iter().for_each(|feature| feature.import(self, record, is_of_slot_move));
     }
 
     /// The index of the thread that sends to other sites, after those of the workers.
     pub fn site_thread_index(&self) -> usize {
-        self.workers + 5
+        self.workers + 4
     }
 
     pub fn is_stopping(&self) -> bool {

@@ -21,6 +21,7 @@ pub use site_effect::SiteEffect;
 pub type Handler = fn(&mut Ctx<'_>, &mut Args<'_>) -> Outcome;
 
 /// A command or subcommand.
+#[derive(Clone, Copy)]
 pub struct Command {
     /// In upper case. A subcommand has only its own word.
     pub name: &'static str,

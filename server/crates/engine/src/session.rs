@@ -1,6 +1,7 @@
 //! The state of a connection: its database, protocol, login and modes.
 
 mod kind;
+mod loads;
 mod pending;
 mod routing;
 mod subscriptions;
@@ -11,7 +12,7 @@ use super::tracking::TrackingOptions;
 use crate::Engine;
 use crate::acl::{User, UserQuota};
 use crate::blocking::ReadTiming;
-use crate::cache::{ConnectionPermit, JoinedLoads, PolledReads};
+use crate::cache::ConnectionPermit;
 use crate::cluster::{AccessNeeded, ClusterView};
 use crate::forwarding::Forwarding;
 use crate::replication::{AcksNeeded, HeldReply, ReplicaHandshake, Replication, StreamMark, SyncRequest};
@@ -19,7 +20,8 @@ use crate::transaction::{TransactionQueue, WatchedKey};
 pub use kind::{AtomicRun, ForwardedClients, SessionKind};
 use larder_config::Durability;
 use larder_request::reply::Reply;
-pub use pending::{AwaitedSurvey, Pending};
+pub use loads::{JoinedLoads, PolledReads};
+pub use pending::{Awaited, AwaitedSurvey, Pending};
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::Ordering::Relaxed;
@@ -74,11 +76,11 @@ pub struct Session {
     /// The `EXEC` or script that is running.
     pub atomic: Option<AtomicRun>,
     pub leases: LeaseUse,
-    /// The loads from origins that its requests wait for.
+    /// The loads that its requests wait for.
     pub joined_loads: Option<Box<JoinedLoads>>,
     /// The same for a connection from another node, which asks again instead of waiting.
     pub polled_reads: Option<Box<PolledReads>>,
-    /// Set while a read waits for a lease or an origin.
+    /// Set while a read waits for a lease or a load.
     pub read_timing: Option<ReadTiming>,
     /// The options of `CLIENT TRACKING`, if it is on.
     pub tracking: Option<Box<TrackingOptions>>,
@@ -187,7 +189,7 @@ impl Session {
     }
 
     /// A session that the node opens itself, on one of its own threads: to replay a file, follow a primary, move slots or
-    /// store what origins return. `link` has the addresses of the other and the own end, if there is a socket.
+    /// work for a feature. `link` has the addresses of the other and the own end, if there is a socket.
     pub fn internal(
         engine: &Engine,
         kind: SessionKind,
@@ -344,10 +346,14 @@ impl Session {
         self.durable.chosen.unwrap_or_else(|| engine.replication.durability())
     }
 
-    /// Whether the connection's blocking command, or its read from an origin, must go on waiting.
+    /// Whether the connection's blocking command, or its read of a key that is being loaded, must go on waiting.
     pub fn is_blocked(&self, now_ms: u64) -> bool {
         self.pending.blocked().is_some_and(|blocked| !self.client.is_unblocked() && !blocked.needs_attention(now_ms))
-            || self.joined_loads.as_ref().is_some_and(|joined| joined.is_waiting())
+            || self
+                .joined_loads
+                .as_ref()
+                .and_then(|joined| joined.awaited.as_ref())
+                .is_some_and(|load| load.is_pending(now_ms))
     }
 
     /// Whether the connection watches keys on another node.

@@ -1,8 +1,10 @@
 //! Measurements that a node reports: the slow log, latency events, latency histograms, spans, trouble, and the
 //! use of system resources.
 
+pub mod exposition;
 pub mod histogram;
 pub mod latency;
+pub mod names;
 pub mod process;
 pub mod site_report;
 pub mod slowlog;

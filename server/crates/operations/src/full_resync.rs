@@ -8,6 +8,7 @@ use crate::databases;
 use crate::loading::{self, SnapshotLoadError, SnapshotLoader};
 use larder_base::files::{self, FileIoError};
 use larder_engine::Engine;
+use larder_engine::feature::NodeEvent;
 use larder_engine::replication::{LinkState, Superseded};
 use larder_replication::handshake::{EOF_MARK_LEN, SnapshotFraming};
 use larder_replication::history::Ancestry;
@@ -118,7 +119,7 @@ impl SnapshotReceiver {
         snapshot: SnapshotFraming,
     ) -> Result<SnapshotReceiver, SnapshotReceiveError> {
         engine.replication.set_link(generation, LinkState::Sync)?;
-        engine.origin_changes.forget();
+        engine.announce(NodeEvent::FullResyncBegun);
         let spool = match Self::keeps_old_data(engine) {
             true => Some(Spool::create()?),
             false => {

@@ -5,20 +5,18 @@
 
 pub mod aof;
 pub mod blocked_commands;
-pub mod capture;
 pub mod client_eviction;
 pub mod compression;
 pub mod databases;
 pub mod departure;
 pub mod failover;
 pub mod full_resync;
+pub mod guards;
 pub mod key_changes;
 pub mod key_events;
 pub mod loading;
 pub mod loads;
 pub mod notifications;
-pub mod origin_changes;
-pub mod origins;
 pub mod publishing;
 pub mod recording;
 pub mod roles;

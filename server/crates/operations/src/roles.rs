@@ -3,6 +3,7 @@
 use crate::sites;
 use larder_engine::Engine;
 use larder_engine::clients::UnblockReason;
+use larder_engine::feature::NodeEvent;
 use larder_engine::replication::{AcksNeeded, Provenance};
 
 /// Makes the node a replica of `target`, or a primary if it is `None`. Returns whether anything changed. The caller
@@ -10,24 +11,20 @@ use larder_engine::replication::{AcksNeeded, Provenance};
 pub fn set_upstream(engine: &Engine, target: Option<(String, u16)>) -> bool {
     let has_changed = switch_role(engine, target);
     if has_changed {
-        engine.origin_changes.replay();
+        engine.announce(NodeEvent::RoleChanged);
         sites::follow(engine);
     }
     has_changed
 }
 
-/// Like [`set_upstream`], but leaves it to the caller to replay the changes of origins that a new primary has missed.
+/// Like [`set_upstream`], but leaves it to the caller to announce the new role.
 pub(crate) fn switch_role(engine: &Engine, target: Option<(String, u16)>) -> bool {
     let Engine { replication, cluster, clients, settings, store, .. } = engine;
     let Some(waiting) = replication.switch_upstream(target.clone(), cluster.is_on(), clients, settings, store) else {
         return false;
     };
-    if target.is_some() && engine.read_through.origins().is_some() {
-        // The new primary does not know them. It would never delete them, and its commands would find empty strings.
-        store.each_stripe(|stripe| stripe.remove_absent_entries());
-    }
     if target.is_some() {
-        engine.origin_changes.forget();
+        engine.announce(NodeEvent::UpstreamChanged);
         // Only the primary can write these keys now. Commands that wait for other nodes of the cluster are not
         // affected.
         let is_command = |needed| matches!(needed, AcksNeeded::Replicas(_) | AcksNeeded::AppendOnlyFiles { .. });

@@ -3,7 +3,6 @@
 use crate::sites;
 use larder_engine::Engine;
 use larder_engine::cache::RULES_FILE;
-use larder_origin::Origins;
 use std::path::Path;
 
 /// Passes changed rules to the store, which counts and limits the memory of their keys.
@@ -49,10 +48,4 @@ pub fn note_config_written(engine: &Engine) {
             tracing::warn!(%error, "{RULES_FILE} cannot be updated");
         }
     }
-}
-
-/// Gives the node its origins and their rules. Called once, before any command runs.
-pub fn set_origins(engine: &Engine, origins: Origins) {
-    engine.rules.set_origin_rules(engine.read_through.set_origins(origins).rules());
-    apply(engine);
 }

@@ -4,6 +4,7 @@ use crate::{rules, users};
 use larder_base::user_data;
 use larder_config::NamedVariants;
 use larder_config::policies::Policies;
+use larder_engine::feature::NodeEvent;
 use larder_engine::warm::WarmPhase;
 use larder_engine::{ConnectionPolicy, Engine};
 use larder_store::Eviction;
@@ -40,6 +41,7 @@ pub fn apply(engine: &Engine) {
         Eviction::named(policy).expect("settings and store have the same policies"),
         engine.clock.now_ms(),
     );
+    engine.announce(NodeEvent::SettingsChanged);
 }
 
 /// Applies the policies of the cluster that the node is joining. The caller holds the barrier.

@@ -1,12 +1,13 @@
 //! A node's role in its shard: its primary, its data, and the replicas that form a quorum.
 
-use crate::{databases, notifications, origin_changes, roles, saving};
+use crate::{databases, notifications, roles, saving};
 use larder_cluster::id::{Id, ShardId};
 use larder_cluster::in_sync::InSyncTracker;
 use larder_cluster::topology::TopologyChange;
 use larder_config::AppendSync;
 use larder_engine::Engine;
 use larder_engine::cluster::ClusterView;
+use larder_engine::feature::NodeEvent;
 use larder_engine::replication::{Provenance, QuorumRule, ShardEpoch};
 
 /// The role that the node has taken from the topologies so far.
@@ -71,7 +72,7 @@ impl ShardRole {
         let former_primary = previous.filter(|_| view.is_primary && engine.replication.is_synced_with_upstream());
         if roles::switch_role(engine, target.clone()) {
             former_primary.into_iter().for_each(|id| engine.replication.set_former_primary(id));
-            engine.origin_changes.replay();
+            engine.announce(NodeEvent::RoleChanged);
             match (target, view.shard) {
                 (Some((host, port)), _) => tracing::info!(%host, port, "now a replica of its shard's primary"),
                 (None, Some(shard)) => tracing::info!(%shard, "now the primary of its shard"),
@@ -133,7 +134,7 @@ impl ShardRole {
             if self.handing_over.is_none() {
                 self.handing_over = Some((epoch, false));
                 engine.barrier.run_exclusive(|| {
-                    origin_changes::restate_progress(engine);
+                    engine.announce(NodeEvent::StreamJoined);
                     engine.clients.hold_writes(true);
                 });
                 notifications::announce_handover(engine, epoch);
@@ -206,7 +207,7 @@ fn apply_lead(engine: &Engine, view: &ClusterView) {
         Some(ShardEpoch { cluster: view.topology.cluster()?, shard: view.shard?, epoch: shard.epoch })
     };
     if engine.replication.set_lead(&engine.store, lead(), engine.settings.appendfsync() == AppendSync::Always) {
-        engine.origin_changes.replay();
+        engine.announce(NodeEvent::RoleChanged);
     }
 }
 

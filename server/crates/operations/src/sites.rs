@@ -66,9 +66,7 @@ fn summarize_rules(engine: &Engine) -> Vec<String> {
     let rules = engine.rules.all();
     let has = |mode| rules.iter().any(|rule| rule.policy.sites == Some(mode));
     let replicates = has(SiteMode::Replicate);
-    engine
-        .sites
-        .set_modes(replicates, has(SiteMode::Invalidate) || replicates && engine.read_through.origins().is_some());
+    engine.sites.set_modes(replicates, has(SiteMode::Invalidate) || replicates && engine.features.loader.is_some());
     let mut lines = Vec::new();
     for rule in rules.iter() {
         let outer = rule.prefix.split_last().and_then(|(_, shorter)| rules.find(shorter));

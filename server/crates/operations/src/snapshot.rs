@@ -1,8 +1,8 @@
 //! Encodes a snapshot of all data while commands continue: for a file, the append-only file, or a replica.
 
-use crate::origin_changes;
 use crate::sites::facts;
 use larder_engine::Engine;
+use larder_engine::feature::NodeEvent;
 use larder_engine::replication::StreamPosition;
 use larder_engine::saving::SnapshotOutrun;
 use larder_persist::rdb::RdbVersion;
@@ -153,7 +153,7 @@ pub fn send(
                 let started = begin();
                 if started.is_some() {
                     at_start();
-                    origin_changes::restate_progress(engine);
+                    engine.announce(NodeEvent::StreamJoined);
                     engine.replication.restate_provenance();
                 }
                 started

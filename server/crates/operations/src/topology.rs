@@ -5,11 +5,12 @@
 //! * clients with client-side caching get invalidations
 //! * subscriptions to shard channels end
 
-use crate::{blocked_commands, notifications, origin_changes, rules, sites, tracking, tracking_broadcast, users};
+use crate::{blocked_commands, notifications, rules, sites, tracking, tracking_broadcast, users};
 use larder_base::number::push_integer;
 use larder_cluster::topology::Topology;
 use larder_engine::Engine;
 use larder_engine::cluster::{AccessNeeded, ClusterView, SlotAccess, SlotState};
+use larder_engine::feature::NodeEvent;
 use larder_wire::slot;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -49,7 +50,7 @@ pub fn install(engine: &Engine, view: ClusterView) {
         rules::apply(engine);
     }
     users::apply_cluster_users(engine, before.topology.users(), view.topology.users());
-    origin_changes::take_over_slots(engine, &before, &view);
+    engine.announce(NodeEvent::TopologyInstalled { before: &before, view: &view });
     sites::release_slots(engine, &before, &view);
     let left = |slot: u16| before.is_in_own_shard(slot) && !view.is_in_own_shard(slot);
     if !(0..slot::SLOTS).any(left) {

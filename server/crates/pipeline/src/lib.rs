@@ -8,7 +8,6 @@ pub mod lease_order;
 pub mod maintenance;
 pub mod permissions;
 pub mod preload;
-pub mod read_through;
 pub mod scripting;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

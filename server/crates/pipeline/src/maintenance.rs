@@ -31,7 +31,7 @@ pub fn abandon_pending(engine: &Engine, session: &mut Session) {
             session.client.take_unblocked();
             engine.replication.cancel_ack_wait(session.client.id);
         }
-        Pending::Feed(_) => _ = session.client.take_unblocked(),
+        Pending::Feature(_) => _ = session.client.take_unblocked(),
         Pending::ClusterRequest(ticket) => engine.cluster.forget_request(ticket.number),
         _ => {}
     }

@@ -321,15 +321,9 @@ fn put(engine: &Engine, entry: RdbEntry, metadata: &EntryMetadata, context: Acce
     let is_put = larder_engine::databases::check(&engine.settings, database).is_ok_and(|db| {
         let key = engine.store.key(&key);
         let is_served = !engine.cluster.is_on() || engine.cluster.view().slot_state(key.place.slot) == SlotState::Here;
-        // The value may have missed changes that its origin has announced, so the key is loaded from there.
-        if let Some(source) = engine.read_through.source_of(db, key.bytes)
-            && source.origin.tag().is_some_and(|tag| tags.contains(&tag.as_bytes()))
+        let is_listed = is_served && list::may_list_key(engine, key.bytes);
+        if engine.features.loader.as_ref().is_some_and(|loader| loader.replaces_listed(db, key.bytes, &tags, is_listed))
         {
-            let is_listed = is_served && list::may_list_key(engine, key.bytes);
-            if is_listed {
-                let listed = (db, key.bytes.to_vec());
-                engine.origin_changes.with(&source.origin.name, |account| account.listed_keys.push(listed));
-            }
             return is_listed;
         }
         // Values that not all replicas can read, and keys with labels, would need several commands in the replication

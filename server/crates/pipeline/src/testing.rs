@@ -11,6 +11,7 @@ use larder_engine::barrier::BarrierPass;
 use larder_engine::clients::Client;
 pub use larder_engine::clock::testing::TestClock;
 use larder_engine::context::Wait;
+use larder_engine::feature::Features;
 use larder_engine::replication::ReplicaInfo;
 use larder_engine::session::{Session, SessionKind};
 use larder_engine::tls::NodeTls;
@@ -64,14 +65,20 @@ impl TestClient {
 
     /// A node with settings that can only be set at startup.
     pub fn with_settings(options: StoreOptions, settings: &[(&str, &str)]) -> TestClient {
-        let (node, clock) = node(options, settings, None);
+        let (node, clock) = node(options, settings, None, Features::default());
+        key_changes::listen(&node);
+        TestClient::on(node, clock)
+    }
+
+    pub fn with_features(features: Features) -> TestClient {
+        let (node, clock) = node(StoreOptions::default(), &[], None, features);
         key_changes::listen(&node);
         TestClient::on(node, clock)
     }
 
     /// A node whose test handles the store's key changes itself.
     pub fn without_listener() -> TestClient {
-        let (node, clock) = node(StoreOptions::default(), &[], None);
+        let (node, clock) = node(StoreOptions::default(), &[], None, Features::default());
         TestClient::on(node, clock)
     }
 
@@ -104,7 +111,7 @@ impl TestClient {
 
     /// A node in cluster mode that does not know its cluster yet.
     pub fn in_empty_cluster() -> TestClient {
-        let (node, clock) = node(StoreOptions::default(), &[], Some(id(1)));
+        let (node, clock) = node(StoreOptions::default(), &[], Some(id(1)), Features::default());
         key_changes::listen(&node);
         TestClient::on(node, clock)
     }
@@ -228,14 +235,16 @@ impl TestClient {
 
     /// A primary, and the number of a replica whose stream [`TestClient::stream`] returns.
     pub fn primary_with_replica(options: StoreOptions) -> (TestClient, u64) {
-        let primary = TestClient::with(options);
-        let client = primary.connect().session.client.clone();
+        TestClient::with(options).with_replica()
+    }
+
+    /// Attaches a replica, and adds its number.
+    pub fn with_replica(self) -> (TestClient, u64) {
+        let client = self.connect().session.client.clone();
         let replica = ReplicaInfo { client, host: "h".into(), port: 1, never_acks: true, node: None };
-        let entered = primary
-            .node
-            .barrier
-            .run_exclusive(|| primary.node.replication.attach_for_full_resync(&primary.node.store, replica));
-        (primary, entered.number)
+        let entered =
+            self.node.barrier.run_exclusive(|| self.node.replication.attach_for_full_resync(&self.node.store, replica));
+        (self, entered.number)
     }
 
     /// A replica, and the connection from its primary.
@@ -313,13 +322,19 @@ pub fn facts(number: u8) -> NodeFacts {
     NodeFacts { address, incarnation: 1, is_witness: number == 5, weight: 100, zone: "a".into(), client_ports: None }
 }
 
-fn node(options: StoreOptions, settings: &[(&str, &str)], cluster_id: Option<Id>) -> (Arc<Engine>, Arc<TestClock>) {
+fn node(
+    options: StoreOptions,
+    settings: &[(&str, &str)],
+    cluster_id: Option<Id>,
+    features: Features,
+) -> (Arc<Engine>, Arc<TestClock>) {
     let clock = Arc::new(TestClock::default());
     let store = Store::with_hasher(options, KeyHasher::seeded(1));
     let live = Arc::new(live(options, settings));
     let parts = EngineParts {
         tls: NodeTls::default(),
         clock: clock.clone(),
+        features,
         commands: larder_commands::table::CATALOG,
         store,
         live,

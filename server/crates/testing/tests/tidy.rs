@@ -36,6 +36,7 @@ const INHERENT_CYCLES: &[(&str, &str, &str)] = &[
         "server/engine/context",
         "a row points to its handler, whose context has the parts that keep rows",
     ),
+    ("server/engine", "server/engine/feature", "the engine has its features, and passes itself to them"),
     (
         "server/commands",
         "server/commands/table",
@@ -55,7 +56,7 @@ const INHERENT_CYCLES: &[(&str, &str, &str)] = &[
 const ENGINE: &str = "server/crates/engine/src/lib.rs";
 
 /// Layers and crates that may await. Functions of all others return without waiting.
-const AWAITING: &[&str] = &["net", "node", "launch", "cli", "link", "origin", "traces"];
+const AWAITING: &[&str] = &["net", "node", "launch", "cli", "link", "origin", "origin-feature", "traces"];
 
 /// The file that reads the system's clock for the node.
 const CLOCK: &str = "server/crates/engine/src/clock.rs";

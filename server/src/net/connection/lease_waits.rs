@@ -10,7 +10,7 @@
 //!
 //! The requests stay in the input until they run. All waits until it is empty count from the first.
 
-mod origin_waits;
+mod load_waits;
 
 use super::{Connection, NextAction, Parsed, RequestLimits, WorkerScratch};
 use larder_engine::Engine;
@@ -34,7 +34,7 @@ pub(super) struct WaitingReads {
     request_len: usize,
     /// The length of all of them.
     len: usize,
-    /// Whether they may no longer wait, and run as soon as possible. With origins: whether no more may join them.
+    /// Whether they may no longer wait, and run as soon as possible. With a loader: whether no more may join them.
     is_over: bool,
 }
 
@@ -79,7 +79,9 @@ impl Connection {
     #[cold]
     fn ends_lease_wait(&mut self, engine: &Engine, scratch: &mut WorkerScratch, pass: &mut BarrierPass<'_>) -> bool {
         if self.session.joined_loads.is_some() {
-            self.load_ahead(engine, pass);
+            if let Some(loader) = &engine.features.loader {
+                loader.load_ahead(engine, &mut |look| self.load_ahead(engine, pass, look));
+            }
             return false;
         }
         let blocked = self.session.pending.blocked().cloned().filter(|blocked| blocked.blocked_on == BlockedOn::Value);

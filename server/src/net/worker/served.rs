@@ -563,7 +563,7 @@ impl ServedConnection {
                 && session.joined_loads.as_ref().is_none_or(|joined| joined.awaited.is_none())
             || session.is_blocked(now)
             || session.awaits_acks(&self.worker.engine, now)
-            || session.pending.feed().is_some_and(|wait| wait.continues(&self.worker.engine.origin_changes, now))
+            || session.pending.feature().is_some_and(|wait| wait.is_pending(now))
             || session.awaits_forwarded();
         if now >= until_ms || !held_back {
             self.wait_timer = None;

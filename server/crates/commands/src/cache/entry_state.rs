@@ -1,11 +1,11 @@
-//! Finds the state of a key under its rule, for reads that clients load and for those that an origin loads.
+//! Finds the state of a key under its rule, for reads that clients load and for those that the node loads.
 
 use super::{Ctx, freshness, guard, read};
 use larder_rules::{EntryState, Rule, RulePolicy, StaleUse, StatedTimes};
 use larder_store::Key;
 
 /// The state of a key. `stated` is only called for a stale value.
-pub(super) fn look_up(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, stated: impl FnOnce() -> StatedTimes) -> EntryState {
+pub fn look_up(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, stated: impl FnOnce() -> StatedTimes) -> EntryState {
     let (policy, now) = (&rule.policy, cx.now_ms());
     let left_ms = |entry| freshness::fresh_until_with(entry, policy.soft_ttl_ms(), now).saturating_sub(now);
     let found = cx.store.peek(key).map(|entry| (left_ms(entry), entry.cache_meta().cost_ms()));

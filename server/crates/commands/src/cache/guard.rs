@@ -12,26 +12,24 @@
 //! Filters are created, counted and deleted stripe by stripe, and lists are loaded name by name. After
 //! [`STEP_TIME_MAX`] the command yields and is run again.
 
-mod capture;
-
 use super::*;
 use crate::string;
-pub use capture::{admit_key, delete_guards_under};
 use larder_base::digest;
 use larder_base::number::{Digits, parse_f64, parse_i64};
 use larder_engine::access_args::KeyPermissions;
 use larder_engine::acl::{Denial, DenialContext};
-use larder_engine::cache::{SLOT_TAGS, TAG_MAX};
 use larder_engine::cluster::ClusterView;
 use larder_engine::command_info::CommandInfo;
+use larder_engine::feature::NodeEvent;
 use larder_engine::session::Pending;
+use larder_operations::guards::{FilterName, add_to_filter, bloom_of};
 use larder_operations::key_events::EmitEvents;
 use larder_operations::recording::Replicate;
 use larder_persist::rdb;
 use larder_rules::check_guard;
 use larder_store::hash::{KeyPlace, SLOTS_PER_STRIPE, STRIPES};
 use larder_store::{CacheEntry, Key, LockedKeys, ValueRef};
-use larder_types::bloom::{Bloom, BloomError, EXPANSION_DEFAULT, HashScheme, ItemHashes};
+use larder_types::bloom::{Bloom, EXPANSION_DEFAULT, HashScheme, ItemHashes};
 use larder_types::element::Element;
 use larder_types::object::{CollectionType, Object};
 use larder_wire::slot::{self, SLOTS};
@@ -115,30 +113,6 @@ const SUBCOMMAND: Command = Command { databases: DatabaseArgs::Selected, sites: 
 /// These commands yield between steps, which a transaction cannot do.
 const GUARD_WRITE_FLAGS: Flags = Flags::WRITE.union(Flags::ADMIN).union(Flags::NO_MULTI);
 
-/// The length of the longest filter name.
-const NAME_MAX: usize = larder_rules::GUARD_MAX + 3 + TAG_MAX;
-
-/// A buffer for the name of a filter.
-pub struct FilterName([u8; NAME_MAX]);
-
-impl FilterName {
-    fn new() -> FilterName {
-        FilterName([0; NAME_MAX])
-    }
-
-    /// Writes the name of a guard's filter for a slot.
-    fn write(&mut self, guard: &[u8], slot: u16) -> &[u8] {
-        let tag = &SLOT_TAGS[usize::from(slot)];
-        let tag = &tag[..tag.iter().position(|letter| *letter == 0).unwrap_or(TAG_MAX)];
-        let mut len = 0;
-        for part in [guard, b":{", tag, b"}"] {
-            self.0[len..len + part.len()].copy_from_slice(part);
-            len += part.len();
-        }
-        &self.0[..len]
-    }
-}
-
 /// Whether the rule's guard says that the key does not exist.
 #[inline]
 pub fn denies(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule) -> bool {
@@ -151,12 +125,13 @@ fn is_unknown(cx: &mut Ctx<'_>, key: Key<'_>, guard: &[u8], rule: &Rule) -> bool
     if cx.engine.store.is_replica() {
         return false;
     }
-    let mut name = FilterName::new();
+    let mut name = FilterName::EMPTY;
     let filter = cx.engine.store.key(name.write(guard, key.place.slot));
     // The lookup counts as an access, so eviction treats the filter as being as hot as the keys that it denies.
     let filter = cx.store.access(filter).and_then(CacheEntry::object).and_then(Bloom::of);
     let is_unknown = filter.is_some_and(|filter| filter.has_room() && !filter.contains(ItemHashes::of(key.bytes)));
-    let is_unknown = is_unknown && !capture::may_miss_inserts(cx, key);
+    let is_unknown =
+        is_unknown && !cx.engine.features.loader.as_ref().is_some_and(|loader| loader.doubts_guard(cx, key));
     if is_unknown {
         rule.counts.guarded.fetch_add(1, Relaxed);
     }
@@ -170,7 +145,7 @@ pub fn exists_for(cx: &Ctx<'_>, key: &[u8], rule: &Rule) -> bool {
     if !cx.store.holds_nothing() || !ServedSlots::new(cx.engine).contains(key.place.slot) {
         return true;
     }
-    let mut name = FilterName::new();
+    let mut name = FilterName::EMPTY;
     let filter = cx.engine.store.key(name.write(guard.as_bytes(), key.place.slot));
     let keys = cx.engine.store.lock_one(filter.place.stripe(), cx.session.db, cx.store.context());
     bloom_of(&keys, filter).is_some()
@@ -204,7 +179,7 @@ fn add_written_key(cx: &mut Ctx<'_>, key: Key<'_>) {
         Some(object) => matches!(object, Object::Json(_)),
     };
     if cx.store.entry(key).filter(is_real).is_some() {
-        let mut name = FilterName::new();
+        let mut name = FilterName::EMPTY;
         let filter = cx.engine.store.key(name.write(guard.as_bytes(), key.place.slot));
         // A full filter denies nothing, so the error can be ignored.
         let _ = add_to_filter(cx.engine, cx.session, &mut cx.store, filter, &[key.bytes]);
@@ -218,50 +193,6 @@ pub fn is_marker(rule: &Rule, value: ValueRef<'_>) -> bool {
     !matches!(value, ValueRef::Object(_))
         && value.len() <= marker.len_max()
         && marker.matches(string::value_bytes(value, &mut buffer))
-}
-
-/// Adds keys to the filter of their slot. Returns how many were new, or `None` if there is no filter. The caller holds
-/// the filter's stripe.
-///
-/// # Errors
-///
-/// If the filter is full.
-fn add_to_filter(
-    node: &Engine,
-    session: &Session,
-    keys: &mut LockedKeys<'_>,
-    filter: Key<'_>,
-    names: &[&[u8]],
-) -> Result<Option<usize>, BloomError> {
-    let Ok(Some(bloom)) = keys.peek_collection::<Bloom>(filter) else { return Ok(None) };
-    if names.iter().all(|name| bloom.contains(ItemHashes::of(name))) {
-        return Ok(Some(0));
-    }
-    let Ok(Some(mut bloom)) = keys.open::<Bloom>(filter) else { return Ok(None) };
-    let mut new = Vec::new();
-    let mut result = Ok(());
-    for name in names {
-        let hashes = ItemHashes::of(name);
-        if !bloom.contains(hashes) {
-            result = bloom.add(hashes);
-            if result.is_err() {
-                break;
-            }
-            new.push(*name);
-        }
-    }
-    drop(bloom);
-    // Clients with client-side caching may have cached that the key does not exist.
-    for key in new.iter().map(|name| node.store.key(name)) {
-        if keys.entry(key).is_none() {
-            keys.report_missing_as_removed(key);
-        }
-    }
-    if !new.is_empty() && node.replication.records_writes() && !session.is_primary() {
-        let head: [&[u8]; 4] = [b"BF.INSERT", filter.bytes, b"NOCREATE", b"ITEMS"];
-        node.replication.record_extra(&node.store, &session.client, session.db, filter, &[&head[..], &new].concat());
-    }
-    result.map(|()| Some(new.len()))
 }
 
 /// Parses the name of a guard.
@@ -278,7 +209,7 @@ fn no_filter(slot: u16) -> ErrorReply {
 /// A user may add the keys whose rule names the guard, as writing them would add them, too. For other keys it needs the
 /// permission to write the guard's filters.
 fn check_may_add(cx: &Ctx<'_>, guard: &[u8], keys: &[Key<'_>]) -> Result<(), ErrorReply> {
-    let (user, mut name) = (&cx.session.user, FilterName::new());
+    let (user, mut name) = (&cx.session.user, FilterName::EMPTY);
     let selectors = user.selectors.iter().filter(|selector| selector.check(cx.info, cx.words, cx.session.db).is_ok());
     let selectors: Vec<_> = selectors.collect();
     let may_add = |key: &Key<'_>| {
@@ -308,7 +239,7 @@ fn add(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     }
     keys.sort_by_key(|key| key.place.slot);
     let groups = || keys.chunk_by(|one, other| one.place.slot == other.place.slot);
-    let mut name = FilterName::new();
+    let mut name = FilterName::EMPTY;
     for slot in groups().map(|group| group[0].place.slot) {
         let filter = cx.engine.store.key(name.write(guard, slot));
         cx.store.peek_collection::<Bloom>(filter)?.ok_or_else(|| no_filter(slot))?;
@@ -355,7 +286,7 @@ fn visit_filters(
     to: usize,
     mut visit: impl FnMut(&mut GuardScan, &mut LockedKeys<'_>, Key<'_>) -> Result<(), ErrorReply>,
 ) -> Result<bool, ErrorReply> {
-    let (since, mut name) = (Instant::now(), FilterName::new());
+    let (since, mut name) = (Instant::now(), FilterName::EMPTY);
     let serves = ServedSlots::new(cx.engine);
     while (scan.position as usize) < to {
         let stripe = scan.position as usize % STRIPES;
@@ -388,10 +319,6 @@ impl ServedSlots {
     }
 }
 
-fn bloom_of<'k>(keys: &'k LockedKeys<'_>, filter: Key<'_>) -> Option<&'k Bloom> {
-    keys.peek_collection::<Bloom>(filter).ok().flatten()
-}
-
 /// Replicates a change to a filter, whose stripe is locked.
 fn replicate_filter_change(cx: &Ctx<'_>, filter: Key<'_>, words: &[&[u8]]) {
     if cx.is_recorded() {
@@ -418,7 +345,10 @@ fn reserve(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         Bloom::reserve(capacity, error_rate, Some(EXPANSION_DEFAULT))?.with_hash_scheme(HashScheme::Independent);
     let shape = rdb::scandump_header(&empty);
     let mut scan = resume_scan(cx);
-    if scan.position == 0 && capture::must_wait(cx, guard, &mut scan)? {
+    if scan.position == 0
+        && let Some(loader) = &cx.engine.features.loader
+        && loader.delays_guard(cx, guard, &mut scan)?
+    {
         return pause_scan(scan, cx);
     }
     // Check for existing filters before creating any: an empty filter beside full ones would deny keys that exist.
@@ -439,7 +369,7 @@ fn reserve(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if !is_made {
         return pause_scan(scan, cx);
     }
-    cx.engine.origin_changes.request_admissions();
+    cx.engine.announce(NodeEvent::GuardCreated);
     cx.reply.ok();
     REPLIED
 }
@@ -575,7 +505,7 @@ fn load_name(cx: &Ctx<'_>, guard: &[u8], serves: &ServedSlots, key: &[u8]) -> Re
     if !serves.contains(slot) {
         return Ok(false);
     }
-    let mut name = FilterName::new();
+    let mut name = FilterName::EMPTY;
     let filter = cx.engine.store.key(name.write(guard, slot));
     let mut keys = cx.engine.store.lock_one(filter.place.stripe(), cx.session.db, cx.store.context());
     let new = add_to_filter(cx.engine, cx.session, &mut keys, filter, &[key])?.ok_or_else(|| no_filter(slot))?;

@@ -23,7 +23,7 @@ pub fn copy_for_node(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let reads = reads.ok_or(ErrorReply::text("ERR the number of reads must be from 0 to 1000000000"))?;
     cx.engine.store.activity.count_requests(cx.session.db, key.bytes, reads, now);
     let fresh = string::read(&mut cx.store, key)?.and_then(|entry| {
-        let until = freshness::fresh_until(&cx.engine.rules, entry, now);
+        let until = fresh_until(&cx.engine.rules, entry, now);
         // The clock has only milliseconds, so one may be over already.
         let left = until.saturating_sub(now).saturating_sub(1);
         (left > 0).then(|| (left, entry.cache_meta()))

@@ -160,7 +160,7 @@ fn check_tags(tags: &[&[u8]]) -> Result<(), ErrorReply> {
 }
 
 /// Adds tags to a key and replicates them. Returns how many were new, or `None` if the key does not exist.
-pub(super) fn add_tags(cx: &mut Ctx<'_>, key: Key<'_>, tags: &[&[u8]]) -> Option<usize> {
+pub fn add_tags(cx: &mut Ctx<'_>, key: Key<'_>, tags: &[&[u8]]) -> Option<usize> {
     let new = if tags.is_empty() { None } else { cx.store.tag(key, tags.iter().copied()) };
     if new.is_some_and(|new| new > 0) {
         cx.replicate_to_larder(key, &[&[&b"CACHE.TAG"[..], key.bytes], tags].concat());
@@ -191,7 +191,7 @@ fn tag(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     }
     let new = add_tags(cx, key, &tags).unwrap_or(0);
     if new > 0 && replies_to_client(cx) {
-        read_through::distrust_restored(cx, key, &tags);
+        cx.engine.features.loader.iter().for_each(|loader| loader.tagged(cx, key, &tags));
         // The invalidation would have removed the value if it had come with its tags.
         if write::is_tagged_too_late(cx, key, &tags) && cx.store.remove(key) {
             cx.event(EventClass::Generic, "del", key.bytes);

@@ -143,10 +143,10 @@ const LEASE_MS_MAX: u64 = 86_400_000;
 
 fn get(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (key, option, now) = (args.key()?, LeaseOption::take(args)?, cx.now_ms());
-    let is_fresh = |entry| freshness::fresh_until(&cx.engine.rules, entry, now) > now;
+    let is_fresh = |entry| fresh_until(&cx.engine.rules, entry, now) > now;
     let is_fresh = string::read(&mut cx.store, key)?.is_some_and(is_fresh);
     if is_fresh {
-        read::count_hit(cx, key, false);
+        count_hit(cx, key, false);
     }
     let rule = cx.engine.rules.find(key.bytes);
     let status = match &rule {
@@ -161,7 +161,7 @@ fn get(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     };
     let status =
         if status == Status::Hit && entry.as_ref().is_some_and(is_negative) { Status::Negative } else { status };
-    let until = entry.map_or(0, |entry| freshness::fresh_until(&cx.engine.rules, entry, now));
+    let until = entry.map_or(0, |entry| fresh_until(&cx.engine.rules, entry, now));
     let policy = rule.as_ref().map(|rule| &rule.policy);
     let times = entry.map(|entry| ValueTimes {
         age_ms: entry.age_ms(now),

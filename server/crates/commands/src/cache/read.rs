@@ -1,12 +1,12 @@
 //! Reads under a rule: misses, leases, stale values and early refresh.
 
-use super::view::{ValueView, WholeString};
 use super::write::with_lease;
-use super::{Args, BlockedOn, BlockingWait, Ctx, ErrorReply, Outcome, Reply, entry_state, freshness, read_through};
+use super::{Args, BlockedOn, BlockingWait, Ctx, ErrorReply, Outcome, Reply, entry_state, freshness};
 use larder_base::cache_meta::CacheMeta;
 use larder_engine::cache::Rules;
 use larder_engine::context::REPLIED;
 use larder_engine::peer_reply::{GRANTED, KEYS_LEASED, LEASED};
+use larder_engine::value_view::{ValueView, WholeString};
 use larder_operations::blocked_commands::BlockOnKeys;
 use larder_operations::key_events::EmitEvents;
 use larder_operations::loads::{self, admit_next_load};
@@ -16,6 +16,7 @@ use larder_rules::{
     EntryState, LeaseDecision, LeaseRequest, LoadLease, Rule, RulePolicy, StaleUse, StatedTimes, lease_wait,
 };
 use larder_store::{CacheEntry, Key};
+use larder_types::hash::Hash;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
@@ -33,8 +34,10 @@ pub fn get(cx: &mut Ctx<'_>, key: Key<'_>) -> Outcome {
 /// Like [`get`], for a view of the value.
 #[inline]
 pub fn get_view(cx: &mut Ctx<'_>, key: Key<'_>, view: &impl ValueView) -> Outcome {
-    if let Some(source) = read_through::source_of(cx, key) {
-        return read_through::get(cx, key, &source, view);
+    if let Some(loader) = &cx.engine.features.loader
+        && let Some(outcome) = loader.get(cx, key, view)
+    {
+        return outcome;
     }
     let now = cx.now_ms();
     if let Some(entry) = cx.store.get(key) {
@@ -103,11 +106,11 @@ fn reply_absent(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule) {
 
 /// The rule of a key, if `MGET` gets its lease.
 fn rule_with_mget_leases(cx: &Ctx<'_>, key: Key<'_>) -> Option<Arc<Rule>> {
-    let applies = |rule: &Arc<Rule>| rule.policy.lease_mget && read_through::source_of(cx, key).is_none();
+    let applies = |rule: &Arc<Rule>| rule.policy.lease_mget && !cx.engine.features.loads(cx.session.db, key.bytes);
     cx.engine.rules.find(key.bytes).filter(applies).filter(|_| may_take_lease(cx))
 }
 
-/// Replies for the keys of an `MGET`. `reply_other` does it for those that have neither an origin nor `lease-mget`.
+/// Replies for the keys of an `MGET`. `reply_other` does it for those that have neither a loader nor `lease-mget`.
 pub fn get_many(
     cx: &mut Ctx<'_>,
     keys: &[Key<'_>],
@@ -118,11 +121,29 @@ pub fn get_many(
     if takes_leases && let Some(wait) = wait_for_many(cx, keys) {
         return wait;
     }
-    read_through::get_many(cx, keys, view, |cx, key| {
+    let reply_other = |cx: &mut Ctx<'_>, key: Key<'_>| {
         if !(takes_leases && reply_with_lease(cx, key, view)) {
             reply_other(cx, key);
         }
-    })
+    };
+    if let Some(loader) = &cx.engine.features.loader {
+        return loader.get_many(cx, keys, view, &reply_other);
+    }
+    cx.reply.array(keys.len());
+    keys.iter().for_each(|key| reply_other(cx, *key));
+    REPLIED
+}
+
+/// Reads a hash, with the loader if it has one, and replies from it.
+#[inline]
+pub fn read_hash(cx: &mut Ctx<'_>, key: Key<'_>, mut reply: impl FnMut(&mut Reply, Option<&Hash>)) -> Outcome {
+    if let Some(loader) = &cx.engine.features.loader
+        && let Some(outcome) = loader.get_hash(cx, key, &mut reply)
+    {
+        return outcome;
+    }
+    reply(cx.reply, cx.store.read::<Hash>(key)?);
+    REPLIED
 }
 
 /// Lets an `MGET` wait for those of its keys that other clients are loading. It takes no lease before, so two commands
@@ -199,8 +220,8 @@ pub fn reply_without_lease(cx: &mut Ctx<'_>, key: Key<'_>, view: &impl ValueView
 }
 
 #[inline]
-pub(super) fn count_hit(cx: &Ctx<'_>, key: Key<'_>, is_negative: bool) {
-    larder_engine::cache::count_hit(&cx.engine.rules, &cx.engine.read_through, cx.session.db, key, cx.now_ms());
+pub fn count_hit(cx: &Ctx<'_>, key: Key<'_>, is_negative: bool) {
+    larder_engine::cache::count_hit(&cx.engine.rules, &cx.engine.features, cx.session.db, key, cx.now_ms());
     if is_negative {
         cx.engine.rules.with_rule(key.bytes, |rule| rule.counts.negative.fetch_add(1, Relaxed));
     }

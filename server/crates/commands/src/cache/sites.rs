@@ -8,6 +8,7 @@ use super::*;
 pub use fast_path::set_replicated;
 use larder_engine::replication::{begin_recording, record_nothing};
 use larder_engine::row::Secrets;
+use larder_operations::guards::admit_key;
 use larder_operations::sites::{self, SiteKeys};
 use larder_sites::{PROTOCOL, Site, Wire};
 pub use local_writes::{invalidate_group, restore_version, run_across_sites};

@@ -78,8 +78,8 @@ fn forwarded_clients(cx: &Ctx<'_>) -> Option<ForwardedClients> {
     if let SessionKind::Forwarder(clients) = cx.session.kind { Some(clients) } else { None }
 }
 
-/// `CLUSTER PEER node-id proof`: the connection belongs to a node that follows the writes of this one, or the changes of an
-/// origin. It needs no user.
+/// `CLUSTER PEER node-id proof`: the connection belongs to a node that follows the writes of this one, or asks on behalf of a
+/// feature. It needs no user.
 pub fn log_in(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if !is_authenticated(cx, args, ProofPurpose::Replicate)? {
         return Err(ErrorReply::text("ERR only the nodes of the cluster can log in with a proof"));

@@ -1,4 +1,4 @@
-//! `JSON.GET` and `JSON.MGET`, to which rules and origins apply as to `GET` and `MGET`.
+//! `JSON.GET` and `JSON.MGET`, to which rules and loads apply as to `GET` and `MGET`.
 
 use super::encode::{BAD_FORMAT, NEEDS_RESP3, ReplyFormat, reply_text};
 use super::*;

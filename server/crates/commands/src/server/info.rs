@@ -7,12 +7,10 @@ use super::info_text::{InfoText, human};
 use super::memory_usage::MemoryUsage;
 use super::{info_counters, *};
 use crate::field_value::TwoDecimals;
-use larder_base::quote::is_unprintable;
 use larder_base::version::REDIS_VERSION;
 use larder_engine::clients::ClientTotals;
 use larder_engine::replication;
 use larder_observe::process::{self, CpuScope};
-use larder_origin::CaptureStatus;
 use larder_store::Totals;
 use std::cell::OnceCell;
 
@@ -39,10 +37,17 @@ fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 pub fn info_text(engine: &Engine, now_ms: u64, requested: &[&[u8]]) -> String {
     let source = InfoSource::new(engine, now_ms);
     let mut fields = InfoText::default();
-    SECTIONS
-        .iter()
-        .filter(|section| section.is_requested(requested))
-        .for_each(|section| (section.write)(&source, &mut fields));
+    let write = |sections: &[InfoSection], fields: &mut InfoText| {
+        for section in sections.iter().filter(|section| is_requested(section.name, section.is_default, requested)) {
+            (section.write)(&source, fields);
+        }
+    };
+    write(SECTIONS, &mut fields);
+    for feature in engine.features.all.iter().filter(|feature| is_requested(feature.name(), true, requested)) {
+        fields.section(feature.name());
+        feature.info(&mut |name, value| fields.put(name, format_args!("{value}")));
+    }
+    write(LAST_SECTIONS, &mut fields);
     fields.text
 }
 
@@ -75,14 +80,12 @@ struct InfoSection {
     write: fn(&InfoSource<'_>, &mut InfoText),
 }
 
-impl InfoSection {
-    fn is_requested(&self, requested: &[&[u8]]) -> bool {
-        let matches = |word: &&[u8]| {
-            let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
-            is(self.name) || is("all") || is("everything") || self.is_default && is("default")
-        };
-        requested.iter().any(matches) || requested.is_empty() && self.is_default
-    }
+fn is_requested(section: &str, is_default: bool, requested: &[&[u8]]) -> bool {
+    let matches = |word: &&[u8]| {
+        let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+        is(section) || is("all") || is("everything") || is_default && is("default")
+    };
+    requested.iter().any(matches) || requested.is_empty() && is_default
 }
 
 const fn default_section(name: &'static str, write: fn(&InfoSource<'_>, &mut InfoText)) -> InfoSection {
@@ -93,7 +96,7 @@ const fn extra_section(name: &'static str, write: fn(&InfoSource<'_>, &mut InfoT
     InfoSection { name, is_default: false, write }
 }
 
-const SECTIONS: [InfoSection; 18] = [
+const SECTIONS: &[InfoSection] = &[
     default_section("server", server),
     default_section("clients", clients),
     default_section("memory", memory),
@@ -108,11 +111,11 @@ const SECTIONS: [InfoSection; 18] = [
     default_section("cluster", cluster),
     default_section("keyspace", keyspace),
     default_section("rules", rules),
-    default_section("origins", origins),
-    default_section("sites", info_sites::sites),
-    default_section("tls", tls),
-    default_section("warm", warm),
 ];
+
+/// These follow the sections of features.
+const LAST_SECTIONS: &[InfoSection] =
+    &[default_section("sites", info_sites::sites), default_section("tls", tls), default_section("warm", warm)];
 
 fn server(source: &InfoSource<'_>, fields: &mut InfoText) {
     let engine = source.engine;
@@ -178,40 +181,6 @@ fn tls(source: &InfoSource<'_>, fields: &mut InfoText) {
         let left_s = facts.as_ref().map_or(0, |facts| facts.expires.as_secs().saturating_sub(now_s));
         fields.put(&format!("tls_{name}_cert_serial"), serial);
         fields.put(&format!("tls_{name}_cert_expires_in_seconds"), left_s);
-    }
-}
-
-fn origins(source: &InfoSource<'_>, fields: &mut InfoText) {
-    let origins = source.engine.read_through.all_origins();
-    if let Some(file) = source.engine.read_through.origins() {
-        fields.section("Origins");
-        fields.put("origins_reloads", file.reloads());
-        fields.put("origins_file_ok", u8::from(file.is_file_ok()));
-    }
-    for origin in origins {
-        let stats: Vec<String> = origin.stats().iter().map(|(name, count)| format!("{name}={count}")).collect();
-        fields.put(&format!("larder_origin_{}", origin.name), stats.join(","));
-        let problem = source.engine.origin_changes.problem_of(&origin.name).filter(|_| origin.is_in_doubt());
-        if let Some(status) = origin.capture().map(|it| it.status()) {
-            capture(&origin.name, &status, fields);
-        } else if let Some(problem) = problem {
-            fields.put(&format!("larder_listener_{}", origin.name), problem);
-        }
-    }
-}
-
-/// The problems of an origin's capture, and its tables. Each text stays within its line, and a name within its field.
-fn capture(origin: &str, status: &CaptureStatus, fields: &mut InfoText) {
-    if let Some(problem) = &status.problem {
-        fields.put(&format!("larder_capture_{origin}"), problem.replace(is_unprintable, " "));
-    }
-    if let Some((id, problem)) = status.unfollowed().next() {
-        fields.put(&format!("larder_unfollowed_{origin}"), format!("{id}: {problem}").replace(is_unprintable, " "));
-    }
-    for (number, (table, rows, invalidations)) in status.busiest_tables().into_iter().enumerate() {
-        let name = table.replace(|letter: char| is_unprintable(letter) || ",=:".contains(letter), "?");
-        let value = format!("name={name},rows={rows},invalidations={invalidations}");
-        fields.put(&format!("larder_table_{origin}_{number}"), value);
     }
 }
 

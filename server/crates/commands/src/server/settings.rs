@@ -2,13 +2,13 @@
 
 use super::*;
 use larder_base::glob;
-use larder_config::live::{ConfigSetError, SettingChange, SettingRejection};
+use larder_config::live::{SettingChange, SettingRejection};
 use larder_config::value::SettingValue;
 use larder_config::{Config, table};
 use larder_engine::aof::AofFolder;
 use larder_engine::ports::OpenedPort;
 use larder_engine::saving::file_locks::PreparedLocks;
-use larder_operations::{aof, origins, rules, settings, users};
+use larder_operations::{aof, rules, settings, users};
 use std::path::{Path, PathBuf};
 
 /// The value of a setting as `CONFIG GET` returns it. Empty if there is no such setting.
@@ -42,7 +42,7 @@ pub fn matching(engine: &Engine, patterns: &[&[u8]]) -> Vec<(&'static str, Strin
 
 /// Changes several settings, or none if one is invalid. `words` alternates between names and values.
 pub fn set(engine: &Engine, session: &Session, words: &[&[u8]]) -> Result<(), ErrorReply> {
-    let words = &read_origins_again(engine, words)?;
+    let words = &pass_to_features(engine, words)?;
     let mut limits_output = false;
     let config = engine.settings.config();
     let notices = engine.settings.set(words, is_local(session), &mut |steps| {
@@ -72,36 +72,11 @@ pub fn set(engine: &Engine, session: &Session, words: &[&[u8]]) -> Result<(), Er
     }
     settings::apply(engine);
     aof::apply_settings(engine);
-    origins::apply_changes(engine);
     if limits_output {
         // Clients that have sent nothing since may already exceed the new limit.
         engine.clients.all().iter().for_each(|client| client.wake());
     }
     Ok(())
-}
-
-/// Reads the origins file again if the words name it, by its path or a relative one that it ends with. Returns the other
-/// words.
-fn read_origins_again<'a>(engine: &Engine, words: &[&'a [u8]]) -> Result<Vec<&'a [u8]>, ErrorReply> {
-    let Some(origins) = engine.read_through.origins() else { return Ok(words.to_vec()) };
-    let failed = |why| ErrorReply::owned(ConfigSetError::Failed { name: "origins".to_owned(), why }.to_string());
-    let mut others = Vec::new();
-    for pair in words.chunks(2) {
-        match pair {
-            [name, value] if name.eq_ignore_ascii_case(b"origins") => {
-                let present = text(engine, "origins");
-                let given = String::from_utf8_lossy(value);
-                let given = given.trim_start_matches("./");
-                if given.is_empty() || given != present && !Path::new(&present).ends_with(given) {
-                    return Err(failed(format!("can't set immutable config; to reload the file, set it to {present}")));
-                }
-                let read = origins.read_again(larder_engine::databases::kept(&engine.settings));
-                read.map_err(|error| failed(error.to_string().replace(char::is_control, " ")))?;
-            }
-            _ => others.extend_from_slice(pair),
-        }
-    }
-    Ok(others)
 }
 
 fn with_changes(config: &Config, steps: &[SettingChange]) -> Config {
@@ -214,4 +189,20 @@ pub fn rewrite(engine: &Engine) -> Result<(), ErrorReply> {
     engine.settings.rewrite().map_err(|error| ErrorReply::owned(error.to_string()))?;
     rules::note_config_written(engine);
     Ok(())
+}
+
+/// Returns the words that no feature has handled.
+fn pass_to_features<'a>(engine: &Engine, words: &[&'a [u8]]) -> Result<Vec<&'a [u8]>, ErrorReply> {
+    let mut others = Vec::new();
+    'pairs: for pair in words.chunks(2) {
+        for feature in &engine.features.all {
+            if let [name, value] = pair
+                && feature.configure(engine, name, value)?
+            {
+                continue 'pairs;
+            }
+        }
+        others.extend_from_slice(pair);
+    }
+    Ok(others)
 }

@@ -21,7 +21,7 @@ pub const MGET: Command = Command {
 };
 
 fn mget(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    if cx.engine.rules.has_mget_leases() || cx.engine.read_through.origins().is_some() {
+    if cx.engine.rules.has_mget_leases() || cx.engine.features.loader.is_some() {
         let keys = (0..args.len()).map(|_| args.key()).collect::<Result<Vec<_>, _>>()?;
         return cache::get_many(cx, &keys, &cache::WholeString, reply_one_of_many);
     }

@@ -54,8 +54,8 @@ struct RuleSources {
     cluster: BTreeMap<Box<[u8]>, RulePolicy>,
     /// Their fields as the cluster has them, also of those that this version cannot parse.
     cluster_fields: BTreeMap<String, String>,
-    /// The rules in the file of origins. All others take precedence.
-    of_origins: BTreeMap<Box<[u8]>, RulePolicy>,
+    /// The loader's rules. All others take precedence.
+    of_loader: BTreeMap<Box<[u8]>, RulePolicy>,
     /// All of them merged.
     merged: Arc<RuleSet>,
     features: FeatureCounts,
@@ -102,7 +102,7 @@ fn tenant_limits(policy: &RulePolicy) -> TenantLimits {
 impl RuleSources {
     /// Updates the merged rule of a prefix after one of its sources has changed.
     fn merge(&mut self, prefix: &[u8]) {
-        let policy = self.cluster.get(prefix).or(self.local.get(prefix)).or(self.of_origins.get(prefix));
+        let policy = self.cluster.get(prefix).or(self.local.get(prefix)).or(self.of_loader.get(prefix));
         let old = self.merged.get(prefix).cloned();
         if old.as_ref().map(|old| &old.policy) == policy {
             return;
@@ -407,7 +407,7 @@ impl Rules {
     ) -> Result<bool, E> {
         self.change(|state| {
             let has_room = state.local.len() < RULES_MAX || state.local.contains_key(prefix);
-            match change(state.local.get(prefix).or(state.of_origins.get(prefix)))? {
+            match change(state.local.get(prefix).or(state.of_loader.get(prefix)))? {
                 Some(_) if !has_room => return Ok(false),
                 policy => state.set_local(prefix, policy),
             }
@@ -429,23 +429,21 @@ impl Rules {
         });
     }
 
-    /// Replaces the rules that come with origins.
-    pub fn set_origin_rules(&self, rules: BTreeMap<Box<[u8]>, RulePolicy>) {
+    /// Replaces the loader's rules.
+    pub fn set_loader_rules(&self, rules: BTreeMap<Box<[u8]>, RulePolicy>) {
         self.change(|state| {
-            let prefixes: BTreeSet<Box<[u8]>> = state.of_origins.keys().chain(rules.keys()).cloned().collect();
-            state.of_origins = rules;
+            let prefixes: BTreeSet<Box<[u8]>> = state.of_loader.keys().chain(rules.keys()).cloned().collect();
+            state.of_loader = rules;
             for prefix in &prefixes {
                 state.merge(prefix);
             }
         });
     }
 
-    /// Whether the rule for a prefix is the one in the file of origins.
-    pub fn is_of_origins(&self, prefix: &[u8]) -> bool {
+    /// Whether the rule for a prefix is the loader's.
+    pub fn is_of_loader(&self, prefix: &[u8]) -> bool {
         let state = self.state.lock();
-        state.of_origins.contains_key(prefix)
-            && !state.local.contains_key(prefix)
-            && !state.cluster.contains_key(prefix)
+        state.of_loader.contains_key(prefix) && !state.local.contains_key(prefix) && !state.cluster.contains_key(prefix)
     }
 
     fn change<R>(&self, change: impl FnOnce(&mut RuleSources) -> R) -> R {

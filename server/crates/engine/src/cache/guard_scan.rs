@@ -9,7 +9,7 @@ pub struct GuardScan {
     pub command_digest: u64,
     /// When the last step ended. A command that was refused for too long between two steps starts over.
     pub paused_ms: u64,
-    /// Until when the command waits for an origin before its first step, once it has begun to.
+    /// Until when the command waits for the loader before its first step, once it has begun to.
     pub wait_until_ms: Option<u64>,
     /// The next stripe, index of a list, or cursor of a set.
     pub position: u64,

@@ -2,9 +2,10 @@
 //!
 //! Finding the rule of each hit would be too expensive. So each worker counts the first [`EXACT_HITS_MAX`] hits of a
 //! time window exactly. Of the others it samples one in [`SAMPLE_INTERVAL`] at random. Counts are exact up to 15,000
-//! hits a second and worker. Finding a key's origin costs several times as much, so that count is sampled sooner.
+//! hits a second and worker. The loader's lookup costs several times as much, so that count is sampled sooner.
 
-use super::{ReadThrough, Rules};
+use super::Rules;
+use crate::feature::Features;
 use larder_store::Key;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 /// Hits that are counted exactly in each window.
 const EXACT_HITS_MAX: u32 = 1_000;
 
-/// How many of them are also counted exactly for their origin.
+/// How many of them are also counted exactly for the loader.
 const EXACT_READS_MAX: u32 = 32;
 
 /// The length of a window in milliseconds, as a power of two.
@@ -21,7 +22,7 @@ const WINDOW_SHIFT: u32 = 6;
 /// How many hits a sampled one stands for.
 const SAMPLE_INTERVAL: u32 = 64;
 
-/// How many hits one stands for at its origin, once those of rules are sampled.
+/// How many hits one stands for at the loader, once those of rules are sampled.
 const READ_SAMPLE_INTERVAL: u32 = 1_024;
 
 #[derive(Clone, Copy, Default)]
@@ -44,7 +45,7 @@ impl SamplingWindow {
         (SAMPLE_INTERVAL, (random() % u64::from(2 * SAMPLE_INTERVAL - 1)) as u32)
     }
 
-    /// Returns the weight for its origin of the hit that has just got `weight`, or 0 to skip it.
+    /// Returns the weight for the loader of the hit that has just got `weight`, or 0 to skip it.
     fn sample_read(&self, weight: u32, random: impl FnOnce() -> u64) -> u32 {
         let interval = match weight {
             1 if self.counted <= EXACT_READS_MAX => return 1,
@@ -61,11 +62,11 @@ thread_local! {
     static SKIP: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Counts a hit for the rule of a key, and for its origin.
+/// Counts a hit for the rule of a key, and for the loader.
 #[inline(always)]
-pub fn count_hit(rules: &Rules, origins: &ReadThrough, db: usize, key: Key<'_>, now_ms: u64) {
+pub fn count_hit(rules: &Rules, features: &Features, db: usize, key: Key<'_>, now_ms: u64) {
     match SKIP.get() {
-        0 => count_sampled(rules, origins, db, key, now_ms),
+        0 => count_sampled(rules, features, db, key, now_ms),
         skip => SKIP.set(skip - 1),
     }
 }
@@ -77,7 +78,7 @@ pub fn reset_sampling() {
 }
 
 #[inline(never)]
-fn count_sampled(rules: &Rules, origins: &ReadThrough, db: usize, key: Key<'_>, now_ms: u64) {
+fn count_sampled(rules: &Rules, features: &Features, db: usize, key: Key<'_>, now_ms: u64) {
     let mut window = WINDOW.get();
     let (weight, skip) = window.sample(now_ms, larder_store::random);
     WINDOW.set(window);
@@ -85,14 +86,7 @@ fn count_sampled(rules: &Rules, origins: &ReadThrough, db: usize, key: Key<'_>, 
     rules.with_rule(key.bytes, |rule| rule.counts.hits.fetch_add(weight.into(), Relaxed));
     match window.sample_read(weight, larder_store::random) {
         0 => {}
-        weight => count_read(origins, db, key, weight),
-    }
-}
-
-#[cold]
-fn count_read(origins: &ReadThrough, db: usize, key: Key<'_>, weight: u32) {
-    if let Some(source) = origins.source_of(db, key.bytes) {
-        source.count_reads(weight.into());
+        weight => features.loader.iter().for_each(|loader| loader.count_hits(db, key.bytes, weight.into())),
     }
 }
 

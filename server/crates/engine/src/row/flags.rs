@@ -76,7 +76,7 @@ bitflags::bitflags! {
         const TAKES_LEASE = 1 << 43;
         /// Internal: a client may store a loaded value with the command.
         const FILLS = 1 << 53;
-        /// Internal: the command loads missing keys from their origin.
+        /// Internal: the command asks the loader for missing keys.
         const READS_THROUGH = 1 << 56;
         /// Internal: the command tells an operator about a key, which is no use of the key.
         const INSPECTS_KEY = 1 << 46;

@@ -15,7 +15,7 @@ pub enum SessionKind {
     SlotImport,
     /// A node that forwards the commands of its clients.
     Forwarder(ForwardedClients),
-    /// The node itself: it loads keys from origins, or reads its stream to move slots.
+    /// The node itself: it works for a feature, or reads its stream to move slots.
     Background,
     /// A stand-in for a connection whose blocked command runs on another worker.
     Proxy,

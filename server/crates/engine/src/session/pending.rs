@@ -2,11 +2,11 @@
 
 use crate::blocking::BlockedCommand;
 use crate::cache::GuardScan;
-use crate::capture::FeedWait;
 use crate::cluster::RequestTicket;
 use crate::migration::PendingMigration;
 use crate::replication::AwaitedAcks;
 use larder_store::snapshot::EarlyCapture;
+use std::any::Any;
 use std::sync::Arc;
 
 /// Declares the variants with a method that looks at each, and one that takes it.
@@ -55,10 +55,22 @@ pending! {
     HotList(u64): hot_list, take_hot_list;
     /// The survey of all keys that it has requested.
     Survey(AwaitedSurvey): survey, take_survey;
-    /// The changes of an origin with `capture`.
-    Feed(Arc<FeedWait>): feed, take_feed;
+    /// Something that a feature does.
+    Feature(Arc<dyn Awaited>): feature, take_feature;
     /// A snapshot that captures a long string before the command changes its key.
     Capture(Box<EarlyCapture>): capture, take_capture;
+}
+
+/// Work of a feature that a command waits for. The feature wakes the connection.
+pub trait Awaited: Any + Send + Sync {
+    /// Whether the command must go on waiting at this time in `Clock::steady_ms`.
+    fn is_pending(&self, now_ms: u64) -> bool;
+}
+
+impl dyn Awaited {
+    pub fn downcast<T: Awaited>(self: &Arc<Self>) -> Option<Arc<T>> {
+        (self.clone() as Arc<dyn Any + Send + Sync>).downcast().ok()
+    }
 }
 
 /// The survey that `CACHE.TOP` waits for.

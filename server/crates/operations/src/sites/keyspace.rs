@@ -16,8 +16,7 @@ use std::sync::Arc;
 #[inline]
 pub fn rule_of(engine: &Engine, key: KeyName<'_>) -> Option<SiteRule> {
     let (mode, prefix_len) = engine.rules.with_rule(key.name, |rule| (rule.policy.sites, rule.prefix.len() as u16))?;
-    let is_replicated =
-        mode? == SiteMode::Replicate && engine.read_through.source_of(key.db.into(), key.name).is_none();
+    let is_replicated = mode? == SiteMode::Replicate && !engine.features.loads(key.db.into(), key.name);
     Some(SiteRule { mode: if is_replicated { SiteMode::Replicate } else { SiteMode::Invalidate }, prefix_len })
 }
 

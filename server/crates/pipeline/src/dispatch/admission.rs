@@ -44,10 +44,10 @@ pub enum Caller<'a> {
     ScriptStart { script: &'a ScriptState, flags: Flags },
     /// A running script.
     Script(&'a ScriptState),
-    /// An origin, which has loaded the value of a key.
+    /// The loader, which has loaded the value of a key.
     Fill,
-    /// An origin, which reports a change. Unlike a fill, it applies even if memory, disk or replicas are lacking.
-    OriginChange,
+    /// The loader, which reports a change. Unlike a fill, it applies even if memory, disk or replicas are lacking.
+    Invalidation,
 }
 
 /// What the admission of a script's commands depends on.
@@ -82,12 +82,12 @@ impl Caller<'_> {
             Caller::Script(script) if script.has_written => &[Permissions, Cluster],
             Caller::Script(_) => &[Permissions, Memory, Disk, Replication, Cluster],
             Caller::Fill => &[Cluster, Loading, Pause, Disk, Replication, Memory],
-            Caller::OriginChange => &[Cluster, Loading, Pause, Replication],
+            Caller::Invalidation => &[Cluster, Loading, Pause, Replication],
         }
     }
 
-    fn is_origin(self) -> bool {
-        matches!(self, Caller::Fill | Caller::OriginChange)
+    fn is_loader(self) -> bool {
+        matches!(self, Caller::Fill | Caller::Invalidation)
     }
 }
 
@@ -139,7 +139,7 @@ impl Call<'_> {
             .with(Gate::Cluster, engine.cluster.is_on())
             .with(Gate::Memory, lacks_memory)
             .with(Gate::Permissions, is_read_only)
-            .with(Gate::Replication, caller.is_origin());
+            .with(Gate::Replication, caller.is_loader());
         let flags = flags_for(caller, info, session);
         for gate in caller.gates().iter().filter(|gate| closed.has(**gate)) {
             let route = self.pass_gate(*gate, caller, info, flags, session)?;
@@ -199,7 +199,7 @@ impl Call<'_> {
             }
             Gate::Subscriptions => gate::subscriber(matches!(caller, Caller::Request { protocol: 2, .. }), info)?,
             Gate::Loading => gate::loading(true, flags)?,
-            Gate::Pause if !caller.is_origin() => return Ok(self.pass_pause(info, session)),
+            Gate::Pause if !caller.is_loader() => return Ok(self.pass_pause(info, session)),
             Gate::Pause if engine.clients.paused().is_some() => return Ok(self.retry_soon()),
             Gate::RateLimits if session.kind != SessionKind::SlotImport => self.check_rate_limits(info)?,
             Gate::Transaction if session.kind != SessionKind::SlotImport => {
@@ -329,8 +329,8 @@ impl Call<'_> {
             Caller::Script(_) if !is_write => ErrorReply::text("ERR Can not execute the command on a stale replica"),
             _ => error,
         })?;
-        // Even a writable replica leaves its origins to its primary.
-        let waits = caller.is_origin() && is_replica
+        // Even a writable replica leaves loads to its primary.
+        let waits = caller.is_loader() && is_replica
             || is_write && matches!(caller, Caller::Request { .. } | Caller::Fill) && replication.is_aof_behind();
         Ok(if waits { self.push_back() } else { CommandRoute::Local })
     }
@@ -364,7 +364,7 @@ impl Call<'_> {
                 }
             }
             Caller::Script(script) => self.check_slots_of_script(script, info, session)?,
-            Caller::Fill | Caller::OriginChange => {
+            Caller::Fill | Caller::Invalidation => {
                 let is_frozen = slots().next().map_or(cluster.has_frozen_slots(), |slot| cluster.is_frozen(slot));
                 if is_frozen || !cluster.holds_lease(&cluster.view()) {
                     return Ok(self.retry_soon());
@@ -557,7 +557,7 @@ fn flags_for(caller: Caller<'_>, info: &CommandInfo, session: &Session) -> Flags
         Caller::ScriptStart { flags, .. } => flags,
         Caller::Script(_) => own - Flags::REPORTS_DISK,
         Caller::Fill => Flags::WRITE | Flags::DENYOOM,
-        Caller::OriginChange => Flags::STALE,
+        Caller::Invalidation => Flags::STALE,
         _ => own,
     }
 }

@@ -79,8 +79,7 @@ impl Call<'_> {
         key: &[u8],
         slot: u16,
     ) -> CommandRoute {
-        if info.row.flags.contains(Flags::TAKES_LEASE) || self.engine.read_through.source_of(session.db, key).is_some()
-        {
+        if info.row.flags.contains(Flags::TAKES_LEASE) || self.engine.features.loads(session.db, key) {
             return CommandRoute::ReplicaOr(RemoteCommand::new(self.plan_for_slot(slot), true));
         }
         self.count_replica_read(key);

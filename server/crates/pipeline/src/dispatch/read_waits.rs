@@ -1,4 +1,4 @@
-//! The latency of reads that wait for a lease or an origin.
+//! The latency of reads that wait for a lease or a load.
 //!
 //! Such a read runs several times, and counts once: from its first wait to its reply. Its client has not asked to wait,
 //! unlike that of `BLPOP`. The latency monitor leaves the wait out, as it reports what holds up the node.

@@ -33,10 +33,11 @@ impl Call<'_> {
         if !info.is_named_query() {
             return info.key_positions(self.words).into_iter().map(|at| Cow::Borrowed(self.words.get(at))).collect();
         }
-        let mut args = self.words.iter().skip(1);
-        let query = args.next().and_then(|name| self.engine.read_through.origins()?.named_query(name));
-        let args: Vec<&[u8]> = args.collect();
-        let key = query.filter(|query| query.db == db).and_then(|query| query.key_of(&args));
+        let words: Vec<&[u8]> = self.words.iter().collect();
+        let (Some(loader), [_, name, args @ ..]) = (&self.engine.features.loader, &words[..]) else {
+            return Vec::new();
+        };
+        let key = loader.key_of_query(db, name, args);
         key.into_iter().map(Cow::Owned).collect()
     }
 

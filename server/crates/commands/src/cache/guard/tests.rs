@@ -1,7 +1,9 @@
 //! Guards, as the connections of one node see them.
 
 use super::*;
+use larder_engine::cache::SLOT_TAGS;
 use larder_engine::session::SessionKind;
+use larder_operations::guards::NAME_MAX;
 use larder_pipeline::testing::TestClient;
 use larder_store::{Eviction, StoreOptions};
 use std::collections::HashSet;
@@ -36,12 +38,12 @@ fn count(client: &mut TestClient, name: &str) -> u64 {
 fn the_hash_tags_of_slots_never_change() {
     let tags: HashSet<&[u8]> = SLOT_TAGS.iter().map(|tag| tag.split(|letter| *letter == 0).next().unwrap()).collect();
     assert_eq!(tags.len(), usize::from(SLOTS));
-    let mut name = FilterName::new();
+    let mut name = FilterName::EMPTY;
     for slot in 0..SLOTS {
         assert_eq!(slot::of(name.write(b"guard", slot)).number(), slot);
     }
     // The names of saved filters depend on these tags.
-    let shown = |slot: u16| String::from_utf8_lossy(FilterName::new().write(b"g", slot)).into_owned();
+    let shown = |slot: u16| String::from_utf8_lossy(FilterName::EMPTY.write(b"g", slot)).into_owned();
     assert_eq!([0, 1, 8191, 16383].map(shown), ["g:{1bz}", "g:{emj}", "g:{7ho}", "g:{hia}"]);
     let longest = [b'g'; larder_rules::GUARD_MAX];
     assert!((0..SLOTS).all(|slot| name.write(&longest, slot).len() <= NAME_MAX));

@@ -26,7 +26,7 @@ pub fn set_replicated(call: &FastCall<'_>, value: &[u8], expiry_ms: Option<u64>)
         return false;
     };
     if engine.rules.with_rule(key.bytes, |rule| only_replicates(&rule.policy)) != Some(true)
-        || engine.read_through.source_of(db, key.bytes).is_some()
+        || engine.features.loads(db, key.bytes)
     {
         return false;
     }

@@ -6,6 +6,7 @@ use super::refusals::{self, originates_here};
 use super::*;
 use larder_base::digest;
 use larder_base::stamp::{Stamp, Version};
+use larder_engine::access_args::KeyPermissions;
 use larder_engine::key_args::key_args;
 use larder_engine::replication::{record_addition, record_also};
 use larder_operations::recording::Replicate;
@@ -109,7 +110,7 @@ fn note_miss(cx: &Ctx<'_>, name: &[u8]) {
     if reads_value
         && cx.store.holds(key.place.stripe())
         && cx.store.entry(key).is_none()
-        && engine.read_through.source_of(db, name).is_none()
+        && !engine.features.loads(db, name)
     {
         // Under a lease, only one client loads.
         let client = (cx.session.is_of_client() && !has_leases).then_some(cx.session.client.id);
@@ -155,7 +156,7 @@ impl<'a> WrittenKey<'a> {
 && cx.engine.rules.with_rule(name, |rule| rule.policy.soft_ttl.is_none()) == Some(true)
         };
         let digest = (may_fill || may_touch()).then(|| string_digest(cx, key)).flatten();
-        let answers_lease = may_fill && cx.engine.read_through.source_of(db, name).is_none() && answers_lease(cx, key);
+        let answers_lease = may_fill && !cx.engine.features.loads(db, name) && answers_lease(cx, key);
         cx.store.select_db(cx.session.db);
         Ok(Some(WrittenKey { db, key, rule, state, digest, answers_lease }))
     }

@@ -1,0 +1,110 @@
+//! Where features plug into a node.
+//!
+//! A feature is a crate above the core with its own state, commands and threads. It calls the core freely. The core knows
+//! it only as a [`Feature`], which it tells about the node's life, and asks for what travels with the keys and what
+//! monitoring shows. A node has only the features that its settings turn on, so the others cost nothing.
+
+mod loader;
+
+use crate::Engine;
+use crate::cluster::ClusterView;
+use larder_observe::exposition::Exposition;
+use larder_observe::trouble::Trouble;
+use larder_request::error_reply::ErrorReply;
+pub use loader::{Loader, LookAhead, NamedCounts};
+use std::any::Any;
+use std::fmt::Display;
+use std::sync::Arc;
+
+/// What has happened to the node. The thread that reports it holds the barrier and no stripe, except where noted.
+#[derive(Clone, Copy)]
+pub enum NodeEvent<'a> {
+    /// The engine exists, and no other thread uses it yet.
+    Created,
+    SettingsChanged,
+    /// The thread may be inside the barrier without holding it.
+    RulesChanged,
+    /// The thread is inside the barrier.
+    GuardCreated,
+    TopologyInstalled {
+        before: &'a ClusterView,
+        view: &'a ClusterView,
+    },
+    /// The node follows another primary.
+    UpstreamChanged,
+    /// The node may have become a primary, and has not run a command as one.
+    RoleChanged,
+    /// The node's role and its topology agree again, after a change of either.
+    RoleSettled,
+    /// A node that knows nothing yet will follow the stream from here: after a snapshot, or as the next primary.
+    StreamJoined,
+    /// The primary's snapshot will replace the keys. The thread is outside the barrier.
+    FullResyncBegun,
+    /// The node has loaded its files at the start, or has found none. The thread is outside the barrier.
+    Started {
+        has_files: bool,
+    },
+    /// Sent once a second, by a thread outside the barrier that may wait for the disk.
+    FilesDue,
+}
+
+/// A place for the records in which a feature's state travels with the keys.
+///
+/// In a stream, a record is the argument of a `REPLCONF CAPA`. Other servers and earlier versions pass over that.
+#[derive(Clone, Copy)]
+pub enum RecordPlace {
+    /// Behind the keys of moving slots, with the state from when their writes were held. The thread holds the barrier.
+    FrozenSlots,
+}
+
+/// A part of a node that the core does not know.
+#[expect(unused_variables, reason = "the defaults do nothing")]
+pub trait Feature: Any + Send + Sync {
+    /// The title of its section in `INFO`.
+    fn name(&self) -> &'static str;
+
+    fn handle(&self, engine: &Engine, event: NodeEvent<'_>);
+
+    /// Handles a `CONFIG SET` that is an order rather than a new value. Returns whether it was one.
+    fn configure(&self, engine: &Engine, name: &[u8], value: &[u8]) -> Result<bool, ErrorReply> {
+        Ok(false)
+    }
+
+    fn export(&self, engine: &Engine, place: RecordPlace, emit: &mut dyn FnMut(&[u8]));
+
+    /// Takes a record of any feature. It comes with moving slots, or else from the primary or a file.
+    fn import(&self, engine: &Engine, record: &[u8], is_of_slot_move: bool);
+
+    fn info(&self, put: &mut dyn FnMut(&str, &dyn Display));
+
+    fn metrics(&self, engine: &Engine, out: &mut Exposition);
+
+    /// Adds to the data of the dashboard, and returns what its banner should show.
+    fn dashboard(&self, engine: &Engine, details: &mut serde_json::Value) -> Vec<Trouble>;
+}
+
+/// The features of a node. They get events in this order.
+#[derive(Default)]
+pub struct Features {
+    pub all: Vec<Arc<dyn Feature>>,
+    /// The one that loads missing keys.
+    pub loader: Option<Arc<dyn Loader>>,
+}
+
+impl Features {
+    /// The state of a feature, for its commands and threads.
+    #[inline]
+    pub fn get<F: Feature>(&self) -> Option<&F> {
+        self.all.iter().find_map(|feature| (&**feature as &dyn Any).downcast_ref())
+    }
+
+    pub(crate) fn position<F: Feature>(&self) -> usize {
+        self.all.iter().position(|feature| (&**feature as &dyn Any).is::<F>()).expect("only the feature itself asks")
+    }
+
+    /// Whether the node loads a key itself.
+    #[inline]
+    pub fn loads(&self, db: usize, key: &[u8]) -> bool {
+        self.loader.as_ref().is_some_and(|loader| loader.loads(db, key))
+    }
+}

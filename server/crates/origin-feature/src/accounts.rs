@@ -1,0 +1,229 @@
+//! The accounts of the origins that announce changes, and the statements in which nodes exchange them.
+//!
+//! A statement travels as `REPLCONF CAPA "larder-applied ORIGIN SENDER MARK..."`. Every server accepts a capability that it
+//! does not know, so earlier versions, Redis and their append-only files pass over it without an error.
+
+use crate::ledger::ChangeLedger;
+use crate::reload_queue::ReloadQueue;
+use larder_engine::cache::Rules;
+use larder_engine::clients::Client;
+use larder_engine::replication::Replication;
+use larder_origin::FeedPosition;
+use larder_rules::rule_set::RuleSet;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::{Arc, Weak};
+
+/// The first word of a statement.
+const STATEMENT: &str = "larder-applied";
+/// The sender of a statement in the replication stream, where it does not matter.
+const PRIMARY: &str = "-";
+
+/// What the node knows about the changes of one origin.
+#[derive(Default)]
+pub struct OriginAccount {
+    pub ledger: ChangeLedger<String>,
+    /// Why no notifications arrive, and what to do about it.
+    pub problem: Option<String>,
+    /// The databases that the origin fills.
+    pub databases: BTreeSet<usize>,
+    /// Keys from the list of a warm start that are still to be loaded, with their databases.
+    pub listed_keys: Vec<(usize, Vec<u8>)>,
+    /// The nodes that have sent a statement with their slots. Earlier versions send none.
+    senders: HashSet<String>,
+    /// The changes of these keys stay out of statements.
+    pub reloads: ReloadQueue,
+    /// What [`OriginAccount::applied`] was when the node was last known to be allowed to write.
+    confirmed: Option<FeedPosition>,
+}
+
+impl OriginAccount {
+    /// Whether [`OriginChanges::confirm`] would change anything.
+    pub fn needs_confirmation(&self) -> bool {
+        self.applied().is_some_and(|applied| self.confirmed != Some(applied))
+    }
+
+    /// The newest batch of the origin's feed that the keys reflect.
+    fn applied(&self) -> Option<FeedPosition> {
+        FeedPosition::of_mark(self.ledger.newest_applied(self.first_unfinished())?)
+    }
+
+    fn first_unfinished(&self) -> Option<u64> {
+        self.reloads.first_number()
+    }
+
+    fn append_due_statement(&mut self, origin: &str, replication: &Replication) {
+        let unfinished = self.first_unfinished();
+        if let Some(marks) = self.ledger.take_due_statement(unfinished) {
+            replication.append_capability(statement_text(origin, PRIMARY, &marks).as_bytes());
+        }
+    }
+}
+
+fn statement_text(origin: &str, sender: &str, marks: &[String]) -> String {
+    format!("{STATEMENT} {origin} {sender} {}", marks.join(" "))
+}
+
+/// The origin, the sender and the marks of a statement.
+fn parse_statement(text: &[u8]) -> Option<(&str, &str, Vec<String>)> {
+    let mut words = str::from_utf8(text).ok()?.split_ascii_whitespace();
+    words.next().filter(|word| *word == STATEMENT)?;
+    Some((words.next()?, words.next()?, words.map(str::to_owned).collect()))
+}
+
+/// The accounts by the name of their origin. Lock order: stripe, then the accounts, then `Replication::state`.
+#[derive(Default)]
+pub struct OriginChanges {
+    accounts: Mutex<BTreeMap<String, OriginAccount>>,
+    /// The tokens of the loads that replace a value which is known to be outdated.
+    reloads: Mutex<HashSet<u64>>,
+    /// The clients that wait for a batch to be applied, by id.
+    waiters: Mutex<HashMap<u64, Weak<Client>>>,
+    /// The rules whose guards have got all new keys in the logs.
+    admitted_rules: Mutex<Option<Arc<RuleSet>>>,
+}
+
+impl OriginChanges {
+    /// Runs a closure on the account of an origin, which is opened if there is none.
+    pub fn with<R>(&self, origin: &str, run: impl FnOnce(&mut OriginAccount) -> R) -> R {
+        let mut accounts = self.accounts.lock();
+        match accounts.get_mut(origin) {
+            Some(account) => run(account),
+            None => run(accounts.entry(origin.to_owned()).or_default()),
+        }
+    }
+
+    /// The names of the origins that have an account.
+    pub fn origins(&self) -> Vec<String> {
+        self.accounts.lock().keys().cloned().collect()
+    }
+
+    /// Closes the accounts of all origins but these.
+    pub fn retain(&self, origins: &[String]) {
+        self.accounts.lock().retain(|origin, _| origins.contains(origin));
+    }
+
+    /// Whether the changes of an origin arrive, and the keys have missed none that the log lacks.
+    pub fn is_followed(&self, origin: &str) -> bool {
+        self.accounts.lock().get(origin).is_some_and(|account| account.problem.is_none() && !account.ledger.has_gap())
+    }
+
+    /// Why the notifications of an origin do not arrive, if they should.
+    pub fn problem_of(&self, origin: &str) -> Option<String> {
+        self.accounts.lock().get(origin)?.problem.clone()
+    }
+
+    /// Whether the keys of this primary reflect a batch of an origin's feed, so that no read finds an older value fresh.
+    /// It does not become true while the node may not write.
+    pub fn has_applied(&self, origin: &str, session: u64, number: u64) -> bool {
+        let wanted = FeedPosition { session, number };
+        let has_reached = |position: Option<FeedPosition>| position.is_some_and(|it| it.has_reached(wanted));
+        self.accounts.lock().get(origin).is_some_and(|it| has_reached(it.confirmed) && has_reached(it.applied()))
+    }
+
+    /// Notes that the node may write, so that what it has applied counts for [`OriginChanges::has_applied`]. The caller is
+    /// inside the barrier.
+    pub fn confirm(&self, origin: &str) {
+        self.with(origin, |account| account.confirmed = account.applied());
+        let waiters = std::mem::take(&mut *self.waiters.lock());
+        waiters.values().filter_map(Weak::upgrade).for_each(|client| client.wake());
+    }
+
+    /// Wakes a client once, when [`OriginChanges::has_applied`] may have changed. To miss nothing, call this first and
+    /// that afterwards.
+    pub fn wake_on_progress(&self, client: &Arc<Client>) {
+        let mut waiters = self.waiters.lock();
+        // While nothing is applied, clients may come and go.
+        if waiters.len() == waiters.capacity() {
+            waiters.retain(|_, client| client.strong_count() > 0);
+        }
+        waiters.insert(client.id, Arc::downgrade(client));
+    }
+
+    /// Notes that the node's keys are replaced, or that it follows another primary.
+    pub fn forget(&self) {
+        for account in self.accounts.lock().values_mut() {
+            account.ledger.forget();
+            account.reloads = ReloadQueue::default();
+            account.confirmed = None;
+        }
+    }
+
+    /// Notes that a guard may lack keys which were inserted before it existed.
+    pub fn request_admissions(&self) {
+        *self.admitted_rules.lock() = None;
+    }
+
+    /// Whether a guard was created, or may have been given to a rule, since the last call.
+    pub fn take_due_admissions(&self, rules: &Rules) -> bool {
+        if !rules.has_guards() {
+            return false;
+        }
+        let all = rules.all();
+        self.admitted_rules.lock().replace(all.clone()).is_none_or(|before| !Arc::ptr_eq(&before, &all))
+    }
+
+    /// Makes all statements due.
+    pub fn request_statements(&self) {
+        self.accounts.lock().values_mut().for_each(|account| account.ledger.request_statement());
+    }
+
+    /// Appends the statements that are due to the stream. The caller is inside the barrier of a primary.
+    pub fn append_due_statements(&self, replication: &Replication) {
+        self.accounts.lock().iter_mut().for_each(|(origin, account)| account.append_due_statement(origin, replication));
+    }
+
+    /// The statements for a node that gets slots from this one, which has the id `sender`.
+    pub fn statements(&self, sender: &str) -> Vec<String> {
+        let text = |(origin, account): (&String, &OriginAccount)| {
+            statement_text(origin, sender, &account.ledger.statement(account.first_unfinished()))
+        };
+        self.accounts.lock().iter().map(text).collect()
+    }
+
+    /// Takes a capability from the node's primary, which may be a statement.
+    pub fn follow_primary(&self, text: &[u8]) {
+        if let Some((origin, _, marks)) = parse_statement(text)
+            && let Some(account) = self.accounts.lock().get_mut(origin)
+        {
+            account.ledger.follow_primary(&marks);
+        }
+    }
+
+    /// Takes a capability from a node that has sent the keys of slots, which may be a statement. The replicas learn at
+    /// once that the keys now reflect fewer changes.
+    pub fn import(&self, text: &[u8], replication: &Replication) {
+        if let Some((origin, sender, marks)) = parse_statement(text)
+            && let Some(account) = self.accounts.lock().get_mut(origin)
+        {
+            account.senders.insert(sender.to_owned());
+            account.ledger.import(&marks);
+            account.append_due_statement(origin, replication);
+        }
+    }
+
+    /// Notes that keys have come from a node, or from an unknown one. Without its statements, their age is unknown.
+    pub fn note_keys_from(&self, sender: Option<&str>) {
+        for account in self.accounts.lock().values_mut() {
+            if sender.is_none_or(|sender| !account.senders.contains(sender)) {
+                account.ledger.open_gap();
+            }
+        }
+    }
+
+    /// Notes that a load replaces an outdated value.
+    pub fn begin_reload(&self, token: u64) {
+        self.reloads.lock().insert(token);
+    }
+
+    /// Whether a load replaces an outdated value.
+    pub fn is_reload(&self, token: u64) -> bool {
+        self.reloads.lock().contains(&token)
+    }
+
+    /// Notes the end of such a load. It `is_settled` if it has replaced the outdated value, or made it stale.
+    pub fn end_reload(&self, token: u64, is_settled: bool) {
+        self.reloads.lock().remove(&token);
+        self.accounts.lock().values_mut().for_each(|account| account.reloads.end(token, is_settled));
+    }
+}

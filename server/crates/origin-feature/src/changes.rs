@@ -1,0 +1,284 @@
+//! Applies the changes that origins announce to the keys of a primary.
+//!
+//! Most changes concern nothing that is cached. So [`plan`] first turns many of them into the few actions that have an
+//! effect, without the barrier. It records their tags as invalidated, and then looks for keys with them. A load is checked and
+//! stored under the lock of its stripe, so it either sees the record, or its key is found. Only prefixes and tags with many
+//! keys take the barrier.
+//!
+//! Usually the thread of the origins does the actions in short steps. A node that takes over keys applies its whole backlog
+//! under the barrier instead, so that no read finds an outdated value fresh.
+
+use crate::HasOrigins;
+use crate::background::{command, context_of, serves, with_recorded_key};
+use crate::ledger::LedgerWork;
+use crate::{guards, reads};
+use larder_engine::cache::InvalidationTarget;
+use larder_engine::cluster::SlotState;
+use larder_engine::session::{Session, SessionKind};
+use larder_engine::{Engine, key_watchers};
+use larder_operations::guards::admit_key;
+use larder_origin::Change;
+use larder_pipeline::blocking::serve_blocked;
+use larder_pipeline::dispatch::Call;
+use larder_request::reply::Reply;
+use larder_request::words::OwnedWords;
+use std::collections::{BTreeMap, HashSet};
+
+/// The most actions of a takeover that visit all stripes. With more, all keys become stale.
+const REPLAYED_INVALIDATIONS_MAX: usize = 256;
+
+/// The most keys of a tag that are deleted one by one. That costs about as much as a visit to all stripes.
+const DELETED_KEYS_MAX: usize = 32;
+
+/// What an action that visits all stripes counts as, in keys.
+const ALL_STRIPES_COST: usize = 64;
+
+/// Something to do in one database.
+pub(super) enum Action {
+    /// Remove a key with its stale value, its negative entry and its lease.
+    Delete(Box<[u8]>),
+    /// Queue a key for a load if it has a value, and otherwise delete it.
+    Reload(Box<[u8]>),
+    /// Add a key to its guard.
+    Admit(Box<[u8]>),
+    /// Delete the keys of a stripe that have a tag with this prefix.
+    DeleteByTagPrefix(Box<[u8]>, usize),
+    /// Delete the guards of the keys with this prefix.
+    DeleteGuards(Box<[u8]>),
+    InvalidateTag(Box<[u8]>),
+    MakeTagStale(Box<[u8]>),
+    Clear(Box<[u8]>),
+}
+
+impl Action {
+    /// Whether it needs the barrier for itself.
+    pub(super) fn is_exclusive(&self) -> bool {
+        matches!(self, Action::InvalidateTag(_) | Action::MakeTagStale(_) | Action::Clear(_))
+    }
+}
+
+/// The origin whose changes are applied, and the number of the first of them.
+#[derive(Clone, Copy)]
+pub(super) struct Cause<'a> {
+    pub origin: &'a str,
+    pub number: u64,
+}
+
+/// The names of the origins whose changes the node follows.
+pub(super) fn followed_origins(engine: &Engine) -> Vec<String> {
+    let origins = engine.origins().all();
+    origins.iter().filter(|origin| origin.tag().is_some()).map(|origin| origin.name.clone()).collect()
+}
+
+/// Makes the keys that a node has loaded from files stale, if their origin announces changes. A replica leaves that to its
+/// primary, or to its promotion.
+pub fn distrust_loaded_keys(engine: &Engine) {
+    for origin in followed_origins(engine) {
+        engine.barrier.run_exclusive(|| {
+            engine.accounts().with(&origin, |account| account.ledger.forget());
+            replay_backlog(engine);
+        });
+    }
+}
+
+/// Does the work of all ledgers, if the node is a primary. The caller holds the barrier and no stripe.
+pub(super) fn replay_backlog(engine: &Engine) {
+    // An origin that has reported nothing yet gets an account with a gap.
+    followed_origins(engine).iter().for_each(|origin| engine.accounts().with(origin, |_| ()));
+    let origins = engine.accounts().origins();
+    let is_primary = !engine.store.is_replica() && (!engine.cluster.is_on() || engine.cluster.view().is_primary);
+    if origins.is_empty() || !is_primary {
+        return;
+    }
+    let thread = engine.thread_index_of::<crate::ReadThrough>();
+    let session = &mut Session::internal(engine, SessionKind::Background, thread, None);
+    for origin in &origins {
+        let mut has_gap = false;
+        let mut actions = Vec::new();
+        for work in engine.accounts().with(origin, |account| account.ledger.take_backlog()) {
+            match work {
+                LedgerWork::CloseGap => has_gap = true,
+                LedgerWork::Apply(changes) => actions.extend(plan_changes(engine, &without_reloads(changes), 0)),
+            }
+        }
+        let mut invalidations = 0;
+        actions.retain(|(_, action)| {
+            invalidations += usize::from(action.is_exclusive());
+            !action.is_exclusive() || invalidations <= REPLAYED_INVALIDATIONS_MAX
+        });
+        if has_gap || invalidations > REPLAYED_INVALIDATIONS_MAX {
+            actions.extend(plan_gap(engine, origin));
+        }
+        for (db, action) in actions {
+            perform(engine, session, Cause { origin, number: 0 }, db, action);
+        }
+    }
+    if key_watchers::has_ready_keys() {
+        serve_blocked(engine, thread, context_of(engine, session));
+    }
+    engine.replication.wake_feed_if_needed();
+}
+
+/// Makes changes remove the keys that they would load again.
+fn without_reloads(changes: Vec<(usize, Change)>) -> Vec<(usize, Change)> {
+    let removal = |change| match change {
+        Change::Refresh(key) => Change::Invalidate(key),
+        Change::ReloadTag(tag) => Change::InvalidateTag(tag),
+        other => other,
+    };
+    changes.into_iter().map(|(db, change)| (db, removal(change))).collect()
+}
+
+/// The actions for a piece of work, each with its database. The exclusive ones come last. The caller holds no stripe.
+///
+/// Loads of keys with the tags that it names are outdated from now on.
+pub(super) fn plan(engine: &Engine, origin: &str, work: &LedgerWork) -> Vec<(usize, Action)> {
+    let mut actions = match work {
+        LedgerWork::CloseGap => plan_gap(engine, origin),
+        LedgerWork::Apply(changes) => {
+            plan_changes(engine, changes, engine.accounts().with(origin, |account| account.reloads.room()))
+        }
+    };
+    actions.sort_by_key(|(_, action)| action.is_exclusive());
+    actions
+}
+
+/// Makes all keys of an origin stale and the results of its running loads outdated, and does what its mappings and guards need.
+fn plan_gap(engine: &Engine, origin: &str) -> Vec<(usize, Action)> {
+    let (mut databases, has_problem) =
+        engine.accounts().with(origin, |account| (account.databases.clone(), account.problem.is_some()));
+    // The databases are known once changes have arrived.
+    let is_followed = !has_problem && !databases.is_empty();
+    databases.extend(engine.store.totals().filled_databases());
+    let origins = engine.origins().all();
+    let capture = origins.iter().find(|it| it.name == origin).and_then(|it| it.capture());
+    let changes = capture.map(|capture| capture.gap_changes()).unwrap_or_default();
+    let mut actions = plan_changes(engine, &without_reloads(changes), 0);
+    let tag = larder_origin::tag_of_origin(origin);
+    // Once `CACHE.SYNC` can succeed again, no value from before the gap may be served, not even as a stale one.
+    let action = if capture.is_some() && is_followed { Action::InvalidateTag } else { Action::MakeTagStale };
+    actions.extend(databases.into_iter().map(|db| (db, action(tag.as_bytes().into()))));
+    actions
+}
+
+/// What becomes of the keys with a tag.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum TagEffect {
+    Remove,
+    MakeStale,
+    Reload,
+}
+
+/// Up to `reloads_max` keys are loaded again for their tags.
+fn plan_changes(engine: &Engine, changes: &[(usize, Change)], reloads_max: usize) -> Vec<(usize, Action)> {
+    let mut actions = Vec::new();
+    let mut tags: BTreeMap<(usize, TagEffect), Vec<&[u8]>> = BTreeMap::new();
+    let mut seen = HashSet::with_capacity(changes.len());
+    for (db, change) in changes.iter().filter(|change| seen.insert(*change)) {
+        let (db, name) = (*db, change.name().as_bytes());
+        match change {
+            Change::Invalidate(_) => actions.push((db, Action::Delete(name.into()))),
+            Change::Refresh(_) => actions.push((db, Action::Reload(name.into()))),
+            Change::InvalidateTag(_) => tags.entry((db, TagEffect::Remove)).or_default().push(name),
+            Change::RefreshTag(_) => tags.entry((db, TagEffect::MakeStale)).or_default().push(name),
+            Change::ReloadTag(_) => tags.entry((db, TagEffect::Reload)).or_default().push(name),
+            Change::InvalidatePrefix(_) => actions.push((db, Action::Clear(name.into()))),
+            Change::InvalidateTagPrefix(_) => {
+                engine.recent_invalidations.record(InvalidationTarget::TagPrefix(name.into()));
+                let stripes = engine.store.stripes();
+                actions.extend(stripes.map(|stripe| (db, Action::DeleteByTagPrefix(name.into(), stripe))));
+            }
+            Change::Admit(_) | Change::AdmitPrefix(_) if !engine.rules.has_guards() => {}
+            Change::Admit(_) => actions.push((db, Action::Admit(name.into()))),
+            Change::AdmitPrefix(_) => actions.push((db, Action::DeleteGuards(name.into()))),
+        }
+    }
+    for ((db, effect), tags) in tags {
+        engine.recent_invalidations.record_tags(&tags);
+        let found = match effect {
+            TagEffect::Remove => engine.store.find_tagged(db, &tags, DELETED_KEYS_MAX, usize::MAX),
+            TagEffect::MakeStale => engine.store.find_tagged(db, &tags, 0, 0),
+            TagEffect::Reload => engine.store.find_tagged(db, &tags, reloads_max, reloads_max),
+        };
+        for (tag, keys) in tags.into_iter().zip(found) {
+            match (keys, effect) {
+                (None, TagEffect::Remove) => actions.push((db, Action::InvalidateTag(tag.into()))),
+                (None, _) => actions.push((db, Action::MakeTagStale(tag.into()))),
+                (Some(keys), TagEffect::Reload) => {
+                    actions.extend(keys.into_iter().map(|key| (db, Action::Reload(key))))
+                }
+                (Some(keys), _) => actions.extend(keys.into_iter().map(|key| (db, Action::Delete(key)))),
+            }
+        }
+    }
+    actions
+}
+
+/// Does an action. Returns about how much work that was, in keys.
+///
+/// The caller is inside the barrier, and holds it if the action is exclusive.
+pub(super) fn perform(engine: &Engine, session: &mut Session, cause: Cause<'_>, db: usize, action: Action) -> usize {
+    session.select(db);
+    let cost = if action.is_exclusive() { ALL_STRIPES_COST } else { 1 };
+    match action {
+        Action::Delete(name) => delete(engine, session, &name),
+        Action::Reload(name) => queue_reload(engine, session, cause, &name),
+        Action::Admit(name) if is_elsewhere(engine, &name) => {}
+        Action::Admit(name) => admit_key(engine, session, engine.store.key(&name), context_of(engine, session)),
+        Action::DeleteByTagPrefix(prefix, stripe) => {
+            let names = engine.store.keys_by_tag_prefix(stripe, db, &prefix);
+            names.iter().for_each(|name| delete(engine, session, name));
+            return ALL_STRIPES_COST + names.len();
+        }
+        Action::DeleteGuards(prefix) => {
+            guards::delete_guards_under(engine, session, &prefix, context_of(engine, session));
+            return usize::from(larder_wire::slot::SLOTS);
+        }
+        Action::InvalidateTag(tag) => run(engine, session, &[b"CACHE.INVALIDATE", &tag]),
+        Action::MakeTagStale(tag) => run(engine, session, &[b"CACHE.INVALIDATE", &tag, b"SOFT"]),
+        Action::Clear(prefix) => run(engine, session, &[b"CACHE.CLEAR", &prefix]),
+    }
+    cost
+}
+
+fn queue_reload(engine: &Engine, session: &mut Session, cause: Cause<'_>, name: &[u8]) {
+    let key = engine.store.key(name);
+    let mut is_cached = false;
+    if serves(engine, key) {
+        let (db, context) = (session.db, context_of(engine, session));
+        with_recorded_key(engine, session, context, key, |cx| {
+            is_cached = reads::prepare_reload(cx, key);
+            let now_ms = engine.clock.steady_ms();
+            let is_refused = is_cached
+                && !engine.accounts().with(cause.origin, |it| it.reloads.add((db, name.into()), cause.number, now_ms));
+            if is_refused {
+                reads::make_stale(cx, key);
+            }
+        });
+    }
+    if !is_cached {
+        delete(engine, session, name);
+    }
+}
+
+/// Whether a key belongs to another shard. Those of slots that are being imported do not.
+fn is_elsewhere(engine: &Engine, name: &[u8]) -> bool {
+    let cluster = &engine.cluster;
+    cluster.is_on() && cluster.view().slot_state(engine.store.key(name).place.slot) == SlotState::Elsewhere
+}
+
+/// Does [`Action::Delete`] in the session's database.
+pub(super) fn delete(engine: &Engine, session: &mut Session, name: &[u8]) {
+    if !is_elsewhere(engine, name) {
+        run(engine, session, &[b"DEL", name]);
+    }
+}
+
+/// Runs a command that cannot fail.
+fn run(engine: &Engine, session: &mut Session, words: &[&[u8]]) {
+    let words = OwnedWords::of(words.iter().copied());
+    let (words, context) = (words.words(), context_of(engine, session));
+    let info = command(words.get(0));
+    let call = Call { engine, words, places: &Call::places(info, words, engine), context };
+    let _ = call.lock_and_run(info, session, &mut Reply::default());
+}

@@ -1,0 +1,272 @@
+//! Brings the changes of origins with `capture` to this node, from the one node that reads the database's log.
+//!
+//! ```text
+//!                 another node reads            it stops, or is silent
+//!   searching  ---------------------->  following  ------------------>  searching
+//!       |
+//!       | none reads, and no node ahead of this one can
+//!       v
+//!    reading  --- a node ahead reads, too, or this one may no longer --->  searching
+//! ```
+//!
+//! Nodes rank by their number in the topology, so a new one is last. Neither a shard nor a leader of the cluster is
+//! involved. A new reader makes all keys stale, so a node follows any reader that exists, even one behind it. Two readers
+//! are harmless: each node follows one of them, and the one behind soon stops. Outside a cluster, the primary reads.
+//!
+//! A follower keeps one request for the next batches open at the reader. It is served from the reader's bounded ring, so
+//! a slow follower costs no memory and delays no other. It only gets a gap.
+
+mod encoding;
+mod links;
+pub mod node_command;
+mod role;
+mod rounds;
+pub mod sync_command;
+pub mod waiters;
+
+use crate::HasOrigins;
+use crate::feed::encoding::decode_batches;
+use crate::feed::role::may_read;
+use crate::feed::waiters::ReaderState;
+use larder_cluster::id::Id;
+use larder_engine::Engine;
+use larder_engine::cluster::Health;
+use larder_origin::{Capture, FeedBatch, Origin};
+use links::{CallError, NodeLinks};
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::runtime::Runtime;
+use tokio::sync::{Notify, watch};
+use tokio::task::{JoinHandle, LocalSet};
+use tokio::time::{sleep, timeout};
+
+/// How often the origins and the node's role are checked, and a search is repeated.
+const TICK: Duration = Duration::from_millis(100);
+
+/// How often a reader asks whether a node ahead of it reads, too.
+const RIVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a search waits for nodes that give no answer, although the cluster considers them healthy.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// How many nodes that could read are asked at first by a node that is not next in turn. The reader is usually among them.
+const ASKED_USUAL: usize = 4;
+
+/// Follows the origins with `capture`, and runs the rounds of `CACHE.SYNC`, until the node stops.
+pub fn run(runtime: Runtime, engine: &Arc<Engine>) {
+    let (wake, sync_requests) = watch::channel(());
+    engine.feed_waiters().set_sync_hook(Box::new(move || wake.send_modify(|()| {})));
+    runtime.block_on(LocalSet::new().run_until(async {
+        let mut tasks: Vec<(Arc<Origin>, JoinHandle<()>)> = Vec::new();
+        while !engine.is_stopping() {
+            let mut origins = engine.origins().all();
+            origins.retain(|origin| origin.capture().is_some());
+            tasks.retain(|(origin, task)| {
+                let is_kept = origins.iter().any(|it| Arc::ptr_eq(it, origin));
+                if !is_kept {
+                    task.abort();
+                    stop_reading(engine, origin);
+                }
+                is_kept
+            });
+            for origin in origins {
+                if !tasks.iter().any(|(known, _)| Arc::ptr_eq(known, &origin)) {
+                    let task = tokio::task::spawn_local(serve(engine.clone(), origin.clone(), sync_requests.clone()));
+                    tasks.push((origin, task));
+                }
+            }
+            sleep(TICK).await;
+        }
+        tasks.iter().for_each(|(origin, _)| stop_reading(engine, origin));
+    }));
+    // A name lookup that hangs must not keep the node from stopping.
+    runtime.shutdown_background();
+}
+
+async fn serve(engine: Arc<Engine>, origin: Arc<Origin>, sync_requests: watch::Receiver<()>) {
+    let Some(capture) = origin.capture() else { return };
+    let feed = OriginFeed {
+        engine: &engine,
+        origin: &origin,
+        capture,
+        reader: Cell::new(None),
+        newest: Cell::new(None),
+        progress: Notify::new(),
+    };
+    tokio::join!(feed.run(), rounds::run(&feed, sync_requests));
+}
+
+fn stop_reading(engine: &Engine, origin: &Origin) {
+    if let Some(capture) = origin.capture() {
+        capture.set_reading(false);
+        engine.feed_waiters().wake_polls(&origin.name);
+    }
+}
+
+/// The node that reads the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LogReader {
+    ThisNode,
+    Other(Id),
+}
+
+/// What identifies a batch, and the last ticket that it answers.
+#[derive(Clone, Copy)]
+struct BatchHead {
+    session: u64,
+    number: u64,
+    synced: u64,
+}
+
+/// The feed of one origin at this node.
+struct OriginFeed<'a> {
+    engine: &'a Arc<Engine>,
+    origin: &'a Origin,
+    capture: &'a Capture,
+    /// `None` during a search.
+    reader: Cell<Option<LogReader>>,
+    /// The last batch that has arrived.
+    newest: Cell<Option<BatchHead>>,
+    /// Notified when `newest` changes.
+    progress: Notify,
+}
+
+impl OriginFeed<'_> {
+    async fn run(&self) {
+        let mut links = NodeLinks::new(self.engine, &self.origin.name);
+        let mut last_failure = None;
+        loop {
+            let reader = self.search(&mut links).await;
+            self.reader.set(Some(reader));
+            match reader {
+                LogReader::ThisNode => self.read(&mut links).await,
+                LogReader::Other(node) => {
+                    links.retain(|id| id == node);
+                    let failure = Some((node, self.follow(&mut links, node).await.to_string()));
+                    if let Some((_, why)) = failure.as_ref().filter(|_| failure != last_failure) {
+                        let origin = &self.origin.name;
+                        let reader = links.address_of(node);
+                        tracing::info!(%origin, %reader, "no more changes come from the reader of the log: {why}");
+                    }
+                    last_failure = failure;
+                }
+            }
+            self.reader.set(None);
+            sleep(TICK).await;
+        }
+    }
+
+    /// The other nodes that are up and hold data, by rank. Each comes with whether it is ahead of this one.
+    fn candidates(&self) -> Vec<(Id, bool)> {
+        let view = self.engine.cluster.view();
+        let peers = self.engine.cluster.peers();
+        let Some(me) = view.topology.node(view.me) else { return Vec::new() };
+        let is_up = |id: &Id| peers.get(id).is_none_or(|peer| peer.health == Health::Online);
+        let others = view.topology.nodes().iter().filter(|(id, node)| **id != view.me && !node.facts.is_witness);
+        let mut ranked: Vec<(u64, Id)> =
+            others.filter(|(id, _)| is_up(id)).map(|(id, node)| (node.number, *id)).collect();
+        ranked.sort_unstable();
+        ranked.into_iter().map(|(number, id)| (id, number < me.number)).collect()
+    }
+
+    /// Waits until another node reads, or it is this one's turn.
+    async fn search(&self, links: &mut NodeLinks<'_>) -> LogReader {
+        let mut began = Instant::now();
+        loop {
+            let candidates = self.candidates();
+            if candidates.is_empty() {
+                // The time before the node has joined its cluster does not count.
+                began = Instant::now();
+            }
+            let is_patient = began.elapsed() < PATIENCE;
+            let mut is_next = may_read(self.engine);
+            let mut is_unsure = false;
+            let mut able = 0;
+            for (node, is_ahead) in candidates {
+                match links.state_of(node).await {
+                    Some(ReaderState::Reading) => return LogReader::Other(node),
+                    Some(ReaderState::Able) => {
+                        is_next &= !is_ahead;
+                        able += 1;
+                    }
+                    Some(ReaderState::Unable) => {}
+                    None => is_unsure = true,
+                }
+                if is_patient && !is_next && able >= ASKED_USUAL {
+                    break;
+                }
+            }
+            if is_next && !(is_unsure && is_patient) {
+                return LogReader::ThisNode;
+            }
+            sleep(if is_patient { TICK } else { RIVAL_CHECK_INTERVAL }).await;
+        }
+    }
+
+    /// Reads the log for as long as that is up to this node.
+    async fn read(&self, links: &mut NodeLinks<'_>) {
+        let has_batch = Arc::new(Notify::new());
+        let notify = has_batch.clone();
+        // The engine owns the origin, and so this function.
+        let engine = Arc::downgrade(self.engine);
+        let name = self.origin.name.clone();
+        self.capture.on_batch(Box::new(move || {
+            notify.notify_one();
+            if let Some(engine) = engine.upgrade() {
+                engine.feed_waiters().wake_polls(&name);
+            }
+        }));
+        tracing::info!(origin = %self.origin.name, "this node now reads the log of the database");
+        self.capture.set_reading(true);
+        let take_own_batches = async {
+            while may_read(self.engine) {
+                let newest = self.newest.get();
+                let session = newest.map_or(0, |head| head.session);
+                self.receive(self.capture.batches_after(session, newest.map(|head| head.number)).unwrap_or_default());
+                let _ = timeout(TICK, has_batch.notified()).await;
+            }
+        };
+        tokio::select! {
+            () = take_own_batches => {}
+            () = self.find_rival(links) => {}
+        }
+        stop_reading(self.engine, self.origin);
+        tracing::info!(origin = %self.origin.name, "this node no longer reads the log of the database");
+    }
+
+    /// Returns once a node ahead of this one reads.
+    async fn find_rival(&self, links: &mut NodeLinks<'_>) {
+        loop {
+            sleep(RIVAL_CHECK_INTERVAL).await;
+            let ahead: Vec<Id> = self.candidates().into_iter().filter(|it| it.1).map(|it| it.0).collect();
+            links.retain(|id| ahead.contains(&id));
+            for node in ahead {
+                if links.state_of(node).await == Some(ReaderState::Reading) {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Takes the batches of another node until that fails. A batch that is missing afterwards is a gap for the origin.
+    async fn follow(&self, links: &mut NodeLinks<'_>, reader: Id) -> CallError {
+        loop {
+            let position = self.newest.get().map_or([0, -1], |head| [head.session as i64, head.number as i64]);
+            let batches = links.call(reader, "FEED", &position).await.and_then(|reply| {
+                decode_batches(reply.as_bytes().ok_or(CallError::UnexpectedReply)?).map_err(CallError::Undecodable)
+            });
+            match batches {
+                Ok(batches) => self.receive(batches),
+                Err(error) => return error,
+            }
+        }
+    }
+
+    fn receive(&self, batches: Vec<Arc<FeedBatch>>) {
+        let Some(last) = batches.last() else { return };
+        self.newest.set(Some(BatchHead { session: last.session, number: last.number, synced: last.synced }));
+        self.capture.receive(batches);
+        self.progress.notify_one();
+    }
+}

@@ -1,0 +1,226 @@
+//! The commands that wait for the feed of an origin with `capture`.
+//!
+//! `CACHE.SYNC` waits for a *round*: one request for a marker in the database's log, and one question to each shard.
+//! An origin has one round at a time, which `feed.rs` runs. It answers all callers that came before it began.
+
+use crate::accounts::OriginChanges;
+use larder_engine::clients::Client;
+use larder_engine::session::{Awaited, Session};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::{Arc, OnceLock, Weak};
+
+/// What a node can do for the feed of an origin. The numbers are the replies of `CLUSTER CAPTURE origin STATE`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReaderState {
+    /// It does not capture the origin, or may not read.
+    Unable = 0,
+    Able = 1,
+    Reading = 2,
+}
+
+/// A command that waits for a feed. Dropping it ends the wait.
+pub struct FeedWait {
+    client: Arc<Client>,
+    /// In `Clock::steady_ms`; `u64::MAX` for no limit.
+    pub until_ms: u64,
+    /// The origin, the session and the number of a batch, if the command waits until the node has applied one.
+    batch: Option<(Arc<OriginChanges>, String, u64, u64)>,
+    is_signalled: AtomicBool,
+}
+
+impl FeedWait {
+    /// A wait that [`FeedWaiters`] ends.
+    pub fn new(client: &Arc<Client>, until_ms: u64) -> Arc<FeedWait> {
+        Arc::new(FeedWait { client: client.clone(), until_ms, batch: None, is_signalled: AtomicBool::new(false) })
+    }
+
+    /// A wait until the node has applied a batch.
+    pub fn for_batch(
+        client: &Arc<Client>,
+        until_ms: u64,
+        accounts: &Arc<OriginChanges>,
+        origin: &str,
+        (session, number): (u64, u64),
+    ) -> Arc<FeedWait> {
+        let batch = Some((accounts.clone(), origin.to_owned(), session, number));
+        Arc::new(FeedWait { client: client.clone(), until_ms, batch, is_signalled: AtomicBool::new(false) })
+    }
+
+    /// Whether [`FeedWaiters`] has ended the wait.
+    pub fn is_signalled(&self) -> bool {
+        self.is_signalled.load(Acquire)
+    }
+
+    /// The wait that an earlier run of the session's command has begun.
+    pub fn of(session: &Session) -> Option<Arc<FeedWait>> {
+        session.pending.feature()?.downcast()
+    }
+}
+
+impl Awaited for FeedWait {
+    fn is_pending(&self, now_ms: u64) -> bool {
+        if now_ms >= self.until_ms || self.is_signalled() || self.client.is_unblocked() {
+            return false;
+        }
+        self.batch.as_ref().is_none_or(|(changes, origin, session, number)| {
+            changes.wake_on_progress(&self.client);
+            !changes.has_applied(origin, *session, *number)
+        })
+    }
+}
+
+#[derive(Default)]
+struct WaitList(Vec<Weak<FeedWait>>);
+
+impl WaitList {
+    fn add(&mut self, wait: &Arc<FeedWait>) {
+        if self.0.len() == self.0.capacity() {
+            self.remove_ended();
+        }
+        self.0.push(Arc::downgrade(wait));
+    }
+
+    fn remove_ended(&mut self) {
+        self.0.retain(|wait| wait.strong_count() > 0);
+    }
+
+    fn signal(self) {
+        for wait in self.0.iter().filter_map(Weak::upgrade) {
+            wait.is_signalled.store(true, Release);
+            wait.client.wake();
+        }
+    }
+}
+
+/// The waiting commands of one origin.
+#[derive(Default)]
+struct OriginWaiters {
+    /// Other nodes, which want the next batch.
+    polls: WaitList,
+    /// The callers of `CACHE.SYNC` that the running round answers, and those that came too late for it.
+    this_round: WaitList,
+    next_round: WaitList,
+    /// What keeps the round from ending.
+    delay: Option<String>,
+}
+
+/// The commands that wait for feeds, by the name of their origin.
+#[derive(Default)]
+pub struct FeedWaiters {
+    origins: Mutex<BTreeMap<String, OriginWaiters>>,
+    sync_hook: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
+
+impl FeedWaiters {
+    fn with<R>(&self, origin: &str, run: impl FnOnce(&mut OriginWaiters) -> R) -> R {
+        let mut origins = self.origins.lock();
+        match origins.get_mut(origin) {
+            Some(waiters) => run(waiters),
+            None => run(origins.entry(origin.to_owned()).or_default()),
+        }
+    }
+
+    /// Adds a command that waits for the next batch of this node's reader.
+    pub fn add_poll(&self, origin: &str, wait: &Arc<FeedWait>) {
+        self.with(origin, |waiters| waiters.polls.add(wait));
+    }
+
+    /// Wakes these commands: there is a new batch, or the node no longer reads.
+    pub fn wake_polls(&self, origin: &str) {
+        self.with(origin, |waiters| std::mem::take(&mut waiters.polls)).signal();
+    }
+
+    /// Sets the function that is called when a round is needed. A second call changes nothing.
+    pub fn set_sync_hook(&self, wake: Box<dyn Fn() + Send + Sync>) {
+        let _ = self.sync_hook.set(wake);
+    }
+
+    /// Adds a caller of `CACHE.SYNC`.
+    pub fn add_sync(&self, origin: &str, wait: &Arc<FeedWait>) {
+        self.with(origin, |waiters| waiters.next_round.add(wait));
+        if let Some(wake) = self.sync_hook.get() {
+            wake();
+        }
+    }
+
+    /// Begins a round for all callers so far, including those of a round that has failed. Returns whether there are any.
+    pub fn begin_round(&self, origin: &str) -> bool {
+        self.with(origin, |waiters| waiters.this_round.0.append(&mut waiters.next_round.0));
+        self.is_round_awaited(origin)
+    }
+
+    /// Whether a caller still waits for the running round.
+    pub fn is_round_awaited(&self, origin: &str) -> bool {
+        self.with(origin, |waiters| {
+            waiters.this_round.remove_ended();
+            !waiters.this_round.0.is_empty()
+        })
+    }
+
+    /// Answers the callers of the running round.
+    pub fn end_round(&self, origin: &str) {
+        let callers = self.with(origin, |waiters| {
+            waiters.delay = None;
+            std::mem::take(&mut waiters.this_round)
+        });
+        callers.signal();
+    }
+
+    /// Notes what keeps the round from ending, for callers whose time runs out.
+    pub fn set_delay(&self, origin: &str, cause: String) {
+        self.with(origin, |waiters| waiters.delay = Some(cause));
+    }
+
+    /// See [`FeedWaiters::set_delay`].
+    pub fn delay(&self, origin: &str) -> Option<String> {
+        self.with(origin, |waiters| waiters.delay.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use larder_engine::clock::SystemClock;
+    use std::net::{Ipv4Addr, SocketAddr};
+
+    fn call(waiters: &FeedWaiters) -> Arc<FeedWait> {
+        let none = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+        let client = Arc::new(Client::new(1, none, none, -1, 0, Arc::new(SystemClock::default())));
+        let wait = FeedWait::new(&client, u64::MAX);
+        waiters.add_sync("shop", &wait);
+        wait
+    }
+
+    #[test]
+    fn a_round_answers_only_the_callers_that_came_before_it() {
+        let waiters = FeedWaiters::default();
+        let early = [call(&waiters), call(&waiters)];
+        assert!(!waiters.begin_round("other"));
+        assert!(waiters.begin_round("shop"));
+        let late = call(&waiters);
+        waiters.end_round("shop");
+        assert!(early.iter().all(|wait| wait.is_signalled()) && !late.is_signalled());
+        // This round fails, so the next one has its caller, too.
+        assert!(waiters.begin_round("shop"));
+        let last = call(&waiters);
+        assert!(waiters.begin_round("shop"));
+        waiters.end_round("shop");
+        assert!(late.is_signalled() && last.is_signalled());
+        assert!(!waiters.begin_round("shop"));
+    }
+
+    #[test]
+    fn callers_that_have_left_need_no_round_and_no_memory() {
+        let waiters = FeedWaiters::default();
+        let caller = call(&waiters);
+        assert!(waiters.begin_round("shop"));
+        drop(caller);
+        assert!(!waiters.is_round_awaited("shop"));
+        (0..1000).for_each(|_| drop(call(&waiters)));
+        assert!(waiters.with("shop", |it| it.next_round.0.len()) < 100);
+        assert!(!waiters.begin_round("shop"));
+    }
+}

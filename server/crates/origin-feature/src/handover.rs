@@ -1,0 +1,40 @@
+//! Keeps the accounts of origins' changes right while keys pass between nodes. `ledger.rs` has the model.
+
+use crate::HasOrigins;
+use larder_engine::Engine;
+use larder_engine::cluster::ClusterView;
+use larder_wire::slot::SLOTS;
+use std::collections::HashSet;
+
+/// Tells the replicas what the keys reflect, if that is news to them. The caller is inside the barrier.
+pub fn state_progress(engine: &Engine) {
+    // Without its lease, the node may have been replaced. What it appends would then cost it a full resync.
+    let leads = || !engine.cluster.is_on() || engine.cluster.holds_lease(&engine.cluster.view());
+    if engine.replication.records_writes() && leads() {
+        engine.accounts().append_due_statements(&engine.replication);
+    }
+}
+
+/// Like [`state_progress`], for a replica that may know nothing yet.
+pub fn restate_progress(engine: &Engine) {
+    engine.accounts().request_statements();
+    state_progress(engine);
+}
+
+/// Brings the keys of slots that a primary has gained up to date, before they are read. The caller holds the barrier.
+pub fn take_over_slots(engine: &Engine, before: &ClusterView, view: &ClusterView) {
+    if !view.is_primary || engine.accounts().origins().is_empty() {
+        return;
+    }
+    let gained: Vec<u16> =
+        (0..SLOTS).filter(|slot| view.is_in_own_shard(*slot) && !before.is_in_own_shard(*slot)).collect();
+    if gained.is_empty() {
+        return;
+    }
+    // A replica has the statements of its primary, which cover these keys.
+    let filled = gained.into_iter().filter(|slot| before.is_primary && engine.store.keys_in_slot(*slot) > 0);
+    for sender in filled.map(|slot| before.primary_id_of(slot)).collect::<HashSet<_>>() {
+        engine.accounts().note_keys_from(sender.map(|id| id.to_string()).as_deref());
+    }
+    crate::changes::replay_backlog(engine);
+}

@@ -1,0 +1,399 @@
+//! The node as its origins see it: what their thread does with the results of loads and the events of listeners.
+
+mod audit;
+
+use super::changes::{self, Cause};
+use crate::HasOrigins;
+use crate::background::{command, context_of, serves, with_key, with_recorded_key};
+use crate::ledger::LedgerWork;
+use crate::loads::OriginLoad;
+use crate::{handover, loads, reads};
+use larder_commands::cache::add_written_keys;
+use larder_engine::cluster::{CachedView, SlotAccess};
+use larder_engine::session::{Session, SessionKind};
+use larder_engine::{Engine, key_watchers};
+use larder_origin::{Change, Host, ListenerEvent, LoadError, LoadRequest, Loaded, Origin, Source};
+use larder_pipeline::blocking::serve_blocked;
+use larder_pipeline::dispatch::Call;
+use larder_pipeline::dispatch::admission::Caller;
+use larder_pipeline::dispatch::route::CommandRoute;
+use larder_request::reply::Reply;
+use larder_request::words::OwnedWords;
+use larder_store::{AccessContext, Key};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a result is fresh while its origin's notifications may not arrive.
+const TTL_IN_DOUBT: Duration = Duration::from_secs(1);
+
+/// The most changes that are planned together. Each plan visits all stripes once for its tags.
+const PLANNED_CHANGES_MAX: usize = 2048;
+
+/// The work in one pass through the barrier, in keys. It bounds the time for which clients may have to wait.
+const STEP_COST_MAX: usize = 512;
+
+/// The node as its origins see it. It belongs to the thread that runs them.
+pub fn origin_host(engine: &Arc<Engine>) -> Rc<dyn Host> {
+    Rc::new(OriginHost {
+        engine: engine.clone(),
+        session: RefCell::new(Session::internal(
+            engine,
+            SessionKind::Background,
+            engine.thread_index_of::<crate::ReadThrough>(),
+            None,
+        )),
+        audits: RefCell::default(),
+        postponed: RefCell::default(),
+        failed_reloads: RefCell::default(),
+    })
+}
+
+type LoadResult = Result<Loaded, LoadError>;
+
+struct OriginHost {
+    engine: Arc<Engine>,
+    session: RefCell<Session>,
+    audits: RefCell<audit::Audits>,
+    /// Results that wait until the node serves their key again, so that it need not be loaded twice.
+    postponed: RefCell<Vec<(Arc<OriginLoad>, LoadResult)>>,
+    /// Loads that have not replaced an outdated value, which becomes stale once the node may write.
+    failed_reloads: RefCell<Vec<Arc<OriginLoad>>>,
+}
+
+/// Whether the node is the primary of a key in a cluster, even if it waits for its lease or for the end of a handover.
+fn owns(engine: &Engine, key: Key<'_>) -> bool {
+    let is_primary = |access: SlotAccess<'_>| access.view.is_primary && access.view.is_in_own_shard(key.place.slot);
+    CachedView::default().current(&engine.cluster).is_some_and(is_primary)
+}
+
+impl OriginHost {
+    /// Whether a key, or any key, may change now. The answer holds while the caller is inside the barrier.
+    fn admits(&self, caller: Caller<'_>, key: Option<Key<'_>>, session: &mut Session) -> bool {
+        let (engine, place) = (&*self.engine, key.map(|key| key.place));
+        let words = OwnedWords::of([&b"CACHE.REFRESH"[..], key.map_or(b"", |key| key.bytes)].into_iter());
+        let call =
+            Call { engine, words: words.words(), places: place.as_slice(), context: context_of(engine, session) };
+        matches!(call.admit(caller, command(call.words.get(0)), session), Ok(CommandRoute::Local))
+    }
+
+    /// Whether a change of a key, or of any key, can be applied now.
+    fn may_write(&self, key: Option<Key<'_>>) -> bool {
+        self.admits(Caller::Invalidation, key, &mut self.session.borrow_mut())
+    }
+
+    /// Runs a closure like a batch of requests.
+    fn batch<R>(&self, db: usize, is_exclusive: bool, run: impl FnOnce(&mut Session) -> R) -> R {
+        let (engine, thread) = (&self.engine, self.engine.thread_index_of::<crate::ReadThrough>());
+        let batch = || {
+            let mut session = self.session.borrow_mut();
+            session.select(db);
+            let result = run(&mut session);
+            if key_watchers::has_ready_keys() {
+                serve_blocked(engine, thread, context_of(engine, &session));
+            }
+            session.end_batch(&engine.replication, &Reply::default());
+            result
+        };
+        if is_exclusive {
+            return engine.barrier.run_exclusive(batch);
+        }
+        let _pass = engine.barrier.enter(thread);
+        batch()
+    }
+
+    /// Stores a result if that is allowed, and passes it to the readers.
+    fn finish_load(&self, load: &Arc<OriginLoad>, result: LoadResult) {
+        let engine = &*self.engine;
+        let key = engine.store.key(&load.key);
+        self.batch(load.source.db, false, |session| {
+            let deadline_ms = load.started_ms + load.source.origin.timeout().as_millis() as u64;
+            let is_served = serves(engine, key);
+            if !is_served && owns(engine, key) && engine.clock.steady_ms() < deadline_ms {
+                return self.postponed.borrow_mut().push((load.clone(), result));
+            }
+            let context = context_of(engine, session);
+            let may_store = is_served && self.admits(Caller::Fill, Some(key), session);
+            let is_reload = engine.accounts().is_reload(load.token);
+            let may_write = is_reload && self.admits(Caller::Invalidation, Some(key), session);
+            // Whatever has ended the lease has also replaced the value, or loads it again.
+            let mut has_lease = false;
+            let mut is_outdated = false;
+            with_recorded_key(engine, session, AccessContext { now_ms: context.now_ms - 1, ..context }, key, |cx| {
+                let changes = cx.store.changes();
+                has_lease =
+                    is_reload && engine.key_watchers.is_lease(load.stripe, cx.store.db(), key.bytes, load.token);
+                reads::finish_load(cx, key, load, result, may_store);
+                let is_stored = cx.store.changes() != changes;
+                if engine.rules.has_guards() && is_stored && !cx.store.is_absent(key) {
+                    add_written_keys(cx, cx.info, &[key.place]);
+                }
+                is_outdated = has_lease && !is_stored;
+                if is_outdated && may_write {
+                    reads::make_stale(cx, key);
+                }
+            });
+            if is_outdated && !may_write {
+                self.failed_reloads.borrow_mut().push(load.clone());
+            } else if is_reload {
+                engine.accounts().end_reload(load.token, has_lease);
+            }
+        });
+    }
+
+    /// Makes the value stale that a load has not replaced. Returns whether that is done, or up to another node.
+    fn end_failed_reload(&self, load: &OriginLoad) -> bool {
+        let engine = &*self.engine;
+        let key = engine.store.key(&load.key);
+        self.batch(load.source.db, false, |session| {
+            if !engine.store.is_replica() {
+                if !self.admits(Caller::Invalidation, Some(key), session) {
+                    return false;
+                }
+                let context = context_of(engine, session);
+                with_recorded_key(engine, session, context, key, |cx| reads::make_stale(cx, key));
+            }
+            engine.accounts().end_reload(load.token, true);
+            true
+        })
+    }
+
+    /// Does the work of an origin's ledger, for as long as the node may write. Returns whether none is left.
+    fn catch_up(&self, origin: &str) -> bool {
+        let changes = self.engine.accounts();
+        if self.engine.store.is_replica() {
+            return changes.with(origin, |account| account.ledger.next_work(1).is_none());
+        }
+        if changes.take_due_admissions(&self.engine.rules) && !self.repeat_admissions() {
+            changes.request_admissions();
+            return false;
+        }
+        let is_done = self.apply_changes(origin);
+        while self.begin_reload(origin) {}
+        if changes.with(origin, |account| account.needs_confirmation()) {
+            self.batch(0, false, |session| {
+                if self.admits(Caller::Invalidation, None, session) {
+                    changes.confirm(origin);
+                }
+            });
+        }
+        is_done
+    }
+
+    fn apply_changes(&self, origin: &str) -> bool {
+        let engine = &*self.engine;
+        loop {
+            // During the handover of some slots, changes of keys in other slots go on one by one.
+            let may_write_all = self.may_write(None);
+            let changes_max = if may_write_all { PLANNED_CHANGES_MAX } else { 1 };
+            let next = engine.accounts().with(origin, |account| account.ledger.next_work(changes_max));
+            let Some((work, ticket)) = next else { return true };
+            let key = match &work {
+                LedgerWork::Apply(changes) if !may_write_all => changes.first().and_then(|(_, change)| change.key()),
+                _ => None,
+            };
+            let key = key.map(|name| engine.store.key(name.as_bytes()));
+            let may_begin = may_write_all || key.is_some() && self.may_write(key);
+            if !may_begin || !self.apply(Cause { origin, number: ticket.number }, &work, key) {
+                return false;
+            }
+            engine.accounts().with(origin, |account| account.ledger.complete(ticket));
+        }
+    }
+
+    /// Does a piece of work in steps. `key` is its only key, if that is known. Returns whether the node could write until
+    /// the end. If not, all of it has to be repeated.
+    fn apply(&self, cause: Cause<'_>, work: &LedgerWork, key: Option<Key<'_>>) -> bool {
+        let engine = &*self.engine;
+        let mut actions = changes::plan(engine, cause.origin, work).into_iter().peekable();
+        while let Some(is_exclusive) = actions.peek().map(|(_, action)| action.is_exclusive()) {
+            let step = |session: &mut Session| {
+                if !self.admits(Caller::Invalidation, key, session) {
+                    return false;
+                }
+                let mut cost = 0;
+                while cost < STEP_COST_MAX
+                    && let Some((db, action)) = actions.next_if(|(_, action)| action.is_exclusive() == is_exclusive)
+                {
+                    cost += changes::perform(engine, session, cause, db, action);
+                }
+                true
+            };
+            if !self.batch(0, is_exclusive, step) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Gives new guards the keys that were inserted lately, which the list they are loaded from may lack. Returns whether
+    /// the node could write.
+    fn repeat_admissions(&self) -> bool {
+        let changes = self.engine.accounts();
+        let repeat = |origin: &String| {
+            let admissions = changes.with(origin, |account| {
+                account.ledger.logged().filter(|(_, change)| matches!(change, Change::Admit(_))).cloned().collect()
+            });
+            self.apply(Cause { origin, number: 0 }, &LedgerWork::Apply(admissions), None)
+        };
+        self.may_write(None) && changes.origins().iter().all(repeat)
+    }
+
+    /// Begins the load of the next key that waits for one, if its origin has room. After the origin's timeout, the value
+    /// becomes stale instead. Returns whether the key has left the queue.
+    fn begin_reload(&self, origin: &str) -> bool {
+        let engine = &*self.engine;
+        let next = engine.accounts().with(origin, |it| Some((it.reloads.first_waiting()?, it.reloads.running())));
+        let Some((((db, name), since_ms), running)) = next else { return false };
+        let key = engine.store.key(&name);
+        let source = engine.origins().source_of(db, &name);
+        let is_in_time =
+            |it: &Arc<Source>| engine.clock.steady_ms() < since_ms + it.origin.timeout().as_millis() as u64;
+        let source = source.filter(is_in_time);
+        if source.as_ref().is_some_and(|source| !source.origin.has_room_for_reload(running)) {
+            return false;
+        }
+        self.batch(db, false, |session| {
+            if !self.admits(Caller::Invalidation, Some(key), session) {
+                return false;
+            }
+            let mut token = None;
+            if serves(engine, key) {
+                let context = context_of(engine, session);
+                with_recorded_key(engine, session, context, key, |cx| match source {
+                    Some(_) => token = reads::reload_if_cached(cx, key),
+                    None => reads::make_stale(cx, key),
+                });
+            } else {
+                changes::delete(engine, session, &name);
+            }
+            engine.accounts().with(origin, |account| account.reloads.begin(token));
+            true
+        })
+    }
+
+    /// Tells the replicas what the keys reflect. During a pause, the stream must not grow.
+    fn state_progress(&self) {
+        let engine = &*self.engine;
+        if engine.replication.records_writes() {
+            self.batch(0, false, |_| {
+                if engine.clients.paused().is_none() {
+                    handover::state_progress(engine);
+                }
+            });
+        }
+    }
+
+    /// Does what had to wait. Returns whether all changes are applied.
+    fn do_pending_work(&self) -> bool {
+        self.postponed.take().into_iter().for_each(|(load, result)| self.finish_load(&load, result));
+        let mut failed_reloads = self.failed_reloads.take();
+        failed_reloads.retain(|load| !self.end_failed_reload(load));
+        self.failed_reloads.borrow_mut().extend(failed_reloads);
+        let origins = self.engine.accounts().origins();
+        let behind = origins.iter().filter(|origin| !self.catch_up(origin)).count();
+        if !origins.is_empty() {
+            self.state_progress();
+        }
+        behind == 0
+    }
+}
+
+impl Host for OriginHost {
+    fn finish(&self, request: &LoadRequest, mut result: LoadResult) {
+        let source = &request.source;
+        if let Ok(Loaded { value, lifetime }) = &mut result
+            && source.is_in_doubt()
+        {
+            let ttl = lifetime.ttl.unwrap_or(if value.is_some() { source.ttl } else { source.negative_ttl });
+            lifetime.ttl = Some(ttl.min(TTL_IN_DOUBT));
+        }
+        let changes = self.engine.accounts();
+        let is_reload = changes.is_reload(request.token);
+        if let Some(load) = self.engine.loads().find(request.token) {
+            self.finish_load(&load, result);
+        }
+        if source.origin.capture().is_some() {
+            // A replica that has joined the feed since the last statement cannot use that one.
+            changes.with(&source.origin.name, |account| account.ledger.request_statement());
+        }
+        if is_reload {
+            for origin in changes.origins() {
+                self.catch_up(&origin);
+            }
+        }
+    }
+
+    fn follow(&self, origin: &Origin, event: ListenerEvent) {
+        self.note_for_audit(origin, &event);
+        let is_change = matches!(event, ListenerEvent::Change(..));
+        let is_batch = matches!(event, ListenerEvent::Batch { .. });
+        self.engine.accounts().with(&origin.name, |account| match event {
+            ListenerEvent::Lost(problem) => {
+                // Later values have a short TTL, so further failures change nothing.
+                if account.problem.replace(problem).is_none() {
+                    account.ledger.interrupt();
+                }
+            }
+            ListenerEvent::Proven { mark, databases } => {
+                account.problem = None;
+                account.databases = databases;
+                account.ledger.interrupt();
+                account.ledger.add_mark(mark);
+            }
+            ListenerEvent::Mark { mark, is_first } => {
+                account.ledger.add_mark(mark);
+                if is_first {
+                    account.ledger.request_statement();
+                }
+            }
+            ListenerEvent::Change(db, change) => account.ledger.add_change(db, change),
+            ListenerEvent::Batch { changes, position } => {
+                changes.into_iter().for_each(|(db, change)| account.ledger.add_change(db, change));
+                account.ledger.add_mark(position.mark());
+            }
+        });
+        // A feed is too fast for a plan after each change and a statement after each mark. The next tick does what is left.
+        let is_feed = is_batch || origin.capture().is_some();
+        if !(is_feed && is_change) {
+            self.catch_up(&origin.name);
+        }
+        if !is_feed && !is_change {
+            self.state_progress();
+        }
+    }
+
+    fn is_ready(&self) -> bool {
+        let cluster = &self.engine.cluster;
+        let has_slots = !cluster.is_on() || !cluster.view().slot_ranges().is_empty();
+        // Changes that are still to be applied would make preloaded keys stale.
+        has_slots && self.may_write(None) && self.do_pending_work() && !self.engine.is_stopping()
+    }
+
+    fn take_listed_keys(&self, origin: &Origin) -> Vec<(usize, Vec<u8>)> {
+        self.engine.accounts().with(&origin.name, |account| std::mem::take(&mut account.listed_keys))
+    }
+
+    fn begin_preload(&self, source: &Arc<Source>, keys: &[Vec<u8>]) -> Vec<LoadRequest> {
+        let (engine, mut requests) = (&*self.engine, Vec::new());
+        // An earlier pattern may match some of them.
+        let is_own =
+            |key: &&Vec<u8>| engine.origins().source_of(source.db, key).is_some_and(|it| Arc::ptr_eq(&it, source));
+        self.batch(source.db, false, |session| {
+            let context = context_of(engine, session);
+            for key in keys.iter().filter(is_own).map(|key| engine.store.key(key)).filter(|key| serves(engine, *key)) {
+                with_key(engine, session, context, key, |cx| reads::preload(cx, key, source, &mut requests));
+            }
+        });
+        requests
+    }
+
+    fn tick(&self) -> bool {
+        self.engine.accounts().retain(&changes::followed_origins(&self.engine));
+        self.do_pending_work();
+        self.run_audits();
+        loads::remove_obsolete(&self.engine);
+        !self.engine.is_stopping()
+    }
+}

@@ -1,0 +1,163 @@
+//! Read-through and capture in a node. The crate `origin` talks to the origins, and this one to the node's keys.
+//!
+//! `reads` answer from the store or join a load. The `host` stores results and applies `changes`, on the thread of the
+//! origins. The `accounts` say which changes the keys reflect, and the `feed` brings them from the node that reads a log.
+
+mod accounts;
+mod background;
+mod changes;
+pub mod cli;
+mod explanation;
+mod feed;
+mod file_reload;
+mod guards;
+mod handover;
+mod host;
+mod ledger;
+mod loader;
+mod loads;
+mod monitoring;
+mod reads;
+mod reload_queue;
+#[cfg(test)]
+mod tests;
+
+use accounts::OriginChanges;
+pub use feed::run as run_feeds;
+use feed::waiters::FeedWaiters;
+use larder_commands::prelude::{COMMAND, Command, ErrorReply};
+use larder_engine::feature::{Feature, Features, NodeEvent, RecordPlace};
+use larder_engine::{Engine, databases};
+use larder_observe::exposition::Exposition;
+use larder_observe::trouble::Trouble;
+use larder_origin::KeyPrefix;
+pub use larder_origin::{OriginFileError, Origins};
+use loads::OriginLoads;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+
+pub const COMMANDS: &[Command] = &[
+    reads::QUERY,
+    reads::REFRESH,
+    feed::sync_command::SYNC,
+    Command { name: "CLUSTER", subcommands: &[feed::node_command::CAPTURE], ..COMMAND },
+];
+
+/// What the threads of a node share about its origins.
+struct ReadThrough {
+    origins: Origins,
+    loads: OriginLoads,
+    accounts: Arc<OriginChanges>,
+    feed_waiters: FeedWaiters,
+    outdated: Mutex<BTreeMap<KeyPrefix, file_reload::OutdatedKeys>>,
+}
+
+/// Turns the feature on. The node then needs a thread for [`run_loads`], and one for [`run_feeds`].
+pub fn install(features: &mut Features, origins: Origins) {
+    let feature = Arc::new(ReadThrough {
+        origins,
+        loads: OriginLoads::default(),
+        accounts: Arc::default(),
+        feed_waiters: FeedWaiters::default(),
+        outdated: Mutex::default(),
+    });
+    features.loader = Some(feature.clone());
+    features.all.push(feature);
+}
+
+/// Loads keys and applies changes until the node stops.
+pub fn run_loads(runtime: tokio::runtime::Runtime, engine: &Arc<Engine>) {
+    engine.origins().run(runtime, &host::origin_host(engine), &|| file_reload::maintain(engine));
+}
+
+/// The state of the feature, for code that runs only where it is on.
+trait HasOrigins {
+    fn read_through(&self) -> &ReadThrough;
+
+    fn origins(&self) -> &Origins {
+        &self.read_through().origins
+    }
+
+    fn loads(&self) -> &OriginLoads {
+        &self.read_through().loads
+    }
+
+    fn accounts(&self) -> &Arc<OriginChanges> {
+        &self.read_through().accounts
+    }
+
+    fn feed_waiters(&self) -> &FeedWaiters {
+        &self.read_through().feed_waiters
+    }
+}
+
+impl HasOrigins for Engine {
+    fn read_through(&self) -> &ReadThrough {
+        self.features.get().expect("commands find their origin first")
+    }
+}
+
+impl Feature for ReadThrough {
+    fn name(&self) -> &'static str {
+        "Origins"
+    }
+
+    fn handle(&self, engine: &Engine, event: NodeEvent<'_>) {
+        match event {
+            NodeEvent::Created => file_reload::apply_rules(engine),
+            NodeEvent::SettingsChanged => file_reload::apply_changes(engine),
+            NodeEvent::FilesDue => self.origins.watch_files(databases::kept(&engine.settings)),
+            NodeEvent::GuardCreated => self.accounts.request_admissions(),
+            NodeEvent::Started { has_files: true } => changes::distrust_loaded_keys(engine),
+            NodeEvent::TopologyInstalled { before, view } => handover::take_over_slots(engine, before, view),
+            NodeEvent::RoleChanged => changes::replay_backlog(engine),
+            NodeEvent::StreamJoined => handover::restate_progress(engine),
+            NodeEvent::FullResyncBegun => self.accounts.forget(),
+            NodeEvent::UpstreamChanged => {
+                // The new primary does not know them. It would never delete them, and its commands would find empty strings.
+                engine.store.each_stripe(|stripe| stripe.remove_absent_entries());
+                self.accounts.forget();
+            }
+            _ => {}
+        }
+    }
+
+    fn configure(&self, engine: &Engine, name: &[u8], value: &[u8]) -> Result<bool, ErrorReply> {
+        if name.eq_ignore_ascii_case(b"origins") {
+            file_reload::read_again(engine, value).map(|()| true)
+        } else {
+            Ok(false)
+        }
+    }
+
+    fn export(&self, engine: &Engine, place: RecordPlace, emit: &mut dyn FnMut(&[u8])) {
+        if matches!(place, RecordPlace::FrozenSlots) {
+            self.accounts
+                .statements(&engine.cluster.view().me.to_string())
+                .iter()
+                .for_each(|text| emit(text.as_bytes()));
+        }
+    }
+
+    fn import(&self, engine: &Engine, record: &[u8], is_of_slot_move: bool) {
+        if is_of_slot_move {
+            self.accounts.import(record, &engine.replication)
+        } else {
+            self.accounts.follow_primary(record)
+        }
+    }
+
+    fn info(&self, put: &mut dyn FnMut(&str, &dyn Display)) {
+        monitoring::info(self, put);
+    }
+
+    fn metrics(&self, engine: &Engine, out: &mut Exposition) {
+        monitoring::metrics(engine, out);
+    }
+
+    fn dashboard(&self, engine: &Engine, details: &mut serde_json::Value) -> Vec<Trouble> {
+        monitoring::dashboard(engine, details)
+    }
+}

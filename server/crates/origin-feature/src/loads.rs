@@ -1,0 +1,103 @@
+//! Loads from origins that are under way, and the reads that wait for them.
+//!
+//! A load holds the lease of its key, so whatever ends a lease makes it outdated. Its result is then not stored, and no
+//! further read joins it. A result that cannot be read from the store, such as an error, stays here for a short time.
+
+use crate::HasOrigins;
+use larder_engine::Engine;
+use larder_engine::clients::Client;
+use larder_engine::session::Awaited;
+use larder_origin::{LoadError, Loaded, Source};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+
+/// The number of loads from which on ended ones are not kept.
+const KEPT_MAX: usize = 20_000;
+
+/// The load of one key. Times are in `Clock::steady_ms`.
+pub struct OriginLoad {
+    pub source: Arc<Source>,
+    pub key: Box<[u8]>,
+    pub stripe: usize,
+    /// The token of its lease.
+    pub token: u64,
+    pub tags: Vec<String>,
+    pub started_ms: u64,
+    /// How long it may take.
+    pub lease_ms: u64,
+    /// Whether another node will ask again for the result.
+    pub is_polled: AtomicBool,
+    /// The result, and until when reads that have not waited for it may get it.
+    pub end: OnceLock<(Result<Loaded, LoadError>, u64)>,
+    pub waiters: Mutex<HashMap<u64, Arc<Client>>>,
+}
+
+impl OriginLoad {
+    pub fn result(&self) -> Option<&Result<Loaded, LoadError>> {
+        self.end.get().map(|(result, _)| result)
+    }
+
+    pub fn tags(&self) -> Vec<&[u8]> {
+        self.tags.iter().map(String::as_bytes).collect()
+    }
+
+    pub fn is_obsolete(&self, now_ms: u64) -> bool {
+        self.end.get().is_some_and(|(_, until_ms)| *until_ms <= now_ms)
+    }
+}
+
+impl Awaited for OriginLoad {
+    fn is_pending(&self, _: u64) -> bool {
+        self.result().is_none()
+    }
+}
+
+/// The loads by their tokens.
+#[derive(Default)]
+pub struct OriginLoads(Mutex<HashMap<u64, Arc<OriginLoad>>>);
+
+impl OriginLoads {
+    pub fn add(&self, load: Arc<OriginLoad>) {
+        self.0.lock().insert(load.token, load);
+    }
+
+    pub fn find(&self, token: u64) -> Option<Arc<OriginLoad>> {
+        self.0.lock().get(&token).cloned()
+    }
+}
+
+/// Whether the key was neither written nor invalidated since the load began. The caller holds the stripe.
+pub fn is_current(engine: &Engine, load: &OriginLoad) -> bool {
+    engine.key_watchers.is_lease(load.stripe, engine.store.database(load.source.db), &load.key, load.token)
+        && !engine.recent_invalidations.may_be_invalid(load.token, &load.key, &load.tags())
+}
+
+/// Ends a load, and wakes its readers. Others may get the result for `keep_ms`.
+pub fn end_origin_load(engine: &Engine, load: &OriginLoad, result: Result<Loaded, LoadError>, keep_ms: u64) {
+    load.end.get_or_init(|| (result, engine.clock.steady_ms() + keep_ms));
+    let loads = &engine.loads().0;
+    if keep_ms == 0 || loads.lock().len() > KEPT_MAX {
+        loads.lock().remove(&load.token);
+        remove_lease_of(engine, load);
+    }
+    std::mem::take(&mut *load.waiters.lock()).values().for_each(|client| client.wake());
+}
+
+/// Removes the results whose time is over.
+pub fn remove_obsolete(engine: &Engine) {
+    let now_ms = engine.clock.steady_ms();
+    let obsolete: Vec<_> = engine.loads().0.lock().extract_if(|_, load| load.is_obsolete(now_ms)).collect();
+    obsolete.iter().for_each(|(_, load)| remove_lease_of(engine, load));
+}
+
+fn remove_lease_of(engine: &Engine, load: &OriginLoad) {
+    engine.key_watchers.remove_lease(
+        load.stripe,
+        engine.store.database(load.source.db),
+        &load.key,
+        load.token,
+        engine.clock.steady_ms(),
+    );
+}

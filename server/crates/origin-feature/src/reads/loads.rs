@@ -1,0 +1,130 @@
+//! Whether a key needs a load, and how a load begins. The callers hold the key's stripe.
+
+use super::*;
+use crate::loads;
+use larder_engine::session::JoinedLoads;
+use larder_rules::{Rule, StatedTimes};
+
+pub(super) struct Lookup {
+    pub state: EntryState,
+    pub rule: Arc<Rule>,
+}
+
+/// The file of origins gives each source a rule, which commands can change but not remove.
+pub(super) fn rule_of(cx: &Ctx<'_>, key: Key<'_>) -> Arc<Rule> {
+    cx.engine.rules.find(key.bytes).unwrap_or_else(|| cx.engine.rules.default_lease_rule())
+}
+
+pub(super) fn look_up(cx: &mut Ctx<'_>, key: Key<'_>, source: &Source) -> Lookup {
+    let rule = rule_of(cx, key);
+    let stated = || {
+        let lifetime = source.lifetime_of(key.bytes);
+        StatedTimes {
+            stale_while_revalidate: lifetime.stale_while_revalidate,
+            stale_if_error: lifetime.stale_if_error,
+            stale_on_arrival: lifetime.stale_for,
+        }
+    };
+    Lookup { state: cache::entry_state::look_up(cx, key, &rule, stated), rule }
+}
+
+/// The load that holds the lease of a key, if a new read may get its result.
+fn current(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<Arc<OriginLoad>> {
+    // An earlier command of a transaction may have ended the lease.
+    cx.store.notify_listener();
+    let engine = cx.engine;
+    let load = engine.loads().find(engine.key_watchers.lease_token(key.place.stripe(), cx.store.db(), key.bytes)?)?;
+    // A value is only kept for other nodes, which cannot wait for it.
+    let is_for_others = matches!(load.result(), Some(Ok(_))) && !cx.session.is_forwarder();
+    (!is_for_others && !load.is_obsolete(engine.clock.steady_ms()) && loads::is_current(engine, &load)).then_some(load)
+}
+
+/// `None` if the origin cannot have the key.
+type StartResult = Result<Option<Arc<OriginLoad>>, LoadError>;
+
+/// The current load of a key, or a new one.
+pub(super) fn join(
+    cx: &mut Ctx<'_>,
+    key: Key<'_>,
+    source: &Arc<Source>,
+    requests: &mut Vec<LoadRequest>,
+) -> StartResult {
+    current(cx, key).map_or_else(|| start(cx, key, source, requests), |load| Ok(Some(load)))
+}
+
+/// Begins a load. An earlier one of the key becomes outdated.
+pub(super) fn start(
+    cx: &mut Ctx<'_>,
+    key: Key<'_>,
+    source: &Arc<Source>,
+    requests: &mut Vec<LoadRequest>,
+) -> StartResult {
+    let Some(tags) = source.tags_of(key.bytes) else { return Ok(None) };
+    let token = cx.engine.recent_invalidations.next_token();
+    let mut request = LoadRequest::new(source, key.bytes, token, &rule_of(cx, key))?;
+    request.old_value = (Answer::Stale.entry(&cx.store, key))
+        .filter(|entry| entry.object().is_none() && source.lifetime_of(key.bytes).has_etag)
+        .map(|entry| string::value_bytes(entry.value(), &mut Default::default()).to_vec());
+    let load = Arc::new(OriginLoad {
+        source: source.clone(),
+        key: key.bytes.into(),
+        stripe: key.place.stripe(),
+        token: request.token,
+        tags,
+        started_ms: cx.engine.clock.steady_ms(),
+        lease_ms: request.time_limit().as_millis() as u64 + TIMEOUT_MARGIN_MS,
+        is_polled: false.into(),
+        end: Default::default(),
+        waiters: Default::default(),
+    });
+    take_lease(cx, key, &load);
+    cx.engine.loads().add(load.clone());
+    requests.push(request);
+    Ok(Some(load))
+}
+
+pub(super) fn take_lease(cx: &mut Ctx<'_>, key: Key<'_>, load: &OriginLoad) {
+    // Changes that were made before must not end it.
+    cx.store.notify_listener();
+    let now_ms = cx.engine.clock.steady_ms();
+    cx.engine.key_watchers.take_lease(load.stripe, cx.store.db(), key.bytes, load.token, now_ms, load.lease_ms);
+    cx.store.report_changes(key);
+}
+
+/// Makes sure that the result reaches the session, even if it is not stored.
+pub(super) fn expect_result(cx: &mut Ctx<'_>, load: &Arc<OriginLoad>, rule: &Rule) {
+    if cx.session.is_forwarder() {
+        load.is_polled.store(true, Relaxed);
+    } else if cx.session.is_of_client() && !cx.session.in_transaction() {
+        let since_ms = cx.engine.clock.steady_ms();
+        let joined =
+            cx.session.joined_loads.get_or_insert_with(|| Box::new(JoinedLoads { since_ms, ..JoinedLoads::default() }));
+        let is_new = joined.by_key.insert(load.key.clone(), load.clone()).is_none();
+        rule.counts.waits.fetch_add(is_new.into(), Relaxed);
+    }
+}
+
+/// Joins the load for a read that has arrived behind a waiting one. Returns `false` if the connection has joined an
+/// earlier load of the key, whose result is too old for this read.
+pub fn load_ahead(cx: &mut Ctx<'_>, key: Key<'_>, source: &Arc<Source>, requests: &mut Vec<LoadRequest>) -> bool {
+    let Lookup { state, rule } = look_up(cx, key, source);
+    match (state, joined(cx, key).map(|load| load.token)) {
+        (EntryState::Missing(_), Some(token)) => return current(cx, key).is_some_and(|load| load.token == token),
+        (EntryState::Missing(StaleUse { while_loading: false, .. }), None) => {
+            if let Ok(Some(load)) = join(cx, key, source, requests) {
+                expect_result(cx, &load, &rule);
+            }
+        }
+        // The store has the answer, also for the earlier reads.
+        _ => cx.session.joined_loads.iter_mut().for_each(|joined| drop(joined.by_key.remove(key.bytes))),
+    }
+    true
+}
+
+/// Begins the load of a key that has no fresh value.
+pub fn preload(cx: &mut Ctx<'_>, key: Key<'_>, source: &Arc<Source>, requests: &mut Vec<LoadRequest>) {
+    if matches!(look_up(cx, key, source).state, EntryState::Missing(_)) {
+        // If the queue is full, clients need the origin more. It counts the refusal.
+        let _ = join(cx, key, source, requests);
+    }
+}

@@ -1,0 +1,46 @@
+//! Puts the features into a node. `RUSTFLAGS='--cfg larder_without="NAME"'` builds a server without one.
+
+use super::error::StartError;
+use super::threads::FeatureThread;
+use larder_config::Config;
+use larder_engine::feature::Features;
+
+/// Adds the commands of all features. They exist even where a feature is off, so that users' rules may name them.
+pub fn add_commands() {
+    larder_commands::table::extend(&[
+        #[cfg(not(larder_without = "origins"))]
+        larder_origin_feature::COMMANDS,
+    ]);
+}
+
+/// The features that the settings turn on, and their threads.
+pub(super) fn configured(config: &Config) -> Result<(Features, Vec<FeatureThread>), StartError> {
+    let mut features = Features::default();
+    let mut threads = Vec::new();
+    if let Some(path) = &config.origins {
+        threads.extend(add_origins(&mut features, config, path)?);
+    }
+    Ok((features, threads))
+}
+
+#[cfg(not(larder_without = "origins"))]
+fn add_origins(
+    features: &mut Features,
+    config: &Config,
+    path: &std::path::Path,
+) -> Result<Vec<FeatureThread>, StartError> {
+    use larder_engine::databases::MissingDatabase;
+    use larder_origin_feature::{Origins, install, run_feeds, run_loads};
+    let origins = Origins::read(path).map_err(StartError::Origins)?;
+    let count = (config.databases as usize).max(larder_store::DATABASES_USUAL);
+    if let Some(db) = origins.highest_db().filter(|db| *db >= count) {
+        return Err(StartError::OriginDatabase(MissingDatabase { number: db as u64, count }));
+    }
+    install(features, origins);
+    Ok(vec![("larder-origin", run_loads), ("larder-capture", run_feeds)])
+}
+
+#[cfg(larder_without = "origins")]
+fn add_origins(_: &mut Features, _: &Config, _: &std::path::Path) -> Result<Vec<FeatureThread>, StartError> {
+    Err(StartError::NotBuilt("origins"))
+}
