@@ -14,7 +14,7 @@ use larder_types::object::CollectionType;
 pub const COMMANDS: &[Command] = &[ADD, CARD, EXISTS, INFO, INSERT, LOADCHUNK, MADD, MEXISTS, RESERVE, SCANDUMP];
 
 /// The version in which Redis included the module.
-const BF: Command = Command { group: CommandGroup::Bf, since: "8.0.0", sites: SiteEffect::Counter, ..COMMAND };
+const BF: Command = Command { group: CommandGroup::Bf, since: "8.0.0", operation: KeyOperation::Counter, ..COMMAND };
 
 const WRITES: Flags = Flags::WRITE.union(Flags::DENYOOM);
 

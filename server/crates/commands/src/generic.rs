@@ -60,7 +60,7 @@ const DEL: Command = Command {
     args: &[key("key", KeyAccess::Delete).many()],
     flags: Flags::WRITE,
     tips: SUMMED,
-    sites: SiteEffect::Delete,
+    operation: KeyOperation::Delete,
     ..GENERIC
 };
 

@@ -18,7 +18,7 @@ const PFADD: Command = Command {
     args: &[key("key", KeyAccess::Update), text("element").optional().many()],
     flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST),
     spec_flags: KeySpecFlags::Flags(&["RW", "insert"]),
-    sites: SiteEffect::Counter,
+    operation: KeyOperation::Counter,
     ..HLL
 };
 
@@ -140,7 +140,7 @@ const PFMERGE: Command = Command {
     args: &[key("destkey", KeyAccess::Update), key("sourcekey", KeyAccess::Read).optional().many()],
     flags: Flags::WRITE.union(Flags::DENYOOM),
     spec_flags: KeySpecFlags::Each(&[&["RW", "access", "insert"], &["RO", "access"]]),
-    sites: SiteEffect::Counter,
+    operation: KeyOperation::Counter,
     ..HLL
 };
 

@@ -46,8 +46,8 @@ pub mod prelude {
     pub use larder_engine::context::{Ctx, Done, FastCall, Outcome, REPLIED, Wait};
     pub use larder_engine::keyspace_events::EventClass;
     pub use larder_engine::row::{
-        Arg, COMMAND, ChannelArgs, Command, CommandGroup, DatabaseArgs, Deprecated, Flags, KeyAccess, KeySpecFlags,
-        LockScope, Reach, ReplyMerge, SiteEffect, block, double, int, key, one_of, pattern, text, token, unix_time,
+        Arg, COMMAND, ChannelArgs, Command, CommandGroup, DatabaseArgs, Deprecated, Flags, KeyAccess, KeyOperation,
+        KeySpecFlags, LockScope, Reach, ReplyMerge, block, double, int, key, one_of, pattern, text, token, unix_time,
     };
     pub use larder_engine::session::{Session, SessionKind};
     pub use larder_request::error_reply::ErrorReply;

@@ -36,7 +36,7 @@ pub const COMMANDS: &[Command] = &[
     push::RPUSHX,
 ];
 
-const LIST: Command = Command { group: CommandGroup::List, sites: SiteEffect::Queue, ..COMMAND };
+const LIST: Command = Command { group: CommandGroup::List, operation: KeyOperation::Queue, ..COMMAND };
 
 /// Key specification flags, as Redis reports them.
 const DELETES: &[&str] = &["RW", "delete"];

@@ -35,7 +35,7 @@ const FLAGS: Command = Command {
     summary: "Sets the flags that memcached clients see with a value. Returns whether the key exists.",
     args: &[key("key", KeyAccess::Update), int("flags")],
     flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST).union(Flags::STRING),
-    sites: SiteEffect::Fill,
+    operation: KeyOperation::Fill,
     ..MEMCACHED
 };
 

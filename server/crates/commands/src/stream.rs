@@ -46,7 +46,8 @@ pub const COMMANDS: &[Command] = &[
     trim::XTRIM,
 ];
 
-const STREAM: Command = Command { group: CommandGroup::Stream, since: "5.0.0", sites: SiteEffect::Queue, ..COMMAND };
+const STREAM: Command =
+    Command { group: CommandGroup::Stream, since: "5.0.0", operation: KeyOperation::Queue, ..COMMAND };
 
 /// The command tip for replies that depend on the time or on the sizes of internal nodes.
 const VARIES: &[&str] = &["nondeterministic_output"];

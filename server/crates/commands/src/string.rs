@@ -120,7 +120,7 @@ const GETDEL: Command = Command {
     since: "6.2.0",
     args: &[key("key", KeyAccess::Delete)],
     flags: Flags::WRITE.union(Flags::FAST),
-    sites: SiteEffect::Delete,
+    operation: KeyOperation::Delete,
     ..STRING
 };
 

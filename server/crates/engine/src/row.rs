@@ -4,7 +4,7 @@
 
 mod fan_out;
 mod flags;
-mod site_effect;
+mod operation;
 
 use super::context::{Ctx, Outcome};
 pub use crate::access_args::{ChannelArgs, DatabaseArgs};
@@ -14,7 +14,7 @@ pub use flags::Flags;
 use larder_request::key_range::KeyRange;
 pub use larder_request::key_spec::{BeginSearch, FindKeys, KeySpec};
 use larder_request::words::{Args, RequestWords};
-pub use site_effect::SiteEffect;
+pub use operation::KeyOperation;
 
 /// The function that runs a command. It is never async. To wait, it returns [`crate::context::Done::Wait`]
 /// before it changes anything.
@@ -57,8 +57,8 @@ pub struct Command {
     /// The channels and databases that a call uses, which users need permissions for.
     pub channels: ChannelArgs,
     pub databases: DatabaseArgs,
-    /// How other sites see a write.
-    pub sites: SiteEffect,
+    /// How subscribers of writes see the command.
+    pub operation: KeyOperation,
 }
 
 /// The arguments of a command that logs and `MONITOR` must not show.
@@ -101,7 +101,7 @@ pub const COMMAND: Command = Command {
     secrets: Secrets::None,
     channels: ChannelArgs::None,
     databases: DatabaseArgs::OfKeys,
-    sites: SiteEffect::Write,
+    operation: KeyOperation::Write,
 };
 
 /// The default handler. It never runs, since the arity check refuses calls without a subcommand.

@@ -46,7 +46,7 @@ pub const REFRESH: Command = Command {
     summary: "Loads a key from its origin in the background. The old value is served meanwhile.",
     args: &[key("key", KeyAccess::Update)],
     flags: Flags::WRITE.union(Flags::FAST),
-    sites: SiteEffect::Delete,
+    operation: KeyOperation::Delete,
     ..CACHE
 };
 

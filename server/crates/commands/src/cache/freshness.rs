@@ -67,7 +67,7 @@ pub const WRITTEN: Command = Command {
         text("version").after("VERSION").optional(),
     ],
     flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST),
-    sites: SiteEffect::Local,
+    operation: KeyOperation::Bookkeeping,
     ..CACHE
 };
 

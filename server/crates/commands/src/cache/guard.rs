@@ -108,7 +108,8 @@ pub const GUARD: Command = Command {
 };
 
 /// Filters are keys of the selected database.
-const SUBCOMMAND: Command = Command { databases: DatabaseArgs::Selected, sites: SiteEffect::Local, ..CACHE };
+const SUBCOMMAND: Command =
+    Command { databases: DatabaseArgs::Selected, operation: KeyOperation::Bookkeeping, ..CACHE };
 
 /// These commands yield between steps, which a transaction cannot do.
 const GUARD_WRITE_FLAGS: Flags = Flags::WRITE.union(Flags::ADMIN).union(Flags::NO_MULTI);

@@ -46,7 +46,7 @@ pub const TAG: Command = Command {
     complexity: "O(N) for N tags",
     args: &[key("key", KeyAccess::Update), text("tag").many()],
     flags: Flags::WRITE.union(Flags::DENYOOM),
-    sites: SiteEffect::Fill,
+    operation: KeyOperation::Fill,
     ..CACHE
 };
 
@@ -57,7 +57,7 @@ pub const TAGS_OF: Command = Command {
     complexity: "O(N) for N tags",
     args: &[key("key", KeyAccess::Read)],
     flags: Flags::READONLY,
-    sites: SiteEffect::Local,
+    operation: KeyOperation::Bookkeeping,
     ..CACHE
 };
 

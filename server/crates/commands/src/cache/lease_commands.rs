@@ -29,7 +29,7 @@ pub const FILL: Command = Command {
     summary: "Sets a key under the lease with this token, unless the key was set, deleted or leased again since.",
     args: &[key("key", KeyAccess::Update), int("token"), text("value"), EXPIRATION, RETENTION, TAGS],
     flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::STRING).union(Flags::FILLS),
-    sites: SiteEffect::Fill,
+    operation: KeyOperation::Fill,
     ..CACHE
 };
 
@@ -40,7 +40,7 @@ pub const FAIL: Command = Command {
               value that may be served instead.",
     args: &[key("key", KeyAccess::Read), int("token"), token("get", "GET").optional()],
     flags: Flags::FAST.union(Flags::STRING),
-    sites: SiteEffect::Local,
+    operation: KeyOperation::Bookkeeping,
     ..CACHE
 };
 
@@ -60,7 +60,7 @@ pub const ABSENT: Command = Command {
     args: &[key("key", KeyAccess::Update), EXPIRATION],
     flags: Flags::WRITE.union(Flags::DENYOOM).union(Flags::STRING).union(Flags::FILLS),
     spec_flags: KeySpecFlags::Flags(&["RW", "update"]),
-    sites: SiteEffect::Fill,
+    operation: KeyOperation::Fill,
     ..CACHE
 };
 

@@ -20,7 +20,7 @@ pub const EXPIRE: Command = Command {
     args: &[key("key", KeyAccess::Update), int("seconds"), CONDITION],
     flags: Flags::WRITE.union(Flags::FAST),
     spec_flags: KeySpecFlags::Flags(&["RW", "update"]),
-    sites: SiteEffect::Expiry,
+    operation: KeyOperation::Expiry,
     ..super::GENERIC
 };
 

@@ -11,7 +11,7 @@ pub(super) const HINCRBY: Command = Command {
     summary: "Increments the integer value of a field. A missing field starts at 0.",
     args: &[key("key", KeyAccess::Update), text("field"), int("increment")],
     flags: WRITES,
-    sites: SiteEffect::Counter,
+    operation: KeyOperation::Counter,
     ..HASH
 };
 

@@ -36,7 +36,7 @@ pub(super) const HEXPIRE: Command = Command {
     args: &[key("key", KeyAccess::Update), int("seconds"), CONDITION, FIELDS],
     flags: Flags::WRITE.union(Flags::FAST),
     spec_flags: KeySpecFlags::Flags(&["RW", "update"]),
-    sites: SiteEffect::FieldExpiry,
+    operation: KeyOperation::FieldExpiry,
     ..HASH
 };
 
@@ -236,7 +236,7 @@ pub(super) const HPERSIST: Command = Command {
     args: &[key("key", KeyAccess::Update), FIELDS],
     flags: Flags::WRITE.union(Flags::FAST),
     spec_flags: KeySpecFlags::Flags(&["RW", "update"]),
-    sites: SiteEffect::FieldExpiry,
+    operation: KeyOperation::FieldExpiry,
     ..HASH
 };
 

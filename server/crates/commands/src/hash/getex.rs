@@ -78,7 +78,7 @@ pub(super) const HGETEX: Command = Command {
         FIELDS,
     ],
     flags: Flags::WRITE.union(Flags::FAST),
-    sites: SiteEffect::FieldExpiry,
+    operation: KeyOperation::FieldExpiry,
     ..HASH
 };
 

@@ -215,7 +215,7 @@ pub(super) const NUMINCRBY: Command = Command {
     },
     summary: "Adds a number to those at a path. Returns the results.",
     args: &[EDITED_KEY, PATH, double("value")],
-    sites: SiteEffect::Counter,
+    operation: KeyOperation::Counter,
     ..WRITES
 };
 

@@ -26,7 +26,7 @@ pub const TOUCH: Command = Command {
     summary: "Runs `touch`, `gat`, `gats`, or `mg` with a new TTL, for one key. Returns the text for the memcached client.",
     args: &[key("key", KeyAccess::Update), text("command"), WORDS],
     flags: Flags::WRITE.union(Flags::FAST).union(OUTSIDE_TRANSACTIONS).union(Flags::STRING),
-    sites: SiteEffect::Expiry,
+    operation: KeyOperation::Expiry,
     ..MEMCACHED
 };
 

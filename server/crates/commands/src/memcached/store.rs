@@ -27,7 +27,7 @@ pub const DELETE: Command = Command {
     args: &[key("key", KeyAccess::Delete), text("command"), WORDS],
     flags: Flags::WRITE.union(Flags::FAST).union(OUTSIDE_TRANSACTIONS).union(Flags::STRING),
     spec_flags: KeySpecFlags::Flags(&["RW", "delete"]),
-    sites: SiteEffect::Delete,
+    operation: KeyOperation::Delete,
     ..MEMCACHED
 };
 
@@ -37,7 +37,7 @@ pub const INCR: Command = Command {
     summary: "Runs `incr`, `decr` or `ma`. Returns the text for the memcached client.",
     args: &[key("key", KeyAccess::Update), text("command"), WORDS],
     flags: WRITES.union(Flags::FAST).union(Flags::STRING),
-    sites: SiteEffect::Counter,
+    operation: KeyOperation::Counter,
     ..MEMCACHED
 };
 

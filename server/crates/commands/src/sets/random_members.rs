@@ -16,7 +16,7 @@ pub const SPOP: Command = Command {
     flags: Flags::WRITE.union(Flags::FAST),
     tips: &["nondeterministic_output"],
     spec_flags: KeySpecFlags::Flags(POPS),
-    sites: SiteEffect::Queue,
+    operation: KeyOperation::Queue,
     ..SET
 };
 

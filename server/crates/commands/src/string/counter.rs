@@ -4,7 +4,7 @@ use super::*;
 use larder_base::long_double::LongDouble;
 use larder_base::number::parse_i64;
 
-const COUNTER: Command = Command { flags: WRITES.union(Flags::FAST), sites: SiteEffect::Counter, ..STRING };
+const COUNTER: Command = Command { flags: WRITES.union(Flags::FAST), operation: KeyOperation::Counter, ..STRING };
 
 pub const INCR: Command = Command {
     name: "INCR",

@@ -33,7 +33,7 @@ pub const INCREX: Command = Command {
         token("enx", "ENX").optional(),
     ],
     flags: WRITES.union(Flags::FAST),
-    sites: SiteEffect::Counter,
+    operation: KeyOperation::Counter,
     ..STRING
 };
 

@@ -79,7 +79,7 @@ pub const MSETNX: Command = Command {
     args: &[block("data", &[key("key", KeyAccess::Write), text("value")]).many()],
     flags: SETS,
     spec_flags: KeySpecFlags::Flags(&["OW", "insert"]),
-    sites: SiteEffect::Lock,
+    operation: KeyOperation::Lock,
     ..STRING
 };
 

@@ -135,7 +135,7 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if is_if_missing && !cache::answers_lease(cx, key) {
         cache::refuse_lock(cx, key, value, until)?;
     } else if options.comparison.is_some() {
-        cache::refuse_across_sites(cx, key, SiteEffect::Lock)?;
+        cache::refuse_across_sites(cx, key, KeyOperation::Lock)?;
     }
     let (old, is_allowed) = read_old_value(cx, key, &options)?;
     if !is_allowed {
@@ -431,7 +431,7 @@ pub const GETEX: Command = Command {
         .optional(),
     ],
     flags: Flags::WRITE.union(Flags::FAST).union(Flags::TAKES_LEASE),
-    sites: SiteEffect::Expiry,
+    operation: KeyOperation::Expiry,
     ..STRING
 };
 

@@ -27,7 +27,7 @@ pub const ZPOPMIN: Command = Command {
     args: &[key("key", KeyAccess::Update), int("count").optional()],
     flags: Flags::WRITE.union(Flags::FAST),
     spec_flags: KeySpecFlags::Flags(POP_FLAGS),
-    sites: SiteEffect::Queue,
+    operation: KeyOperation::Queue,
     ..ZSET
 };
 
@@ -85,7 +85,7 @@ pub const ZMPOP: Command = Command {
     args: &[int("numkeys"), key("key", KeyAccess::Update).many(), WHERE, COUNT],
     flags: Flags::WRITE.union(Flags::MOVABLEKEYS),
     specs: &[KeySpec::counted_at(1, POP_FLAGS)],
-    sites: SiteEffect::Queue,
+    operation: KeyOperation::Queue,
     ..ZSET
 };
 
@@ -130,7 +130,7 @@ pub const BZPOPMIN: Command = Command {
     flags: Flags::WRITE.union(Flags::BLOCKING).union(Flags::FAST),
     specs: &[KeySpec::range_of(1, -2, POP_FLAGS)],
     fan_out: Some(FanOut::FirstReady),
-    sites: SiteEffect::Queue,
+    operation: KeyOperation::Queue,
     ..ZSET
 };
 

@@ -1,6 +1,6 @@
 //! Tells the node's site what commands do to keys under `sites` rules.
 //!
-//! Handlers know nothing of this. Their rows have a [`SiteEffect`], and the keys are compared before and after they run.
+//! Handlers know nothing of this. Their rows have a [`KeyOperation`], and the keys are compared before and after they run.
 
 use super::refusals::{self, originates_here};
 use super::*;
@@ -41,8 +41,11 @@ fn name_of(db: usize, name: &[u8]) -> KeyName<'_> {
 pub fn run_across_sites(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (info, words) = (cx.info, cx.words);
     cx.check_request_size()?;
-    let site =
-        cx.engine.sites.site().filter(|_| info.has_keys && info.row.sites != SiteEffect::Local && originates_here(cx));
+    let site = cx
+        .engine
+        .sites
+        .site()
+        .filter(|_| info.has_keys && info.row.operation != KeyOperation::Bookkeeping && originates_here(cx));
     let Some(site) = site else { return (info.row.run)(cx, args) };
     if !info.is_write() {
         let outcome = (info.row.run)(cx, args);
@@ -145,13 +148,13 @@ impl<'a> WrittenKey<'a> {
             return Ok(None);
         }
         if rule.mode == SiteMode::Replicate {
-            refusals::check(cx.command.sites)?;
+            refusals::check(cx.command.operation)?;
         }
         cx.store.select_db(db);
         let state = cx.store.peek(key).map(sites::state_of);
-        let may_fill = rule.mode == SiteMode::Invalidate && cx.command.sites == SiteEffect::Write;
+        let may_fill = rule.mode == SiteMode::Invalidate && cx.command.operation == KeyOperation::Write;
         let may_touch = || {
-            matches!(cx.command.group, CommandGroup::String | CommandGroup::Memcached) && cx.command.sites == SiteEffect::Write && state.is_some_and(is_touchable)
+            matches!(cx.command.group, CommandGroup::String | CommandGroup::Memcached) && cx.command.operation == KeyOperation::Write && state.is_some_and(is_touchable)
 // A soft TTL counts from the stamp, so a reload needs a new one.
 && cx.engine.rules.with_rule(name, |rule| rule.policy.soft_ttl.is_none()) == Some(true)
         };
@@ -164,21 +167,21 @@ impl<'a> WrittenKey<'a> {
     fn replicate(&self, cx: &mut Ctx<'_>, site: &Site, is_changed: bool) {
         let WrittenKey { db, key, rule, state: old, .. } = *self;
         let name = name_of(db, key.bytes);
-        let effect = cx.command.sites;
+        let effect = cx.command.operation;
         let Some(new) = cx.store.entry(key).map(sites::state_of) else {
-            if old.is_some() || effect == SiteEffect::Delete {
+            if old.is_some() || effect == KeyOperation::Delete {
                 let fact = site.deleted(name, key.place.slot, rule, old, cx.now_ms());
                 fact.iter().for_each(|fact| facts::with_command(cx.engine, fact, record_also));
             }
             return;
         };
         let is_touch = new.expiry_ms != u64::MAX && self.has_same_string(cx);
-        let version = match (if is_touch { SiteEffect::Expiry } else { effect }, old) {
+        let version = match (if is_touch { KeyOperation::Expiry } else { effect }, old) {
             _ if !is_changed && old == Some(new) => return,
-            (SiteEffect::Expiry, Some(old)) => {
+            (KeyOperation::Expiry, Some(old)) => {
                 site.expiry_changed(name, old, new.expiry_ms < old.expiry_ms, cx.now_ms())
             }
-            (SiteEffect::FieldExpiry, Some(old)) => site.expiry_changed(name, old, true, cx.now_ms()),
+            (KeyOperation::FieldExpiry, Some(old)) => site.expiry_changed(name, old, true, cx.now_ms()),
             _ => site.written(name, key.place.slot, old, cx.now_ms()),
         };
         if version == new.version {
@@ -194,17 +197,17 @@ impl<'a> WrittenKey<'a> {
 
     fn invalidate(&self, cx: &Ctx<'_>, site: &Site, is_changed: bool) {
         let exists = cx.store.entry(self.key).is_some();
-        let crosses = match cx.command.sites {
-            SiteEffect::Delete => true,
-            SiteEffect::Expiry | SiteEffect::FieldExpiry if self.state.is_none() => {
+        let crosses = match cx.command.operation {
+            KeyOperation::Delete => true,
+            KeyOperation::Expiry | KeyOperation::FieldExpiry if self.state.is_none() => {
                 return note_miss(cx, self.key.bytes);
             }
-            SiteEffect::Expiry | SiteEffect::FieldExpiry => !exists,
+            KeyOperation::Expiry | KeyOperation::FieldExpiry => !exists,
             // It might have changed the value that another site has.
-            _ if !exists => cx.command.sites != SiteEffect::Fill,
+            _ if !exists => cx.command.operation != KeyOperation::Fill,
             _ if !is_changed => false,
-            SiteEffect::Counter => true,
-            effect => !(self.answers_miss(cx) || self.answers_lease || effect == SiteEffect::Fill),
+            KeyOperation::Counter => true,
+            effect => !(self.answers_miss(cx) || self.answers_lease || effect == KeyOperation::Fill),
         };
         if crosses {
             let fact = site.invalidated(name_of(self.db, self.key.bytes), self.key.place.slot, cx.now_ms());

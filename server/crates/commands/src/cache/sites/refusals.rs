@@ -17,11 +17,11 @@ pub(super) fn originates_here(cx: &Ctx<'_>) -> bool {
 }
 
 /// Checks an effect on a key under `sites replicate`.
-pub(super) fn check(effect: SiteEffect) -> Result<(), ErrorReply> {
+pub(super) fn check(effect: KeyOperation) -> Result<(), ErrorReply> {
     let why = match effect {
-        SiteEffect::Counter => "a counter would lose the updates of other sites",
-        SiteEffect::Queue => "a queue would lose elements, or hand them out in each site",
-        SiteEffect::Lock => "a lock could be taken in each site at once",
+        KeyOperation::Counter => "a counter would lose the updates of other sites",
+        KeyOperation::Queue => "a queue would lose elements, or hand them out in each site",
+        KeyOperation::Lock => "a lock could be taken in each site at once",
         _ => return Ok(()),
     };
     Err(ErrorReply::owned(format!(
@@ -34,7 +34,7 @@ pub(super) fn check(effect: SiteEffect) -> Result<(), ErrorReply> {
 /// # Errors
 ///
 /// If the key is under `sites replicate`, which refuses the effect.
-pub fn refuse_across_sites(cx: &Ctx<'_>, key: Key<'_>, effect: SiteEffect) -> Result<(), ErrorReply> {
+pub fn refuse_across_sites(cx: &Ctx<'_>, key: Key<'_>, effect: KeyOperation) -> Result<(), ErrorReply> {
     let rule = || sites::rule_of(cx.engine, KeyName { db: cx.session.db as u16, name: key.bytes });
     if originates_here(cx) && rule().is_some_and(|rule| rule.mode == SiteMode::Replicate) {
         check(effect)
@@ -52,5 +52,5 @@ pub fn refuse_across_sites(cx: &Ctx<'_>, key: Key<'_>, effect: SiteEffect) -> Re
 pub fn refuse_lock(cx: &Ctx<'_>, key: Key<'_>, value: &[u8], expiry_ms: Option<u64>) -> Result<(), ErrorReply> {
     let is_token = || value.iter().all(|byte| matches!(byte, b' '..=b'~') && !b"{[\";".contains(byte));
     let is_lock = || expiry_ms.is_none_or(|expiry_ms| expiry_ms <= cx.now_ms() + LOCK_MS_MAX) && is_token();
-    refuse_across_sites(cx, key, SiteEffect::Lock).or_else(|error| if is_lock() { Err(error) } else { Ok(()) })
+    refuse_across_sites(cx, key, KeyOperation::Lock).or_else(|error| if is_lock() { Err(error) } else { Ok(()) })
 }
