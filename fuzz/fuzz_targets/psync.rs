@@ -11,7 +11,7 @@ mod node;
 #[expect(dead_code, reason = "only the session target uses all of it")]
 mod words;
 
-use larder::internals::{Engine, SnapshotReceiver, StreamApplier, key_changes, roles};
+use larder::internals::{Engine, SnapshotReceiver, StreamApplier, writes, roles};
 use larder_replication::handshake::{HandshakeAction, HandshakeOptions, SyncHandshake};
 use larder_persist::rdb::push_string;
 use larder_wire::resp::encode_request;
@@ -27,7 +27,7 @@ const REQUESTS_MAX: usize = 32;
 
 fuzz_target!(|input: &[u8]| {
     let node = Arc::new(node::start());
-    key_changes::listen(&node);
+    writes::listen(&node);
     // The input may end early, which is not an error.
     let _ = run(&node, Unstructured::new(input));
     assert_eq!(node.store.totals().used_bytes as u64, node.store.used_bytes(), "the memory count matches the stripes");

@@ -23,7 +23,7 @@ use larder_base::allocator;
 use larder_base::files::FileIoError;
 use larder_base::memory;
 use larder_cli::signals::Signals;
-use larder_cli::{backup, cluster, health, rdb, sites, top, up};
+use larder_cli::{backup, cluster, health, rdb, top, up};
 use larder_config::{Config, Invocation, NamedVariants, NodeConfig};
 use larder_engine::Engine;
 use larder_engine::cache::RULES_FILE;
@@ -62,7 +62,12 @@ pub fn run(args: impl Iterator<Item = OsString>, env: impl Iterator<Item = (OsSt
         Ok(Invocation::Demo(job)) => demo::run(job).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Up(folder)) => up::run(Path::new(&folder)).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Cluster(job, config)) => cluster::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
-        Ok(Invocation::Sites(job, config)) => sites::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
+        #[cfg(larder_without = "sites")]
+        Ok(Invocation::Sites(..)) => fail(crate::StartError::NotBuilt("sites")),
+        #[cfg(not(larder_without = "sites"))]
+        Ok(Invocation::Sites(job, config)) => {
+            larder_sites_feature::cli::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS)
+        }
         Ok(Invocation::Top(job, config)) => top::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Health(job, config)) => health::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
         Ok(Invocation::Backup(job, config)) => backup::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),

@@ -35,7 +35,7 @@ pub mod internals {
     pub use larder_engine::session::Session;
     pub use larder_engine::{Engine, EngineParts};
     pub use larder_operations::full_resync::SnapshotReceiver;
-    pub use larder_operations::{key_changes, roles, settings};
+    pub use larder_operations::{roles, settings, writes};
     pub use larder_pipeline::dispatch::{Batch, BatchEnd};
     pub use larder_pipeline::maintenance;
     pub use larder_request::reply::Reply;

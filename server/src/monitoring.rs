@@ -11,7 +11,6 @@ mod key_usage;
 mod larder_metrics;
 mod redis_metrics;
 mod rule_form;
-mod sites;
 
 pub use dashboard::{PAGE, SCRIPT, STYLE, details, history_since};
 pub use health::{HealthProblem, cluster_warnings, health_json, live_problems, ready_problems};
@@ -31,8 +30,5 @@ pub fn metrics(engine: &Engine, names: KeyNames) -> String {
     redis_metrics::write(engine, &fields, &mut out);
     larder_metrics::write(engine, &fields, names, &mut out);
     engine.features.all.iter().for_each(|feature| feature.metrics(engine, &mut out));
-    if let Some(report) = sites::report(engine) {
-        sites::write_metrics(&report, &mut out);
-    }
     out.finish()
 }

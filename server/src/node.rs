@@ -27,7 +27,7 @@ use larder_engine::tls::NodeTls;
 use larder_engine::{Engine, EngineParts, warm};
 use larder_observe::process;
 use larder_operations::users;
-use larder_operations::{aof, key_changes, roles, rules, saving, settings};
+use larder_operations::{aof, roles, rules, saving, settings, writes};
 use larder_pipeline::preload;
 use larder_store::{Eviction, Store};
 use listeners::{ClientListeners, OpenListenersError};
@@ -221,7 +221,7 @@ impl Node {
                 let logged = aof::end(&self.engine);
                 let saved = saving::save_last(&self.engine);
                 larder_operations::warm::write_last_list(&self.engine);
-                larder_operations::sites::stopped(&self.engine);
+                self.engine.announce(NodeEvent::Stopped);
                 logged.map_err(StopError::Aof).and(saved.map_err(StopError::Save))
             }
             Some(Ok(Err(error))) => {
@@ -262,7 +262,7 @@ fn store_options(config: &Config) -> larder_store::StoreOptions {
 
 /// Applies the configuration to a new engine.
 fn configure_engine(engine: &Arc<Engine>, config: &Config, rules_file: Option<&Path>) {
-    key_changes::listen(engine);
+    writes::listen(engine);
     engine.announce(NodeEvent::Created);
     // The rules of a cluster are in its log.
     rules_file.filter(|_| !config.is_clustered()).into_iter().for_each(|path| rules::restore(engine, path));

@@ -5,14 +5,12 @@ use super::health::{cluster_warnings, health_json, ready_problems};
 use super::history::{History, SAMPLE_INTERVAL};
 use super::info_fields::InfoFields;
 use super::larder_metrics::largest_prefixes;
-use super::sites;
 use crate::monitoring::key_usage::{KeyNames, survey};
 use larder_commands::cache::{rule_counters, top_report};
 use larder_commands::cluster::topology_json;
 use larder_engine::Engine;
 use larder_engine::top_report::{KeyRow, PrefixRow, TopRows, TopView, hit_percent};
 use larder_observe::names::{abridged, printable};
-use larder_observe::site_report::{SiteLinkReport, SiteReport};
 use larder_observe::slowlog::SlowLogEntry;
 use larder_observe::trouble::Trouble;
 use larder_rules::Rule;
@@ -83,14 +81,13 @@ pub fn history_since(history: &History, number: u64) -> Value {
 /// Everything else that the dashboard shows.
 pub fn details(engine: &Engine, history: &History, names: KeyNames) -> Value {
     let fields = InfoFields::read(engine);
-    let site = sites::report(engine);
     let slow: Vec<Value> = engine.slowlog.newest(ROWS_MAX).iter().map(|it| slow_command(it, names)).collect();
     let named = |rows: fn(&Engine) -> Vec<Value>| if names == KeyNames::Shown { rows(engine) } else { Vec::new() };
     let mut details = json!({
         "time": engine.clock.now_ms(),
         "node": node(engine, &fields),
         "health": health_json(&ready_problems(engine), &cluster_warnings(engine)),
-        "site": site.as_ref().map(sites::dashboard_json),
+        "site": null,
         "origins": origins(engine),
         "replication": replication(&fields),
         "shows_keys": names == KeyNames::Shown,
@@ -103,20 +100,19 @@ pub fn details(engine: &Engine, history: &History, names: KeyNames) -> Value {
         "cluster": cluster(engine),
     });
     let of_features = engine.features.all.iter().flat_map(|feature| feature.dashboard(engine, &mut details)).collect();
-    details["trouble"] = trouble(engine, history, of_features, site.as_ref()).into();
+    details["trouble"] = trouble(engine, history, of_features).into();
     details
 }
 
 /// What is wrong although the node may be ready: first what clients notice, then its causes.
-fn trouble(engine: &Engine, history: &History, of_features: Vec<Trouble>, site: Option<&SiteReport>) -> Vec<Value> {
+fn trouble(engine: &Engine, history: &History, of_features: Vec<Trouble>) -> Vec<Value> {
     let (of_requests, of_loads) = history.recent_trouble(engine);
     let rules = engine.rules.all();
     let suspended = rules.iter().filter(|rule| has_open_breaker(engine, rule)).take(ROWS_MAX).map(|rule| {
         let title = format!("loads of the rule \"{}\" are suspended", abridged(&rule.prefix));
         Trouble::new(title, "Its circuit breaker is open after several failed loads.")
     });
-    let of_links = site.into_iter().flat_map(|site| &site.links).filter_map(SiteLinkReport::trouble);
-    let all = of_requests.into_iter().chain(of_features).chain(of_links).chain(of_loads).chain(suspended);
+    let all = of_requests.into_iter().chain(of_features).chain(of_loads).chain(suspended);
     all.map(|trouble| json!({ "title": trouble.title, "detail": trouble.detail })).collect()
 }
 

@@ -741,7 +741,7 @@ impl Bus {
             topology::install(engine, prepared);
             let view = engine.cluster.view();
             shard_role.apply(engine, &view);
-            larder_operations::sites::follow(engine);
+            engine.announce(larder_engine::feature::NodeEvent::RoleSettled);
             view
         });
         if view.is_primary

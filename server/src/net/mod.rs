@@ -17,7 +17,6 @@ pub mod parser;
 pub mod peer_connections;
 pub mod replay;
 pub mod round;
-pub mod sites;
 pub mod slot_mover;
 pub mod tls;
 pub mod transport;

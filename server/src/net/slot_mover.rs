@@ -34,10 +34,10 @@ use larder_engine::command_info::CommandInfo;
 use larder_engine::feature::RecordPlace;
 use larder_engine::replication::ReplicaInfo;
 use larder_engine::row::Flags;
-use larder_engine::session::{Session, SessionKind};
+use larder_engine::session::{Session, SessionKind, WriteCause};
 use larder_observe::process;
 use larder_observe::spans;
-use larder_operations::{sites, slot_keys, users};
+use larder_operations::{slot_keys, users};
 use larder_pipeline::gate;
 use larder_request::words::RequestWords;
 use larder_store::hash::SLOTS_PER_STRIPE;
@@ -435,7 +435,7 @@ impl<'a> OutgoingMove<'a> {
     /// Copies the rest while writes are held. Returns `false` if they must be released, as it would take long.
     ///
     /// The `records` of features follow the last key. The target has `confirm_max` to confirm everything.
-    fn copy_rest(&mut self, end: u64, records: Vec<Vec<u8>>, confirm_max: Duration) -> Result<bool, MoveError> {
+    fn copy_rest(&mut self, end: u64, mut records: Vec<Vec<u8>>, confirm_max: Duration) -> Result<bool, MoveError> {
         let until = Instant::now() + HOLD_MAX;
         self.replay(end)?;
         let must_end = self.releases >= RELEASES_MAX;
@@ -452,9 +452,10 @@ impl<'a> OutgoingMove<'a> {
                 return Ok(false);
             }
         }
-        let of_site = sites::facts::of_slots(self.engine, self.slots.iter().map(|slot| slot.number()));
-        for statement in records.iter().chain(&of_site) {
-            self.connection.send(&[b"REPLCONF", b"CAPA", statement])?;
+        let slots: Vec<u16> = self.slots.iter().map(|slot| slot.number()).collect();
+        self.engine.export_records(RecordPlace::CopiedSlots(&slots), |record| records.push(record.to_vec()));
+        for record in &records {
+            self.connection.send(&[b"REPLCONF", b"CAPA", record])?;
         }
         self.connection.wait_for_replies(confirm_max)?;
         Ok(true)
@@ -677,7 +678,9 @@ const READ_BYTES_MAX: usize = 1 << 20;
 impl<'a> StreamCursor<'a> {
     /// Starts at the current end of the stream.
     fn new(engine: &'a Arc<Engine>) -> StreamCursor<'a> {
-        let client = Session::internal(engine, SessionKind::Background, engine.move_thread_index(), None).client;
+        let client =
+            Session::internal(engine, SessionKind::Background(WriteCause::Import), engine.move_thread_index(), None)
+                .client;
         let replica = ReplicaInfo { client, host: String::new(), port: 0, never_acks: true, node: None };
         let entered =
             engine.barrier.run_exclusive(|| engine.replication.attach_for_full_resync(&engine.store, replica));

@@ -10,6 +10,8 @@ pub fn add_commands() {
     larder_commands::table::extend(&[
         #[cfg(not(larder_without = "origins"))]
         larder_origin_feature::COMMANDS,
+        #[cfg(not(larder_without = "sites"))]
+        larder_sites_feature::COMMANDS,
     ]);
 }
 
@@ -19,6 +21,9 @@ pub(super) fn configured(config: &Config) -> Result<(Features, Vec<FeatureThread
     let mut threads = Vec::new();
     if let Some(path) = &config.origins {
         threads.extend(add_origins(&mut features, config, path)?);
+    }
+    if !config.site.is_empty() {
+        threads.push(add_sites(&mut features, config)?);
     }
     Ok((features, threads))
 }
@@ -43,4 +48,15 @@ fn add_origins(
 #[cfg(larder_without = "origins")]
 fn add_origins(_: &mut Features, _: &Config, _: &std::path::Path) -> Result<Vec<FeatureThread>, StartError> {
     Err(StartError::NotBuilt("origins"))
+}
+
+#[cfg(not(larder_without = "sites"))]
+fn add_sites(features: &mut Features, config: &Config) -> Result<FeatureThread, StartError> {
+    larder_sites_feature::install(features, config);
+    Ok(("larder-sites", larder_sites_feature::run))
+}
+
+#[cfg(larder_without = "sites")]
+fn add_sites(_: &mut Features, _: &Config) -> Result<FeatureThread, StartError> {
+    Err(StartError::NotBuilt("sites"))
 }

@@ -120,7 +120,7 @@ pub fn start(engine: &Arc<Engine>, config: &Config, may_load: bool) -> Option<Jo
         if may_load {
             engine.warm.set_restored(None);
         }
-        larder_operations::sites::loaded(engine);
+        engine.announce(NodeEvent::Started { has_files: false });
         return None;
     }
     engine.loading.begin(engine.clock.now_ms());
@@ -142,7 +142,6 @@ pub fn start(engine: &Arc<Engine>, config: &Config, may_load: bool) -> Option<Jo
         spans::record_result(&span, &result);
         if result.is_ok() {
             engine.announce(NodeEvent::Started { has_files: true });
-            larder_operations::sites::loaded(&engine);
         }
         match &result {
             // Clients may also have to wait for the hottest keys.

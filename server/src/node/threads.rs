@@ -8,7 +8,7 @@ use super::listeners::ClientListener;
 use crate::net::bus::{BusError, BusOptions};
 use crate::net::worker::load_board::LoadBoard;
 use crate::net::worker::{self, ConnectionHandoff, WorkerChannels};
-use crate::net::{admin, bus, feed, follow, sites, slot_mover};
+use crate::net::{admin, bus, feed, follow, slot_mover};
 use larder_engine::{Engine, warm};
 use larder_operations as operations;
 use larder_pipeline::preload;
@@ -71,9 +71,6 @@ impl ThreadPlan {
         }
         for (name, run) in feature_threads {
             plan.add_with_runtime(name, run)?;
-        }
-        if engine.sites.site().is_some() {
-            plan.add_with_runtime("larder-sites", sites::run)?;
         }
         let workers = plan.add_workers(engine, &hand_over)?;
         let connector = Connector::new(engine, &workers.handoffs);

@@ -2,7 +2,7 @@
 //!
 //! A shape is fixed text with holes, each written as `*` and a letter. `user:*i` covers `user:42`, but neither
 //! `user:42:session` nor `user:next-id`. No prefix has a `*`, so a shape can stand wherever a prefix is invalidated: in the
-//! store, the replication stream and the links between sites. A text without holes is a plain prefix.
+//! store, the replication stream and the links between nodes. A text without holes is a plain prefix.
 
 /// No shape covers a longer name. That bounds the work under a lock.
 const NAME_BYTES_MAX: usize = 64 << 10;

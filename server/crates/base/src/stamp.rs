@@ -61,6 +61,12 @@ pub struct Version {
 const REVISION_SECONDS_MAX: u32 = u32::MAX >> SITE_BITS >> 1;
 
 impl Version {
+    /// That of a value which no site has stamped yet.
+    #[inline]
+    pub fn provisional(now_ms: u64) -> Version {
+        Version::of(Stamp::NONE.next(now_ms, Stamp::NO_SITE))
+    }
+
     /// The version of a value that was written without a stamp. Every stamped write wins against it.
     pub const UNSTAMPED: Version = Version::of(Stamp(Stamp::NO_SITE as u64));
 

@@ -186,7 +186,7 @@ pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
 }
 
 /// Prints text. The reader may close the pipe early, as `head` does.
-pub(crate) fn print(text: &str) {
+pub fn print(text: &str) {
     let _ = io::stdout().write_all(text.as_bytes());
 }
 
@@ -271,7 +271,7 @@ impl AdminConnection {
     }
 
     /// The sorted addresses of the primaries that have slots. There are none outside a cluster.
-    pub(crate) fn primary_addresses(&mut self) -> Result<Vec<String>, AdminError> {
+    pub fn primary_addresses(&mut self) -> Result<Vec<String>, AdminError> {
         if self.is_standalone() {
             return Ok(Vec::new());
         }

@@ -1,15 +1,13 @@
-//! The subcommands of `larder` that work on nodes from outside: `cluster`, `top`, `health`, `backup`, `rdb`,
-//! `sites` and `up`.
+//! The subcommands of `larder` that work on nodes from outside: `cluster`, `top`, `health`, `backup`, `rdb` and `up`.
 //!
 //! The package `larder` reads the command line and calls them. It has the subcommands that run a node in the process.
 
 pub mod backup;
 pub mod cluster;
-mod connect;
+pub mod connect;
 pub mod health;
 pub mod parent_death;
 pub mod rdb;
 pub mod signals;
-pub mod sites;
 pub mod top;
 pub mod up;

@@ -10,8 +10,8 @@ mod hot_copies;
 mod invalidation;
 mod lease_commands;
 mod read;
-mod sites;
 mod top;
+mod versions;
 mod warm;
 mod write;
 
@@ -21,11 +21,11 @@ mod tests;
 use super::help::HELP;
 use super::*;
 pub use freshness::{fresh_until, stale_at};
-pub use guard::{add_written_keys, is_marker};
 pub use hot_copies::copy_for_node;
 pub use invalidation::{add_tags, remove_invalidated};
 use larder_engine::cache::GuardScan;
 pub use larder_engine::value_view::{ValueView, WholeString};
+pub use larder_operations::guards::is_marker;
 use larder_operations::rules;
 use larder_rules::rule_set::{RULES_MAX, check_prefix};
 use larder_rules::{AbsentMarker, Rule, RuleError, RulePolicy};
@@ -34,9 +34,9 @@ pub use read::{
     count_hit, count_nil_of_node, count_read, get, get_many, get_view, is_plain_hit, may_fill, read_hash,
     reply_without_lease, request_load,
 };
-pub use sites::{invalidate_group, refuse_across_sites, refuse_lock, run_across_sites, set_replicated};
 use std::sync::Arc;
 pub use top::top_report;
+pub use versions::set_versioned;
 pub use write::{
     ExpirySpec, WrittenValue, answers_lease, exempt_counter, note_refused_fill, remove_stale, retention_of, set_expiry,
 };
@@ -52,7 +52,6 @@ pub const COMMANDS: &[Command] = &[
     lease_commands::RENEW,
     RULE,
     invalidation::SET,
-    sites::SITE,
     STATS,
     invalidation::TAG,
     invalidation::TAGS_OF,
@@ -63,6 +62,9 @@ pub const COMMANDS: &[Command] = &[
 
 /// What the rows of all `CACHE.*` commands share.
 pub const CACHE: Command = Command { group: CommandGroup::Cache, since: SINCE_LARDER, ..COMMAND };
+
+pub const NO_SITE: ErrorReply =
+    ErrorReply::text("ERR this node belongs to no site: start it with --site NAME and --site-peer");
 
 /// The version of Larder that introduced these commands.
 const SINCE_LARDER: &str = "Larder 0.1";
@@ -144,8 +146,8 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let change = |old: Option<&RulePolicy>| {
         let new = old.map_or_else(|| RulePolicy::parse(words.iter().copied()), |old| old.with(words.iter().copied()));
         let new = new.map_err(|error| change_error(&error, old))?;
-        if new.sites.is_some() {
-            sites::site_of(engine)?;
+        if new.is_shared() && engine.settings.site().is_empty() {
+            return Err(NO_SITE);
         }
         Ok::<_, ErrorReply>(new)
     };

@@ -50,6 +50,8 @@ pub mod prelude {
         KeySpecFlags, LockScope, Reach, ReplyMerge, block, double, int, key, one_of, pattern, text, token, unix_time,
     };
     pub use larder_engine::session::{Session, SessionKind};
+    pub use larder_engine::write::{Intent, KeyGroup};
+    pub use larder_operations::writes;
     pub use larder_request::error_reply::ErrorReply;
     pub use larder_request::key_spec::{BeginSearch, FindKeys, KeySpec};
     pub use larder_request::reply::Reply;

@@ -4,7 +4,6 @@ use crate::*;
 use larder_base::number::parse_i64;
 use larder_engine::replication::{FailoverOptions, ReplicaHandshake, SyncRequest, role};
 use larder_engine::session::SessionKind;
-use larder_operations::sites::facts;
 use larder_operations::{failover, roles, shard_role};
 use larder_request::words::RequestWords;
 use std::sync::atomic::Ordering::Relaxed;
@@ -253,14 +252,10 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             b"capa" if cx.session.is_primary() => {
                 cx.engine.import_record(value, false);
                 cx.engine.replication.follow_provenance(value);
-                facts::learn(cx.engine, value);
                 continue;
             }
             b"capa" if cx.session.kind == SessionKind::SlotImport => {
                 cx.engine.import_record(value, true);
-                if facts::learn(cx.engine, value) {
-                    cx.engine.replication.append_capability(value);
-                }
                 // The reply waits until the replicas have the statement that this has appended.
                 cx.session.client.last_write_offset.store(cx.engine.replication.offset(), Relaxed);
                 continue;

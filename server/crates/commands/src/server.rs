@@ -5,7 +5,6 @@ use super::*;
 use larder_base::number::parse_i64;
 use larder_operations::recording::Replicate;
 use larder_operations::{databases, saving};
-use larder_sites::GroupTarget;
 use larder_store::ExpiryPlan;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -16,7 +15,6 @@ mod digest;
 mod hotkeys;
 pub mod info;
 mod info_counters;
-mod info_sites;
 mod info_text;
 mod latency;
 mod lolwut;
@@ -164,8 +162,8 @@ fn flush(cx: &mut Ctx<'_>, args: &mut Args<'_>, db: Option<usize>) -> Outcome {
         Some(db) => databases::flush_strings(cx.engine, db),
         None => databases::flush(cx.engine, db),
     }
-    let target = if strings_of.is_some() { GroupTarget::Strings } else { GroupTarget::Prefix { prefix: b"" } };
-    cache::invalidate_group(cx, db, target, ExpiryPlan::Gone);
+    let target = if strings_of.is_some() { KeyGroup::Strings } else { KeyGroup::Prefix(b"") };
+    writes::invalidated(cx, db, target, ExpiryPlan::Gone);
     // The keys are gone even if the disk fails.
     if delay == 0 {
         cx.replicate_as_is();
@@ -195,9 +193,7 @@ fn swapdb(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if cx.engine.cluster.is_on() {
         return Err(ErrorReply::text("ERR SWAPDB is not allowed in cluster mode"));
     }
-    if cx.engine.sites.has_rules() && !cx.session.is_primary() {
-        return Err(ErrorReply::text("ERR SWAPDB is not allowed while a rule has 'sites': other sites would not swap"));
-    }
+    writes::admit(cx, Intent::SwapDatabases)?;
     let one = database(args.word()?, "ERR invalid first DB index")?;
     let other = database(args.word()?, "ERR invalid second DB index")?;
     let in_range = |db: i64| databases::index(cx.engine, cx.session, db);

@@ -15,6 +15,7 @@ use crate::key_type::ReplacedValue;
 pub use compare::digest_of;
 use larder_base::number::Digits;
 use larder_engine::cache::count_hit;
+pub use larder_engine::value_view::{ValueBuffer, value_bytes};
 use larder_operations::key_events;
 use larder_operations::key_events::EmitEvents;
 use larder_operations::recording::Replicate;
@@ -234,30 +235,6 @@ pub(super) fn write(cx: &mut Ctx<'_>, key: Key<'_>, value: NewValue<'_>, expiry:
         replaced.notify(cx, cx.session.db, key);
     }
     cx.event(EventClass::String, event, key.bytes);
-}
-
-/// Scratch space for a value that the store does not keep as one slice.
-#[derive(Default)]
-pub struct ValueBuffer {
-    digits: Digits,
-    joined: Vec<u8>,
-}
-
-/// Returns the value as one slice. Uses `text` as scratch space where the store does not keep it that way.
-pub fn value_bytes<'a>(value: ValueRef<'a>, text: &'a mut ValueBuffer) -> &'a [u8] {
-    match value {
-        ValueRef::Bytes(bytes) => bytes,
-        ValueRef::Int(n) => text.digits.format(n).as_bytes(),
-        ValueRef::Pieces(pieces) => {
-            text.joined = pieces.to_vec();
-            &text.joined
-        }
-        ValueRef::Compressed(value) => {
-            text.joined = value.to_vec();
-            &text.joined
-        }
-        ValueRef::Object(_) => unreachable!("string commands reject other types"),
-    }
 }
 
 /// Returns the value as a sequence of slices, without joining pieces. Uses `text` like [`value_bytes`].

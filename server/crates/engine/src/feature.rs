@@ -8,6 +8,8 @@ mod loader;
 
 use crate::Engine;
 use crate::cluster::ClusterView;
+use crate::write::WriteSubscriber;
+use larder_base::stamp::Version;
 use larder_observe::exposition::Exposition;
 use larder_observe::trouble::Trouble;
 use larder_request::error_reply::ErrorReply;
@@ -44,17 +46,33 @@ pub enum NodeEvent<'a> {
     Started {
         has_files: bool,
     },
+    /// The node has dropped its copy of the keys, which unlike a flush deletes nothing elsewhere.
+    KeysDiscarded,
+    /// `DEBUG RELOAD` has replaced the keys.
+    KeysReloaded,
+    /// A key has arrived with this version. The thread holds its stripe.
+    VersionSeen(Version),
+    /// The node has stopped in an orderly way, and no other thread runs.
+    Stopped,
     /// Sent once a second, by a thread outside the barrier that may wait for the disk.
     FilesDue,
 }
 
 /// A place for the records in which a feature's state travels with the keys.
 ///
-/// In a stream, a record is the argument of a `REPLCONF CAPA`. Other servers and earlier versions pass over that.
+/// In a stream, a record is the argument of a `REPLCONF CAPA`. In a snapshot, it is an auxiliary field, whose name is the
+/// record's start up to a colon. Other servers and earlier versions pass over both.
 #[derive(Clone, Copy)]
-pub enum RecordPlace {
+pub enum RecordPlace<'a> {
+    /// The thread holds the barrier.
+    SnapshotStart,
+    SnapshotEnd,
+    /// The snapshot without keys that follows a flush.
+    EmptySnapshot,
     /// Behind the keys of moving slots, with the state from when their writes were held. The thread holds the barrier.
     FrozenSlots,
+    /// Behind those, once all keys of the slots are copied.
+    CopiedSlots(&'a [u16]),
 }
 
 /// A part of a node that the core does not know.
@@ -70,7 +88,7 @@ pub trait Feature: Any + Send + Sync {
         Ok(false)
     }
 
-    fn export(&self, engine: &Engine, place: RecordPlace, emit: &mut dyn FnMut(&[u8]));
+    fn export(&self, engine: &Engine, place: RecordPlace<'_>, emit: &mut dyn FnMut(&[u8]));
 
     /// Takes a record of any feature. It comes with moving slots, or else from the primary or a file.
     fn import(&self, engine: &Engine, record: &[u8], is_of_slot_move: bool);
@@ -89,6 +107,7 @@ pub struct Features {
     pub all: Vec<Arc<dyn Feature>>,
     /// The one that loads missing keys.
     pub loader: Option<Arc<dyn Loader>>,
+    pub write_subscribers: Vec<Arc<dyn WriteSubscriber>>,
 }
 
 impl Features {
@@ -100,6 +119,17 @@ impl Features {
 
     pub(crate) fn position<F: Feature>(&self) -> usize {
         self.all.iter().position(|feature| (&**feature as &dyn Any).is::<F>()).expect("only the feature itself asks")
+    }
+
+    /// The subscribers that want to see writes now.
+    #[inline]
+    pub fn subscribers(&self) -> impl Iterator<Item = &dyn WriteSubscriber> {
+        self.write_subscribers.iter().map(|subscriber| &**subscriber).filter(|subscriber| subscriber.is_active())
+    }
+
+    #[inline]
+    pub fn has_subscribers(&self) -> bool {
+        !self.write_subscribers.is_empty() && self.subscribers().next().is_some()
     }
 
     /// Whether the node loads a key itself.

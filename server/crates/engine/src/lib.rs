@@ -1,8 +1,8 @@
 //! The engine: the state that all workers of a node share.
 //!
 //! [`Engine`] is a plain struct of parts. A part does not know the struct: its methods take the other parts that they need
-//! as arguments. Only [`session`], [`context`] and [`feature`] refer to the whole. Work that involves many parts is in
-//! `larder_operations`.
+//! as arguments. Only [`session`], [`context`] and the seams for features refer to the whole. Work that involves many
+//! parts is in `larder_operations`.
 
 pub mod access_args;
 pub mod acl;
@@ -40,7 +40,6 @@ pub mod row;
 pub mod saving;
 pub mod scripts;
 pub mod session;
-pub mod sites;
 pub mod stats;
 pub mod tls;
 pub mod top_report;
@@ -51,6 +50,7 @@ pub mod usage_survey;
 pub mod value_size;
 pub mod value_view;
 pub mod warm;
+pub mod write;
 
 use crate::acl::{CommandCatalog, Users};
 use crate::aof::AppendOnlyFile;
@@ -70,7 +70,6 @@ use crate::migration::Migrations;
 use crate::pubsub::PubSub;
 use crate::replication::Replication;
 use crate::saving::SnapshotSaver;
-use crate::sites::Sites;
 use crate::stats::Stats;
 use crate::tls::NodeTls;
 use crate::tracking::{BroadcastPrefixes, SoftExpiries};
@@ -94,10 +93,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-/// Threads other than workers that run commands. They follow the primary, read from replicas, move slots, load and
-/// list hot keys, and send to other sites.
-/// Each has a gate of the barrier and a block of counters, after those of the workers.
-const EXTRA_THREADS: usize = 5;
+/// Threads other than workers that run commands. They follow the primary, read from replicas, move slots, and load and
+/// list hot keys. Each has a gate of the barrier and a block of counters, after those of the workers.
+const EXTRA_THREADS: usize = 4;
 
 pub struct Engine {
     pub clock: Arc<dyn Clock>,
@@ -126,8 +124,6 @@ pub struct Engine {
     pub cluster: Cluster,
     /// Data of other primaries, with which the node answers reads of hot keys.
     pub hot_reads: Arc<HotReads>,
-    /// What the node knows about its site and the others.
-    pub sites: Sites,
     /// Snapshots on disk.
     pub saves: SnapshotSaver,
     /// The log of writes on disk.
@@ -248,7 +244,6 @@ impl Engine {
             migrations: Migrations::default(),
             loading: LoadingProgress::default(),
             warm: WarmStart::new(parts.live.warm()),
-            sites: Sites::new(&parts.live),
             settings: parts.live,
             usage_survey: UsageSurvey::default(),
             compression: ValueCompression::default(),
@@ -423,18 +418,13 @@ impl Engine {
     }
 
     /// Collects the records of all features.
-    pub fn export_records(&self, place: RecordPlace, mut emit: impl FnMut(&[u8])) {
+    pub fn export_records(&self, place: RecordPlace<'_>, mut emit: impl FnMut(&[u8])) {
         self.features.all.iter().for_each(|feature| feature.export(self, place, &mut emit));
     }
 
     /// Passes a record to all features.
     pub fn import_record(&self, record: &[u8], is_of_slot_move: bool) {
         self.features.all.iter().for_each(|feature| feature.import(self, record, is_of_slot_move));
-    }
-
-    /// The index of the thread that sends to other sites, after those of the workers.
-    pub fn site_thread_index(&self) -> usize {
-        self.workers + 4
     }
 
     pub fn is_stopping(&self) -> bool {

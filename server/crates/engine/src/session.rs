@@ -17,7 +17,7 @@ use crate::cluster::{AccessNeeded, ClusterView};
 use crate::forwarding::Forwarding;
 use crate::replication::{AcksNeeded, HeldReply, ReplicaHandshake, Replication, StreamMark, SyncRequest};
 use crate::transaction::{TransactionQueue, WatchedKey};
-pub use kind::{AtomicRun, ForwardedClients, SessionKind};
+pub use kind::{AtomicRun, ForwardedClients, SessionKind, WriteCause};
 use larder_config::Durability;
 use larder_request::reply::Reply;
 pub use loads::{JoinedLoads, PolledReads};
@@ -222,7 +222,7 @@ impl Session {
     /// Whether there is no connection that could wait for a blocked command.
     #[inline]
     pub fn is_detached(&self) -> bool {
-        matches!(self.kind, SessionKind::Proxy | SessionKind::Background)
+        matches!(self.kind, SessionKind::Proxy | SessionKind::Background(_))
     }
 
     /// Whether `EXEC` or a script is running. Its commands must not block.

@@ -53,11 +53,6 @@ impl NodeTls {
         self.context.read().cluster.as_ref().map(|cluster| cluster.client.clone())
     }
 
-    /// For connections to other sites. `None` without `tls-sites`.
-    pub fn for_sites(&self) -> Option<Arc<ClientConfig>> {
-        self.context.read().sites.clone()
-    }
-
     /// Reads the files of the settings. New connections use them from now on.
     ///
     /// # Errors

@@ -1,7 +1,8 @@
 //! What a read under a rule makes of a value. `GET` returns it, and `JSON.GET` a part of it.
 
+use larder_base::number::Digits;
 use larder_request::reply::Reply;
-use larder_store::CacheEntry;
+use larder_store::{CacheEntry, ValueRef};
 
 /// Turns the values that rules and loaders provide into replies.
 pub trait ValueView {
@@ -31,5 +32,30 @@ impl ValueView for WholeString {
 
     fn reply_loaded(&self, reply: &mut Reply, bytes: &[u8]) {
         reply.bulk(bytes);
+    }
+}
+
+/// Scratch space for a value that the store does not keep as one slice.
+#[derive(Default)]
+pub struct ValueBuffer {
+    digits: Digits,
+    joined: Vec<u8>,
+}
+
+/// Returns the value as one slice. Uses `text` as scratch space where the store does not keep it that way.
+#[inline]
+pub fn value_bytes<'a>(value: ValueRef<'a>, text: &'a mut ValueBuffer) -> &'a [u8] {
+    match value {
+        ValueRef::Bytes(bytes) => bytes,
+        ValueRef::Int(n) => text.digits.format(n).as_bytes(),
+        ValueRef::Pieces(pieces) => {
+            text.joined = pieces.to_vec();
+            &text.joined
+        }
+        ValueRef::Compressed(value) => {
+            text.joined = value.to_vec();
+            &text.joined
+        }
+        ValueRef::Object(_) => unreachable!("string commands reject other types"),
     }
 }

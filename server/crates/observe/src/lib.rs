@@ -6,7 +6,6 @@ pub mod histogram;
 pub mod latency;
 pub mod names;
 pub mod process;
-pub mod site_report;
 pub mod slowlog;
 pub mod spans;
 pub mod trouble;

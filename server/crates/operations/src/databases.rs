@@ -1,6 +1,7 @@
 //! Choosing, flushing and swapping databases, with the effects on watchers, leases and client-side caches.
 
-use crate::{sites, tracking};
+use crate::tracking;
+use larder_engine::feature::NodeEvent;
 use larder_engine::session::Session;
 use larder_engine::{Engine, databases};
 use larder_request::error_reply::ErrorReply;
@@ -35,7 +36,7 @@ pub fn flush(engine: &Engine, db: Option<usize>) {
 /// Drops the node's copy of the data, which unlike a flush deletes nothing elsewhere. The caller holds the barrier.
 pub fn discard(engine: &Engine) {
     flush(engine, None);
-    sites::discard(engine);
+    engine.announce(NodeEvent::KeysDiscarded);
 }
 
 /// Deletes the strings of a database in constant time. The caller holds the barrier.

@@ -2,9 +2,13 @@
 
 use larder_engine::Engine;
 use larder_engine::cache::{SLOT_TAGS, TAG_MAX};
-use larder_engine::session::Session;
-use larder_store::{AccessContext, Key, LockedKeys};
+use larder_engine::session::{Session, WriteCause};
+use larder_engine::value_view::{ValueBuffer, value_bytes};
+use larder_engine::write::{Commit, Write};
+use larder_rules::Rule;
+use larder_store::{CacheEntry, Key, LockedKeys, ValueRef};
 use larder_types::bloom::{Bloom, BloomError, ItemHashes};
+use larder_types::object::Object;
 
 /// The length of the longest filter name.
 pub const NAME_MAX: usize = larder_rules::GUARD_MAX + 3 + TAG_MAX;
@@ -40,7 +44,7 @@ pub fn bloom_of<'k>(keys: &'k LockedKeys<'_>, filter: Key<'_>) -> Option<&'k Blo
 /// If the filter is full.
 pub fn add_to_filter(
     node: &Engine,
-    session: &Session,
+    session: Option<&Session>,
     keys: &mut LockedKeys<'_>,
     filter: Key<'_>,
     names: &[&[u8]],
@@ -69,20 +73,55 @@ pub fn add_to_filter(
             keys.report_missing_as_removed(key);
         }
     }
-    if !new.is_empty() && node.replication.records_writes() && !session.is_primary() {
+    if !new.is_empty() && node.replication.records_writes() && !session.is_some_and(Session::is_primary) {
         let head: [&[u8]; 4] = [b"BF.INSERT", filter.bytes, b"NOCREATE", b"ITEMS"];
-        node.replication.record_extra(&node.store, &session.client, session.db, filter, &[&head[..], &new].concat());
+        let client = session.map(|session| &*session.client);
+        node.replication.record_extra(
+            &node.store,
+            client,
+            node.store.logical(keys.db()),
+            filter,
+            &[&head[..], &new].concat(),
+        );
     }
     result.map(|()| Some(new.len()))
 }
 
-/// Adds a key of the session's database to the guard of its rule, if it has one. The caller holds no stripe.
-pub fn admit_key(engine: &Engine, session: &Session, key: Key<'_>, context: AccessContext) {
+/// Whether a stored value means under its rule that the key does not exist.
+pub fn is_marker(rule: &Rule, value: ValueRef<'_>) -> bool {
+    let Some(marker) = &rule.policy.absent_value else { return false };
+    let mut buffer = ValueBuffer::default();
+    !matches!(value, ValueRef::Object(_))
+        && value.len() <= marker.len_max()
+        && marker.matches(value_bytes(value, &mut buffer))
+}
+
+/// Adds a written key to its guard, so that no later read is denied.
+#[cold]
+pub(crate) fn committed(commit: &mut Commit<'_, '_>, write: &Write<'_>) {
+    // Rules apply only to strings and documents, and a negative entry stands for a key that does not exist.
+    let is_real = |entry: CacheEntry<'_>| match entry.object() {
+        None => commit.engine.rules.with_rule(write.key.bytes, |rule| is_marker(rule, entry.value())) == Some(false),
+        Some(object) => matches!(object, Object::Json(_)),
+    };
+    let may_exist = match write.cause {
+        // The primary sends its own additions.
+        WriteCause::Primary => false,
+        // Even an invalidation may stand for a new value there.
+        WriteCause::Site => true,
+        _ => commit.is_changed && commit.keys.entry(write.key).is_some_and(is_real),
+    };
+    if may_exist {
+        admit_key(commit.engine, commit.keys, write.key);
+    }
+}
+
+/// Adds a locked key to the guard of its rule, if it has one.
+pub fn admit_key(engine: &Engine, keys: &mut LockedKeys<'_>, key: Key<'_>) {
     let Some(rule) = engine.rules.find(key.bytes) else { return };
     let Some(guard) = &rule.policy.guard else { return };
     let mut name = FilterName::EMPTY;
     let filter = engine.store.key(name.write(guard.as_bytes(), key.place.slot));
-    let mut keys = engine.store.lock_one(filter.place.stripe(), session.db, context);
     // A full filter denies nothing, so the error can be ignored.
-    let _ = add_to_filter(engine, session, &mut keys, filter, &[key.bytes]);
+    let _ = add_to_filter(engine, None, keys, filter, &[key.bytes]);
 }

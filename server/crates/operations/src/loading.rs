@@ -1,10 +1,10 @@
 //! Loading a snapshot from disk, while clients get the error `LOADING`.
 
 use crate::room;
-use crate::sites::facts::{self, AUX_FACTS};
 use larder_base::files;
 use larder_engine::Engine;
 use larder_engine::databases::{self, MissingDatabase};
+use larder_engine::feature::NodeEvent;
 use larder_engine::replication::StreamPosition;
 use larder_persist::rdb::file::{FileError, FileReader, RdbEntry, RdbEvent, SkippedItem};
 use larder_persist::rdb::file_write::{AUX_HIDDEN_GUARDS, EntryMetadata};
@@ -245,7 +245,11 @@ impl SnapshotLoader {
                     room::make_after_inflow(engine);
                 }
                 RdbEvent::Library(source) => engine.functions.keep(&source),
-                RdbEvent::Aux { name, value } if name == AUX_FACTS.as_bytes() => _ = facts::learn(engine, &value),
+                RdbEvent::Aux { name, value }
+                    if value.strip_prefix(&name[..]).is_some_and(|rest| rest.starts_with(b":")) =>
+                {
+                    engine.import_record(&value, false)
+                }
                 step => {
                     if let Some(is_over) = self.handle_metadata(step) {
                         if is_over {
@@ -358,8 +362,8 @@ impl SnapshotLoader {
         }
         insert_value(&mut keys, place, value, expiry_ms);
         metadata.apply(&mut keys, place);
-        if let (Some(site), Some(version)) = (engine.sites.site(), metadata.date.and_then(|date| date.version())) {
-            site.observe(version.stamp);
+        if let Some(version) = metadata.date.and_then(|date| date.version()) {
+            engine.announce(NodeEvent::VersionSeen(version));
         }
         if self.lists_guards {
             keys.show_guard_filter(place);

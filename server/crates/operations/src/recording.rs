@@ -1,76 +1,22 @@
-//! Recording a command in the replication stream, and what its handler can record in its place.
+//! What a handler can record in the replication stream in place of its command.
 //!
 //! `engine/replication/publish.rs` has the rules, and collects the words.
 
 use larder_base::number::Digits;
+use larder_base::stamp::Version;
 use larder_engine::Engine;
 use larder_engine::cluster::SlotState;
-use larder_engine::context::{Ctx, FastCall};
-use larder_engine::replication::{
-    begin_recording, end_recording, record, record_addition, record_also, record_nothing, take_evicted,
-};
-use larder_engine::row::{Flags, LockScope};
-use larder_request::words::RequestWords;
-use larder_store::{Key, LockedKeys};
-use std::sync::atomic::Ordering::Relaxed;
+use larder_engine::context::Ctx;
+use larder_engine::replication::{record, record_addition, record_also, record_nothing};
+use larder_store::Key;
 
 /// Runs the command in the arguments if the server has it.
 const LARDER_SCRIPT: &[u8] = b"redis.pcall(unpack(ARGV))";
 
-/// Records a command that has run, while its stripes are still locked. `before` is the change count of the stripes when
-/// it started.
-pub fn record_command(cx: &mut Ctx<'_>, before: u64, succeeded: bool) {
-    // Expired and evicted keys were removed before the command changed anything.
-    cx.store.notify_listener();
-    let is_changed = match cx.command.scope {
-        LockScope::Exclusive => succeeded && cx.command.flags.contains(Flags::WRITE),
-        _ => cx.store.changes() != before,
-    };
-    let db = cx.session.db;
-    if let Some(written) = end_recording(&cx.engine.replication, db, cx.words, is_changed) {
-        cx.session.client.last_write_offset.store(written, Relaxed);
-        match cx.command.scope {
-            LockScope::Exclusive => cx.engine.replication.raise_floor(written),
-            _ => cx.store.set_replication_offset(written),
-        }
-    }
-    repeat_deletions(cx.engine, &cx.store, db);
-}
-
-/// Whether a fast path may write with [`write_recorded`]: only the stream needs to see its writes.
+/// On a fast path, records a `SET` with an absolute expiry in place of the call.
 #[inline]
-pub fn is_only_recorded(call: &FastCall<'_>) -> bool {
-    call.engine.replication.records_writes() && !call.engine.events.are_any()
-}
-
-/// Locks the key of a fast path, lets `write` change it, and records the call as [`record_command`] does.
-#[inline]
-pub fn write_recorded(call: &FastCall<'_>, write: impl FnOnce(&mut LockedKeys<'_>)) {
-    let FastCall { engine, session, context, db, key, words, .. } = *call;
-    let mut keys = engine.store.lock_one_or_give_up(key.place.stripe(), db, context);
-    begin_recording();
-    write(&mut keys);
-    keys.notify_listener();
-    if let Some(written) = end_recording(&engine.replication, db, words, true) {
-        session.client.last_write_offset.store(written, Relaxed);
-        engine.store.set_replication_offset(key.place.stripe(), written);
-    }
-    repeat_deletions(engine, &keys, db);
-}
-
-/// Within [`write_recorded`], records these words in place of the call's own.
-#[inline]
-pub fn record_instead(words: &[&[u8]]) {
-    record(words.iter().copied());
-}
-
-/// Ends a recording that was begun outside a command, while its stripes are still locked.
-pub fn end_without_command(engine: &Engine, keys: &mut LockedKeys<'_>, db: usize) {
-    keys.notify_listener();
-    if let Some(written) = end_recording(&engine.replication, db, RequestWords { buffer: &[], spans: &[] }, false) {
-        keys.set_replication_offset(written);
-    }
-    repeat_deletions(engine, keys, db);
+pub fn record_expiring(key: Key<'_>, value: &[u8], at_ms: u64) {
+    record([b"SET", key.bytes, value, b"PXAT", Digits::new().format(at_ms).as_bytes()].into_iter());
 }
 
 /// Like [`record_also`], for a command that only Larder has; see [`Replicate::replicate_to_larder`].
@@ -80,22 +26,21 @@ pub fn record_also_for_larder(engine: &Engine, key: Key<'_>, words: &[&[u8]]) {
     }
 }
 
+/// Adds the version of a key to what the running command records.
+pub fn record_version(engine: &Engine, key: Key<'_>, version: Version) {
+    if engine.replication.records_writes() {
+        let mut digits = Digits::new();
+        let written_ms = digits.format(version.stamp.unix_ms()).as_bytes();
+        let version = version.text();
+        record_also_for_larder(engine, key, &[b"CACHE.WRITTEN", key.bytes, written_ms, b"VERSION", version.as_bytes()]);
+    }
+}
+
 fn with_larder_form(engine: &Engine, key: Key<'_>, words: &[&[u8]], record: impl FnOnce(&[&[u8]])) {
     if engine.cluster.is_on() {
         record(words)
     } else {
         record(&[&[&b"EVAL"[..], LARDER_SCRIPT, b"1", key.bytes], words].concat())
-    }
-}
-
-/// Records deletions again for keys that the command wrote and then lost to eviction. The first deletion precedes the
-/// command in the stream.
-#[inline]
-fn repeat_deletions(engine: &Engine, keys: &LockedKeys<'_>, selected_db: usize) {
-    for (stripe, db, key) in take_evicted() {
-        if keys.holds(stripe) && db == selected_db && keys.entry(engine.store.key(&key)).is_none() {
-            engine.replication.record_deletion(&engine.store, stripe, db, &key, &[]);
-        }
     }
 }
 
@@ -164,7 +109,7 @@ impl Replicate for Ctx<'_> {
 
     fn replicate_to_larder(&self, key: Key<'_>, words: &[&[u8]]) {
         if self.is_recorded() {
-            with_larder_form(self.engine, key, words, record_instead);
+            with_larder_form(self.engine, key, words, |words| self.replicate(words));
         }
     }
 

@@ -1,6 +1,5 @@
 //! Changes of the node's role: following another primary, and becoming one.
 
-use crate::sites;
 use larder_engine::Engine;
 use larder_engine::clients::UnblockReason;
 use larder_engine::feature::NodeEvent;
@@ -12,7 +11,7 @@ pub fn set_upstream(engine: &Engine, target: Option<(String, u16)>) -> bool {
     let has_changed = switch_role(engine, target);
     if has_changed {
         engine.announce(NodeEvent::RoleChanged);
-        sites::follow(engine);
+        engine.announce(NodeEvent::RoleSettled);
     }
     has_changed
 }

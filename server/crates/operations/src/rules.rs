@@ -1,8 +1,8 @@
 //! Changes of the cache rules: their effects on the store, and the file that keeps them.
 
-use crate::sites;
 use larder_engine::Engine;
 use larder_engine::cache::RULES_FILE;
+use larder_engine::feature::NodeEvent;
 use std::path::Path;
 
 /// Passes changed rules to the store, which counts and limits the memory of their keys.
@@ -10,8 +10,8 @@ pub fn apply(engine: &Engine) {
     engine.rules.update_tenants(&engine.store);
     engine.hot_reads.forget_all();
     engine.compression.request_rescan();
-    sites::follow(engine);
-    if engine.sites.site().is_none() && engine.rules.has_sites() {
+    engine.announce(NodeEvent::RulesChanged);
+    if engine.rules.has_shared() && engine.settings.site().is_empty() {
         tracing::warn!(
             "a rule has the field `sites`, but its keys stay local: start this node with --site and --site-peer"
         );

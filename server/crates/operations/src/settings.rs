@@ -22,7 +22,6 @@ pub fn apply(engine: &Engine) {
     engine.refresh_change_notes();
     engine.replication.apply_settings(&engine.settings, &engine.store);
     engine.cluster.set_routing(live.routing(), live.forward_port(), live.forward_timeout());
-    engine.sites.apply_settings(live);
     users::apply_requirepass(engine);
     engine.set_admission(ConnectionPolicy {
         clients_max: live.maxclients() as usize,

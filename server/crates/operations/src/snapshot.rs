@@ -1,8 +1,7 @@
 //! Encodes a snapshot of all data while commands continue: for a file, the append-only file, or a replica.
 
-use crate::sites::facts;
 use larder_engine::Engine;
-use larder_engine::feature::NodeEvent;
+use larder_engine::feature::{NodeEvent, RecordPlace};
 use larder_engine::replication::StreamPosition;
 use larder_engine::saving::SnapshotOutrun;
 use larder_persist::rdb::RdbVersion;
@@ -87,8 +86,26 @@ pub(super) fn write_snapshot<'a>(
     }
     sink(&out)?;
     drop(snapshot);
-    facts::write_tombstones(engine, sink)?;
+    write_last_records(engine, sink)?;
     Ok(changes)
+}
+
+/// Appends the record of a feature.
+pub(crate) fn push_record(out: &mut Vec<u8>, record: &[u8]) {
+    let name = record.split(|byte| *byte == b':').next().unwrap_or_default();
+    file_write::push_aux(out, &String::from_utf8_lossy(name), record);
+}
+
+fn write_last_records(engine: &Engine, sink: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+    let mut written = Ok(());
+    engine.export_records(RecordPlace::SnapshotEnd, |record| {
+        if written.is_ok() {
+            let mut out = Vec::new();
+            push_record(&mut out, record);
+            written = sink(&out);
+        }
+    });
+    written
 }
 
 /// Starts a snapshot under the barrier, once there is no other one, such as that of a replica or of the append-only
@@ -204,7 +221,7 @@ pub(super) fn start_snapshot<'a>(
         db.into_iter().chain(status).for_each(|(name, value)| file_write::push_aux(out, name, &value));
     }
     push_libraries(engine, out);
-    facts::push_marks(engine, out);
+    engine.export_records(RecordPlace::SnapshotStart, |record| push_record(out, record));
     let totals = engine.store.totals();
     for db in totals.filled_databases() {
         file_write::push_resize_hint(out, db as u16, totals.keys[db], totals.expiring[db]);

@@ -5,7 +5,7 @@
 //! * clients with client-side caching get invalidations
 //! * subscriptions to shard channels end
 
-use crate::{blocked_commands, notifications, rules, sites, tracking, tracking_broadcast, users};
+use crate::{blocked_commands, notifications, rules, tracking, tracking_broadcast, users};
 use larder_base::number::push_integer;
 use larder_cluster::topology::Topology;
 use larder_engine::Engine;
@@ -51,7 +51,6 @@ pub fn install(engine: &Engine, view: ClusterView) {
     }
     users::apply_cluster_users(engine, before.topology.users(), view.topology.users());
     engine.announce(NodeEvent::TopologyInstalled { before: &before, view: &view });
-    sites::release_slots(engine, &before, &view);
     let left = |slot: u16| before.is_in_own_shard(slot) && !view.is_in_own_shard(slot);
     if !(0..slot::SLOTS).any(left) {
         return;

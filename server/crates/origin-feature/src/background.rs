@@ -4,13 +4,14 @@
 use crate::HasOrigins;
 use crate::reads;
 use larder_commands::table;
+use larder_engine::Engine;
 use larder_engine::cluster::CachedView;
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::{Ctx, REPLIED};
-use larder_engine::row::Flags;
-use larder_engine::session::Session;
-use larder_engine::{Engine, replication};
-use larder_operations::recording::{self, Replicate};
+use larder_engine::row::{Flags, KeyOperation};
+use larder_engine::session::{Session, WriteCause};
+use larder_engine::write::Write;
+use larder_operations::writes::OwnWrite;
 use larder_origin::LoadRequest;
 use larder_pipeline::dispatch::{Call, catch_panic};
 use larder_pipeline::gate;
@@ -91,23 +92,19 @@ pub fn with_key(
     });
 }
 
-/// Like [`with_key`], and appends what the closure replicates to the stream.
-pub fn with_recorded_key(
+/// Like [`with_key`], for a closure that writes.
+pub fn write_key(
     engine: &Engine,
     session: &mut Session,
     context: AccessContext,
     key: Key<'_>,
+    operation: KeyOperation,
     run: impl FnOnce(&mut Ctx<'_>),
 ) {
     with_key(engine, session, context, key, |cx| {
-        let (is_recorded, changes) = (cx.is_recorded(), cx.store.changes());
-        if is_recorded {
-            replication::begin_recording();
-            cx.replicate_nothing();
-        }
+        let own = OwnWrite::begin(engine, &cx.store);
         run(cx);
-        if is_recorded {
-            recording::record_command(cx, changes, true);
-        }
+        let cause = if operation == KeyOperation::Fill { WriteCause::Fill } else { WriteCause::Origin };
+        own.commit(engine, &mut cx.store, Write { db: cx.session.db, key, operation, cause, before: None });
     });
 }

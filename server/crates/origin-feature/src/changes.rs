@@ -9,12 +9,13 @@
 //! under the barrier instead, so that no read finds an outdated value fresh.
 
 use crate::HasOrigins;
-use crate::background::{command, context_of, serves, with_recorded_key};
+use crate::background::{command, context_of, serves, write_key};
 use crate::ledger::LedgerWork;
 use crate::{guards, reads};
 use larder_engine::cache::InvalidationTarget;
 use larder_engine::cluster::SlotState;
-use larder_engine::session::{Session, SessionKind};
+use larder_engine::row::KeyOperation;
+use larder_engine::session::{Session, SessionKind, WriteCause};
 use larder_engine::{Engine, key_watchers};
 use larder_operations::guards::admit_key;
 use larder_origin::Change;
@@ -59,7 +60,7 @@ impl Action {
 
 /// The origin whose changes are applied, and the number of the first of them.
 #[derive(Clone, Copy)]
-pub(super) struct Cause<'a> {
+pub(super) struct LedgerPosition<'a> {
     pub origin: &'a str,
     pub number: u64,
 }
@@ -91,7 +92,7 @@ pub(super) fn replay_backlog(engine: &Engine) {
         return;
     }
     let thread = engine.thread_index_of::<crate::ReadThrough>();
-    let session = &mut Session::internal(engine, SessionKind::Background, thread, None);
+    let session = &mut Session::internal(engine, SessionKind::Background(WriteCause::Origin), thread, None);
     for origin in &origins {
         let mut has_gap = false;
         let mut actions = Vec::new();
@@ -110,7 +111,7 @@ pub(super) fn replay_backlog(engine: &Engine) {
             actions.extend(plan_gap(engine, origin));
         }
         for (db, action) in actions {
-            perform(engine, session, Cause { origin, number: 0 }, db, action);
+            perform(engine, session, LedgerPosition { origin, number: 0 }, db, action);
         }
     }
     if key_watchers::has_ready_keys() {
@@ -217,14 +218,23 @@ fn plan_changes(engine: &Engine, changes: &[(usize, Change)], reloads_max: usize
 /// Does an action. Returns about how much work that was, in keys.
 ///
 /// The caller is inside the barrier, and holds it if the action is exclusive.
-pub(super) fn perform(engine: &Engine, session: &mut Session, cause: Cause<'_>, db: usize, action: Action) -> usize {
+pub(super) fn perform(
+    engine: &Engine,
+    session: &mut Session,
+    position: LedgerPosition<'_>,
+    db: usize,
+    action: Action,
+) -> usize {
     session.select(db);
     let cost = if action.is_exclusive() { ALL_STRIPES_COST } else { 1 };
     match action {
         Action::Delete(name) => delete(engine, session, &name),
-        Action::Reload(name) => queue_reload(engine, session, cause, &name),
+        Action::Reload(name) => queue_reload(engine, session, position, &name),
         Action::Admit(name) if is_elsewhere(engine, &name) => {}
-        Action::Admit(name) => admit_key(engine, session, engine.store.key(&name), context_of(engine, session)),
+        Action::Admit(name) => {
+            let key = engine.store.key(&name);
+            admit_key(engine, &mut engine.store.lock_one(key.place.stripe(), db, context_of(engine, session)), key);
+        }
         Action::DeleteByTagPrefix(prefix, stripe) => {
             let names = engine.store.keys_by_tag_prefix(stripe, db, &prefix);
             names.iter().for_each(|name| delete(engine, session, name));
@@ -241,16 +251,18 @@ pub(super) fn perform(engine: &Engine, session: &mut Session, cause: Cause<'_>, 
     cost
 }
 
-fn queue_reload(engine: &Engine, session: &mut Session, cause: Cause<'_>, name: &[u8]) {
+fn queue_reload(engine: &Engine, session: &mut Session, position: LedgerPosition<'_>, name: &[u8]) {
     let key = engine.store.key(name);
     let mut is_cached = false;
     if serves(engine, key) {
         let (db, context) = (session.db, context_of(engine, session));
-        with_recorded_key(engine, session, context, key, |cx| {
+        write_key(engine, session, context, key, KeyOperation::Expiry, |cx| {
             is_cached = reads::prepare_reload(cx, key);
             let now_ms = engine.clock.steady_ms();
             let is_refused = is_cached
-                && !engine.accounts().with(cause.origin, |it| it.reloads.add((db, name.into()), cause.number, now_ms));
+                && !engine
+                    .accounts()
+                    .with(position.origin, |it| it.reloads.add((db, name.into()), position.number, now_ms));
             if is_refused {
                 reads::make_stale(cx, key);
             }

@@ -25,7 +25,13 @@ pub fn delete_guards_under(engine: &Engine, session: &Session, prefix: &[u8], co
                     has_existed = true;
                     if engine.replication.records_writes() {
                         let words: [&[u8]; 2] = [b"DEL", filter.bytes];
-                        engine.replication.record_extra(&engine.store, &session.client, session.db, filter, &words);
+                        engine.replication.record_extra(
+                            &engine.store,
+                            Some(&session.client),
+                            session.db,
+                            filter,
+                            &words,
+                        );
                     }
                 }
             }

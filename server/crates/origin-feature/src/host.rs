@@ -2,15 +2,15 @@
 
 mod audit;
 
-use super::changes::{self, Cause};
+use super::changes::{self, LedgerPosition};
 use crate::HasOrigins;
-use crate::background::{command, context_of, serves, with_key, with_recorded_key};
+use crate::background::{command, context_of, serves, with_key, write_key};
 use crate::ledger::LedgerWork;
 use crate::loads::OriginLoad;
 use crate::{handover, loads, reads};
-use larder_commands::cache::add_written_keys;
 use larder_engine::cluster::{CachedView, SlotAccess};
-use larder_engine::session::{Session, SessionKind};
+use larder_engine::row::KeyOperation;
+use larder_engine::session::{Session, SessionKind, WriteCause};
 use larder_engine::{Engine, key_watchers};
 use larder_origin::{Change, Host, ListenerEvent, LoadError, LoadRequest, Loaded, Origin, Source};
 use larder_pipeline::blocking::serve_blocked;
@@ -40,7 +40,7 @@ pub fn origin_host(engine: &Arc<Engine>) -> Rc<dyn Host> {
         engine: engine.clone(),
         session: RefCell::new(Session::internal(
             engine,
-            SessionKind::Background,
+            SessionKind::Background(WriteCause::Origin),
             engine.thread_index_of::<crate::ReadThrough>(),
             None,
         )),
@@ -120,20 +120,24 @@ impl OriginHost {
             // Whatever has ended the lease has also replaced the value, or loads it again.
             let mut has_lease = false;
             let mut is_outdated = false;
-            with_recorded_key(engine, session, AccessContext { now_ms: context.now_ms - 1, ..context }, key, |cx| {
-                let changes = cx.store.changes();
-                has_lease =
-                    is_reload && engine.key_watchers.is_lease(load.stripe, cx.store.db(), key.bytes, load.token);
-                reads::finish_load(cx, key, load, result, may_store);
-                let is_stored = cx.store.changes() != changes;
-                if engine.rules.has_guards() && is_stored && !cx.store.is_absent(key) {
-                    add_written_keys(cx, cx.info, &[key.place]);
-                }
-                is_outdated = has_lease && !is_stored;
-                if is_outdated && may_write {
-                    reads::make_stale(cx, key);
-                }
-            });
+            write_key(
+                engine,
+                session,
+                AccessContext { now_ms: context.now_ms - 1, ..context },
+                key,
+                KeyOperation::Fill,
+                |cx| {
+                    let changes = cx.store.changes();
+                    has_lease =
+                        is_reload && engine.key_watchers.is_lease(load.stripe, cx.store.db(), key.bytes, load.token);
+                    reads::finish_load(cx, key, load, result, may_store);
+                    let is_stored = cx.store.changes() != changes;
+                    is_outdated = has_lease && !is_stored;
+                    if is_outdated && may_write {
+                        reads::make_stale(cx, key);
+                    }
+                },
+            );
             if is_outdated && !may_write {
                 self.failed_reloads.borrow_mut().push(load.clone());
             } else if is_reload {
@@ -152,7 +156,7 @@ impl OriginHost {
                     return false;
                 }
                 let context = context_of(engine, session);
-                with_recorded_key(engine, session, context, key, |cx| reads::make_stale(cx, key));
+                write_key(engine, session, context, key, KeyOperation::Expiry, |cx| reads::make_stale(cx, key));
             }
             engine.accounts().end_reload(load.token, true);
             true
@@ -195,7 +199,7 @@ impl OriginHost {
             };
             let key = key.map(|name| engine.store.key(name.as_bytes()));
             let may_begin = may_write_all || key.is_some() && self.may_write(key);
-            if !may_begin || !self.apply(Cause { origin, number: ticket.number }, &work, key) {
+            if !may_begin || !self.apply(LedgerPosition { origin, number: ticket.number }, &work, key) {
                 return false;
             }
             engine.accounts().with(origin, |account| account.ledger.complete(ticket));
@@ -204,9 +208,9 @@ impl OriginHost {
 
     /// Does a piece of work in steps. `key` is its only key, if that is known. Returns whether the node could write until
     /// the end. If not, all of it has to be repeated.
-    fn apply(&self, cause: Cause<'_>, work: &LedgerWork, key: Option<Key<'_>>) -> bool {
+    fn apply(&self, position: LedgerPosition<'_>, work: &LedgerWork, key: Option<Key<'_>>) -> bool {
         let engine = &*self.engine;
-        let mut actions = changes::plan(engine, cause.origin, work).into_iter().peekable();
+        let mut actions = changes::plan(engine, position.origin, work).into_iter().peekable();
         while let Some(is_exclusive) = actions.peek().map(|(_, action)| action.is_exclusive()) {
             let step = |session: &mut Session| {
                 if !self.admits(Caller::Invalidation, key, session) {
@@ -216,7 +220,7 @@ impl OriginHost {
                 while cost < STEP_COST_MAX
                     && let Some((db, action)) = actions.next_if(|(_, action)| action.is_exclusive() == is_exclusive)
                 {
-                    cost += changes::perform(engine, session, cause, db, action);
+                    cost += changes::perform(engine, session, position, db, action);
                 }
                 true
             };
@@ -235,7 +239,7 @@ impl OriginHost {
             let admissions = changes.with(origin, |account| {
                 account.ledger.logged().filter(|(_, change)| matches!(change, Change::Admit(_))).cloned().collect()
             });
-            self.apply(Cause { origin, number: 0 }, &LedgerWork::Apply(admissions), None)
+            self.apply(LedgerPosition { origin, number: 0 }, &LedgerWork::Apply(admissions), None)
         };
         self.may_write(None) && changes.origins().iter().all(repeat)
     }
@@ -261,7 +265,7 @@ impl OriginHost {
             let mut token = None;
             if serves(engine, key) {
                 let context = context_of(engine, session);
-                with_recorded_key(engine, session, context, key, |cx| match source {
+                write_key(engine, session, context, key, KeyOperation::Expiry, |cx| match source {
                     Some(_) => token = reads::reload_if_cached(cx, key),
                     None => reads::make_stale(cx, key),
                 });

@@ -132,7 +132,7 @@ impl Feature for ReadThrough {
         }
     }
 
-    fn export(&self, engine: &Engine, place: RecordPlace, emit: &mut dyn FnMut(&[u8])) {
+    fn export(&self, engine: &Engine, place: RecordPlace<'_>, emit: &mut dyn FnMut(&[u8])) {
         if matches!(place, RecordPlace::FrozenSlots) {
             self.accounts
                 .statements(&engine.cluster.view().me.to_string())

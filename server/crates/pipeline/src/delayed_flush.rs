@@ -3,7 +3,7 @@
 use crate::dispatch::Batch;
 use crate::maintenance;
 use larder_engine::Engine;
-use larder_engine::session::{Session, SessionKind};
+use larder_engine::session::{Session, SessionKind, WriteCause};
 use larder_request::reply::Reply;
 use larder_request::words::Span;
 
@@ -28,7 +28,7 @@ pub fn run_if_due(engine: &Engine, worker: usize) -> bool {
 
 fn flush(engine: &Engine, worker: usize, db: usize) {
     const REQUEST: &[u8] = b"FLUSHDB\r\nSTRINGS\r\n";
-    let mut session = Session::internal(engine, SessionKind::Background, worker, None);
+    let mut session = Session::internal(engine, SessionKind::Background(WriteCause::Client), worker, None);
     session.select(db);
     let mut batch = Batch::default();
     batch.begin_range(&session);

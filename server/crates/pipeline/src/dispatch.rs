@@ -18,9 +18,9 @@ use larder_engine::context::{Ctx, Done, Outcome, Wait};
 use larder_engine::replication::{HeldReply, StreamMark};
 use larder_engine::row::{CommandGroup, Flags, LockScope};
 use larder_engine::session::{Pending, ReplyMode, Session, SessionKind};
-use larder_engine::{Engine, key_watchers, replication};
+use larder_engine::{Engine, key_watchers};
 use larder_operations::room;
-use larder_operations::{blocked_commands, recording, soft_expiry, tracking};
+use larder_operations::{blocked_commands, soft_expiry, tracking, writes};
 use larder_request::error_reply::{BUSY, ErrorReply};
 use larder_request::reply::Reply;
 use larder_request::words::{Args, HashedKeys, RequestWords, Span};
@@ -665,27 +665,11 @@ impl Call<'_> {
         let placed = HashedKeys { range: info.lock_keys, places: self.places };
         let mut args = Args::new(self.words, info.depth, placed, &self.engine.store);
         let (words, engine) = (self.words, self.engine);
-        let is_recorded = engine.replication.records_writes()
-            && info.row.flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE)
-            && info.row.scope != LockScope::Script
-            && !session.is_primary();
-        let is_guarded = info.is_write() && engine.rules.has_guards() && !session.is_primary();
-        let changes = if is_recorded || is_guarded { keys.changes() } else { 0 };
         let mut cx = Ctx { command: info.row, info, words, store: keys, reply, session, engine };
-        if is_recorded {
-            replication::begin_recording();
-        }
         let outcome = match info.row.scope {
             LockScope::Script => scripting::eval(&mut cx),
-            _ if engine.sites.has_rules() => cache::run_across_sites(&mut cx, &mut args),
-            _ => cx.check_request_size().and_then(|()| (info.row.run)(&mut cx, &mut args)),
+            _ => writes::run_command(&mut cx, &mut args),
         };
-        if is_guarded && cx.store.changes() != changes {
-            cache::add_written_keys(&mut cx, info, self.places);
-        }
-        if is_recorded {
-            recording::record_command(&mut cx, changes, outcome.is_ok());
-        }
         if cx.session.atomic.is_some() && engine.store.is_over() {
             room::make_in_atomic_run(&mut cx);
         }

@@ -16,7 +16,7 @@ use larder_engine::replication::ReplicaInfo;
 use larder_engine::session::{Session, SessionKind};
 use larder_engine::tls::NodeTls;
 use larder_engine::{Engine, EngineParts};
-use larder_operations::{key_changes, roles, settings, topology};
+use larder_operations::{roles, settings, topology, writes};
 use larder_request::reply::Reply;
 use larder_request::words::Span;
 use larder_store::hash::KeyHasher;
@@ -66,13 +66,13 @@ impl TestClient {
     /// A node with settings that can only be set at startup.
     pub fn with_settings(options: StoreOptions, settings: &[(&str, &str)]) -> TestClient {
         let (node, clock) = node(options, settings, None, Features::default());
-        key_changes::listen(&node);
+        writes::listen(&node);
         TestClient::on(node, clock)
     }
 
     pub fn with_features(features: Features) -> TestClient {
         let (node, clock) = node(StoreOptions::default(), &[], None, features);
-        key_changes::listen(&node);
+        writes::listen(&node);
         TestClient::on(node, clock)
     }
 
@@ -112,7 +112,7 @@ impl TestClient {
     /// A node in cluster mode that does not know its cluster yet.
     pub fn in_empty_cluster() -> TestClient {
         let (node, clock) = node(StoreOptions::default(), &[], Some(id(1)), Features::default());
-        key_changes::listen(&node);
+        writes::listen(&node);
         TestClient::on(node, clock)
     }
 

@@ -320,6 +320,18 @@ pub const RULE_FIELDS: &[RuleField] = &[
 ];
 
 impl RulePolicy {
+    /// Whether writes in other sites concern its keys.
+    #[inline]
+    pub fn is_shared(&self) -> bool {
+        self.sites.is_some()
+    }
+
+    /// Whether its values have versions, which order the writes of all sites.
+    #[inline]
+    pub fn has_versions(&self) -> bool {
+        self.sites == Some(SiteMode::Replicate)
+    }
+
     /// The policy for clients that explicitly ask for a lease on a key whose rule has none. One client loads, the
     /// others wait. Expired values are served for as long as they are kept.
     pub fn for_explicit_leases() -> RulePolicy {

@@ -35,6 +35,7 @@ impl<'a> LockedKeys<'a> {
     }
 
     /// Selects another database, for commands that use several.
+    #[inline]
     pub fn select_db(&mut self, db: usize) {
         self.db = self.store.database(db);
     }
@@ -74,7 +75,10 @@ impl<'a> LockedKeys<'a> {
     /// Stores the replication offset of a write to the locked stripes.
     #[inline]
     pub fn set_replication_offset(&self, offset: u64) {
-        self.held.numbers().for_each(|number| self.store.set_replication_offset(number, offset));
+        match self.held.only() {
+            Some(number) => self.store.set_replication_offset(number, offset),
+            None => self.held.numbers().for_each(|number| self.store.set_replication_offset(number, offset)),
+        }
     }
 
     /// The highest replication offset of any write to the locked stripes.
@@ -312,7 +316,7 @@ impl<'a> LockedKeys<'a> {
         self.held.stripe_mut(key.place.stripe()).set_expiry(db, key, expiry, context)
     }
 
-    /// Forgets when the value of a key was written, unless that is its version for other sites.
+    /// Forgets when the value of a key was written, unless that is its version.
     pub fn clear_write_time(&mut self, key: Key<'_>) {
         if self.entry(key).and_then(CacheEntry::write_time).is_some_and(|time| time.version().is_none()) {
             self.held.stripe_mut(key.place.stripe()).replace_write_time(self.db, key, None, self.context);

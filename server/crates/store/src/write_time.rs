@@ -4,7 +4,7 @@
 //! a time:     0 (1 bit) | Unix time in steps of 16 ms, without its upper bits (31)
 //! a version:  1 (1 bit) | whether a revision follows (1) | stamp (62) | revision (32), if any
 //! ```
-//! Keys under `sites replicate` have a version, whose stamp includes the time.
+//! The stamp of a version includes the time.
 
 use larder_base::stamp::{Stamp, Version};
 

@@ -56,7 +56,8 @@ const INHERENT_CYCLES: &[(&str, &str, &str)] = &[
 const ENGINE: &str = "server/crates/engine/src/lib.rs";
 
 /// Layers and crates that may await. Functions of all others return without waiting.
-const AWAITING: &[&str] = &["net", "node", "launch", "cli", "link", "origin", "origin-feature", "traces"];
+const AWAITING: &[&str] =
+    &["net", "node", "launch", "cli", "link", "origin", "origin-feature", "sites-feature", "traces"];
 
 /// The file that reads the system's clock for the node.
 const CLOCK: &str = "server/crates/engine/src/clock.rs";

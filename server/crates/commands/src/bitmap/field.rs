@@ -82,7 +82,7 @@ fn field(cx: &mut Ctx<'_>, args: &mut Args<'_>, may_write: bool) -> Outcome {
         return Err(ErrorReply::text("ERR BITFIELD_RO only supports the GET subcommand"));
     }
     if args.rest().any(|word| word.eq_ignore_ascii_case(b"INCRBY")) {
-        cache::refuse_across_sites(cx, key, KeyOperation::Counter)?;
+        writes::admit(cx, Intent::Operation(key, KeyOperation::Counter))?;
     }
     run_all(cx, key, operations, &plan)
 }

@@ -82,9 +82,9 @@ fn written(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     args.expect_end()?;
     let old = cx.store.peek(key).map(|entry| entry.write_time().and_then(WriteTime::version));
     match (old, version) {
-        (Some(_), Some(version)) => sites::restore_version(cx, key, version),
-        // The stamp is the write time, and other sites have it too.
-        (Some(Some(_)), None) if cx.engine.sites.has_rules() => {}
+        (Some(_), Some(version)) => versions::restore_version(cx, key, version),
+        // The stamp is the write time, and other copies have it too.
+        (Some(Some(_)), None) if cx.engine.features.has_subscribers() => {}
         (Some(_), None) => {
             cx.store.set_write_time(key, WriteTime::at(at.min(cx.now_ms())));
             cx.replicate_as_is();

@@ -13,13 +13,11 @@
 //! [`STEP_TIME_MAX`] the command yields and is run again.
 
 use super::*;
-use crate::string;
 use larder_base::digest;
 use larder_base::number::{Digits, parse_f64, parse_i64};
 use larder_engine::access_args::KeyPermissions;
 use larder_engine::acl::{Denial, DenialContext};
 use larder_engine::cluster::ClusterView;
-use larder_engine::command_info::CommandInfo;
 use larder_engine::feature::NodeEvent;
 use larder_engine::session::Pending;
 use larder_operations::guards::{FilterName, add_to_filter, bloom_of};
@@ -27,8 +25,8 @@ use larder_operations::key_events::EmitEvents;
 use larder_operations::recording::Replicate;
 use larder_persist::rdb;
 use larder_rules::check_guard;
-use larder_store::hash::{KeyPlace, SLOTS_PER_STRIPE, STRIPES};
-use larder_store::{CacheEntry, Key, LockedKeys, ValueRef};
+use larder_store::hash::{SLOTS_PER_STRIPE, STRIPES};
+use larder_store::{CacheEntry, Key, LockedKeys};
 use larder_types::bloom::{Bloom, EXPANSION_DEFAULT, HashScheme, ItemHashes};
 use larder_types::element::Element;
 use larder_types::object::{CollectionType, Object};
@@ -152,50 +150,6 @@ pub fn exists_for(cx: &Ctx<'_>, key: &[u8], rule: &Rule) -> bool {
     bloom_of(&keys, filter).is_some()
 }
 
-/// Adds the keys that a command has written to their guards, so that no later GET is denied.
-///
-/// Call it only if the command has changed something, while its stripes are still locked, and before the command is
-/// replicated.
-#[cold]
-pub fn add_written_keys(cx: &mut Ctx<'_>, found: &'static CommandInfo, places: &[KeyPlace]) {
-    cx.store.select_db(cx.session.db);
-    let words = cx.words;
-    if found.row.specs.is_empty() {
-        found.lock_keys.positions(words.len()).zip(places).for_each(|(at, place)| {
-            add_written_key(cx, Key { bytes: words.get(at), place: *place });
-        });
-    } else {
-        for at in found.key_positions(words) {
-            add_written_key(cx, cx.engine.store.key(words.get(at)));
-        }
-    }
-}
-
-fn add_written_key(cx: &mut Ctx<'_>, key: Key<'_>) {
-    let Some(rule) = cx.engine.rules.find(key.bytes) else { return };
-    let Some(guard) = rule.policy.guard.as_ref().filter(|_| cx.store.holds(key.place.stripe())) else { return };
-    // Rules apply only to strings and documents, and a negative entry stands for a key that does not exist.
-    let is_real = |entry: &CacheEntry<'_>| match entry.object() {
-        None => !is_marker(&rule, entry.value()),
-        Some(object) => matches!(object, Object::Json(_)),
-    };
-    if cx.store.entry(key).filter(is_real).is_some() {
-        let mut name = FilterName::EMPTY;
-        let filter = cx.engine.store.key(name.write(guard.as_bytes(), key.place.slot));
-        // A full filter denies nothing, so the error can be ignored.
-        let _ = add_to_filter(cx.engine, cx.session, &mut cx.store, filter, &[key.bytes]);
-    }
-}
-
-/// Whether a stored value means under its rule that the key does not exist.
-pub fn is_marker(rule: &Rule, value: ValueRef<'_>) -> bool {
-    let Some(marker) = &rule.policy.absent_value else { return false };
-    let mut buffer = string::ValueBuffer::default();
-    !matches!(value, ValueRef::Object(_))
-        && value.len() <= marker.len_max()
-        && marker.matches(string::value_bytes(value, &mut buffer))
-}
-
 /// Parses the name of a guard.
 fn guard_name<'a>(args: &mut Args<'a>) -> Result<&'a [u8], ErrorReply> {
     let name = args.word()?;
@@ -249,7 +203,7 @@ fn add(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     for group in groups() {
         let filter = cx.engine.store.key(name.write(guard, group[0].place.slot));
         let names: Vec<&[u8]> = group.iter().map(|key| key.bytes).collect();
-        new += add_to_filter(cx.engine, cx.session, &mut cx.store, filter, &names)?.unwrap_or(0);
+        new += add_to_filter(cx.engine, Some(cx.session), &mut cx.store, filter, &names)?.unwrap_or(0);
     }
     // The filters have already been replicated by name.
     cx.replicate_nothing();
@@ -324,7 +278,7 @@ impl ServedSlots {
 fn replicate_filter_change(cx: &Ctx<'_>, filter: Key<'_>, words: &[&[u8]]) {
     if cx.is_recorded() {
         let Ctx { engine: node, session, .. } = cx;
-        node.replication.record_extra(&node.store, &session.client, session.db, filter, words);
+        node.replication.record_extra(&node.store, Some(&session.client), session.db, filter, words);
     }
 }
 
@@ -509,7 +463,7 @@ fn load_name(cx: &Ctx<'_>, guard: &[u8], serves: &ServedSlots, key: &[u8]) -> Re
     let mut name = FilterName::EMPTY;
     let filter = cx.engine.store.key(name.write(guard, slot));
     let mut keys = cx.engine.store.lock_one(filter.place.stripe(), cx.session.db, cx.store.context());
-    let new = add_to_filter(cx.engine, cx.session, &mut keys, filter, &[key])?.ok_or_else(|| no_filter(slot))?;
+    let new = add_to_filter(cx.engine, Some(cx.session), &mut keys, filter, &[key])?.ok_or_else(|| no_filter(slot))?;
     Ok(new > 0)
 }
 

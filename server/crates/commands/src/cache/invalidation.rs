@@ -15,7 +15,6 @@ use larder_engine::cache::InvalidationTarget;
 use larder_operations::key_events::EmitEvents;
 use larder_operations::recording::Replicate;
 use larder_persist::rdb::file_write::{TAG_LEN_MAX, TAGS_MAX};
-use larder_sites::GroupTarget;
 use larder_store::{ExpiryPlan, Key, TagCount, TagSelection};
 use std::time::Duration;
 
@@ -226,7 +225,7 @@ fn invalidate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     for tag in tags {
         cx.engine.recent_invalidations.record(InvalidationTarget::Tag(tag.into()));
         cx.engine.store.invalidate_tag(cx.session.db, tag, plan);
-        invalidate_group(cx, Some(cx.session.db), GroupTarget::Tag { tag }, plan);
+        writes::invalidated(cx, Some(cx.session.db), KeyGroup::Tag(tag), plan);
     }
     reply_epoch(cx);
     cx.reply.count(count as usize);
@@ -300,7 +299,7 @@ fn clear(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     cx.engine.recent_invalidations.record(InvalidationTarget::Prefix(prefix.into()));
     cx.engine.hot_reads.forget_all();
     cx.engine.store.invalidate_prefix(cx.session.db, prefix, plan, cx.store.context());
-    invalidate_group(cx, Some(cx.session.db), GroupTarget::Prefix { prefix }, plan);
+    writes::invalidated(cx, Some(cx.session.db), KeyGroup::Prefix(prefix), plan);
     reply_epoch(cx);
     cx.reply.ok();
     REPLIED

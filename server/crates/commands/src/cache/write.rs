@@ -2,12 +2,12 @@
 
 use super::Ctx;
 use larder_base::cache_meta::CacheMeta;
-use larder_base::stamp::{Stamp, Version};
+use larder_base::stamp::Version;
 use larder_engine::key_watchers;
 use larder_operations::loads;
 use larder_rules::key_uses::KeyUse;
 use larder_rules::lease::{DOUBTFUL_TTL_MS, ShortenedTtl};
-use larder_rules::{LeasedWrite, LoadLease, Rule, RulePolicy, SiteMode};
+use larder_rules::{LeasedWrite, LoadLease, Rule, RulePolicy};
 use larder_store::{CacheEntry, Key, NewValue, WriteTime};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -20,7 +20,7 @@ pub struct Retention {
     pub meta: CacheMeta,
     /// Whether the time of the write is stored, too.
     pub has_write_time: bool,
-    /// Whether that time is a version for other sites.
+    /// Whether that time is a version.
     has_version: bool,
 }
 
@@ -36,7 +36,7 @@ impl Retention {
             false => policy.soft_ttl.is_some(),
         };
         cx.engine.rules.has_any()
-            && cx.engine.rules.with_rule(key.bytes, |rule| differs(&rule.policy) && rule.policy.sites.is_none())
+            && cx.engine.rules.with_rule(key.bytes, |rule| differs(&rule.policy) && !rule.policy.is_shared())
                 == Some(true)
     }
 
@@ -45,7 +45,7 @@ impl Retention {
     pub fn value<'a>(self, cx: &Ctx<'_>, bytes: &'a [u8]) -> NewValue<'a> {
         if self.has_version {
             // The record gets its final size now, and its stamp after the command.
-            NewValue::SetAt(bytes, WriteTime::of(Version::of(Stamp::NONE.next(cx.now_ms(), Stamp::NO_SITE))))
+            NewValue::SetAt(bytes, WriteTime::of(Version::provisional(cx.now_ms())))
         } else if self.has_write_time {
             NewValue::SetAt(bytes, WriteTime::at(cx.now_ms()))
         } else {
@@ -217,7 +217,7 @@ fn retention_until(expiry_ms: Option<u64>, policy: &RulePolicy, now: u64, cost_m
         expiry_ms.is_some() || policy.soft_ttl.is_some() || policy.ttl_jitter > 0 || !policy.stale_time_max().is_zero();
     let grace_ms = expiry_ms.map_or(0, |expiry| policy.grace_ms(expiry.saturating_sub(now)));
     let meta = if has_write_time { CacheMeta::new(grace_ms, cost_ms) } else { CacheMeta::default() };
-    Retention { expiry_ms, meta, has_write_time, has_version: policy.sites == Some(SiteMode::Replicate) }
+    Retention { expiry_ms, meta, has_write_time, has_version: policy.has_versions() }
 }
 
 /// Logs a use of keys that does not suit their rule, once.

@@ -114,8 +114,7 @@ const SECTIONS: &[InfoSection] = &[
 ];
 
 /// These follow the sections of features.
-const LAST_SECTIONS: &[InfoSection] =
-    &[default_section("sites", info_sites::sites), default_section("tls", tls), default_section("warm", warm)];
+const LAST_SECTIONS: &[InfoSection] = &[default_section("tls", tls), default_section("warm", warm)];
 
 fn server(source: &InfoSource<'_>, fields: &mut InfoText) {
     let engine = source.engine;

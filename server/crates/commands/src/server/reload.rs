@@ -40,7 +40,7 @@ pub fn reload(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     engine.store.flush_all();
     // Expired keys are deleted later, through the replication stream.
     let (loaded, _) = loading::load(engine, &path, true, &mut |_, _| {});
-    larder_operations::sites::restart_links(engine);
+    engine.announce(larder_engine::feature::NodeEvent::KeysReloaded);
     loaded.map_err(|error| ErrorReply::owned(format!("ERR {} was only partly loaded: {error}", path.display())))?;
     cx.reply.ok();
     REPLIED

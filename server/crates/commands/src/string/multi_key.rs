@@ -133,9 +133,9 @@ fn msetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         }
     }
     let until = expiry.deadline(cx.now_ms(), cx.command)?;
-    if presence == Some(KeyPresence::Absent) && cx.engine.sites.has_rules() {
+    if presence == Some(KeyPresence::Absent) && cx.engine.features.has_subscribers() {
         let mut pair = first.clone();
-        (0..pairs).try_for_each(|_| cache::refuse_lock(cx, pair.key()?, pair.word()?, until))?;
+        (0..pairs).try_for_each(|_| writes::admit(cx, Intent::Create(pair.key()?, pair.word()?, until)))?;
     }
     let is_allowed = presence.map_or(Ok(true), |presence| all_satisfy(cx, presence, first.clone(), pairs))?;
     if is_allowed {

@@ -85,7 +85,7 @@ fn has_rule(call: &FastCall<'_>) -> bool {
 #[inline(never)]
 fn set_under_rule(call: &FastCall<'_>, reply: &mut Reply) -> bool {
     let value = call.words.get(2);
-    let is_set = !needs_handler(call, value) && cache::set_replicated(call, value, None);
+    let is_set = !needs_handler(call, value) && cache::set_versioned(call, value, None);
     if is_set {
         reply.ok();
     }
@@ -97,8 +97,7 @@ fn set_under_rule(call: &FastCall<'_>, reply: &mut Reply) -> bool {
 fn needs_handler(call: &FastCall<'_>, value: &[u8]) -> bool {
     let store = &call.engine.store;
     let is_long = call.key.bytes.len() + value.len() >= store.checked_bytes_min();
-    let is_observed = call.has_observers && !recording::is_only_recorded(call);
-    is_observed || !call.context.is_authoritative() || is_long || store.is_over()
+    !writes::may_run_fast(call) || !call.context.is_authoritative() || is_long || store.is_over()
 }
 
 /// The fast path of a primary with replicas or an append-only file. It is not inlined, so that the other stays short.
@@ -106,10 +105,10 @@ fn needs_handler(call: &FastCall<'_>, value: &[u8]) -> bool {
 fn set_recorded(call: &FastCall<'_>, reply: &mut Reply) -> bool {
     let FastCall { engine, key, hint, words, .. } = *call;
     let value = words.get(2);
-    if !recording::is_only_recorded(call) || key.bytes.len() + value.len() >= engine.store.checked_bytes_min() {
+    if !writes::may_run_fast(call) || key.bytes.len() + value.len() >= engine.store.checked_bytes_min() {
         return false;
     }
-    recording::write_recorded(call, |keys| {
+    writes::run_fast(call, None, |keys| {
         if !keys.set_in_place((key, hint), value) {
             keys.set(key, NewValue::Set(value), None);
         }
@@ -133,9 +132,9 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let until = options.expiry.deadline(cx.now_ms(), cx.command)?;
     let is_if_missing = options.presence == Some(KeyPresence::Absent);
     if is_if_missing && !cache::answers_lease(cx, key) {
-        cache::refuse_lock(cx, key, value, until)?;
+        writes::admit(cx, Intent::Create(key, value, until))?;
     } else if options.comparison.is_some() {
-        cache::refuse_across_sites(cx, key, KeyOperation::Lock)?;
+        writes::admit(cx, Intent::Operation(key, KeyOperation::Lock))?;
     }
     let (old, is_allowed) = read_old_value(cx, key, &options)?;
     if !is_allowed {
@@ -353,13 +352,13 @@ fn write_expiring(
 ) -> bool {
     let FastCall { engine, context, db, has_observers, key, .. } = *call;
     if has_rule(call) {
-        if !cache::set_replicated(call, value, Some(until)) {
+        if !cache::set_versioned(call, value, Some(until)) {
             return false;
         }
     } else if has_observers {
-        recording::write_recorded(call, |keys| {
+        writes::run_fast(call, None, |keys| {
             write(keys);
-            recording::record_instead(&[b"SET", key.bytes, value, b"PXAT", Digits::new().format(until).as_bytes()]);
+            recording::record_expiring(key, value, until);
         });
     } else {
         write(&mut engine.store.lock_one_or_give_up(key.place.stripe(), db, context));
@@ -397,7 +396,7 @@ fn setnx(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
     let value = args.word()?;
     if !cache::answers_lease(cx, key) {
-        cache::refuse_lock(cx, key, value, None)?;
+        writes::admit(cx, Intent::Create(key, value, None))?;
     }
     let is_new = cx.store.peek(key).is_none();
     if !is_new {

@@ -96,7 +96,7 @@ impl CommandRules {
         if !CATEGORIES.contains(&category) {
             return if is_foreign(category) { Ok(()) } else { Err(RuleError::UnknownCommand) };
         }
-        // Links between sites write any key without naming it. `-@write` denies that, but `+@write` does not permit it.
+        // The links of features write any key without naming it. `-@write` denies that, but `+@write` does not permit it.
         let is_affected = |info: &CommandInfo| {
             let is_for_links = info.row.flags.contains(Flags::ADMIN | Flags::CHECKS_PERMISSIONS);
             info.row.is_in_category(category) && !(is_for_links && is_permitted && category == "@write")

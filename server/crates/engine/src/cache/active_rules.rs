@@ -73,7 +73,7 @@ struct FeatureCounts {
     connection_limits: isize,
     hot_copies: isize,
     mget_leases: isize,
-    sites: isize,
+    shared: isize,
     /// By soft TTL in milliseconds.
     soft_ttls: BTreeMap<u64, isize>,
 }
@@ -86,7 +86,7 @@ impl FeatureCounts {
         self.connection_limits += step * isize::from(policy.connections_max > 0);
         self.hot_copies += step * isize::from(!policy.hot_copies.is_zero());
         self.mget_leases += step * isize::from(policy.lease_mget);
-        self.sites += step * isize::from(policy.sites.is_some());
+        self.shared += step * isize::from(policy.is_shared());
         let count = self.soft_ttls.entry(policy.soft_ttl_ms()).or_default();
         *count += step;
         if *count == 0 {
@@ -339,9 +339,9 @@ impl Rules {
         self.soft_ttl_min_ms.load(Relaxed)
     }
 
-    /// Whether any rule has the field `sites`.
-    pub fn has_sites(&self) -> bool {
-        self.state.lock().features.sites > 0
+    /// Whether any rule is shared.
+    pub fn has_shared(&self) -> bool {
+        self.state.lock().features.shared > 0
     }
 
     /// Whether any rule has a soft TTL.

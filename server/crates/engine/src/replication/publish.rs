@@ -295,10 +295,10 @@ impl Replication {
     }
 
     /// Records a further command about a key, ahead of the running one. The caller holds the key's stripe.
-    pub fn record_extra(&self, store: &Store, client: &Client, db: usize, key: Key<'_>, words: &[&[u8]]) {
+    pub fn record_extra(&self, store: &Store, client: Option<&Client>, db: usize, key: Key<'_>, words: &[&[u8]]) {
         let offset = self.append_command(db, words);
         store.set_replication_offset(key.place.stripe(), offset);
-        client.last_write_offset.store(offset, Relaxed);
+        client.iter().for_each(|client| client.last_write_offset.store(offset, Relaxed));
     }
 
     /// Records the value of a key that was loaded outside any command, as a `RESTORE`. The caller holds its stripe.

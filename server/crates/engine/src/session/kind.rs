@@ -16,9 +16,28 @@ pub enum SessionKind {
     /// A node that forwards the commands of its clients.
     Forwarder(ForwardedClients),
     /// The node itself: it works for a feature, or reads its stream to move slots.
-    Background,
+    Background(WriteCause),
     /// A stand-in for a connection whose blocked command runs on another worker.
     Proxy,
+}
+
+/// Why a key is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteCause {
+    Client,
+    /// The node has loaded its value.
+    Fill,
+    /// Its TTL has ended, or a group that it belongs to was invalidated.
+    Expiry,
+    Eviction,
+    /// The primary has written it, or the append-only file says so.
+    Primary,
+    /// Its slot is moving here.
+    Import,
+    /// The database behind the cache has changed.
+    Origin,
+    /// Another site has written it.
+    Site,
 }
 
 /// What a forwarding node has said about the clients of one connection.
@@ -33,6 +52,15 @@ pub struct ForwardedClients {
 }
 
 impl SessionKind {
+    pub fn write_cause(self) -> WriteCause {
+        match self {
+            SessionKind::Primary => WriteCause::Primary,
+            SessionKind::SlotImport => WriteCause::Import,
+            SessionKind::Background(cause) => cause,
+            _ => WriteCause::Client,
+        }
+    }
+
     /// Whether another node of the cluster has already applied its size limits to the session's requests.
     pub fn is_relayed(self) -> bool {
         matches!(self, SessionKind::Forwarder(_) | SessionKind::SlotImport)
@@ -48,9 +76,10 @@ impl SessionKind {
         match self {
             SessionKind::Client | SessionKind::Memcached | SessionKind::Proxy => false,
             SessionKind::Forwarder(clients) => !clients.are_one_user,
-            SessionKind::ClusterReplica | SessionKind::Primary | SessionKind::SlotImport | SessionKind::Background => {
-                true
-            }
+            SessionKind::ClusterReplica
+            | SessionKind::Primary
+            | SessionKind::SlotImport
+            | SessionKind::Background(_) => true,
         }
     }
 }

@@ -7,11 +7,11 @@
 //!   to the save points, as in Redis.
 
 use crate::aof;
-use crate::sites::facts;
-use crate::snapshot::{file_metadata, push_libraries};
+use crate::snapshot::{file_metadata, push_libraries, push_record};
 use crate::warm::list;
 use larder_base::files::{self, FileIoError};
 use larder_engine::clients::Client;
+use larder_engine::feature::RecordPlace;
 use larder_engine::saving::file;
 use larder_engine::{Engine, warm};
 use larder_persist::rdb::file::{FileReader, RdbEvent};
@@ -138,8 +138,7 @@ pub(super) fn write_without_keys(engine: &Engine, path: &Path) -> Result<u64, Fi
     let version = RdbVersion::default();
     file_write::push_header(&mut out, version, &file_metadata(engine, version));
     push_libraries(engine, &mut out);
-    // Otherwise, other sites that have not received the flush would send the keys again after a crash.
-    facts::push_groups(engine, &mut out);
+    engine.export_records(RecordPlace::EmptySnapshot, |record| push_record(&mut out, record));
     let temporary = path.with_file_name(format!("temp-{}-flushed.rdb", std::process::id()));
     let file_locks = &engine.saves.file_locks;
     let ready = || file_locks.back_up_unknown(path, engine.clock.now_ms());

@@ -165,10 +165,10 @@ fn choose_and_write(engine: &Engine, path: &Path, mut pace: ListPace) -> Result<
     written.map_err(KeyListError::File)
 }
 
-/// Whether the key's rule allows it in the list. The list cannot tell what other sites have deleted since.
+/// Whether the key's rule allows it in the list. The list cannot tell which shared keys were deleted elsewhere.
 pub fn may_list_key(engine: &Engine, key: &[u8]) -> bool {
     !engine.rules.has_any()
-        || engine.rules.with_rule(key, |rule| rule.policy.warm && rule.policy.sites.is_none()).unwrap_or(true)
+        || engine.rules.with_rule(key, |rule| rule.policy.warm && !rule.policy.is_shared()).unwrap_or(true)
 }
 
 /// Chooses the hottest keys; `None` if the node stops meanwhile.

@@ -3,9 +3,10 @@
 
 use super::OriginHost;
 use crate::HasOrigins;
-use crate::background::{context_of, serves, with_key, with_recorded_key};
+use crate::background::{context_of, serves, with_key, write_key};
 use crate::reads::{audited_entry, remove};
 use larder_base::user_data::UserData;
+use larder_engine::row::KeyOperation;
 use larder_origin::{
     AuditCheck, AuditFinding, AuditLoads, AuditedKey, Auditor, Capture, EntryStamp, FeedPosition, FeedProgress,
     ListenerEvent, Origin,
@@ -157,7 +158,7 @@ impl OriginHost {
         self.batch(source.db, false, |session| {
             let (context, mut is_removed) = (context_of(engine, session), false);
             if serves(engine, key) && self.admits(Caller::Invalidation, Some(key), session) {
-                with_recorded_key(engine, session, context, key, |cx| {
+                write_key(engine, session, context, key, KeyOperation::Delete, |cx| {
                     is_removed = audited_entry(cx, key, source) == Some(check.cached);
                     if is_removed {
                         remove(cx, key);

@@ -124,7 +124,7 @@ const AUX_TAGS: &str = "larder-tags";
 /// The metadata that precedes an entry with a known write time: Unix time in milliseconds.
 const AUX_WRITTEN: &str = "larder-written";
 
-/// The metadata that takes its place for a key under `sites replicate`: the text of its [`Version`].
+/// The metadata that takes its place for a key with a version: the text of its [`Version`].
 const AUX_VERSION: &str = "larder-version";
 
 /// The metadata that precedes an entry with flags of a memcached client.

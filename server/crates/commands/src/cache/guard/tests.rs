@@ -43,7 +43,7 @@ fn the_hash_tags_of_slots_never_change() {
         assert_eq!(slot::of(name.write(b"guard", slot)).number(), slot);
     }
     // The names of saved filters depend on these tags.
-    let shown = |slot: u16| String::from_utf8_lossy(FilterName::EMPTY.write(b"g", slot)).into_owned();
+    let shown = |slot: u16| String::from_utf8_lossy({ FilterName::EMPTY }.write(b"g", slot)).into_owned();
     assert_eq!([0, 1, 8191, 16383].map(shown), ["g:{1bz}", "g:{emj}", "g:{7ho}", "g:{hia}"]);
     let longest = [b'g'; larder_rules::GUARD_MAX];
     assert!((0..SLOTS).all(|slot| name.write(&longest, slot).len() <= NAME_MAX));

@@ -1,12 +1,12 @@
 //! `larder sites status`: the links of a site to the other sites. In a cluster, every primary has its own.
 
-use super::cluster::{AdminConnection, AdminError, print};
-use super::connect::{self, ConnectError};
+use crate::report::{SiteFigures, SiteLinkReport, SiteReport};
 use larder_base::memory;
+use larder_cli::cluster::{AdminConnection, AdminError, print};
+use larder_cli::connect::{self, ConnectError};
 use larder_config::{Config, SitesCommand};
-use larder_observe::site_report::{SiteFigures, SiteLinkReport, SiteReport};
 use serde_json::{Value, json};
-use std::{fmt, panic, thread};
+use std::{panic, thread};
 
 /// The number of nodes that are asked at a time.
 const QUERIES_MAX: usize = 64;
@@ -17,35 +17,17 @@ const COLUMNS: [&str; 11] =
 const TEXT_COLUMNS: usize = 4;
 
 /// Why `larder sites status` fails.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum SitesError {
-    Connection(AdminError),
+    #[error(transparent)]
+    Connection(#[from] AdminError),
     /// The node at this address lacks the setting `site`.
+    #[error("the node at {0} belongs to no site. Start it with --site NAME and --site-peer \"NAME HOST:PORT\"")]
     NoSite(String),
     /// A link does not work, or a primary cannot be asked. The output has the details.
+    #[error("some links to other sites do not work, or could not be checked")]
     Degraded,
 }
-
-impl From<AdminError> for SitesError {
-    fn from(error: AdminError) -> SitesError {
-        SitesError::Connection(error)
-    }
-}
-
-impl fmt::Display for SitesError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SitesError::Connection(error) => error.fmt(f),
-            SitesError::NoSite(address) => write!(
-                f,
-                "the node at {address} belongs to no site. Start it with --site NAME and --site-peer \"NAME HOST:PORT\""
-            ),
-            SitesError::Degraded => f.write_str("some links to other sites do not work, or could not be checked"),
-        }
-    }
-}
-
-impl std::error::Error for SitesError {}
 
 /// The answer of one node. It has no report if it belongs to no site.
 struct NodeLinks {

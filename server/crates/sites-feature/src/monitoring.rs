@@ -1,10 +1,10 @@
 //! The links to other sites, as metrics and as data of the dashboard. They have no effect on health.
 
+use crate::report::{LINK_STATES, SiteFigures, SiteLinkReport, SiteReport};
 use larder_commands::server::info::info_text;
 use larder_engine::Engine;
 use larder_observe::exposition::MetricType::{Counter, Gauge};
 use larder_observe::exposition::{Exposition, MetricType};
-use larder_observe::site_report::{LINK_STATES, SiteFigures, SiteLinkReport, SiteReport};
 use serde_json::{Map, Value, json};
 
 /// A field of `INFO sites`, and the type and help of its metric. [`metric_name`] derives the name.

@@ -1,8 +1,9 @@
 //! One connection to a node of another site: the login, then a pipeline of batches and requests for greetings.
 
 use super::{Address, Peer, SiteThread};
+use crate::keyspace::SiteKeys;
+use crate::state::Sites;
 use larder_link::{Dialer, LinkError, NodeLink, ReplyReader, RequestWriter};
-use larder_operations::sites::SiteKeys;
 use larder_sites::{Greeting, Link, Malformed, Mismatch, PROTOCOL, Wire};
 use larder_wire::resp::{Limits, Reply};
 use std::cell::RefCell;
@@ -86,7 +87,8 @@ fn is_loopback(host: &str) -> bool {
 /// Connects, and serves the link to the node at an address until that fails.
 pub(super) async fn run(thread: &SiteThread, peer: &Peer, address: &Address) -> Result<Infallible, ContactError> {
     let (engine, site) = (&thread.engine, thread.site());
-    let stream = Dialer::new(engine, engine.tls.for_sites()).connect((&address.0, address.1), SILENCE_MAX).await?;
+    let stream =
+        Dialer::new(engine, engine.tls.context().sites.clone()).connect((&address.0, address.1), SILENCE_MAX).await?;
     let mut node_link = NodeLink::new(stream, LIMITS, SILENCE_MAX);
     let (user, password) = (engine.settings.site_user(), engine.settings.site_password());
     if !user.is_empty() || !password.is_empty() {
@@ -136,7 +138,7 @@ impl LinkConnection<'_> {
     /// Runs a step of the link, during which the node keeps its role and slots.
     fn with_link<R>(&self, step: impl FnOnce(&mut Link, &SiteKeys<'_>) -> R) -> R {
         let engine = &self.thread.engine;
-        let _pass = engine.barrier.enter(engine.site_thread_index());
+        let _pass = engine.barrier.enter(engine.thread_index_of::<Sites>());
         step(self.thread.links.borrow_mut().of(self.node), &SiteKeys::new(engine))
     }
 
@@ -176,7 +178,7 @@ impl LinkConnection<'_> {
 
     async fn send(&self, mut writer: RequestWriter) -> Result<Infallible, ContactError> {
         let engine = &self.thread.engine;
-        let mut queued = self.thread.queued.clone();
+        let mut queued = Sites::of(engine).queued.subscribe();
         let mut greeted = Instant::now();
         let mut may_sleep = false;
         loop {
@@ -189,7 +191,7 @@ impl LinkConnection<'_> {
             }
             if may_sleep && has_slots {
                 queued.mark_unchanged();
-                engine.sites.request_wake();
+                Sites::of(engine).request_wake();
             }
             let before = writer.queued_bytes();
             let has_more = self.push_batches(&mut writer);

@@ -1,19 +1,24 @@
 //! Reads a key for another site, and changes it as that site says. Changes are recorded and announced like those of commands.
 
-use super::facts;
-use super::keyspace::SiteKeys;
-use crate::{key_events, recording};
+use super::SiteKeys;
+use crate::records;
 use larder_base::cache_meta::CacheMeta;
 use larder_base::digest;
 use larder_base::number::Digits;
 use larder_base::stamp::Version;
-use larder_engine::Engine;
 use larder_engine::dump::dump_payload;
 use larder_engine::keyspace_events::EventClass;
-use larder_engine::replication::{begin_recording, record_also};
+use larder_engine::replication::record_also;
+use larder_engine::row::KeyOperation;
+use larder_engine::session::WriteCause;
+use larder_engine::value_view::{ValueBuffer, value_bytes};
+use larder_engine::write::Write;
+use larder_operations::key_events;
+use larder_operations::recording::{self, record_version};
+use larder_operations::writes::OwnWrite;
 use larder_persist::rdb::file_write::{TAG_LEN_MAX, TAGS_MAX};
 use larder_persist::rdb::{self, RdbValue, RdbVersion};
-use larder_sites::{Fact, KeyState, LockedKey, OwnedKey, Value};
+use larder_sites::{Fact, KeyState, LockedKey, Value};
 use larder_store::{CacheEntry, Eviction, Key, LockedKeys, MemcachedMeta, NewValue, ValueRef, WriteTime};
 use larder_types::object::Object;
 
@@ -27,27 +32,8 @@ pub fn state_of(entry: CacheEntry<'_>) -> KeyState {
     KeyState { version, expiry_ms: entry.expiry().unwrap_or(u64::MAX) }
 }
 
-/// Adds the version of a key to what the running command records.
-pub fn record_version(engine: &Engine, key: Key<'_>, version: Version) {
-    if engine.replication.records_writes() {
-        let mut digits = Digits::new();
-        let written_ms = digits.format(version.stamp.unix_ms()).as_bytes();
-        let version = version.text();
-        recording::record_also_for_larder(
-            engine,
-            key,
-            &[b"CACHE.WRITTEN", key.bytes, written_ms, b"VERSION", version.as_bytes()],
-        );
-    }
-}
-
 fn with_text<R>(value: ValueRef<'_>, visit: impl FnOnce(&[u8]) -> R) -> R {
-    if let ValueRef::Bytes(bytes) = value {
-        return visit(bytes);
-    }
-    let mut text = Vec::with_capacity(value.len());
-    value.append_to(&mut text);
-    visit(&text)
+    visit(value_bytes(value, &mut ValueBuffer::default()))
 }
 
 /// Whether the value of an entry is this string.
@@ -87,7 +73,7 @@ pub struct SiteKey<'a> {
     key: Key<'a>,
     state: Option<KeyState>,
     size: usize,
-    is_recording: bool,
+    write: Option<OwnWrite>,
 }
 
 impl<'a> SiteKey<'a> {
@@ -100,20 +86,12 @@ impl<'a> SiteKey<'a> {
             // A key that has just been found expired may leave a tombstone.
             keys.notify_listener();
         }
-        SiteKey { all, keys, db, key, state, size, is_recording: false }
+        SiteKey { all, keys, db, key, state, size, write: None }
     }
 
     /// Prepares a change. Returns whether it is recorded.
     fn begin_change(&mut self) -> bool {
-        let engine = self.all.engine;
-        if engine.rules.has_guards() {
-            self.all.guarded.borrow_mut().push(OwnedKey { db: self.db as u16, name: self.key.bytes.to_vec() });
-        }
-        if !self.is_recording && engine.replication.records_writes() {
-            self.is_recording = true;
-            begin_recording();
-        }
-        self.is_recording
+        self.write.get_or_insert_with(|| OwnWrite::begin(self.all.engine, &self.keys)).is_recorded
     }
 
     fn emit(&self, class: EventClass, name: &'static str) {
@@ -309,15 +287,17 @@ impl LockedKey for SiteKey<'_> {
 
     fn record(&mut self, fact: &Fact<'_>) {
         self.begin_change();
-        facts::with_command(self.all.engine, fact, record_also);
+        records::with_command(self.all.engine, fact, record_also);
     }
 }
 
 impl Drop for SiteKey<'_> {
     #[inline]
     fn drop(&mut self) {
-        if self.is_recording {
-            recording::end_without_command(self.all.engine, &mut self.keys, self.db);
+        if let Some(own) = self.write.take() {
+            let operation = if self.state.is_some() { KeyOperation::Write } else { KeyOperation::Delete };
+            let write = Write { db: self.db, key: self.key, operation, cause: WriteCause::Site, before: None };
+            own.commit(self.all.engine, &mut self.keys, write);
         }
     }
 }

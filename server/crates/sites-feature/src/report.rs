@@ -1,6 +1,6 @@
 //! A reply of `INFO sites`, parsed for `larder sites status`, the metrics and the dashboard.
 
-use crate::trouble::Trouble;
+use larder_observe::trouble::Trouble;
 
 /// The states that a link reports.
 pub const LINK_STATES: [&str; 7] =

@@ -1,18 +1,14 @@
-//! `CACHE.SITE`, by which the nodes of other sites reach this one. [`local_writes`] has the other direction.
+//! `CACHE.SITE`, by which the nodes of other sites reach this one. `local_writes.rs` has the other direction.
 
-mod fast_path;
-mod local_writes;
-mod refusals;
-
-use super::*;
-pub use fast_path::set_replicated;
+use crate::keyspace::SiteKeys;
+use crate::lifecycle;
+use crate::state::Sites;
+use larder_commands::cache::{CACHE, NO_SITE};
+use larder_commands::help::HELP;
+use larder_commands::prelude::*;
 use larder_engine::replication::{begin_recording, record_nothing};
 use larder_engine::row::Secrets;
-use larder_operations::guards::admit_key;
-use larder_operations::sites::{self, SiteKeys};
 use larder_sites::{PROTOCOL, Site, Wire};
-pub use local_writes::{invalidate_group, restore_version, run_across_sites};
-pub use refusals::{refuse_across_sites, refuse_lock};
 
 pub const SITE: Command = Command {
     name: "CACHE.SITE",
@@ -57,16 +53,8 @@ const APPLY: Command = Command {
 /// How often a batch checks whether the node has its lease again.
 const LEASE_RETRY_MS: u64 = 10;
 
-/// The node's site.
-///
-/// # Errors
-///
-/// If it has none.
-pub(super) fn site_of(engine: &Engine) -> Result<&Site, ErrorReply> {
-    engine
-        .sites
-        .site()
-        .ok_or(ErrorReply::text("ERR this node belongs to no site: start it with --site NAME and --site-peer"))
+fn site_of(engine: &Engine) -> Result<&Site, ErrorReply> {
+    engine.features.get::<Sites>().map(|sites| &sites.site).ok_or(NO_SITE)
 }
 
 fn hello(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
@@ -77,7 +65,7 @@ fn hello(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             "ERR this node speaks version {PROTOCOL} of the protocol between sites, not {protocol}: upgrade the older node"
         )));
     }
-    cx.reply.bulk(&sites::greeting(cx.engine, site, cx.session.client.uses_tls()).to_bytes());
+    cx.reply.bulk(&lifecycle::greeting(cx.engine, site, cx.session.client.uses_tls()).to_bytes());
     REPLIED
 }
 
@@ -99,19 +87,13 @@ fn apply(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     keys.is_exclusive = cx.command.scope == LockScope::Exclusive;
     let queued = site.queue_offset();
     let received = site.receive(&keys, args.word()?, args.word()?);
-    let selected = cx.session.db;
-    for key in keys.guarded.take() {
-        cx.session.db = key.db.into();
-        admit_key(engine, cx.session, engine.store.key(&key.name), cx.store.context());
-    }
-    cx.session.db = selected;
     if engine.replication.records_writes() {
         // Each key has recorded its own changes.
         begin_recording();
         record_nothing();
     }
     if site.queue_offset() != queued {
-        engine.sites.wake_links();
+        Sites::of(engine).wake_links();
     }
     let Some(answers) = received.map_err(|error| ErrorReply::owned(format!("ERR {error}")))? else {
         return retry_after(1);

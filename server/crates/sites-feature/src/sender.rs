@@ -5,9 +5,9 @@
 
 mod connection;
 
+use crate::state::{PeerStatus, Sites};
 use connection::ContactError;
 use larder_engine::Engine;
-use larder_engine::sites::PeerStatus;
 use larder_sites::{LinkReport, Links, Site};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
-use tokio::sync::watch;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::sleep;
 
@@ -62,21 +61,17 @@ struct Peer {
 struct SiteThread {
     engine: Arc<Engine>,
     links: RefCell<Links>,
-    /// Changes when something is queued, after [`larder_engine::sites::Sites::request_wake`].
-    queued: watch::Receiver<()>,
 }
 
 impl SiteThread {
     fn site(&self) -> &Site {
-        self.engine.sites.site().expect("the thread runs only in a site")
+        &Sites::of(&self.engine).site
     }
 }
 
 /// Runs until the node stops.
 pub fn run(runtime: Runtime, engine: &Arc<Engine>) {
-    let (wake, queued) = watch::channel(());
-    engine.sites.set_wake_hook(Box::new(move || wake.send_replace(())));
-    let thread = Rc::new(SiteThread { engine: engine.clone(), links: RefCell::default(), queued });
+    let thread = Rc::new(SiteThread { engine: engine.clone(), links: RefCell::default() });
     let peers = (1..).zip(engine.settings.site_peer()).map(|(index, peer)| Rc::new(Peer::new(index, peer.addresses)));
     LocalSet::new().block_on(&runtime, supervise(&thread, &peers.collect::<Vec<_>>()));
     runtime.shutdown_background();
@@ -89,7 +84,7 @@ async fn supervise(thread: &Rc<SiteThread>, peers: &[Rc<Peer>]) {
         if engine.replication.is_synced_with_upstream() {
             thread.site().trust_marks();
         }
-        let pass = engine.barrier.enter(engine.site_thread_index());
+        let pass = engine.barrier.enter(engine.thread_index_of::<Sites>());
         let reports = thread.links.borrow_mut().maintain(thread.site(), engine.clock.now_ms());
         drop(pass);
         let is_drained = reports.iter().all(|report| report.queue_bytes == 0 || report.unlinked_slots > 0);
@@ -99,7 +94,7 @@ async fn supervise(thread: &Rc<SiteThread>, peers: &[Rc<Peer>]) {
         // The workers get one more tick for their last commands.
         stopping_since = stopping_since.or(engine.is_stopping().then(Instant::now));
         peers.iter().for_each(|peer| peer.update_contacts(thread));
-        *engine.sites.peers.lock() =
+        *Sites::of(engine).peers.lock() =
             peers.iter().zip(reports).map(|(peer, report)| peer.status(thread.site(), report)).collect();
         sleep(TICK).await;
     }

@@ -1,14 +1,18 @@
 //! The node's keys as the crate `sites` sees them.
 
-use super::facts;
-use super::locked_key::SiteKey;
+mod locked_key;
+
+use crate::records;
+use crate::state::Sites;
 use larder_base::key_shape;
 use larder_engine::cache::InvalidationTarget;
 use larder_engine::{Engine, databases};
 use larder_rules::{Rule, SiteMode};
 use larder_sites::{Fact, Group, GroupTarget, KeyName, Keyspace, OwnedKey, SiteRule};
 use larder_store::{AccessContext, CacheEntry, DATABASES_USUAL, ExpiryMode, ExpiryPlan};
-use std::cell::{Cell, RefCell};
+use locked_key::SiteKey;
+pub use locked_key::{digest_of, holds_string, state_of};
+use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -22,7 +26,9 @@ pub fn rule_of(engine: &Engine, key: KeyName<'_>) -> Option<SiteRule> {
 
 /// Whether a group may have keys under a mode, where `None` stands for local keys.
 pub fn may_have_mode(engine: &Engine, target: GroupTarget<'_>, mode: Option<SiteMode>) -> bool {
-    let GroupTarget::Prefix { prefix } = target else { return mode.is_none_or(|mode| engine.sites.has_mode(mode)) };
+    let GroupTarget::Prefix { prefix } = target else {
+        return mode.is_none_or(|mode| Sites::of(engine).has_mode(mode));
+    };
     let rules = engine.rules.all();
     let prefix = key_shape::fixed_start(prefix);
     rules.find(prefix).and_then(|rule| rule.policy.sites) == mode
@@ -31,12 +37,10 @@ pub fn may_have_mode(engine: &Engine, target: GroupTarget<'_>, mode: Option<Site
 
 /// Access to the keys for a thread that is inside the barrier and holds no stripe.
 pub struct SiteKeys<'a> {
-    pub(super) engine: &'a Engine,
-    pub(super) context: AccessContext,
+    engine: &'a Engine,
+    context: AccessContext,
     /// Whether the thread holds the whole barrier.
     pub is_exclusive: bool,
-    /// The keys under guards that another site has changed, and that may therefore exist now.
-    pub guarded: RefCell<Vec<OwnedKey>>,
 }
 
 impl<'a> SiteKeys<'a> {
@@ -46,7 +50,7 @@ impl<'a> SiteKeys<'a> {
             // During a pause, expired keys stay.
             context.expiry_mode = ExpiryMode::ReplicaRead;
         }
-        SiteKeys { engine, context, is_exclusive: false, guarded: RefCell::default() }
+        SiteKeys { engine, context, is_exclusive: false }
     }
 
     fn has_database(&self, db: u16) -> bool {
@@ -105,7 +109,7 @@ impl Keyspace for SiteKeys<'_> {
     }
 
     fn keys_in_slot(&self, slot: u16, mode: SiteMode, work: &mut usize) -> Vec<(u32, OwnedKey)> {
-        if !self.engine.sites.has_mode(mode) {
+        if !Sites::of(self.engine).has_mode(mode) {
             return Vec::new();
         }
         self.select(slot, work, |key, _| self.rule(key).is_some_and(|rule| rule.mode == mode))
@@ -143,7 +147,7 @@ impl Keyspace for SiteKeys<'_> {
                     visit(Group { target: GroupTarget::Prefix { prefix: &rule.prefix }, ..group });
                 }
             }
-            _ if self.engine.sites.has_mode(SiteMode::Replicate) => visit(group),
+            _ if Sites::of(self.engine).has_mode(SiteMode::Replicate) => visit(group),
             _ => {}
         }
     }
@@ -174,7 +178,7 @@ impl Keyspace for SiteKeys<'_> {
     }
 
     fn record(&self, fact: &Fact<'_>) {
-        facts::with_command(self.engine, fact, |words| self.engine.replication.record_statement(words));
+        records::with_command(self.engine, fact, |words| self.engine.replication.record_statement(words));
     }
 }
 

@@ -1,72 +1,66 @@
 //! Keeps the node's site in step with its role, slots, rules and files.
 
-pub mod facts;
-mod keyspace;
-mod locked_key;
-
-pub use keyspace::{SiteKeys, may_have_mode, rule_of};
-pub use locked_key::{digest_of, holds_string, record_version, state_of};
-
+use crate::keyspace::SiteKeys;
+use crate::state::Sites;
 use larder_base::files;
 use larder_engine::cluster::{ClusterView, SlotState};
+use larder_engine::feature::NodeEvent;
 use larder_engine::{Engine, databases};
 use larder_rules::SiteMode;
-use larder_sites::{Greeting, KeyName, Site, Wire};
-use larder_store::{DATABASES_USUAL, KeyChange};
-use larder_wire::slot::{self, SLOTS};
+use larder_sites::{Greeting, Site, Wire};
+use larder_store::DATABASES_USUAL;
+use larder_wire::slot::SLOTS;
 use std::path::{Path, PathBuf};
 
 /// The largest value that crosses. Each write sends all of it, and the receiver's worker decodes it in one step.
 const VALUE_BYTES_MAX: u64 = 8 << 20;
 
-/// Follows a change of the node's role, slots or rules. The caller holds no stripe, and holds the barrier unless only
-/// rules have changed.
-pub fn follow(engine: &Engine) {
-    serve(engine, true);
-}
-
-/// Makes all links start over, since the keys have changed without commands. The caller holds the barrier.
-pub fn restart_links(engine: &Engine) {
-    serve(engine, false);
-    serve(engine, true);
-}
-
-/// Forgets what the node knows about the keys that it has just discarded. The caller holds the barrier.
-pub fn discard(engine: &Engine) {
-    if let Some(site) = engine.sites.site() {
-        site.erase(&Vec::from_iter(0..SLOTS));
-        restart_links(engine);
+pub fn handle(sites: &Sites, engine: &Engine, event: NodeEvent<'_>) {
+    let site = &sites.site;
+    match event {
+        NodeEvent::Created | NodeEvent::SettingsChanged => sites.apply_settings(&engine.settings),
+        NodeEvent::RulesChanged | NodeEvent::RoleSettled => serve(sites, engine, true),
+        NodeEvent::Started { .. } => loaded(sites, engine),
+        NodeEvent::Stopped if !engine.store.is_replica() || engine.cluster.is_on() => stopped(site),
+        NodeEvent::VersionSeen(version) => site.observe(version.stamp),
+        NodeEvent::KeysReloaded => restart_links(sites, engine),
+        NodeEvent::KeysDiscarded => {
+            site.erase(&Vec::from_iter(0..SLOTS));
+            restart_links(sites, engine);
+        }
+        NodeEvent::TopologyInstalled { before, view } => {
+            let is_elsewhere = |view: &ClusterView, slot| view.slot_state(slot) == SlotState::Elsewhere;
+            let has_left = |slot: &u16| is_elsewhere(view, *slot) && !is_elsewhere(before, *slot);
+            site.erase(&Vec::from_iter((0..SLOTS).filter(has_left)));
+        }
+        _ => {}
     }
 }
 
-/// Forgets the slots that have moved to another shard. The caller holds the barrier.
-pub fn release_slots(engine: &Engine, before: &ClusterView, view: &ClusterView) {
-    if let Some(site) = engine.sites.site() {
-        let is_elsewhere = |view: &ClusterView, slot| view.slot_state(slot) == SlotState::Elsewhere;
-        site.erase(&Vec::from_iter(
-            (0..SLOTS).filter(|slot| is_elsewhere(view, *slot) && !is_elsewhere(before, *slot)),
-        ));
-    }
+/// Makes all links start over, since the keys have changed without commands.
+fn restart_links(sites: &Sites, engine: &Engine) {
+    serve(sites, engine, false);
+    serve(sites, engine, true);
 }
 
-fn serve(engine: &Engine, may_serve: bool) {
-    let Some(site) = engine.sites.site() else { return };
-    let is_loaded = engine.sites.is_loaded.lock();
-    let rules = summarize_rules(engine);
+/// Follows a change of the node's role, slots or rules.
+fn serve(sites: &Sites, engine: &Engine, may_serve: bool) {
+    let is_loaded = sites.is_loaded.lock();
+    let rules = summarize_rules(sites, engine);
     let view = engine.cluster.view();
     let leads_shard = view.is_primary && view.own_shard().is_some_and(|shard| shard.has_valid_primary());
     let is_primary = may_serve && *is_loaded && !engine.store.is_replica();
     let is_served = |slot| is_primary && (!engine.cluster.is_on() || leads_shard && view.is_in_own_shard(slot));
-    site.serve(&SiteKeys::new(engine), is_served, &rules, engine.store.totals().filled_databases().is_empty());
-    engine.sites.wake_links();
+    sites.site.serve(&SiteKeys::new(engine), is_served, &rules, engine.store.totals().filled_databases().is_empty());
+    sites.wake_links();
 }
 
 /// Notes which modes are in use. Returns what must be equal in all sites: the rules at which the mode changes.
-fn summarize_rules(engine: &Engine) -> Vec<String> {
+fn summarize_rules(sites: &Sites, engine: &Engine) -> Vec<String> {
     let rules = engine.rules.all();
     let has = |mode| rules.iter().any(|rule| rule.policy.sites == Some(mode));
     let replicates = has(SiteMode::Replicate);
-    engine.sites.set_modes(replicates, has(SiteMode::Invalidate) || replicates && engine.features.loader.is_some());
+    sites.set_modes(replicates, has(SiteMode::Invalidate) || replicates && engine.features.loader.is_some());
     let mut lines = Vec::new();
     for rule in rules.iter() {
         let outer = rule.prefix.split_last().and_then(|(_, shorter)| rules.find(shorter));
@@ -96,45 +90,26 @@ pub fn greeting(engine: &Engine, site: &Site, uses_tls: bool) -> Greeting {
     Greeting { addresses, value_bytes_max, ..site.greeting(engine.clock.now_ms()) }
 }
 
-/// Handles a stamped key that the store has removed on its own. The caller holds its stripe.
-pub fn note_removal(engine: &Engine, stripe: usize, change: &KeyChange) {
-    let (Some(version), Some(site)) = (change.version, engine.sites.site()) else { return };
-    if engine.store.is_replica() {
-        return;
-    }
-    let key = KeyName { db: change.db as u16, name: &change.key };
-    let rule = rule_of(engine, key).filter(|rule| rule.mode == SiteMode::Replicate);
-    if let Some(fact) = rule.and_then(|rule| site.lost(key, slot::of(key.name).number(), rule, version)) {
-        facts::with_command(engine, &fact, |words| {
-            engine.replication.record_unsolicited(&engine.store, stripe, change.db, words)
-        });
-        engine.sites.wake_links();
-    }
-}
-
 /// The file that tells the next start that the node has stopped in an orderly way, and after which invalidations.
 fn stop_file(site: &Site) -> PathBuf {
     format!("site-{}.stopped", site.names[0]).into()
 }
 
 /// Starts to serve once the node has loaded its files, or has found none. The caller does not hold the barrier.
-pub fn loaded(engine: &Engine) {
-    let Some(site) = engine.sites.site() else { return };
+fn loaded(sites: &Sites, engine: &Engine) {
+    let site = &sites.site;
     let path = stop_file(site);
     let at_stop = std::fs::read(&path).ok().and_then(|bytes| Wire::take(&mut &bytes[..]).ok());
     // A file that stays would vouch for the next run, too.
     site.loaded(
         at_stop.filter(|_| std::fs::remove_file(&path).and_then(|()| files::sync_folder(Path::new("."))).is_ok()),
     );
-    *engine.sites.is_loaded.lock() = true;
-    engine.barrier.run_exclusive(|| follow(engine));
+    *sites.is_loaded.lock() = true;
+    engine.barrier.run_exclusive(|| serve(sites, engine, true));
 }
 
 /// Notes an orderly stop, after the last command.
-pub fn stopped(engine: &Engine) {
-    let Some(site) = engine.sites.site().filter(|_| !engine.store.is_replica() || engine.cluster.is_on()) else {
-        return;
-    };
+fn stopped(site: &Site) {
     if let Some(marks) = site.own_marks()
         && let Err(error) = files::replace(&stop_file(site), &marks.to_bytes())
     {

@@ -1,15 +1,16 @@
-//! The node's part in a site, if it has one. The crate `sites` has the protocol, and `net/sites` the connections.
+//! What the threads of a node share about its site.
 
-use larder_config::LiveSettings;
+use larder_config::{Config, LiveSettings};
+use larder_engine::Engine;
 use larder_rules::SiteMode;
 use larder_sites::{LinkReport, Mismatch, OpenMisses, Site};
 use larder_store::hash::STRIPES;
 use larder_wire::slot::SLOTS;
 use parking_lot::{Mutex, MutexGuard};
 use std::hash::{BuildHasher, RandomState};
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use tokio::sync::watch;
 
 /// The bounds of the default for `site-memory`.
 const AUTOMATIC_BYTES_MIN: u64 = 4 << 20;
@@ -48,11 +49,8 @@ impl PeerStatus {
     }
 }
 
-/// What the threads of a node share about its site.
-#[derive(Default)]
 pub struct Sites {
-    site: Option<Site>,
-    has_rules: AtomicBool,
+    pub site: Site,
     has_replicating_rules: AtomicBool,
     has_invalidating_rules: AtomicBool,
     /// Whether the node has loaded its files. Held while the site follows a change of slots or rules.
@@ -61,31 +59,30 @@ pub struct Sites {
     pub peers: Mutex<Vec<PeerStatus>>,
     misses: Vec<Mutex<OpenMisses>>,
     are_links_asleep: AtomicBool,
-    wake_hook: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// Changes when something is queued, after [`Sites::request_wake`].
+    pub queued: watch::Sender<()>,
 }
 
 impl Sites {
-    pub fn new(settings: &LiveSettings) -> Sites {
-        if settings.site().is_empty() {
-            return Sites::default();
-        }
-        let peers = settings.site_peer();
-        let names = [settings.site()].into_iter().chain(peers.iter().map(|peer| peer.name.clone())).collect();
+    pub fn new(config: &Config) -> Sites {
+        let peers = &config.site_peer;
+        let names = [&config.site].into_iter().chain(peers.iter().map(|peer| &peer.name)).cloned().collect();
         let report = LinkReport { is_sending: true, unlinked_slots: SLOTS.into(), ..LinkReport::default() };
-        let sites = Sites {
-            site: Some(Site::new(names, RandomState::new().hash_one(0), SLOTS)),
+        Sites {
+            site: Site::new(names, RandomState::new().hash_one(0), SLOTS),
+            has_replicating_rules: false.into(),
+            has_invalidating_rules: false.into(),
+            is_loaded: false.into(),
             peers: Mutex::new(vec![PeerStatus { report, failure: "this node is starting".to_owned() }; peers.len()]),
             misses: (0..STRIPES).map(|_| Mutex::default()).collect(),
-            ..Sites::default()
-        };
-        sites.apply_settings(settings);
-        sites
+            are_links_asleep: false.into(),
+            queued: watch::Sender::new(()),
+        }
     }
 
-    /// `None` without the setting `site`.
-    #[inline]
-    pub fn site(&self) -> Option<&Site> {
-        self.site.as_ref()
+    /// For code that runs only where the feature is on.
+    pub fn of(engine: &Engine) -> &Sites {
+        engine.features.get().expect("commands check that the node has a site")
     }
 
     pub fn apply_settings(&self, settings: &LiveSettings) {
@@ -94,15 +91,7 @@ impl Sites {
             (0, memory_max) => (memory_max / 16).clamp(AUTOMATIC_BYTES_MIN, AUTOMATIC_BYTES_MAX),
             (bytes, _) => bytes,
         };
-        if let Some(site) = &self.site {
-            site.set_limits(bytes as usize, settings.site_clock_difference_max().as_millis() as u64);
-        }
-    }
-
-    /// Whether any key crosses.
-    #[inline]
-    pub fn has_rules(&self) -> bool {
-        self.has_rules.load(Relaxed)
+        self.site.set_limits(bytes as usize, settings.site_clock_difference_max().as_millis() as u64);
     }
 
     /// Whether any key may cross in this mode.
@@ -117,17 +106,11 @@ impl Sites {
     pub fn set_modes(&self, replicates: bool, invalidates: bool) {
         self.has_replicating_rules.store(replicates, Relaxed);
         self.has_invalidating_rules.store(invalidates, Relaxed);
-        self.has_rules.store(replicates || invalidates, Relaxed);
     }
 
-    /// The recent misses of a stripe. The node belongs to a site.
+    /// The recent misses of a stripe.
     pub fn misses(&self, stripe: usize) -> MutexGuard<'_, OpenMisses> {
         self.misses[stripe].lock()
-    }
-
-    /// Sets the function that wakes the links. Only the first call has an effect.
-    pub fn set_wake_hook(&self, wake: Box<dyn Fn() + Send + Sync>) {
-        let _ = self.wake_hook.set(wake);
     }
 
     /// Asks for a wake-up at the next change. A link calls this before it looks at the queues, whose locks order the two.
@@ -139,7 +122,7 @@ impl Sites {
     #[inline]
     pub fn wake_links(&self) {
         if self.are_links_asleep.load(Relaxed) && self.are_links_asleep.swap(false, Relaxed) {
-            self.wake_hook.get().into_iter().for_each(|wake| wake());
+            self.queued.send_replace(());
         }
     }
 }
