@@ -98,7 +98,10 @@ pub(crate) fn parse(dialect: Dialect, sql: &str) -> Result<Box<Query>, ParserErr
         Dialect::Mysql => Parser::new(&MySqlDialect {}),
         Dialect::Postgres | Dialect::Sqlite => Parser::new(&PostgreSqlDialect {}),
     };
-    let mut parser = parser.try_with_sql(sql)?;
+    only_query(parser.try_with_sql(sql)?)
+}
+
+fn only_query(mut parser: Parser<'_>) -> Result<Box<Query>, ParserError> {
     let query = parser.parse_query()?;
     while parser.consume_token(&Token::SemiColon) {}
     match parser.peek_token().token {

@@ -6,11 +6,14 @@
 
 use super::conditions::placeholder;
 use super::scope::Scope;
-use super::{Analyzer, parse};
+use super::{Analyzer, only_query};
 use crate::catalog::{Catalog, Dialect};
 use crate::query_outline::{QueryOutline, TableMention};
 use sqlparser::ast::{Expr, FunctionArguments, ObjectName, Select, TableFactor, Value};
-use sqlparser::tokenizer::Location;
+use sqlparser::dialect::PostgreSqlDialect;
+use sqlparser::keywords::Keyword;
+use sqlparser::parser::Parser;
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer, Whitespace};
 use std::collections::BTreeMap;
 
 /// The built-in functions that are trusted although no catalog tells whether a user has defined one of the same name.
@@ -43,7 +46,8 @@ pub fn outline_query(sql: &str) -> QueryOutline {
     let mut analyzer = Analyzer::new(Dialect::Postgres, &catalog, &[], false);
     // Whether `\'` ends a string depends on `standard_conforming_strings`.
     if !sql.contains("\\'")
-        && let Ok(query) = parse(Dialect::Postgres, sql)
+        && let Ok(tokens) = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location()
+        && let Ok(query) = only_query(Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(simplify(tokens)))
     {
         analyzer.outline = Some(OutlineNotes::default());
         analyzer.query(&query, &Scope::default());
@@ -55,6 +59,34 @@ pub fn outline_query(sql: &str) -> QueryOutline {
     };
     let doubt = notes.functions.values().next().map(|name| format!("the function {name} may read tables"));
     QueryOutline { tables: notes.tables, doubt }
+}
+
+/// Replaces syntax that sqlparser lacks with syntax that has the same outline, though not the same meaning.
+fn simplify(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    let mut keywords: Vec<(usize, Keyword)> = Vec::new();
+    for (at, token) in tokens.iter_mut().enumerate() {
+        match &mut token.token {
+            Token::Whitespace(_) => {}
+            Token::Word(word) => {
+                if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull") {
+                    word.keyword = Keyword::NOTNULL;
+                }
+                keywords.push((at, word.keyword));
+            }
+            _ => keywords.push((at, Keyword::NoKeyword)),
+        }
+    }
+    // The word in the middle of each phrase is left out.
+    for phrase in keywords.windows(3) {
+        if let (Keyword::BETWEEN, Keyword::SYMMETRIC | Keyword::ASYMMETRIC, _)
+        | (Keyword::FOR, Keyword::KEY, Keyword::SHARE)
+        | (Keyword::FOR, Keyword::NO, Keyword::KEY)
+        | (Keyword::NO, Keyword::KEY, Keyword::UPDATE) = (phrase[0].1, phrase[1].1, phrase[2].1)
+        {
+            tokens[phrase[1].0].token = Token::Whitespace(Whitespace::Space);
+        }
+    }
+    tokens
 }
 
 impl Analyzer<'_> {
