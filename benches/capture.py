@@ -18,20 +18,24 @@ import re
 import select
 import shutil
 import signal
-import socket
 import struct
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from servers import ERRORS, BenchmarkError, progress, wait_until
+
+# isort: split
+from children import Children
+from connection import Connection, ReplyError, Stream
+from larder_cluster import Cluster, free_ports
+
 NODES = 3
 NOBODY = 65534
-WAIT_SECONDS = 120
 CHANGES_PER_SECOND = 1000
 ITEMS, CHANGED_ITEMS, ROWS_PER_COMMIT = 1_000_000, 100_000, 100
 PRODUCTS, CATEGORIES = 2000, 50
@@ -46,61 +50,6 @@ METHODS = {
 PARTS = ["latency", "rows", "memory", "shop"]
 
 Figures = dict[str, Any]
-
-
-class BenchmarkError(Exception):
-    """A server has failed, or has given a wrong result."""
-
-
-class ReplyError(BenchmarkError):
-    """A node has replied with an error."""
-
-
-def progress(text: str) -> None:
-    if sys.stderr.isatty():
-        print(text, file=sys.stderr)
-
-
-def wait_until(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    reason = ""
-    while time.monotonic() < deadline:
-        try:
-            if condition():
-                return
-        except (OSError, ReplyError) as error:
-            reason = f": {error}"
-        time.sleep(0.05)
-    raise BenchmarkError(f"waited {WAIT_SECONDS} s until {what}{reason}")
-
-
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
-
-
-class Stream:
-    """A connection with a buffer that `select` cannot see."""
-
-    def __init__(self, port: int) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), WAIT_SECONDS)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.buffer = bytearray()
-
-    def fileno(self) -> int:
-        return self.socket.fileno()
-
-    def fill(self) -> None:
-        if not (data := self.socket.recv(65536)):
-            raise ConnectionError("the server has closed the connection")
-        self.buffer += data
-
-    def take(self, count: int) -> bytes:
-        while len(self.buffer) < count:
-            self.fill()
-        data = bytes(self.buffer[:count])
-        del self.buffer[:count]
-        return data
 
 
 class Postgres(Stream):
@@ -129,35 +78,13 @@ class Postgres(Stream):
         self.finish()
 
 
-class Node(Stream):
-    def send(self, commands: Sequence[str]) -> None:
-        self.socket.sendall("".join(f"{command}\r\n" for command in commands).encode())
-
-    def receive(self) -> Any:
-        while (end := self.buffer.find(b"\r\n")) < 0:
-            self.fill()
-        line = self.take(end + 2)[:-2].decode()
-        kind, rest = line[0], line[1:]
-        if kind == "-":
-            raise ReplyError(rest)
-        if kind in "$=":
-            return None if rest == "-1" else self.take(int(rest) + 2)[:-2].decode()
-        if kind in "*>%":
-            return [self.receive() for _ in range(int(rest) * (2 if kind == "%" else 1))]
-        return int(rest) if kind == ":" else rest
-
-    def call(self, command: str) -> Any:
-        self.send([command])
-        return self.receive()
-
-
-class Cluster:
+class ClusterClient:
     """Sends each read to the node that has its key."""
 
     def __init__(self, ports: list[int], process_ids: list[int]) -> None:
         self.ports = ports
         self.process_ids = process_ids
-        self.nodes = [Node(port) for port in ports]
+        self.nodes = [Connection(port) for port in ports]
         self.owners = [0] * 16384
         for first, last, (_, port, *_), *_ in self.nodes[0].call("CLUSTER SLOTS"):
             self.owners[first : last + 1] = [ports.index(port)] * (last + 1 - first)
@@ -184,65 +111,33 @@ class Cluster:
         self.sync(origin)
 
 
-@contextlib.contextmanager
-def run_server(command: list[str], log: Path, stop: signal.Signals, user: int | None = None) -> Iterator[int]:
-    with log.open("w") as output:
-        server = subprocess.Popen(command, cwd=log.parent, stdout=output, stderr=output, user=user)
-    try:
-        yield server.pid
-    except (BenchmarkError, OSError):
-        print(f"the end of {log.name}:", *log.read_text().splitlines()[-5:], sep="\n  ", file=sys.stderr)
-        raise
-    finally:
-        server.send_signal(stop)
-        server.wait()
-
-
-@contextlib.contextmanager
-def run_postgres(folder: Path) -> Iterator[int]:
-    """Yields its port."""
+def start_postgres(children: Children) -> int:
+    """Returns its port."""
     path = os.pathsep.join([os.environ.get("PATH", ""), *sorted(glob.glob("/usr/lib/postgresql/*/bin"), reverse=True)])
     if not (initdb := shutil.which("initdb", path=path)):
         raise BenchmarkError("initdb is not on the PATH: install PostgreSQL")
     # PostgreSQL refuses to run as root.
     user = NOBODY if os.getuid() == 0 else None
     if user:
-        os.chown(folder, user, user)
+        os.chown(children.folder, user, user)
     setup = [initdb, "-D", "data", "-U", "shop", "-A", "trust", "-E", "UTF8", "--no-locale", "-N"]
-    subprocess.run(setup, cwd=folder, user=user, check=True, stdout=subprocess.DEVNULL)
+    subprocess.run(setup, cwd=children.folder, user=user, check=True, stdout=subprocess.DEVNULL)
     [port] = free_ports(1)
     flags = f"-D data -F -h 127.0.0.1 -p {port} -c unix_socket_directories= -c wal_level=logical -c autovacuum=off"
     command = [str(Path(initdb).with_name("postgres")), *flags.split()]
-    with run_server(command, folder / "postgres.log", signal.SIGQUIT, user):
-        wait_until("PostgreSQL answers", lambda: Postgres(port))
-        yield port
+    children.start("postgres", *command, end_signal=signal.SIGQUIT, user=user)
+    wait_until("PostgreSQL answers", lambda: Postgres(port))
+    return port
 
 
 @contextlib.contextmanager
-def run_cluster(larder: Path, folder: Path, origins: str) -> Iterator[Cluster]:
-    folder.mkdir()
-    (folder / "origins.toml").write_text(origins)
-    free = free_ports(2 * NODES)
-    ports, bus_ports = free[:NODES], free[NODES:]
-    members = ",".join(f"127.0.0.1:{port}@{bus_port}" for port, bus_port in zip(ports, bus_ports))
-    with contextlib.ExitStack() as stack:
-        process_ids = []
-        for port, bus_port in zip(ports, bus_ports):
-            (folder / str(port)).mkdir()
-            flags = f"--bind 127.0.0.1 --port {port} --bus-port {bus_port} --cluster-nodes {members} --dir {port}"
-            command = [str(larder), *flags.split(), "--cluster-replicas", "0", "--workers", "1", "--save", ""]
-            command += ["--origins", str(folder / "origins.toml")]
-            process_ids.append(stack.enter_context(run_server(command, folder / f"{port}.log", signal.SIGKILL)))
-
-        def is_complete(port: int) -> bool:
-            node = Node(port)
-            shares = [0] * NODES
-            for first, last, (_, owner, *_), *_ in node.call("CLUSTER SLOTS"):
-                shares[ports.index(owner)] += last + 1 - first
-            return min(shares) >= 16384 // NODES and "cluster_state:ok" in node.call("CLUSTER INFO")
-
-        wait_until("the cluster is complete", lambda: all(map(is_complete, ports)))
-        yield Cluster(ports, process_ids)
+def run_cluster(larder: Path, origins: str) -> Iterator[ClusterClient]:
+    with Children() as children:
+        file = children.folder / "origins.toml"
+        file.write_text(origins)
+        cluster = Cluster(children, larder, "--workers", 1, "--origins", file, founders=NODES, replicas=0)
+        wait_until("the cluster is complete", lambda: cluster.is_serving() and cluster.is_healthy(NODES))
+        yield ClusterClient([node.port for node in cluster.nodes], [node.process.pid for node in cluster.nodes])
 
 
 def origin(name: str, port: int, publication: str | None) -> str:
@@ -255,13 +150,13 @@ def rule(pattern: str, name: str, query: str, fields: str) -> str:
     return f"[[rule]]\npattern = '{pattern}'\norigin = '{name}'\nquery = '{query}'\n{fields}\n"
 
 
-def read_items(cluster: Cluster, ids: range) -> list[int]:
+def read_items(cluster: ClusterClient, ids: range) -> list[int]:
     chunks = (ids[first : first + 1500] for first in range(0, len(ids), 1500))
     return [int(value) for chunk in chunks for value in cluster.get([f"item:{id}" for id in chunk])]
 
 
 @contextlib.contextmanager
-def checking_items(cluster: Cluster, ids: range) -> Iterator[None]:
+def checking_items(cluster: ClusterClient, ids: range) -> Iterator[None]:
     """Caches these items, and checks afterwards that a sample of them has been raised by one."""
     before = read_items(cluster, ids)
     yield
@@ -269,13 +164,13 @@ def checking_items(cluster: Cluster, ids: range) -> Iterator[None]:
         raise BenchmarkError("a changed item is stale")
 
 
-def measure_latency(cluster: Cluster, database: Postgres, seconds: int) -> Figures:
+def measure_latency(cluster: ClusterClient, database: Postgres, seconds: int) -> Figures:
     """From sending an UPDATE until the key's node tells a tracking client. Each update is to another cached key."""
     count = seconds * CHANGES_PER_SECOND
     sent: list[float] = []
     latencies: dict[int, float] = {}
     with checking_items(cluster, range(count)):
-        trackers = [Node(port) for port in cluster.ports]
+        trackers = [Connection(port) for port in cluster.ports]
         for tracker in trackers:
             tracker.call("HELLO 3")
             tracker.call("CLIENT TRACKING ON BCAST PREFIX item:")
@@ -312,7 +207,7 @@ def measure_latency(cluster: Cluster, database: Postgres, seconds: int) -> Figur
     return {f"p{rank}_ms": round(ordered[count * rank // 100] * 1000, 1) for rank in (50, 99)}
 
 
-def measure_rows(cluster: Cluster, database: Postgres) -> Figures:
+def measure_rows(cluster: ClusterClient, database: Postgres) -> Figures:
     """The database commits as fast as it can. The time ends when all nodes have applied the last commit."""
     with checking_items(cluster, range(CHANGED_ITEMS)):
         start = time.perf_counter()
@@ -327,7 +222,7 @@ def measure_rows(cluster: Cluster, database: Postgres) -> Figures:
     return {"per_second": round(CHANGED_ITEMS / applied), "written_per_second": round(CHANGED_ITEMS / committed)}
 
 
-def measure_memory(cluster: Cluster, database: Postgres) -> Figures:
+def measure_memory(cluster: ClusterClient, database: Postgres) -> Figures:
     """The peak of the reader's resident memory, sampled every 5 ms, above that before the update."""
     statm = Path(f"/proc/{cluster.process_ids[cluster.stats('items', 'capture_reader').index(1)]}/statm")
     pages: list[int] = []
@@ -354,7 +249,7 @@ def measure_memory(cluster: Cluster, database: Postgres) -> Figures:
     return {"growth_mib": round(growth / 2**20, 1), "seconds": round(seconds, 1)}
 
 
-def measure_items(options: argparse.Namespace, folder: Path, port: int) -> Figures:
+def measure_items(options: argparse.Namespace, port: int) -> Figures:
     progress(f"creating {ITEMS:,} rows")
     database = Postgres(port)
     database.execute(
@@ -363,7 +258,7 @@ def measure_items(options: argparse.Namespace, folder: Path, port: int) -> Figur
     )
     fields = "bulk = 'SELECT id, cents FROM items WHERE id IN ({id})'\nttl = '1h'"
     item = rule("item:{id:int}", "items", "SELECT cents FROM items WHERE id = {id}", fields)
-    with run_cluster(options.larder, folder / "items", origin("items", port, "items") + item) as cluster:
+    with run_cluster(options.larder, origin("items", port, "items") + item) as cluster:
         parts: dict[str, Callable[[], Figures]] = {
             "latency": lambda: measure_latency(cluster, database, options.latency_seconds),
             "rows": lambda: measure_rows(cluster, database),
@@ -391,7 +286,7 @@ def shop_origins(port: int) -> str:
     return text
 
 
-def measure_shop(options: argparse.Namespace, folder: Path, port: int) -> Figures:
+def measure_shop(options: argparse.Namespace, port: int) -> Figures:
     """All methods get the same reads after the same writes. A read is stale if it differs from the committed rows."""
     database = Postgres(port)
     database.execute(
@@ -413,7 +308,7 @@ def measure_shop(options: argparse.Namespace, folder: Path, port: int) -> Figure
 
     stale = dict.fromkeys(METHODS, 0)
     reads = 0
-    with run_cluster(options.larder, folder / "shop", shop_origins(port)) as cluster:
+    with run_cluster(options.larder, shop_origins(port)) as cluster:
         cluster.wait_until_capturing("capture")
         cluster.wait_until_capturing("sync")
         progress(f"measuring for {options.shop_seconds} s: shop")
@@ -475,12 +370,13 @@ def main() -> None:
         parser.error(f"{options.larder} is no program: build it with `cargo build --release`")
     results: Figures = {}
     try:
-        with tempfile.TemporaryDirectory() as folder, run_postgres(Path(folder)) as port:
+        with Children() as children:
+            port = start_postgres(children)
             if set(options.only) != {"shop"}:
-                results |= measure_items(options, Path(folder), port)
+                results |= measure_items(options, port)
             if "shop" in options.only:
-                results["shop"] = measure_shop(options, Path(folder), port)
-    except (BenchmarkError, OSError, subprocess.CalledProcessError) as error:
+                results["shop"] = measure_shop(options, port)
+    except ERRORS as error:
         sys.exit(f"error: {error}")
     if options.json:
         print(json.dumps(results))

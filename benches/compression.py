@@ -16,15 +16,14 @@ import gzip
 import itertools
 import json
 import random
-import socket
 import statistics
-import subprocess
 import sys
-import tempfile
 import time
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
+
+from servers import ERRORS, Server
 
 VALUE_BYTES = range(200, 20_001)
 # Reading a corpus ends at this size.
@@ -70,52 +69,8 @@ def corpus(folders: Sequence[Path], kind: str) -> list[bytes]:
     return shuffled
 
 
-class Server:
-    def __init__(self, stack: contextlib.ExitStack, command: Sequence[str], limit_mib: int) -> None:
-        folder = stack.enter_context(tempfile.TemporaryDirectory())
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            port = probe.getsockname()[1]
-        flags = ["--bind", "127.0.0.1", "--port", str(port), "--save", "", "--maxmemory", f"{limit_mib}mb"]
-        log = Path(folder, "log")
-        with log.open("w") as out:
-            self.process = subprocess.Popen([*command, *flags], cwd=folder, stdout=out, stderr=out)
-        stack.callback(self.process.wait)
-        stack.callback(self.process.kill)
-        until = time.monotonic() + 20
-        while "Ready to accept connections" not in log.read_text():
-            if self.process.poll() is not None or time.monotonic() > until:
-                sys.exit(f"{command[0]} did not start:\n{log.read_text()}")
-            time.sleep(0.02)
-        self.socket = stack.enter_context(socket.create_connection(("127.0.0.1", port), timeout=30))
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.replies = self.socket.makefile("rb", buffering=1 << 18)
-        stack.callback(self.replies.close)
-
-    def call(self, requests: Sequence[Request]) -> list[bytes | None]:
-        """Sends a pipeline. Returns the strings and numbers of the replies."""
-        wire = []
-        for words in requests:
-            wire.append(b"*%d\r\n" % len(words))
-            wire += [b"$%d\r\n%b\r\n" % (len(word), word) for word in words]
-        self.socket.sendall(b"".join(wire))
-        return [self.receive() for _ in requests]
-
-    def receive(self) -> bytes | None:
-        line = self.replies.readline()
-        if line[:1] in (b"-", b""):
-            sys.exit(f"the server has answered {line!r}")
-        if line[:1] != b"$":
-            return line[1:-2]
-        return None if line[1:2] == b"-" else self.replies.read(int(line[1:]) + 2)[:-2]
-
-    def info(self, field: str) -> int:
-        lines = (self.call([[b"INFO"]])[0] or b"").decode().splitlines()
-        return next((int(line.partition(":")[2]) for line in lines if line.startswith(f"{field}:")), 0)
-
-    def cpu_seconds(self) -> float:
-        tasks = Path(f"/proc/{self.process.pid}/task").iterdir()
-        return sum(int((task / "schedstat").read_text().split()[0]) for task in tasks) / 1e9
+def start(stack: contextlib.ExitStack, command: Sequence[str], limit_mib: int) -> Server:
+    return Server(stack, [*command, "--maxmemory", f"{limit_mib}mb"], core=None)
 
 
 def batches(items: Iterable[Request], size: int) -> Iterator[list[Request]]:
@@ -135,33 +90,33 @@ def pace(started: float, sent_bytes: int, mib_per_second: float) -> None:
 def keys_held(command: Sequence[str], values: Sequence[bytes], limit_mib: int, rate: float) -> tuple[int, int]:
     """Writes new keys until a quarter of them has been evicted. Returns the number of the others, and their bytes."""
     with contextlib.ExitStack() as stack:
-        server = Server(stack, command, limit_mib)
+        server = start(stack, command, limit_mib)
         started, sent_bytes = time.monotonic(), 0
         for number, batch in enumerate(batches(new_keys(values), DEPTH), start=1):
-            server.call(batch)
+            server.pipeline(batch)
             sent_bytes += sum(len(words[2]) for words in batch)
             pace(started, sent_bytes, rate)
-            if number % 20 == 0 and server.info("evicted_keys") > number * DEPTH / 4:
+            if number % 20 == 0 and int(server.info()["evicted_keys"]) > number * DEPTH / 4:
                 break
         reads = ((b"STRLEN", b"item:%d" % key) for key in range(number * DEPTH))
-        lens = [int(reply or 0) for batch in batches(reads, 10 * DEPTH) for reply in server.call(batch)]
+        lens = [reply for batch in batches(reads, 10 * DEPTH) for reply in server.pipeline(batch)]
         return sum(map(bool, lens)), sum(lens)
 
 
 def hit_percent(command: Sequence[str], keys: Sequence[bytes], values: Sequence[bytes], limit_mib: int) -> float:
     with contextlib.ExitStack() as stack:
-        server, misses = Server(stack, command, limit_mib), 0
+        server, misses = start(stack, command, limit_mib), 0
         for at in range(0, len(keys), DEPTH):
             some = keys[at : at + DEPTH]
             loads: dict[bytes, bytes] = {}
-            for key, found in zip(some, server.call([(b"GET", key) for key in some]), strict=True):
+            for key, found in zip(some, server.pipeline([(b"GET", key) for key in some], as_bytes=True), strict=True):
                 value = values[zlib.crc32(key) % len(values)]
                 if found is None:
                     loads[key] = value
                 elif found != value:
                     sys.exit(f"{key!r} has a wrong value")
             misses += len(loads)
-            server.call([(b"SET", key, value) for key, value in loads.items()])
+            server.pipeline([(b"SET", key, value) for key, value in loads.items()])
         return 100 - 100 * misses / len(keys)
 
 
@@ -170,13 +125,13 @@ def cpu_ratio(one: Sequence[str], other: Sequence[str], limit_mib: int) -> float
     generator = random.Random(1)
     values = [generator.randbytes(generator.randrange(200, 2000)) for _ in range(20_000)]
     with contextlib.ExitStack() as stack:
-        servers = [(Server(stack, command, limit_mib), new_keys(values)) for command in (one, other)]
+        servers = [(start(stack, command, limit_mib), new_keys(values)) for command in (one, other)]
 
         def run_round(count: int) -> float:
             before = [server.cpu_seconds() for server, _ in servers]
             for server, requests in servers:
                 for batch in batches(itertools.islice(requests, count), 16):
-                    server.call(batch)
+                    server.pipeline(batch)
             return (servers[0][0].cpu_seconds() - before[0]) / (servers[1][0].cpu_seconds() - before[1])
 
         run_round(limit_mib * 1500)
@@ -186,15 +141,15 @@ def cpu_ratio(one: Sequence[str], other: Sequence[str], limit_mib: int) -> float
 def tail_ms(command: Sequence[str], values: Sequence[bytes], limit_mib: int) -> float:
     """The 99.9th percentile of single requests to a full server: a SET of a new key, then a GET of a recent one."""
     with contextlib.ExitStack() as stack:
-        server, requests = Server(stack, command, limit_mib), new_keys(values)
+        server, requests = start(stack, command, limit_mib), new_keys(values)
         count = int(limit_mib * MIB / statistics.mean(map(len, values)))
         for batch in batches(itertools.islice(requests, count), DEPTH):
-            server.call(batch)
+            server.pipeline(batch)
         times, generator = [], random.Random(1)
         for number, write in enumerate(itertools.islice(requests, 20_000), start=count):
             for request in (write, (b"GET", b"item:%d" % (number - generator.randrange(count)))):
                 started = time.perf_counter()
-                server.call([request])
+                server.pipeline([request], as_bytes=True)
                 times.append(time.perf_counter() - started)
         return statistics.quantiles(times, n=1000)[-1] * 1000
 
@@ -256,4 +211,7 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    except ERRORS as error:
+        sys.exit(f"error: {error}")

@@ -13,14 +13,20 @@ import json
 import os
 import random
 import statistics
-import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 
-from capture import BenchmarkError, progress
 from compression import PLAIN, row, table
-from servers import CONNECTIONS, Server, key_name, median_ratio, program
+from servers import (
+    CONNECTIONS,
+    ERRORS,
+    BenchmarkError,
+    Server,
+    key_name,
+    median_ratio,
+    progress,
+)
 
 PREFIX = "order:"
 # The number of documents, by their approximate size in bytes.
@@ -124,10 +130,10 @@ def main() -> None:
     if min(options.rounds, options.pipeline) < 1:
         parser.error("--rounds and --pipeline must be at least 1")
     try:
-        larder = [program(options.larder), "--workers", "1", *PLAIN]
-        reference = [program(options.reference), *(["--loadmodule", options.module] if options.module else [])]
+        larder = [options.larder, "--workers", "1", *PLAIN]
+        reference = [options.reference, *(["--loadmodule", options.module] if options.module else [])]
         compare([larder, reference], options)
-    except (BenchmarkError, OSError, subprocess.TimeoutExpired) as error:
+    except ERRORS as error:
         sys.exit(f"error: {error}")
 
 

@@ -8,22 +8,17 @@ pipelines of 16, and reads the servers' CPU time from /proc. The ratio is the me
 """
 
 import argparse
-import os
 import select
-import socket
 import statistics
-import subprocess
-import tempfile
-import time
+
+from servers import CORES, on_core
+
+# isort: split
+from children import Children, wait_for
+from connection import Stream
+from larder_cluster import Node, cpu_seconds, find_program, free_ports
 
 CONNECTIONS, KEYS, VALUE_BYTES = 50, 100_000, 64
-TICKS = os.sysconf("SC_CLK_TCK")
-
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 def key(number):
@@ -39,32 +34,15 @@ def get_command(number):
 
 
 class Server:
-    def __init__(self, name, command, port):
+    def __init__(self, name, process, port):
         self.name = name
-        core = max(os.sched_getaffinity(0))
-        self.process = subprocess.Popen(
-            ["taskset", "-c", str(core), *command], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-        )
-        self.sockets = [self.connect(port) for _ in range(CONNECTIONS)]
-
-    def connect(self, port):
-        for _ in range(200):
-            try:
-                connection = socket.create_connection(("127.0.0.1", port), timeout=20)
-                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                return connection
-            except ConnectionRefusedError:
-                time.sleep(0.05)
-        raise SystemExit(f"{self.name} did not start")
-
-    def cpu(self):
-        with open(f"/proc/{self.process.pid}/stat") as stat:
-            fields = stat.read().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / TICKS
+        self.pid = process.pid
+        wait_for(f"{name} listens", lambda: Stream(port), tolerated=(ConnectionRefusedError,)).close()
+        self.sockets = [Stream(port).socket for _ in range(CONNECTIONS)]
 
     def run(self, batches, reply_bytes):
         """Sends the batches, one at a time on each connection. Returns the CPU time that the server has used."""
-        before, waiting, poll = self.cpu(), {}, select.epoll()
+        before, waiting, poll = cpu_seconds(self.pid), {}, select.epoll()
         batches = iter(batches)
         for connection in self.sockets:
             poll.register(connection, select.EPOLLIN)
@@ -83,7 +61,7 @@ class Server:
                 else:
                     state[1] = reply_bytes
                     state[0].sendall(batch)
-        return self.cpu() - before
+        return cpu_seconds(self.pid) - before
 
 
 def main():
@@ -92,19 +70,13 @@ def main():
     parser.add_argument("memcached", nargs="?", default="memcached")
     parser.add_argument("--rounds", type=int, default=11)
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        port, other = free_port(), free_port()
-        larder = [options.larder, "--port", str(free_port()), "--memcached-port", str(port), "--bind", "127.0.0.1"]
-        servers = [
-            Server("larder", [*larder, "--workers", "1", "--save", "", "--dir", folder], port),
-            Server("memcached", [options.memcached, "-l", "127.0.0.1", "-p", str(other), "-U", "0", "-t", "1", "-u", "nobody"], other),
-        ]
-        try:
-            compare(servers, options.rounds)
-        finally:
-            for server in servers:
-                server.process.terminate()
-                server.process.wait()
+    with Children() as children:
+        port, other = free_ports(2)
+        node = Node(children, options.larder, "--memcached-port", port, "--workers", 1)
+        node.launcher = on_core(CORES[-1])
+        flags = f"-l 127.0.0.1 -p {other} -U 0 -t 1 -u nobody".split()
+        memcached = children.start("memcached", *node.launcher, find_program(options.memcached), *flags)
+        compare([Server("larder", node.start().process, port), Server("memcached", memcached, other)], options.rounds)
 
 
 def compare(servers, rounds):

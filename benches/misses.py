@@ -9,7 +9,6 @@ One caller reads keys that nobody has read before. The servers take turns on one
 import argparse
 import http.client
 import os
-import signal
 import sqlite3
 import statistics
 import sys
@@ -19,9 +18,20 @@ from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 
-from capture import BenchmarkError, free_ports, progress, run_server, wait_until
 from compression import row, table
-from servers import CORES, Server, median_ratio, program
+from servers import (
+    CORES,
+    ERRORS,
+    BenchmarkError,
+    Server,
+    median_ratio,
+    on_core,
+    progress,
+)
+
+# isort: split
+from children import Children, wait_for
+from larder_cluster import cpu_seconds, find_program, free_ports
 
 ROUNDS = 7
 MISSES = 2000
@@ -32,16 +42,17 @@ class Nginx:
     """A single process, and a connection to it. Both end with the stack."""
 
     def __init__(self, stack: ExitStack, core: int, location: str, upstream: str = "") -> None:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        children = stack.enter_context(Children())
+        folder = children.folder
         self.port = free_ports(1)[0]
         paths = "".join(f"{kind}_temp_path .;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
         (folder / "nginx.conf").write_text(
             f"daemon off; master_process off; pid pid; events {{}} http {{ access_log off; {paths} {upstream}"
             f"server {{ listen 127.0.0.1:{self.port}; location / {{ {location} }} }} }}"
         )
-        command = ["taskset", "-c", str(core), program("nginx"), "-p", str(folder), "-c", "nginx.conf", "-e", "stderr"]
-        self.pid = stack.enter_context(run_server(command, folder / "log", signal.SIGKILL))
-        wait_until("nginx listens", (folder / "pid").exists)
+        command = [*on_core(core), find_program("nginx"), "-p", str(folder), "-c", "nginx.conf", "-e", "stderr"]
+        self.pid = children.start("nginx", *command).pid
+        wait_for("nginx listens", (folder / "pid").exists)
         self.connection = stack.enter_context(closing(http.client.HTTPConnection("127.0.0.1", self.port)))
 
     def call(self, path: str) -> str:
@@ -49,7 +60,7 @@ class Nginx:
         return self.connection.getresponse().read().decode()
 
     def cpu_seconds(self) -> float:
-        return int(Path(f"/proc/{self.pid}/schedstat").read_text().split()[0]) / 1e9
+        return cpu_seconds(self.pid)
 
 
 def microseconds(server: Nginx | Server, prefix: str, first: int) -> float:
@@ -80,7 +91,7 @@ def compare(stack: ExitStack, builds: list[str]) -> None:
     origins = write_origins(Path(stack.enter_context(tempfile.TemporaryDirectory())), origin.port)
     loads: dict[str, Callable[[int], float]] = {"nginx": partial(microseconds, proxy, "/")}
     for build in builds:
-        node = Server(stack, [program(build), "--workers", "1", "--origins", str(origins)])
+        node = Server(stack, [build, "--workers", "1", "--origins", str(origins)])
         loads |= {f"{build}, {kind}": partial(microseconds, node, f"GET {kind}:") for kind in ("HTTP", "SQLite")}
     os.sched_setaffinity(0, CORES[-1:])
     times: dict[str, list[float]] = {name: [] for name in loads}
@@ -99,7 +110,7 @@ def main() -> None:
     try:
         with ExitStack() as stack:
             compare(stack, parser.parse_args().larder)
-    except (BenchmarkError, OSError) as error:
+    except ERRORS as error:
         sys.exit(f"error: {error}")
 
 

@@ -15,13 +15,14 @@ import json
 import pathlib
 import random
 import re
-import socket
 import sqlite3
-import subprocess
 import sys
 import tempfile
 import threading
 import time
+from contextlib import ExitStack
+
+from servers import Server
 
 PRODUCTS, SALES, CONNECTIONS = 1000, 2000, 8
 QUERY = "SELECT count(*) AS sold, sum(cents) AS cents FROM sales WHERE product = {id}"
@@ -82,22 +83,8 @@ async def measure(port, folder, options, reads_through):
 
 
 def run(command, folder, options):
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
-    with open(folder / "log", "w") as log:
-        flags = ["--bind", "127.0.0.1", "--port", str(port), "--save", "", "--dir", folder]
-        server = subprocess.Popen(command + flags, stdout=log, stderr=log)
-    try:
-        deadline = time.monotonic() + 30
-        while "Ready to accept" not in (text := (folder / "log").read_text()):
-            if server.poll() is not None or time.monotonic() > deadline:
-                sys.exit(f"{command[0]} did not start:\n{text}")
-            time.sleep(0.05)
-        return asyncio.run(measure(port, folder, options, "--origins" in command))
-    finally:
-        server.kill()
-        server.wait()
+    with ExitStack() as stack:
+        return asyncio.run(measure(Server(stack, command, core=None).port, folder, options, "--origins" in command))
 
 
 def main():

@@ -1,37 +1,52 @@
-"""Server processes for benchmarks: their memory, and their CPU time under a load from redis-benchmark."""
+"""Server processes for benchmarks: their memory, and their CPU time under a load from redis-benchmark.
+
+Importing this module makes the launcher of the tests importable, so benchmarks import it first.
+"""
 
 import contextlib
 import os
-import shutil
-import signal
 import statistics
 import subprocess
-import tempfile
-from collections.abc import Iterable, Sequence
+import sys
+from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from capture import (
-    WAIT_SECONDS,
-    BenchmarkError,
-    Node,
-    free_ports,
-    run_server,
-    wait_until,
-)
+sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests/clients"))
 
+from children import Children, wait_for
+from connection import Connection, ReplyError
+from larder_cluster import Node, cpu_seconds, find_program
+
+WAIT_SECONDS = 120
 CORES = sorted(os.sched_getaffinity(0))
 CONNECTIONS = 50
 # Commands in a pipeline of `call_all`.
 BATCH = 200
 
 
-def program(name: str) -> str:
-    """The absolute path of a program, since servers run in folders of their own."""
-    if not (path := shutil.which(name)):
-        raise BenchmarkError(f"{name} is not an executable program")
-    return os.path.abspath(path)
+class BenchmarkError(Exception):
+    """A server has failed, or has given a wrong result."""
+
+
+# What a benchmark reports without a traceback.
+ERRORS = (AssertionError, BenchmarkError, OSError, ReplyError, subprocess.SubprocessError)
+
+
+def progress(text: str) -> None:
+    if sys.stderr.isatty():
+        print(text, file=sys.stderr)
+
+
+def wait_until(what: str, condition: Callable[[], object]) -> None:
+    wait_for(what, condition, WAIT_SECONDS, tolerated=(OSError, ReplyError))
+
+
+def on_core(core: int) -> list[str]:
+    """The words that start a program on one core."""
+    return ["taskset", "-c", str(core)]
 
 
 def key_name(prefix: str, number: int) -> str:
@@ -45,24 +60,16 @@ def median_ratio(ours: Sequence[float], theirs: Sequence[float]) -> str:
     return f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
 
 
-class Server(Node):
-    """A process on one core, and a connection to it. Both end with the stack."""
+class Server(Connection):
+    """A process on one core, or on any for `None`, and a connection to it. Both end with the stack."""
 
     def __init__(
-        self, stack: contextlib.ExitStack, command: Sequence[str], port: int | None = None, core: int = CORES[0]
+        self, stack: contextlib.ExitStack, command: Sequence[str], port: int = 0, core: int | None = CORES[0]
     ) -> None:
-        self.port = port or free_ports(1)[0]
-        log = Path(stack.enter_context(tempfile.TemporaryDirectory()), f"{self.port}.log")
-        flags = ["--bind", "127.0.0.1", "--port", str(self.port), "--save", ""]
-        pid = stack.enter_context(run_server(["taskset", "-c", str(core), *command, *flags], log, signal.SIGKILL))
-        self.proc = Path(f"/proc/{pid}")
-
-        def is_ready() -> bool:
-            if os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
-                raise BenchmarkError(f"{command[0]} did not start")
-            return "Ready to accept connections" in log.read_text()
-
-        wait_until("the server listens", is_ready)
+        node = Node(stack.enter_context(Children()), *command, port=port)
+        node.launcher = [] if core is None else on_core(core)
+        self.port = node.port
+        self.pid = node.start().process.pid
         super().__init__(self.port)
         stack.enter_context(self.socket)
 
@@ -70,27 +77,22 @@ class Server(Node):
         replies = []
         source = iter(commands)
         while batch := list(islice(source, BATCH)):
-            self.send(batch)
-            replies += [self.receive() for _ in batch]
+            replies += self.pipeline(batch)
         return replies
-
-    def info(self, section: str) -> dict[str, str]:
-        return dict(line.split(":", 1) for line in self.call(f"INFO {section}").splitlines() if ":" in line)
 
     def used_bytes(self) -> int:
         return int(self.info("memory")["used_memory"])
 
     def resident_bytes(self) -> int:
-        return int((self.proc / "statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        return int(Path(f"/proc/{self.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
     def cpu_seconds(self) -> float:
-        """The CPU time of all threads."""
-        return sum(int(file.read_text().split()[0]) for file in self.proc.glob("task/*/schedstat")) / 1e9
+        return cpu_seconds(self.pid)
 
     def load(self, words: Sequence[str], keys: int, depth: int, requests: int) -> None:
         """Repeats a command from the last core. Each `__rand_int__` becomes a number below `keys`."""
         flags = f"-h 127.0.0.1 -p {self.port} -q -c {CONNECTIONS} -r {keys} -P {depth} -n {requests}"
-        command = ["taskset", "-c", str(CORES[-1]), program("redis-benchmark"), *flags.split(), *words]
+        command = [*on_core(CORES[-1]), find_program("redis-benchmark"), *flags.split(), *words]
         ran = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)
         if ran.returncode != 0:
             raise BenchmarkError(f"redis-benchmark has failed: {ran.stderr.strip()}")

@@ -20,9 +20,20 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from capture import BenchmarkError, free_ports, progress, wait_until
 from compression import MIB, row, table
-from servers import CORES, Server, key_name, median_ratio, program
+from servers import (
+    CORES,
+    ERRORS,
+    BenchmarkError,
+    Server,
+    key_name,
+    median_ratio,
+    progress,
+    wait_until,
+)
+
+# isort: split
+from larder_cluster import free_ports
 
 PREFIX = "session:"
 VALUE_BYTES = 300
@@ -339,12 +350,12 @@ def main() -> None:
         parser.error("times and rounds must be at least 1")
     os.sched_setaffinity(0, {CORES[-1]})
     try:
-        larder = [program(options.larder), "--workers", "1", "--maxmemory", "1gb"]
+        larder = [options.larder, "--workers", "1", "--maxmemory", "1gb"]
         for part in options.only:
             progress(f"measuring: {part}")
             with ExitStack() as stack:
                 PARTS[part](stack, larder, options)
-    except (BenchmarkError, OSError, subprocess.TimeoutExpired) as error:
+    except ERRORS as error:
         sys.exit(f"error: {error}")
 
 

@@ -12,63 +12,48 @@ import argparse
 import contextlib
 import json
 import os
-import socket
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from pathlib import Path
+
+from servers import CORES, on_core
+
+# isort: split
+from children import Children
+from larder_cluster import Node, cpu_seconds, free_ports
 
 CONNECTIONS, KEYS, VALUE_BYTES = 50, 10_000, 64
 CIPHER = "TLS_AES_256_GCM_SHA384"
 # Requests in a round, by the depth of the pipeline.
 REQUESTS = {1: 80_000, 16: 800_000}
-CORES = sorted(os.sched_getaffinity(0))
-
-
-def on_core(core):
-    return lambda: os.sched_setaffinity(0, {core})
 
 
 class Server:
     def __init__(self, stack, command, benchmark):
-        self.folder, self.benchmark = stack.enter_context(tempfile.TemporaryDirectory()), benchmark
+        children = stack.enter_context(Children())
+        self.folder, self.benchmark = children.folder, benchmark
         self.run("openssl", "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout key -out crt")
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port = probe.getsockname()[1]
-        flags = f"""--bind 127.0.0.1 --port 0 --tls-port {self.port} --tls-cert-file crt --tls-key-file key --tls-auth-clients no
+        [self.port] = free_ports(1)
+        flags = f"""--dir . --port 0 --tls-port {self.port} --tls-cert-file crt --tls-key-file key --tls-auth-clients no
             --tls-protocols TLSv1.3 --tls-ciphersuites {CIPHER}"""
-        log = Path(self.folder, "log")
-        with log.open("w") as out:
-            self.process = subprocess.Popen(
-                [*command, *flags.split(), "--save", ""], cwd=self.folder, stdout=out, stderr=out, preexec_fn=on_core(CORES[0])
-            )
-        stack.callback(self.process.wait)
-        stack.callback(self.process.kill)
-        until = time.monotonic() + 20
-        while "Ready to accept connections" not in log.read_text():
-            if self.process.poll() is not None or time.monotonic() > until:
-                sys.exit(f"{command[0]} did not start with TLS:\n{log.read_text()}")
-            time.sleep(0.05)
+        node = Node(children, *command, *flags.split())
+        node.launcher = on_core(CORES[0])
+        self.pid = node.start().process.pid
         self.cost("set", 16, 16 * KEYS)
 
     def run(self, program, words):
-        ran = subprocess.run([program, *words.split()], cwd=self.folder, capture_output=True, text=True, timeout=60, preexec_fn=on_core(CORES[-1]))
+        ran = subprocess.run([*on_core(CORES[-1]), program, *words.split()], cwd=self.folder, capture_output=True, text=True, timeout=60)
         if ran.returncode != 0:
             sys.exit(f"{program} failed: {ran.stderr}")
 
-    def cpu_seconds(self):
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
     def cost(self, command, depth, requests):
         """Sends requests, and returns the server's microseconds for each."""
-        before = self.cpu_seconds()
+        before = cpu_seconds(self.pid)
         load = f"-c {CONNECTIONS} -r {KEYS} -d {VALUE_BYTES} -t {command} -P {depth} -n {requests}"
         self.run(self.benchmark, f"-h 127.0.0.1 -p {self.port} --tls --cacert crt -q {load}")
-        return (self.cpu_seconds() - before) * 1e6 / requests
+        return (cpu_seconds(self.pid) - before) * 1e6 / requests
 
 
 def compare(larder, redis, depth, seconds):

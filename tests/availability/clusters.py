@@ -4,7 +4,6 @@ import binascii
 import errno
 import itertools
 import json
-import os
 import signal
 import subprocess
 import time
@@ -12,10 +11,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from connection import Address, Connection, ReplyError, wait_until
+from children import Children, wait_for
+from connection import ReplyError, wait_until
+from larder_cluster import Node, cpu_seconds, make_founders
 from network import Network, host_of
 
 SLOTS = 16384
@@ -23,6 +25,8 @@ SLOTS = 16384
 FIRST_PORT = 7001
 START_SECONDS_MAX = 60
 SLOW_DISK_SOURCE = Path(__file__).resolve().parent.parent / "src/cluster/slow_disk.c"
+# Ends a process if this program is killed.
+END_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL"]
 
 
 class SetupError(Exception):
@@ -75,30 +79,36 @@ class Cluster(ABC):
 
     name: str
 
-    def __init__(self, program: Path, layout: Layout, folder: Path, cleanup: ExitStack) -> None:
+    def __init__(self, program: Path, layout: Layout, cleanup: ExitStack) -> None:
         self.program = program
         self.layout = layout
-        self.folder = folder
-        self.cleanup = cleanup
+        self.children = cleanup.enter_context(Children())
         self.nodes = range(layout.nodes)
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.servers = [
+            Node(self.children, program, "--protected-mode", "no", port=FIRST_PORT + node) for node in self.nodes
+        ]
         self.killed: set[int] = set()
-        self.environment = {name: value for name, value in os.environ.items() if not name.startswith("LARDER_")}
+        self.sync_delay = self.children.folder / "sync-delay"
+        launcher = END_WITH_PARENT
         if layout.has_network:
             self.network = cleanup.enter_context(closing(Network(layout.nodes)))
         if layout.has_slow_disks:
-            library = folder / "slow_disk.so"
+            library = self.children.folder / "slow_disk.so"
             subprocess.run(["cc", "-shared", "-fPIC", "-o", library, SLOW_DISK_SOURCE], check=True)
-            self.environment |= {"LD_PRELOAD": str(library), "LARDER_TEST_SYNC_DELAY": str(folder / "sync-delay")}
-        for node in self.nodes:
-            self.data(node).mkdir()
+            launcher = [*launcher, "env", f"LD_PRELOAD={library}", f"LARDER_TEST_SYNC_DELAY={self.sync_delay}"]
+        for node, server in enumerate(self.servers):
+            server.bus = server.port + 10000
+            server.launcher = launcher
+            if layout.has_network:
+                server.host = host_of(node)
+                server.launcher = launcher + self.network.launcher(node)
             if layout.has_small_disks:
-                subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2m", "none", self.data(node)], check=True)
-                cleanup.callback(subprocess.check_call, ["umount", "--lazy", self.data(node)])
+                subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2m", "none", server.folder], check=True)
+                cleanup.callback(subprocess.check_call, ["umount", "--lazy", server.folder])
 
     @abstractmethod
-    def flags(self, node: int) -> dict[str, object]:
-        """The flags that only this kind of server needs."""
+    def configure(self) -> None:
+        """Adds the flags that only this kind of server needs."""
 
     @abstractmethod
     def form(self) -> None:
@@ -121,16 +131,12 @@ class Cluster(ABC):
         """Starts to move at least the key's slot away from its shard, if possible to the target."""
 
     def start_all(self) -> None:
-        for node in self.nodes:
-            self.start(node)
-            self.wait_for(f"node {node} does not answer", node)
+        self.configure()
+        for server in self.servers:
+            server.run()
+            wait_for(f"node {server.name} answers", partial(server.ask, "INFO", "server"))
         self.form()
-        if not wait_until(self.is_healthy, START_SECONDS_MAX):
-            raise SetupError(f"the cluster did not form; the log of node 0 ends with:\n{self.log_tail(0)}")
-
-    def wait_for(self, complaint: str, node: int) -> None:
-        if not wait_until(lambda: bool(self.call(node, "INFO", "server")), START_SECONDS_MAX):
-            raise SetupError(f"{complaint}; its log ends with:\n{self.log_tail(node)}")
+        wait_for("the cluster forms", self.is_healthy, tolerated=(OSError, ReplyError))
 
     def is_healthy(self) -> bool:
         shards = self.shards()
@@ -142,50 +148,22 @@ class Cluster(ABC):
             for node in self.nodes
         )
 
-    def start(self, node: int) -> None:
-        host, port = self.address(node)
-        flags = {"bind": host, "port": port, "dir": self.data(node), "save": "", "protected-mode": "no"}
-        words = [word for name, value in (flags | self.flags(node)).items() for word in (f"--{name}", str(value))]
-        launcher = self.network.launcher(node) if self.layout.has_network else []
-        self.processes[node] = self.spawn([*launcher, str(self.program), *words], f"{node}.log")
-
-    def spawn(self, words: list[str], log_name: str) -> subprocess.Popen[bytes]:
-        """Starts a process that ends with the cluster, or with this program if that is killed."""
-        with (self.folder / log_name).open("ab") as log:
-            process = subprocess.Popen(
-                ["setpriv", "--pdeathsig", "KILL", *words],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                cwd=self.folder,
-                env=self.environment,
-            )
-        self.cleanup.callback(process.wait)
-        self.cleanup.callback(process.kill)
-        return process
-
-    def address(self, node: int) -> Address:
-        return host_of(node) if self.layout.has_network else "127.0.0.1", FIRST_PORT + node
+    def address(self, node: int) -> tuple[str, int]:
+        return self.servers[node].host, self.servers[node].port
 
     def endpoint(self, node: int) -> str:
         host, port = self.address(node)
         return f"{host}:{port}"
 
-    def data(self, node: int) -> Path:
-        return self.folder / f"node-{node}"
-
-    def log_tail(self, node: int) -> str:
-        return "\n".join((self.folder / f"{node}.log").read_text(errors="replace").splitlines()[-10:])
-
     def running(self) -> list[int]:
-        return [node for node in self.nodes if self.processes[node].poll() is None]
+        return [node for node in self.nodes if self.servers[node].process.poll() is None]
 
     def call(self, node: int, *words: object, timeout: float = 5) -> Any:
-        with closing(Connection(self.address(node), timeout)) as connection:
-            return connection.call(*words)
+        return self.servers[node].call(*words, timeout=timeout)
 
     def info(self, node: int) -> dict[str, str]:
-        return dict(line.split(":", 1) for line in self.call(node, "INFO").splitlines() if ":" in line)
+        with closing(self.servers[node].connect()) as connection:
+            return connection.info()
 
     def shards(self, node: int = 0) -> list[Shard]:
         """The shards as a node reports them, in the order of their slots."""
@@ -200,26 +178,22 @@ class Cluster(ABC):
         counts = {}
         for node in self.running():
             with suppress(OSError, ReplyError):
-                counts[self.processes[node].pid] = int(self.info(node)["sync_full"])
+                counts[self.servers[node].process.pid] = int(self.info(node)["sync_full"])
         return counts
 
     def cpu_seconds(self) -> float:
         """The user and system time of all nodes so far."""
-        ticks = 0
-        for process in self.processes.values():
-            fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(") ")[2].split()
-            ticks += int(fields[11]) + int(fields[12])
-        return ticks / os.sysconf("SC_CLK_TCK")
+        return sum(cpu_seconds(server.process.pid) for server in self.servers)
 
     def kill(self, nodes: Iterable[int]) -> None:
         self.killed.update(nodes)
         for node in self.killed:
-            self.processes[node].kill()
+            self.servers[node].process.kill()
         for node in self.killed:
-            self.processes[node].wait()
+            self.servers[node].process.wait()
 
     def pause(self, nodes: Iterable[int], seconds: float) -> None:
-        processes = [self.processes[node] for node in nodes]
+        processes = [self.servers[node].process for node in nodes]
         for process in processes:
             process.send_signal(signal.SIGSTOP)
         time.sleep(seconds)
@@ -227,12 +201,12 @@ class Cluster(ABC):
             process.send_signal(signal.SIGCONT)
 
     def delay_syncs(self, millis: int) -> None:
-        with (self.folder / "sync-delay").open("ab") as delay:
+        with self.sync_delay.open("ab") as delay:
             delay.truncate(millis)
 
     def fill_disks(self) -> None:
         for node in self.nodes:
-            with (self.data(node) / "filler").open("wb", buffering=0) as filler:
+            with (self.servers[node].folder / "filler").open("wb", buffering=0) as filler:
                 try:
                     while True:
                         filler.write(bytes(4096))
@@ -246,24 +220,19 @@ class Cluster(ABC):
             self.network.links.clear()
         self.delay_syncs(0)
         for node in self.nodes:
-            (self.data(node) / "filler").unlink(missing_ok=True)
+            (self.servers[node].folder / "filler").unlink(missing_ok=True)
 
 
 class Larder(Cluster):
     name = "Larder"
     VOTERS_MAX = 7
 
-    def flags(self, node: int) -> dict[str, object]:
-        flags: dict[str, object] = {
-            "cluster-nodes": ",".join(map(self.endpoint, self.nodes)),
-            "cluster-replicas": self.layout.replicas,
-            "cluster-secret": "of this measurement alone",
-            "maxmemory": "1gb",
-            "workers": 2,
-        }
-        if self.layout.has_zones:
-            flags["cluster-zone"] = f"zone-{self.layout.zone_of(node)}"
-        return flags
+    def configure(self) -> None:
+        make_founders(self.servers, self.layout.replicas)
+        for node, server in enumerate(self.servers):
+            server.flags += ["--maxmemory", "1gb", "--workers", 2]
+            if self.layout.has_zones:
+                server.flags += ["--cluster-zone", f"zone-{self.layout.zone_of(node)}"]
 
     def form(self) -> None:
         """The nodes found the cluster by themselves."""
@@ -294,7 +263,7 @@ class Larder(Cluster):
         # Slots move when their shard is drained. A primary that still has a replica would only hand over to it.
         def drain(node: int) -> subprocess.Popen[bytes]:
             words = ["cluster", "drain", self.endpoint(node), "--at", self.endpoint(target.primary)]
-            return self.spawn([str(self.program), *words], "drain.log")
+            return self.children.start("drain", *END_WITH_PARENT, self.program, *words)
 
         for replica in source.replicas:
             drain(replica).wait(START_SECONDS_MAX)
@@ -304,9 +273,10 @@ class Larder(Cluster):
 class Valkey(Cluster):
     name = "Valkey"
 
-    def flags(self, node: int) -> dict[str, object]:
-        # The delay of the first resync would only lengthen the start.
-        return {"cluster-enabled": "yes", "repl-diskless-sync-delay": 0}
+    def configure(self) -> None:
+        for server in self.servers:
+            # The delay of the first resync would only lengthen the start.
+            server.flags += ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", 0]
 
     def form(self) -> None:
         count = self.layout.shards
@@ -331,8 +301,7 @@ class Valkey(Cluster):
             self.call(replica, "CLUSTER", "REPLICATE", primary_id)
             return wait_until(lambda: self.info(replica).get("master_link_status") == "up", START_SECONDS_MAX)
 
-        if not wait_until(is_replicating, START_SECONDS_MAX):
-            raise SetupError(f"node {replica} does not replicate; its log ends with:\n{self.log_tail(replica)}")
+        wait_for(f"node {replica} replicates", is_replicating, tolerated=(OSError, ReplyError))
 
     def leader(self) -> int:
         return 0

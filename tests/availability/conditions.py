@@ -83,7 +83,7 @@ def pause_all(trial: Trial) -> None:
 def restart_replica(trial: Trial, replica: int) -> None:
     trial.cluster.kill([replica])
     time.sleep(1)
-    trial.cluster.start(replica)
+    trial.cluster.servers[replica].run()
     time.sleep(trial.seconds)
 
 

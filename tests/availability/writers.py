@@ -43,7 +43,7 @@ class ClusterClient:
 
     def connect(self) -> Connection:
         if self.connection is None:
-            self.connection = Connection(self.cluster.address(self.node), self.timeout)
+            self.connection = self.cluster.servers[self.node].connect(self.timeout)
             # Larder then redirects the client, as Valkey does, instead of forwarding its commands.
             self.connection.call("READWRITE")
         return self.connection

@@ -5,35 +5,15 @@ them through its cache, and prints the value, `nil`, or `error` with a text. Mea
 one node, on its replica, and in a cluster whose slots move and whose primaries change.
 """
 
-import shutil
 import subprocess
 import sys
-import tempfile
 import time
 
-from larder_cluster import Cluster, free_ports
+from children import Children, wait_for
+from larder_cluster import Cluster, Node, free_ports
 
 BIN, CLIENT = sys.argv[1], sys.argv[2:]
 PATIENCE = 20
-
-
-class Server:
-    """A standalone node."""
-
-    def __init__(self, *more):
-        self.port, self.folder = free_ports(1)[0], tempfile.mkdtemp(prefix="larder-caches-")
-        args = [BIN, "--port", self.port, "--bind", "127.0.0.1", "--dir", self.folder, "--save", "", *more]
-        self.process = subprocess.Popen([str(arg) for arg in args], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        wait_until("the node answers", lambda: self.ask("PING") == "PONG")
-
-    def ask(self, *words):
-        done = subprocess.run(["redis-cli", "-p", str(self.port), *map(str, words)], capture_output=True, text=True)
-        return done.stdout.strip()
-
-    def end(self):
-        self.process.kill()
-        self.process.wait()
-        shutil.rmtree(self.folder, ignore_errors=True)
 
 
 class Reader:
@@ -55,10 +35,7 @@ class Reader:
 
 
 def wait_until(what, holds):
-    until = time.monotonic() + PATIENCE
-    while not holds():
-        assert time.monotonic() < until, f"timed out waiting for: {what}"
-        time.sleep(0.01)
+    wait_for(what, holds, PATIENCE)
 
 
 def expect(reader, key, value, why):
@@ -96,9 +73,9 @@ CHANGES = [
 ]
 
 
-def check_node():
-    server = Server()
-    replica = Server("--replicaof", f"127.0.0.1 {server.port}")
+def check_node(children):
+    server = Node(children, BIN).start()
+    replica = Node(children, BIN, "--replicaof", f"127.0.0.1 {server.port}").start()
     wait_until("the replica follows", lambda: "master_link_status:up" in replica.ask("INFO", "replication"))
     readers = [(Reader("node", server.port), server), (Reader("node", replica.port), replica)]
     for why, commands, value in CHANGES:
@@ -141,15 +118,14 @@ def check_node():
     wait_until("k is evicted", lambda: server.ask("EVAL", fill, "0", next(rounds)) is not None and server.ask("EXISTS", "k") == "0")
     expect(reader, "k", "nil", "its eviction")
 
-    for reader, of in readers:
+    for reader, _ in readers:
         reader.end()
-        of.end()
 
 
 def check_cluster():
     forward_port = free_ports(1)[0]
-    cluster = Cluster(BIN, founders=4, spares=2, forward_ports=[forward_port, 0, 0, 0])
-    try:
+    with Children() as children:
+        cluster = Cluster(children, BIN, founders=4, forward_ports=[forward_port])
         cluster.wait_until("two shards", lambda: cluster.is_healthy(2))
         reader = Reader("cluster", cluster.nodes[0].port)
         keys = [f"key:{number}" for number in range(40)]
@@ -179,13 +155,13 @@ def check_cluster():
 
         check("first", "a write")
         check("forwarded", "a forwarded write")
-        for port, bus in cluster.port_pairs[4:]:
-            cluster.join(port, bus)
+        cluster.join()
+        cluster.join()
         cluster.wait_until("a third shard", lambda: cluster.is_healthy(3))
         check("moved", "a move of slots")
         first = cluster.nodes[0]
         replica = next(node for _, node in cluster.with_role("slave") if node is not first)
-        assert replica.ask("CLUSTER", "FAILOVER") == "+OK"
+        assert replica.ask("CLUSTER", "FAILOVER") == "OK"
         cluster.wait_until("the replica leads", lambda: replica in [node for _, node in cluster.with_role("master")])
         check("failed-over", "a failover")
         killed = next(node for _, node in cluster.with_role("master") if node is not first)
@@ -194,11 +170,10 @@ def check_cluster():
         cluster.wait_until("another leads", lambda: len({node for _, node in cluster.with_role("master")}) == 3)
         check("survived", "the loss of a primary")
         reader.end()
-    finally:
-        cluster.end()
 
 
-check_node()
+with Children() as children:
+    check_node(children)
 print("one node and its replica: what the cache has is never behind for long")
 check_cluster()
 print("a cluster: the same while slots move and primaries change")

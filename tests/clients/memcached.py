@@ -11,7 +11,7 @@ from pathlib import Path
 import pylibmc
 import redis
 from children import Children
-from larder_cluster import free_ports
+from larder_cluster import Node, free_ports
 from pymemcache import serde
 from pymemcache.client.base import Client
 from pymemcache.client.hash import HashClient
@@ -80,9 +80,8 @@ def php(port, plain):
 
 port, memcached_port = free_ports(2)
 with Children() as children:
-    children.start("node", BIN, "--port", str(port), "--memcached-port", str(memcached_port), "--bind", "127.0.0.1", "--save", "")
+    Node(children, BIN, "--memcached-port", memcached_port, port=port).start()
     plain = redis.Redis(port=port, socket_timeout=60)
-    children.wait_for_line("node", "ready|listening|accept")
     for run in (pymemcache, libmemcached, php):
         run(memcached_port, plain)
         print(f"{run.__name__}: ok")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import bmemcached
 from children import Children
-from larder_cluster import free_ports
+from larder_cluster import Node, free_ports
 
 BIN = str(Path(sys.argv[1]).resolve())
 HERE = Path(__file__).resolve().parent
@@ -60,10 +60,8 @@ def php_sessions(port, *login):
 
 
 def start(children, name, *flags):
-    port, memcached_port = free_ports(2)
-    ports = ["--port", str(port), "--memcached-port", str(memcached_port)]
-    children.start(name, BIN, *ports, "--bind", "127.0.0.1", "--save", "", *flags)
-    children.wait_for_line(name, "ready|listening|accept")
+    [memcached_port] = free_ports(1)
+    Node(children, BIN, "--memcached-port", memcached_port, *flags, name=name).start()
     return memcached_port
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import redis
 from children import Children, wait_for
-from larder_cluster import free_ports
+from larder_cluster import Node, free_ports
 from prometheus_client.parser import text_string_to_metric_families
 
 BIN = str(Path(sys.argv[1]).resolve())
@@ -42,9 +42,7 @@ def scrape(port):
 
 port, admin_port = free_ports(2)
 with Children() as children:
-    flags = ("--bind", "127.0.0.1", "--save", "")
-    children.start("node", BIN, "--port", str(port), "--admin-port", str(admin_port), *flags)
-    children.wait_for_line("node", "Ready to accept connections")
+    Node(children, BIN, "--admin-port", admin_port, port=port).start()
     client = redis.Redis(port=port, socket_timeout=60)
     use(client)
     samples, info = scrape(admin_port), client.info("everything")

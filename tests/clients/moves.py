@@ -14,7 +14,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from children import Children, wait_for
-from larder_cluster import Cluster, free_ports
+from larder_cluster import Cluster, Node, free_ports
 
 # The name of a program may be a link to another one, which decides what it does by that name.
 LARDER, OTHER = (Path(argument).absolute() for argument in sys.argv[1:])
@@ -60,32 +60,18 @@ READERS = {
 }
 
 
-class Server:
+class Server(Node):
     """A server with a folder, which may have the files of another server."""
 
     def __init__(self, children, name, program, folder, *flags):
-        self.children, self.name = children, name
-        (self.port,) = free_ports(1)
+        super().__init__(children, program, "--dir", folder, "--repl-diskless-sync-delay", 0, *flags, name=name)
         self.url = f"redis://127.0.0.1:{self.port}"
         folder.mkdir(exist_ok=True)
-        children.start(
-            name, str(program), "--port", str(self.port), "--bind", "127.0.0.1", "--dir", str(folder), "--save", "",
-            "--repl-diskless-sync-delay", "0", *flags,
-        )
-        wait_for(f"{name} has loaded its data", self.has_loaded)
+        self.start()
+        wait_for(f"{name} has loaded its data", lambda: "\nloading:0" in self.ask("INFO", "persistence"))
 
     def client(self, database=0):
         return redis.Redis(port=self.port, db=database, socket_timeout=30, retry=Retry(NoBackoff(), 0))
-
-    def has_loaded(self):
-        self.children.check(self.name)
-        try:
-            return self.client().info("persistence")["loading"] == 0
-        except redis.ConnectionError:
-            return False
-
-    def stop(self):
-        self.children.stop(self.name)
 
     def fill(self):
         for database in DATABASES:
@@ -226,9 +212,9 @@ def between_clusters(move):
     other = redis.RedisCluster.from_url(f"redis://127.0.0.1:{ports[0]}")
     texts = {f"key:{number}": f"value {number}" for number in range(1000)}
     other.mset_nonatomic(texts)
-    nodes = Cluster(LARDER, founders=3, spares=0, replicas=0)
-    try:
-        nodes.wait_until("all shards", lambda: nodes.is_healthy(3, replicas=0))
+    with Children() as children:
+        nodes = Cluster(children, LARDER, founders=3, replicas=0)
+        nodes.wait_until("all shards", lambda: nodes.is_healthy(3))
         urls = [f"redis://127.0.0.1:{port}" for port in (ports[0], nodes.nodes[0].port)]
         larder = redis.RedisCluster.from_url(urls[1])
         run(sys.executable, COPY_KEYS, *urls)
@@ -245,8 +231,6 @@ def between_clusters(move):
         run(sys.executable, COPY_KEYS, old.url, urls[1])
         run(sys.executable, COPY_KEYS, urls[1], node.url)
         check(node, data)
-    finally:
-        nodes.end()
 
 
 def texts_of(cluster):

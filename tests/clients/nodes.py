@@ -7,14 +7,14 @@ that node, and exits with 0 if both kinds of commands work as expected.
 import subprocess
 import sys
 
+from children import Children
 from larder_cluster import Cluster, free_ports
 
-cluster = Cluster(sys.argv[1], founders=3, spares=0, replicas=0, forward_ports=[*free_ports(1), 0, 0])
-try:
-    cluster.wait_until("three shards", lambda: cluster.is_healthy(3, replicas=0))
-    cluster.wait_until("all nodes serve", lambda: all("cluster_state:ok" in node.ask("CLUSTER", "INFO") for node in cluster.nodes))
+with Children() as children:
+    [forward_port] = free_ports(1)
+    cluster = Cluster(children, sys.argv[1], founders=3, replicas=0, forward_ports=[forward_port])
+    cluster.wait_until("three shards", lambda: cluster.is_healthy(3))
+    cluster.wait_until("all nodes serve", cluster.is_serving)
     first = cluster.nodes[0]
-    code = subprocess.run([*sys.argv[2:], str(first.port), str(first.forward_port)], timeout=120).returncode
-finally:
-    cluster.end()
+    code = subprocess.run([*sys.argv[2:], str(first.port), str(forward_port)], timeout=120).returncode
 sys.exit(code)

@@ -30,9 +30,7 @@ from pathlib import Path
 
 from app_process import Process, start_processes
 from children import Children
-from larder_cluster import Cluster, free_ports
-from redis import Redis
-from shop import start_server
+from larder_cluster import Cluster, Node
 from shop_report import Tally
 from shop_workload import DEAD_LINKS, FAST_LOAD, POPULARITY, PRODUCTS
 
@@ -230,33 +228,24 @@ async def run_apps(ports: list[int], phases: list[Phase], options: argparse.Name
 
 @contextlib.contextmanager
 def one_node(larder: Path) -> Iterator[tuple[list[int], list[Phase]]]:
-    (port,) = free_ports(1)
-
-    def start() -> None:
-        start_server(children, "node", larder, "--maxmemory-policy", "noeviction", port=port)
-
-    def limit_memory(size: int) -> None:
-        with Redis("127.0.0.1", port) as client:
-            client.config_set("maxmemory", size)
-
     with Children() as children:
-        start()
+        node = Node(children, larder, "--maxmemory-policy", "noeviction", name="node").start()
         phases = [
             Phase("calm"),
             outage("paused", lambda: children.signal("node", signal.SIGSTOP)),
             Phase("back: resumed", lambda: children.signal("node", signal.SIGCONT)),
-            outage("killed", lambda: children.kill("node")),
-            Phase("back: restarted empty", start),
-            outage("full", lambda: limit_memory(1)),
-            Phase("back: has room", lambda: limit_memory(0)),
+            outage("killed", node.kill),
+            Phase("back: restarted empty", node.start),
+            outage("full", lambda: node.call("CONFIG", "SET", "maxmemory", 1)),
+            Phase("back: has room", lambda: node.call("CONFIG", "SET", "maxmemory", 0)),
         ]
-        yield [port], phases
+        yield [node.port], phases
 
 
 @contextlib.contextmanager
 def three_shards(larder: Path) -> Iterator[tuple[list[int], list[Phase]]]:
-    cluster = Cluster(larder, founders=2 * SHARDS, spares=0)
-    try:
+    with Children() as children:
+        cluster = Cluster(children, larder, founders=2 * SHARDS)
         cluster.wait_until("the cluster is healthy", lambda: cluster.is_healthy(SHARDS))
         killed, paused, _ = (node for _, node in cluster.with_role("master"))
 
@@ -274,8 +263,6 @@ def three_shards(larder: Path) -> Iterator[tuple[list[int], list[Phase]]]:
             Phase("cluster: both back", bring_back),
         ]
         yield [node.port for node in cluster.nodes], phases
-    finally:
-        cluster.end()
 
 
 def table(rows: list[dict]) -> str:

@@ -12,26 +12,26 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
+from children import Children
 from larder_cluster import Cluster, free_ports
 
 binary, prefix, *job = sys.argv[1:]
 
 
-def run(shards, replicas, choose_port, prefix):
-    cluster = Cluster(binary, founders=3, spares=0, replicas=replicas, forward_ports=free_ports(3))
-    try:
-        cluster.wait_until("all shards", lambda: cluster.is_healthy(shards, replicas=replicas))
-        port = choose_port(cluster)
+def run(shards, replicas, prefix):
+    with Children() as children:
+        forward_ports = free_ports(3)
+        cluster = Cluster(children, binary, founders=3, replicas=replicas, forward_ports=forward_ports)
+        cluster.wait_until("all shards", lambda: cluster.is_healthy(shards))
+        port = cluster.with_role("slave")[0][1].port if replicas else forward_ports[0]
         done = subprocess.run([*job, str(port)], env=os.environ | {"JOB_PREFIX": prefix})
-    finally:
-        cluster.end()
     if done.returncode != 0:
         sys.exit(f"the job failed on {shards} shard(s) with the prefix '{prefix}'")
 
 
 with ThreadPoolExecutor() as pool:
-    runs = [pool.submit(run, 1, 2, lambda cluster: cluster.with_role("slave")[0][1].port, "")]
+    runs = [pool.submit(run, 1, 2, "")]
     if prefix:
-        runs.append(pool.submit(run, 3, 0, lambda cluster: cluster.nodes[0].forward_port, prefix))
+        runs.append(pool.submit(run, 3, 0, prefix))
 for one in runs:
     one.result()

@@ -7,8 +7,10 @@ as by ride.py. No error is tolerated.
 import subprocess
 import sys
 import time
+from contextlib import ExitStack
 
-from larder_cluster import PATIENCE, Cluster, count
+from children import PATIENCE, Children
+from larder_cluster import Cluster, count
 
 BIN, CLIENT = sys.argv[1], sys.argv[2:]
 SLOTS = 400
@@ -45,23 +47,17 @@ def reshard(client):
     client.stdin.flush()
 
 
-cluster = Cluster(BIN, founders=0, spares=0)
-client = None
-try:
+with Children() as children, ExitStack() as stack:
+    cluster = Cluster(children, BIN, founders=0)
     for _ in range(4):
         cluster.start_alone()
-    serves = lambda node: "cluster_state:ok" in node.ask("CLUSTER", "INFO")
-    cluster.wait_until("each serves all slots", lambda: all(map(serves, cluster.nodes)))
+    cluster.wait_until("each serves all slots", cluster.is_serving)
     manage("create", *(f"127.0.0.1:{node.port}" for node in cluster.nodes[:3]))
-    cluster.wait_until("they serve all slots together", lambda: all(map(serves, cluster.nodes)))
+    cluster.wait_until("they serve all slots together", cluster.is_serving)
     command = CLIENT + [str(cluster.nodes[0].port)]
     client = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    stack.callback(client.kill)
     reshard(client)
     rest, _ = client.communicate(timeout=PATIENCE)
     print(rest, end="")
-    code = client.returncode
-finally:
-    if client is not None and client.poll() is None:
-        client.kill()
-    cluster.end()
-sys.exit(code)
+sys.exit(client.returncode)

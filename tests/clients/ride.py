@@ -9,8 +9,10 @@ It exits with 0 if it has seen no other error and all it has written is there.
 import subprocess
 import sys
 import time
+from contextlib import ExitStack
 
-from larder_cluster import PATIENCE, Cluster
+from children import PATIENCE, Children
+from larder_cluster import Cluster
 
 BIN, CLIENT = sys.argv[1], sys.argv[2:]
 
@@ -27,14 +29,14 @@ def ride(cluster, client):
     if client.stdout.readline().strip() != "ready":
         return
     step("two nodes join")
-    for port, bus in cluster.port_pairs[6:]:
-        cluster.join(port, bus)
+    cluster.join()
+    cluster.join()
     cluster.wait_until("a fourth shard", lambda: cluster.is_healthy(4))
     step("a replica takes over")
     old = [node.port for _, node in cluster.with_role("master")]
     _, replica = next((id, node) for id, node in cluster.with_role("slave") if node is not cluster.nodes[0])
     answer = replica.ask("CLUSTER", "FAILOVER")
-    assert answer == "+OK", answer
+    assert answer == "OK", answer
     cluster.wait_until("the replica leads", lambda: replica.port in [node.port for _, node in cluster.with_role("master")])
     assert replica.port not in old
     step("a shard is drained")
@@ -42,7 +44,7 @@ def ride(cluster, client):
     both = [node[0] for node in cluster.nodes[0].cluster_nodes() if leaving in (node[0], node[5])]
     for id in both:
         answer = cluster.nodes[0].ask("CLUSTER", "CHANGE", "leave", id)
-        assert answer.startswith(":"), answer
+        assert answer.isdigit(), answer
     cluster.wait_until("three shards again", lambda: cluster.is_healthy(3))
     assert len(both) == 2 and not [node for node in cluster.nodes[0].cluster_nodes() if node[0] in both and node[4]]
     step("a primary is killed")
@@ -75,22 +77,16 @@ def check(cluster):
 
 
 began = time.monotonic()
-cluster = Cluster(BIN)
-client = None
-try:
+with Children() as children, ExitStack() as stack:
+    cluster = Cluster(children, BIN)
     cluster.wait_until("three shards", lambda: cluster.is_healthy(3))
     # Some clients refuse to connect before that.
-    says_ok = lambda node: "cluster_state:ok" in node.ask("CLUSTER", "INFO")
-    cluster.wait_until("all nodes say that the cluster is ok", lambda: all(map(says_ok, cluster.nodes)))
+    cluster.wait_until("all nodes say that the cluster is ok", cluster.is_serving)
     step("six nodes are there")
     command = CLIENT + [str(cluster.nodes[0].port)]
     client = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    stack.callback(client.kill)
     ride(cluster, client)
     rest, _ = client.communicate(timeout=PATIENCE)
     print(rest, end="")
-    code = client.returncode
-finally:
-    if client is not None and client.poll() is None:
-        client.kill()
-    cluster.end()
-sys.exit(code)
+sys.exit(client.returncode)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import redis
 from children import Children, wait_for
-from larder_cluster import free_ports
+from larder_cluster import Node, free_ports
 from redis.sentinel import Sentinel
 
 # The program is a link, and its name selects its mode.
@@ -38,10 +38,8 @@ def connect(port):
 
 def start_node(number, primary=None):
     follows = ["--replicaof", f"127.0.0.1 {primary}"] if primary else []
-    children.start(
-        f"node-{number}", BIN, "--port", str(ports[number]), "--bind", "127.0.0.1", "--save", "", "--requirepass", PASSWORD,
-        "--masterauth", PASSWORD, *follows,
-    )
+    flags = ["--requirepass", PASSWORD, "--masterauth", PASSWORD, *follows]
+    Node(children, BIN, *flags, name=f"node-{number}", port=ports[number]).run()
 
 
 def role_of(port):

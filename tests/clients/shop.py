@@ -42,12 +42,11 @@ from collections import Counter, defaultdict
 from dataclasses import asdict
 from pathlib import Path
 
-import redis
 import shop_workload as workload
 from app_process import INTERPRETERS, Process, start_processes
-from children import Children, wait_for
+from children import Children
 from frameworks import CALLERS, FRAMEWORKS, Framework
-from larder_cluster import free_ports
+from larder_cluster import Node
 from shop_report import (
     KNOWN_LIMITS,
     Run,
@@ -188,24 +187,6 @@ async def run_apps(name: str, arguments: list[tuple[str, int]], seed: int, rate:
         return await asyncio.wait_for(play(apps, seed, rate), RUN_TIMEOUT_SECONDS)
 
 
-def start_server(children: Children, name: str, program: Path, *flags: str, port: int = 0) -> int:
-    """Returns its port."""
-    port = port or free_ports(1)[0]
-    folder = children.folder / name
-    folder.mkdir(exist_ok=True)
-    flags += ("--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder), "--save", "", "--appendonly", "no")
-    children.start(name, program.absolute(), *flags)
-
-    def answers() -> bool:
-        children.check(name)
-        with contextlib.suppress(redis.ConnectionError), redis.Redis("127.0.0.1", port, retry=None) as client:
-            return client.ping()
-        return False
-
-    wait_for(f"{name} answers", answers)
-    return port
-
-
 def run_seed(name: str, rule: str, seed: int, options: argparse.Namespace) -> dict[str, Run]:
     prefix = framework_of(name).prefix + workload.PRODUCT_PREFIX
     # By server, the NAME for the programs in shop/, and the server's command.
@@ -218,7 +199,9 @@ def run_seed(name: str, rule: str, seed: int, options: argparse.Namespace) -> di
             "rule": (name, options.larder, "--rule", f"{prefix} {rule}"),
         }
     with Children() as children:
-        arguments = [(app, start_server(children, server, *command)) for server, (app, *command) in setups.items()]
+        arguments = [
+            (app, Node(children, *command, name=server).start().port) for server, (app, *command) in setups.items()
+        ]
         runs = asyncio.run(run_apps(name, arguments, seed, options.rate))
         for server in setups:
             children.check(server)

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import redis
 from children import Children, wait_for
-from larder_cluster import free_ports
+from larder_cluster import Node, free_ports
 
 HERE = Path(__file__).resolve().parent
 DJANGO = [sys.executable, HERE / "sites_django.py"]
@@ -36,9 +36,7 @@ class Site:
         self.children = children
         self.name = name
         self.port = port
-        flags = ["--bind", "127.0.0.1", "--port", str(port), "--dir", name, "--save", ""]
-        children.start(name, larder, *flags, "--site", name, "--site-peer", peer)
-        children.wait_for_line(name, "Ready to accept connections")
+        Node(children, larder, "--site", name, "--site-peer", peer, name=name, port=port).start()
         self.node = redis.Redis("127.0.0.1", port, socket_timeout=60)
         for prefix, _ in STORES.values():
             self.node.execute_command("CACHE.RULE", "SET", prefix, "sites", "replicate")

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import redis
 from children import Children, wait_for
-from larder_cluster import count, free_ports
+from larder_cluster import Node, count, free_ports, make_founders
 
 BIN, RUST_CLIENTS = (str(Path(path).absolute()) for path in sys.argv[1:])
 NODE_SCRIPT = Path(__file__).absolute().with_name("tls.cjs")
@@ -79,21 +79,24 @@ def use(mode, port):
         subprocess.run([*program, mode, str(port)], check=True)
 
 
-def start(children, port, *more):
-    """Starts a node, and returns a client of its administrator."""
-    os.mkdir(str(port))
-    flags = f"""--port 0 --tls-port {port} --bind 127.0.0.1 --dir {port} --save --workers 2
+def tls_node(children, port, more):
+    flags = f"""--port 0 --tls-port {port} --workers 2
         --tls-cert-file ../own.crt --tls-key-file ../own.key --tls-ca-cert-file ../ca.crt
         --user default off --user admin on >secret ~* &* +@all --user app on >secret ~app:* +@all -@admin"""
-    children.start(str(port), BIN, *flags.split(), *more)
-    wait_for("the node answers", lambda: cli(port, "admin", "ACL", "WHOAMI") == b"admin\n")
-    return redis.Redis(**options(port))
+    return Node(children, BIN, *flags.split(), *more.split(), port=port)
+
+
+def start(node):
+    """Starts a node, and returns a client of its administrator."""
+    node.run()
+    wait_for("the node answers", lambda: cli(node.port, "admin", "ACL", "WHOAMI") == b"admin\n")
+    return redis.Redis(**options(node.port))
 
 
 def node_and_replica(children):
     port, replica_port = free_ports(2)
-    primary = start(children, port, *"--user replica on >copy +psync +replconf +ping".split())
-    replica = start(children, replica_port, *f"--replicaof 127.0.0.1 {port} --tls-replication yes --masteruser replica --masterauth copy".split())
+    primary = start(tls_node(children, port, "--user replica on >copy +psync +replconf +ping"))
+    replica = start(tls_node(children, replica_port, f"--replicaof 127.0.0.1 {port} --tls-replication yes --masteruser replica --masterauth copy"))
     use("node", port)
     wait_for("the replica has the keys", lambda: replica.info()["master_link_status"] == "up" and replica.dbsize() == 6 * 20)
     use("replica", replica_port)
@@ -105,18 +108,17 @@ def node_and_replica(children):
 
 
 def cluster(children):
-    ports = free_ports(6)
-    bus_ports = dict(zip(ports[:3], ports[3:]))
-    founders = ",".join(f"127.0.0.1:{port}@{bus}" for port, bus in bus_ports.items())
-    flags = f"--tls-cluster yes --cluster-nodes {founders} --cluster-replicas 0 --routing redirect --bus-port".split()
-    nodes = [start(children, port, *flags, str(bus)) for port, bus in bus_ports.items()]
+    ports = free_ports(3)
+    founders = [tls_node(children, port, "--tls-cluster yes --routing redirect") for port in ports]
+    make_founders(founders, replicas=0)
+    nodes = [start(node) for node in founders]
 
     def is_settled(port):
         lines = cli(port, "admin", "CLUSTER", "NODES").decode().strip().splitlines()
         held = sorted(sum(map(count, line.split()[8:])) for line in lines if "@" in line)
         return held == [5461, 5461, 5462] and b"cluster_state:ok" in cli(port, "admin", "CLUSTER", "INFO")
 
-    wait_for("each node has its slots", lambda: all(map(is_settled, bus_ports)), 60)
+    wait_for("each node has its slots", lambda: all(map(is_settled, ports)), 60)
     use("cluster", ports[0])
     sizes = [node.dbsize() for node in nodes]
     assert all(sizes) and sum(sizes) == 6 * 20, sizes

@@ -9,7 +9,7 @@ from contextlib import closing
 from pathlib import Path
 
 from children import Children
-from larder_cluster import Cluster, free_ports
+from larder_cluster import Cluster, Node, free_ports
 from playwright.sync_api import expect, sync_playwright
 from redis import Redis
 
@@ -30,8 +30,7 @@ errors = []
 def start_node(children, name, *flags):
     """Returns a client, and the port of the dashboard."""
     port, admin_port = free_ports(2)
-    children.start(name, BIN, "--port", str(port), "--admin-port", str(admin_port), "--bind", "127.0.0.1", "--save", "", *flags)
-    children.wait_for_line(name, "Ready to accept connections")
+    Node(children, BIN, "--admin-port", admin_port, *flags, name=name, port=port).start()
     return Redis("127.0.0.1", port, decode_responses=True, protocol=2, socket_timeout=60), admin_port
 
 
@@ -178,17 +177,15 @@ def photograph_node(browser, children):
 
 
 def photograph_cluster(browser):
-    cluster, [cluster_admin_port] = Cluster(BIN, founders=5, spares=1), free_ports(1)
-    try:
-        first = cluster.nodes[0]
-        cluster.start(*cluster.port_pairs[5], ["--join", f"127.0.0.1:{first.port}@{first.bus}", "--admin-port", cluster_admin_port])
+    with Children() as children:
+        [cluster_admin_port] = free_ports(1)
+        cluster = Cluster(children, BIN, founders=5)
+        cluster.join("--admin-port", cluster_admin_port)
         cluster.wait_until("three shards", lambda: cluster.is_healthy(3))
         last = cluster.nodes[-1]
-        is_promoted = lambda: "role:master" in last.ask("INFO") or last.ask("CLUSTER", "FAILOVER") == "+OK"
+        is_promoted = lambda: "role:master" in last.ask("INFO") or last.ask("CLUSTER", "FAILOVER") == "OK"
         cluster.wait_until("the node with the dashboard is a primary", is_promoted)
         photograph(browser, "dashboard-cluster", Redis("127.0.0.1", last.port), cluster_admin_port, read_pages, "#prefixes")
-    finally:
-        cluster.end()
 
 
 def measure_cost(browser, client, admin_port):

@@ -10,14 +10,14 @@ no snapshots, so all data has to travel between the two versions.
 """
 
 import json
-import signal
 import sys
 import threading
 import time
 import traceback
 from pathlib import Path
 
-from larder_cluster import PATIENCE, Cluster
+from children import PATIENCE, Children
+from larder_cluster import Cluster, find_program
 from redis import Redis
 from redis.cluster import RedisCluster
 
@@ -97,7 +97,7 @@ def is_settled(cluster):
     return (
         all(len(shard["in_sync"]) == 2 for shard in views[0]["shards"])
         and all("role:master" in state or "master_link_status:up" in state for state in states)
-        and all("cluster_state:ok" in node.ask("CLUSTER", "INFO") for node in cluster.nodes)
+        and cluster.is_serving()
     )
 
 
@@ -109,17 +109,16 @@ def wait_for_load(cluster, writers):
 
 
 def restart(cluster, node, binary):
-    node.process.terminate()
-    assert node.process.wait(PATIENCE) == 0, f"node {node.port} exited with {node.process.returncode}"
-    node.args[0] = binary
+    node.stop()
+    node.program = find_program(binary)
     node.run()
     cluster.wait_until(f"node {node.port} is up again", lambda: is_settled(cluster))
 
 
 def add_shard(cluster, binary):
     cluster.binary = binary
-    for port, bus in cluster.port_pairs[len(cluster.nodes) :]:
-        cluster.join(port, bus)
+    cluster.join()
+    cluster.join()
     cluster.wait_until("the new shard has its slots", lambda: is_settled(cluster))
 
 
@@ -161,7 +160,7 @@ def verify(cluster, expected, slot_of):
 def upgrade(cluster, writers, order, old, new):
     cluster.wait_until("three shards with a replica each", lambda: is_settled(cluster))
     first = cluster.nodes[0]
-    assert first.ask("CACHE.RULE", "SET", "page:", "lease", "on", "soft-ttl", "1h") == "+OK"
+    assert first.ask("CACHE.RULE", "SET", "page:", "lease", "on", "soft-ttl", "1h") == "OK"
     expected = fill(first.port)
     writers += [Writer(number, first.port) for number in range(WRITERS)]
     for writer in writers:
@@ -195,19 +194,14 @@ def upgrade(cluster, writers, order, old, new):
 
 
 def main(old, new, *orders):
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended from outside"))
     for order in orders or ["replicas-first"]:
-        cluster, writers = Cluster(old, founders=6, spares=2), []
-        try:
-            upgrade(cluster, writers, order, old, new)
-        except Exception:
-            for node in cluster.nodes:
-                print(f"--- {node.port}:", *Path(node.log).read_text(errors="replace").splitlines()[-40:], sep="\n")
-            raise
-        finally:
-            for writer in writers:
-                writer.stopping.set()
-            cluster.end()
+        writers = []
+        with Children() as children:
+            try:
+                upgrade(Cluster(children, old), writers, order, old, new)
+            finally:
+                for writer in writers:
+                    writer.stopping.set()
 
 
 main(*sys.argv[1:])
