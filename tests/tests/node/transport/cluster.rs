@@ -3,9 +3,9 @@
 use crate::transport::certificates::{Certificates, free_port, text};
 use larder_client::cmd;
 use larder_testing::certificates::{Authority, CertificateFiles};
+use larder_tests::cluster::Cluster;
 use larder_tests::concurrency::{TestLoad, TestPermit};
 use larder_tests::{Launch, Node, TestClient, runtime, wait_long};
-use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
@@ -20,10 +20,11 @@ struct Member {
     plain: String,
     tls: String,
     bus: String,
-    process: Option<Node>,
 }
 
+/// The address of each of the `nodes` is its port with TLS.
 struct TlsCluster {
+    nodes: Cluster,
     members: Vec<Member>,
     certificates: Certificates,
     own: CertificateFiles,
@@ -34,28 +35,29 @@ impl TlsCluster {
     fn prepare(name: &str, count: usize, work: TestLoad) -> TlsCluster {
         let _permit = TestPermit::acquire(work);
         let certificates = Certificates::new(name);
-        let member = |_| Member { plain: free_port(), tls: free_port(), bus: free_port(), process: None };
+        let nodes = Cluster::prepare_alone(count, &certificates.flags("0", &[]));
+        let member = |node: usize| Member {
+            plain: free_port(),
+            tls: nodes.address(node).port().to_string(),
+            bus: nodes.bus_port(node).to_string(),
+        };
+        let members = (0..count).map(member).collect();
         let own = certificates.authority.issue("client", 2);
-        TlsCluster { members: (0..count).map(member).collect(), certificates, own, _permit }
+        TlsCluster { nodes, members, certificates, own, _permit }
     }
 
     fn run(&mut self, node: usize, flags: &str) {
-        let Member { plain, tls, bus, .. } = &self.members[node];
-        let files = self.certificates.flags(tls, &[]).into_iter();
-        let launch = files.fold(Launch::new(), |launch, (flag, value)| launch.args(flag).args(value));
-        // A launch waits for a port of its own choice, which a node without a plain one can only use for HTTP.
-        let (admin, folder) = (launch.port(), text(&self.certificates.folder));
-        let ports = format!("--bind 127.0.0.1 --port {plain} --bus-port {bus} --admin-port {admin}");
-        let process = launch.args(&format!("{ports} --dir {folder}/{node} --workers 2 {flags}")).reachable_node();
-        wait_long(WAIT_MAX, "the node listens", || {
-            (TcpStream::connect(format!("127.0.0.1:{tls}")).is_ok(), process.log())
-        });
-        self.members[node].process = Some(process);
+        let Member { plain, tls, bus } = &self.members[node];
+        for flag in format!("port {plain} --tls-port {tls} --bus-port {bus} {flags}").split(" --") {
+            let (name, value) = flag.split_once(' ').expect("each flag has a value");
+            self.nodes.set(node, &format!("--{name}"), value);
+        }
+        self.nodes.run(node);
     }
 
     /// The address of a node for others that run with these flags.
     fn address(&self, node: usize, flags: &str) -> String {
-        let Member { plain, tls, bus, .. } = &self.members[node];
+        let Member { plain, tls, bus } = &self.members[node];
         format!("127.0.0.1:{}@{bus}", if flags.contains("--tls-cluster yes") { tls } else { plain })
     }
 
@@ -66,12 +68,10 @@ impl TlsCluster {
         (0..count).for_each(|node| self.wait_for(node, "CLUSTER INFO", "cluster_state:ok"));
     }
 
-    fn process(&self, node: usize) -> &Node {
-        self.members[node].process.as_ref().expect("the node runs")
-    }
-
     fn client(&self, node: usize) -> TestClient {
-        self.certificates.client(self.process(node), &self.members[node].tls, Some(&self.own))
+        let mut client = self.nodes.client(node);
+        *client.connection() = self.certificates.open(&self.members[node].tls, Some(&self.own)).unwrap();
+        client
     }
 
     #[track_caller]
@@ -79,18 +79,13 @@ impl TlsCluster {
         let mut client = self.client(node);
         wait_long(WAIT_MAX, command, || {
             let reply = client.text(command);
-            (holds(&reply), format!("{reply}\n{}", self.process(node).log()))
+            (holds(&reply), reply)
         });
     }
 
     #[track_caller]
     fn wait_for(&self, node: usize, command: &str, part: &str) {
         self.wait_until(node, command, |reply| reply.contains(part));
-    }
-
-    #[track_caller]
-    fn wait_for_log(&self, node: usize, part: &str) {
-        wait_long(WAIT_MAX, part, || (self.process(node).log().contains(part), self.process(node).log()));
     }
 
     /// Waits until the first two nodes know that each has half of the slots.
@@ -147,7 +142,7 @@ fn clients_get_ports_of_their_kind_before_and_after_nodes_turn_to_tls() {
         let [first, second] = &cluster.members[..] else { unreachable!() };
         let for_nodes = if between_nodes == "yes" { &second.tls } else { &second.plain };
         cluster.wait_for(0, "CLUSTER TOPOLOGY", &format!(r#"\"port\":{for_nodes},"#));
-        let plain = cluster.process(0).connect_to(format!("127.0.0.1:{}", first.plain).parse().unwrap());
+        let plain = cluster.nodes.client_at(0, format!("127.0.0.1:{}", first.plain).parse().unwrap());
         for (mut client, port) in [(plain, &second.plain), (cluster.client(0), &second.tls)] {
             wait_long(WAIT_MAX, "a key is on the other node", || {
                 let replies: String = (0..40).map(|number| client.text(&format!("GET key{number}")) + "\n").collect();
@@ -163,7 +158,7 @@ fn clients_get_ports_of_their_kind_before_and_after_nodes_turn_to_tls() {
                 assert!(reply.contains(&part), "{command} lacks {part}: {reply}");
             }
         }
-        cluster.members.iter_mut().for_each(|member| member.process = None);
+        cluster.nodes.kill_all();
     }
 }
 
@@ -173,9 +168,9 @@ fn the_bus_refuses_nodes_without_tls_or_without_a_trusted_certificate() {
     cluster.found(1, &format!("{ONLY_TLS} --tls-auth-clients no"));
     let join = format!("--join {}", cluster.address(0, ONLY_TLS));
     cluster.run(1, &join);
-    cluster.wait_for_log(0, "it does not use TLS: set `tls-cluster` to the same value on all nodes");
+    cluster.nodes.wait_for_log(0, "it does not use TLS: set `tls-cluster` to the same value on all nodes");
     cluster.run(2, &format!("{ONLY_TLS} --join {}", cluster.address(1, "")));
-    cluster.wait_for_log(1, "it uses TLS: set `tls-cluster` to the same value on all nodes");
+    cluster.nodes.wait_for_log(1, "it uses TLS: set `tls-cluster` to the same value on all nodes");
     let CertificateFiles { certificate, key } =
         Authority::new(&cluster.certificates.folder, "other").issue("strange", 2);
     cluster.run(
@@ -186,10 +181,10 @@ fn the_bus_refuses_nodes_without_tls_or_without_a_trusted_certificate() {
             text(&key)
         ),
     );
-    cluster.wait_for_log(0, "is not signed by a trusted CA");
+    cluster.nodes.wait_for_log(0, "is not signed by a trusted CA");
     wait_long(WAIT_MAX, "a peer without a certificate is refused", || {
         assert!(cluster.certificates.open(&cluster.members[0].bus, None).and_then(|mut bus| bus.receive()).is_err());
-        (cluster.process(0).log().contains("peer sent no certificates"), cluster.process(0).log())
+        (cluster.nodes.log(0).contains("peer sent no certificates"), cluster.nodes.log(0))
     });
     cluster.wait_for(0, "CLUSTER INFO", r"cluster_known_nodes:1\r");
 }
@@ -229,7 +224,7 @@ fn a_client_sees_no_error_while_certificates_are_renewed_and_a_replica_takes_ove
     };
     wait_for_writes();
     cluster.certificates.authority.issue("node", 60);
-    (0..3).for_each(|node| cluster.wait_for_log(node, "new connections use them"));
+    (0..3).for_each(|node| cluster.nodes.wait_for_log(node, "new connections use them"));
     let successor = (0..3).find(|node| !is_primary(&cluster, *node)).unwrap();
     wait_long(WAIT_MAX, "the replica has taken over", || {
         let reply = cluster.client(successor).text("CLUSTER FAILOVER");
