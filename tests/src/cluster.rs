@@ -13,6 +13,7 @@
 //!
 //! Nodes are identified by their index. Conditions are polled for up to [`WAIT_MAX`].
 
+mod by_commands;
 mod clock;
 mod cluster_client;
 mod history;
@@ -32,6 +33,7 @@ use crate::ports::free_address;
 use crate::process::{self, new_folder};
 pub use crate::wait::WAIT_MAX;
 use crate::wait::wait_long;
+pub use by_commands::found_by_commands;
 use clock::SimulatedClock;
 pub use cluster_client::{AttemptResult, ClusterClient};
 pub use history::{WriteHistory, check_histories, check_losses};

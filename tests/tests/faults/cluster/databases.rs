@@ -4,8 +4,8 @@ use crate::cluster::moves::wait_until_even;
 use crate::cluster::{side_by_side, under_load};
 use larder_client::connection::Connection;
 use larder_testing::{Random, seed};
-use larder_tests::cluster::{Cluster, WAIT_MAX};
-use larder_tests::{Node, TestClient, free_address, render, wait_long, wait_until};
+use larder_tests::cluster::{Cluster, WAIT_MAX, found_by_commands};
+use larder_tests::{Node, TestClient, free_address, render, wait_long};
 use std::collections::{BTreeMap, BTreeSet};
 
 const FORWARD: (&str, &str) = ("--routing", "forward");
@@ -385,12 +385,7 @@ const LINES: &[&str] = &[
 #[cfg_attr(missing = "valkey-server", ignore = "needs valkey-server")]
 fn replies_are_those_of_valkey() {
     let _permit = side_by_side();
-    let bus_port = free_address().port().to_string();
-    let flags =
-        [("--cluster-enabled", "yes"), ("--cluster-databases", "16"), ("--cluster-port", &*bus_port), ("--save", "")];
-    let mut valkey = Node::valkey(&flags);
-    valkey.check("CLUSTER ADDSLOTSRANGE 0 16383", "OK");
-    wait_until("Valkey serves all slots", || valkey.text("CLUSTER INFO").contains("cluster_state:ok"));
+    let [mut valkey] = found_by_commands(Node::valkey, &[("--cluster-databases", "16")], ["0 16383"]);
     let cluster = Cluster::start(1, &[("--cluster-replicas", "0")]);
     let mut client = cluster.client(0);
     for line in LINES {

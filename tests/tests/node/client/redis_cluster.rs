@@ -2,31 +2,8 @@
 
 use crate::client::connect;
 use larder_client::{cmd, slot};
-use larder_tests::{Node, free_address, runtime, wait_until};
-
-/// A `redis-server` that is to be part of a cluster, and the port of its bus.
-fn start() -> (Node, String) {
-    start_with(&[])
-}
-
-fn start_with(flags: &[(&str, &str)]) -> (Node, String) {
-    let bus = free_address().port().to_string();
-    let common = [("--cluster-enabled", "yes"), ("--cluster-port", &bus)];
-    let node = Node::reference(&[&common[..], flags].concat());
-    (node, bus)
-}
-
-/// Lets two nodes become one cluster, which serves all slots.
-fn meet(nodes: &mut [&mut Node; 2], bus: &str) {
-    let port = nodes[1].address().port();
-    nodes[0].check(&format!("CLUSTER MEET 127.0.0.1 {port} {bus}"), "OK");
-    wait_until("both know each other", || {
-        nodes.iter_mut().all(|node| {
-            let info = node.text("CLUSTER INFO");
-            info.contains("cluster_state:ok") && info.contains("cluster_known_nodes:2")
-        })
-    });
-}
+use larder_tests::cluster::found_by_commands;
+use larder_tests::{Node, runtime};
 
 fn id(node: &mut Node) -> String {
     node.text("CLUSTER MYID").trim_matches('"').to_owned()
@@ -38,11 +15,7 @@ fn an_unknown_endpoint_falls_back_to_the_seed_host() {
     // Without a hostname to announce, the second mode reports `?`.
     for (endpoint, host) in [("unknown-endpoint", ""), ("hostname", "?")] {
         let flags = [("--cluster-preferred-endpoint-type", endpoint)];
-        let (mut one, _) = start_with(&flags);
-        let (mut other, bus) = start_with(&flags);
-        one.check("CLUSTER ADDSLOTSRANGE 0 8191", "OK");
-        other.check("CLUSTER ADDSLOTSRANGE 8192 16383", "OK");
-        meet(&mut [&mut one, &mut other], &bus);
+        let [mut one, mut other] = found_by_commands(Node::reference, &flags, ["0 8191", "8192 16383"]);
         runtime::run(async {
             let client = connect(&one).await;
             for number in 0..50 {
@@ -66,9 +39,7 @@ fn an_unknown_endpoint_falls_back_to_the_seed_host() {
 #[test]
 #[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn an_empty_host_in_cluster_slots_falls_back_to_the_seed_host() {
-    let (mut node, _) = start();
-    node.check("CLUSTER ADDSLOTSRANGE 0 16383", "OK");
-    wait_until("it serves its slots", || node.text("CLUSTER INFO").contains("cluster_state:ok"));
+    let [mut node] = found_by_commands(Node::reference, &[], ["0 16383"]);
     node.check_matches("CLUSTER SLOTS", r#"[[0, 16383, ["", *]]]"#);
     runtime::run(async {
         let client = connect(&node).await;
@@ -80,10 +51,7 @@ fn an_empty_host_in_cluster_slots_falls_back_to_the_seed_host() {
 #[test]
 #[cfg_attr(missing = "redis-server", ignore = "needs redis-server")]
 fn a_key_whose_slot_is_moving_is_found_on_either_side() {
-    let (mut source, _) = start();
-    let (mut target, bus) = start();
-    source.check("CLUSTER ADDSLOTSRANGE 0 16383", "OK");
-    meet(&mut [&mut source, &mut target], &bus);
+    let [mut source, mut target] = found_by_commands(Node::reference, &[], ["0 16383", ""]);
     let (source_id, target_id) = (id(&mut source), id(&mut target));
     let slot = slot::of(b"{a}").number();
     runtime::run(async {

@@ -1,26 +1,18 @@
 //! Clusters for the comparison. The compared node has most slots, and redirects clients to its peer for the others.
 
 use crate::differential::script::{ScriptStep, is};
-use larder_tests::{Node, free_address, wait_until};
+use larder_tests::cluster::found_by_commands;
+use larder_tests::{Node, wait_until};
 
 /// Starts the two nodes of a cluster, with the commands by which an operator founds one of Redis.
 pub fn start(start_node: fn(&[(&str, &str)]) -> Node, flags: &[(&str, &str)]) -> [Node; 2] {
-    let mut bus = String::new();
-    let mut nodes = ["2000 16383", "0 1999"].map(|slots| {
-        bus = free_address().port().to_string();
-        let own = [("--cluster-enabled", "yes"), ("--cluster-port", &bus), ("--cluster-node-timeout", "60000")];
-        let mut node = start_node(&[flags, &own].concat());
+    let flags = [flags, &[("--cluster-node-timeout", "60000")]].concat();
+    let mut nodes = found_by_commands(start_node, &flags, ["2000 16383", "0 1999"]);
+    for node in &mut nodes {
         // Redis always redirects, and lacks this setting.
         node.call("CONFIG SET routing redirect");
-        node.check(&format!("CLUSTER ADDSLOTSRANGE {slots}"), "OK");
-        node
-    });
-    let port = nodes[1].address().port();
-    nodes[0].check(&format!("CLUSTER MEET 127.0.0.1 {port} {bus}"), "OK");
-    wait_until("the cluster serves all slots", || {
-        let is_ready = |info: String| info.contains("cluster_state:ok") && info.contains("cluster_slots_ok:16384");
-        nodes.iter_mut().all(|node| is_ready(node.text("CLUSTER INFO"))) && !nodes[0].call("GET a").is_error()
-    });
+    }
+    wait_until("the compared node serves its keys", || !nodes[0].call("GET a").is_error());
     nodes
 }
 
