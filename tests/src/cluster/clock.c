@@ -1,7 +1,7 @@
 /* A library that nodes preload, so that tests control their clocks. CLOCK_REALTIME can differ from the machine's and jump.
  * CLOCK_MONOTONIC can lag behind, as after the machine was suspended.
  *
- * LARDER_TEST_CLOCK is the path of a file with two 64-bit integers in native byte order. They are the nanoseconds to add to
+ * SIMULATED_CLOCK_FILE is the path of a file with two 64-bit integers in native byte order. They are the nanoseconds to add to
  * each of the two clocks. Other clocks are unchanged, such as CLOCK_BOOTTIME, which also runs while a machine is suspended.
  */
 #define _GNU_SOURCE
@@ -18,7 +18,7 @@ static int (*next)(clockid_t, struct timespec *);
 static const volatile long long *offsets;
 
 __attribute__((constructor)) static void begin(void) {
-    const char *path = getenv("LARDER_TEST_CLOCK");
+    const char *path = getenv("SIMULATED_CLOCK_FILE");
     int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     void *mapped = file < 0 ? MAP_FAILED : mmap(NULL, 2 * sizeof(long long), PROT_READ, MAP_SHARED, file, 0);
     /* This finds the original function, which the one below replaces. */

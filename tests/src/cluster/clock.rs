@@ -53,6 +53,6 @@ impl SimulatedClock {
     /// Makes a program use this clock.
     pub(super) fn apply_to(&self, command: &mut Command) {
         preload::add(command, &self.library);
-        command.env("LARDER_TEST_CLOCK", &self.offsets);
+        command.env("SIMULATED_CLOCK_FILE", &self.offsets);
     }
 }

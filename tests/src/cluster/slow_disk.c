@@ -1,6 +1,6 @@
 /* A library that servers preload, so that tests can delay their calls of fsync and fdatasync.
  *
- * LARDER_TEST_SYNC_DELAY is the path of a file whose size is the delay in milliseconds. A size changes atomically, and
+ * SYNC_DELAY_FILE is the path of a file whose size is the delay in milliseconds. A size changes atomically, and
  * reading it takes no descriptor. Without the file there is no delay.
  */
 #define _GNU_SOURCE
@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 static int sync_late(long call, int file) {
-    const char *path = getenv("LARDER_TEST_SYNC_DELAY");
+    const char *path = getenv("SYNC_DELAY_FILE");
     struct stat delay;
     if (path && stat(path, &delay) == 0 && delay.st_size > 0) {
         struct timespec left = {delay.st_size / 1000, delay.st_size % 1000 * 1000000};

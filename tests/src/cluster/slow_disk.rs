@@ -29,6 +29,6 @@ impl SlowDisk {
     /// Makes a program use this disk.
     pub(super) fn apply_to(&self, command: &mut Command) {
         preload::add(command, &self.library);
-        command.env("LARDER_TEST_SYNC_DELAY", &self.delay);
+        command.env("SYNC_DELAY_FILE", &self.delay);
     }
 }

@@ -112,7 +112,7 @@ fn a_node_waits_while_the_name_of_a_neighbour_resolves_to_it() {
     let path = launch.folder().join("waiting.log");
     let file = File::create(&path).expect("a file can be created");
     let mut command = Command::new(program());
-    command.args(args.split(' ')).current_dir(launch.folder());
+    command.env_clear().args(args.split(' ')).current_dir(launch.folder());
     command.stdout(file.try_clone().expect("a file handle can be copied")).stderr(file);
     let mut child = command.spawn().expect("the program can be started");
     let log = poll(|| fs::read_to_string(&path).ok().filter(|log| log.contains("cluster-announce-ip")));

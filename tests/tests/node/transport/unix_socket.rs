@@ -78,7 +78,7 @@ impl Drop for LocalNode {
 /// Starts a node without a TCP port in the folder of the launch, and waits for its socket.
 fn start_without_port(launch: &Launch) -> LocalNode {
     let mut command = Command::new(larder_tests::program());
-    command.args(["--port", "0", "--unixsocket", "node.sock", "--save", "", "--workers", "1"]);
+    command.env_clear().args(["--port", "0", "--unixsocket", "node.sock", "--save", "", "--workers", "1"]);
     let node = LocalNode(command.current_dir(launch.folder()).stdout(Stdio::null()).spawn().unwrap());
     wait_until("the node listens", || UnixStream::connect(launch.folder().join("node.sock")).is_ok());
     node
