@@ -95,7 +95,7 @@ class Cluster(ABC):
         if layout.has_slow_disks:
             library = self.children.folder / "slow_disk.so"
             subprocess.run(["cc", "-shared", "-fPIC", "-o", library, SLOW_DISK_SOURCE], check=True)
-            launcher = [*launcher, "env", f"LD_PRELOAD={library}", f"LARDER_TEST_SYNC_DELAY={self.sync_delay}"]
+            launcher = [*launcher, "env", f"LD_PRELOAD={library}", f"SYNC_DELAY_FILE={self.sync_delay}"]
         for node, server in enumerate(self.servers):
             server.bus = server.port + 10000
             server.launcher = launcher
