@@ -15,11 +15,11 @@
 
 use crate::concurrency::{TestLoad, TestPermit};
 use crate::digest::check_same_data;
-use crate::fault_proxy::FaultProxy;
 use crate::node::Node;
 use crate::process::is_other_server;
 use crate::programs;
 use crate::wait::{WAIT_MAX, wait_long, wait_until};
+use larder_test_network::FaultProxy;
 use std::env;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -18,7 +18,6 @@ mod clock;
 mod cluster_client;
 mod history;
 mod lost_writes;
-mod network;
 mod node_process;
 mod preload;
 mod read_checks;
@@ -31,6 +30,7 @@ use crate::launch::ProgramOutput;
 use crate::long::is_long;
 use crate::ports::free_address;
 use crate::process::{self, new_folder};
+use crate::programs;
 pub use crate::wait::WAIT_MAX;
 use crate::wait::wait_long;
 pub use by_commands::found_by_commands;
@@ -38,7 +38,8 @@ use clock::SimulatedClock;
 pub use cluster_client::{AttemptResult, ClusterClient};
 pub use history::{WriteHistory, check_histories, check_losses};
 use larder_client::slot;
-pub use network::{Network, Route, on_a_network};
+use larder_test_network::namespace::{self, NamespaceKind};
+pub use larder_test_network::{Network, Route};
 use node_process::{JoinMethod, NodeProcess};
 pub use read_checks::{AckLevel, CheckTotals, ListReads, check_reads_and_writes, read};
 pub use status::{ClusterStatus, NodeLine};
@@ -57,6 +58,16 @@ const LONG_TIMEOUTS: [(&str, &str); 2] = [("--cluster-node-timeout", "10000"), (
 /// The time after which a client gives up on a node. A paused node accepts connections but does not reply.
 fn reply_timeout() -> Duration {
     Duration::from_secs(if is_long() { 1 } else { 10 })
+}
+
+/// Runs a test on a thread in the clients' namespace of a new network with jumbo frames. The test has to start the nodes
+/// on that thread. Panics if the system does not allow namespaces, or has no `ip`.
+#[track_caller]
+pub fn on_a_network(nodes: usize, test: impl FnOnce(&Network) + Send) {
+    let run = || Network::new(nodes, 9000, &programs::IP.path()).map(|network| test(&network));
+    if let Err(error) = namespace::within(NamespaceKind::Network, run) {
+        panic!("the test cannot create a network: {error}; {}", namespace::ADVICE);
+    }
 }
 
 /// The nodes of a cluster. Dropping it kills them and removes their folders. If the test has failed, it first

@@ -20,7 +20,6 @@ pub mod concurrency;
 #[cfg(unix)]
 pub mod database;
 pub mod digest;
-mod fault_proxy;
 pub mod http;
 pub mod https;
 mod launch;
@@ -29,7 +28,6 @@ mod long;
 #[cfg(target_os = "linux")]
 pub mod manual;
 pub mod memcached;
-mod namespace;
 mod node;
 mod pattern;
 mod ports;
@@ -47,7 +45,7 @@ mod words;
 pub mod writes;
 
 pub use client::TestClient;
-pub use fault_proxy::FaultProxy;
+pub use larder_test_network::FaultProxy;
 pub use launch::{Launch, ProgramOutput};
 pub use long::{check_duration, is_long, runs};
 pub use node::Node;

@@ -1,6 +1,6 @@
 //! Small disks for tests of full disks. They are tmpfs mounts that only the test and its nodes can see.
 
-use crate::namespace::{self, ADVICE, NamespaceKind};
+use larder_test_network::namespace::{self, ADVICE, NamespaceKind};
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

@@ -155,7 +155,7 @@ impl Slowdown {
             }
             Slowdown::SlowLinks(delay) => {
                 let network = service.network().expect("links are only chosen on a network");
-                network.set_between_nodes(Route::Slow(delay));
+                network.set_between_nodes(Route::slow(delay));
                 thread::sleep(time);
                 network.heal();
             }

@@ -49,7 +49,7 @@ fn round_trips_of_300_ms_cause_no_error() {
     let _permit = under_load();
     on_a_network(6, |network| {
         check_undisturbed(&mut start_on(network, ONE_REPLICA), |_| {
-            network.set_between_nodes(Route::Slow(Duration::from_millis(150)));
+            network.set_between_nodes(Route::slow(Duration::from_millis(150)));
             thread::sleep(BEYOND_NODE_TIMEOUT);
         });
     });
@@ -90,7 +90,7 @@ fn a_primary_without_a_link_to_the_leader_keeps_serving() {
     let _permit = under_load();
     on_a_network(3, |network| {
         check_undisturbed(&mut start_on(network, &[]), |cluster| {
-            network.set_both(leader(cluster), primary_beside_leader(cluster), Route::Cut);
+            network.set_both(leader(cluster), primary_beside_leader(cluster), Route::CUT);
             thread::sleep(BEYOND_NODE_TIMEOUT);
             network.heal();
         });
@@ -188,7 +188,7 @@ fn a_stale_replica_is_not_promoted_after_a_short_pause() {
         let replica_id = cluster.id(replica);
         let key = key_on(&cluster, primary, "key");
         let mut client = cluster.cluster_client();
-        network.set_both(primary, replica, Route::Cut);
+        network.set_both(primary, replica, Route::CUT);
         cluster.wait_until("the replica is known to be behind", |cluster| {
             client.call(WAIT_MAX, &["SET", &key, "unreplicated"]);
             !cluster.status().in_sync.contains(&replica_id)

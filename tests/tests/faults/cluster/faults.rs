@@ -69,13 +69,13 @@ const ALL_KILLED: &str = "all are killed";
 #[test]
 #[cfg_attr(any(missing = "namespaces", missing = "ip"), ignore = "needs namespaces and ip")]
 fn a_primary_that_is_cut_off_is_replaced_and_becomes_a_replica() {
-    cut_off_primaries(&[("reaches nobody", [Route::Cut, Route::Cut])]);
+    cut_off_primaries(&[("reaches nobody", [Route::CUT, Route::CUT])]);
 }
 
 #[test]
 #[ignore = "a variation; tests/long runs it"]
 fn a_primary_that_is_cut_off_in_one_direction_is_replaced_and_becomes_a_replica() {
-    cut_off_primaries(&[("cannot send", [Route::Cut, Route::Open]), ("cannot receive", [Route::Open, Route::Cut])]);
+    cut_off_primaries(&[("cannot send", [Route::CUT, Route::OPEN]), ("cannot receive", [Route::OPEN, Route::CUT])]);
 }
 
 /// Each cut has a name, and the outbound and inbound routes between the primary and each other node.
@@ -122,8 +122,8 @@ fn a_primary_that_reaches_its_replica_alone_keeps_serving() {
         let primary = cluster.primary_of("key");
         let replica = cluster.replicas_of(primary)[0];
         for other in (0..NODES).filter(|node| ![primary, replica].contains(node)) {
-            network.set(primary, other, Route::Cut);
-            network.set(other, primary, Route::Cut);
+            network.set(primary, other, Route::CUT);
+            network.set(other, primary, Route::CUT);
         }
         let mut client = cluster.client(primary);
         // Twice `cluster-node-timeout`.
@@ -146,7 +146,7 @@ fn quorum_writes_survive_packet_loss_and_jumps_of_clocks() {
         cluster.run_until_settled();
         let mut router = cluster.cluster_client().at_quorum();
         let mut history = WriteHistory::new("list".to_owned());
-        network.set_between_nodes(Route::Lossy(5));
+        network.set_between_nodes(Route::lossy(5));
         for (node, millis) in [(0, 3_600_000), (1, -3_600_000), (0, 0)] {
             cluster.set_clock(node, millis);
             for _ in 0..10 {
@@ -185,7 +185,7 @@ fn quorum_writes_resume_soon_after_the_replica_is_reachable() {
         let mut longest = Duration::ZERO;
         for duration in CUTS_BETWEEN.iter().copied().map(Duration::from_millis) {
             router.call(WAIT_MAX, &["SET", "key", "before"]);
-            network.set_both(primary, replica, Route::Cut);
+            network.set_both(primary, replica, Route::CUT);
             let begin = Instant::now();
             while begin.elapsed() < duration {
                 // Keep writing, so that TCP has something to retransmit.
@@ -193,7 +193,7 @@ fn quorum_writes_resume_soon_after_the_replica_is_reachable() {
                 cluster.client(primary).call("SET key meanwhile");
                 thread::sleep(left.min(Duration::from_millis(20)));
             }
-            network.set_both(primary, replica, Route::Open);
+            network.set_both(primary, replica, Route::OPEN);
             let (_, beyond) = router.call(WAIT_MAX, &["SET", "key", "after"]);
             eprintln!("{duration:?} without the replica: no writes at quorum for {beyond:?} beyond");
             longest = longest.max(beyond);
@@ -448,14 +448,14 @@ impl<'a> FaultRun<'a> {
 
     fn cut_apart(&self, [one, other]: &[Vec<usize>; 2]) {
         for node in one {
-            other.iter().for_each(|other| self.network.set_both(*node, *other, Route::Cut));
+            other.iter().for_each(|other| self.network.set_both(*node, *other, Route::CUT));
         }
     }
 
     fn cut_off(&mut self) -> String {
         let node = self.any_node();
         let clients = Some(self.network.clients()).filter(|_| self.random.percent(30));
-        Self::others(node).chain(clients).for_each(|other| self.network.set_both(node, other, Route::Cut));
+        Self::others(node).chain(clients).for_each(|other| self.network.set_both(node, other, Route::CUT));
         format!("{node}{}", if clients.is_some() { ", also from clients" } else { "" })
     }
 
@@ -477,7 +477,7 @@ impl<'a> FaultRun<'a> {
         let (node, can_receive) = (self.any_node(), self.random.percent(50));
         for other in Self::others(node) {
             let (from, to) = if can_receive { (node, other) } else { (other, node) };
-            self.network.set(from, to, Route::Cut);
+            self.network.set(from, to, Route::CUT);
         }
         format!("{node} {}", if can_receive { "cannot send" } else { "cannot receive" })
     }
@@ -489,10 +489,10 @@ impl<'a> FaultRun<'a> {
         if self.random.percent(50) {
             other = (one + 1 + self.random.below(NODES - 1)) % NODES;
         }
-        self.network.set(one, other, Route::Cut);
+        self.network.set(one, other, Route::CUT);
         let is_both = self.random.percent(50);
         if is_both {
-            self.network.set(other, one, Route::Cut);
+            self.network.set(other, one, Route::CUT);
         }
         format!("from {one} to {other}{}", if is_both { " and back" } else { "" })
     }
@@ -500,9 +500,9 @@ impl<'a> FaultRun<'a> {
     fn cut_from_clients(&mut self) -> String {
         let (node, clients) = (self.any_node(), self.network.clients());
         match self.random.below(3) {
-            0 => self.network.set(clients, node, Route::Cut),
-            1 => self.network.set(node, clients, Route::Cut),
-            _ => self.network.set_both(clients, node, Route::Cut),
+            0 => self.network.set(clients, node, Route::CUT),
+            1 => self.network.set(node, clients, Route::CUT),
+            _ => self.network.set_both(clients, node, Route::CUT),
         }
         format!("{node}")
     }
@@ -519,11 +519,11 @@ impl<'a> FaultRun<'a> {
 
     fn slow_down(&mut self) -> String {
         let by = Duration::from_millis(5 + self.random.below(300) as u64);
-        self.set_many(Route::Slow(by))
+        self.set_many(Route::slow(by))
     }
 
     fn slow_down_all(&mut self) -> String {
-        let route = Route::Slow(Duration::from_millis(75 + self.random.below(100) as u64));
+        let route = Route::slow(Duration::from_millis(75 + self.random.below(100) as u64));
         self.network.set_between_nodes(route);
         format!("{route:?}")
     }
@@ -548,7 +548,7 @@ impl<'a> FaultRun<'a> {
 
     fn lose_some(&mut self) -> String {
         let percent = 2 + self.random.below(30);
-        self.set_many(Route::Lossy(percent))
+        self.set_many(Route::lossy(percent))
     }
 
     fn pause_node(&mut self, node: usize) -> String {
@@ -598,7 +598,7 @@ impl<'a> FaultRun<'a> {
             let node = self.any_of(shard);
             let left = *self.shards[shard].iter().find(|other| **other != node).expect("a shard has a replica");
             if self.random.percent(25) {
-                Self::others(left).for_each(|other| self.network.set_both(left, other, Route::Cut));
+                Self::others(left).for_each(|other| self.network.set_both(left, other, Route::CUT));
                 details.push(format!("{node} while {left} is alone"));
             } else {
                 details.push(format!("{node}"));

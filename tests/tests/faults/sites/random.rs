@@ -13,7 +13,7 @@ use std::time::Duration;
 /// A shard with two replicas, two shards, and a single node.
 const NODES: [Range<usize>; 3] = [0..3, 3..5, 5..6];
 const KEYS: usize = 60;
-const DISTANT: Route = Route::Slow(Duration::from_millis(75));
+const DISTANT: Route = Route::slow(Duration::from_millis(75));
 
 struct ThreeSites<'a> {
     network: &'a Network,
@@ -98,7 +98,7 @@ impl ThreeSites<'_> {
     fn fault(&mut self, kind: usize) {
         let site = self.random.below(3);
         let restarted = match kind % 6 {
-            0 | 3 => return self.route(site, (site + 1) % 3, Route::Cut),
+            0 | 3 => return self.route(site, (site + 1) % 3, Route::CUT),
             1 => NODES[EAST].clone().find(|node| self.nodes.client(*node).text("ROLE").contains("master")).unwrap_or(0),
             2 => return NODES[site].clone().for_each(|node| self.nodes.set_clock(node, [2000, -2000, 20_000][site])),
             4 => 3 + site,

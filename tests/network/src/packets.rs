@@ -7,21 +7,19 @@
 //! own pace. A proxy cannot do that, because it accepts connections and bytes for a peer that should be
 //! unreachable.
 
+use crate::Route;
 use crate::namespace::{self, NamespaceKind};
-use crate::programs;
-use larder_testing::Random;
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 use std::fs::File;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
-
-/// Maximum size of a packet.
-const PACKET_BYTES_MAX: usize = 9000;
+use std::time::Instant;
 
 /// Delayed packets at a time. More are dropped.
 const PACKETS_MAX: usize = 20_000;
@@ -32,23 +30,11 @@ const PACKETS_AT_ONCE: usize = 64;
 /// How often the router checks whether the network is still in use, in milliseconds.
 const CHECK_MS: u16 = 50;
 
-/// What happens to packets from one namespace to another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Route {
-    Open,
-    /// All packets are dropped.
-    Cut,
-    /// All packets are delayed by this time.
-    Slow(Duration),
-    /// This percentage of packets is dropped.
-    Lossy(usize),
-}
-
 /// A network with a namespace for each node, by index, and one more for the clients. Dropping it stops the
 /// router.
 #[derive(Debug)]
 pub struct Network {
-    /// Handles of the namespaces.
+    /// Handles of the nodes' namespaces.
     namespaces: Vec<Arc<File>>,
     routes: Arc<Routes>,
     router: Option<JoinHandle<()>>,
@@ -61,51 +47,42 @@ struct Routes {
     is_stopped: AtomicBool,
 }
 
-/// Runs a test on a thread in the clients' namespace of a new network. The test has to start the nodes on that
-/// thread. Panics if the system does not allow namespaces, or has no `ip`.
-#[track_caller]
-pub fn on_a_network(nodes: usize, test: impl FnOnce(&Network) + Send) {
-    match Network::new(nodes) {
-        Ok(network) => namespace::within_network(&network.namespaces[nodes], || test(&network))
-            .expect("the handle is the thread's own"),
-        Err(error) => panic!("the test cannot create a network: {error}; {}", namespace::ADVICE),
-    }
-}
-
 impl Network {
-    fn new(nodes: usize) -> io::Result<Self> {
-        let program = programs::IP.path().display().to_string();
+    /// Creates a namespace for each node. The clients get that of the calling thread, which has to be a private one.
+    ///
+    /// # Errors
+    ///
+    /// If the system does not allow namespaces or tunnels, or the program `ip` fails.
+    pub fn new(nodes: usize, mtu: u16, ip_program: &Path) -> io::Result<Self> {
+        let program = ip_program.display();
+        let open_tunnel = |namespace_index: usize| -> io::Result<File> {
+            let tunnel = namespace::tunnel("cable")?;
+            namespace::command(&format!("{program} link set lo up"))?;
+            namespace::command(&format!("{program} address add {}/24 dev cable", ip(namespace_index)))?;
+            namespace::command(&format!("{program} link set cable mtu {mtu} up"))?;
+            Ok(tunnel)
+        };
         let mut namespaces = Vec::new();
         let mut tunnels = Vec::new();
-        for namespace_index in 0..=nodes {
-            let (handle, tunnel) = namespace::within(NamespaceKind::Network, || {
-                let tunnel = namespace::tunnel("cable")?;
-                namespace::command(&format!("{program} link set lo up"))?;
-                namespace::command(&format!("{program} address add {}/24 dev cable", ip(namespace_index)))?;
-                namespace::command(&format!("{program} link set cable mtu {PACKET_BYTES_MAX} up"))?;
-                Ok((namespace::own_network()?, tunnel))
-            })?;
-            namespaces.push(Arc::new(handle));
-            tunnels.push(tunnel);
+        for node in 0..nodes {
+            tunnels.push(namespace::within(NamespaceKind::Network, || {
+                namespaces.push(Arc::new(File::open("/proc/thread-self/ns/net")?));
+                open_tunnel(node)
+            })?);
         }
+        tunnels.push(open_tunnel(nodes)?);
         let routes = Routes {
-            routes: Mutex::new(vec![vec![Route::Open; nodes + 1]; nodes + 1]),
+            routes: Mutex::new(vec![vec![Route::OPEN; nodes + 1]; nodes + 1]),
             is_stopped: AtomicBool::new(false),
         };
         let routes = Arc::new(routes);
-        let router = Router {
-            tunnels,
-            routes: Arc::clone(&routes),
-            delayed: BinaryHeap::new(),
-            delayed_count: 0,
-            random: Random::new(1),
-        };
+        let router = Router { tunnels, routes: Arc::clone(&routes), delayed: BTreeMap::new(), packet_count: 0 };
         Ok(Self { namespaces, routes, router: Some(thread::spawn(|| router.run())) })
     }
 
     /// The number of nodes that the network has namespaces for.
     pub fn nodes(&self) -> usize {
-        self.namespaces.len() - 1
+        self.namespaces.len()
     }
 
     /// The index of the clients' namespace.
@@ -133,16 +110,17 @@ impl Network {
 
     /// Opens all routes.
     pub fn heal(&self) {
-        self.routes.lock().iter_mut().flatten().for_each(|route| *route = Route::Open);
+        self.routes.lock().iter_mut().flatten().for_each(|route| *route = Route::OPEN);
     }
 
     /// The address on which a node accepts clients. The port is also unique, because some tests identify nodes
     /// by port.
-    pub(super) fn address(&self, node: usize) -> SocketAddr {
+    pub fn address(&self, node: usize) -> SocketAddr {
         SocketAddr::from((ip(node), 7001 + node as u16))
     }
 
-    pub(super) fn namespace(&self, node: usize) -> Arc<File> {
+    /// A handle of a node's namespace.
+    pub fn namespace(&self, node: usize) -> Arc<File> {
         Arc::clone(&self.namespaces[node])
     }
 }
@@ -177,31 +155,18 @@ fn place_of(ip: &[u8], namespaces: usize) -> Option<usize> {
 struct Router {
     tunnels: Vec<File>,
     routes: Arc<Routes>,
-    delayed: BinaryHeap<DelayedPacket>,
-    /// The number of packets that were delayed so far.
-    delayed_count: u64,
-    random: Random,
-}
-
-/// A delayed packet. The packet that arrives next is the greatest.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct DelayedPacket {
-    arrives: std::cmp::Reverse<(Instant, u64)>,
-    to: usize,
-    packet: Vec<u8>,
+    /// The receiver and the bytes of each delayed packet, by its time of arrival and its number.
+    delayed: BTreeMap<(Instant, u64), (usize, Vec<u8>)>,
+    packet_count: u64,
 }
 
 impl Router {
     fn run(mut self) {
-        #[cfg(unix)]
-        let files: Vec<_> = self.tunnels.iter().map(std::os::fd::AsRawFd::as_raw_fd).collect();
-        #[cfg(not(unix))]
-        let files = vec![0; self.tunnels.len()];
-        let mut buffer = [0; PACKET_BYTES_MAX];
+        let mut buffer = vec![0; usize::from(u16::MAX)];
         while !self.routes.is_stopped.load(Relaxed) {
-            let readable = namespace::wait_to_read(&files, self.wait_ms());
+            let readable = namespace::wait_to_read(&self.tunnels, self.wait_ms());
             self.deliver_delayed();
-            for from in (0..files.len()).filter(|namespace_index| readable[*namespace_index]) {
+            for from in (0..readable.len()).filter(|namespace_index| readable[*namespace_index]) {
                 for _ in 0..PACKETS_AT_ONCE {
                     let Ok(read) = self.tunnels[from].read(&mut buffer) else { break };
                     self.pass_on(from, &buffer[..read]);
@@ -212,15 +177,15 @@ impl Router {
 
     /// Milliseconds until the next delayed packet is due, up to a maximum.
     fn wait_ms(&self) -> u16 {
-        let next = self.delayed.peek().map(|delayed| delayed.arrives.0.0.saturating_duration_since(Instant::now()));
+        let next = self.delayed.keys().next().map(|(arrives, _)| arrives.saturating_duration_since(Instant::now()));
         next.map_or(CHECK_MS, |next| next.as_millis().min(CHECK_MS.into()) as u16 + 1)
     }
 
     fn deliver_delayed(&mut self) {
         let now = Instant::now();
-        while self.delayed.peek().is_some_and(|delayed| delayed.arrives.0.0 <= now) {
-            let delayed = self.delayed.pop().expect("the queue is not empty");
-            self.deliver(delayed.to, &delayed.packet);
+        while self.delayed.keys().next().is_some_and(|(arrives, _)| *arrives <= now) {
+            let (_, (to, packet)) = self.delayed.pop_first().expect("the queue is not empty");
+            self.deliver(to, &packet);
         }
     }
 
@@ -229,15 +194,16 @@ impl Router {
         let Some(to) = packet.get(16..20).filter(|_| packet[0] >> 4 == 4) else { return };
         let Some(to) = place_of(to, self.tunnels.len()) else { return };
         let route = self.routes.lock()[from][to];
-        match route {
-            Route::Open => self.deliver(to, packet),
-            Route::Lossy(percent) if !self.random.percent(percent) => self.deliver(to, packet),
-            Route::Slow(by) if self.delayed.len() < PACKETS_MAX => {
-                self.delayed_count += 1;
-                let arrives = std::cmp::Reverse((Instant::now() + by, self.delayed_count));
-                self.delayed.push(DelayedPacket { arrives, to, packet: packet.to_vec() });
-            }
-            Route::Cut | Route::Lossy(_) | Route::Slow(_) => {}
+        self.packet_count += 1;
+        // The hash of a packet's number is random enough, and the same in each run.
+        let chance = || BuildHasherDefault::<DefaultHasher>::new().hash_one(self.packet_count) % 100;
+        if route.loss_percent > 0 && chance() < route.loss_percent as u64 {
+            return;
+        }
+        if route.delay.is_zero() {
+            self.deliver(to, packet);
+        } else if self.delayed.len() < PACKETS_MAX {
+            self.delayed.insert((Instant::now() + route.delay, self.packet_count), (to, packet.to_vec()));
         }
     }
 

@@ -9,42 +9,22 @@ use std::{io, thread};
 
 /// The kinds of namespaces that a thread and its children can unshare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NamespaceKind {
+pub enum NamespaceKind {
     Network,
     Mounts,
 }
 
 /// What to do when a test cannot create a namespace.
-pub(crate) const ADVICE: &str =
-    "it needs Linux and the right to make namespaces: run it as root, or below `unshare -Ur`";
+pub const ADVICE: &str = "it needs Linux and the right to make namespaces: run it as root, or below `unshare -Ur`";
 
 /// Runs a closure on a new thread in a new namespace of this kind. Panics are propagated.
 ///
 /// # Errors
 ///
 /// If the system does not allow it. The closure has not run then.
-pub(crate) fn within<T: Send>(own: NamespaceKind, run: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
-    on_a_thread(|| {
-        leave(own)?;
-        run()
-    })
-}
-
-/// Runs a closure on a new thread in this network namespace.
-pub(crate) fn within_network<T: Send>(network: &File, run: impl FnOnce() -> T + Send) -> io::Result<T> {
-    on_a_thread(|| {
-        enter(network)?;
-        Ok(run())
-    })
-}
-
-fn on_a_thread<T: Send>(run: impl FnOnce() -> T + Send) -> T {
+pub fn within<T: Send>(own: NamespaceKind, run: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    let run = || leave(own).and_then(|()| run());
     thread::scope(|scope| scope.spawn(run).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-}
-
-/// A handle for the network namespace of the calling thread.
-pub(crate) fn own_network() -> io::Result<File> {
-    File::open("/proc/thread-self/ns/net")
 }
 
 /// Runs a system program until it exits.
@@ -52,7 +32,7 @@ pub(crate) fn own_network() -> io::Result<File> {
 /// # Errors
 ///
 /// If the program is missing or fails. The error includes its output.
-pub(crate) fn command(line: &str) -> io::Result<()> {
+pub fn command(line: &str) -> io::Result<()> {
     let mut words = line.split(' ');
     let ended = Command::new(words.next().unwrap_or_default()).args(words).output()?;
     let error = || io::Error::other(format!("`{line}`: {}", String::from_utf8_lossy(&ended.stderr).trim()));
@@ -63,7 +43,7 @@ pub(crate) fn command(line: &str) -> io::Result<()> {
 mod linux {
     use super::*;
     use std::fs::OpenOptions;
-    use std::os::fd::{AsRawFd, RawFd};
+    use std::os::fd::AsRawFd;
     use std::os::unix::fs::OpenOptionsExt;
     use std::os::unix::process::CommandExt;
     use std::sync::Arc;
@@ -86,13 +66,13 @@ mod linux {
         }
     }
 
-    pub(super) fn enter(network: &File) -> io::Result<()> {
+    fn enter(network: &File) -> io::Result<()> {
         // SAFETY: the system call takes only numbers, and affects only the calling thread. The handle is open.
         checked(unsafe { libc::setns(network.as_raw_fd(), libc::CLONE_NEWNET) })
     }
 
     /// Starts a program in a network namespace.
-    pub(crate) fn start_within(command: &mut Command, network: &Arc<File>) {
+    pub fn start_within(command: &mut Command, network: &Arc<File>) {
         let network = Arc::clone(network);
         // SAFETY: the closure makes one system call with numbers, and reads `errno` if that fails. It takes no
         // lock and allocates nothing, as required between fork and exec. It keeps the handle open.
@@ -115,8 +95,8 @@ mod linux {
 
     /// Waits until one of the files is readable, or the time is over. Returns for each file whether it is
     /// readable.
-    pub(crate) fn wait_to_read(files: &[RawFd], millis: u16) -> Vec<bool> {
-        let one = |fd: &RawFd| libc::pollfd { fd: *fd, events: libc::POLLIN, revents: 0 };
+    pub(crate) fn wait_to_read(files: &[File], millis: u16) -> Vec<bool> {
+        let one = |file: &File| libc::pollfd { fd: file.as_raw_fd(), events: libc::POLLIN, revents: 0 };
         let mut polled: Vec<_> = files.iter().map(one).collect();
         // SAFETY: the pointer and the length describe a live list of the right type. If the call fails, all
         // results remain 0.
@@ -138,20 +118,17 @@ mod linux {
         unknown()
     }
 
-    pub(super) fn enter(_: &File) -> io::Result<()> {
-        unknown()
-    }
-
-    pub(crate) fn start_within(_: &mut Command, _: &Arc<File>) {}
+    pub fn start_within(_: &mut Command, _: &Arc<File>) {}
 
     pub(crate) fn tunnel(_: &str) -> io::Result<File> {
         unknown()
     }
 
-    pub(crate) fn wait_to_read(files: &[i32], _: u16) -> Vec<bool> {
+    pub(crate) fn wait_to_read(files: &[File], _: u16) -> Vec<bool> {
         vec![false; files.len()]
     }
 }
 
-use linux::{enter, leave};
-pub(crate) use linux::{start_within, tunnel, wait_to_read};
+use linux::leave;
+pub use linux::start_within;
+pub(crate) use linux::{tunnel, wait_to_read};
