@@ -10,15 +10,12 @@ and the load share the last core. The exit status is 1 if a check of the data fa
 import argparse
 import os
 import random
-import signal
 import statistics
-import subprocess
 import sys
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
-from pathlib import Path
 
 from compression import MIB, row, table
 from servers import (
@@ -33,6 +30,7 @@ from servers import (
 )
 
 # isort: split
+from injector import Injector
 from larder_cluster import free_ports
 
 PREFIX = "session:"
@@ -54,32 +52,14 @@ OPERATION_PERCENTS = {"login": 10, "update": 30, "touch": 50, "logout": 10}
 CONCURRENT_SECONDS = 0.01
 
 
-class Network:
-    """Controls a process of wan.py."""
-
-    def __init__(self, stack: ExitStack, targets: Sequence[int]) -> None:
-        command = [sys.executable, str(Path(__file__).with_name("wan.py")), f"--round-trip-ms={ROUND_TRIP_MS}"]
-        self.process = stack.enter_context(subprocess.Popen([*command, *map(str, targets)], stdout=subprocess.PIPE))
-        stack.callback(self.process.kill)
-        self.ports = [int(port) for port in self.read_line().split()[2:]]
-
-    def read_line(self) -> bytes:
-        if not self.process.stdout or not (line := self.process.stdout.readline()):
-            raise BenchmarkError("the proxy has exited")
-        return line
-
-    def set_partitioned(self, is_partitioned: bool) -> None:
-        self.process.send_signal(signal.SIGUSR1 if is_partitioned else signal.SIGUSR2)
-        self.read_line()
-
-
 class Sites:
     """Two linked nodes that replicate sessions. Distant ones are linked through the proxy."""
 
     def __init__(self, stack: ExitStack, larder: Sequence[str], is_distant: bool) -> None:
         ports = free_ports(2)
-        self.network = Network(stack, ports)
-        east, west = (f"127.0.0.1:{port}" for port in (self.network.ports if is_distant else ports))
+        self.network = stack.enter_context(Injector("ports", *ports))
+        self.set_partitioned(False)
+        east, west = (f"127.0.0.1:{port}" for port in (self.network.endpoints if is_distant else ports))
         self.east = Server(stack, [*larder, "--site", "east", "--site-peer", f"west {west}"], ports[0])
         self.west = Server(stack, [*larder, "--site", "west", "--site-peer", f"east {east}"], ports[1], CORES[-1])
         self.nodes = [self.east, self.west]
@@ -87,6 +67,9 @@ class Sites:
             node.call(f"CACHE.RULE SET {PREFIX} sites replicate")
         self.wait_until_idle()
         wait_for_marker(self.east, self.west)
+
+    def set_partitioned(self, is_partitioned: bool) -> None:
+        self.network.set_links(round_trip_ms=ROUND_TRIP_MS, loss_percent=100 if is_partitioned else 0)
 
     def wait_until_idle(self) -> None:
         def is_idle() -> bool:
@@ -309,7 +292,7 @@ def measure_partition(stack: ExitStack, larder: list[str], options: argparse.Nam
         row(f"Resident growth {when}", *(f"{(it.resident_bytes() - resident[it]) / MIB:.1f} MiB" for it in nodes))
 
     visitors = Visitors(nodes)
-    sites.network.set_partitioned(True)
+    sites.set_partitioned(True)
     for numbers in paced(PARTITION_OPERATIONS_PER_SECOND, options.partition_seconds, tick_seconds=0.02):
         for node in nodes:
             visitors.visit(node, len(numbers))
@@ -317,14 +300,14 @@ def measure_partition(stack: ExitStack, larder: list[str], options: argparse.Nam
     table(f"Partition of {options.partition_seconds} s", "East", "West")
     print_memory("before healing")
     healed_at = time.monotonic()
-    sites.network.set_partitioned(False)
+    sites.set_partitioned(False)
     sites.wait_until_idle()
     row("Time until both have converged", *[f"{time.monotonic() - healed_at:.1f} s"] * 2)
     print_memory("after healing")
     for field in "site_tombstones_forgotten", "site_keys_dropped":
         row(f"`{field}`", *(f"{int(node.info('sites')[field]):,}" for node in nodes))
     # Changes that are still under way must not arrive during the check.
-    sites.network.set_partitioned(True)
+    sites.set_partitioned(True)
     visitors.check(*nodes)
 
 

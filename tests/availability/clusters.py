@@ -17,8 +17,8 @@ from typing import Any
 
 from children import Children, wait_for
 from connection import ReplyError, wait_until
+from injector import Injector
 from larder_cluster import Node, cpu_seconds, make_founders
-from network import Network, host_of
 
 SLOTS = 16384
 # All ports are free, since the network namespace is private.
@@ -91,7 +91,7 @@ class Cluster(ABC):
         self.sync_delay = self.children.folder / "sync-delay"
         launcher = END_WITH_PARENT
         if layout.has_network:
-            self.network = cleanup.enter_context(closing(Network(layout.nodes)))
+            self.network = cleanup.enter_context(Injector("packets", layout.nodes))
         if layout.has_slow_disks:
             library = self.children.folder / "slow_disk.so"
             subprocess.run(["cc", "-shared", "-fPIC", "-o", library, SLOW_DISK_SOURCE], check=True)
@@ -100,8 +100,8 @@ class Cluster(ABC):
             server.bus = server.port + 10000
             server.launcher = launcher
             if layout.has_network:
-                server.host = host_of(node)
-                server.launcher = launcher + self.network.launcher(node)
+                server.host, namespace = self.network.endpoints[node].split("=")
+                server.launcher = [*launcher, "nsenter", f"--net={namespace}"]
             if layout.has_small_disks:
                 subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2m", "none", server.folder], check=True)
                 cleanup.callback(subprocess.check_call, ["umount", "--lazy", server.folder])
@@ -217,7 +217,7 @@ class Cluster(ABC):
     def heal(self) -> None:
         """Ends the faults of links and disks. Killed nodes stay down."""
         if self.layout.has_network:
-            self.network.links.clear()
+            self.network.set_links()
         self.delay_syncs(0)
         for node in self.nodes:
             (self.servers[node].folder / "filler").unlink(missing_ok=True)

@@ -9,7 +9,6 @@ from functools import partial
 
 from clusters import Cluster, Layout, SetupError, Shard, slot_of
 from connection import ReplyError, wait_until
-from network import CUT, Link
 from writers import Writer
 
 # How long to wait for failovers and for a move. Valkey suspects a node after 15 seconds.
@@ -65,7 +64,7 @@ class Condition:
 
 
 def slow_links(trial: Trial, round_trip: float, loss: float = 0) -> None:
-    trial.cluster.network.set_all(Link(round_trip / 2, loss))
+    trial.cluster.network.set_links(round_trip_ms=round(1000 * round_trip), loss_percent=round(100 * loss))
 
 
 def throttle(trial: Trial, run: float, stop: float) -> None:
@@ -139,7 +138,7 @@ def kill_primary(trial: Trial) -> None:
 
 def cut_leader_link(trial: Trial) -> None:
     leader = trial.cluster.leader()
-    trial.cluster.network.set(leader, next(node for node in primaries(trial) if node != leader), CUT)
+    trial.cluster.network.set_links(leader, next(node for node in primaries(trial) if node != leader), loss_percent=100)
 
 
 def pause_primary(trial: Trial) -> None:

@@ -1,13 +1,12 @@
 """sites LARDER: the sessions of Django and Express in two active sites, with requests that alternate between them.
 
-Each site has a node, and a web server for each session store. The links pass through benches/wan.py. Replication is
+Each site has a node, and a web server for each session store. The links pass through tests/network. Replication is
 asynchronous, so a visitor waits until the sites agree before it changes to the other one.
 """
 
 import json
 import os
 import re
-import signal
 import sys
 import urllib.error
 import urllib.parse
@@ -16,6 +15,7 @@ from pathlib import Path
 
 import redis
 from children import Children, wait_for
+from injector import Injector
 from larder_cluster import Node, free_ports
 
 HERE = Path(__file__).resolve().parent
@@ -123,7 +123,7 @@ def alternate(store, here, there):
     assert here.sessions() == {}
 
 
-def partition(children, east, west):
+def partition(network, east, west):
     cases = [(store, *sites) for store in STORES for sites in [(east, west), (west, east)]]
     leaving = [(Visitor(store, here), here, there) for store, here, there in cases]
     staying = [(Visitor(store, here), here, there) for store, here, there in cases]
@@ -131,8 +131,7 @@ def partition(children, east, west):
         here.node.expire(visitor.key, AGED_TTL_SECONDS)
     converge(east, west)
 
-    children.signal("network", signal.SIGUSR1)
-    children.wait_for_line("network", "partitioned")
+    network.set_links(loss_percent=100)
     for visitor, here, there in leaving:
         visitor.log_out(here)
         visitor.touch(there)
@@ -142,7 +141,7 @@ def partition(children, east, west):
     arriving = [(Visitor(store, here), there) for store, here, there in cases]
     assert all(there.node.exists(visitor.key) for visitor, _, there in leaving), "no logout has crossed"
 
-    children.signal("network", signal.SIGUSR2)
+    network.set_links()
     converge(east, west)
     for visitor, *sites in leaving:
         assert all(visitor.count_page(site) is None for site in sites), f"{visitor.store}: a touch has undone a logout"
@@ -153,19 +152,17 @@ def partition(children, east, west):
 
 
 def main(larder):
-    with Children() as children:
-        ports = free_ports(2)
-        children.start("network", sys.executable, HERE.parents[1] / "benches/wan.py", *map(str, ports))
-        proxies = children.wait_for_line("network", r"listening on (\d+) (\d+)\n").groups()
-        east = Site(children, larder, "east", ports[0], f"west 127.0.0.1:{proxies[1]}")
-        west = Site(children, larder, "west", ports[1], f"east 127.0.0.1:{proxies[0]}")
+    ports = free_ports(2)
+    with Injector("ports", *ports) as network, Children() as children:
+        east = Site(children, larder, "east", ports[0], f"west 127.0.0.1:{network.endpoints[1]}")
+        west = Site(children, larder, "west", ports[1], f"east 127.0.0.1:{network.endpoints[0]}")
         for site in east, west:
             site.start_web_servers()
         converge(east, west)
         for store in STORES:
             print(f"alternating requests with {store}", flush=True)
             alternate(store, east, west)
-        partition(children, east, west)
+        partition(network, east, west)
 
 
 if __name__ == "__main__":

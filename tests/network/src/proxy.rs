@@ -1,10 +1,12 @@
 //! A TCP proxy that simulates connection failures.
 
+use crate::Route;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::{self, JoinHandle};
+use std::time::Instant;
 
 /// Bytes per read. Few, so that a connection can break in the middle of a message.
 const READ_BYTES: usize = 16 << 10;
@@ -29,6 +31,7 @@ struct ProxyWire {
 #[derive(Debug)]
 struct ProxyState {
     target: SocketAddr,
+    route: Route,
     refuses: bool,
     stalls: bool,
     is_stopped: bool,
@@ -54,6 +57,7 @@ impl FaultProxy {
         let address = listener.local_addr().expect("a listening socket has an address");
         let state = ProxyState {
             target,
+            route: Route::OPEN,
             refuses: false,
             stalls: false,
             is_stopped: false,
@@ -78,6 +82,17 @@ impl FaultProxy {
     /// Forwards new connections to another server, as after a DNS change.
     pub fn set_target(&self, target: SocketAddr) {
         self.shared.state().target = target;
+    }
+
+    /// Sets the route in both directions. Its delay applies to new connections. A total loss silently discards all
+    /// bytes, and the next route closes the connections, since their streams have gaps. Panics for a partial loss.
+    pub fn set(&self, route: Route) {
+        assert!(matches!(route.loss_percent, 0 | 100), "only packets can be lost in part");
+        self.shared.change(|state| {
+            if std::mem::replace(&mut state.route, route).loss_percent > 0 {
+                state.close();
+            }
+        });
     }
 
     /// Closes all connections immediately. New ones are accepted.
@@ -117,7 +132,7 @@ impl FaultProxy {
         self.shared.change(|state| state.stalls = true);
     }
 
-    /// Removes all faults.
+    /// Removes all faults except those of the route.
     pub fn heal(&self) {
         self.shared.change(|state| {
             state.refuses = false;
@@ -224,11 +239,22 @@ impl ProxyWire {
     }
 
     fn forward_all(&self, mut from: TcpStream, mut to: TcpStream, is_target: bool, number: u64) {
-        let mut piece = vec![0; READ_BYTES];
-        while let Ok(len @ 1..) = from.read(&mut piece) {
-            if self.forward(&piece[..len], &mut to, is_target, number).is_none() {
-                break;
-            }
+        let delay = self.state().route.delay;
+        let mut buffer = vec![0; READ_BYTES];
+        let mut pieces = std::iter::from_fn(move || {
+            let len = from.read(&mut buffer).ok().filter(|len| *len > 0)?;
+            Some((Instant::now() + delay, buffer[..len].to_vec()))
+        });
+        if delay.is_zero() {
+            pieces.try_for_each(|(_, piece)| self.forward(&piece, &mut to, is_target, number));
+        } else {
+            // Another thread reads ahead, so that the delay does not limit the throughput.
+            let (sender, in_flight) = mpsc::channel::<(Instant, Vec<u8>)>();
+            thread::spawn(move || pieces.try_for_each(|piece| sender.send(piece)));
+            in_flight.iter().try_for_each(|(due, piece)| {
+                thread::sleep(due.saturating_duration_since(Instant::now()));
+                self.forward(&piece, &mut to, is_target, number)
+            });
         }
         self.change(|state| {
             if let Some(sockets) = state.open.remove(&number) {
@@ -246,6 +272,9 @@ impl ProxyWire {
             }
             if !state.open.contains_key(&number) {
                 return None;
+            }
+            if state.route.loss_percent > 0 {
+                break;
             }
             let mut now = bytes.len();
             let mut is_last = false;
