@@ -1,6 +1,6 @@
 //! Selects the key of each request: uniformly, by a Zipf distribution, or sequentially.
 
-use crate::random::SplitMix64;
+use crate::random::{self, Random};
 
 /// The distribution of requests over the key space.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -23,7 +23,7 @@ pub struct Keys {
 }
 
 enum KeySource {
-    Uniform(SplitMix64),
+    Uniform(Random),
     Sampled { sample: Vec<u32>, at: usize },
     Sequential { next: u64 },
 }
@@ -39,7 +39,7 @@ impl Keys {
     /// Creates numbers below `count`, which must be at least 1, and at most [`ZIPF_KEYS_MAX`] for Zipf. The
     /// same `seed` gives the same sequence.
     pub fn new(count: u64, distribution: KeyDistribution, seed: u64) -> Self {
-        let mut random = SplitMix64::new(seed);
+        let mut random = Random::new(seed);
         let source = match distribution {
             KeyDistribution::Uniform => KeySource::Uniform(random),
             KeyDistribution::Zipf { theta } => KeySource::Sampled { sample: draw(count, theta, &mut random), at: 0 },
@@ -51,7 +51,7 @@ impl Keys {
     /// The number of the next key.
     pub fn next(&mut self) -> u64 {
         match &mut self.source {
-            KeySource::Uniform(random) => random.below(self.count),
+            KeySource::Uniform(random) => random::below(random, self.count),
             KeySource::Sampled { sample, at } => {
                 let key = sample[*at];
                 *at = (*at + 1) % SAMPLE;
@@ -66,7 +66,7 @@ impl Keys {
     }
 }
 
-fn draw(count: u64, theta: f64, random: &mut SplitMix64) -> Vec<u32> {
+fn draw(count: u64, theta: f64, random: &mut Random) -> Vec<u32> {
     let zipf = Zipf::new(count, theta);
     (0..SAMPLE).map(|_| (zipf.rank(random) - 1) as u32).collect()
 }
@@ -96,9 +96,9 @@ impl Zipf {
     }
 
     /// A rank from 1 to the count.
-    fn rank(&self, random: &mut SplitMix64) -> u64 {
+    fn rank(&self, random: &mut Random) -> u64 {
         loop {
-            let area = self.area_of_all + random.unit() * (self.area_of_first - self.area_of_all);
+            let area = self.area_of_all + random::unit(random) * (self.area_of_first - self.area_of_all);
             let x = self.area_inverse(area);
             let rank = x.round().clamp(1.0, self.count);
             if rank - x <= self.always_accept || area >= self.area(rank + 0.5) - self.density(rank) {
@@ -141,7 +141,7 @@ mod tests {
 
     fn frequencies(count: u64, theta: f64, draws: u32) -> Vec<f64> {
         let zipf = Zipf::new(count, theta);
-        let mut random = SplitMix64::new(42);
+        let mut random = Random::new(42);
         let mut seen = vec![0.0; count as usize];
         for _ in 0..draws {
             seen[zipf.rank(&mut random) as usize - 1] += 1.0 / f64::from(draws);

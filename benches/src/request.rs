@@ -1,7 +1,7 @@
 //! Encodes requests. Each command has a template that is copied and patched, so no request allocates memory.
 
 use crate::keys::Keys;
-use crate::random::SplitMix64;
+use crate::random::{self, Random};
 use crate::reply::Protocol;
 use crate::workload::{MEMBER_LENGTH, Operation, Score, WorkloadSpec};
 
@@ -12,7 +12,7 @@ pub struct Requests {
     other: Option<(Template, u64)>,
     keys: Keys,
     key_count: u64,
-    random: SplitMix64,
+    random: Random,
     values: Vec<u8>,
     value_length: usize,
 }
@@ -48,8 +48,8 @@ impl Requests {
     /// Creates the requests for a workload that has passed [`WorkloadSpec::check`]. The same `seed` gives the same
     /// requests.
     pub fn new(workload: &WorkloadSpec, seed: u64) -> Self {
-        let mut random = SplitMix64::new(seed);
-        let keys = Keys::new(workload.draws(), workload.distribution, random.bits());
+        let mut random = Random::new(seed);
+        let keys = Keys::new(workload.draws(), workload.distribution, random.next());
         let values = printable(VALUE_OFFSETS + workload.value_length, &mut random);
         let (main, other) = match workload.operation {
             Operation::Mix { set_share } => {
@@ -64,7 +64,7 @@ impl Requests {
     /// Appends the next request.
     pub fn append(&mut self, out: &mut Vec<u8>) {
         let template = match &self.other {
-            Some((other, threshold)) if self.random.bits() < *threshold => other,
+            Some((other, threshold)) if self.random.next() < *threshold => other,
             _ => &self.main,
         };
         let start = out.len();
@@ -81,19 +81,19 @@ impl Requests {
             }
         }
         if let Some(end) = template.score_end {
-            write_digits(&mut request[..end], self.random.below(SCORES));
+            write_digits(&mut request[..end], random::below(&mut self.random, SCORES));
         }
         for &at in &template.value_starts {
-            let from = self.random.below(VALUE_OFFSETS as u64) as usize;
+            let from = random::below(&mut self.random, VALUE_OFFSETS as u64) as usize;
             request[at..at + self.value_length].copy_from_slice(&self.values[from..from + self.value_length]);
         }
     }
 }
 
 /// Random letters and digits. They are readable, and servers do not store them as integers.
-fn printable(length: usize, random: &mut SplitMix64) -> Vec<u8> {
+fn printable(length: usize, random: &mut Random) -> Vec<u8> {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    (0..length).map(|_| ALPHABET[random.below(64) as usize]).collect()
+    (0..length).map(|_| ALPHABET[random::below(random, 64) as usize]).collect()
 }
 
 /// Writes a number that ends at the end of the slice. The template already has the leading zeros.

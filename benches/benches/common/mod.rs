@@ -1,6 +1,7 @@
 //! Shared by the benchmarks: keys like those of the comparison with other servers, and short measurements.
 
 use criterion::Criterion;
+use larder_testing::Random;
 use std::time::Duration;
 
 /// Bytes of a key and of a value.
@@ -13,14 +14,10 @@ pub fn key(number: u64) -> [u8; KEY_BYTES] {
     text.as_bytes().try_into().expect("twelve digits hold every number that is used")
 }
 
-/// The numbers below `end` in pseudorandom order (SplitMix64).
+/// The numbers below `end` in pseudorandom order.
 pub fn numbers(end: u64) -> impl Iterator<Item = u64> {
-    (0u64..).map(move |step| {
-        let mut x = step.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (x ^ (x >> 31)) % end
-    })
+    let mut random = Random::new(0);
+    std::iter::repeat_with(move || random.below_u64(end))
 }
 
 /// Short measurements. Each benchmark repeats a uniform operation, so a second is enough.

@@ -13,7 +13,7 @@ use crate::error::BenchError;
 use crate::generator::{self, REPLY_TIMEOUT};
 use crate::histogram::LatencyHistogram;
 use crate::os::{self, Epoll};
-use crate::random::SplitMix64;
+use crate::random::{self, Random};
 use crate::workload::WorkloadSpec;
 use larder_client::resp::{Decoder, Reply, encode_request};
 use larder_client::slot;
@@ -128,7 +128,7 @@ pub struct CacheClient {
     /// Nanoseconds between two requests.
     interval: f64,
     set_share: f64,
-    random: SplitMix64,
+    random: Random,
     value: Vec<u8>,
     epoll: Epoll,
     nodes: Vec<NodePool>,
@@ -154,7 +154,7 @@ impl CacheClient {
             base: options.base.clone(),
             interval: 1e9 / options.rate,
             set_share: options.set_share,
-            random: SplitMix64::new(1),
+            random: Random::new(1),
             value: vec![b'w'; options.base.value_length],
             epoll: Epoll::new().map_err(BenchError::io("cannot create an epoll instance"))?,
             nodes: Vec::new(),
@@ -258,8 +258,9 @@ impl CacheClient {
     }
 
     fn random_request(&mut self, due: u64, period: usize) -> ScheduledRequest {
-        let kind = if self.random.unit() < self.set_share { RequestKind::Write } else { RequestKind::Read };
-        ScheduledRequest { kind, key: self.random.below(self.base.key_count), due, period, redirections: 0 }
+        let kind = if random::unit(&mut self.random) < self.set_share { RequestKind::Write } else { RequestKind::Read };
+        let key = random::below(&mut self.random, self.base.key_count);
+        ScheduledRequest { kind, key, due, period, redirections: 0 }
     }
 
     /// Sends a request to the node that serves its slot. The request waits if all connections are busy.

@@ -12,7 +12,7 @@ use crate::error::BenchError;
 use crate::histogram::LatencyHistogram;
 use crate::os::{self, Epoll};
 use crate::proc;
-use crate::random::SplitMix64;
+use crate::random::Random;
 use crate::reply::ReplyTally;
 use crate::request::Requests;
 use crate::workload::WorkloadSpec;
@@ -217,12 +217,12 @@ impl GeneratorThread {
             connections.push(connection);
         }
         // Each thread selects other keys.
-        let mut seeds = SplitMix64::new(plan.seed.wrapping_add(index as u64));
+        let mut seeds = Random::new(plan.seed.wrapping_add(index as u64));
         Ok(Self {
             core: (!plan.cores.is_empty()).then(|| plan.cores[index % plan.cores.len()]),
             epoll,
             connections,
-            requests: Requests::new(&plan.workload, seeds.bits()),
+            requests: Requests::new(&plan.workload, seeds.next()),
             depth: plan.depth,
             buffer: vec![0; BUFFER_BYTES].into_boxed_slice(),
         })
