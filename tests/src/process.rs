@@ -82,15 +82,8 @@ impl Process {
     }
 
     /// Like [`Process::run`], with another file or a pipe for the output.
-    pub(crate) fn run_into(log: File, mut command: Command, folder: PathBuf, address: SocketAddr) -> Self {
-        command
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a file handle can be copied"))
-            .stderr(log)
-            .current_dir(&folder);
-        kill_with_test(&mut command);
-        let child = command.spawn().unwrap_or_else(|error| panic!("{command:?} does not start: {error}"));
-        Self { child, folder, address }
+    pub(crate) fn run_into(log: File, command: Command, folder: PathBuf, address: SocketAddr) -> Self {
+        Self { child: spawn(command, &folder, log), folder, address }
     }
 
     pub(crate) fn wait_until_ready(&mut self) -> Result<(), StartError> {
@@ -143,6 +136,14 @@ impl Drop for Process {
         let _ = self.child.wait();
         let _ = fs::remove_dir_all(&self.folder);
     }
+}
+
+/// Starts a server in a folder. On Linux, it ends with the calling thread.
+pub(crate) fn spawn(mut command: Command, folder: &Path, log: File) -> Child {
+    command.stdin(Stdio::null()).current_dir(folder);
+    command.stdout(log.try_clone().expect("a file handle can be copied")).stderr(log);
+    kill_with_test(&mut command);
+    command.spawn().unwrap_or_else(|error| panic!("{command:?} does not start: {error}"))
 }
 
 /// The end of a log, for failure messages.

@@ -11,7 +11,7 @@ use larder_test_network::namespace;
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus};
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -114,10 +114,8 @@ impl NodeProcess {
     fn spawn(&self, arguments: &[String], folder: &Path) -> Child {
         let log = File::options().create(true).append(true).open(self.log_file()).expect("the log file can be opened");
         let mut command = Command::new(own_binary());
-        command.args(arguments).stdin(Stdio::null()).current_dir(folder);
-        command.stdout(log.try_clone().expect("a file handle can be copied")).stderr(log);
+        command.args(arguments);
         process::remove_own_settings(&mut command);
-        process::kill_with_test(&mut command);
         if let Some(clock) = &self.clock {
             clock.apply_to(&mut command);
         }
@@ -127,7 +125,7 @@ impl NodeProcess {
         if let Some(network) = &self.network {
             namespace::start_within(&mut command, network);
         }
-        command.spawn().unwrap_or_else(|error| panic!("{command:?} does not start: {error}"))
+        process::spawn(command, folder, log)
     }
 
     fn status(&mut self) -> Option<ExitStatus> {
