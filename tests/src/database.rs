@@ -21,7 +21,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 pub use pgbouncer::{PgBouncer, PoolMode};
-pub use session::{DatabaseLogin, DatabaseSession, TextRow};
+pub use session::{DatabaseError, DatabaseLogin, DatabaseSession, TextRow};
 
 /// The password of the user `shop`.
 pub const PASSWORD: &str = "open-sesame";
@@ -222,7 +222,7 @@ impl Database {
     }
 
     /// Runs statements on a connection of their own.
-    pub fn try_execute(&self, statements: &str) -> sqlx::Result<()> {
+    pub fn try_execute(&self, statements: &str) -> Result<(), DatabaseError> {
         self.login().try_connect()?.try_execute(statements)
     }
 

@@ -1,12 +1,10 @@
 //! PgBouncer with its default settings, in front of a test's PostgreSQL.
 
-use super::{Database, PASSWORD};
+use super::{Database, DatabaseError, DatabaseKind, DatabaseLogin, DatabaseSession, PASSWORD};
 use crate::ports::free_address;
 use crate::process::log_tail;
 use crate::programs;
 use crate::wait::wait_long;
-use sqlx::postgres::PgConnectOptions;
-use sqlx::{AssertSqlSafe, ConnectOptions, Row};
 use std::process::Child;
 use std::time::Duration;
 
@@ -51,7 +49,7 @@ impl PgBouncer {
             if pooler.server.as_mut().is_none_or(|server| !matches!(server.try_wait(), Ok(None))) {
                 pooler.server = Some(command.spawn().expect("it can be started"));
             }
-            (pooler.try_text("SELECT 'ready'").is_ok(), log_tail(&postgres.log()))
+            (pooler.try_connect().and_then(|mut it| it.try_execute("SELECT 1")).is_ok(), log_tail(&postgres.log()))
         });
         pooler
     }
@@ -64,16 +62,12 @@ impl PgBouncer {
     /// Runs a query as another application would, and returns the first column of its first row.
     #[track_caller]
     pub fn text(&self, query: &str) -> String {
-        self.try_text(query).expect(query)
+        self.try_connect().expect("PgBouncer accepts a connection").value(query)
     }
 
-    fn try_text(&self, query: &str) -> sqlx::Result<String> {
-        let options = self.url().parse::<PgConnectOptions>()?.password(PASSWORD).extra_float_digits(None);
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            let mut connection = options.connect().await?;
-            let rows = sqlx::raw_sql(AssertSqlSafe(query)).fetch_all(&mut connection).await?;
-            rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get_unchecked(0)
-        })
+    fn try_connect(&self) -> Result<DatabaseSession, DatabaseError> {
+        let url = self.url().replace("shop@", &format!("shop:{PASSWORD}@"));
+        DatabaseLogin { product: DatabaseKind::Postgres, url }.try_connect()
     }
 }
 

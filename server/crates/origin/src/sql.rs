@@ -2,12 +2,12 @@
 
 mod background;
 mod capture;
+mod database_url;
 mod driver;
 mod failures;
 mod log;
 mod mysql;
 mod postgres;
-mod postgres_values;
 mod rows;
 mod session_settings;
 mod sqlite;
@@ -44,8 +44,7 @@ use tracing::Instrument;
 /// A connection that has been idle for longer is not used again. Firewalls drop such connections silently.
 const IDLE_MAX: Duration = Duration::from_secs(120);
 
-/// A database. The pool of sqlx is not used: it reports a refused connection only as a timeout, and waits for the end of
-/// an abandoned query. [`Origin::request`] limits the number of connections.
+/// A database, and the pool of its connections. [`Origin::request`] limits their number.
 pub(crate) struct SqlOrigin {
     address: Address,
     /// Each with the time of its last use, the newest last.

@@ -1,40 +1,83 @@
-//! The kinds of the databases' errors.
+//! The errors of all databases, and the kinds of failures that they count as.
 
 use crate::error::{FailureKind, LoadError, describe, is_tls};
-use sqlx::mysql::MySqlDatabaseError;
+use std::io;
 
-pub(super) fn is_tls_failure(error: &sqlx::Error) -> bool {
-    matches!(error, sqlx::Error::Tls(_)) || is_tls(error)
+/// An error that a database has returned.
+#[derive(Debug, Default)]
+pub(super) struct Refusal {
+    /// An SQLSTATE, or the result code of SQLite.
+    pub(super) code: String,
+    pub(super) message: String,
+    /// MySQL's number for the error.
+    pub(super) number: Option<u16>,
+    /// Where PostgreSQL has found the error in the query, counted from 1.
+    pub(super) position: Option<usize>,
+}
+
+/// Why a connection or a query has failed. The texts are for the log.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SqlError {
+    #[error("error returned from database: {}", .0.message)]
+    Refused(Refusal),
+    #[error("{0}")]
+    Tls(String),
+    /// The node has broken off the login.
+    #[error("{0}")]
+    Login(String),
+    #[error("{0}")]
+    Connection(String),
+    #[error("the database has sent {0}")]
+    Unreadable(String),
+}
+
+impl SqlError {
+    /// Classifies an error that does not come from the database.
+    pub(super) fn of_link(error: &(dyn std::error::Error + 'static)) -> SqlError {
+        if is_tls(error) { SqlError::Tls(describe(error)) } else { SqlError::Connection(describe(error)) }
+    }
+
+    pub(super) fn refusal(&self) -> Option<&Refusal> {
+        if let SqlError::Refused(refusal) = self { Some(refusal) } else { None }
+    }
+
+    pub(super) fn has_code(&self, code: &str) -> bool {
+        self.refusal().is_some_and(|refusal| refusal.code == code)
+    }
+}
+
+impl From<io::Error> for SqlError {
+    fn from(error: io::Error) -> SqlError {
+        SqlError::of_link(&error)
+    }
 }
 
 /// Whether PostgreSQL has given up waiting for a lock.
-pub(super) fn is_locked(error: &sqlx::Error) -> bool {
-    error.as_database_error().and_then(|it| it.code()).is_some_and(|code| code == "55P03")
+pub(super) fn is_locked(error: &SqlError) -> bool {
+    error.has_code("55P03")
 }
 
-pub(super) fn connect_error(error: sqlx::Error) -> LoadError {
-    if let sqlx::Error::Configuration(cause) = &error
-        && let Some(of_login) = cause.downcast_ref::<LoadError>()
-    {
-        return of_login.clone();
-    }
-    let kind = match error.as_database_error().and_then(|it| Some((it.code()?, it.message()))) {
-        Some((code, _)) if code.starts_with("28") => FailureKind::Login,
+pub(super) fn connect_error(error: impl Into<SqlError>) -> LoadError {
+    let error: SqlError = error.into();
+    let kind = match &error {
+        SqlError::Refused(it) if it.code.starts_with("28") => FailureKind::Login,
         // PgBouncer has this one code for all its errors.
-        Some((code, message)) if code == "08P01" && message.ends_with("authentication failed") => FailureKind::Login,
-        _ if is_tls_failure(&error) => FailureKind::Tls,
+        SqlError::Refused(it) if it.code == "08P01" && it.message.ends_with("authentication failed") => {
+            FailureKind::Login
+        }
+        SqlError::Login(_) => FailureKind::Login,
+        SqlError::Tls(_) => FailureKind::Tls,
         _ => FailureKind::Unreachable,
     };
-    LoadError::from(kind).caused_by(describe(&error))
+    LoadError::from(kind).caused_by(error)
 }
 
-pub(super) fn query_error(error: sqlx::Error) -> LoadError {
-    let Some(refusal) = error.as_database_error() else {
-        return LoadError::from(FailureKind::Disconnected).caused_by(describe(&error));
+pub(super) fn query_error(error: impl Into<SqlError>) -> LoadError {
+    let error: SqlError = error.into();
+    let Some(Refusal { code, message, number, .. }) = error.refusal() else {
+        return LoadError::from(FailureKind::Disconnected).caused_by(&error);
     };
-    // An SQLSTATE, or the result code of SQLite.
-    let code = refusal.code().unwrap_or_default();
-    let kind = match (&*code, refusal.try_downcast_ref::<MySqlDatabaseError>().map(MySqlDatabaseError::number)) {
+    let kind = match (code.as_str(), *number) {
         // The statement was cancelled, or has run out of time.
         ("57014" | "9", _) | (_, Some(1205 | 1969 | 3024)) => FailureKind::Timeout,
         // The server shuts down or has ended the session, or a pooler has lost the server.
@@ -43,5 +86,5 @@ pub(super) fn query_error(error: sqlx::Error) -> LoadError {
         ("40001" | "40P01" | "42P05" | "55P03" | "5", _) | (_, Some(1412 | 1615)) => FailureKind::Unavailable,
         _ => FailureKind::Query,
     };
-    LoadError::new(kind, format_args!("code {code}")).caused_by(refusal.message())
+    LoadError::new(kind, format_args!("code {code}")).caused_by(message)
 }

@@ -3,36 +3,34 @@
 //! MariaDB sends a `JSON` column as text with a binary collation. Only the definition of its table tells the two apart, so
 //! rows with such a column are held back until that has been read.
 
-use super::failures::query_error;
+mod address;
+
+use super::failures::{SqlError, query_error};
 use super::rows::{HELD_ROWS_MAX, Row, RowSink, SqlValue, unreadable};
 use super::session_settings::set_up_mysql;
 use super::statement::{QueryOutcome, ResultColumn, Statement};
-use super::tls::with_valid_authorities;
 use crate::error::{FailureKind, LoadError};
-use futures_util::TryStreamExt;
-use sqlx::mysql::{MySqlColumn, MySqlConnectOptions, MySqlConnection, MySqlRow};
-use sqlx::types::BigDecimal;
-use sqlx::{AssertSqlSafe, Column, ConnectOptions, Connection, Decode, Executor, MySql, SqlSafeStr, Type, TypeInfo};
-use sqlx::{Row as _, Statement as _};
+pub(super) use address::MySqlAddress;
+use futures_util::FutureExt;
+use mysql_async::consts::{ColumnFlags, ColumnType};
+use mysql_async::prelude::{Protocol, Queryable};
+use mysql_async::{Column, Conn, Params, QueryResult, Row as MySqlRow, Value};
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a connection remembers which columns are JSON.
 const DEFINITION_AGE_MAX: Duration = Duration::from_secs(1);
+/// The number of the character set `binary`.
+const BINARY_CHARSET: u16 = 63;
 
-/// The names of a table, with its database, and of a column.
-type ColumnPath = (Arc<str>, Arc<str>);
-
-pub(super) struct MySqlAddress {
-    pub(super) options: MySqlConnectOptions,
-    /// The time zone that the URL names. Otherwise sessions are in UTC.
-    pub(super) time_zone: Option<String>,
-}
+/// The names of a database, a table and a column.
+type ColumnPath = [String; 3];
 
 pub(super) struct MySqlSession {
-    connection: MySqlConnection,
+    connection: Conn,
+    /// Whether the server is still sending a result.
+    has_unread_rows: bool,
     decoder: Decoder,
     /// When [`Decoder::is_json`] was last emptied.
     forgotten: Instant,
@@ -46,17 +44,17 @@ struct Decoder {
 }
 
 impl MySqlSession {
-    pub(super) async fn open(address: &MySqlAddress, timeout: Duration) -> sqlx::Result<MySqlSession> {
-        let mut connection = with_valid_authorities(&address.options).connect().await?;
+    pub(super) async fn open(address: &MySqlAddress, timeout: Duration) -> Result<MySqlSession, SqlError> {
+        let mut connection = address.connect().await?;
         let is_mariadb = set_up_mysql(&mut connection, timeout).await?;
-        let zone_suffix = match address.time_zone.as_deref() {
-            None | Some("+00:00" | "UTC") => "Z",
-            Some(offset) if offset.starts_with(['+', '-']) => offset,
+        let zone_suffix = match address.time_zone.as_str() {
+            "+00:00" | "UTC" => "Z",
+            offset if offset.starts_with(['+', '-']) => offset,
             // The offset of a named zone depends on the date.
-            Some(_) => "",
+            _ => "",
         };
         let decoder = Decoder { is_mariadb, zone_suffix: zone_suffix.to_owned(), is_json: HashMap::new() };
-        Ok(MySqlSession { connection, decoder, forgotten: Instant::now() })
+        Ok(MySqlSession { connection, has_unread_rows: false, decoder, forgotten: Instant::now() })
     }
 
     pub(super) async fn query(
@@ -71,39 +69,42 @@ impl MySqlSession {
         loop {
             let mut columns = Vec::new();
             let mut held: Vec<MySqlRow> = Vec::new();
-            let mut rows = statement.bound_to::<MySql>(statement.text.clone()).fetch(&mut self.connection);
-            while let Some(row) = rows.try_next().await.map_err(query_error)? {
-                if held.is_empty() && self.decoder.unknown_column(row.columns()).is_none() {
+            let values = Params::Positional(statement.values());
+            let mut result = self.connection.exec_iter(statement.text.as_str(), values).await.map_err(query_error)?;
+            self.has_unread_rows = true;
+            while let Some(row) = next_row(&mut result).await.map_err(query_error)? {
+                if held.is_empty() && self.decoder.unknown_column(row.columns_ref()).is_none() {
                     if columns.is_empty() {
-                        columns = self.decoder.result_columns(row.columns());
+                        columns = self.decoder.result_columns(row.columns_ref());
                     }
                     sink(self.decoder.cells(&row)?)?;
                 } else if held.len() <= HELD_ROWS_MAX {
                     held.push(row);
                 }
             }
-            drop(rows);
+            drop(result);
+            self.has_unread_rows = false;
             let Some(first) = held.first() else { return Ok(QueryOutcome::Ran(columns)) };
-            self.read_definitions(first.columns()).await?;
+            self.read_definitions(first.columns_ref()).await?;
             if held.len() <= HELD_ROWS_MAX {
                 for row in &held {
                     sink(self.decoder.cells(row)?)?;
                 }
-                return Ok(QueryOutcome::Ran(self.decoder.result_columns(first.columns())));
+                return Ok(QueryOutcome::Ran(self.decoder.result_columns(first.columns_ref())));
             }
         }
     }
 
     pub(super) async fn describe(&mut self, statement: &Statement<'_>) -> Result<Vec<ResultColumn>, LoadError> {
-        // For a statement that it has prepared before, the driver would return the columns of that time.
-        self.connection.clear_cached_statements().await.map_err(query_error)?;
-        let text = AssertSqlSafe(statement.text.clone()).into_sql_str();
-        let prepared = self.connection.prepare(text).await.map_err(query_error)?;
-        self.read_definitions(prepared.columns()).await?;
-        Ok(self.decoder.result_columns(prepared.columns()))
+        // For a text that is in its cache, the driver would return the columns of an earlier time.
+        let prepared = self.connection.prep(format!("/* describe */ {}", statement.text)).await.map_err(query_error)?;
+        let columns = prepared.columns();
+        self.connection.close(prepared).await.map_err(query_error)?;
+        self.read_definitions(&columns).await?;
+        Ok(self.decoder.result_columns(&columns))
     }
 
-    async fn read_definitions(&mut self, columns: &[MySqlColumn]) -> Result<(), LoadError> {
+    async fn read_definitions(&mut self, columns: &[Column]) -> Result<(), LoadError> {
         while let Some(path) = self.decoder.unknown_column(columns) {
             let is_json = self.is_defined_as_json(&path).await?;
             self.decoder.is_json.insert(path, is_json);
@@ -111,122 +112,171 @@ impl MySqlSession {
         Ok(())
     }
 
-    async fn is_defined_as_json(&mut self, (table, column): &ColumnPath) -> Result<bool, LoadError> {
+    async fn is_defined_as_json(&mut self, [database, table, column]: &ColumnPath) -> Result<bool, LoadError> {
         let quoted = |name: &str, quote: &str| format!("{quote}{}{quote}", name.replace(quote, &quote.repeat(2)));
-        let table: Vec<String> = table.splitn(2, '.').map(|name| quoted(name, "`")).collect();
-        let show = AssertSqlSafe(format!("SHOW CREATE TABLE {}", table.join(".")));
-        let rows = match self.connection.fetch_all(show).await.map_err(query_error) {
+        let show = format!("SHOW CREATE TABLE {}.{}", quoted(database, "`"), quoted(table, "`"));
+        let rows = match all_rows(&mut self.connection, &show).await.map_err(query_error) {
             // It is a subquery, or the user may read only some of the columns.
             Err(error) if error.kind == FailureKind::Query => return Ok(false),
             rows => rows?,
         };
-        let definition = rows.first().and_then(|row| get::<&str>(row, 1)).unwrap_or_default();
+        let definition = rows.first().map(|row| String::from_utf8_lossy(bytes_of(row, 1))).unwrap_or_default();
         Ok(["`", "\""]
             .iter()
             .any(|quote| definition.contains(&format!("CHECK (json_valid({}))", quoted(column, quote)))))
     }
 }
 
+impl Drop for MySqlSession {
+    /// The driver would read an abandoned result to its end in the background, however long that takes. After an
+    /// abandoned command, it closes the socket at once.
+    fn drop(&mut self) {
+        if self.has_unread_rows {
+            let _ = self.connection.ping().now_or_never();
+        }
+    }
+}
+
+/// The next row of any result set. `CALL` has several.
+async fn next_row<P: Protocol>(result: &mut QueryResult<'_, 'static, P>) -> Result<Option<MySqlRow>, SqlError> {
+    loop {
+        // Behind the last set, there may be an error to read.
+        let is_past_end = result.columns().is_none();
+        let row = result.next().await?;
+        if row.is_some() || is_past_end {
+            return Ok(row);
+        }
+    }
+}
+
+/// The rows of statements without parameters. All values are text.
+pub(super) async fn all_rows(connection: &mut Conn, text: &str) -> Result<Vec<MySqlRow>, SqlError> {
+    // After a dropped future, the driver would return the answer to that query.
+    if connection.is_disconnected() {
+        return Err(SqlError::Connection("an earlier query has not ended".to_owned()));
+    }
+    let mut result = connection.query_iter(text).await?;
+    let mut rows = Vec::new();
+    while let Some(row) = next_row(&mut result).await? {
+        rows.push(row);
+    }
+    Ok(rows)
+}
+
+/// A value of [`all_rows`]. NULL is empty.
+pub(super) fn bytes_of(row: &MySqlRow, at: usize) -> &[u8] {
+    if let Some(Value::Bytes(bytes)) = row.as_ref(at) { bytes } else { &[] }
+}
+
 impl Decoder {
     /// The source of a column that may be one of MariaDB's JSON columns.
-    fn json_candidate(&self, column: &MySqlColumn) -> Option<ColumnPath> {
-        let kind = column.type_info();
-        if !self.is_mariadb || !kind.name().ends_with("BLOB") || !<str as Type<MySql>>::compatible(kind) {
-            return None;
-        }
-        column.origin().table_column().map(|source| (source.table.clone(), source.name.clone()))
+    fn json_candidate(&self, column: &Column) -> Option<ColumnPath> {
+        use ColumnType::*;
+        let is_blob = matches!(
+            column.column_type(),
+            MYSQL_TYPE_TINY_BLOB | MYSQL_TYPE_BLOB | MYSQL_TYPE_MEDIUM_BLOB | MYSQL_TYPE_LONG_BLOB
+        );
+        let is_binary_text = column.flags().contains(ColumnFlags::BINARY_FLAG) && format_of(column) == "text";
+        let path = || [column.schema_str(), column.org_table_str(), column.org_name_str()].map(String::from);
+        (self.is_mariadb && is_blob && is_binary_text && !column.org_table_ref().is_empty()).then(path)
     }
 
-    fn unknown_column(&self, columns: &[MySqlColumn]) -> Option<ColumnPath> {
+    fn unknown_column(&self, columns: &[Column]) -> Option<ColumnPath> {
         columns.iter().filter_map(|it| self.json_candidate(it)).find(|path| !self.is_json.contains_key(path))
     }
 
-    fn is_json_text(&self, column: &MySqlColumn) -> bool {
+    fn is_json_text(&self, column: &Column) -> bool {
         self.json_candidate(column).is_some_and(|path| self.is_json.get(&path) == Some(&true))
     }
 
-    fn result_columns(&self, columns: &[MySqlColumn]) -> Vec<ResultColumn> {
-        let describe = |column: &MySqlColumn| {
-            let format = match column.type_info().name() {
-                name if name.contains("INT") || name == "BOOLEAN" => "integer",
-                _ if self.is_json_text(column) => "json",
-                _ if <str as Type<MySql>>::compatible(column.type_info()) => "text",
-                name if name.ends_with("BLOB") || name.ends_with("BINARY") => "bytes",
-                name => name,
-            };
-            ResultColumn { name: column.name().to_owned(), format: format.to_lowercase() }
+    fn result_columns(&self, columns: &[Column]) -> Vec<ResultColumn> {
+        let describe = |column: &Column| {
+            let format = if self.is_json_text(column) { "json" } else { format_of(column) };
+            ResultColumn { name: column.name_str().into_owned(), format: format.to_owned() }
         };
         columns.iter().map(describe).collect()
     }
 
     fn cells<'r>(&self, row: &'r MySqlRow) -> Result<Row<'r>, LoadError> {
         let mut cells = Vec::new();
-        for column in row.columns() {
-            cells.push((column.name(), self.value(row, column).ok_or_else(|| unreadable(column.name()))?));
+        for (at, column) in row.columns_ref().iter().enumerate() {
+            let value = row.as_ref(at).and_then(|value| self.value(value, column));
+            let cell = str::from_utf8(column.name_ref()).ok().zip(value);
+            cells.push(cell.ok_or_else(|| unreadable(&column.name_str()))?);
         }
         Ok(cells)
     }
 
-    fn value(&self, row: &MySqlRow, column: &MySqlColumn) -> Option<SqlValue> {
-        let at = column.ordinal();
-        // The driver's own test for NULL also holds for the date `0000-00-00`.
-        let Some(bytes) = get::<&[u8]>(row, at) else { return Some(SqlValue::Null) };
-        let unsigned = || get::<u64>(row, at).map(SqlValue::literal);
-        let signed = || get::<i64>(row, at).map(SqlValue::literal);
-        Some(match column.type_info().name() {
-            name if name.ends_with("UNSIGNED") || name == "YEAR" || name == "BIT" => unsigned()?,
-            name if name.ends_with("INT") => signed()?,
-            // This is TINYINT(1), with or without a sign.
-            "BOOLEAN" if <u64 as Type<MySql>>::compatible(column.type_info()) => unsigned()?,
-            "BOOLEAN" => signed()?,
-            "FLOAT" => SqlValue::float(get::<f32>(row, at)?),
-            "DOUBLE" => SqlValue::float(get::<f64>(row, at)?),
-            "DECIMAL" => SqlValue::Json(get::<BigDecimal>(row, at)?.to_plain_string()),
-            "JSON" => SqlValue::Json(get(row, at)?),
-            "DATE" => SqlValue::Text(date(bytes)),
-            "TIME" => SqlValue::Text(duration(bytes)),
-            "DATETIME" => SqlValue::Text(date_time(bytes)),
-            "TIMESTAMP" => SqlValue::Text(date_time(bytes) + &self.zone_suffix),
-            "GEOMETRY" | "VECTOR" => SqlValue::Binary(bytes.to_vec()),
-            _ if self.is_json_text(column) => SqlValue::json_if_valid(get(row, at)?),
-            // The names do not tell bytes from texts with a binary collation. The driver's check of the type does.
-            name if name.ends_with("BLOB") || name.ends_with("BINARY") => {
-                row.try_get::<String, _>(at).map_or_else(|_| SqlValue::Binary(bytes.to_vec()), SqlValue::Text)
+    fn value(&self, value: &Value, column: &Column) -> Option<SqlValue> {
+        Some(match *value {
+            Value::NULL => SqlValue::Null,
+            Value::Int(number) => SqlValue::literal(number),
+            Value::UInt(number) => SqlValue::literal(number),
+            Value::Float(number) => SqlValue::float(number),
+            Value::Double(number) => SqlValue::float(number),
+            Value::Date(year, month, day, hours, minutes, seconds, micros) => {
+                let date = format!("{year:04}-{month:02}-{day:02}");
+                let time = clock(hours.into(), minutes, seconds, micros);
+                SqlValue::Text(match format_of(column) {
+                    "date" => date,
+                    "timestamp" => format!("{date}T{time}{}", self.zone_suffix),
+                    _ => format!("{date}T{time}"),
+                })
             }
-            _ => SqlValue::Text(get(row, at)?),
+            Value::Time(is_negative, days, hours, minutes, seconds, micros) => {
+                let time = clock(u64::from(days) * 24 + u64::from(hours), minutes, seconds, micros);
+                SqlValue::Text(if is_negative { format!("-{time}") } else { time })
+            }
+            Value::Bytes(ref bytes) => match (format_of(column), str::from_utf8(bytes).ok()) {
+                ("bit", _) => SqlValue::literal(bytes.iter().fold(0_u64, |bits, byte| (bits << 8) | u64::from(*byte))),
+                ("decimal", text) => SqlValue::literal(without_zero_fill(text?)),
+                ("json", text) => SqlValue::literal(text?),
+                ("text", text) if self.is_json_text(column) => SqlValue::json_if_valid(text?.to_owned()),
+                ("text", Some(text)) => SqlValue::Text(text.to_owned()),
+                ("text", None) if !column.flags().contains(ColumnFlags::BINARY_FLAG) => return None,
+                _ => SqlValue::Binary(bytes.clone()),
+            },
         })
     }
 }
 
-fn get<'r, T: Decode<'r, MySql>>(row: &'r MySqlRow, at: usize) -> Option<T> {
-    row.try_get_unchecked(at).ok()
+/// The [`ResultColumn::format`] of a column, as far as the result tells.
+fn format_of(column: &Column) -> &'static str {
+    use ColumnType::*;
+    match column.column_type() {
+        MYSQL_TYPE_TINY | MYSQL_TYPE_SHORT | MYSQL_TYPE_INT24 | MYSQL_TYPE_LONG | MYSQL_TYPE_LONGLONG => "integer",
+        MYSQL_TYPE_DECIMAL | MYSQL_TYPE_NEWDECIMAL => "decimal",
+        MYSQL_TYPE_FLOAT => "float",
+        MYSQL_TYPE_DOUBLE => "double",
+        MYSQL_TYPE_BIT => "bit",
+        MYSQL_TYPE_YEAR => "year",
+        MYSQL_TYPE_DATE => "date",
+        MYSQL_TYPE_TIME => "time",
+        MYSQL_TYPE_DATETIME => "datetime",
+        MYSQL_TYPE_TIMESTAMP => "timestamp",
+        MYSQL_TYPE_JSON => "json",
+        MYSQL_TYPE_GEOMETRY => "geometry",
+        MYSQL_TYPE_VECTOR => "vector",
+        MYSQL_TYPE_NULL => "null",
+        _ if column.character_set() == BINARY_CHARSET => "bytes",
+        _ => "text",
+    }
 }
 
-/// A little-endian field of a date or time. These begin with their length, and leave out trailing fields that are zero.
-fn field(bytes: &[u8], at: usize, len: usize) -> u64 {
-    bytes.get(at..at + len).unwrap_or_default().iter().rev().fold(0, |number, byte| (number << 8) | u64::from(*byte))
+/// `ZEROFILL` adds leading zeros, which JSON forbids.
+fn without_zero_fill(mut decimal: &str) -> &str {
+    while let [b'0', b'0'..=b'9', ..] = decimal.as_bytes() {
+        decimal = &decimal[1..];
+    }
+    decimal
 }
 
-fn date(bytes: &[u8]) -> String {
-    format!("{:04}-{:02}-{:02}", field(bytes, 1, 2), field(bytes, 3, 1), field(bytes, 4, 1))
-}
-
-fn date_time(bytes: &[u8]) -> String {
-    format!("{}T{}", date(bytes), clock(0, bytes.get(5..).unwrap_or_default()))
-}
-
-/// A `TIME`, which has a sign and up to 838 hours.
-fn duration(bytes: &[u8]) -> String {
-    let sign = if field(bytes, 1, 1) == 0 { "" } else { "-" };
-    format!("{sign}{}", clock(field(bytes, 2, 4), bytes.get(6..).unwrap_or_default()))
-}
-
-/// `bytes` has hours, minutes, seconds and microseconds.
-fn clock(days: u64, bytes: &[u8]) -> String {
-    let fraction = match field(bytes, 3, 4) {
+/// A `TIME` has up to 838 hours.
+fn clock(hours: u64, minutes: u8, seconds: u8, micros: u32) -> String {
+    let fraction = match micros {
         0 => String::new(),
-        micros if micros.is_multiple_of(1000) => format!(".{:03}", micros / 1000),
-        micros => format!(".{micros:06}"),
+        _ if micros.is_multiple_of(1000) => format!(".{:03}", micros / 1000),
+        _ => format!(".{micros:06}"),
     };
-    format!("{:02}:{:02}:{:02}{fraction}", days * 24 + field(bytes, 0, 1), field(bytes, 1, 1), field(bytes, 2, 1))
+    format!("{hours:02}:{minutes:02}:{seconds:02}{fraction}")
 }

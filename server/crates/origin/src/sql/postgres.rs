@@ -10,23 +10,31 @@
 //! ```
 //!
 //! That takes one round trip. The server infers the type of an `unknown` parameter, and both values and results travel as
-//! text, which every type has. The driver's extended protocol has only binary formats.
+//! text, which every type has.
 //!
 //! An error ends the message early, and the open transaction keeps the server connection with this client. The client then
 //! cleans up, or disconnects, which makes the pooler close that connection.
 
+mod address;
+mod connection;
+mod login;
+mod socket;
+mod values;
+mod wire;
+
 use super::failures::{is_locked, query_error};
-use super::postgres_values::TypeCatalog;
 use super::rows::{HELD_ROWS_MAX, Row, RowSink};
 use super::session_settings::{self, LOCK_PAUSE, READING};
 use super::statement::{Parameter, QueryOutcome, ResultColumn, Statement};
 use crate::error::{FailureKind, LoadError};
 use crate::pattern::PartType;
-use futures_util::TryStreamExt;
-use sqlx::postgres::{PgConnection, PgDatabaseError, PgErrorPosition, PgRow};
-use sqlx::{AssertSqlSafe, Either, Executor, SqlSafeStr};
+pub(super) use address::PostgresAddress;
+use connection::AnswerPart;
+pub(super) use connection::{PgRow, PostgresConnection};
 use std::collections::HashMap;
 use std::time::Duration;
+use values::TypeCatalog;
+pub(super) use wire::{Wire, parse_refusal};
 
 /// The name of the prepared statement.
 const NAME: &str = "larder_load";
@@ -50,7 +58,7 @@ pub(super) struct PostgresSession {
 
 /// Runs statements, whatever the types of their columns.
 struct Link {
-    connection: PgConnection,
+    connection: PostgresConnection,
     /// The start of each message.
     begin: String,
     /// The signature that the server has accepted for a statement, by the `PREPARE` with its first signature.
@@ -67,7 +75,7 @@ enum Ending {
 }
 
 impl PostgresSession {
-    pub(super) fn new(connection: PgConnection, timeout: Duration) -> PostgresSession {
+    pub(super) fn new(connection: PostgresConnection, timeout: Duration) -> PostgresSession {
         let begin = format!("BEGIN; {}", session_settings::of_postgres(READING, timeout));
         PostgresSession { link: Link { connection, begin, accepted: HashMap::new() }, types: TypeCatalog::default() }
     }
@@ -96,8 +104,8 @@ impl PostgresSession {
                 return Ok(QueryOutcome::UnfitValue);
             }
             let Some(first) = held.first() else { return Ok(QueryOutcome::Ran(columns)) };
-            let lookup = AssertSqlSafe(format!("{} {}\n; ROLLBACK", self.link.begin, TypeCatalog::lookup(first)));
-            let found = self.link.connection.fetch_all(lookup).await.map_err(query_error)?;
+            let lookup = format!("{} {}\n; ROLLBACK", self.link.begin, TypeCatalog::lookup(first));
+            let found = self.link.connection.rows(&lookup).await.map_err(query_error)?;
             self.types.learn(first, &found);
             if held.len() <= HELD_ROWS_MAX {
                 for row in &held {
@@ -108,7 +116,7 @@ impl PostgresSession {
         }
     }
 
-    /// The driver shows columns only with a row. This join has one row of NULLs, and the planner drops the statement from it.
+    /// A query reports its columns only with a row. This join has one row of NULLs, and the planner drops the statement from it.
     pub(super) async fn describe(&mut self, statement: &Statement<'_>) -> Result<Vec<ResultColumn>, LoadError> {
         let inner = without_semicolon(&statement.text);
         let text = format!("SELECT q.* FROM (SELECT) one LEFT JOIN ({inner}\n) q ON false");
@@ -190,7 +198,7 @@ impl Link {
     /// A second statement could end the read-only transaction. The extended protocol parses only one, and runs nothing.
     async fn refuse_several_statements(&mut self, text: &str) -> Result<(), LoadError> {
         if text.contains(';') {
-            self.connection.prepare(AssertSqlSafe(text).into_sql_str()).await.map_err(query_error)?;
+            self.connection.parse(text).await.map_err(query_error)?;
         }
         Ok(())
     }
@@ -209,11 +217,11 @@ impl Link {
     async fn send_once(&mut self, text: &str, sink: PgRowSink<'_>) -> Result<Option<Ending>, LoadError> {
         let mut completed = 0;
         let mut has_rows = false;
-        let mut steps = self.connection.fetch_many(AssertSqlSafe(text));
+        self.connection.start(text).await.map_err(query_error)?;
         let error = loop {
-            match steps.try_next().await {
-                Ok(Some(Either::Left(_))) => completed += 1,
-                Ok(Some(Either::Right(row))) => {
+            match self.connection.next_part().await {
+                Ok(Some(AnswerPart::Completion)) => completed += 1,
+                Ok(Some(AnswerPart::Row(row))) => {
                     has_rows = true;
                     sink(row)?;
                 }
@@ -221,15 +229,10 @@ impl Link {
                 Err(error) => break error,
             }
         };
-        drop(steps);
-        let refusal = error.as_database_error().and_then(|it| it.try_downcast_ref::<PgDatabaseError>());
-        let is_type_error = refusal.is_some_and(|it| TYPE_ERRORS.contains(&it.code()));
+        let is_type_error = TYPE_ERRORS.iter().any(|code| error.has_code(code));
         // A pooler that rolls back for a client that has disconnected leaves that client's statement in place.
-        let is_prepared = completed > BEGIN_STATEMENTS || refusal.is_some_and(|it| it.code() == "42P05");
-        let position = match refusal.and_then(PgDatabaseError::position) {
-            Some(PgErrorPosition::Original(position)) => Some(position),
-            _ => None,
-        };
+        let is_prepared = completed > BEGIN_STATEMENTS || error.has_code("42P05");
+        let position = error.refusal().and_then(|it| it.position);
         let may_repeat = is_locked(&error) && !has_rows;
         let error = query_error(error);
         if completed == 0 || !matches!(error.kind, FailureKind::Query | FailureKind::Unavailable) {
@@ -240,7 +243,7 @@ impl Link {
         } else {
             "ROLLBACK".to_owned()
         };
-        self.connection.execute(AssertSqlSafe(cleanup)).await.map_err(query_error)?;
+        self.connection.rows(&cleanup).await.map_err(query_error)?;
         match position {
             _ if may_repeat => Ok(None),
             Some(position) if is_prepared => Ok(Some(Ending::FailedAt(position, error))),

@@ -1,8 +1,6 @@
 //! What is sent to any of the databases, and what is known about its result besides the rows.
 
 use crate::pattern::PartType;
-use sqlx::query::Query;
-use sqlx::{AssertSqlSafe, Database, Encode, Type};
 
 /// A text from the configuration with placeholders, and the values for them.
 pub(super) struct Statement<'a> {
@@ -21,6 +19,7 @@ pub(super) struct Parameter<'a> {
 }
 
 /// A column of a result.
+#[derive(Clone)]
 pub(super) struct ResultColumn {
     pub(super) name: String,
     /// The name of its type, or of a group of types whose values are stored alike.
@@ -46,21 +45,15 @@ impl Statement<'_> {
         ["CALL", "SHOW", "EXPLAIN"].iter().any(|it| word.eq_ignore_ascii_case(it))
     }
 
-    /// Binds the values to a text that has this statement's placeholders.
-    pub(super) fn bound_to<D: Database>(&self, text: String) -> Query<'static, D, D::Arguments>
-    where
-        i64: for<'q> Encode<'q, D> + Type<D>,
-        String: for<'q> Encode<'q, D> + Type<D>,
-    {
-        let mut query = sqlx::query::<D>(AssertSqlSafe(text));
+    /// The values for the placeholders, in a driver's type.
+    pub(super) fn values<V: From<i64> + From<String>>(&self) -> Vec<V> {
+        let mut values = Vec::new();
         for parameter in &self.parameters {
-            for value in &parameter.values {
-                query = match value.parse::<i64>() {
-                    Ok(number) if parameter.kind == PartType::Int => query.bind(number),
-                    _ => query.bind((*value).to_owned()),
-                };
-            }
+            values.extend(parameter.values.iter().map(|value| match value.parse::<i64>() {
+                Ok(number) if parameter.kind == PartType::Int => V::from(number),
+                _ => V::from((*value).to_owned()),
+            }));
         }
-        query
+        values
     }
 }

@@ -62,7 +62,7 @@ impl Writer {
             let Err(error) = session.try_execute(statement) else { continue };
             self.recent.push(format!("-- {error}"));
             // Class 42 is an invalid statement. With 55000, a publication has made the table refuse updates.
-            let code = error.as_database_error().and_then(|error| error.code()).unwrap_or_default();
+            let code = error.code().unwrap_or_default();
             assert!(!code.starts_with("42") && code != "55000", "{statement}: {error}");
             if session.try_execute("ROLLBACK").is_err() {
                 self.session = None;

@@ -13,10 +13,10 @@ use crate::error::{FailureKind, LoadError};
 use crate::host::{Change, ListenerEvent};
 use crate::origin::{Origin, with_jitter};
 use crate::source::Source;
-use crate::sql::driver::{Address, connect_error, query_error};
-use crate::sql::tls::{PostgresAttempts, TlsSettings};
-use sqlx::postgres::{PgConnectOptions, PgListener, PgNotification, PgPoolOptions};
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor};
+use crate::sql::driver::Address;
+use crate::sql::failures::{SqlError, connect_error, query_error};
+use crate::sql::postgres::{PostgresAddress, PostgresConnection};
+use crate::sql::tls::TlsSettings;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt;
@@ -43,7 +43,7 @@ const UNHEARD_PAUSE: Duration = Duration::from_secs(5);
 const READ_ONLY: &str = "25006";
 
 /// The address of `listen-url`.
-pub(crate) struct ListenAddress(Box<PostgresAttempts>);
+pub(crate) struct ListenAddress(Box<PostgresAddress>);
 
 impl ListenAddress {
     /// Weaknesses of the link are logged, with the origin's `name`.
@@ -55,13 +55,13 @@ impl ListenAddress {
         folder: &Path,
     ) -> Result<ListenAddress, OriginFileProblem> {
         let mut tls = TlsSettings::new(url, ca_file);
-        let Address::Postgres(attempts) = Address::parse(url, password, &mut tls, folder)? else {
+        let Address::Postgres(address) = Address::parse(url, password, &mut tls, folder)? else {
             return Err(OriginFileProblem::Url);
         };
         for warning in &tls.warnings {
             tracing::warn!(origin = name, "listen-url: {warning}");
         }
-        Ok(ListenAddress(attempts))
+        Ok(ListenAddress(address))
     }
 }
 
@@ -97,13 +97,12 @@ impl fmt::Display for ListenerProblem {
 }
 
 impl ListenerProblem {
-    fn of_connect(error: sqlx::Error) -> ListenerProblem {
+    fn of_connect(error: SqlError) -> ListenerProblem {
         ListenerProblem::Failed(connect_error(error))
     }
 
-    fn of_query(error: sqlx::Error) -> ListenerProblem {
-        let is_standby = error.as_database_error().and_then(|it| it.code()).is_some_and(|code| code == READ_ONLY);
-        if is_standby { ListenerProblem::Standby } else { ListenerProblem::Failed(query_error(error)) }
+    fn of_query(error: SqlError) -> ListenerProblem {
+        if error.has_code(READ_ONLY) { ListenerProblem::Standby } else { ListenerProblem::Failed(query_error(error)) }
     }
 }
 
@@ -166,17 +165,17 @@ async fn listen(
     let mut marks_sent = 0_u64;
     let mut mark_due = Instant::now() + MARK_INTERVAL;
     loop {
-        let Ok(received) = timeout_at(mark_due, receive(&mut listener)).await else {
+        let Ok(received) = timeout_at(mark_due, listener.notification()).await else {
             // The connection is proven to be a session of its own, so it can send marks itself.
             marks_sent += 1;
-            let sent = patiently(listener.execute(notify(&format!("{id}-{marks_sent}")))).await;
+            let sent = patiently(listener.rows(&notify(&format!("{id}-{marks_sent}")))).await;
             sent.ok_or(ListenerProblem::Silent)?.map_err(ListenerProblem::of_query)?;
             mark_due = Instant::now() + MARK_INTERVAL;
             continue;
         };
-        let notification = received?;
-        let payload = notification.payload();
-        if notification.channel() != MARK_CHANNEL {
+        let notification = received.map_err(ListenerProblem::of_query)?;
+        let payload = notification.payload.as_str();
+        if notification.channel != MARK_CHANNEL {
             match parse_change(payload) {
                 Some(change) => pass_on(context, &change),
                 None if std::mem::replace(&mut has_warned, true) => {}
@@ -197,17 +196,13 @@ async fn listen(
 }
 
 /// Returns a connection whose last notification was `mark`.
-async fn connect_and_prove(origin: &Origin, channel: &str, mark: &str) -> Result<PgListener, ListenerProblem> {
+async fn connect_and_prove(origin: &Origin, channel: &str, mark: &str) -> Result<PostgresConnection, ListenerProblem> {
     let Address::Postgres(of_loads) = &origin.sql().address else { unreachable!("only PostgreSQL has channels") };
     let direct = origin.listen_address.as_ref().map(|address| &address.0);
-    let open = |options: PgConnectOptions| {
-        let pool = PgPoolOptions::new().max_connections(1).acquire_timeout(origin.timeout());
-        let pool = pool.max_lifetime(None).idle_timeout(None).connect_lazy_with(options);
-        async move { PgListener::connect_with(&pool).await }
-    };
-    let mut listener = direct.unwrap_or(of_loads).connect(open).await.map_err(ListenerProblem::of_connect)?;
-    listener.eager_reconnect(false);
-    let listening = patiently(listener.listen_all([channel, MARK_CHANNEL])).await;
+    let opened = timeout(origin.timeout(), PostgresConnection::open(direct.unwrap_or(of_loads))).await;
+    let opened = opened.unwrap_or_else(|_| Err(SqlError::Connection("the connection has timed out".to_owned())));
+    let mut listener = opened.map_err(ListenerProblem::of_connect)?;
+    let listening = patiently(listener.listen(&[channel, MARK_CHANNEL])).await;
     listening.ok_or(ListenerProblem::Silent)?.map_err(ListenerProblem::of_query)?;
     // The mark takes the way of the loads, so it also proves that both addresses lead to one database.
     match (send_mark(origin, of_loads, mark).await, direct) {
@@ -223,7 +218,7 @@ async fn connect_and_prove(origin: &Origin, channel: &str, mark: &str) -> Result
     }
     let arrival = async {
         // What comes before the mark needs no attention, since all keys become stale when it arrives.
-        while receive(&mut listener).await?.payload() != mark {}
+        while listener.notification().await.map_err(ListenerProblem::of_query)?.payload != mark {}
         Ok::<(), ListenerProblem>(())
     };
     patiently(arrival).await.ok_or(ListenerProblem::Unheard)??;
@@ -231,30 +226,24 @@ async fn connect_and_prove(origin: &Origin, channel: &str, mark: &str) -> Result
 }
 
 /// Sends a mark on a new connection.
-async fn send_mark(origin: &Origin, attempts: &PostgresAttempts, mark: &str) -> Result<(), ListenerProblem> {
+async fn send_mark(origin: &Origin, address: &PostgresAddress, mark: &str) -> Result<(), ListenerProblem> {
     let sending = async {
-        let open = |options: PgConnectOptions| async move { options.connect().await };
-        let mut connection = attempts.connect(open).await.map_err(ListenerProblem::of_connect)?;
-        connection.execute(notify(mark)).await.map_err(ListenerProblem::of_query)?;
+        let mut connection = PostgresConnection::open(address).await.map_err(ListenerProblem::of_connect)?;
+        connection.rows(&notify(mark)).await.map_err(ListenerProblem::of_query)?;
         // The mark is on its way, whatever becomes of the connection.
-        let _ = connection.close().await;
+        connection.close().await;
         Ok::<(), ListenerProblem>(())
     };
     timeout(origin.timeout(), sending).await.map_err(|_| ListenerProblem::Failed(FailureKind::Timeout.into()))?
 }
 
 /// The statement that sends a mark of this node.
-fn notify(mark: &str) -> AssertSqlSafe<String> {
-    AssertSqlSafe(format!("NOTIFY \"{MARK_CHANNEL}\", '{mark}'"))
+fn notify(mark: &str) -> String {
+    format!("NOTIFY \"{MARK_CHANNEL}\", '{mark}'")
 }
 
 fn is_mark(payload: &str) -> bool {
     (1..=MARK_LEN_MAX).contains(&payload.len()) && payload.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-')
-}
-
-async fn receive(listener: &mut PgListener) -> Result<PgNotification, ListenerProblem> {
-    let received = listener.try_recv().await.map_err(ListenerProblem::of_query)?;
-    received.ok_or_else(|| ListenerProblem::Failed(FailureKind::Disconnected.into()))
 }
 
 /// Waits for [`SILENT_INTERVALS`]. A time in which this thread stands still counts as one of them, however long it is.

@@ -34,7 +34,7 @@ use state::SharedState;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use stream::{MysqlStream, StreamAddress};
+use stream::MysqlStream;
 use tokio::time::{Instant, sleep};
 
 /// How often the catalog is read without a reason in the log, unless that takes more than a hundredth of the time.
@@ -49,7 +49,6 @@ const POLL_PAUSE: Duration = Duration::from_millis(2);
 
 pub(crate) struct MysqlLog {
     server: Server,
-    stream_address: StreamAddress,
     /// The server of the loads, if the log has an address of its own.
     loads: Option<Endpoint>,
     load_session: LoadSession,
@@ -78,21 +77,16 @@ impl DatabaseLog for MysqlLog {
         let (Ok(Address::MySql(address)), Address::MySql(loads)) = (address, loads) else {
             return Err(LogError::Missing(prerequisites::unusable_address()));
         };
-        let stream_address = StreamAddress::new(settings, &address.options, &tls)?;
-        let server = Server::connect(&address.options).await?;
-        let of_loads = Server::connect(&loads.options).await?;
+        let server = Server::connect(&address).await?;
+        let of_loads = Server::connect(loads).await?;
         let is_source = server.endpoint.identity == of_loads.endpoint.identity;
         if !is_source && !settings.is_separate {
             return Err(LogError::Missing(prerequisites::several_servers()));
         }
         let log = MysqlLog {
             server,
-            stream_address,
             loads: settings.is_separate.then(|| of_loads.endpoint.clone()),
-            load_session: LoadSession {
-                database: loads.options.get_database().map(str::to_owned),
-                is_utf8: loads.options.get_charset() == "utf8mb4",
-            },
+            load_session: LoadSession { database: loads.database.clone(), is_utf8: loads.charset == "utf8mb4" },
             timeout: settings.timeout,
             state: SharedState::default(),
             stream: Weak::new(),
@@ -131,7 +125,7 @@ impl DatabaseLog for MysqlLog {
         let has_other_loads = self.loads.as_ref().is_some_and(|it| it.identity != self.server.endpoint.identity);
         let mut missing = prerequisites::find(&mut self.server, catalog, tables, has_other_loads).await?;
         if !self.is_streaming() {
-            match self.stream_address.try_out(&mut self.server).await {
+            match stream::try_out(&mut self.server).await {
                 Err(LogError::Missing(right)) => missing.push(right),
                 result => result?,
             }
@@ -146,7 +140,7 @@ impl DatabaseLog for MysqlLog {
 
     async fn open(&mut self, catalog: &Catalog, tables: &BTreeSet<TableName>) -> Result<MysqlStream, LogError> {
         let start = self.server.log_status().await?;
-        let events = self.stream_address.request(&self.server, &start).await?;
+        let events = stream::request(&self.server, &start).await?;
         let history = self.history(start.position).await?;
         {
             let mut state = self.state.lock();

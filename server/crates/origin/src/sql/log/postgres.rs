@@ -17,16 +17,17 @@ pub(super) mod fuzzing;
 mod pgoutput;
 mod prerequisites;
 mod publication;
+mod replication;
 mod server;
 mod session;
 mod stream;
-mod wire;
 
 use super::{DatabaseLog, LogError, LogPosition, LogSettings, Prerequisite};
 use crate::error::{FailureKind, LoadError};
 use crate::sql::driver::Address;
+use crate::sql::postgres::{PostgresAddress, PostgresConnection};
 use crate::sql::session_settings::{OF_POSTGRES_STREAM, WRITING};
-use crate::sql::tls::{PostgresAttempts, TlsSettings};
+use crate::sql::tls::TlsSettings;
 use catalog::CatalogReader;
 use fence::{History, PostgresFence};
 use larder_capture::{Catalog, Dependent, Plan, TableName};
@@ -41,7 +42,6 @@ use std::time::Duration;
 use stream::{IdleSender, PostgresStream};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
-use wire::Wire;
 
 /// How often `url` is connected to again, which shows whether it leads to another server or search path by now.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
@@ -57,7 +57,7 @@ const OLDEST_WRITERS: &str = "SELECT coalesce(string_agg(pid::text, ', '), 'none
 
 pub(crate) struct PostgresLog {
     origin: String,
-    address: PostgresAttempts,
+    address: PostgresAddress,
     server: Server,
     control: Session,
     publication: Publication,
@@ -67,7 +67,7 @@ pub(crate) struct PostgresLog {
     loads: (Session, Instant),
     catalog: CatalogReader,
     /// The replication connection with which the prerequisites were tested, until the stream takes it.
-    replication: Option<Wire>,
+    replication: Option<PostgresConnection>,
     opened: Option<OpenedStream>,
     /// Shared with the fence.
     history: Arc<Mutex<Option<History>>>,
@@ -144,8 +144,8 @@ impl DatabaseLog for PostgresLog {
         let mut found = prerequisites::of_server(&mut self.control, self.opened.is_some(), is_connected).await?;
         found.extend(self.publication.prerequisites(&mut self.control, catalog, tables).await?);
         if !is_connected && found.iter().all(|it| it.is_advice) {
-            match Wire::open(&self.address).await {
-                Ok(wire) => self.replication = Some(wire),
+            match replication::open(&self.address).await {
+                Ok(connection) => self.replication = Some(connection),
                 Err(LogError::Missing(prerequisite)) => found.push(prerequisite),
                 Err(error) => return Err(error),
             }
@@ -170,14 +170,14 @@ impl DatabaseLog for PostgresLog {
         if let Some(lacking) = self.prerequisites(catalog, tables).await?.into_iter().find(|it| !it.is_advice) {
             return Err(LogError::Missing(lacking));
         }
-        let mut wire = match self.replication.take() {
-            Some(wire) => wire,
-            None => Wire::open(&self.address).await?,
+        let mut connection = match self.replication.take() {
+            Some(connection) => connection,
+            None => replication::open(&self.address).await?,
         };
-        wire.execute(OF_POSTGRES_STREAM).await?;
-        self.server.check_instance(wire.row(server::INSTANCE).await?.text(0))?;
+        connection.rows(OF_POSTGRES_STREAM).await.map_err(replication::failed)?;
+        self.server.check_instance(replication::row(&mut connection, server::INSTANCE).await?.text(0))?;
         let slot = {
-            let mut creating = pin!(stream::create_slot(&mut wire, &self.origin));
+            let mut creating = pin!(stream::create_slot(&mut connection, &self.origin));
             match timeout(SLOT_PATIENCE, &mut creating).await {
                 Ok(slot) => slot?,
                 Err(_) => {
@@ -192,7 +192,8 @@ impl DatabaseLog for PostgresLog {
         let next_transaction = self.control.row(NEXT_TRANSACTION).await?.number(0)?;
         let (idle, idle_reports) = watch::channel(IdleSender::default());
         let is_for_standby = self.load_server.is_standby();
-        let stream = PostgresStream::start(wire, &slot, self.publication.name(), is_for_standby, idle_reports).await?;
+        let stream =
+            PostgresStream::start(connection, &slot, self.publication.name(), is_for_standby, idle_reports).await?;
         *self.history.lock() = Some(History { end: slot.start, next_transaction });
         self.opened = Some(OpenedStream { sender: slot.sender, publication_version, exact_end: 0, idle });
         Ok(stream)

@@ -8,13 +8,12 @@
 
 use super::{Commit, DatabaseLog, LogError, LogEvent, LogFence, LogPosition, LogSettings, LogStream, Prerequisite};
 use crate::error::{FailureKind, LoadError};
-use crate::sql::driver::{Address, connect_error, query_error};
-use crate::sql::sqlite::{FileId, SqliteSession};
+use crate::sql::driver::Address;
+use crate::sql::sqlite::{FileId, SqliteAddress, SqliteSession};
 use futures_util::StreamExt;
 use futures_util::stream::{LocalBoxStream, unfold};
 use larder_capture::{Catalog, Column, Dependent, Equality, Relation, RelationKind, Spelling, TableName};
-use sqlx::ConnectOptions;
-use sqlx::sqlite::SqliteConnectOptions;
+use rusqlite::Connection;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,7 +36,8 @@ struct Requests {
 }
 
 pub(crate) struct SqliteLog {
-    options: SqliteConnectOptions,
+    address: Arc<SqliteAddress>,
+    busy_timeout: Duration,
     catalog: Catalog,
     /// That of the file when the catalog was read.
     stamp: Option<String>,
@@ -49,22 +49,28 @@ impl DatabaseLog for SqliteLog {
     type Fence = SqliteFence;
 
     async fn connect(settings: &LogSettings, loads: &Address) -> Result<(SqliteLog, SqliteFence), LogError> {
-        let (Address::Sqlite(options), false) = (loads, settings.is_separate) else {
+        let (Address::Sqlite(address), false) = (loads, settings.is_separate) else {
             return Err(LogError::Missing(Prerequisite {
                 problem: "SQLite has no other address for its changes than its file".to_owned(),
                 remedy: "remove capture-url".to_owned(),
                 is_advice: false,
             }));
         };
-        let options = options.as_ref().clone().busy_timeout(settings.timeout);
-        Ok((SqliteLog { options, catalog: Catalog::default(), stamp: None, requests: Arc::default() }, SqliteFence))
+        let log = SqliteLog {
+            address: address.clone(),
+            busy_timeout: settings.timeout,
+            catalog: Catalog::default(),
+            stamp: None,
+            requests: Arc::default(),
+        };
+        Ok((log, SqliteFence))
     }
 
     async fn catalog(&mut self, dependents: &[Dependent]) -> Result<Catalog, LogError> {
-        let stamp = stamp_of(self.options.get_filename());
+        let stamp = stamp_of(&self.address.path);
         let has_mappings = dependents.iter().any(|it| matches!(it, Dependent::Mapping(_)));
         if has_mappings && (stamp.is_none() || stamp != self.stamp) {
-            self.catalog = read_catalog(&self.options).await.map_err(LogError::Failed)?;
+            self.catalog = read_catalog(&self.address, self.busy_timeout).await.map_err(LogError::Failed)?;
             self.stamp = stamp;
         }
         Ok(self.catalog.clone())
@@ -79,10 +85,9 @@ impl DatabaseLog for SqliteLog {
     }
 
     async fn open(&mut self, _: &Catalog, _: &BTreeSet<TableName>) -> Result<SqliteStream, LogError> {
-        let session = SqliteSession::open(self.options.clone()).await;
         let mut watcher = Watcher {
-            session: session.map_err(|error| LogError::Failed(connect_error(error)))?,
-            path: self.options.get_filename().to_owned(),
+            session: SqliteSession::open(&self.address, self.busy_timeout).await.map_err(LogError::Failed)?,
+            path: self.address.path.clone(),
             requests: self.requests.clone(),
             answered: 0,
             stamp: None,
@@ -142,9 +147,9 @@ impl Watcher {
     }
 
     async fn has_changed(&mut self) -> Result<bool, LogError> {
-        let connection = self.session.connection().await.map_err(LogError::Failed)?;
-        let version = sqlx::query_scalar::<_, i64>("PRAGMA data_version").fetch_one(connection).await;
-        let version = (self.session.file(), version.map_err(|error| LogError::Failed(query_error(error)))?);
+        let read = |connection: &Connection| connection.query_row("PRAGMA data_version", [], |row| row.get(0));
+        let version: i64 = self.session.run(None, read).await.map_err(LogError::Failed)?;
+        let version = (self.session.file(), version);
         Ok(std::mem::replace(&mut self.version, version) != version)
     }
 }
@@ -161,11 +166,13 @@ fn stamp_of(path: &Path) -> Option<String> {
 }
 
 /// Only the spelling of its columns matters. SQLite takes any type with `int` in its name for an integer.
-async fn read_catalog(options: &SqliteConnectOptions) -> Result<Catalog, LoadError> {
-    let mut connection = options.connect().await.map_err(connect_error)?;
-    let rows = sqlx::query_as::<_, (String, String, String)>(COLUMNS).fetch_all(&mut connection).await;
+async fn read_catalog(address: &Arc<SqliteAddress>, busy_timeout: Duration) -> Result<Catalog, LoadError> {
+    let read = |connection: &Connection| -> rusqlite::Result<Vec<[String; 3]>> {
+        connection.prepare(COLUMNS)?.query_map([], |row| Ok([row.get(0)?, row.get(1)?, row.get(2)?]))?.collect()
+    };
+    let rows = SqliteSession::open(address, busy_timeout).await?.run(None, read).await?;
     let mut catalog = Catalog { search_path: vec!["main".to_owned()], ignores_case: true, ..Catalog::default() };
-    for (table, name, type_name) in rows.map_err(query_error)? {
+    for [table, name, type_name] in rows {
         let table = TableName { schema: "main".to_owned(), name: table };
         let relation = catalog.relations.entry(table).or_insert_with(|| Relation {
             kind: RelationKind::Table,

@@ -1,4 +1,4 @@
-//! The options of `psql` that protect a connection, and that the driver does not know.
+//! The options of `psql` that protect a connection, besides its mode and its files.
 
 use crate::config::OriginFileProblem;
 use larder_tls::error::TlsConfigProblem;
@@ -25,23 +25,22 @@ const METHODS: [&str; 7] = ["none", "password", "md5", "scram-sha-256", "gss", "
 
 /// Whether the login proves that both ends see the same certificate (RFC 5929).
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum BindingMode {
+pub(in crate::sql) enum BindingMode {
     #[default]
     Disable,
     Prefer,
     Require,
 }
 
-/// The default is what the driver does.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct Demands {
-    pub(super) binding: BindingMode,
+#[derive(Clone, Default)]
+pub(in crate::sql) struct Demands {
+    pub(in crate::sql) binding: BindingMode,
     /// The ways to log in that the server must not choose.
-    pub(super) refused_methods: Vec<&'static str>,
+    pub(in crate::sql) refused_methods: Vec<&'static str>,
     /// The one version of TLS that is allowed, or an empty text.
-    pub(super) protocol: &'static str,
-    pub(super) key_password: String,
-    pub(super) omits_server_name: bool,
+    pub(in crate::sql) protocol: &'static str,
+    pub(in crate::sql) key_password: String,
+    pub(in crate::sql) omits_server_name: bool,
 }
 
 impl Demands {

@@ -1,15 +1,16 @@
-//! A connection for questions to a server, through the same driver as the loads.
+//! A connection for questions to a server.
 
 use super::gtid_set::GtidSet;
 use crate::error::{FailureKind, LoadError};
-use crate::sql::failures::{connect_error, query_error};
+use crate::sql::failures::{SqlError, connect_error, query_error};
 use crate::sql::log::{LogError, LogPosition, Prerequisite};
+use crate::sql::mysql::{MySqlAddress, all_rows, bytes_of};
 use crate::sql::session_settings::{OF_MYSQL_CAPTURE, set_up_mysql};
-use crate::sql::tls::with_valid_authorities;
 use larder_capture::TableName;
-use sqlx::mysql::{MySqlConnectOptions, MySqlConnection, MySqlDatabaseError, MySqlRow};
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, Row};
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Row};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -32,21 +33,21 @@ const SYNTAX_ERROR: u16 = 1064;
 /// An address, and the server that it has led to.
 #[derive(Clone)]
 pub(super) struct Endpoint {
-    options: MySqlConnectOptions,
+    pub(super) address: Arc<MySqlAddress>,
     pub(super) identity: String,
 }
 
 impl Endpoint {
     /// Opens another connection to the same server.
     pub(super) async fn reconnect(&self) -> Result<Server, LogError> {
-        let server = Server::connect(&self.options).await?;
+        let server = Server::connect(&self.address).await?;
         self.expect_identity(&server.endpoint.identity)?;
         Ok(server)
     }
 
     /// Fails if a new connection reaches another server. A server without a free connection is no reason to stop.
     pub(super) async fn check(&self, limit: Duration) -> Result<(), LogError> {
-        let Ok(Ok(server)) = timeout(limit, Server::connect(&self.options)).await else { return Ok(()) };
+        let Ok(Ok(server)) = timeout(limit, Server::connect(&self.address)).await else { return Ok(()) };
         let result = self.expect_identity(&server.endpoint.identity);
         let _ = timeout(limit, server.close()).await;
         result
@@ -88,7 +89,7 @@ pub(super) enum Answer<T> {
 }
 
 pub(super) struct Server {
-    connection: MySqlConnection,
+    connection: Conn,
     pub(super) endpoint: Endpoint,
     pub(super) is_mariadb: bool,
     /// The user, as `GRANT` names it.
@@ -98,38 +99,36 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) async fn connect(options: &MySqlConnectOptions) -> Result<Server, LogError> {
-        let mut connection =
-            with_valid_authorities(options).connect().await.map_err(|error| LogError::Failed(connect_error(error)))?;
+    pub(super) async fn connect(address: &Arc<MySqlAddress>) -> Result<Server, LogError> {
+        let mut connection = address.connect().await.map_err(|error| LogError::Failed(connect_error(error)))?;
         let is_mariadb = set_up_mysql(&mut connection, SERVER_TIMEOUT).await.map_err(failed)?;
-        connection.execute(OF_MYSQL_CAPTURE).await.map_err(failed)?;
-        let query = AssertSqlSafe(format!("SELECT {IDENTITY}, CURRENT_USER()"));
-        let [identity, user] = texts::<2>(&connection.fetch_one(query).await.map_err(failed)?);
+        connection.query_drop(OF_MYSQL_CAPTURE).await.map_err(failed)?;
+        let rows = all_rows(&mut connection, &format!("SELECT {IDENTITY}, CURRENT_USER()")).await.map_err(failed)?;
+        let [identity, user] = rows.first().map(texts::<2>).unwrap_or_default();
         let (name, host) = user.rsplit_once('@').unwrap_or((user.as_str(), "%"));
         let account = format!("'{}'@'{}'", name.replace('\'', "''"), host.replace('\'', "''"));
-        let endpoint = Endpoint { options: options.clone(), identity };
+        let endpoint = Endpoint { address: address.clone(), identity };
         Ok(Server { connection, endpoint, is_mariadb, account, has_old_names: is_mariadb })
     }
 
     /// Says goodbye, so that the server logs no aborted connection.
     pub(super) async fn close(self) {
-        let _ = self.connection.close().await;
+        let _ = self.connection.disconnect().await;
     }
 
     /// The first `N` columns of each row. NULL is empty.
     pub(super) async fn rows<const N: usize>(&mut self, query: &str) -> Result<Vec<[String; N]>, LogError> {
-        let rows = self.connection.fetch_all(AssertSqlSafe(query.to_owned())).await.map_err(failed)?;
+        let rows = all_rows(&mut self.connection, query).await.map_err(failed)?;
         Ok(rows.iter().map(texts::<N>).collect())
     }
 
     /// Like [`Server::rows`], but only a broken connection or a timeout is an error.
     pub(super) async fn ask<const N: usize>(&mut self, query: &str) -> Result<Answer<[String; N]>, LogError> {
-        let error = match self.connection.fetch_all(AssertSqlSafe(query.to_owned())).await {
+        let error = match all_rows(&mut self.connection, query).await {
             Ok(rows) => return Ok(Answer::Rows(rows.iter().map(texts::<N>).collect())),
             Err(error) => error,
         };
-        let refusal = error.as_database_error().and_then(|it| it.try_downcast_ref::<MySqlDatabaseError>());
-        let code = refusal.map(MySqlDatabaseError::number);
+        let code = error.refusal().and_then(|it| it.number);
         match (code, query_error(error)) {
             (Some(code), _) if DENIED.contains(&code) => Ok(Answer::Denied),
             (Some(code), error) if error.kind == FailureKind::Query => Ok(Answer::Refused(code, error)),
@@ -139,8 +138,8 @@ impl Server {
 
     /// One column of each row, which need not be text.
     pub(super) async fn byte_column(&mut self, query: &'static str, at: usize) -> Result<Vec<Vec<u8>>, LogError> {
-        let rows = self.connection.fetch_all(query).await.map_err(failed)?;
-        Ok(rows.iter().map(|row| row.try_get_unchecked::<Vec<u8>, _>(at).unwrap_or_default()).collect())
+        let rows = all_rows(&mut self.connection, query).await.map_err(failed)?;
+        Ok(rows.iter().map(|row| bytes_of(row, at).to_vec()).collect())
     }
 
     pub(super) async fn value(&mut self, query: &str) -> Result<String, LogError> {
@@ -230,15 +229,13 @@ impl Server {
     }
 }
 
-fn failed(error: sqlx::Error) -> LogError {
+fn failed(error: impl Into<SqlError>) -> LogError {
     LogError::Failed(query_error(error))
 }
 
 /// A statement without parameters returns all values as text.
-fn texts<const N: usize>(row: &MySqlRow) -> [String; N] {
-    std::array::from_fn(|at| {
-        String::from_utf8_lossy(row.try_get_unchecked::<&[u8], _>(at).unwrap_or_default()).into_owned()
-    })
+fn texts<const N: usize>(row: &Row) -> [String; N] {
+    std::array::from_fn(|at| String::from_utf8_lossy(bytes_of(row, at)).into_owned())
 }
 
 pub(super) fn number(text: &str) -> Result<u64, LogError> {

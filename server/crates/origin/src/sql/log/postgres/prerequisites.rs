@@ -1,7 +1,7 @@
 //! The settings and rights that logical replication needs.
 
+use super::replication::APPLICATION_NAME;
 use super::session::{Session, required};
-use super::wire::APPLICATION_NAME;
 use crate::sql::log::{LogError, Prerequisite};
 
 /// Amazon RDS grants replication through a role of its own.

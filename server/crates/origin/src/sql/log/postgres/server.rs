@@ -5,7 +5,7 @@
 
 use super::session::{Session, missing};
 use crate::sql::log::{LogError, LogSettings};
-use crate::sql::tls::PostgresAttempts;
+use crate::sql::postgres::PostgresAddress;
 use std::time::Duration;
 
 /// One text that differs between servers, between databases, and after a restart or a promotion.
@@ -82,7 +82,7 @@ async fn timeline(session: &mut Session, query: &str) -> Result<Option<u64>, Log
 
 /// The server that runs the loads.
 pub(super) struct LoadServer {
-    address: PostgresAttempts,
+    address: PostgresAddress,
     timeout: Duration,
     server: Server,
     log_timeline: Option<u64>,
@@ -91,7 +91,7 @@ pub(super) struct LoadServer {
 impl LoadServer {
     /// Connects to the address of loads, and checks that it has the data of the server `log`.
     pub(super) async fn find(
-        address: &PostgresAttempts,
+        address: &PostgresAddress,
         log: &Server,
         settings: &LogSettings,
     ) -> Result<(LoadServer, Session), LogError> {

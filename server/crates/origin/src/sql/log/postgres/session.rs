@@ -5,17 +5,15 @@
 use crate::error::FailureKind;
 use crate::sql::failures::{connect_error, is_locked, query_error};
 use crate::sql::log::{LogError, Prerequisite};
+use crate::sql::postgres::{PgRow, PostgresAddress, PostgresConnection};
 use crate::sql::session_settings::{self, LOCK_PAUSE, OF_POSTGRES_CAPTURE, READING};
-use crate::sql::tls::PostgresAttempts;
-use sqlx::postgres::{PgConnectOptions, PgConnection};
-use sqlx::{AssertSqlSafe, ConnectOptions, Executor, Row};
 use std::time::Duration;
 
 /// The least time that the server allows a query. An origin's `timeout` may be too short for a large catalog.
 const TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
 pub(super) struct Session {
-    connection: PgConnection,
+    connection: PostgresConnection,
     timeout: Duration,
     is_in_transaction: bool,
 }
@@ -24,9 +22,9 @@ pub(super) struct Session {
 pub(super) struct TextRow(pub(super) Vec<String>);
 
 impl Session {
-    pub(super) async fn open(address: &PostgresAttempts, timeout: Duration) -> Result<Session, LogError> {
-        let open = |options: PgConnectOptions| async move { options.connect().await };
-        let connection = address.connect(open).await.map_err(|error| LogError::Failed(connect_error(error)))?;
+    pub(super) async fn open(address: &PostgresAddress, timeout: Duration) -> Result<Session, LogError> {
+        let connection =
+            PostgresConnection::open(address).await.map_err(|error| LogError::Failed(connect_error(error)))?;
         Ok(Session { connection, timeout: timeout.max(TIMEOUT_MIN), is_in_transaction: false })
     }
 
@@ -57,21 +55,15 @@ impl Session {
 
     /// Outside a transaction, the statements are one in this mode, which is repeated while it meets a lock.
     pub(super) async fn run(&mut self, mode: &str, text: &str) -> Result<Vec<TextRow>, LogError> {
-        let failed = |error: sqlx::Error| LogError::Failed(query_error(error));
         let text = if self.is_in_transaction { text.to_owned() } else { format!("{}\n{text}", self.settings(mode)) };
         let found = loop {
-            let result = self.connection.fetch_all(AssertSqlSafe(text.as_str())).await;
+            let result = self.connection.rows(&text).await;
             if self.is_in_transaction || !result.as_ref().is_err_and(is_locked) {
-                break result.map_err(failed)?;
+                break result.map_err(|error| LogError::Failed(query_error(error)))?;
             }
             tokio::time::sleep(LOCK_PAUSE).await;
         };
-        let mut rows = Vec::new();
-        for row in found {
-            let column = |at: usize| row.try_get_unchecked::<Option<String>, usize>(at).map(Option::unwrap_or_default);
-            rows.push(TextRow((0..row.len()).map(column).collect::<sqlx::Result<Vec<String>>>().map_err(failed)?));
-        }
-        Ok(rows)
+        Ok(found.iter().map(TextRow::of).collect())
     }
 
     /// The one row of a query.
@@ -89,6 +81,11 @@ impl Session {
 }
 
 impl TextRow {
+    pub(super) fn of(row: &PgRow) -> TextRow {
+        let text = |at: usize| String::from_utf8_lossy(row.value(at).unwrap_or_default()).into_owned();
+        TextRow((0..row.columns.len()).map(text).collect())
+    }
+
     pub(super) fn text(&self, at: usize) -> &str {
         self.0.get(at).map_or("", String::as_str)
     }

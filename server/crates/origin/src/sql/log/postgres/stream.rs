@@ -4,9 +4,10 @@
 //! queue lies between the two. While it is full the task stops reading, and the server keeps the rest of a transaction.
 
 use super::pgoutput::{Cursor, Decoder};
-use super::wire::{Refusal, Wire, disconnected};
+use super::replication::{self, disconnected, failed, refused};
 use crate::error::{FailureKind, LoadError};
 use crate::sql::log::{Commit, LogError, LogEvent, LogPosition, LogStream};
+use crate::sql::postgres::{PostgresConnection, Wire, parse_refusal};
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 use tokio::sync::{mpsc, watch};
@@ -36,9 +37,9 @@ pub(super) struct Slot {
 ///
 /// The server must not go on waiting for a node that has given up, or each attempt would use up a slot. It checks the
 /// connection during an SQL function, though not during `CREATE_REPLICATION_SLOT`. Where it cannot, the wait is limited.
-pub(super) async fn create_slot(wire: &mut Wire, origin: &str) -> Result<Slot, LogError> {
-    if wire.run("SET client_connection_check_interval = 500").await?.is_err() {
-        wire.execute("SET lock_timeout = '10s'").await?;
+pub(super) async fn create_slot(connection: &mut PostgresConnection, origin: &str) -> Result<Slot, LogError> {
+    if connection.rows("SET client_connection_check_interval = 500").await.is_err() {
+        connection.rows("SET lock_timeout = '10s'").await.map_err(failed)?;
     }
     let label: String = origin.chars().filter(char::is_ascii_alphanumeric).take(32).collect();
     let query = format!(
@@ -46,7 +47,7 @@ pub(super) async fn create_slot(wire: &mut Wire, origin: &str) -> Result<Slot, L
          FROM pg_create_logical_replication_slot('larder_{}_' || pg_backend_pid(), 'pgoutput', true)",
         label.to_ascii_lowercase()
     );
-    let row = wire.row(&query).await?;
+    let row = replication::row(connection, &query).await?;
     Ok(Slot { name: row.text(0).to_owned(), start: row.position(1)?, sender: row.number(2)? })
 }
 
@@ -73,7 +74,7 @@ pub(crate) struct PostgresStream {
 impl PostgresStream {
     /// `is_for_standby` says that loads run on a standby.
     pub(super) async fn start(
-        mut wire: Wire,
+        mut connection: PostgresConnection,
         slot: &Slot,
         publication: &str,
         is_for_standby: bool,
@@ -81,7 +82,9 @@ impl PostgresStream {
     ) -> Result<PostgresStream, LogError> {
         let publication = publication.replace('"', "\"\"").replace('\'', "''");
         let options = format!("proto_version '1', publication_names '\"{publication}\"'");
-        wire.execute(&format!("START_REPLICATION SLOT {} LOGICAL 0/0 ({options})", slot.name)).await?;
+        let command = format!("START_REPLICATION SLOT {} LOGICAL 0/0 ({options})", slot.name);
+        connection.rows(&command).await.map_err(failed)?;
+        let wire = connection.into_wire();
         let (sender, queue) = mpsc::channel(QUEUED_READS_MAX);
         let task = tokio::spawn(async move {
             let Err(error) = forward(wire, Follower::new(is_for_standby), idle_reports, &sender).await;
@@ -123,11 +126,11 @@ async fn forward(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut waited_ticks = 0;
     loop {
-        while let Some((tag, body)) = wire.take()? {
+        while let Some((tag, body)) = wire.take().map_err(failed)? {
             follower.accept(tag, body)?;
         }
         if std::mem::take(&mut follower.owes_status) {
-            wire.send(b"d", &follower.status(false)).await?;
+            wire.send(b"d", &follower.status(false)).await.map_err(failed)?;
         }
         let has_events = !follower.events.is_empty();
         let mut asks_for_answer = false;
@@ -137,7 +140,7 @@ async fn forward(
                 waited_ticks = 0;
             }
             filled = wire.fill(), if !has_events => {
-                filled?;
+                filled.map_err(failed)?;
                 waited_ticks = 0;
             }
             Ok(()) = idle_reports.changed() => {
@@ -156,7 +159,7 @@ async fn forward(
             return Err(timed_out("the replication connection is silent"));
         }
         if asks_for_answer {
-            wire.send(b"d", &follower.status(true)).await?;
+            wire.send(b"d", &follower.status(true)).await.map_err(failed)?;
         }
     }
 }
@@ -181,7 +184,7 @@ impl Follower {
     fn accept(&mut self, tag: u8, body: &[u8]) -> Result<(), LogError> {
         match tag {
             b'd' => self.accept_data(Cursor(body)),
-            b'E' => Err(Refusal::parse(body).into_error(FailureKind::Disconnected)),
+            b'E' => Err(refused(parse_refusal(body), FailureKind::Disconnected)),
             b'c' | b'C' => Err(disconnected("the server has ended the stream")),
             // A notice, or the new value of a setting.
             b'N' | b'S' => Ok(()),

@@ -1,10 +1,9 @@
 //! Reads PostgreSQL's values from the text that the server prints for them.
 
-use super::rows::{Row, SqlValue, unreadable};
-use super::statement::ResultColumn;
+use super::connection::{PgColumn, PgRow};
 use crate::error::LoadError;
-use sqlx::postgres::{PgColumn, PgRow};
-use sqlx::{Column, Row as _};
+use crate::sql::rows::{Row, SqlValue, unreadable};
+use crate::sql::statement::ResultColumn;
 use std::collections::HashMap;
 
 /// How the values of a type are read.
@@ -55,12 +54,12 @@ impl TypeCatalog {
     }
 
     pub(super) fn knows(&self, row: &PgRow) -> bool {
-        row.columns().iter().all(|column| self.format(oid_of(column)).is_some())
+        row.columns.iter().all(|column| self.format(column.oid).is_some())
     }
 
     /// A query for the types of a row, and for those that they are made of.
     pub(super) fn lookup(row: &PgRow) -> String {
-        let oids: Vec<String> = row.columns().iter().map(|column| oid_of(column).to_string()).collect();
+        let oids: Vec<String> = row.columns.iter().map(|column| column.oid.to_string()).collect();
         format!(
             "WITH RECURSIVE wanted(oid) AS (SELECT unnest('{{{}}}'::oid[]) UNION \
              SELECT CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END \
@@ -74,7 +73,7 @@ impl TypeCatalog {
     /// Takes the result of [`TypeCatalog::lookup`] for `row`.
     pub(super) fn learn(&mut self, row: &PgRow, types: &[PgRow]) {
         // A type may have been dropped in the meantime.
-        self.0.extend(row.columns().iter().map(|column| (oid_of(column), Format::Text)));
+        self.0.extend(row.columns.iter().map(|column| (column.oid, Format::Text)));
         for row in types {
             let oid = |at| text_of(row, at)?.parse::<u32>().ok().filter(|oid| *oid != 0);
             let format = match (oid(1), oid(2), text_of(row, 3).and_then(|text| text.chars().next())) {
@@ -87,9 +86,8 @@ impl TypeCatalog {
     }
 
     pub(super) fn result_columns(&self, row: &PgRow) -> Vec<ResultColumn> {
-        let describe =
-            |column: &PgColumn| ResultColumn { name: column.name().to_owned(), format: self.name(oid_of(column)) };
-        row.columns().iter().map(describe).collect()
+        let describe = |column: &PgColumn| ResultColumn { name: column.name.clone(), format: self.name(column.oid) };
+        row.columns.iter().map(describe).collect()
     }
 
     fn name(&self, oid: u32) -> String {
@@ -102,13 +100,12 @@ impl TypeCatalog {
 
     pub(super) fn cells<'r>(&self, row: &'r PgRow) -> Result<Row<'r>, LoadError> {
         let mut cells = Vec::new();
-        for column in row.columns() {
-            let value = match row.try_get_unchecked::<Option<&str>, _>(column.ordinal()) {
-                Ok(Some(text)) => self.value(oid_of(column), text),
-                Ok(None) => Some(SqlValue::Null),
-                Err(_) => None,
+        for (at, column) in row.columns.iter().enumerate() {
+            let value = match row.value(at) {
+                Some(bytes) => str::from_utf8(bytes).ok().and_then(|text| self.value(column.oid, text)),
+                None => Some(SqlValue::Null),
             };
-            cells.push((column.name(), value.ok_or_else(|| unreadable(column.name()))?));
+            cells.push((column.name.as_str(), value.ok_or_else(|| unreadable(&column.name))?));
         }
         Ok(cells)
     }
@@ -161,12 +158,8 @@ impl TypeCatalog {
     }
 }
 
-fn oid_of(column: &PgColumn) -> u32 {
-    column.type_info().oid().map_or(0, |oid| oid.0)
-}
-
 fn text_of(row: &PgRow, at: usize) -> Option<&str> {
-    row.try_get_unchecked(at).ok()
+    str::from_utf8(row.value(at)?).ok()
 }
 
 /// Reads both formats that `bytea_output` may name.
