@@ -67,6 +67,34 @@ fn sslmode_means_what_it_means_to_psql() {
 }
 
 #[test]
+#[cfg_attr(any(missing = "mariadbd", missing = "mariadb-install-db"), ignore = "needs mariadbd and mariadb-install-db")]
+fn mariadb_is_verified_by_the_ca_file_alone() {
+    let mut shop = shop(DatabaseKind::MariaDb);
+    let folder = shop.folder.0.clone();
+    let right = Authority::new(&folder, "right");
+    let files = right.issue("server", 30);
+    Authority::new(&folder, "wrong");
+    shop.flags = format!("--ssl-cert={} --ssl-key={}", files.certificate.display(), files.key.display());
+    shop.kill();
+    shop.run();
+    let other_name = "tls-sni-servername=other.invalid";
+    let chain_only = format!("ssl-mode=VERIFY_CA&{other_name}");
+    for (options, ca_file, expected) in [
+        ("ssl-mode=REQUIRED", "", "honey"),
+        ("ssl-mode=VERIFY_IDENTITY", "", "honey"),
+        ("", "ca-file = 'right.crt'", "honey"),
+        ("", "ca-file = 'wrong.crt'", "ORIGIN tls"),
+        (other_name, "ca-file = 'right.crt'", "ORIGIN tls"),
+        (chain_only.as_str(), "ca-file = 'right.crt'", "honey"),
+        (chain_only.as_str(), "ca-file = 'wrong.crt'", "ORIGIN tls"),
+    ] {
+        let file = origins(&shop, &format!("url = '{}?{options}'\n{ca_file}", shop.url()), &[rule("p", NAME, "")]);
+        let reply = start(Launch::new(), &file, &right.certificate.display().to_string()).text("GET p:1");
+        assert!(reply.starts_with(expected), "{options} {ca_file}: {reply}");
+    }
+}
+
+#[test]
 fn unverified_links_to_other_machines_get_a_warning() {
     // Without rules, the node connects to none of them.
     let origins = "[origin.near]\nurl = 'postgres://localhost/shop'\n\

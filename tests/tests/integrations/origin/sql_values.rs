@@ -135,6 +135,8 @@ fn mariadb() {
          INSERT INTO t VALUES ('-01:30:00', '838:00:01.5', '0000-00-00', '2026-00-00 03:04:05', '[1, 2]', '[1, 2]', 257, \
          2026, 'y,x', -0.0000000001, '2026-01-02 03:04:05.000006', NULL)",
     );
+    shop.execute("CREATE TABLE z (a DECIMAL(6,2) ZEROFILL); INSERT INTO z VALUES (0.5)");
+    shop.execute("CREATE PROCEDURE echo(a INT) SELECT concat('call ', a)");
     check_queries(
         &shop,
         "",
@@ -144,6 +146,9 @@ fn mariadb() {
             ("SELECT e AS doc, f FROM t AS other", r#"{"doc":[1, 2],"f":"[1, 2]"}"#),
             ("SELECT g, h, i, j FROM t", r#"{"g":257,"h":2026,"i":"x,y","j":-0.0000000001}"#),
             ("SELECT k FROM t", "2026-01-02T03:04:05.000006Z"),
+            ("SELECT a FROM z", "0.50"),
+            ("SELECT 'rows: ' || count (*) FROM z", "rows: 1"),
+            ("CALL echo({id:int})", "call 1"),
         ],
     );
     let in_tokyo = format!("url = '{}?timezone=%2B09:00'", shop.url());
