@@ -248,7 +248,8 @@ impl<'a> TlsSettings<'a> {
         };
         let Some(host) = host else {
             if !matches!(mode, TlsMode::Disable | TlsMode::Prefer) {
-                self.warnings.push("the link to the database is a Unix socket, which has no TLS".to_owned());
+                let rule = "TLS is not supported on a Unix socket; connect by TCP, or set ssl-mode=DISABLED";
+                return Err(OriginFileProblem::Invalid(rule));
             }
             return Ok(DatabaseTls::default());
         };

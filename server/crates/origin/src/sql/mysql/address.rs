@@ -45,6 +45,7 @@ pub(in crate::sql) struct MySqlAddress {
     tls: DatabaseTls,
     /// The name that the certificate must have, if not that of the host.
     server_name: Option<String>,
+    is_unix_socket: bool,
     pub(in crate::sql) database: Option<String>,
     pub(in crate::sql) charset: String,
     pub(super) time_zone: String,
@@ -76,7 +77,7 @@ impl MySqlAddress {
         let options = OptsBuilder::default()
             .ip_or_hostname(host)
             .tcp_port(parts.port.unwrap_or(3306))
-            .socket(socket)
+            .socket(socket.as_deref())
             .prefer_socket(false)
             .user(Some(parts.user.as_deref().unwrap_or("root")))
             .pass(password.or(parts.password.as_deref()))
@@ -91,6 +92,7 @@ impl MySqlAddress {
             options,
             tls,
             server_name: option(url, &["tls-sni-servername"]),
+            is_unix_socket: socket.is_some(),
             database: parts.database,
             charset,
             time_zone,
@@ -108,6 +110,10 @@ impl MySqlAddress {
             match self.attempt(tls.clone()).await {
                 Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) if mode == TlsMode::Prefer => {}
                 Err(error) if mode == TlsMode::VerifyCa && is_tls(&error) => {}
+                Err(Error::Server(mut refusal)) if self.is_unix_socket && refusal.state == "28000" => {
+                    refusal.message.push_str("; if the user requires TLS, connect by TCP in place of the Unix socket");
+                    return Err(Error::Server(refusal).into());
+                }
                 result => return Ok(result?),
             }
             *self.fallback_since.lock() = Some(Instant::now());
@@ -161,6 +167,10 @@ impl From<Error> for SqlError {
                 number: Some(it.code),
                 position: None,
             }),
+            Error::Driver(DriverError::UnknownAuthPlugin { name }) => SqlError::Login(format!(
+                "the login method {name} is not supported; use ALTER USER to switch to caching_sha2_password, \
+                 or in MariaDB to mysql_native_password"
+            )),
             // The driver takes `:name` for a placeholder, where the server would find a syntax error.
             Error::Driver(DriverError::MixedParams | DriverError::Params(_)) => SqlError::Refused(Refusal {
                 code: "42000".to_owned(),
@@ -186,5 +196,14 @@ mod tests {
         let address = MySqlAddress::parse(url, None, &mut TlsSettings::new(url, Some(Path::new("ca")))).unwrap();
         let tls = address.tls_options().unwrap();
         assert!(tls.disable_built_in_roots() && !tls.accept_invalid_certs() && !tls.skip_domain_validation());
+    }
+
+    #[test]
+    fn a_demand_for_tls_on_a_unix_socket_is_refused() {
+        for (option, is_refused) in [("", false), ("ssl-mode=REQUIRED", true), ("ssl-ca=ca", true)] {
+            let url = format!("mysql://user@localhost/shop?socket=socket&{option}");
+            let address = MySqlAddress::parse(&url, None, &mut TlsSettings::new(&url, None));
+            assert_eq!(address.is_err(), is_refused, "{url}");
+        }
     }
 }
