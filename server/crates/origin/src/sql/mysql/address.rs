@@ -123,10 +123,10 @@ impl MySqlAddress {
         Ok(result.inspect_err(|_| *self.fallback_since.lock() = None)?)
     }
 
-    /// The driver panics if the user has a login method that it was built without, such as MariaDB's `ed25519`.
+    /// The driver panics on a malformed RSA key from the server, and on `parsec` without a password.
     async fn attempt(&self, tls: Option<SslOpts>) -> Result<Conn, Error> {
         let result = AssertUnwindSafe(Conn::new(self.options.clone().ssl_opts(tls))).catch_unwind().await;
-        result.unwrap_or_else(|_| Err(Error::Other("the server's login method is not supported".into())))
+        result.unwrap_or_else(|_| Err(Error::Other("the driver cannot answer the server's login request".into())))
     }
 
     fn tls_options(&self) -> Result<SslOpts, SqlError> {
