@@ -135,11 +135,8 @@ impl MySqlAddress {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let is_verifying = self.tls.mode.is_verifying();
         // The driver would also trust a CA that has expired.
-        let authorities: Vec<u8> = if is_verifying {
-            self.tls.authorities("ssl-ca").unwrap_or_default().valid_as_pem()
-        } else {
-            PLACEHOLDER_CA.into()
-        };
+        let authorities: Vec<u8> =
+            if is_verifying { self.tls.authorities("ssl-ca")?.valid_as_pem() } else { PLACEHOLDER_CA.into() };
         let pem = |source: &PemSource| match source {
             PemSource::File(path) => standard_form(path).map_or_else(|| path.clone().into(), Into::into),
             PemSource::Text(text) => text.clone().into(),
@@ -188,12 +185,12 @@ impl From<Error> for SqlError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::path::Path;
 
     #[test]
     fn a_ca_file_excludes_the_authorities_that_are_built_into_the_driver() {
-        let url = "mysql://user@db.invalid/shop";
-        let address = MySqlAddress::parse(url, None, &mut TlsSettings::new(url, Some(Path::new("ca")))).unwrap();
+        let ca = PLACEHOLDER_CA.replace('+', "%2B");
+        let url = format!("mysql://user@db.invalid/shop?ssl-mode=VERIFY_IDENTITY&ssl-ca={ca}");
+        let address = MySqlAddress::parse(&url, None, &mut TlsSettings::new(&url, None)).unwrap();
         let tls = address.tls_options().unwrap();
         assert!(tls.disable_built_in_roots() && !tls.accept_invalid_certs() && !tls.skip_domain_validation());
     }
