@@ -23,6 +23,8 @@ const SQL_MODES: &str = "IGNORE_SPACE,NO_ENGINE_SUBSTITUTION,PIPES_AS_CONCAT";
 /// How long new connections go straight to a fallback that works.
 const FALLBACK_AGE_MAX: Duration = Duration::from_secs(60);
 const CONCURRENT_ATTEMPTS_MAX: usize = 32;
+/// The error of a server with `require_secure_transport`.
+const TLS_REQUIRED: u16 = 3159;
 
 /// The driver needs a CA even when it verifies nothing. It is never trusted, and nobody has its key.
 const PLACEHOLDER_CA: &str = "-----BEGIN CERTIFICATE-----
@@ -120,7 +122,13 @@ impl MySqlAddress {
         }
         let tls = tls.filter(|_| mode != TlsMode::Prefer);
         let result = self.attempt(tls.map(|it| it.with_danger_tls_hostname_override(Some(EXCUSED_NAME)))).await;
-        Ok(result.inspect_err(|_| *self.fallback_since.lock() = None)?)
+        match &result {
+            Ok(_) => {}
+            // Otherwise, each login with a wrong password would add an aborted attempt.
+            Err(Error::Server(refusal)) if refusal.code != TLS_REQUIRED => {}
+            Err(_) => *self.fallback_since.lock() = None,
+        }
+        Ok(result?)
     }
 
     /// The driver panics on a malformed RSA key from the server, and on `parsec` without a password.
