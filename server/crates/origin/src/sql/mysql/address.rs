@@ -11,7 +11,7 @@ use crate::sql::failures::{Refusal, SqlError};
 use crate::sql::tls::{DatabaseTls, PemSource, TlsMode, TlsSettings};
 use futures_util::FutureExt;
 use larder_tls::pem::standard_form;
-use mysql_async::{ClientIdentity, Conn, DriverError, Error, IoError, OptsBuilder, SslOpts};
+use mysql_async::{ClientIdentity, Conn, DriverError, Error, IoError, OptsBuilder, SslOpts, Value};
 use parking_lot::Mutex;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -69,6 +69,7 @@ impl MySqlAddress {
         let tls = tls.for_mysql(socket.is_none().then_some(host))?;
         let charset = option(url, &["charset"]).unwrap_or_else(|| "utf8mb4".to_owned());
         let time_zone = option(url, &["timezone", "time-zone"]).unwrap_or_else(|| "+00:00".to_owned());
+        let literal = |text: &str| Value::from(text).as_sql(false);
         let settings = format!(
             "SET sql_mode = CONCAT(@@sql_mode, ',{SQL_MODES}'), time_zone = {}, NAMES {}{}",
             literal(&time_zone),
@@ -157,10 +158,6 @@ impl MySqlAddress {
             .with_danger_skip_domain_validation(self.tls.mode == TlsMode::VerifyCa)
             .with_danger_tls_hostname_override(self.server_name.clone()))
     }
-}
-
-fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
 impl From<Error> for SqlError {

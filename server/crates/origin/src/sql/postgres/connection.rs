@@ -14,8 +14,9 @@ use super::socket;
 use super::wire::Wire;
 use crate::sql::failures::SqlError;
 use crate::sql::tls::TlsMode;
+use postgres_iterator::FallibleIterator;
+use postgres_protocol::message::backend::{DataRowBody, Message};
 use std::collections::VecDeque;
-use std::ffi::CStr;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -40,7 +41,7 @@ pub(in crate::sql) struct PgColumn {
 
 pub(in crate::sql) struct PgRow {
     pub(in crate::sql) columns: Arc<[PgColumn]>,
-    body: Vec<u8>,
+    body: DataRowBody,
     /// Where each value is in the body.
     values: Vec<Option<Range<usize>>>,
 }
@@ -48,7 +49,7 @@ pub(in crate::sql) struct PgRow {
 impl PgRow {
     /// `None` for NULL.
     pub(in crate::sql) fn value(&self, at: usize) -> Option<&[u8]> {
-        self.body.get(self.values.get(at)?.clone()?)
+        self.body.buffer().get(self.values.get(at)?.clone()?)
     }
 }
 
@@ -180,17 +181,28 @@ impl PostgresConnection {
 
     /// Handles one message.
     async fn receive(&mut self) -> Result<Option<AnswerPart>, SqlError> {
-        let (tag, body) = self.wire.receive().await?;
-        let malformed = || SqlError::Unreadable(format!("a malformed message '{}'", tag.escape_ascii()));
-        match (tag, &mut self.notifications) {
-            (b'T', _) => self.columns = parse_columns(&body).ok_or_else(malformed)?,
-            (b'D', _) => {
-                let values = find_values(&body).filter(|it| it.len() == self.columns.len()).ok_or_else(malformed)?;
+        let (tag, mut frame) = self.wire.receive().await?;
+        // The parser does not know `W`.
+        if matches!(tag, b'Z' | b'W') {
+            self.is_ready = true;
+            return Ok(None);
+        }
+        match (Message::parse(&mut frame)?, &mut self.notifications) {
+            (Some(Message::RowDescription(body)), _) => {
+                let columns = body.fields().map(|it| Ok(PgColumn { name: it.name().to_owned(), oid: it.type_oid() }));
+                self.columns = columns.collect::<Vec<PgColumn>>()?.into();
+            }
+            (Some(Message::DataRow(body)), _) => {
+                let values: Vec<Option<Range<usize>>> = body.ranges().collect()?;
+                if values.len() != self.columns.len() {
+                    return Err(SqlError::Unreadable("a row that does not match its columns".to_owned()));
+                }
                 return Ok(Some(AnswerPart::Row(PgRow { columns: self.columns.clone(), body, values })));
             }
-            (b'C', _) => return Ok(Some(AnswerPart::Completion)),
-            (b'Z' | b'W', _) => self.is_ready = true,
-            (b'A', Some(queue)) => queue.push_back(parse_notification(&body).ok_or_else(malformed)?),
+            (Some(Message::CommandComplete(_)), _) => return Ok(Some(AnswerPart::Completion)),
+            (Some(Message::NotificationResponse(body)), Some(queue)) => {
+                queue.push_back(Notification { channel: body.channel()?.into(), payload: body.message()?.into() });
+            }
             _ => {}
         }
         Ok(None)
@@ -208,55 +220,4 @@ fn startup_message(address: &PostgresAddress, parameters: &[(&str, &str)]) -> Ve
     }
     message.push(0);
     message
-}
-
-fn parse_columns(mut body: &[u8]) -> Option<Arc<[PgColumn]>> {
-    let mut columns = Vec::new();
-    for _ in 0..u16::from_be_bytes(take_array(&mut body)?) {
-        let name = take_text(&mut body)?;
-        let _table_and_column: [u8; 6] = take_array(&mut body)?;
-        columns.push(PgColumn { name, oid: u32::from_be_bytes(take_array(&mut body)?) });
-        let _size_and_format: [u8; 8] = take_array(&mut body)?;
-    }
-    Some(columns.into())
-}
-
-fn find_values(body: &[u8]) -> Option<Vec<Option<Range<usize>>>> {
-    let mut rest = body;
-    let mut values = Vec::new();
-    for _ in 0..u16::from_be_bytes(take_array(&mut rest)?) {
-        // NULL has the length -1.
-        let length = usize::try_from(i32::from_be_bytes(take_array(&mut rest)?)).ok();
-        let start = body.len() - rest.len();
-        rest = rest.get(length.unwrap_or(0)..)?;
-        values.push(length.map(|length| start..start + length));
-    }
-    Some(values)
-}
-
-fn parse_notification(mut body: &[u8]) -> Option<Notification> {
-    let _sender: [u8; 4] = take_array(&mut body)?;
-    Some(Notification { channel: take_text(&mut body)?, payload: take_text(&mut body)? })
-}
-
-fn take_array<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
-    rest.split_off(..N)?.try_into().ok()
-}
-
-fn take_text(rest: &mut &[u8]) -> Option<String> {
-    let text = CStr::from_bytes_until_nul(rest).ok()?.to_str().ok()?.to_owned();
-    *rest = &rest[text.len() + 1..];
-    Some(text)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_row_that_is_cut_short_is_refused() {
-        let body = [0, 3, 255, 255, 255, 255, 0, 0, 0, 0, 0, 0, 0, 1, b'x'];
-        assert_eq!(find_values(&body), Some(vec![None, Some(10..10), Some(14..15)]));
-        assert!((0..body.len()).all(|end| find_values(&body[..end]).is_none()));
-    }
 }

@@ -1,7 +1,7 @@
 //! Logs in to PostgreSQL, by the methods that the URL allows.
 
 use super::address::PostgresAddress;
-use super::wire::Wire;
+use super::wire::{HEADER_BYTES, Wire};
 use crate::sql::failures::SqlError;
 use crate::sql::tls::{BindingMode, Demands};
 use postgres_protocol::authentication::md5_hash;
@@ -29,8 +29,8 @@ pub(super) async fn log_in(
     let mut is_first = true;
     let mut scram: Option<ScramSha256> = None;
     loop {
-        let (tag, body) = wire.receive().await?;
-        let (code, data) = match (tag, body.split_first_chunk::<4>()) {
+        let (tag, frame) = wire.receive().await?;
+        let (code, data) = match (tag, frame[HEADER_BYTES..].split_first_chunk::<4>()) {
             (b'R', Some((code, data))) => (u32::from_be_bytes(*code), data),
             (b'v', _) => continue,
             _ => return Err(failure("the server has not finished the login")),

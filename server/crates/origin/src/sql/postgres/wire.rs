@@ -2,12 +2,13 @@
 
 use super::socket::Socket;
 use crate::sql::failures::{Refusal, SqlError};
+use bytes::BytesMut;
 use std::collections::VecDeque;
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// The tag and the length of a message.
-const HEADER_BYTES: usize = 5;
+pub(super) const HEADER_BYTES: usize = 5;
 const READ_BYTES: usize = 64 * 1024;
 /// The server cannot build a longer message.
 const MESSAGE_BYTES_MAX: usize = (1 << 30) + 1024;
@@ -79,13 +80,14 @@ impl Wire {
         }
     }
 
-    /// Waits for the next message. An `ErrorResponse` is returned as an error.
-    pub(super) async fn receive(&mut self) -> Result<(u8, Vec<u8>), SqlError> {
+    /// Waits for the next message, and returns its tag and its whole frame. An `ErrorResponse` is returned as an error.
+    pub(super) async fn receive(&mut self) -> Result<(u8, BytesMut), SqlError> {
         loop {
+            let start = self.taken;
             match self.take()? {
                 Some((b'E', body)) => return Err(SqlError::Refused(parse_refusal(body))),
                 Some((b'N', body)) => tracing::debug!("a notice of the database: {}", parse_refusal(body).message),
-                Some((tag, body)) => return Ok((tag, body.to_vec())),
+                Some((tag, _)) => return Ok((tag, BytesMut::from(&self.input[start..self.taken]))),
                 None => self.fill().await?,
             }
         }
