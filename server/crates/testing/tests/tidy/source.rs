@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 /// The packages of the workspace, beside those under `server/crates/`.
-const PACKAGES: &[&str] = &["server", "client", "client/wire", "benches", "tests"];
+const PACKAGES: &[&str] = &["server", "client", "client/wire", "benches", "tests", "tests/network"];
 
 pub struct Source {
     /// From the root of the workspace.
