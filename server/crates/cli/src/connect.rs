@@ -5,56 +5,29 @@ use larder_tls::error::TlsConfigError;
 use larder_tls::{blocking, context, session};
 use larder_wire::connection::{Connection, Error};
 use larder_wire::resp::Reply;
-use std::fmt;
 
 /// Why there is no connection. The texts say what to do.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
+    #[error("{0}")]
     Files(TlsConfigError),
     /// The host, which `--sni` or `--verify-host` needs to be a valid name.
+    #[error("'{0}' is not a valid host name. Give the name in the node's certificate with --sni HOST")]
     InvalidHost(String),
-    Unreachable {
-        address: String,
-        error: Error,
-    },
-    Handshake {
-        address: String,
-        error: Error,
-    },
+    #[error("no node answers at {address}: {error}. Choose another with --at HOST:PORT")]
+    Unreachable { address: String, error: Error },
+    #[error(
+        "the TLS handshake with {address} has failed: {error}. Check that this is the node's tls-port, and \
+         the files of --cacert and --cert"
+    )]
+    Handshake { address: String, error: Error },
     /// The node has ended the connection right after the handshake.
-    CertificateRefused {
-        address: String,
-        error: Error,
-    },
+    #[error("{address} does not accept this client: {error}. Give a certificate that it trusts with --cert and --key")]
+    CertificateRefused { address: String, error: Error },
     /// The error reply to `AUTH`.
+    #[error("{}", .0.strip_prefix("ERR ").unwrap_or(.0))]
     Login(String),
 }
-
-impl fmt::Display for ConnectError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ConnectError::Files(error) => error.fmt(f),
-            ConnectError::InvalidHost(host) => {
-                write!(f, "'{host}' is not a valid host name. Give the name in the node's certificate with --sni HOST")
-            }
-            ConnectError::Unreachable { address, error } => {
-                write!(f, "no node answers at {address}: {error}. Choose another with --at HOST:PORT")
-            }
-            ConnectError::Handshake { address, error } => write!(
-                f,
-                "the TLS handshake with {address} has failed: {error}. Check that this is the node's tls-port, and \
-                 the files of --cacert and --cert"
-            ),
-            ConnectError::CertificateRefused { address, error } => write!(
-                f,
-                "{address} does not accept this client: {error}. Give a certificate that it trusts with --cert and --key"
-            ),
-            ConnectError::Login(text) => f.write_str(text.strip_prefix("ERR ").unwrap_or(text)),
-        }
-    }
-}
-
-impl std::error::Error for ConnectError {}
 
 /// A node that only has `tls-port` needs no flag, so a health check works with the settings of its node.
 fn uses_tls(options: &ConnectOptions, config: &Config) -> bool {

@@ -4,54 +4,34 @@ use super::cluster::{AdminConnection, AdminError, info_field};
 use super::connect;
 use larder_config::{Config, HealthCommand};
 use larder_wire::slot::SLOTS;
-use std::fmt;
 use std::time::Duration;
 
 /// How long to wait for each reply.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a node is not ready.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum HealthError {
-    Connection(AdminError),
+    #[error("{0}")]
+    Connection(#[from] AdminError),
     /// The node is configured for a cluster, but has not joined one yet.
+    #[error("the node has not joined a cluster yet; its log says what it waits for")]
     NotInCluster,
     /// The node's shard is not served, and it cannot reach the nodes that could change that.
+    #[error(
+        "the node is cut off from the majority of its cluster, and its shard is not served; see larder cluster status"
+    )]
     NoMajority,
     /// This many slots have no owner.
+    #[error("{0} hash slots have no owner; see larder cluster status")]
     UnassignedSlots(u16),
     /// The node takes the place of one that had the same address, and that still counts as a member.
+    #[error("the cluster has not yet removed the node that had this node's address before")]
     NotReplaced,
     /// The replica has not received its primary's data yet.
+    #[error("the replica does not have its primary's data yet")]
     NotInSync,
 }
-
-impl From<AdminError> for HealthError {
-    fn from(error: AdminError) -> HealthError {
-        HealthError::Connection(error)
-    }
-}
-
-impl fmt::Display for HealthError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            HealthError::Connection(error) => error.fmt(f),
-            HealthError::NotInCluster => {
-                f.write_str("the node has not joined a cluster yet; its log says what it waits for")
-            }
-            HealthError::NoMajority => f.write_str(
-                "the node is cut off from the majority of its cluster, and its shard is not served; see larder cluster status",
-            ),
-            HealthError::UnassignedSlots(slots) => write!(f, "{slots} hash slots have no owner; see larder cluster status"),
-            HealthError::NotReplaced => {
-                f.write_str("the cluster has not yet removed the node that had this node's address before")
-            }
-            HealthError::NotInSync => f.write_str("the replica does not have its primary's data yet"),
-        }
-    }
-}
-
-impl std::error::Error for HealthError {}
 
 /// Runs `larder health`. Outside a cluster, a replica that has lost its primary is healthy, since it still serves reads.
 ///

@@ -8,7 +8,6 @@ use larder_base::files::FileIoError;
 use larder_config::ConfigErrors;
 use larder_config::{Config, ConnectOptions, Invocation, NodeConfig};
 use std::ffi::OsString;
-use std::fmt;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -30,25 +29,26 @@ struct ChildNode {
 }
 
 /// Why the nodes of a folder did not start or end well. The texts say what to do.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum UpError {
+    #[error("{0}")]
     Config(ConfigErrors),
     /// The file is valid, but it does not run a node.
+    #[error("{0} is not the configuration of a node")]
     NotANode(PathBuf),
+    #[error("{0}")]
     File(FileIoError),
     /// Another operation of the system failed, such as `cannot handle signals`.
-    System {
-        operation: &'static str,
-        error: io::Error,
-    },
+    #[error("{operation}: {error}")]
+    System { operation: &'static str, error: io::Error },
     /// The folder has no configuration files.
+    #[error("the folder {0} has no .toml files; cluster-configs/six is an example of such a folder")]
     EmptyFolder(PathBuf),
     /// A child process could not be started with this file.
-    Spawn {
-        file: PathBuf,
-        error: io::Error,
-    },
+    #[error("{file} cannot be started: {error}")]
+    Spawn { file: PathBuf, error: io::Error },
     /// Names of child processes that ended with an error.
+    #[error("these nodes failed: {}", .0.join(", "))]
     FailedNodes(Vec<String>),
 }
 
@@ -58,26 +58,6 @@ impl UpError {
         move |error| UpError::System { operation, error }
     }
 }
-
-impl fmt::Display for UpError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            UpError::Config(errors) => errors.fmt(f),
-            UpError::NotANode(file) => write!(f, "{} is not the configuration of a node", file.display()),
-            UpError::File(error) => error.fmt(f),
-            UpError::System { operation, error } => write!(f, "{operation}: {error}"),
-            UpError::EmptyFolder(folder) => write!(
-                f,
-                "the folder {} has no .toml files; cluster-configs/six is an example of such a folder",
-                folder.display()
-            ),
-            UpError::Spawn { file, error } => write!(f, "{} cannot be started: {error}", file.display()),
-            UpError::FailedNodes(names) => write!(f, "these nodes failed: {}", names.join(", ")),
-        }
-    }
-}
-
-impl std::error::Error for UpError {}
 
 impl From<ConfigErrors> for UpError {
     fn from(errors: ConfigErrors) -> UpError {

@@ -6,7 +6,6 @@ use crate::connect::ConnectError;
 use larder_config::{ClusterCommand, Config};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
@@ -19,41 +18,30 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_secs(30);
 const PREVIEW: &[&str] = &["CLUSTER", "RECOVER", "DRYRUN"];
 
 /// Why the cluster was not recovered.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
     /// The node at this address hears from a leader.
+    #[error(
+        "the cluster has a leader, according to {0}, so it needs no recovery. To give up a lost node: \
+         larder cluster remove NODE --force"
+    )]
     HasLeader(String),
+    #[error(
+        "a majority of the voters answers, so they can elect a leader. If they do not, see their logs, and \
+         check that they reach each other's bus ports"
+    )]
     HasMajority,
     /// The node at this address has the newest log, but a version that cannot recover.
+    #[error("{0} has the newest log, but runs an earlier version of Larder: upgrade it first")]
     EarlierVersion(String),
+    #[error("nothing was changed. To recover the cluster, add --yes")]
     NotConfirmed,
     /// The node at this address does not follow the new leader.
+    #[error(
+        "the recovery has started, but {0} does not follow a new leader yet. See its log; if the cluster \
+         has no leader, repeat this command"
+    )]
     NotFollowing(String),
-}
-
-impl fmt::Display for RecoverError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RecoverError::HasLeader(address) => write!(
-                f,
-                "the cluster has a leader, according to {address}, so it needs no recovery. To give up a lost node: \
-                 larder cluster remove NODE --force"
-            ),
-            RecoverError::HasMajority => f.write_str(
-                "a majority of the voters answers, so they can elect a leader. If they do not, see their logs, and \
-                 check that they reach each other's bus ports",
-            ),
-            RecoverError::EarlierVersion(address) => {
-                write!(f, "{address} has the newest log, but runs an earlier version of Larder: upgrade it first")
-            }
-            RecoverError::NotConfirmed => f.write_str("nothing was changed. To recover the cluster, add --yes"),
-            RecoverError::NotFollowing(address) => write!(
-                f,
-                "the recovery has started, but {address} does not follow a new leader yet. See its log; if the cluster \
-                 has no leader, repeat this command"
-            ),
-        }
-    }
 }
 
 /// A node that answers.
