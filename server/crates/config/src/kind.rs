@@ -9,7 +9,6 @@ use super::value::{
 };
 use larder_base::duration;
 use larder_rules::RuleError;
-use std::fmt;
 
 /// The unit of an integer setting. A time may also be written as a duration, such as `1h30m`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -292,79 +291,56 @@ impl SettingKind {
 }
 
 /// A setting does not accept a value. Displayed in Redis's words if Redis has such a kind of setting.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingValueError {
+    #[error("wrong number of arguments")]
     ArgumentCount,
+    #[error("argument must be 'yes' or 'no'")]
     Switch,
+    #[error("argument couldn't be parsed into an integer")]
     Integer,
+    #[error("argument must be between {min} and {max} inclusive")]
     OutOfRange {
         /// Wide enough for the minimum of any number or memory size.
         min: i128,
         max: i64,
     },
+    #[error("argument couldn't be parsed as an octal number")]
     FileMode,
+    #[error("argument must be a memory value")]
     Memory,
+    #[error("argument must be a memory or percent value")]
     MemoryOrPercent,
+    #[error("percentage argument must be less or equal to 100")]
     PercentageTooHigh,
     /// The value is none of these choices.
+    #[error("argument(s) must be one of the following: {}", .0.join(", "))]
     Choice(&'static [&'static str]),
+    #[error("at least one address is needed")]
     NoAddress,
     /// This argument is not an address.
+    #[error("'{0}' is not an address")]
     Address(String),
+    #[error("Wrong number of arguments in buffer limit configuration.")]
     OutputLimitArgumentCount,
+    #[error("Invalid client class specified in buffer limit configuration.")]
     OutputLimitClass,
+    #[error("Error in hard, soft or soft_seconds setting in buffer limit configuration.")]
     OutputLimit,
+    #[error("Invalid save parameters")]
     SavePoints,
+    #[error("wrong number of arguments")]
     Renames,
-    Rule(RuleError),
+    #[error("{0}")]
+    Rule(#[from] RuleError),
+    #[error("{0}")]
     Site(SiteSettingError),
+    #[error("Invalid event class character. Use 'Ag$lshzxeKEtmdnoc'.")]
     Events,
+    #[error("Invalid latency-tracking-info-percentiles parameters")]
     Percentile,
+    #[error("latency-tracking-info-percentiles parameters should sit between [0.0,100.0]")]
     PercentileOutOfRange,
-}
-
-impl fmt::Display for SettingValueError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
-            SettingValueError::OutOfRange { min, max } => {
-                return write!(out, "argument must be between {min} and {max} inclusive");
-            }
-            SettingValueError::Choice(choices) => {
-                return write!(out, "argument(s) must be one of the following: {}", choices.join(", "));
-            }
-            SettingValueError::Address(word) => return write!(out, "'{word}' is not an address"),
-            SettingValueError::Rule(error) => return error.fmt(out),
-            SettingValueError::Site(error) => return error.fmt(out),
-            SettingValueError::ArgumentCount => "wrong number of arguments",
-            SettingValueError::Switch => "argument must be 'yes' or 'no'",
-            SettingValueError::Integer => "argument couldn't be parsed into an integer",
-            SettingValueError::FileMode => "argument couldn't be parsed as an octal number",
-            SettingValueError::Memory => "argument must be a memory value",
-            SettingValueError::MemoryOrPercent => "argument must be a memory or percent value",
-            SettingValueError::PercentageTooHigh => "percentage argument must be less or equal to 100",
-            SettingValueError::NoAddress => "at least one address is needed",
-            SettingValueError::OutputLimitArgumentCount => "Wrong number of arguments in buffer limit configuration.",
-            SettingValueError::OutputLimitClass => "Invalid client class specified in buffer limit configuration.",
-            SettingValueError::OutputLimit => {
-                "Error in hard, soft or soft_seconds setting in buffer limit configuration."
-            }
-            SettingValueError::SavePoints => "Invalid save parameters",
-            SettingValueError::Renames => "wrong number of arguments",
-            SettingValueError::Events => "Invalid event class character. Use 'Ag$lshzxeKEtmdnoc'.",
-            SettingValueError::Percentile => "Invalid latency-tracking-info-percentiles parameters",
-            SettingValueError::PercentileOutOfRange => {
-                "latency-tracking-info-percentiles parameters should sit between [0.0,100.0]"
-            }
-        })
-    }
-}
-
-impl std::error::Error for SettingValueError {}
-
-impl From<RuleError> for SettingValueError {
-    fn from(error: RuleError) -> SettingValueError {
-        SettingValueError::Rule(error)
-    }
 }
 
 /// `percent` of `bytes`, without overflow.

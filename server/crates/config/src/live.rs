@@ -10,7 +10,6 @@ use super::rewrite::{self, ConfigRewriteError};
 use super::system_values;
 use super::table::{self, ChangePolicy, Effect, LiveConfig, SettingId};
 use super::value::{RuleLine, SettingValue, UserLine};
-use std::fmt;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,31 +41,18 @@ pub struct SettingRejection {
 }
 
 /// Why `CONFIG SET` failed. No setting was changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigSetError {
     /// A name has no value.
+    #[error("ERR syntax error")]
     Syntax,
     /// There is no such setting. Contains the name from the client.
+    #[error("ERR Unknown option or number of arguments for CONFIG SET - '{0}'")]
     Unknown(String),
     /// The value is not valid, or the setting cannot be changed.
+    #[error("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}")]
     Failed { name: String, why: String },
 }
-
-impl fmt::Display for ConfigSetError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ConfigSetError::Syntax => out.write_str("ERR syntax error"),
-            ConfigSetError::Unknown(name) => {
-                write!(out, "ERR Unknown option or number of arguments for CONFIG SET - '{name}'")
-            }
-            ConfigSetError::Failed { name, why } => {
-                write!(out, "ERR CONFIG SET failed (possibly related to argument '{name}') - {why}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for ConfigSetError {}
 
 impl ConfigSetError {
     fn failed(name: &str, why: impl Into<String>) -> ConfigSetError {

@@ -7,27 +7,18 @@ use super::table::SettingId;
 use super::value::SettingValue;
 use super::{redis_conf, toml_file};
 use larder_base::{files, text_file};
-use std::{fmt, io};
+use std::io;
 
 /// Why `CONFIG REWRITE` failed. The file is unchanged.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigRewriteError {
     /// The node has no configuration file.
+    #[error("ERR The server is running without a config file")]
     NoFile,
     /// The file cannot be read or written, or its structure does not allow the change.
+    #[error("ERR Rewriting config file: {0}")]
     Failed(String),
 }
-
-impl fmt::Display for ConfigRewriteError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ConfigRewriteError::NoFile => out.write_str("ERR The server is running without a config file"),
-            ConfigRewriteError::Failed(why) => write!(out, "ERR Rewriting config file: {why}"),
-        }
-    }
-}
-
-impl std::error::Error for ConfigRewriteError {}
 
 impl From<io::Error> for ConfigRewriteError {
     fn from(error: io::Error) -> ConfigRewriteError {

@@ -28,26 +28,15 @@ impl fmt::Display for SitePeer {
 }
 
 /// The value of `site` or `site-peer` is not valid. Each variant has the word that is wrong.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SiteSettingError {
+    #[error("'{0}' is not the name of a site: use 1 to {SITE_NAME_MAX} letters, digits, - and _")]
     Name(String),
+    #[error("'{0}' is not HOST:PORT or [IPV6]:PORT")]
     Address(String),
+    #[error("the site '{0}' has no address")]
     NoAddress(String),
 }
-
-impl fmt::Display for SiteSettingError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SiteSettingError::Name(word) => {
-                write!(out, "'{word}' is not the name of a site: use 1 to {SITE_NAME_MAX} letters, digits, - and _")
-            }
-            SiteSettingError::Address(word) => write!(out, "'{word}' is not HOST:PORT or [IPV6]:PORT"),
-            SiteSettingError::NoAddress(name) => write!(out, "the site '{name}' has no address"),
-        }
-    }
-}
-
-impl std::error::Error for SiteSettingError {}
 
 /// Checks the name of a site.
 ///

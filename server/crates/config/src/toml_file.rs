@@ -10,7 +10,6 @@ use super::table::{self, SETTINGS, SettingId};
 use super::value::{RuleLine, SettingValue};
 use super::{quoting, suggest};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -157,25 +156,19 @@ fn take(id: SettingId, value: &DeValue<'_>, source: SettingSource, parsed: &mut 
 }
 
 /// A TOML value that cannot be the value of a setting.
+#[derive(Debug, thiserror::Error)]
 enum TomlValueError {
     /// The text does not split into arguments.
+    #[error("{0}")]
     Arguments(&'static str),
+    #[error("found a number that does not fit in 64 bits")]
     IntegerTooLarge,
+    #[error("found an array where one value is expected")]
     Array,
+    #[error("found a table where one value is expected")]
     Table,
+    #[error("found a date")]
     Date,
-}
-
-impl fmt::Display for TomlValueError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
-            TomlValueError::Arguments(problem) => problem,
-            TomlValueError::IntegerTooLarge => "found a number that does not fit in 64 bits",
-            TomlValueError::Array => "found an array where one value is expected",
-            TomlValueError::Table => "found a table where one value is expected",
-            TomlValueError::Date => "found a date",
-        })
-    }
 }
 
 /// The arguments that a TOML value represents.
