@@ -2,35 +2,23 @@
 //! preceded by their lengths. Decoding never panics and never allocates more memory than the input justifies.
 
 use super::id::{ID_BYTES, Id};
-use std::fmt;
 
 /// Why bytes could not be decoded.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The input ends too early.
+    #[error("it ends too early")]
     Short,
     /// This many bytes follow the value.
+    #[error("{0} bytes follow its end")]
     TrailingBytes(usize),
     /// The value has a version that this node does not know.
+    #[error("it has version {found}, but this node only knows versions up to {known}: upgrade this node")]
     Version { found: u8, known: u8 },
     /// A field has an impossible value.
+    #[error("{0}")]
     Invalid(&'static str),
 }
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DecodeError::Short => write!(f, "it ends too early"),
-            DecodeError::TrailingBytes(bytes) => write!(f, "{bytes} bytes follow its end"),
-            DecodeError::Version { found, known } => {
-                write!(f, "it has version {found}, but this node only knows versions up to {known}: upgrade this node")
-            }
-            DecodeError::Invalid(what) => write!(f, "{what}"),
-        }
-    }
-}
-
-impl std::error::Error for DecodeError {}
 
 /// Appends encoded values to a buffer.
 #[derive(Default)]

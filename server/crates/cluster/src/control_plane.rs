@@ -35,7 +35,6 @@ pub use recovery::{RecoveryError, RecoveryPreview};
 pub use requests::ControlRequest;
 use requests::{PendingRequests, RequestOrigin};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -147,31 +146,21 @@ pub struct HealthSummary {
 }
 
 /// Why the control plane cannot continue.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ControlError {
     /// The log could not be written. The caller may repeat the step; nothing happens until it succeeds.
+    #[error("{0}")]
     Journal(journal::Error),
     /// The log cannot be resumed.
+    #[error("the log of the cluster cannot be resumed: {0}")]
     Log(ResumeError),
     /// This version cannot decode an entry or the snapshot of the log.
+    #[error(
+        "this version cannot read entry {index} of the cluster's log: {error}. Run the same version as the \
+         other nodes"
+    )]
     Entry { index: u64, error: DecodeError },
 }
-
-impl fmt::Display for ControlError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ControlError::Journal(error) => error.fmt(f),
-            ControlError::Log(error) => write!(f, "the log of the cluster cannot be resumed: {error}"),
-            ControlError::Entry { index, error } => write!(
-                f,
-                "this version cannot read entry {index} of the cluster's log: {error}. Run the same version as the \
-                 other nodes"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for ControlError {}
 
 impl<D: Disk> ControlPlane<D> {
     /// Creates the control plane of a node from its journal.

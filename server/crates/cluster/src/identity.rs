@@ -9,7 +9,7 @@
 
 use super::consensus::journal::Disk;
 use super::id::Id;
-use std::{fmt, io};
+use std::io;
 
 const NAME: &str = "node";
 const NEW: &str = "node.new";
@@ -24,31 +24,15 @@ pub struct NodeIdentity {
 }
 
 /// Why the identity could not be loaded.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    Io(io::Error),
+    #[error("the file `{NAME}` cannot be read or written: {0}")]
+    Io(#[from] io::Error),
+    #[error(
+        "the file `{NAME}` is damaged or has an unsupported version: restore it, or empty the folder and let \
+         the node join again as a new one"
+    )]
     Damaged,
-}
-
-impl fmt::Display for IdentityError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            IdentityError::Io(error) => write!(f, "the file `{NAME}` cannot be read or written: {error}"),
-            IdentityError::Damaged => write!(
-                f,
-                "the file `{NAME}` is damaged or has an unsupported version: restore it, or empty the folder and let \
-                 the node join again as a new one"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for IdentityError {}
-
-impl From<io::Error> for IdentityError {
-    fn from(error: io::Error) -> IdentityError {
-        IdentityError::Io(error)
-    }
 }
 
 impl NodeIdentity {

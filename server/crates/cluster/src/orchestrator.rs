@@ -35,7 +35,6 @@ use super::id::{Id, ShardId};
 use super::shard_lease::{PrimaryContact, QuietShards};
 use super::topology::{Topology, TopologyChange};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 pub use stopping::StopImpact;
 pub use voters::{MemberNumbers, VoterChange};
@@ -162,39 +161,24 @@ struct FailoverRequest {
 }
 
 /// Why a replica cannot become the primary of its shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FailoverError {
+    #[error("the cluster has no node {0}")]
     UnknownNode(Id),
+    #[error("node {0} is not in a shard")]
     NotInShard(Id),
+    #[error("node {0} is already the primary of its shard")]
     AlreadyPrimary(Id),
     /// The replica lacks writes, and the failover is not forced.
+    #[error("node {0} is not in sync with its primary; wait until it is, or force the failover and lose writes")]
     NotInSync(Id),
     /// The replica has not reported recently.
+    #[error("node {0} has not reported recently")]
     Silent(Id),
     /// The primary may be serving without knowing of the replica.
+    #[error("node {0} has never heard from its primary, which may still be serving; stop or remove the primary first")]
     UnknownToPrimary(Id),
 }
-
-impl fmt::Display for FailoverError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            FailoverError::UnknownNode(node) => write!(f, "the cluster has no node {node}"),
-            FailoverError::NotInShard(node) => write!(f, "node {node} is not in a shard"),
-            FailoverError::AlreadyPrimary(node) => write!(f, "node {node} is already the primary of its shard"),
-            FailoverError::NotInSync(node) => write!(
-                f,
-                "node {node} is not in sync with its primary; wait until it is, or force the failover and lose writes"
-            ),
-            FailoverError::Silent(node) => write!(f, "node {node} has not reported recently"),
-            FailoverError::UnknownToPrimary(node) => write!(
-                f,
-                "node {node} has never heard from its primary, which may still be serving; stop or remove the primary first"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for FailoverError {}
 
 #[derive(Clone, Debug)]
 struct LastReport {

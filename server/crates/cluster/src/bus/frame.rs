@@ -79,23 +79,14 @@ impl FrameWriter {
 }
 
 /// Why a received frame is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The frame announces a message of this many bytes.
+    #[error("it announced a message of {0} bytes; the maximum is {FRAME_BYTES_MAX}")]
     TooLong(u32),
     /// The MAC does not match: a message was changed, added, removed or repeated in transit.
+    #[error("a message was changed in transit")]
     BadMac,
-}
-
-impl std::fmt::Display for FrameError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            FrameError::TooLong(bytes) => {
-                write!(f, "it announced a message of {bytes} bytes; the maximum is {FRAME_BYTES_MAX}")
-            }
-            FrameError::BadMac => write!(f, "a message was changed in transit"),
-        }
-    }
 }
 
 /// Reads frames from one direction of a connection.

@@ -12,7 +12,6 @@
 use super::frame::{FrameReader, FrameWriter, compute_hmac, verify_hmac};
 use crate::codec::{ByteReader, ByteWriter, DecodeError};
 use crate::id::Id;
-use std::fmt;
 
 /// The start of every greeting, in all versions.
 const MAGIC: &[u8; 4] = b"LDRB";
@@ -39,59 +38,38 @@ pub struct PeerIdentity {
 }
 
 /// Why a connection between two nodes is refused. The texts are for operators.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerRejection {
     /// The peer does not speak the bus protocol.
+    #[error("it is not a Larder node, or this is not its bus port (setting `bus-port`)")]
     NotLarderBus,
     /// The peer has begun a TLS handshake.
+    #[error("it uses TLS: set `tls-cluster` to the same value on all nodes")]
     Tls,
-    Version {
-        found: u8,
-    },
+    #[error(
+        "it uses version {found} of the bus protocol, and this node version {VERSION}: run the same version \
+         of Larder on both"
+    )]
+    Version { found: u8 },
+    #[error("it has a different secret: set `cluster-secret` to the same value on all nodes")]
     Secret,
-    Cluster {
-        own: Id,
-        found: Id,
-    },
+    #[error(
+        "it belongs to cluster {found}, but this node belongs to {own}: to let it join this one, stop it and empty its \
+         data folder"
+    )]
+    Cluster { own: Id, found: Id },
     /// The connection leads to this node itself. That is so at the address of an earlier node that this one replaces.
+    #[error("its address is now that of this node")]
     Itself,
     /// The peer has the id of this node.
+    #[error(
+        "it has this node's id, {0}: a data folder was copied. Stop one of the two, empty its data folder, \
+         and let it join"
+    )]
     DuplicateId(Id),
+    #[error("its greeting is invalid: {0}")]
     Code(DecodeError),
 }
-
-impl fmt::Display for PeerRejection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            PeerRejection::NotLarderBus => {
-                write!(f, "it is not a Larder node, or this is not its bus port (setting `bus-port`)")
-            }
-            PeerRejection::Version { found } => write!(
-                f,
-                "it uses version {found} of the bus protocol, and this node version {VERSION}: run the same version \
-                 of Larder on both"
-            ),
-            PeerRejection::Tls => write!(f, "it uses TLS: set `tls-cluster` to the same value on all nodes"),
-            PeerRejection::Secret => {
-                write!(f, "it has a different secret: set `cluster-secret` to the same value on all nodes")
-            }
-            PeerRejection::Cluster { own, found } => write!(
-                f,
-                "it belongs to cluster {found}, but this node belongs to {own}: to let it join this one, stop it and empty its \
-                 data folder"
-            ),
-            PeerRejection::Itself => write!(f, "its address is now that of this node"),
-            PeerRejection::DuplicateId(id) => write!(
-                f,
-                "it has this node's id, {id}: a data folder was copied. Stop one of the two, empty its data folder, \
-                 and let it join"
-            ),
-            PeerRejection::Code(error) => write!(f, "its greeting is invalid: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for PeerRejection {}
 
 /// The progress of a handshake.
 #[derive(Debug)]

@@ -45,47 +45,38 @@ impl MemberChange {
 }
 
 /// Why a change of members is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MemberChangeError {
     /// There are no changes.
+    #[error("there is nothing to change")]
     Empty,
     /// There are more than [`CHANGES_MAX`] changes.
+    #[error("at most {CHANGES_MAX} members can be changed at once")]
     TooMany,
     /// The number is 0 or too large.
+    #[error("the member number is invalid")]
     Number,
     /// Two changes concern the same member.
+    #[error("member {0} is named twice")]
     Twice(MemberId),
     /// The node is already a member.
+    #[error("node {0} is already a member")]
     Known(MemberId),
     /// The node is not a member.
+    #[error("node {0} is not a member")]
     Unknown(MemberId),
     /// The member already has that role.
+    #[error("member {0} already has that role")]
     Role(MemberId),
     /// The number of voters would be 0 or exceed [`VOTERS_MAX`].
+    #[error("there would be {0} voters; 1 to {VOTERS_MAX} are allowed")]
     Voters(usize),
     /// The number of members would exceed [`MEMBERS_MAX`].
+    #[error("there would be more than {MEMBERS_MAX} members")]
     Members,
     /// The leader would lose its vote. It must transfer its leadership first.
+    #[error("the leader would lose its vote; transfer leadership first")]
     Leader,
-}
-
-impl fmt::Display for MemberChangeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            MemberChangeError::Empty => f.write_str("there is nothing to change"),
-            MemberChangeError::TooMany => write!(f, "at most {CHANGES_MAX} members can be changed at once"),
-            MemberChangeError::Number => f.write_str("the member number is invalid"),
-            MemberChangeError::Twice(member) => write!(f, "member {member} is named twice"),
-            MemberChangeError::Known(member) => write!(f, "node {member} is already a member"),
-            MemberChangeError::Unknown(member) => write!(f, "node {member} is not a member"),
-            MemberChangeError::Role(member) => write!(f, "member {member} already has that role"),
-            MemberChangeError::Voters(count) => {
-                write!(f, "there would be {count} voters; 1 to {VOTERS_MAX} are allowed")
-            }
-            MemberChangeError::Members => write!(f, "there would be more than {MEMBERS_MAX} members"),
-            MemberChangeError::Leader => f.write_str("the leader would lose its vote; transfer leadership first"),
-        }
-    }
 }
 
 /// The members at some index of the log.

@@ -157,70 +157,41 @@ impl fmt::Display for ProposeError {
 impl std::error::Error for ProposeError {}
 
 /// Why a message was ignored. Ignoring one is always safe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReceiveError {
     /// The message could not be decoded.
+    #[error("an invalid message: {0}")]
     Wire(wire::WireError),
     /// The message is for another member, or its sender is not the peer of the connection.
+    #[error("a message for another member, or from another sender")]
     Address,
     /// The message can only be correct if a member has lost acknowledged data, because its disk was replaced or
     /// restored. That member must join again as a new one.
+    #[error("{0}: a member has lost acknowledged data and must join again as a new one")]
     Impossible(&'static str),
     /// See [`ProposeError::Stalled`].
+    #[error("this node cannot write its journal")]
     Stalled,
 }
 
-impl fmt::Display for ReceiveError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReceiveError::Wire(error) => write!(f, "an invalid message: {error}"),
-            ReceiveError::Address => f.write_str("a message for another member, or from another sender"),
-            ReceiveError::Impossible(what) => {
-                write!(f, "{what}: a member has lost acknowledged data and must join again as a new one")
-            }
-            ReceiveError::Stalled => f.write_str("this node cannot write its journal"),
-        }
-    }
-}
-
-impl std::error::Error for ReceiveError {}
-
 /// Why the log was not compacted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompactError {
     /// A snapshot already covers this index.
+    #[error("a snapshot already covers this index")]
     Covered,
     /// The entry at this index has not been applied yet.
+    #[error("this index has not been applied yet")]
     NotApplied,
     /// The snapshot is larger than [`SNAPSHOT_BYTES_MAX`].
+    #[error("the snapshot has {bytes} bytes; the maximum is {SNAPSHOT_BYTES_MAX}")]
     TooLarge { bytes: usize },
 }
 
-impl fmt::Display for CompactError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            CompactError::Covered => f.write_str("a snapshot already covers this index"),
-            CompactError::NotApplied => f.write_str("this index has not been applied yet"),
-            CompactError::TooLarge { bytes } => {
-                write!(f, "the snapshot has {bytes} bytes; the maximum is {SNAPSHOT_BYTES_MAX}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for CompactError {}
-
 /// The log does not belong to this member, or contradicts itself.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct ResumeError(pub(super) raft::Error);
-
-impl fmt::Display for ResumeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl std::error::Error for ResumeError {}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RaftRole {

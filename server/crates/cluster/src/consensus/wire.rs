@@ -24,33 +24,24 @@ pub const VERSION: u8 = 1;
 const ENTRY_BYTES_MIN: usize = 1 + 8 + 8 + 4;
 
 /// Why bytes could not be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// The input ends too early.
+    #[error("it ends too early")]
     Short,
     /// More bytes follow the value.
+    #[error("more bytes follow its end")]
     Trailing,
     /// The message has another version.
+    #[error("it has version {0}, and this node uses version {VERSION}")]
     Version(u8),
     /// A length exceeds its limit.
+    #[error("{what} of length {len}; the maximum is {max}")]
     TooLong { what: &'static str, len: usize, max: usize },
     /// A field has an impossible value.
+    #[error("it is not valid: {0}")]
     Invalid(&'static str),
 }
-
-impl std::fmt::Display for WireError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            WireError::Short => f.write_str("it ends too early"),
-            WireError::Trailing => f.write_str("more bytes follow its end"),
-            WireError::Version(found) => write!(f, "it has version {found}, and this node uses version {VERSION}"),
-            WireError::TooLong { what, len, max } => write!(f, "{what} of length {len}; the maximum is {max}"),
-            WireError::Invalid(what) => write!(f, "it is not valid: {what}"),
-        }
-    }
-}
-
-impl std::error::Error for WireError {}
 
 // --- messages
 

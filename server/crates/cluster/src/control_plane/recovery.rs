@@ -10,7 +10,6 @@ use crate::consensus::{Index, MemberId, Term};
 use crate::id::Id;
 use crate::topology::{Topology, decode_change};
 use std::collections::BTreeSet;
-use std::fmt;
 use std::time::Duration;
 
 /// What a recovery on this node would start from.
@@ -27,29 +26,18 @@ pub struct RecoveryPreview {
 }
 
 /// Why a node does not recover its cluster.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
+    #[error("the cluster has a leader, so it needs no recovery")]
     HasLeader,
+    #[error("a majority of the voters answers, so they can elect a leader. If they do not, see their logs")]
     HasMajority,
     /// The log of this node does not list it yet, or any more.
+    #[error("this node is not a member of the cluster; recover on another one")]
     NotMember,
+    #[error("{0}")]
     Control(ControlError),
 }
-
-impl fmt::Display for RecoveryError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RecoveryError::HasLeader => f.write_str("the cluster has a leader, so it needs no recovery"),
-            RecoveryError::HasMajority => f.write_str(
-                "a majority of the voters answers, so they can elect a leader. If they do not, see their logs",
-            ),
-            RecoveryError::NotMember => f.write_str("this node is not a member of the cluster; recover on another one"),
-            RecoveryError::Control(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for RecoveryError {}
 
 impl<D: Disk> ControlPlane<D> {
     /// Whether a recovery has replaced the log, and this node has not received the new one yet. Its topology and its

@@ -8,7 +8,6 @@ use crate::id::{Id, ShardId};
 use crate::slot_ranges::SlotRanges;
 use larder_wire::slot::Slot;
 use std::collections::BTreeSet;
-use std::fmt;
 use std::time::Duration;
 
 /// A change to the topology. See [`Topology::apply`].
@@ -79,45 +78,66 @@ pub enum TopologyChange {
 }
 
 /// Why a change was rejected.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
+    #[error("the cluster has not been created yet")]
     NotFounded,
+    #[error("the cluster already exists")]
     AlreadyFounded,
+    #[error("the cluster has no node {0}")]
     NoNode(Id),
+    #[error("the cluster has no shard {0}")]
     NoShard(ShardId),
     /// The number belongs to another node or to no founding node.
+    #[error("number {0} is not available for this node")]
     Number(u64),
+    #[error("the cluster already has the maximum of {NODES_MAX} nodes")]
     TooManyNodes,
     /// A fact is too long or out of range.
+    #[error("{0}")]
     Facts(&'static str),
+    #[error("node {0} is in shard {1}")]
     HasShard(Id, ShardId),
+    #[error("node {0} is a witness, which holds no data")]
     Witness(Id),
+    #[error("node {0} is being drained")]
     Draining(Id),
+    #[error("node {0} is not a replica of shard {1}")]
     NotReplica(Id, ShardId),
     /// The node is not the primary of a shard.
+    #[error("node {0} is not the primary of a shard")]
     NotPrimary(Id),
+    #[error("node {0} may lack writes of shard {1}")]
     NotInSync(Id, ShardId),
     /// The node has restarted or discarded its data since.
+    #[error("node {0} has restarted or discarded its data")]
     DataDiscarded(Id),
     /// No other member has all acknowledged writes.
+    #[error("node {0} has the only complete copy of shard {1}")]
     LastCopy(Id, ShardId),
     /// The shard has a newer epoch.
-    StaleEpoch {
-        shard: ShardId,
-        epoch: u64,
-    },
+    #[error("epoch {epoch} of shard {shard} is no longer current")]
+    StaleEpoch { shard: ShardId, epoch: u64 },
     /// The shard owns slots, or slots are moving to it.
+    #[error("shard {0} owns slots, or slots are moving to it")]
     ShardInUse(ShardId),
     /// The slot already has an owner, or already has this one.
+    #[error("slot {0} already has an owner")]
     AlreadyOwned(Slot),
+    #[error("slot {0} has no owner")]
     Unassigned(Slot),
+    #[error("slot {0} is already moving")]
     Moving(Slot),
+    #[error("slot {0} is not moving")]
     NotMoving(Slot),
     /// The prefix or the fields of the rule are too long, or there are too many rules.
+    #[error("{0}")]
     Rule(&'static str),
     /// The name or the rules of the user are too long, or there are too many users.
+    #[error("{0}")]
     User(&'static str),
     /// The change has no effect.
+    #[error("there is nothing to change")]
     NoChange,
 }
 
@@ -140,40 +160,6 @@ impl TopologyChange {
         matches!(self, TopologyChange::Assign { .. } | TopologyChange::Meet { .. } | TopologyChange::PlaceSlots { .. })
     }
 }
-
-impl fmt::Display for ChangeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ChangeError::NotFounded => write!(f, "the cluster has not been created yet"),
-            ChangeError::AlreadyFounded => write!(f, "the cluster already exists"),
-            ChangeError::NoNode(node) => write!(f, "the cluster has no node {node}"),
-            ChangeError::NoShard(shard) => write!(f, "the cluster has no shard {shard}"),
-            ChangeError::Number(number) => write!(f, "number {number} is not available for this node"),
-            ChangeError::TooManyNodes => write!(f, "the cluster already has the maximum of {NODES_MAX} nodes"),
-            ChangeError::Facts(what) => write!(f, "{what}"),
-            ChangeError::HasShard(node, shard) => write!(f, "node {node} is in shard {shard}"),
-            ChangeError::Witness(node) => write!(f, "node {node} is a witness, which holds no data"),
-            ChangeError::Draining(node) => write!(f, "node {node} is being drained"),
-            ChangeError::NotReplica(node, shard) => write!(f, "node {node} is not a replica of shard {shard}"),
-            ChangeError::NotPrimary(node) => write!(f, "node {node} is not the primary of a shard"),
-            ChangeError::NotInSync(node, shard) => write!(f, "node {node} may lack writes of shard {shard}"),
-            ChangeError::DataDiscarded(node) => write!(f, "node {node} has restarted or discarded its data"),
-            ChangeError::LastCopy(node, shard) => write!(f, "node {node} has the only complete copy of shard {shard}"),
-            ChangeError::StaleEpoch { shard, epoch } => {
-                write!(f, "epoch {epoch} of shard {shard} is no longer current")
-            }
-            ChangeError::ShardInUse(shard) => write!(f, "shard {shard} owns slots, or slots are moving to it"),
-            ChangeError::AlreadyOwned(slot) => write!(f, "slot {slot} already has an owner"),
-            ChangeError::Unassigned(slot) => write!(f, "slot {slot} has no owner"),
-            ChangeError::Moving(slot) => write!(f, "slot {slot} is already moving"),
-            ChangeError::NotMoving(slot) => write!(f, "slot {slot} is not moving"),
-            ChangeError::Rule(what) | ChangeError::User(what) => write!(f, "{what}"),
-            ChangeError::NoChange => write!(f, "there is nothing to change"),
-        }
-    }
-}
-
-impl std::error::Error for ChangeError {}
 
 /// Returns an error unless the condition holds. All checks precede the first modification, so a
 /// rejected change has no effect.

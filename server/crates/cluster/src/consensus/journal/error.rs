@@ -1,24 +1,50 @@
 //! The errors of a journal. Their texts tell the operator what to do.
 
-use std::{fmt, io};
+use std::io;
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The folder contains no journal, or its creation was interrupted.
+    #[error("the folder had a journal before, but it is now missing. To continue, {WAY_OUT}")]
     Absent,
     /// The initial state is invalid.
+    #[error("{0}")]
     Start(String),
     /// The content is not what was written.
+    #[error("the journal is damaged: {file}, byte {offset}: {found}. Nothing was changed. To continue, {WAY_OUT}")]
     Damaged { file: String, offset: u64, found: String },
     /// The journal belongs to another cluster, node or member.
+    #[error(
+        "the journal belongs to another {what}: {file} says {found}, but this is {own}. Nothing was changed. \
+         Start this node with a folder of its own, or remove the folder if the {found} is no longer needed"
+    )]
     WrongOwner { file: String, what: &'static str, found: String, own: String },
     /// A newer version has written the journal.
+    #[error(
+        "the journal was written by a newer version: {file} has format {format}, and this version reads up \
+         to {}. Nothing was changed. Start the newer version again, or {WAY_OUT}",
+        super::FORMAT
+    )]
     Newer { file: String, format: u32 },
     /// The disk is full. Acknowledged data is intact. The caller may try again once there is room.
+    #[error(
+        "the disk is full and has no room for {file}. Acknowledged data is intact; free some space, and \
+         the node continues"
+    )]
     Full { file: String },
     /// An I/O error. Acknowledged data is intact.
-    Io { file: String, doing: &'static str, error: io::Error },
+    #[error("{doing} {file}: {error}. Acknowledged data is intact")]
+    Io {
+        file: String,
+        doing: &'static str,
+        #[source]
+        error: io::Error,
+    },
     /// A sync has failed, so the content of the disk is unknown. The next save opens the journal again.
+    #[error(
+        "the journal cannot be written, because {since}. The node keeps trying; free some space, or replace the \
+         disk"
+    )]
     Poisoned { since: String },
 }
 
@@ -35,53 +61,3 @@ impl Error {
 /// How to recover a node whose journal is unusable.
 const WAY_OUT: &str = "restore the folder from a copy that was made after this node's last start, or empty the \
                        folder that it is in and let the node join again as a new one";
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::Absent => {
-                write!(f, "the folder had a journal before, but it is now missing. To continue, {WAY_OUT}")
-            }
-            Error::Start(why) => f.write_str(why),
-            Error::Damaged { file, offset, found } => {
-                write!(
-                    f,
-                    "the journal is damaged: {file}, byte {offset}: {found}. Nothing was changed. To continue, {WAY_OUT}"
-                )
-            }
-            Error::WrongOwner { file, what, found, own } => write!(
-                f,
-                "the journal belongs to another {what}: {file} says {found}, but this is {own}. Nothing was changed. \
-                 Start this node with a folder of its own, or remove the folder if the {found} is no longer needed"
-            ),
-            Error::Newer { file, format } => write!(
-                f,
-                "the journal was written by a newer version: {file} has format {format}, and this version reads up \
-                 to {}. Nothing was changed. Start the newer version again, or {WAY_OUT}",
-                super::FORMAT
-            ),
-            Error::Full { file } => {
-                write!(
-                    f,
-                    "the disk is full and has no room for {file}. Acknowledged data is intact; free some space, and \
-                     the node continues"
-                )
-            }
-            Error::Io { file, doing, error } => write!(f, "{doing} {file}: {error}. Acknowledged data is intact"),
-            Error::Poisoned { since } => write!(
-                f,
-                "the journal cannot be written, because {since}. The node keeps trying; free some space, or replace the \
-                 disk"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Error::Io { error, .. } => Some(error),
-            _ => None,
-        }
-    }
-}

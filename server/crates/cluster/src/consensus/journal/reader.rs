@@ -164,27 +164,15 @@ pub(super) fn item_entry(out: &mut Vec<u8>, entry: &Entry) {
 }
 
 /// Why the content of a frame cannot be replayed, although its checksum is correct.
+#[derive(Debug, thiserror::Error)]
 enum ReplayError {
-    Wire(WireError),
+    #[error("{0}")]
+    Wire(#[from] WireError),
+    #[error("an item of the unknown kind {0}")]
     UnknownItem(u8),
     /// The log lacks the entries before the one with this index.
+    #[error("an entry with index {0} after a gap")]
     Gap(u64),
-}
-
-impl fmt::Display for ReplayError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReplayError::Wire(error) => error.fmt(f),
-            ReplayError::UnknownItem(kind) => write!(f, "an item of the unknown kind {kind}"),
-            ReplayError::Gap(index) => write!(f, "an entry with index {index} after a gap"),
-        }
-    }
-}
-
-impl From<WireError> for ReplayError {
-    fn from(error: WireError) -> ReplayError {
-        ReplayError::Wire(error)
-    }
 }
 
 /// The state after replaying some frames.
