@@ -21,7 +21,6 @@ pub use disabled::{Exporter, traceparent};
 #[cfg(feature = "otel")]
 pub use exporter::{Exporter, traceparent};
 
-use std::fmt;
 use tracing_subscriber::{Layer, Registry};
 
 /// The part of a subscriber that passes spans to an [`Exporter`].
@@ -35,38 +34,21 @@ pub fn disabling_variable() -> Option<&'static str> {
 }
 
 /// Why spans cannot be exported.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ExportError {
     /// The program was built without the feature `otel`.
+    #[error("this program was built without OpenTelemetry. Use a package, or build with --features otel")]
     NotBuiltIn,
     /// The endpoint is no URL with `http` or `https`, or has a query.
+    #[error("expected the URL of a collector's OTLP/HTTP port, such as http://localhost:4318")]
     InvalidUrl,
     /// The URL has a user or password.
+    #[error("the URL has a user or password. Put credentials in OTEL_EXPORTER_OTLP_HEADERS")]
     CredentialsInUrl,
     /// The endpoint needs TLS, and the system trusts no certificate authority.
+    #[error("the system trusts no certificate authority. Set SSL_CERT_FILE to a PEM file that has one")]
     NoAuthorities,
     /// One of the `OTEL_*` variables has an unsupported value.
+    #[error("{0}. Check the OTEL_EXPORTER_OTLP_* variables")]
     Environment(Box<dyn std::error::Error + Send + Sync>),
 }
-
-impl fmt::Display for ExportError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ExportError::NotBuiltIn => f.write_str(
-                "this program was built without OpenTelemetry. Use a package, or build with --features otel",
-            ),
-            ExportError::InvalidUrl => {
-                f.write_str("expected the URL of a collector's OTLP/HTTP port, such as http://localhost:4318")
-            }
-            ExportError::CredentialsInUrl => {
-                f.write_str("the URL has a user or password. Put credentials in OTEL_EXPORTER_OTLP_HEADERS")
-            }
-            ExportError::NoAuthorities => {
-                f.write_str("the system trusts no certificate authority. Set SSL_CERT_FILE to a PEM file that has one")
-            }
-            ExportError::Environment(error) => write!(f, "{error}. Check the OTEL_EXPORTER_OTLP_* variables"),
-        }
-    }
-}
-
-impl std::error::Error for ExportError {}
