@@ -3,22 +3,27 @@
 use crate::node::{StartError, StopError};
 use larder_base::files::FileIoError;
 use larder_traces::ExportError;
-use std::{fmt, io};
+use std::io;
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum LaunchError {
+    #[error("{0}")]
     File(FileIoError),
+    #[error("{0}. Create it, or choose another with --data-dir")]
     DataDir(FileIoError),
+    #[error("{0}. Choose another with --logfile")]
     LogFile(FileIoError),
     /// The global logger could not be set.
+    #[error("cannot start the log: {0}")]
     Log(Box<dyn std::error::Error + Send + Sync>),
+    #[error("cannot send traces to otlp-endpoint: {0}")]
     Traces(ExportError),
     /// Another operation of the system failed, such as `cannot handle signals`.
-    System {
-        operation: &'static str,
-        error: io::Error,
-    },
-    Start(StartError),
+    #[error("{operation}: {error}")]
+    System { operation: &'static str, error: io::Error },
+    #[error("{0}")]
+    Start(#[from] StartError),
+    #[error("{0}")]
     Stopped(StopError),
 }
 
@@ -26,28 +31,5 @@ impl LaunchError {
     /// Adds the failed operation to an I/O error, for `map_err`.
     pub fn system(operation: &'static str) -> impl FnOnce(io::Error) -> LaunchError {
         move |error| LaunchError::System { operation, error }
-    }
-}
-
-impl fmt::Display for LaunchError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LaunchError::File(error) => error.fmt(f),
-            LaunchError::DataDir(error) => write!(f, "{error}. Create it, or choose another with --data-dir"),
-            LaunchError::LogFile(error) => write!(f, "{error}. Choose another with --logfile"),
-            LaunchError::Log(error) => write!(f, "cannot start the log: {error}"),
-            LaunchError::Traces(error) => write!(f, "cannot send traces to otlp-endpoint: {error}"),
-            LaunchError::System { operation, error } => write!(f, "{operation}: {error}"),
-            LaunchError::Start(error) => error.fmt(f),
-            LaunchError::Stopped(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for LaunchError {}
-
-impl From<StartError> for LaunchError {
-    fn from(error: StartError) -> LaunchError {
-        LaunchError::Start(error)
     }
 }

@@ -5,7 +5,6 @@ use larder_observe::names::printable;
 use larder_rules::rule_set::check_prefix;
 use larder_rules::{RULE_FIELDS, RuleError, RulePolicy};
 use serde_json::{Value, json};
-use std::fmt;
 
 /// The keys that a preview reads in each database, and under one lock.
 const SAMPLE_KEYS: usize = 50_000;
@@ -25,25 +24,14 @@ pub struct RuleForm {
 }
 
 /// Why a rule cannot be set.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum RuleFormError {
+    #[error("{0}")]
     Invalid(RuleError),
     /// The rule would be invalid between the command that sets fields and the one that resets others.
+    #[error("these fields cannot be changed and removed at once; save the change in smaller steps")]
     NeedsTwoSteps,
 }
-
-impl fmt::Display for RuleFormError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RuleFormError::Invalid(error) => error.fmt(f),
-            RuleFormError::NeedsTwoSteps => {
-                f.write_str("these fields cannot be changed and removed at once; save the change in smaller steps")
-            }
-        }
-    }
-}
-
-impl std::error::Error for RuleFormError {}
 
 /// The fields that the form offers.
 pub fn rule_fields() -> Value {

@@ -34,10 +34,10 @@ use meeting::OperatorRequests;
 use reachability::OutageTimer;
 use recovery::PendingRecovery;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{fmt, io};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::oneshot;
@@ -89,36 +89,21 @@ pub struct BusOptions {
 }
 
 /// Why the node cannot take part in its cluster.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum BusError {
     /// The runtime cannot watch a listening socket, or its thread cannot be started.
+    #[error("{0}")]
     Listen(io::Error),
+    #[error("{0}")]
     Control(ControlError),
     /// The topology of a new cluster is invalid.
+    #[error("{0}")]
     Topology(ChangeError),
-    LogFolder {
-        path: PathBuf,
-        cause: io::Error,
-    },
-    Log {
-        path: PathBuf,
-        cause: journal::Error,
-    },
+    #[error("{path}: {cause}")]
+    LogFolder { path: PathBuf, cause: io::Error },
+    #[error("{path}: {cause}")]
+    Log { path: PathBuf, cause: journal::Error },
 }
-
-impl fmt::Display for BusError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BusError::Listen(error) => error.fmt(f),
-            BusError::Control(error) => error.fmt(f),
-            BusError::Topology(error) => error.fmt(f),
-            BusError::LogFolder { path, cause } => write!(f, "{}: {cause}", path.display()),
-            BusError::Log { path, cause } => write!(f, "{}: {cause}", path.display()),
-        }
-    }
-}
-
-impl std::error::Error for BusError {}
 
 /// The requests of commands, each with its ticket.
 pub type RequestQueue = Receiver<(u64, ClusterRequest)>;

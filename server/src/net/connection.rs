@@ -23,7 +23,6 @@ use larder_pipeline::dispatch::{Batch, BatchEnd, OUTPUT_PAUSE, RequestRange};
 use larder_request::reply::{Reply, SendProgress};
 use larder_request::words::{LONG_REQUEST_MIN, RequestWords, Span, with_request};
 use lease_waits::{EarlyWrite, WaitingReads};
-use std::fmt;
 use std::io::IoSlice;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -89,16 +88,9 @@ pub struct PreparedRequests {
 }
 
 /// A peer that expects no replies has sent an invalid command, or was disconnected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("sent an invalid command, or was disconnected")]
 pub struct StreamClosed;
-
-impl fmt::Display for StreamClosed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("sent an invalid command, or was disconnected")
-    }
-}
-
-impl std::error::Error for StreamClosed {}
 
 /// What the owner of the socket has to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

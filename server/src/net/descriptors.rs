@@ -1,6 +1,6 @@
 //! The system's limit on open files and sockets. `maxclients` has to fit below it.
 
-use std::{fmt, io};
+use std::io;
 
 /// Descriptors that a node needs besides those of its clients: log, sockets, snapshots, and replication links.
 const OWN: u64 = 64;
@@ -66,24 +66,15 @@ impl Reserve {
 }
 
 /// The limit of open files is too low for a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the system allows {limit} open files, and the node needs at least {needed}. \
+     Raise the limit (ulimit -n, or LimitNOFILE of the service), or start fewer workers with --workers"
+)]
 pub struct TooFewDescriptors {
     limit: u64,
     needed: u64,
 }
-
-impl fmt::Display for TooFewDescriptors {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let TooFewDescriptors { limit, needed } = self;
-        write!(
-            f,
-            "the system allows {limit} open files, and the node needs at least {needed}. \
-             Raise the limit (ulimit -n, or LimitNOFILE of the service), or start fewer workers with --workers"
-        )
-    }
-}
-
-impl std::error::Error for TooFewDescriptors {}
 
 /// Whether a descriptor is among the last that the system allows. The system assigns the lowest free number, so
 /// all lower ones are in use.

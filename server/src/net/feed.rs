@@ -18,7 +18,6 @@ use larder_pipeline::maintenance;
 use larder_replication::buffer::WRITE_BYTES;
 use larder_request::error_reply::ErrorReply;
 use std::cell::{Cell, RefCell};
-use std::fmt;
 use std::fs::File;
 use std::future::poll_fn;
 use std::io::{self, IoSlice, Read, Seek, SeekFrom, Write};
@@ -88,45 +87,36 @@ pub fn run(
 }
 
 /// Why a replica was disconnected. The texts continue "a replica has disconnected: ".
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum ReplicaError {
+    #[error("this node closed the connection")]
     Killed,
+    #[error("reading failed: {0}")]
     Read(io::Error),
+    #[error("writing failed: {0}")]
     Write(io::Error),
+    #[error("it has closed the connection")]
     Closed,
+    #[error("{0}")]
     InvalidInput(StreamClosed),
     /// It accepted no data for this time.
+    #[error("it has accepted no data for {0:?} (repl-timeout)")]
     Stalled(Duration),
     /// It sent nothing for this time.
+    #[error("it has been silent for {0:?} (repl-timeout)")]
     Silent(Duration),
+    #[error("its failover request was rejected: {0}")]
     FailoverRejected(ErrorReply),
+    #[error("the snapshot could not be sent: {0}")]
     Snapshot(io::Error),
+    #[error("the snapshot thread could not be started: {0}")]
     NoSnapshotThread(io::Error),
+    #[error("the snapshot was empty")]
     EmptySnapshot,
     /// The backlog was too short for a slow replica.
+    #[error("the backlog no longer has the data that it needs")]
     BacklogExceeded,
 }
-
-impl fmt::Display for ReplicaError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReplicaError::Killed => f.write_str("this node closed the connection"),
-            ReplicaError::Read(error) => write!(f, "reading failed: {error}"),
-            ReplicaError::Write(error) => write!(f, "writing failed: {error}"),
-            ReplicaError::Closed => f.write_str("it has closed the connection"),
-            ReplicaError::InvalidInput(error) => error.fmt(f),
-            ReplicaError::Stalled(time) => write!(f, "it has accepted no data for {time:?} (repl-timeout)"),
-            ReplicaError::Silent(time) => write!(f, "it has been silent for {time:?} (repl-timeout)"),
-            ReplicaError::FailoverRejected(reply) => write!(f, "its failover request was rejected: {reply}"),
-            ReplicaError::Snapshot(error) => write!(f, "the snapshot could not be sent: {error}"),
-            ReplicaError::NoSnapshotThread(error) => write!(f, "the snapshot thread could not be started: {error}"),
-            ReplicaError::EmptySnapshot => f.write_str("the snapshot was empty"),
-            ReplicaError::BacklogExceeded => f.write_str("the backlog no longer has the data that it needs"),
-        }
-    }
-}
-
-impl std::error::Error for ReplicaError {}
 
 /// State that the tasks of all replicas share.
 #[derive(Default)]

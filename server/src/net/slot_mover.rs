@@ -43,7 +43,6 @@ use larder_request::words::RequestWords;
 use larder_store::hash::SLOTS_PER_STRIPE;
 use larder_wire::slot::{self, SLOTS, Slot};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use target_connection::{TargetConnection, TargetError};
@@ -111,47 +110,32 @@ pub enum SlotMoveStep {
 pub type AfterStep<'a> = &'a dyn Fn(SlotMoveStep, &str);
 
 /// Why a move failed. It is retried as long as the topology asks for it.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum MoveError {
+    #[error("a shard no longer exists")]
     NoShard,
+    #[error("its primary no longer exists")]
     NoPrimary,
+    #[error("this node has no proof of the cluster secret")]
     NoProof,
-    Target(TargetError),
+    #[error("{0}")]
+    Target(#[from] TargetError),
+    #[error("the node is stopping")]
     Stopping,
+    #[error("the topology changed in the meantime")]
     TopologyChanged,
+    #[error("all keys were deleted meanwhile")]
     AllKeysDeleted,
+    #[error("it was cancelled")]
     Cancelled,
     /// The node's own stream grows faster than this thread reads it.
+    #[error("writes arrive faster than they can be replayed (client-output-buffer-limit)")]
     StreamTooFast,
     /// The writes to a large key during its copy take too much memory.
+    #[error("a large key got more writes during its copy than can be buffered")]
     LargeKeyTooBusy,
+    #[error("the replication stream is invalid")]
     InvalidStream,
-}
-
-impl fmt::Display for MoveError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            MoveError::NoShard => "a shard no longer exists",
-            MoveError::NoPrimary => "its primary no longer exists",
-            MoveError::NoProof => "this node has no proof of the cluster secret",
-            MoveError::Target(error) => return error.fmt(f),
-            MoveError::Stopping => "the node is stopping",
-            MoveError::TopologyChanged => "the topology changed in the meantime",
-            MoveError::AllKeysDeleted => "all keys were deleted meanwhile",
-            MoveError::Cancelled => "it was cancelled",
-            MoveError::StreamTooFast => "writes arrive faster than they can be replayed (client-output-buffer-limit)",
-            MoveError::LargeKeyTooBusy => "a large key got more writes during its copy than can be buffered",
-            MoveError::InvalidStream => "the replication stream is invalid",
-        })
-    }
-}
-
-impl std::error::Error for MoveError {}
-
-impl From<TargetError> for MoveError {
-    fn from(error: TargetError) -> MoveError {
-        MoveError::Target(error)
-    }
 }
 
 /// Moves slots until the node is stopping.

@@ -13,81 +13,55 @@ use larder_cluster::topology::{ClientPorts, NodeEndpoint, NodeFacts};
 use larder_config::node_address::{BUS_PORT_OFFSET, NodeAddress};
 use larder_config::policies::{self, Policies};
 use larder_config::{Config, HostResources, RawConfig};
+use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::{fmt, io};
 
 /// The cluster's folder within the data directory, and the folder of the log within that.
 const CLUSTER_FOLDER: &str = "cluster";
 const LOG_FOLDER: &str = "log";
 
 /// Why a node cannot take part in its cluster. The text says what to do.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum MembershipError {
+    #[error(
+        "a cluster node that other machines can reach needs a secret: set cluster-secret to the same long \
+         random string on all nodes"
+    )]
     NoSecret,
     /// The setting `replicaof` is in use.
+    #[error("replicaof cannot be used in a cluster, which assigns replicas itself")]
     ReplicaOf,
+    #[error("{0}")]
     Folder(FileIoError),
-    Identity {
-        folder: PathBuf,
-        error: IdentityError,
-    },
-    Journal {
-        folder: PathBuf,
-        error: journal::Error,
-    },
+    #[error("cannot use the folder {folder}: {error}")]
+    Identity { folder: PathBuf, error: IdentityError },
+    #[error("cannot use the folder {folder}: {error}")]
+    Journal { folder: PathBuf, error: journal::Error },
     /// The default port of the bus is above 65535.
+    #[error("port + 10000 is not a valid port: set bus-port")]
     NoBusPort,
     /// An address for the bus is in use or not permitted.
+    #[error("{0} (this is the bus-port)")]
     Listen(CannotListen),
     /// The same for the loopback address, which is used if no other one exists.
+    #[error("{0}")]
     ListenLocally(CannotListen),
     /// `cluster-nodes` does not contain this node.
-    NotListed {
-        port: u16,
-    },
+    #[error(
+        "cluster-nodes does not name this node, which listens on port {port}: add it to the list on all nodes, \
+         or, if the cluster already exists, use join in place of the list"
+    )]
+    NotListed { port: u16 },
+    #[error("cluster-nodes names this node twice: set cluster-announce-ip to the host of its entry")]
     ListedTwice,
     /// The address for other nodes cannot be determined.
+    #[error(
+        "the address for other nodes is unknown, because this node listens on all addresses: set \
+         cluster-announce-ip"
+    )]
     UnknownAddress,
 }
-
-impl fmt::Display for MembershipError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            MembershipError::NoSecret => f.write_str(
-                "a cluster node that other machines can reach needs a secret: set cluster-secret to the same long \
-                 random string on all nodes",
-            ),
-            MembershipError::ReplicaOf => {
-                f.write_str("replicaof cannot be used in a cluster, which assigns replicas itself")
-            }
-            MembershipError::Folder(error) => error.fmt(f),
-            MembershipError::Identity { folder, error } => {
-                write!(f, "cannot use the folder {}: {error}", folder.display())
-            }
-            MembershipError::Journal { folder, error } => {
-                write!(f, "cannot use the folder {}: {error}", folder.display())
-            }
-            MembershipError::NoBusPort => f.write_str("port + 10000 is not a valid port: set bus-port"),
-            MembershipError::Listen(error) => write!(f, "{error} (this is the bus-port)"),
-            MembershipError::ListenLocally(error) => error.fmt(f),
-            MembershipError::NotListed { port } => write!(
-                f,
-                "cluster-nodes does not name this node, which listens on port {port}: add it to the list on all nodes, \
-                 or, if the cluster already exists, use join in place of the list"
-            ),
-            MembershipError::ListedTwice => {
-                f.write_str("cluster-nodes names this node twice: set cluster-announce-ip to the host of its entry")
-            }
-            MembershipError::UnknownAddress => f.write_str(
-                "the address for other nodes is unknown, because this node listens on all addresses: set \
-                 cluster-announce-ip",
-            ),
-        }
-    }
-}
-
-impl std::error::Error for MembershipError {}
 
 /// The prepared state of a node that takes part in a cluster.
 pub struct Membership {

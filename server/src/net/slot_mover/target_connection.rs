@@ -7,7 +7,6 @@ use larder_store::DATABASES_USUAL;
 use larder_tls::context::ClientConfig;
 use larder_wire::connection::{Connection, Error, Options};
 use larder_wire::resp::Reply;
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,39 +21,25 @@ const SEND_BATCH_BYTES: usize = 256 * 1024;
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why the target of a move could not be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum TargetError {
-    Unreachable {
-        peer: String,
-        cause: Error,
-    },
+    #[error("{peer} cannot be reached: {cause}")]
+    Unreachable { peer: String, cause: Error },
     /// The connection broke, or the target did not reply in time.
+    #[error("the connection to the target broke: {0}")]
     Broken(Error),
     /// The target does not know about the move, or is no longer a primary.
+    #[error("it replied with an error: {NOT_IMPORTING}")]
     NotImporting,
     /// The target replied with another error.
+    #[error("it replied with an error: {0}")]
     Rejected(String),
     /// The target does not have this database.
+    #[error("it does not have database {0}. Start its nodes with --databases {needed} or more", needed = .0 + 1)]
     NoDatabase(usize),
+    #[error("it did not report its epoch")]
     NoEpoch,
 }
-
-impl fmt::Display for TargetError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            TargetError::Unreachable { peer, cause } => write!(f, "{peer} cannot be reached: {cause}"),
-            TargetError::Broken(cause) => write!(f, "the connection to the target broke: {cause}"),
-            TargetError::NotImporting => write!(f, "it replied with an error: {NOT_IMPORTING}"),
-            TargetError::Rejected(reply) => write!(f, "it replied with an error: {reply}"),
-            TargetError::NoDatabase(db) => {
-                write!(f, "it does not have database {db}. Start its nodes with --databases {} or more", db + 1)
-            }
-            TargetError::NoEpoch => f.write_str("it did not report its epoch"),
-        }
-    }
-}
-
-impl std::error::Error for TargetError {}
 
 pub struct TargetConnection {
     connection: Connection,
