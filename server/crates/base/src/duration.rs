@@ -1,6 +1,5 @@
 //! Durations as people write them: `500ms`, `10s`, `5m`, `2h`, `30d`, and also `1.5h` and `1h30m`.
 
-use std::fmt;
 use std::time::Duration;
 
 /// Units in descending order, in microseconds.
@@ -11,24 +10,15 @@ const UNITS: &[(&str, u128)] =
 const DECIMALS_MAX: usize = 18;
 
 /// Why a text is not a duration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseDurationError {
     /// The text does not consist of numbers with units, or a number does not fit into 64 bits.
+    #[error("a duration must be like 90s, 1.5h or 1h30m")]
     InvalidNumber,
     /// The text starts with the whole `number`, whose unit is missing or unknown.
+    #[error("a duration must end with ms, s, m, h or d")]
     InvalidUnit { number: u64 },
 }
-
-impl fmt::Display for ParseDurationError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            ParseDurationError::InvalidNumber => "a duration must be like 90s, 1.5h or 1h30m",
-            ParseDurationError::InvalidUnit { .. } => "a duration must end with ms, s, m, h or d",
-        })
-    }
-}
-
-impl std::error::Error for ParseDurationError {}
 
 /// Parses one or more numbers with units, from the largest unit to the smallest. Units are case-insensitive, and spaces
 /// may separate the parts. The result is rounded up to microseconds, and saturates at `u64::MAX` of them.

@@ -1,6 +1,5 @@
 //! Files that survive crashes, and locks between processes that share a directory.
 
-use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -52,7 +51,8 @@ pub fn keep_backup(path: &Path, backup: &Path) -> io::Result<()> {
 }
 
 /// An operation on a file or a directory failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{operation} {path}: {error}")]
 pub struct FileIoError {
     /// The operation, such as `cannot write`.
     pub operation: &'static str,
@@ -66,14 +66,6 @@ impl FileIoError {
         move |error| FileIoError { operation, path: path.to_owned(), error }
     }
 }
-
-impl fmt::Display for FileIoError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}: {}", self.operation, self.path.display(), self.error)
-    }
-}
-
-impl std::error::Error for FileIoError {}
 
 /// Why a file cannot be locked.
 #[derive(Debug)]

@@ -8,24 +8,15 @@
 //! memory and far less time.
 
 /// Why the command fails. The texts are those of Redis without `ERR `.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LcsError {
     /// A string has 2^32 - 2 bytes or more.
+    #[error("String too long for LCS")]
     TooLong,
     /// Redis's table would take more than `proto-max-bulk-len` bytes.
+    #[error("Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")]
     TooMuchMemory,
 }
-
-impl std::fmt::Display for LcsError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            LcsError::TooLong => "String too long for LCS",
-            LcsError::TooMuchMemory => "Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
-        })
-    }
-}
-
-impl std::error::Error for LcsError {}
 
 /// A run of bytes that both strings share and that is part of the subsequence. Both ends are inclusive, as in the
 /// reply.

@@ -10,16 +10,9 @@ const REPEAT_MIN: usize = 3;
 const REPEAT_MAX: usize = 2 + 7 + 255;
 
 /// The input is not valid LZF data, or does not decompress to the expected length.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("corrupt LZF data, or its announced length is wrong")]
 pub struct CorruptLzf;
-
-impl std::fmt::Display for CorruptLzf {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("corrupt LZF data, or its announced length is wrong")
-    }
-}
-
-impl std::error::Error for CorruptLzf {}
 
 /// Decompresses `input`, which must yield exactly `length` bytes.
 ///

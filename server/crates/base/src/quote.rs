@@ -2,16 +2,9 @@
 //! DEBUG in Redis.
 
 /// A quote is not closed, or a closing quote is not followed by a space.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("unbalanced quotes in request")]
 pub struct UnbalancedQuotes;
-
-impl std::fmt::Display for UnbalancedQuotes {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("unbalanced quotes in request")
-    }
-}
-
-impl std::error::Error for UnbalancedQuotes {}
 
 /// The arguments of one line. Splitting another line reuses the memory.
 ///

@@ -8,16 +8,17 @@
 
 use std::borrow::Cow;
 use std::fs::File;
+use std::io;
 use std::io::Read;
 use std::path::Path;
-use std::{fmt, io};
 
 /// The size of the largest file.
 pub const FILE_BYTES_MAX: u64 = 64 << 20;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Why a file is not text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {problem}")]
 pub struct TextFileError {
     /// The first line that cannot be read, counted from 1.
     pub line: usize,
@@ -26,33 +27,18 @@ pub struct TextFileError {
 }
 
 /// What is wrong with a line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextProblem {
     /// It has a NUL byte.
+    #[error("found a NUL byte, as in a binary file; save the file as UTF-8 text")]
     Binary,
     /// It has another encoding than UTF-8, and is no comment.
+    #[error("the line is not UTF-8; save the file as UTF-8 text")]
     NotUtf8,
     /// The file starts like UTF-16, but does not go on like it.
+    #[error("the file starts as UTF-16, but this line is not; save the file as UTF-8 text")]
     BrokenUtf16,
 }
-
-impl fmt::Display for TextProblem {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
-            TextProblem::Binary => "found a NUL byte, as in a binary file; save the file as UTF-8 text",
-            TextProblem::NotUtf8 => "the line is not UTF-8; save the file as UTF-8 text",
-            TextProblem::BrokenUtf16 => "the file starts as UTF-16, but this line is not; save the file as UTF-8 text",
-        })
-    }
-}
-
-impl fmt::Display for TextFileError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "line {}: {}", self.line, self.problem)
-    }
-}
-
-impl std::error::Error for TextFileError {}
 
 impl From<TextFileError> for io::Error {
     fn from(error: TextFileError) -> io::Error {

@@ -4,7 +4,6 @@ use larder_config::CommandRename;
 use larder_engine::acl::CommandCatalog;
 use larder_engine::command_info::CommandInfo;
 use larder_engine::row::Command;
-use std::fmt;
 use std::sync::{LazyLock, OnceLock};
 
 /// The rows of all modules, in any order.
@@ -75,28 +74,17 @@ pub fn extend(features: &[&[Command]]) -> &'static [Command] {
 static RENAMES: OnceLock<Vec<CommandRename>> = OnceLock::new();
 
 /// Why commands cannot get their configured names.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RenameError {
+    #[error("rename-command: there is no command '{0}'")]
     NoSuchCommand(String),
     /// Another command has the new name.
+    #[error("rename-command: another command is already called '{0}'")]
     NameTaken(String),
     /// Another node of the process has other names.
+    #[error("rename-command: all nodes of one process need the same names for commands")]
     DiffersFromOtherNode,
 }
-
-impl fmt::Display for RenameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RenameError::NoSuchCommand(name) => write!(f, "rename-command: there is no command '{name}'"),
-            RenameError::NameTaken(name) => write!(f, "rename-command: another command is already called '{name}'"),
-            RenameError::DiffersFromOtherNode => {
-                f.write_str("rename-command: all nodes of one process need the same names for commands")
-            }
-        }
-    }
-}
-
-impl std::error::Error for RenameError {}
 
 /// Gives commands the names of `rename-command`. Must be called before any command is looked up.
 ///

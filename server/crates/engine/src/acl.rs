@@ -25,7 +25,6 @@ use parking_lot::{Mutex, RwLock};
 pub use quota::{UserQuota, UserUsage};
 pub use selector::Selector;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
@@ -61,58 +60,50 @@ fn has_spaces(word: &[u8]) -> bool {
 }
 
 /// Why a rule is not valid. The texts are those of Redis.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
+    #[error("Syntax error")]
     Syntax,
+    #[error("Unknown command or category name in ACL")]
     UnknownCommand,
+    #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgOfSubcommand,
+    #[error(
+        "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. \
+         Try 'resetkeys' to start with an empty list of patterns"
+    )]
     KeysAfterAll,
+    #[error(
+        "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
+         effect. Try 'resetchannels' to start with an empty list of channels"
+    )]
     ChannelsAfterAll,
+    #[error("The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters")]
     PasswordHash,
+    #[error("The password you are trying to remove from the user does not exist")]
     NoSuchPassword,
+    #[error("The provided database ID is out of range")]
     DatabaseRange,
     /// Redis has no such rules.
+    #[error(
+        "Limits are written as max-connections=100, max-rate=1000/s, max-bandwidth=10mb/s or max-reply-memory=64mb"
+    )]
     Limit,
 }
 
-impl fmt::Display for RuleError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            RuleError::Syntax => "Syntax error",
-            RuleError::UnknownCommand => "Unknown command or category name in ACL",
-            RuleError::FirstArgOfSubcommand => "Allowing first-arg of a subcommand is not supported",
-            RuleError::KeysAfterAll => {
-                "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. \
-                 Try 'resetkeys' to start with an empty list of patterns"
-            }
-            RuleError::ChannelsAfterAll => {
-                "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
-                 effect. Try 'resetchannels' to start with an empty list of channels"
-            }
-            RuleError::PasswordHash => {
-                "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
-            }
-            RuleError::NoSuchPassword => "The password you are trying to remove from the user does not exist",
-            RuleError::DatabaseRange => "The provided database ID is out of range",
-            RuleError::Limit => {
-                "Limits are written as max-connections=100, max-rate=1000/s, max-bandwidth=10mb/s or \
-                 max-reply-memory=64mb"
-            }
-        })
-    }
-}
-
 /// Why a user cannot be created or changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UserError {
+    #[error("Usernames can't contain spaces or null characters")]
     SpaceInName,
+    #[error("Usernames must be 1 to 512 bytes long")]
     NameLength,
     /// This selector has no closing parenthesis.
+    #[error("Unmatched parenthesis in acl selector starting at '{}'.", UserError::shown(.0))]
     OpenSelector(Vec<u8>),
-    Rule {
-        rule: Vec<u8>,
-        error: RuleError,
-    },
+    #[error("'{}': {error}", UserError::shown(rule))]
+    Rule { rule: Vec<u8>, error: RuleError },
+    #[error("The rules of a user can have at most 64 KiB")]
     TooLong,
 }
 
@@ -126,22 +117,6 @@ impl UserError {
         }
     }
 }
-
-impl fmt::Display for UserError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            UserError::SpaceInName => f.write_str("Usernames can't contain spaces or null characters"),
-            UserError::NameLength => f.write_str("Usernames must be 1 to 512 bytes long"),
-            UserError::OpenSelector(start) => {
-                write!(f, "Unmatched parenthesis in acl selector starting at '{}'.", UserError::shown(start))
-            }
-            UserError::Rule { rule, error } => write!(f, "'{}': {error}", UserError::shown(rule)),
-            UserError::TooLong => f.write_str("The rules of a user can have at most 64 KiB"),
-        }
-    }
-}
-
-impl std::error::Error for UserError {}
 
 /// Why a call is not permitted. Later variants come closer to a permitted call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

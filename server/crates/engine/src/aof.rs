@@ -8,7 +8,6 @@ pub use files::AofFolder;
 use larder_base::files::FileIoError;
 use larder_persist::aof::manifest::{Manifest, ManifestFile};
 use parking_lot::{Condvar, Mutex};
-use std::fmt;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -69,32 +68,17 @@ pub struct AofSizes {
 }
 
 /// Why the append-only file is incomplete.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum AofError {
-    File(FileIoError),
+    #[error("{0}")]
+    File(#[from] FileIoError),
+    #[error("no thread could be started: {0}")]
     Thread(std::io::Error),
     /// A base cannot be written now, because the node's data was replaced meanwhile or the node is stopping.
+    #[error("it was interrupted")]
     Interrupted,
+    #[error("a panic occurred; please report this with the lines above")]
     Panicked,
-}
-
-impl fmt::Display for AofError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            AofError::File(error) => error.fmt(f),
-            AofError::Thread(error) => write!(f, "no thread could be started: {error}"),
-            AofError::Interrupted => f.write_str("it was interrupted"),
-            AofError::Panicked => f.write_str("a panic occurred; please report this with the lines above"),
-        }
-    }
-}
-
-impl std::error::Error for AofError {}
-
-impl From<FileIoError> for AofError {
-    fn from(error: FileIoError) -> AofError {
-        AofError::File(error)
-    }
 }
 
 /// The state of the append-only file, for `INFO`.

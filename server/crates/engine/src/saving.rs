@@ -10,11 +10,11 @@ use larder_base::files::{FileIoError, FileLock};
 use parking_lot::Mutex;
 use schedule::SnapshotSchedule;
 pub use schedule::TEMPORARY_END;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU64};
 use std::time::{Duration, Instant};
-use std::{fmt, io};
 
 /// Writes snapshots, and keeps their status.
 pub struct SnapshotSaver {
@@ -104,30 +104,19 @@ pub struct SaveStatus {
 pub struct SaveInProgress;
 
 /// Why a snapshot was not written. The previous one is unchanged.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum SaveError {
     /// Another node writes the file.
+    #[error("{0}")]
     InUse(FileInUse),
+    #[error("{0}")]
     File(FileIoError),
     /// The thread for a snapshot in the background could not be started.
+    #[error("no thread could be started: {0}")]
     Thread(io::Error),
+    #[error("a panic occurred while writing it; please report this with the lines above")]
     Panicked,
 }
-
-impl fmt::Display for SaveError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SaveError::InUse(error) => error.fmt(f),
-            SaveError::File(error) => error.fmt(f),
-            SaveError::Thread(error) => write!(f, "no thread could be started: {error}"),
-            SaveError::Panicked => {
-                f.write_str("a panic occurred while writing it; please report this with the lines above")
-            }
-        }
-    }
-}
-
-impl std::error::Error for SaveError {}
 
 impl SaveError {
     /// Whether the cause is a [`SnapshotOutrun`], so that nothing is wrong with the disk.
@@ -137,16 +126,9 @@ impl SaveError {
 }
 
 /// Commands that could not wait, such as those of one script, have changed more than a snapshot may keep in memory.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("keys changed faster than their old values could be written; try again when fewer change")]
 pub struct SnapshotOutrun;
-
-impl fmt::Display for SnapshotOutrun {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("keys changed faster than their old values could be written; try again when fewer change")
-    }
-}
-
-impl std::error::Error for SnapshotOutrun {}
 
 impl SnapshotSaver {
     pub fn new(clock: Arc<dyn Clock>) -> SnapshotSaver {

@@ -12,7 +12,6 @@ use larder_engine::feature::NodeEvent;
 use larder_engine::replication::{LinkState, Superseded};
 use larder_replication::handshake::{EOF_MARK_LEN, SnapshotFraming};
 use larder_replication::history::Ancestry;
-use std::fmt;
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
@@ -33,58 +32,35 @@ pub struct SnapshotReceiver {
 }
 
 /// Why the snapshot of a primary was not received. The texts continue a sentence that starts with the primary.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum SnapshotReceiveError {
     /// The node follows another primary by now, or none.
+    #[error("is no longer the configured primary")]
     Superseded,
     /// The temporary file could not be written.
-    File(FileIoError),
+    #[error("sent a snapshot that could not be stored: {0}")]
+    File(#[from] FileIoError),
     /// It is damaged, or has something that this version does not know.
-    Rejected(SnapshotLoadError),
+    #[error("sent a snapshot that cannot be loaded: {0}{advice}", advice = advice_suffix(.0))]
+    Rejected(#[from] SnapshotLoadError),
     /// The snapshot does not have the announced length.
+    #[error("sent a snapshot of {length} bytes after it had announced {announced}")]
     WrongLength { length: u64, announced: u64 },
     /// The announced end mark does not follow the snapshot.
+    #[error("sent a snapshot of {length} bytes without an end mark")]
     NoEndMark { length: u64 },
 }
 
-impl fmt::Display for SnapshotReceiveError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SnapshotReceiveError::Superseded => f.write_str("is no longer the configured primary"),
-            SnapshotReceiveError::File(error) => write!(f, "sent a snapshot that could not be stored: {error}"),
-            SnapshotReceiveError::Rejected(error) => {
-                write!(f, "sent a snapshot that cannot be loaded: {error}")?;
-                // The full stop belongs to the whole sentence.
-                let advice = error.advice().trim_end_matches('.');
-                if advice.is_empty() { Ok(()) } else { write!(f, ". {advice}") }
-            }
-            SnapshotReceiveError::WrongLength { length, announced } => {
-                write!(f, "sent a snapshot of {length} bytes after it had announced {announced}")
-            }
-            SnapshotReceiveError::NoEndMark { length } => {
-                write!(f, "sent a snapshot of {length} bytes without an end mark")
-            }
-        }
-    }
+/// The advice for `error`, if any, to append to a message.
+fn advice_suffix(error: &SnapshotLoadError) -> String {
+    // The full stop belongs to the whole sentence.
+    let advice = error.advice().trim_end_matches('.');
+    if advice.is_empty() { String::new() } else { format!(". {advice}") }
 }
-
-impl std::error::Error for SnapshotReceiveError {}
 
 impl From<Superseded> for SnapshotReceiveError {
     fn from(_: Superseded) -> SnapshotReceiveError {
         SnapshotReceiveError::Superseded
-    }
-}
-
-impl From<FileIoError> for SnapshotReceiveError {
-    fn from(error: FileIoError) -> SnapshotReceiveError {
-        SnapshotReceiveError::File(error)
-    }
-}
-
-impl From<SnapshotLoadError> for SnapshotReceiveError {
-    fn from(error: SnapshotLoadError) -> SnapshotReceiveError {
-        SnapshotReceiveError::Rejected(error)
     }
 }
 

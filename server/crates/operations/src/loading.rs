@@ -11,7 +11,6 @@ use larder_persist::rdb::file_write::{AUX_HIDDEN_GUARDS, EntryMetadata};
 use larder_persist::rdb::{LoadFindings, RdbValue, is_version_known};
 use larder_store::pieces::PIECES_MAX;
 use larder_store::{AccessContext, ExpiryMode, Key, LockedKeys, NewValue};
-use std::fmt::{self, Display};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -43,16 +42,17 @@ pub struct LoadSummary {
 }
 
 /// Why a file was not loaded.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum SnapshotLoadError {
+    #[error("{0}")]
     Unreadable(io::Error),
+    #[error("{0}")]
     Corrupt(FileError),
     /// The key before this offset occurs twice.
-    DuplicateKey {
-        offset: u64,
-        key: Vec<u8>,
-    },
+    #[error("before byte {offset}: the key \"{}\" occurs a second time", key.escape_ascii())]
+    DuplicateKey { offset: u64, key: Vec<u8> },
     /// The file is intact, but uses databases that the node does not have. This is the highest.
+    #[error("it uses {0}")]
     NoDatabase(MissingDatabase),
 }
 
@@ -72,21 +72,6 @@ impl SnapshotLoadError {
         }
     }
 }
-
-impl Display for SnapshotLoadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SnapshotLoadError::Unreadable(error) => error.fmt(f),
-            SnapshotLoadError::Corrupt(error) => error.fmt(f),
-            SnapshotLoadError::DuplicateKey { offset, key } => {
-                write!(f, "before byte {offset}: the key \"{}\" occurs a second time", key.escape_ascii())
-            }
-            SnapshotLoadError::NoDatabase(missing) => write!(f, "it uses {missing}"),
-        }
-    }
-}
-
-impl std::error::Error for SnapshotLoadError {}
 
 /// Loads a file, and calls `report_progress` periodically with the progress from 0 to 1 and the number of keys.
 ///

@@ -6,47 +6,29 @@ use larder_engine::Engine;
 use larder_engine::acl::{Selector, User, UserError, UserFileError, user_file};
 use larder_engine::pubsub::Subscribers;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
 type UsersByName = BTreeMap<Box<[u8]>, Arc<User>>;
 
 /// Why the users of the configuration cannot be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum UserSetupError {
     /// A `user` line, given by the name in it.
-    Line {
-        name: String,
-        error: UserError,
-    },
-    File {
-        path: String,
-        error: UserFileError,
-    },
+    #[error("user {name}: {error}")]
+    Line { name: String, error: UserError },
+    #[error("aclfile {path}: {error}")]
+    File { path: String, error: UserFileError },
     /// There are both `user` lines and an `aclfile`.
+    #[error(
+        "users must be defined in an aclfile or in 'user' lines of the configuration, not in both: move them all \
+         to one place"
+    )]
     TwoSources,
     /// The rules of the user with this name cannot be written to the configuration.
+    #[error("the rules of user '{0}' are not UTF-8 text, so they need an aclfile")]
     NotText(String),
 }
-
-impl fmt::Display for UserSetupError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            UserSetupError::Line { name, error } => write!(f, "user {name}: {error}"),
-            UserSetupError::File { path, error } => write!(f, "aclfile {path}: {error}"),
-            UserSetupError::NotText(name) => {
-                write!(f, "the rules of user '{name}' are not UTF-8 text, so they need an aclfile")
-            }
-            UserSetupError::TwoSources => f.write_str(
-                "users must be defined in an aclfile or in 'user' lines of the configuration, not in both: \
-                    move them all to one place",
-            ),
-        }
-    }
-}
-
-impl std::error::Error for UserSetupError {}
 
 /// Whether new users and selectors may use all channels.
 pub fn permits_channels_by_default(engine: &Engine) -> bool {

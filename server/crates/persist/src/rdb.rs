@@ -146,24 +146,15 @@ impl Default for RdbLimits {
 }
 
 /// Why RESTORE rejects a payload. The texts are Redis's, without `ERR `.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
     /// The payload is too short, has a newer version, or was changed.
+    #[error("DUMP payload version or checksum are wrong")]
     Footer,
     /// The checksum is correct, but there is no valid value of a supported type.
+    #[error("Bad data format")]
     Format,
 }
-
-impl std::fmt::Display for RestoreError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            RestoreError::Footer => "DUMP payload version or checksum are wrong",
-            RestoreError::Format => "Bad data format",
-        })
-    }
-}
-
-impl std::error::Error for RestoreError {}
 
 /// Appends the DUMP payload of a string, which Redis reads from 7.0 on. `compress` is the setting `rdbcompression`.
 pub fn dump_string(out: &mut Vec<u8>, text: &[u8], compress: bool) {

@@ -4,8 +4,6 @@
 //! history and remembers the old id, since both are identical up to that offset. It passes these fork points on to
 //! its replicas as its [`Ancestry`]. So a replica knows them, too, when it is promoted itself.
 
-use std::fmt;
-
 /// The replication ids of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicationHistory {
@@ -92,31 +90,20 @@ impl Ancestry {
 }
 
 /// Why the ancestry that a primary has sent is not valid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AncestryError {
     /// This part does not begin with a replication id.
+    #[error("\"{0}\" is not a replication id with an offset")]
     Id(String),
     /// This part is not an offset.
+    #[error("\"{0}\" is not an offset")]
     Offset(String),
     /// A fork point is beyond the primary's offset, which is this.
+    #[error("a fork point is beyond the current offset, {0}")]
     BeyondOffset(u64),
+    #[error("there are more than {ANCESTORS_MAX} fork points")]
     TooLong,
 }
-
-impl fmt::Display for AncestryError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            AncestryError::Id(part) => write!(f, "\"{part}\" is not a replication id with an offset"),
-            AncestryError::Offset(part) => write!(f, "\"{part}\" is not an offset"),
-            AncestryError::BeyondOffset(offset) => {
-                write!(f, "a fork point is beyond the current offset, {offset}")
-            }
-            AncestryError::TooLong => write!(f, "there are more than {ANCESTORS_MAX} fork points"),
-        }
-    }
-}
-
-impl std::error::Error for AncestryError {}
 
 /// Whether a text is a valid replication id.
 pub fn is_id(id: &str) -> bool {

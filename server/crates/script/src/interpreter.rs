@@ -19,7 +19,6 @@ use mlua::ffi::{
 use mlua::{Error, Function, LightUserData, Lua, LuaOptions, StdLib, Table, Value};
 use std::collections::HashMap;
 use std::ffi::{CStr, c_int};
-use std::fmt;
 use std::time::{Duration, Instant};
 
 /// The usual memory limit of an interpreter. A script that exceeds it is stopped, and the interpreter is discarded
@@ -43,16 +42,9 @@ pub struct ScriptArguments<'a> {
 }
 
 /// Lua could not create an interpreter.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct InterpreterError(Error);
-
-impl fmt::Display for InterpreterError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl std::error::Error for InterpreterError {}
 
 pub struct Interpreter {
     lua: Lua,

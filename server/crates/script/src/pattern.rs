@@ -7,7 +7,6 @@
 //! As in Lua 5.1, a pattern ends at its first NUL, and `%z` matches a NUL.
 
 use std::cell::Cell;
-use std::fmt;
 use std::mem::{ManuallyDrop, take};
 use std::ops::Range;
 
@@ -39,34 +38,27 @@ pub enum Capture {
 }
 
 /// Why matching failed. `Display` returns Lua's message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
+    #[error("malformed pattern (ends with '%')")]
     EndsWithEscape,
+    #[error("malformed pattern (missing ']')")]
     NoClassEnd,
+    #[error("missing '[' after '%f' in pattern")]
     NoFrontierClass,
+    #[error("unbalanced pattern")]
     Unbalanced,
+    #[error("invalid capture index")]
     CaptureIndex,
+    #[error("invalid pattern capture")]
     NothingToClose,
+    #[error("too many captures")]
     TooManyCaptures,
+    #[error("pattern too complex")]
     TooComplex,
     /// `may_continue` returned `false`.
+    #[error("stopped")]
     Stopped,
-}
-
-impl fmt::Display for PatternError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            PatternError::EndsWithEscape => "malformed pattern (ends with '%')",
-            PatternError::NoClassEnd => "malformed pattern (missing ']')",
-            PatternError::NoFrontierClass => "missing '[' after '%f' in pattern",
-            PatternError::Unbalanced => "unbalanced pattern",
-            PatternError::CaptureIndex => "invalid capture index",
-            PatternError::NothingToClose => "invalid pattern capture",
-            PatternError::TooManyCaptures => "too many captures",
-            PatternError::TooComplex => "pattern too complex",
-            PatternError::Stopped => "stopped",
-        })
-    }
 }
 
 /// What to do if the rest of the pattern does not match.

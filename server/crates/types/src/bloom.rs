@@ -12,7 +12,6 @@
 use super::relocation::Relocation;
 use super::shared_vec::SharedVec;
 use larder_base::murmur::{mix64, murmur64};
-use std::fmt;
 
 /// Bytes of a block. Changing a bit copies the block if a snapshot shares it.
 const BLOCK: usize = 16 << 10;
@@ -36,32 +35,21 @@ pub const ERROR_RATE_DEFAULT: f64 = 0.01;
 pub const EXPANSION_DEFAULT: u32 = 2;
 
 /// Why a filter cannot be created or cannot take another item.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BloomError {
     /// An invalid capacity or error rate, or a layer whose parameters contradict each other.
+    #[error("there is no filter of this capacity and error rate")]
     Invalid,
     /// The bits would take more than [`LAYER_BYTES_MAX`] or [`BYTES_MAX`].
+    #[error("a filter of this capacity and error rate would take more than {} MiB", LAYER_BYTES_MAX >> 20)]
     TooLarge,
     /// The filter is full and was created without expansion.
+    #[error("non scaling filter is full")]
     Full,
     /// The filter has [`LAYERS_MAX`] layers, or as many bytes as it may.
+    #[error("Maximum expansions reached")]
     MaxExpansions,
 }
-
-impl fmt::Display for BloomError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BloomError::Invalid => f.write_str("there is no filter of this capacity and error rate"),
-            BloomError::TooLarge => {
-                write!(f, "a filter of this capacity and error rate would take more than {} MiB", LAYER_BYTES_MAX >> 20)
-            }
-            BloomError::Full => f.write_str("non scaling filter is full"),
-            BloomError::MaxExpansions => f.write_str("Maximum expansions reached"),
-        }
-    }
-}
-
-impl std::error::Error for BloomError {}
 
 /// How the bits of an item are derived from its hashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

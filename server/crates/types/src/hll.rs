@@ -20,7 +20,6 @@ mod hash;
 mod sparse;
 
 use estimate::RegisterHistogram;
-use std::fmt;
 
 /// The number of registers.
 pub const REGISTERS: usize = 1 << INDEX_BITS;
@@ -285,41 +284,24 @@ pub fn decode(counter: &[u8]) -> Result<Option<String>, Error> {
 }
 
 /// Why [`self_test`] failed. `number` is the number of elements so far.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum SelfTestError {
     /// A new counter cannot be converted to the dense encoding.
+    #[error("a new counter is {0:?}")]
     NewCounter(Error),
     /// Adding the last element had different results in a sparse and a dense counter.
+    #[error("element {number}: {results:?} in a sparse and a dense counter")]
     Add { number: u64, results: [Result<bool, Error>; 2] },
     /// A counter cannot be read.
+    #[error("{number} elements cannot be counted: {estimates:?}")]
     Count { number: u64, estimates: [Result<(u64, bool), Error>; 2] },
     /// The encodings have different estimates.
+    #[error("{number} elements: the sparse counter says {sparse}, the dense one {dense}")]
     Encodings { number: u64, sparse: u64, dense: u64 },
     /// The estimate is further off than `allowed`.
+    #[error("{number} elements are counted as {estimate}, which is off by more than {allowed:.0}")]
     Inaccurate { number: u64, estimate: u64, allowed: f64 },
 }
-
-impl fmt::Display for SelfTestError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SelfTestError::NewCounter(error) => write!(f, "a new counter is {error:?}"),
-            SelfTestError::Add { number, results } => {
-                write!(f, "element {number}: {results:?} in a sparse and a dense counter")
-            }
-            SelfTestError::Count { number, estimates } => {
-                write!(f, "{number} elements cannot be counted: {estimates:?}")
-            }
-            SelfTestError::Encodings { number, sparse, dense } => {
-                write!(f, "{number} elements: the sparse counter says {sparse}, the dense one {dense}")
-            }
-            SelfTestError::Inaccurate { number, estimate, allowed } => {
-                write!(f, "{number} elements are counted as {estimate}, which is off by more than {allowed:.0}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for SelfTestError {}
 
 /// Checks that the estimates of both encodings are accurate: PFSELFTEST.
 ///

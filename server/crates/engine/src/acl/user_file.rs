@@ -3,32 +3,18 @@
 use super::{CommandCatalog, User, UserError};
 use larder_base::{files, text_file};
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
-use std::{fmt, io};
 
 /// Why an `aclfile` cannot be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum UserFileError {
+    #[error("Error loading ACLs, opening file: {0}")]
     Unreadable(io::Error),
     /// All mistakes in the text, as in Redis.
+    #[error("{0}WARNING: ACL errors detected, no change to the previously active ACL rules was performed")]
     Invalid(String),
 }
-
-impl fmt::Display for UserFileError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            UserFileError::Unreadable(error) => write!(f, "Error loading ACLs, opening file: {error}"),
-            UserFileError::Invalid(mistakes) => {
-                write!(
-                    f,
-                    "{mistakes}WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
-                )
-            }
-        }
-    }
-}
-
-impl std::error::Error for UserFileError {}
 
 /// Reads the users of a file.
 ///

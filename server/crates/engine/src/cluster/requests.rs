@@ -9,7 +9,6 @@ use larder_cluster::id::Id;
 use larder_cluster::topology::TopologyChange;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 /// A request to the cluster.
@@ -50,30 +49,24 @@ pub type SubmitRequest = Box<dyn Fn(u64, ClusterRequest) + Send + Sync>;
 pub type RequestResult = Result<u64, ClusterRequestError>;
 
 /// Why the cluster did not make a requested change.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterRequestError {
     /// The cluster has no leader. The client may try again.
+    #[error(
+        "the cluster has no leader right now; try again. If most of its voters are lost for good, run: larder \
+         cluster recover"
+    )]
     NoLeader,
     /// This node is not a member of a cluster yet.
+    #[error("this node has not joined a cluster yet")]
     NotMember,
     /// The leader has rejected the change, for this reason.
+    #[error("{0}")]
     Refused(String),
     /// The leader was lost before the outcome was known.
+    #[error("the result is unknown; check the cluster, and try again if needed")]
     Unknown,
 }
-
-impl fmt::Display for ClusterRequestError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            ClusterRequestError::NoLeader => "the cluster has no leader right now; try again. If most of its voters are lost for good, run: larder cluster recover",
-            ClusterRequestError::NotMember => "this node has not joined a cluster yet",
-            ClusterRequestError::Refused(reason) => reason,
-            ClusterRequestError::Unknown => "the result is unknown; check the cluster, and try again if needed",
-        })
-    }
-}
-
-impl std::error::Error for ClusterRequestError {}
 
 #[derive(Default)]
 pub struct RequestTable {

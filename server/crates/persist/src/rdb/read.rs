@@ -7,35 +7,23 @@ use super::write::{ENCODED_INT8, ENCODED_INT16, ENCODED_INT32, ENCODED_LZF};
 use larder_base::lzf;
 use larder_base::number::{Digits, parse_f64};
 use std::borrow::Cow;
-use std::fmt;
 
 /// Why a value could not be read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RdbValueError {
     /// The bytes end too early or are inconsistent: wrong lengths, unknown encodings, or duplicate members.
+    #[error("a truncated or inconsistent value")]
     Corrupt,
     /// A collection without elements, which no key can have. RESTORE rejects it, and files skip its key, as in Redis.
+    #[error("a collection without elements")]
     Empty,
     /// A value of a type that Larder does not have. RESTORE rejects it, and files skip its key.
+    #[error("a value of the {0}, which Larder does not have")]
     Unsupported(UnsupportedType),
     /// The type does not exist, or not yet. The length of such a value is unknown.
+    #[error("a value of the unknown type {0}")]
     UnknownType(u8),
 }
-
-impl fmt::Display for RdbValueError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RdbValueError::Corrupt => f.write_str("a truncated or inconsistent value"),
-            RdbValueError::Empty => f.write_str("a collection without elements"),
-            RdbValueError::Unsupported(unsupported) => {
-                write!(f, "a value of the {unsupported}, which Larder does not have")
-            }
-            RdbValueError::UnknownType(kind) => write!(f, "a value of the unknown type {kind}"),
-        }
-    }
-}
-
-impl std::error::Error for RdbValueError {}
 
 /// The result of reading from [`RdbReader`].
 pub type RdbResult<T> = Result<T, RdbValueError>;

@@ -15,16 +15,9 @@ pub struct StreamId {
 }
 
 /// The text is not an ID, or not one of the forms that are allowed in its place.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("Invalid stream ID specified as stream command argument")]
 pub struct InvalidId;
-
-impl fmt::Display for InvalidId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Invalid stream ID specified as stream command argument")
-    }
-}
-
-impl std::error::Error for InvalidId {}
 
 impl StreamId {
     /// The ID `-`. No entry has it.

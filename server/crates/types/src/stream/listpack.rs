@@ -13,7 +13,6 @@ use super::id_map::IdMapPosition;
 use super::listpack_value::{self, EncodedValue, encode_integer, push_backlen};
 use super::log::{EntryLog, StreamCounters};
 use super::node::{EntryLocation, StreamNode};
-use std::fmt;
 
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
@@ -24,16 +23,9 @@ const END: u8 = 0xff;
 const COUNT_UNKNOWN: u16 = u16::MAX;
 
 /// The bytes are not a node of a stream, or its entries do not follow the previous node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a listpack that is not a node of a stream, or whose entries do not follow the previous ones")]
 pub struct Corrupt;
-
-impl fmt::Display for Corrupt {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a listpack that is not a node of a stream, or whose entries do not follow the previous ones")
-    }
-}
-
-impl std::error::Error for Corrupt {}
 
 /// The nodes of a stream as listpacks, in order.
 pub struct Listpacks<'a> {

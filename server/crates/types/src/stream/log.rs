@@ -4,59 +4,40 @@ use super::id::{NewId, StreamId};
 use super::id_map::{IdMap, IdMapPosition};
 use super::node::{NodeLimits, StreamNode};
 use super::range::{StreamRange, StreamRangeRev};
-use std::fmt;
 
 /// The most fields of one entry. No request is that long, and it keeps offsets in nodes within 32 bits.
 const FIELDS_MAX: usize = 1 << 27;
 
 /// Why an entry was not added.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
     /// The largest possible ID is in use.
+    #[error("The stream has exhausted the last possible ID, unable to add more items")]
     Exhausted,
     /// The ID is not larger than the last one.
+    #[error("The ID specified in XADD is equal or smaller than the target stream top item")]
     TooSmall,
     /// The fields and values together exceed [`NodeLimits::LISTPACK_MAX`].
+    #[error("Elements are too large to be stored")]
     TooLarge,
 }
 
-impl fmt::Display for AppendError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Exhausted => "The stream has exhausted the last possible ID, unable to add more items",
-            Self::TooSmall => "The ID specified in XADD is equal or smaller than the target stream top item",
-            Self::TooLarge => "Elements are too large to be stored",
-        })
-    }
-}
-
-impl std::error::Error for AppendError {}
-
 /// Why a stream's last ID was not set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetIdError {
     /// It is smaller than the largest deleted ID in the same request.
+    #[error("The ID specified in XSETID is smaller than the provided max_deleted_entry_id")]
     BelowGivenDeleted,
     /// It is smaller than the largest ID that was ever deleted.
+    #[error("The ID specified in XSETID is smaller than current max_deleted_entry_id")]
     BelowDeleted,
     /// It is smaller than the ID of the last entry.
+    #[error("The ID specified in XSETID is smaller than the target stream top item")]
     BelowLast,
     /// The requested number of added entries is smaller than the length.
+    #[error("The entries_added specified in XSETID is smaller than the target stream length")]
     AddedBelowLength,
 }
-
-impl fmt::Display for SetIdError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::BelowGivenDeleted => "The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
-            Self::BelowDeleted => "The ID specified in XSETID is smaller than current max_deleted_entry_id",
-            Self::BelowLast => "The ID specified in XSETID is smaller than the target stream top item",
-            Self::AddedBelowLength => "The entries_added specified in XSETID is smaller than the target stream length",
-        })
-    }
-}
-
-impl std::error::Error for SetIdError {}
 
 /// The state of a stream besides its entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
