@@ -26,7 +26,7 @@ pub use quota::{UserQuota, UserUsage};
 pub use selector::Selector;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 pub use user::User;
 pub use user_file::{UserFileError, parse_users};
@@ -162,8 +162,6 @@ pub struct Users {
     generation: AtomicU64,
     /// Whether connections have to log in before anything else: the user `default` needs a password, or is off.
     needs_login: AtomicBool,
-    /// The number of users with restrictions.
-    restricted: AtomicUsize,
     /// The last `requirepass` that was applied. An unchanged one leaves the passwords of `default` alone.
     pub requirepass: Mutex<String>,
     pub log: AclLog,
@@ -181,7 +179,6 @@ impl Users {
             previous: Mutex::default(),
             generation: AtomicU64::new(0),
             needs_login: AtomicBool::new(false),
-            restricted: AtomicUsize::new(0),
             requirepass: Mutex::default(),
             log: AclLog::default(),
             file: OnceLock::new(),
@@ -198,11 +195,6 @@ impl Users {
     #[inline]
     pub fn need_login(&self) -> bool {
         self.needs_login.load(Relaxed)
-    }
-
-    /// Whether any user has restrictions.
-    pub fn are_any_restricted(&self) -> bool {
-        self.restricted.load(Relaxed) > 0
     }
 
     pub fn get(&self, name: &[u8]) -> Option<Arc<User>> {
@@ -242,18 +234,14 @@ impl Users {
         let mut all = self.all.write();
         let mut limited = self.limited.write();
         let mut before = BTreeMap::new();
-        let mut restricted = self.restricted.load(Relaxed);
         for &name in deleted.iter().filter(|name| **name != DEFAULT_USER) {
             limited.remove(name);
             if let Some((name, old)) = all.remove_entry(name) {
-                restricted -= usize::from(!old.is_unrestricted());
                 before.insert(name, old);
             }
         }
         for user in set {
-            restricted += usize::from(!user.is_unrestricted());
             if let Some(old) = all.insert(user.name.clone(), user.clone()) {
-                restricted -= usize::from(!old.is_unrestricted());
                 before.insert(user.name.clone(), old);
             }
             if user.limits.is_any() {
@@ -267,7 +255,6 @@ impl Users {
         }
         let default = &all[DEFAULT_USER];
         self.needs_login.store(!default.is_on || !default.needs_no_password, Relaxed);
-        self.restricted.store(restricted, Relaxed);
         self.generation.fetch_add(1, Release);
         before
     }

@@ -261,12 +261,6 @@ impl Replication {
         Ok(chunks)
     }
 
-    /// Whether there are bytes to send to a replica, or it was cut off.
-    pub fn has_unsent_for(&self, number: u64) -> bool {
-        let state = self.state.lock();
-        state.replicas.get(&number).is_some_and(|replica| replica.is_lost || replica.position < state.buffer.end())
-    }
-
     /// How many bytes have not been sent to a replica yet.
     pub fn unsent_bytes(&self, number: u64) -> u64 {
         let state = self.state.lock();
