@@ -4,9 +4,18 @@
 //! the key. Both refuse times that overflow, with the same error.
 
 use super::table;
-use larder_engine::row::Command;
+use larder_engine::row::{Arg, Command, int, one_of, token, unix_time};
 use larder_request::error_reply::ErrorReply;
 use larder_store::record::EXPIRY_MAX;
+
+const EX: Arg = int("seconds").after("EX");
+const PX: Arg = int("milliseconds").after("PX");
+const EXAT: Arg = unix_time("unix-time-seconds").after("EXAT");
+const PXAT: Arg = unix_time("unix-time-milliseconds").after("PXAT");
+/// The expiry options of a command that keeps the expiry by default.
+pub const EXPIRY_OR_PERSIST: Arg = one_of("expiration", &[EX, PX, EXAT, PXAT, token("persist", "PERSIST")]).optional();
+/// The expiry options of a command that removes the expiry by default.
+pub const EXPIRY_OR_KEEPTTL: Arg = one_of("expiration", &[EX, PX, EXAT, PXAT, token("keepttl", "KEEPTTL")]).optional();
 
 /// The unit of a time in a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

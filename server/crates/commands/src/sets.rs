@@ -4,8 +4,7 @@ mod algebra;
 mod random_members;
 
 use super::*;
-use crate::scan::{ScanOptions, read_cursor};
-use larder_base::number::Digits;
+use crate::scan::{ScanOptions, read_cursor, write_scan_header};
 use larder_operations::key_events::EmitEvents;
 use larder_operations::recording::Replicate;
 use larder_store::Key;
@@ -247,11 +246,7 @@ fn sscan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             }
         });
     }
-    cx.reply.insert_at(start, |reply| {
-        reply.array(2);
-        reply.text(Digits::new().format(next));
-        reply.array(found);
-    });
+    write_scan_header(cx.reply, start, next, found);
     REPLIED
 }
 

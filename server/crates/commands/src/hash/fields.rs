@@ -108,11 +108,3 @@ pub(super) fn set_field_expiry(hash: &mut Edit<'_, Hash>, field: &[u8], time: u6
     }
     hash.set_expiry(field, Some(time))
 }
-
-/// The expiry options, in the order of `SET`.
-pub(super) const EXPIRY_ARGS: [Arg; 4] = [
-    int("seconds").after("EX"),
-    int("milliseconds").after("PX"),
-    unix_time("unix-time-seconds").after("EXAT"),
-    unix_time("unix-time-milliseconds").after("PXAT"),
-];

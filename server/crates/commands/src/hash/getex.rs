@@ -1,10 +1,11 @@
 //! Values together with their expiry: `HGETDEL`, `HGETEX` and `HSETEX`.
 
 use super::fields::{
-    EXPIRY_ARGS, FIELDS, FIELDS_MISSING, FIELDS_REPEATED, FieldList, parse_expiry, parse_expiry_unit,
-    parse_field_count, set_field_expiry, unknown_argument,
+    FIELDS, FIELDS_MISSING, FIELDS_REPEATED, FieldList, parse_expiry, parse_expiry_unit, parse_field_count,
+    set_field_expiry, unknown_argument,
 };
 use super::*;
+use crate::expiry::{EXPIRY_OR_KEEPTTL, EXPIRY_OR_PERSIST};
 
 pub(super) const HGETDEL: Command = Command {
     name: "HGETDEL",
@@ -68,15 +69,7 @@ pub(super) const HGETEX: Command = Command {
     summary: "Returns the values of fields and sets or removes their expiry.",
     complexity: "O(N) for N fields",
     since: "8.0.0",
-    args: &[
-        key("key", KeyAccess::Update),
-        one_of(
-            "expiration",
-            &[EXPIRY_ARGS[0], EXPIRY_ARGS[1], EXPIRY_ARGS[2], EXPIRY_ARGS[3], token("persist", "PERSIST")],
-        )
-        .optional(),
-        FIELDS,
-    ],
+    args: &[key("key", KeyAccess::Update), EXPIRY_OR_PERSIST, FIELDS],
     flags: Flags::WRITE.union(Flags::FAST),
     operation: KeyOperation::FieldExpiry,
     ..HASH
@@ -147,11 +140,7 @@ pub(super) const HSETEX: Command = Command {
     args: &[
         key("key", KeyAccess::Update),
         one_of("condition", &[token("fnx", "FNX"), token("fxx", "FXX")]).optional(),
-        one_of(
-            "expiration",
-            &[EXPIRY_ARGS[0], EXPIRY_ARGS[1], EXPIRY_ARGS[2], EXPIRY_ARGS[3], token("keepttl", "KEEPTTL")],
-        )
-        .optional(),
+        EXPIRY_OR_KEEPTTL,
         block("fields", &[int("numfields"), block("data", &[text("field"), text("value")]).many()]).after("FIELDS"),
     ],
     flags: WRITES,

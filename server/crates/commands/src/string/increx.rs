@@ -2,7 +2,7 @@
 
 use super::set::{ExpiryOption, set_new_expiry};
 use super::*;
-use crate::expiry::has_passed;
+use crate::expiry::{EXPIRY_OR_PERSIST, has_passed};
 use larder_base::long_double::LongDouble;
 use larder_base::number::parse_i64;
 use std::cmp::Ordering;
@@ -19,17 +19,7 @@ pub const INCREX: Command = Command {
         token("saturate", "SATURATE").optional(),
         text("lowerbound").after("LBOUND").optional(),
         text("upperbound").after("UBOUND").optional(),
-        one_of(
-            "expiration",
-            &[
-                int("seconds").after("EX"),
-                int("milliseconds").after("PX"),
-                unix_time("unix-time-seconds").after("EXAT"),
-                unix_time("unix-time-milliseconds").after("PXAT"),
-                token("persist", "PERSIST"),
-            ],
-        )
-        .optional(),
+        EXPIRY_OR_PERSIST,
         token("enx", "ENX").optional(),
     ],
     flags: WRITES.union(Flags::FAST),

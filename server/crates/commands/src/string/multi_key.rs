@@ -3,6 +3,7 @@
 
 use super::set::{ExpiryOption, KeyPresence, set_without_expiry_event};
 use super::*;
+use crate::expiry::EXPIRY_OR_KEEPTTL;
 use larder_base::number::parse_i64;
 
 /// Tells clients how to split the command over shards.
@@ -103,17 +104,7 @@ pub const MSETEX: Command = Command {
         int("numkeys"),
         block("data", &[key("key", KeyAccess::Write), text("value")]).many(),
         one_of("condition", &[token("nx", "NX"), token("xx", "XX")]).optional(),
-        one_of(
-            "expiration",
-            &[
-                int("seconds").after("EX"),
-                int("milliseconds").after("PX"),
-                unix_time("unix-time-seconds").after("EXAT"),
-                unix_time("unix-time-milliseconds").after("PXAT"),
-                token("keepttl", "KEEPTTL"),
-            ],
-        )
-        .optional(),
+        EXPIRY_OR_KEEPTTL,
     ],
     flags: SETS.union(Flags::MOVABLEKEYS),
     tips: TIPS_WRITE,

@@ -3,7 +3,7 @@
 use super::compare::Comparison;
 use super::*;
 use crate::cache::{ExpirySpec, WrittenValue};
-use crate::expiry::{TimeUnit, deadline, has_passed};
+use crate::expiry::{EXPIRY_OR_PERSIST, TimeUnit, deadline, has_passed};
 use larder_base::number::Digits;
 use larder_engine::key_args::has_token;
 use larder_operations::recording;
@@ -415,20 +415,7 @@ pub const GETEX: Command = Command {
     run: getex,
     summary: "Returns the value of a key and changes its expiry.",
     since: "6.2.0",
-    args: &[
-        key("key", KeyAccess::Update),
-        one_of(
-            "expiration",
-            &[
-                int("seconds").after("EX"),
-                int("milliseconds").after("PX"),
-                unix_time("unix-time-seconds").after("EXAT"),
-                unix_time("unix-time-milliseconds").after("PXAT"),
-                token("persist", "PERSIST"),
-            ],
-        )
-        .optional(),
-    ],
+    args: &[key("key", KeyAccess::Update), EXPIRY_OR_PERSIST],
     flags: Flags::WRITE.union(Flags::FAST).union(Flags::TAKES_LEASE),
     operation: KeyOperation::Expiry,
     ..STRING

@@ -1,9 +1,9 @@
 //! `ZSCAN`: iterates over a sorted set.
 
 use super::ZSET;
-use crate::scan::{ScanOptions, read_cursor};
+use crate::scan::{ScanOptions, read_cursor, write_scan_header};
 use crate::*;
-use larder_base::number::{Digits, push_f64, push_f64_17};
+use larder_base::number::{push_f64, push_f64_17};
 use larder_types::zset::ZSet;
 
 pub const ZSCAN: Command = Command {
@@ -26,13 +26,13 @@ pub const ZSCAN: Command = Command {
 fn zscan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (key, cursor) = (args.key()?, read_cursor(args)?);
     let reply = &mut *cx.reply;
+    let start = reply.out.len();
     let Some(set) = cx.store.read::<ZSet>(key)? else {
-        write_scan_header(reply, 0, 0);
+        write_scan_header(reply, start, 0, 0);
         return REPLIED;
     };
     // As in Redis, the options are parsed only if the set exists.
     let step = ScanOptions::parse(args)?;
-    let start = reply.out.len();
     let (mut next, mut visited, mut shown) = (cursor, 0, 0);
     loop {
         next = set.scan(next, |member, score| {
@@ -47,14 +47,8 @@ fn zscan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             break;
         }
     }
-    reply.insert_at(start, |reply| write_scan_header(reply, next, shown));
+    write_scan_header(reply, start, next, 2 * shown);
     REPLIED
-}
-
-fn write_scan_header(reply: &mut Reply, next: u64, members: usize) {
-    reply.array(2);
-    reply.text(Digits::new().format(next));
-    reply.array(2 * members);
 }
 
 /// ZSCAN returns scores as strings, in RESP3 too. Redis 7.2 formats them with the shortest digits for the compact
