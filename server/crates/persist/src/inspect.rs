@@ -82,10 +82,15 @@ struct ReadFailure {
     key_last: Option<Vec<u8>>,
 }
 
+#[derive(Debug, thiserror::Error)]
 enum FailureCause {
+    #[error("there is no such file")]
     NotThere,
+    #[error("this is a directory")]
     Folder,
+    #[error("cannot read it: {0}")]
     System(io::Error),
+    #[error("{0}")]
     Content(FileError),
 }
 
@@ -117,17 +122,6 @@ impl ReadFailure {
             );
         }
         text + &format!("  {}\n", advice::for_cause(&self.cause))
-    }
-}
-
-impl std::fmt::Display for FailureCause {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            FailureCause::NotThere => f.write_str("there is no such file"),
-            FailureCause::Folder => f.write_str("this is a directory"),
-            FailureCause::System(error) => write!(f, "cannot read it: {error}"),
-            FailureCause::Content(error) => error.fmt(f),
-        }
     }
 }
 

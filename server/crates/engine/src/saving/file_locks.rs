@@ -22,19 +22,12 @@ pub struct FileLocks {
 }
 
 /// The file is in use by another node.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "another node is using {0}. Give each node a folder of its own with --dir, or another --dbfilename; to \
+     save nothing, use --save \"\" --appendonly no"
+)]
 pub struct FileInUse(PathBuf);
-
-impl std::fmt::Display for FileInUse {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let file = self.0.display();
-        write!(
-            f,
-            "another node is using {file}. Give each node a folder of its own with --dir, or another --dbfilename; to \
-             save nothing, use --save \"\" --appendonly no"
-        )
-    }
-}
 
 /// New locks that have not replaced the current ones yet.
 pub struct PreparedLocks {

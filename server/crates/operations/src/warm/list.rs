@@ -14,7 +14,7 @@ use larder_store::snapshot::SnapshotEncoder;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
-use std::{fmt, fs, io};
+use std::{fs, io};
 
 /// Header fields of a list: its mark, when it was started in milliseconds since 1970, and its owner.
 pub const MARK: &str = "larder-hot";
@@ -40,23 +40,15 @@ const WORK: Duration = Duration::from_millis(2);
 const REST_FACTOR: u32 = 3;
 
 /// Why the list of hot keys was not written.
+#[derive(Debug, thiserror::Error)]
 enum KeyListError {
     /// The snapshot has the name of the list.
+    #[error("the snapshot is also named {0}; choose another name with dbfilename")]
     NameTaken(PathBuf),
+    #[error("the node is stopping")]
     Stopping,
+    #[error("{0}")]
     File(FileIoError),
-}
-
-impl fmt::Display for KeyListError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            KeyListError::NameTaken(path) => {
-                write!(f, "the snapshot is also named {}; choose another name with dbfilename", path.display())
-            }
-            KeyListError::Stopping => f.write_str("the node is stopping"),
-            KeyListError::File(error) => error.fmt(f),
-        }
-    }
 }
 
 /// Deletes the list, if there is one, and logs why.

@@ -2,7 +2,6 @@
 //!
 //! Commands are RESP arrays of strings. Lines that start with `#` are annotations, such as `#TS:` with the time.
 
-use std::fmt;
 use std::ops::Range;
 
 /// The longest line with a length, or with an annotation.
@@ -53,41 +52,26 @@ impl<'a> AofCommand<'a> {
 }
 
 /// The bytes at an offset are not a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("at byte {offset}: {problem}")]
 pub struct AofFormatError {
     /// The start of the command.
     pub offset: u64,
     pub problem: AofFormatProblem,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AofFormatProblem {
     /// A line does not start with this character.
+    #[error("expected a command, whose next line starts with '{expected}', and found \"{}\"", found.escape_ascii())]
     Start { expected: char, found: Vec<u8> },
     /// A number of words, or the length of one, is invalid.
+    #[error("\"{}\" is not a valid length", .0.escape_ascii())]
     Length(Vec<u8>),
     /// A word is longer than announced.
+    #[error("an argument does not match its declared length")]
     WordEnd,
 }
-
-impl fmt::Display for AofFormatError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "at byte {}: ", self.offset)?;
-        match &self.problem {
-            AofFormatProblem::Start { expected, found } => {
-                write!(
-                    f,
-                    "expected a command, whose next line starts with '{expected}', and found \"{}\"",
-                    found.escape_ascii()
-                )
-            }
-            AofFormatProblem::Length(text) => write!(f, "\"{}\" is not a valid length", text.escape_ascii()),
-            AofFormatProblem::WordEnd => f.write_str("an argument does not match its declared length"),
-        }
-    }
-}
-
-impl std::error::Error for AofFormatError {}
 
 impl CommandReader {
     /// Starts at this offset of the file.
