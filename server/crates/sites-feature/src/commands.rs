@@ -8,7 +8,7 @@ use larder_commands::help::HELP;
 use larder_commands::prelude::*;
 use larder_engine::replication::{begin_recording, record_nothing};
 use larder_engine::row::Secrets;
-use larder_sites::{PROTOCOL, Site, Wire};
+use larder_sites::{PROTOCOL, Wire};
 
 pub const SITE: Command = Command {
     name: "CACHE.SITE",
@@ -50,15 +50,11 @@ const APPLY: Command = Command {
     ..CACHE
 };
 
-/// How often a batch checks whether the node has its lease again.
-const LEASE_RETRY_MS: u64 = 10;
-
-fn site_of(engine: &Engine) -> Result<&Site, ErrorReply> {
-    engine.features.get::<Sites>().map(|sites| &sites.site).ok_or(NO_SITE)
-}
+/// How often a batch checks whether the node has its shard lease again.
+const SHARD_LEASE_RETRY_MS: u64 = 10;
 
 fn hello(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
-    let site = site_of(cx.engine)?;
+    let site = &cx.engine.features.get::<Sites>().ok_or(NO_SITE)?.site;
     let protocol = args.int()?;
     if protocol != i64::from(PROTOCOL) {
         return Err(ErrorReply::owned(format!(
@@ -71,7 +67,8 @@ fn hello(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 fn apply(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let engine = cx.engine;
-    let site = site_of(engine)?;
+    let sites = engine.features.get::<Sites>().ok_or(NO_SITE)?;
+    let site = &sites.site;
     if cx.session.is_restricted()
         && !cx.session.user.selectors.iter().any(|it| it.writes_all_keys(cx.info, cx.words, cx.session.db))
     {
@@ -81,7 +78,7 @@ fn apply(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let view = engine.cluster.view();
     if view.is_primary && !engine.cluster.holds_lease(&view) {
         record_nothing();
-        return retry_after(LEASE_RETRY_MS);
+        return retry_after(SHARD_LEASE_RETRY_MS);
     }
     let mut keys = SiteKeys::new(engine);
     keys.is_exclusive = cx.command.scope == LockScope::Exclusive;
@@ -93,7 +90,7 @@ fn apply(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         record_nothing();
     }
     if site.queue_offset() != queued {
-        Sites::of(engine).wake_links();
+        sites.wake_links();
     }
     let Some(answers) = received.map_err(|error| ErrorReply::owned(format!("ERR {error}")))? else {
         return retry_after(1);

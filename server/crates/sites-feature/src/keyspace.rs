@@ -1,4 +1,7 @@
 //! The node's keys as the crate `sites` sees them.
+//!
+//! The protocol locks one key at a time, and a change is committed when that lock is released. A key's rule gives its
+//! mode, except that keys which the node loads itself are only invalidated, never replicated.
 
 mod locked_key;
 
@@ -8,7 +11,7 @@ use larder_base::key_shape;
 use larder_engine::cache::InvalidationTarget;
 use larder_engine::{Engine, databases};
 use larder_rules::{Rule, SiteMode};
-use larder_sites::{Fact, Group, GroupTarget, KeyName, Keyspace, OwnedKey, SiteRule};
+use larder_sites::{Group, GroupTarget, KeyName, Keyspace, Metadata, OwnedKey, SiteRule};
 use larder_store::{AccessContext, CacheEntry, DATABASES_USUAL, ExpiryMode, ExpiryPlan};
 use locked_key::SiteKey;
 pub use locked_key::{digest_of, holds_string, state_of};
@@ -177,8 +180,8 @@ impl Keyspace for SiteKeys<'_> {
         self.revoke_leases(|_, rule| rule.mode == SiteMode::Invalidate);
     }
 
-    fn record(&self, fact: &Fact<'_>) {
-        records::with_command(self.engine, fact, |words| self.engine.replication.record_statement(words));
+    fn record(&self, metadata: &Metadata<'_>) {
+        records::with_command(self.engine, metadata, |words| self.engine.replication.record_statement(words));
     }
 }
 

@@ -1,4 +1,7 @@
 //! Keeps the node's site in step with its role, slots, rules and files.
+//!
+//! A node serves a slot to other sites once it has loaded its files, and while it is the primary of that slot. Each
+//! change of role or rules computes this set again. Metadata is erased along with the keys of its slots.
 
 use crate::keyspace::SiteKeys;
 use crate::state::Sites;
@@ -110,8 +113,8 @@ fn loaded(sites: &Sites, engine: &Engine) {
 
 /// Notes an orderly stop, after the last command.
 fn stopped(site: &Site) {
-    if let Some(marks) = site.own_marks()
-        && let Err(error) = files::replace(&stop_file(site), &marks.to_bytes())
+    if let Some(watermarks) = site.own_watermarks()
+        && let Err(error) = files::replace(&stop_file(site), &watermarks.to_bytes())
     {
         let file = stop_file(site);
         tracing::warn!(%error, "cannot write {}: the next start clears the keys under `sites invalidate`", file.display());

@@ -130,8 +130,8 @@ impl WriteSubscriber for Sites {
         let Write { db, key, .. } = *write;
         let name = name_of(db, key);
         let rule = rule_of(engine, name).filter(|rule| rule.mode == SiteMode::Replicate && !engine.store.is_replica());
-        if let Some(fact) = rule.and_then(|rule| self.site.lost(name, key.place.slot, rule, version)) {
-            records::with_command(engine, &fact, |words| {
+        if let Some(metadata) = rule.and_then(|rule| self.site.lost(name, key.place.slot, rule, version)) {
+            records::with_command(engine, &metadata, |words| {
                 engine.replication.record_unsolicited(&engine.store, key.place.stripe(), db, words)
             });
             self.wake_links();
@@ -149,8 +149,8 @@ impl WriteSubscriber for Sites {
         if begins_here(cx) && (may_have(SiteMode::Replicate) || may_have(SiteMode::Invalidate)) {
             let stale_ms = if let ExpiryPlan::Stale { keep_ms, .. } = plan { Some(keep_ms) } else { None };
             let group = Group { db: db.map(|db| db as u16), target };
-            self.site.group_invalidated(&SiteKeys::new(engine), group, stale_ms, |fact| {
-                records::with_command(engine, fact, record_addition)
+            self.site.group_invalidated(&SiteKeys::new(engine), group, stale_ms, |metadata| {
+                records::with_command(engine, metadata, record_addition)
             });
             self.wake_links();
         }
@@ -189,8 +189,8 @@ impl Sites {
         let old = before.state.map(|(version, expiry_ms)| KeyState { version, expiry_ms });
         let Some(new) = commit.keys.entry(key).map(state_of) else {
             if old.is_some() || operation == KeyOperation::Delete {
-                let fact = site.deleted(name, key.place.slot, rule, old, now_ms);
-                fact.iter().for_each(|fact| records::with_command(commit.engine, fact, record_also));
+                let metadata = site.deleted(name, key.place.slot, rule, old, now_ms);
+                metadata.iter().for_each(|metadata| records::with_command(commit.engine, metadata, record_also));
             }
             return;
         };
@@ -228,8 +228,8 @@ impl Sites {
             _ => !(self.answers_miss(commit, write, before) || before.answers_lease || operation == KeyOperation::Fill),
         };
         if crosses {
-            let fact = self.site.invalidated(name_of(db, key), key.place.slot, commit.keys.context().now_ms);
-            records::with_command(commit.engine, &fact, record_also);
+            let metadata = self.site.invalidated(name_of(db, key), key.place.slot, commit.keys.context().now_ms);
+            records::with_command(commit.engine, &metadata, record_also);
         }
     }
 

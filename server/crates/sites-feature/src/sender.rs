@@ -82,7 +82,7 @@ async fn supervise(thread: &Rc<SiteThread>, peers: &[Rc<Peer>]) {
     let mut stopping_since: Option<Instant> = None;
     loop {
         if engine.replication.is_synced_with_upstream() {
-            thread.site().trust_marks();
+            thread.site().trust_watermarks();
         }
         let pass = engine.barrier.enter(engine.thread_index_of::<Sites>());
         let reports = thread.links.borrow_mut().maintain(thread.site(), engine.clock.now_ms());

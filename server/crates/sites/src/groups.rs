@@ -1,7 +1,7 @@
 //! Tombstones for tags, prefixes and flushes. They reject older values that arrive later from another site.
 
 use crate::codec::Wire;
-use crate::messages::{Fact, Group, GroupTarget, KeyName, Value};
+use crate::messages::{Group, GroupTarget, KeyName, Metadata, Value};
 use larder_base::key_shape;
 use larder_base::stamp::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,11 +89,11 @@ impl GroupTombstones {
     }
 
     /// Visits the floors, and then the groups of each table from the newest on.
-    pub fn each_fact(&self, mut visit: impl FnMut(Fact<'_>)) {
-        visit(Fact::GroupFloors { of_tags: self.tags.floor, of_others: self.others.floor });
+    pub fn each_metadata(&self, mut visit: impl FnMut(Metadata<'_>)) {
+        visit(Metadata::GroupFloors { of_tags: self.tags.floor, of_others: self.others.floor });
         for (stamp, encoded) in self.tags.oldest_first.iter().chain(&self.others.oldest_first).rev() {
             let group = Group::take(&mut &encoded[..]).expect("the tables have only encoded groups");
-            visit(Fact::Group { group, stamp: *stamp });
+            visit(Metadata::Group { group, stamp: *stamp });
         }
     }
 }

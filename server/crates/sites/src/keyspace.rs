@@ -1,6 +1,6 @@
 //! The keys of a node, as this crate needs them.
 
-use crate::messages::{Fact, Group, KeyName, KeyState, Value};
+use crate::messages::{Group, KeyName, KeyState, Metadata, Value};
 use larder_rules::SiteMode;
 use std::ops::Range;
 
@@ -62,8 +62,8 @@ pub trait Keyspace {
     /// Ends the leases of all keys under `sites invalidate`.
     fn end_leases(&self);
 
-    /// Passes a fact to replicas and the append-only file.
-    fn record(&self, fact: &Fact<'_>);
+    /// Passes metadata to replicas and the append-only file.
+    fn record(&self, metadata: &Metadata<'_>);
 }
 
 /// A key that nothing else can change. Its changes go to replicas and the append-only file.
@@ -95,5 +95,5 @@ pub trait LockedKey {
     fn make_stale(&mut self, stale_ms: u64);
 
     /// Like [`Keyspace::record`], atomically with the changes of the key.
-    fn record(&mut self, fact: &Fact<'_>);
+    fn record(&mut self, metadata: &Metadata<'_>);
 }

@@ -9,7 +9,6 @@ mod groups;
 mod keyspace;
 mod link;
 mod links;
-mod marks;
 mod messages;
 mod misses;
 mod receive;
@@ -18,12 +17,13 @@ mod sync;
 #[cfg(test)]
 mod tests;
 mod tombstones;
+mod watermarks;
 
 pub use codec::{Malformed, Wire};
 pub use keyspace::{Keyspace, LockedKey, OwnedKey, SiteRule};
 pub use link::{Batch, Link};
 pub use links::{LinkReport, Links, Mismatch};
-pub use messages::{Fact, Greeting, Group, GroupTarget, KeyName, KeyState, PROTOCOL, Value};
+pub use messages::{Greeting, Group, GroupTarget, KeyName, KeyState, Metadata, PROTOCOL, Value};
 pub use misses::{Filler, OpenMisses};
 pub use receive::ReceiveError;
 pub use site::{Site, SiteCounters};

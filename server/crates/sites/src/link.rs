@@ -39,7 +39,7 @@ pub struct Batch {
     /// The changes that count as sent.
     count: u64,
     sync_offers: usize,
-    /// The inherited marks that it asks the receiver to check.
+    /// The inherited watermarks that it asks the receiver to check.
     checked: Vec<(Range<u16>, Stamp)>,
     /// The Unix time up to which it empties the queues.
     covers_ms: Option<u64>,
@@ -190,7 +190,7 @@ impl Link {
 
     fn queued_bytes(&self, site: &Site) -> u64 {
         let keys = site.queue.lock().end() - self.key_offset;
-        keys + (site.marks.lock().queue.end() - self.invalidation_offset)
+        keys + (site.watermarks.lock().queue.end() - self.invalidation_offset)
     }
 
     /// The keys that a sync has delivered, and all its keys. `None` without a sync.
@@ -248,16 +248,16 @@ impl Link {
 
     /// Returns whether more are queued.
     fn add_invalidations(&mut self, site: &Site, batch: &mut Batch) -> bool {
-        let marks = site.marks.lock();
-        if self.invalidation_offset < marks.queue.start() {
+        let watermarks = site.watermarks.lock();
+        if self.invalidation_offset < watermarks.queue.start() {
             self.to_resume = self.shared_slots().collect();
         }
         if !self.to_resume.is_empty() {
             // The queue is read again from its start, for these slots alone.
-            let sent = std::mem::replace(&mut self.invalidation_offset, marks.queue.start());
+            let sent = std::mem::replace(&mut self.invalidation_offset, watermarks.queue.start());
             self.invalidations_from.iter_mut().for_each(|from| *from = sent.max(*from));
             let starts = self.to_resume.iter().map(|slot| {
-                let queued = marks.slots[usize::from(*slot)];
+                let queued = watermarks.slots[usize::from(*slot)];
                 self.invalidations_from[usize::from(*slot)] = queued.since;
                 (*slot, (queued.base, (queued.unchecked & 1 << self.peer != 0).then_some(queued.inherited)))
             });
@@ -268,9 +268,9 @@ impl Link {
             // The receiver may hold keys whose deletion only a floor or a group remembers.
             self.to_request.append(&mut self.to_resume);
         }
-        let block = marks.queue.read(self.invalidation_offset).unwrap_or_default().to_vec();
-        let end = marks.queue.end();
-        drop(marks);
+        let block = watermarks.queue.read(self.invalidation_offset).unwrap_or_default().to_vec();
+        let end = watermarks.queue.end();
+        drop(watermarks);
         let mut rest = &block[..];
         let start = self.invalidation_offset;
         while batch.changes.len() < BATCH_BYTES
@@ -445,11 +445,11 @@ impl Link {
                 Answer::Want { key } => {
                     self.to_sync.extend(keys.lock(key, |slot| self.shares(slot)).map(|it| it.slot()))
                 }
-                Answer::Ahead { slot, mark } if self.tenures.by_slot.get(usize::from(slot)) > Some(&0) => {
+                Answer::Ahead { slot, watermark } if self.tenures.by_slot.get(usize::from(slot)) > Some(&0) => {
                     if !std::mem::replace(&mut has_ended_leases, true) {
                         keys.end_leases();
                     }
-                    site.observe(mark);
+                    site.observe(watermark);
                     site.invalidate_slot(keys, slot);
                 }
                 Answer::Ahead { .. } => {}
@@ -462,8 +462,8 @@ impl Link {
         self.unanswered_offers -= batch.sync_offers;
         self.delivered_ms = batch.covers_ms.unwrap_or(self.delivered_ms);
         for (slots, inherited) in batch.checked {
-            let mut marks = site.marks.lock();
-            let queued = marks.slots[slots.start.into()..slots.end.into()].iter_mut();
+            let mut watermarks = site.watermarks.lock();
+            let queued = watermarks.slots[slots.start.into()..slots.end.into()].iter_mut();
             queued.filter(|slot| slot.inherited == inherited).for_each(|slot| slot.unchecked &= !(1 << self.peer));
         }
         Ok(())

@@ -119,14 +119,14 @@ impl Links {
             self.sent_invalidations.clear();
             return reports;
         }
-        let mut marks = site.marks.lock();
-        let sent = sending().map(|link| link.invalidation_offset).min().unwrap_or(marks.queue.end());
-        marks.queue.close_block();
+        let mut watermarks = site.watermarks.lock();
+        let sent = sending().map(|link| link.invalidation_offset).min().unwrap_or(watermarks.queue.end());
+        watermarks.queue.close_block();
         self.sent_invalidations.push_back((now_ms, sent));
         while let Some((_, settled)) =
             self.sent_invalidations.pop_front_if(|(at_ms, _)| at_ms.abs_diff(now_ms) > SETTLE_MS)
         {
-            marks.trim(settled.min(sent));
+            watermarks.trim(settled.min(sent));
         }
         if reports.iter().all(|report| report.is_sending && report.sync_percent.is_none()) {
             site.delivered_ms.store(now_ms.saturating_sub(SETTLE_MS), Relaxed);

@@ -60,27 +60,27 @@ pub enum GroupTarget<'a> {
 }
 wire_enum!(GroupTarget<'a> { 0 => Tag { tag }, 1 => Prefix { prefix }, 2 => Strings {} });
 
-/// A piece of what a site knows beyond its keys. Facts go to replicas, files and the targets of slot moves, so their binary
+/// A piece of what a site knows beyond its keys. It goes to replicas, files and the targets of slot moves, so its binary
 /// form is a stored format. They may be applied in any order, and repeatedly.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fact<'a> {
+pub enum Metadata<'a> {
     /// The versions of a key below `bound` are gone. The first `prefix_len` bytes of the key are its rule's prefix.
     Tombstone { key: KeyName<'a>, slot: u16, prefix_len: u16, bound: Version },
     /// Tombstones up to `bound` were forgotten for keys of this slot and prefix.
     Floor { slot: u16, prefix: &'a [u8], bound: Version },
     /// The values of a group with a lower stamp are gone.
     Group { group: Group<'a>, stamp: Stamp },
-    /// Such facts up to these stamps were forgotten.
+    /// Groups up to these stamps were forgotten.
     GroupFloors { of_tags: Stamp, of_others: Stamp },
     /// These slots reflect the invalidations of a site up to `stamp`.
-    Mark { site: &'a [u8], slots: Range<u16>, stamp: Stamp },
+    Watermark { site: &'a [u8], slots: Range<u16>, stamp: Stamp },
 }
-wire_enum!(Fact<'a> {
+wire_enum!(Metadata<'a> {
     0 => Tombstone { key, slot, prefix_len, bound },
     1 => Floor { slot, prefix, bound },
     2 => Group { group, stamp },
     3 => GroupFloors { of_tags, of_others },
-    4 => Mark { site, slots, stamp },
+    4 => Watermark { site, slots, stamp },
 });
 
 /// An item of a batch.
@@ -116,7 +116,7 @@ pub enum Change<'a> {
         stamp: Stamp,
     },
     /// The invalidations after `base` follow. A receiver that lacks an earlier one removes all keys that it could have hit.
-    /// `inherited` is the sender's own mark when it took the slots over, until the receiver's site has checked it.
+    /// `inherited` is the sender's own watermark when it took the slots over, until the receiver's site has checked it.
     Resume {
         slots: Range<u16>,
         base: Stamp,
@@ -128,7 +128,7 @@ pub enum Change<'a> {
     },
     /// An earlier deletion, for a receiver that may have lost its data.
     History {
-        fact: Fact<'a>,
+        metadata: Metadata<'a>,
     },
 }
 wire_enum!(Change<'a> {
@@ -139,7 +139,7 @@ wire_enum!(Change<'a> {
     4 => InvalidateGroup { group, stale_ms, slots, stamp },
     5 => Resume { slots, base, inherited },
     6 => RequestSync { slots },
-    7 => History { fact },
+    7 => History { metadata },
 });
 
 /// An item of the reply to a batch.
@@ -148,9 +148,9 @@ pub enum Answer<'a> {
     /// The receiver needs the value of an offered key.
     Want { key: KeyName<'a> },
     /// The receiver has seen an invalidation that the sender's own site has lost in a failover.
-    Ahead { slot: u16, mark: Stamp },
+    Ahead { slot: u16, watermark: Stamp },
 }
-wire_enum!(Answer<'a> { 0 => Want { key }, 1 => Ahead { slot, mark } });
+wire_enum!(Answer<'a> { 0 => Want { key }, 1 => Ahead { slot, watermark } });
 
 /// The sender of a batch, and its place among the batches of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

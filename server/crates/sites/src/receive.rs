@@ -5,7 +5,7 @@
 
 use crate::codec::{Malformed, Wire};
 use crate::keyspace::{Keyspace, LockedKey, SLOTS_PER_STRIPE, SiteRule};
-use crate::messages::{Answer, BatchHeader, Change, Fact, Group, GroupTarget, KeyName, KeyState, Value, ranges};
+use crate::messages::{Answer, BatchHeader, Change, Group, GroupTarget, KeyName, KeyState, Metadata, Value, ranges};
 use crate::site::{ALL_SITES, OWN, QueueReason, Site, Tenures};
 use crate::tombstones::Bounds;
 use larder_base::stamp::{Stamp, Version};
@@ -160,9 +160,9 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
         1 << self.from
     }
 
-    fn learn(&self, fact: &Fact<'_>) {
-        if self.site.learn(fact) {
-            self.keys.record(fact);
+    fn apply_metadata(&self, metadata: &Metadata<'_>) {
+        if self.site.apply_metadata(metadata) {
+            self.keys.record(metadata);
         }
     }
 
@@ -174,7 +174,7 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
             Change::Delete { key, bound } => self.delete(key, bound, !self.sender()),
             Change::Invalidate { key, slot, stamp } if self.serves(slot) => {
                 self.lock(key, SiteMode::Invalidate).into_iter().for_each(|(mut locked, _)| locked.remove());
-                self.learn(&self.site.mark(self.from, slot..slot + 1, stamp));
+                self.apply_metadata(&self.site.watermark(self.from, slot..slot + 1, stamp));
             }
             Change::Invalidate { .. } => {}
             Change::InvalidateGroup { group, stale_ms, slots, stamp } => {
@@ -186,7 +186,7 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
                 let slots = slots.filter(|slot| self.serves(*slot));
                 self.site.senders.lock().entry(self.header.sender).or_default().requested.extend(slots);
             }
-            Change::History { fact } => self.add_history(&fact),
+            Change::History { metadata } => self.add_history(&metadata),
         }
         true
     }
@@ -246,23 +246,25 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
 
     /// Removes the versions of a key below a bound, here and for some other sites.
     fn bury(&self, key: KeyName<'_>, locked: &mut impl LockedKey, rule: SiteRule, bound: Version, receivers: u8) {
-        let fact = self.site.bury(key, locked.slot(), rule, bound, receivers);
-        if locked.state().map_or(fact.is_some(), |ours| ours.version < bound) {
+        let metadata = self.site.bury(key, locked.slot(), rule, bound, receivers);
+        if locked.state().map_or(metadata.is_some(), |ours| ours.version < bound) {
             locked.remove();
-            if fact.is_none() {
+            if metadata.is_none() {
                 // The floor stands for the tombstone here. Other sites may have a lower one.
                 self.site.enqueue(receivers, QueueReason::Deleted { bound }, key);
             }
         }
-        fact.iter().for_each(|fact| locked.record(fact));
+        metadata.iter().for_each(|metadata| locked.record(metadata));
     }
 
-    fn add_history(&self, fact: &Fact<'a>) {
-        match *fact {
-            Fact::Tombstone { key, bound, .. } => self.delete(key, bound, 0),
-            Fact::Floor { slot, .. } if self.serves(slot) => self.learn(fact),
+    fn add_history(&self, metadata: &Metadata<'a>) {
+        match *metadata {
+            Metadata::Tombstone { key, bound, .. } => self.delete(key, bound, 0),
+            Metadata::Floor { slot, .. } if self.serves(slot) => self.apply_metadata(metadata),
             // The floors of groups apply to all slots. They must not rise while other shards are still warming this node.
-            Fact::Group { .. } if self.site.groups.lock().bytes() < self.site.budget() / 32 => self.learn(fact),
+            Metadata::Group { .. } if self.site.groups.lock().bytes() < self.site.budget() / 32 => {
+                self.apply_metadata(metadata)
+            }
             _ => {}
         }
     }
@@ -273,31 +275,31 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
         let mut slot = first;
         while slot < slots.end && self.work < WORK_MAX {
             if self.serves(slot) {
-                let mark = self.site.marks.lock().by_site[self.from][usize::from(slot)];
-                let is_first_link = mark == Stamp::NONE && base.site() == Stamp::NO_SITE;
+                let watermark = self.site.watermarks.lock().by_site[self.from][usize::from(slot)];
+                let is_first_link = watermark == Stamp::NONE && base.site() == Stamp::NO_SITE;
                 // The sender has lost invalidations, and this node may have got only some of them.
-                let is_ahead = inherited.is_some_and(|inherited| mark > inherited);
-                if is_ahead || mark < base && !is_first_link {
+                let is_ahead = inherited.is_some_and(|inherited| watermark > inherited);
+                if is_ahead || watermark < base && !is_first_link {
                     if !std::mem::replace(&mut self.has_ended_leases, true) {
                         self.keys.end_leases();
                     }
                     self.site.clear_slot(self.keys, slot, &mut self.work);
                 }
                 if is_ahead {
-                    Answer::Ahead { slot, mark }.put(&mut self.progress.answers);
+                    Answer::Ahead { slot, watermark }.put(&mut self.progress.answers);
                 }
             }
             self.work += 1;
             slot += 1;
         }
-        self.raise_marks(first..slot, base);
+        self.raise_watermarks(first..slot, base);
         self.progress.slot = slot;
         slot >= slots.end
     }
 
-    fn raise_marks(&self, slots: Range<u16>, stamp: Stamp) {
+    fn raise_watermarks(&self, slots: Range<u16>, stamp: Stamp) {
         for slots in ranges(slots.filter(|slot| self.serves(*slot))) {
-            self.learn(&self.site.mark(self.from, slots, stamp));
+            self.apply_metadata(&self.site.watermark(self.from, slots, stamp));
         }
     }
 
@@ -310,7 +312,7 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
         stamp: Stamp,
     ) -> bool {
         let is_done = self.progress.slot == 0 && self.keys.begin_invalidation(group, stale_ms);
-        self.keys.each_replicated_part(group, |group| self.learn(&Fact::Group { group, stamp }));
+        self.keys.each_replicated_part(group, |group| self.apply_metadata(&Metadata::Group { group, stamp }));
         // Tags have an index in each stripe. Other groups need a look at every key.
         let step = if matches!(group.target, GroupTarget::Tag { .. }) { SLOTS_PER_STRIPE } else { 1 };
         for slots in slots {
@@ -325,7 +327,7 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
                 self.work += 1;
                 slot = next;
             }
-            self.raise_marks(first..slot, stamp);
+            self.raise_watermarks(first..slot, stamp);
             self.progress.slot = slot;
             if slot < end {
                 return false;
@@ -342,7 +344,10 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
             (SiteMode::Replicate, Some(ours), _) if ours.version.stamp > stamp => {}
             (SiteMode::Replicate, Some(ours), _) => {
                 locked.remove();
-                self.site.lost(key, locked.slot(), rule, ours.version).iter().for_each(|fact| locked.record(fact));
+                self.site
+                    .lost(key, locked.slot(), rule, ours.version)
+                    .iter()
+                    .for_each(|metadata| locked.record(metadata));
             }
             (SiteMode::Invalidate, _, Some(stale_ms)) => locked.make_stale(stale_ms),
             _ => locked.remove(),

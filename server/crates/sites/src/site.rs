@@ -5,10 +5,10 @@
 use crate::codec::{Wire, wire_enum};
 use crate::groups::GroupTombstones;
 use crate::keyspace::{Keyspace, LockedKey, SiteRule};
-use crate::marks::{Marks, QueuedSlot};
-use crate::messages::{Change, Fact, Greeting, Group, KeyName, KeyState, ranges, runs};
+use crate::messages::{Change, Greeting, Group, KeyName, KeyState, Metadata, ranges, runs};
 use crate::receive::SenderState;
 use crate::tombstones::{Tombstones, by_stripe};
+use crate::watermarks::{QueuedSlot, Watermarks};
 use larder_base::change_log::ChangeLog;
 use larder_base::digest;
 use larder_base::stamp::{Stamp, Version};
@@ -94,7 +94,7 @@ pub struct Site {
     pub(crate) delivered_ms: AtomicU64,
     pub(crate) tombstones: Tombstones,
     pub(crate) groups: Mutex<GroupTombstones>,
-    pub(crate) marks: Mutex<Marks>,
+    pub(crate) watermarks: Mutex<Watermarks>,
     /// Each entry has the receivers, a [`QueueReason`] and the key.
     pub(crate) queue: Mutex<ChangeLog<Vec<u8>>>,
     tenures: Mutex<Arc<Tenures>>,
@@ -131,7 +131,7 @@ impl Site {
             delivered_ms: 0.into(),
             tombstones: Tombstones::new(slots),
             groups: Mutex::default(),
-            marks: Mutex::new(Marks::new(names.len(), slots)),
+            watermarks: Mutex::new(Watermarks::new(names.len(), slots)),
             queue: Mutex::default(),
             tenures: Mutex::new(Arc::new(Tenures { by_slot: vec![0; slots.into()], ..Tenures::default() })),
             senders: Mutex::default(),
@@ -154,7 +154,7 @@ impl Site {
     pub fn used_bytes(&self) -> usize {
         let groups = self.groups.lock().bytes();
         let keys = self.queue.lock().bytes();
-        self.tombstones.bytes.load(Relaxed) + groups + keys + self.marks.lock().queue.bytes()
+        self.tombstones.bytes.load(Relaxed) + groups + keys + self.watermarks.lock().queue.bytes()
     }
 
     /// Grows whenever a key is queued.
@@ -226,7 +226,7 @@ impl Site {
         Version::of(stamp)
     }
 
-    // --- commands. The caller holds the key, and passes the returned facts to its replicas.
+    // --- commands. The caller holds the key, and passes the returned metadata to its replicas.
 
     pub(crate) fn enqueue(&self, receivers: u8, reason: QueueReason, key: KeyName<'_>) {
         if receivers & ((1 << self.names.len()) - 2) == 0 {
@@ -258,13 +258,13 @@ impl Site {
         rule: SiteRule,
         old: Option<KeyState>,
         now_ms: u64,
-    ) -> Option<Fact<'a>> {
+    ) -> Option<Metadata<'a>> {
         self.bury(key, slot, rule, self.next_version(key, slot, old, now_ms), ALL_SITES)
     }
 
     /// Such a key has expired, was evicted, or was removed with a group. Other sites keep this version, and it may return. But
     /// if they have not got it, their older one has to go.
-    pub fn lost<'a>(&self, key: KeyName<'a>, slot: u16, rule: SiteRule, version: Version) -> Option<Fact<'a>> {
+    pub fn lost<'a>(&self, key: KeyName<'a>, slot: u16, rule: SiteRule, version: Version) -> Option<Metadata<'a>> {
         let is_own = version.stamp.site() == self.number || version.site() == self.number;
         let is_needed = is_own && version.unix_ms() >= self.delivered_ms.load(Relaxed);
         if is_needed { self.bury(key, slot, rule, version, ALL_SITES) } else { None }
@@ -284,16 +284,16 @@ impl Site {
         rule: SiteRule,
         bound: Version,
         receivers: u8,
-    ) -> Option<Fact<'a>> {
-        let fact = Fact::Tombstone { key, slot, prefix_len: rule.prefix_len, bound };
-        self.learn(&fact).then(|| {
+    ) -> Option<Metadata<'a>> {
+        let metadata = Metadata::Tombstone { key, slot, prefix_len: rule.prefix_len, bound };
+        self.apply_metadata(&metadata).then(|| {
             self.enqueue(receivers, QueueReason::Deleted { bound }, key);
-            fact
+            metadata
         })
     }
 
     /// A command has written or deleted a key under `sites invalidate`.
-    pub fn invalidated(&self, key: KeyName<'_>, slot: u16, now_ms: u64) -> Fact<'_> {
+    pub fn invalidated(&self, key: KeyName<'_>, slot: u16, now_ms: u64) -> Metadata<'_> {
         self.queue_invalidation(slot, now_ms, |stamp| Change::Invalidate { key, slot, stamp })
     }
 
@@ -304,35 +304,35 @@ impl Site {
         keys.record(&self.queue_invalidation(slot, keys.now_ms(), resume));
     }
 
-    fn queue_invalidation<'a>(&self, slot: u16, now_ms: u64, change: impl FnOnce(Stamp) -> Change<'a>) -> Fact<'_> {
-        let mut marks = self.marks.lock();
+    fn queue_invalidation<'a>(&self, slot: u16, now_ms: u64, change: impl FnOnce(Stamp) -> Change<'a>) -> Metadata<'_> {
+        let mut watermarks = self.watermarks.lock();
         let stamp = self.stamp_above_all(now_ms, self.number);
-        marks.raise(OWN, slot..slot + 1, stamp);
-        marks.push(&change(stamp), self.budget() / 8);
-        self.mark(OWN, slot..slot + 1, stamp)
+        watermarks.raise(OWN, slot..slot + 1, stamp);
+        watermarks.push(&change(stamp), self.budget() / 8);
+        self.watermark(OWN, slot..slot + 1, stamp)
     }
 
-    /// A command has invalidated a group, while no other command runs. `record` gets the facts for replicas.
+    /// A command has invalidated a group, while no other command runs. `record` gets the metadata for replicas.
     pub fn group_invalidated(
         &self,
         keys: &impl Keyspace,
         group: Group<'_>,
         stale_ms: Option<u64>,
-        record: impl Fn(&Fact<'_>),
+        record: impl Fn(&Metadata<'_>),
     ) {
         let stamp = self.stamp_above_all(keys.now_ms(), self.number);
         let slots = ranges(self.tenures().runs.iter().flat_map(|(slots, _)| slots.clone()));
-        let learn = |fact: Fact<'_>| {
-            self.learn(&fact);
-            record(&fact);
+        let apply_metadata = |metadata: Metadata<'_>| {
+            self.apply_metadata(&metadata);
+            record(&metadata);
         };
-        slots.iter().for_each(|slots| learn(self.mark(OWN, slots.clone(), stamp)));
-        keys.each_replicated_part(group, |group| learn(Fact::Group { group, stamp }));
-        self.marks.lock().push(&Change::InvalidateGroup { group, stale_ms, slots, stamp }, self.budget() / 8);
+        slots.iter().for_each(|slots| apply_metadata(self.watermark(OWN, slots.clone(), stamp)));
+        keys.each_replicated_part(group, |group| apply_metadata(Metadata::Group { group, stamp }));
+        self.watermarks.lock().push(&Change::InvalidateGroup { group, stale_ms, slots, stamp }, self.budget() / 8);
     }
 
-    pub(crate) fn mark(&self, site: usize, slots: Range<u16>, stamp: Stamp) -> Fact<'_> {
-        Fact::Mark { site: self.names[site].as_bytes(), slots, stamp }
+    pub(crate) fn watermark(&self, site: usize, slots: Range<u16>, stamp: Stamp) -> Metadata<'_> {
+        Metadata::Watermark { site: self.names[site].as_bytes(), slots, stamp }
     }
 
     /// Removes the keys of a slot under `sites invalidate`.
@@ -382,64 +382,64 @@ impl Site {
         let first = self.stamp_above_all(keys.now_ms(), Stamp::NO_SITE);
         let after_crash = self.stamp_above_all(keys.now_ms(), self.number);
         let mut assumed = Vec::new();
-        let mut marks = self.marks.lock();
-        let is_suspect = std::mem::take(&mut marks.is_suspect);
-        let since = marks.queue.end();
+        let mut watermarks = self.watermarks.lock();
+        let is_suspect = std::mem::take(&mut watermarks.is_suspect);
+        let since = watermarks.queue.end();
         for &slot in slots {
-            let mark = &mut marks.by_site[OWN][usize::from(slot)];
-            if *mark == Stamp::NONE || is_suspect {
-                *mark = if *mark == Stamp::NONE { first } else { after_crash };
-                assumed.push((slot, *mark));
+            let watermark = &mut watermarks.by_site[OWN][usize::from(slot)];
+            if *watermark == Stamp::NONE || is_suspect {
+                *watermark = if *watermark == Stamp::NONE { first } else { after_crash };
+                assumed.push((slot, *watermark));
             }
-            let base = *mark;
-            marks.slots[usize::from(slot)] = QueuedSlot { base, since, inherited: base, unchecked: ALL_SITES };
+            let base = *watermark;
+            watermarks.slots[usize::from(slot)] = QueuedSlot { base, since, inherited: base, unchecked: ALL_SITES };
         }
-        drop(marks);
+        drop(watermarks);
         for (slots, stamp) in runs(assumed) {
             slots.clone().filter(|_| stamp == after_crash).for_each(|slot| self.clear_slot(keys, slot, &mut 0));
-            keys.record(&self.mark(OWN, slots, stamp));
+            keys.record(&self.watermark(OWN, slots, stamp));
         }
     }
 
     /// Forgets some ascending slots, whose keys the node discards.
     pub fn erase(&self, slots: &[u16]) {
         self.tombstones.erase(slots);
-        for marks in &mut self.marks.lock().by_site {
-            slots.iter().for_each(|slot| marks[usize::from(*slot)] = Stamp::NONE);
+        for watermarks in &mut self.watermarks.lock().by_site {
+            slots.iter().for_each(|slot| watermarks[usize::from(*slot)] = Stamp::NONE);
         }
         if slots.len() == usize::from(self.slots) {
             *self.groups.lock() = GroupTombstones::default();
-            self.trust_marks();
+            self.trust_watermarks();
         }
     }
 
-    // --- facts
+    // --- metadata
 
-    /// Applies a fact. Returns whether it says anything new.
-    pub fn learn(&self, fact: &Fact<'_>) -> bool {
-        match *fact {
-            Fact::Tombstone { slot, .. } | Fact::Floor { slot, .. } if slot >= self.slots => false,
-            Fact::Tombstone { key, slot, prefix_len, bound } => {
+    /// Applies metadata. Returns whether it says anything new.
+    pub fn apply_metadata(&self, metadata: &Metadata<'_>) -> bool {
+        match *metadata {
+            Metadata::Tombstone { slot, .. } | Metadata::Floor { slot, .. } if slot >= self.slots => false,
+            Metadata::Tombstone { key, slot, prefix_len, bound } => {
                 self.observe(bound.stamp);
                 self.tombstones.add(key, slot, prefix_len, bound, self.budget() / 2)
             }
-            Fact::Floor { slot, prefix, bound } => {
+            Metadata::Floor { slot, prefix, bound } => {
                 self.observe(bound.stamp);
                 self.tombstones.raise_floor(slot, prefix, bound)
             }
-            Fact::Group { group, stamp } => {
+            Metadata::Group { group, stamp } => {
                 self.observe_group(stamp);
                 self.groups.lock().add(group, stamp, self.budget() / 8)
             }
-            Fact::GroupFloors { of_tags, of_others } => {
+            Metadata::GroupFloors { of_tags, of_others } => {
                 self.observe_group(of_tags.max(of_others));
                 self.groups.lock().raise_floors(of_tags, of_others);
                 true
             }
-            Fact::Mark { site, ref slots, stamp } => {
+            Metadata::Watermark { site, ref slots, stamp } => {
                 self.observe(stamp);
                 let site = self.names.iter().position(|name| name.as_bytes() == site);
-                site.is_some_and(|site| self.marks.lock().raise(site, slots.clone(), stamp))
+                site.is_some_and(|site| self.watermarks.lock().raise(site, slots.clone(), stamp))
             }
         }
     }
@@ -449,47 +449,48 @@ impl Site {
         self.highest_group.fetch_max(stamp.bits(), Relaxed);
     }
 
-    /// Visits the marks of some ascending slots. They must not be newer than the keys that they are saved with.
-    pub fn each_mark(&self, slots: &[u16], mut visit: impl FnMut(Fact<'_>)) {
-        for (site, marks) in self.marks.lock().by_site.iter().enumerate() {
-            let marks = slots.iter().map(|slot| (*slot, marks[usize::from(*slot)]));
-            for (slots, stamp) in runs(marks.filter(|(_, mark)| *mark != Stamp::NONE)) {
-                visit(self.mark(site, slots, stamp));
+    /// Visits the watermarks of some ascending slots. They must not be newer than the keys that they are saved with.
+    pub fn each_watermark(&self, slots: &[u16], mut visit: impl FnMut(Metadata<'_>)) {
+        for (site, watermarks) in self.watermarks.lock().by_site.iter().enumerate() {
+            let watermarks = slots.iter().map(|slot| (*slot, watermarks[usize::from(*slot)]));
+            for (slots, stamp) in runs(watermarks.filter(|(_, watermark)| *watermark != Stamp::NONE)) {
+                visit(self.watermark(site, slots, stamp));
             }
         }
     }
 
     /// Visits the tombstones and floors of some ascending slots. They must not be older than the keys that they are saved with.
-    pub fn each_tombstone(&self, slots: &[u16], mut visit: impl FnMut(Fact<'_>)) {
-        by_stripe(slots).for_each(|slots| self.tombstones.each_fact(slots, |_, fact| visit(fact)));
+    pub fn each_tombstone(&self, slots: &[u16], mut visit: impl FnMut(Metadata<'_>)) {
+        by_stripe(slots).for_each(|slots| self.tombstones.each_metadata(slots, |_, metadata| visit(metadata)));
     }
 
     /// Like [`Site::each_tombstone`], for groups.
-    pub fn each_group(&self, visit: impl FnMut(Fact<'_>)) {
-        self.groups.lock().each_fact(visit);
+    pub fn each_group(&self, visit: impl FnMut(Metadata<'_>)) {
+        self.groups.lock().each_metadata(visit);
     }
 
     /// The last invalidation of the node's own site in each slot. `None` if it has none, or does not trust them.
-    pub fn own_marks(&self) -> Option<Vec<Stamp>> {
-        let marks = self.marks.lock();
-        let is_known = !marks.is_suspect && marks.by_site[OWN].iter().any(|mark| *mark != Stamp::NONE);
-        is_known.then(|| marks.by_site[OWN].clone())
+    pub fn own_watermarks(&self) -> Option<Vec<Stamp>> {
+        let watermarks = self.watermarks.lock();
+        let is_known =
+            !watermarks.is_suspect && watermarks.by_site[OWN].iter().any(|watermark| *watermark != Stamp::NONE);
+        is_known.then(|| watermarks.by_site[OWN].clone())
     }
 
-    /// The node has loaded its files. `at_stop` has the [`Site::own_marks`] of its last run, if that ended in an orderly way.
+    /// The node has loaded its files. `at_stop` has the [`Site::own_watermarks`] of its last run, if that ended in an orderly way.
     pub fn loaded(&self, at_stop: Option<Vec<Stamp>>) {
-        match (self.own_marks(), at_stop.filter(|marks| marks.len() == usize::from(self.slots))) {
-            (Some(found), at_stop) => self.marks.lock().is_suspect = Some(found) != at_stop,
+        match (self.own_watermarks(), at_stop.filter(|watermarks| watermarks.len() == usize::from(self.slots))) {
+            (Some(found), at_stop) => self.watermarks.lock().is_suspect = Some(found) != at_stop,
             (None, Some(at_stop)) => {
-                at_stop.iter().for_each(|mark| self.observe(*mark));
-                self.marks.lock().by_site[OWN] = at_stop;
+                at_stop.iter().for_each(|watermark| self.observe(*watermark));
+                self.watermarks.lock().by_site[OWN] = at_stop;
             }
             (None, None) => {}
         }
     }
 
-    /// The node follows a primary, whose marks are current.
-    pub fn trust_marks(&self) {
-        self.marks.lock().is_suspect = false;
+    /// The node follows a primary, whose watermarks are current.
+    pub fn trust_watermarks(&self) {
+        self.watermarks.lock().is_suspect = false;
     }
 }

@@ -94,7 +94,7 @@ impl SlotSync {
                 (None, None) if !is_answered => return SyncStep::Wait,
                 (None, None) => {
                     let mut changes = Vec::new();
-                    site.each_group(|fact| changes.push((None, Change::History { fact }.to_bytes())));
+                    site.each_group(|metadata| changes.push((None, Change::History { metadata }.to_bytes())));
                     changes.reverse();
                     self.enter(SyncPhase::SendingHistory { changes });
                 }
@@ -104,8 +104,9 @@ impl SlotSync {
                     return SyncStep::History(slot, change);
                 }
                 let Some(slots) = by_stripe(&self.slots[self.next..]).next() else { return SyncStep::Done };
-                site.tombstones
-                    .each_fact(slots, |slot, fact| changes.push((Some(slot), Change::History { fact }.to_bytes())));
+                site.tombstones.each_metadata(slots, |slot, metadata| {
+                    changes.push((Some(slot), Change::History { metadata }.to_bytes()))
+                });
                 // The order of a hash table differs between runs, which would keep a simulation from repeating.
                 changes.sort_unstable();
                 *work += changes.len();

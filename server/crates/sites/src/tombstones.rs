@@ -6,7 +6,7 @@
 
 use crate::codec::Wire;
 use crate::keyspace::SLOTS_PER_STRIPE;
-use crate::messages::{Fact, KeyName};
+use crate::messages::{KeyName, Metadata};
 use larder_base::hash::ProcessHasher;
 use larder_base::stamp::Version;
 use parking_lot::Mutex;
@@ -161,19 +161,19 @@ impl Tombstones {
         self.stripe(slot).lock().raise_floor(slot, prefix, bound)
     }
 
-    /// Visits the facts of some ascending slots of one stripe, each with its slot.
-    pub fn each_fact(&self, slots: &[u16], mut visit: impl FnMut(u16, Fact<'_>)) {
+    /// Visits the metadata of some ascending slots of one stripe, each item with its slot.
+    pub fn each_metadata(&self, slots: &[u16], mut visit: impl FnMut(u16, Metadata<'_>)) {
         let stripe = self.stripe(slots[0]).lock();
         for (encoded, &Tombstone { bound, slot, prefix_len }) in &stripe.by_key {
             if slots.binary_search(&slot).is_ok() {
-                visit(slot, Fact::Tombstone { key: name_of(encoded), slot, prefix_len, bound });
+                visit(slot, Metadata::Tombstone { key: name_of(encoded), slot, prefix_len, bound });
             }
         }
         for (prefix, floors) in &stripe.floors {
             for &slot in slots {
                 let bound = floors[usize::from(slot % SLOTS_PER_STRIPE)];
                 if bound != Version::default() {
-                    visit(slot, Fact::Floor { slot, prefix, bound });
+                    visit(slot, Metadata::Floor { slot, prefix, bound });
                 }
             }
         }

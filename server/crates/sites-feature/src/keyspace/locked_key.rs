@@ -18,7 +18,7 @@ use larder_operations::recording::{self, record_version};
 use larder_operations::writes::OwnWrite;
 use larder_persist::rdb::file_write::{TAG_LEN_MAX, TAGS_MAX};
 use larder_persist::rdb::{self, RdbValue, RdbVersion};
-use larder_sites::{Fact, KeyState, LockedKey, Value};
+use larder_sites::{KeyState, LockedKey, Metadata, Value};
 use larder_store::{CacheEntry, Eviction, Key, LockedKeys, MemcachedMeta, NewValue, ValueRef, WriteTime};
 use larder_types::object::Object;
 
@@ -77,7 +77,7 @@ pub struct SiteKey<'a> {
 }
 
 impl<'a> SiteKey<'a> {
-    pub(super) fn lock(all: &'a SiteKeys<'a>, db: usize, key: Key<'a>) -> SiteKey<'a> {
+    pub fn lock(all: &'a SiteKeys<'a>, db: usize, key: Key<'a>) -> SiteKey<'a> {
         let mut keys = all.engine.store.lock_one(key.place.stripe(), db, all.context);
         let entry = keys.peek(key);
         let size = entry.map_or(0, |entry| entry.object().map_or(entry.value().len(), Object::bytes));
@@ -111,7 +111,7 @@ impl<'a> SiteKey<'a> {
             && (!is_full || bytes <= self.size)
     }
 
-    /// Gives a value with a TTL what its rule keeps beside it: the stale time, or the mark of a negative entry.
+    /// Gives a value with a TTL what its rule keeps beside it: the stale time, or the flag of a negative entry.
     fn apply_rule(&mut self, state: KeyState, text: Option<&[u8]>) {
         let meta = self.all.engine.rules.with_rule(self.key.bytes, |rule| {
             match text.is_some_and(|text| rule.policy.is_marker(text)) {
@@ -285,9 +285,9 @@ impl LockedKey for SiteKey<'_> {
         }
     }
 
-    fn record(&mut self, fact: &Fact<'_>) {
+    fn record(&mut self, metadata: &Metadata<'_>) {
         self.begin_change();
-        records::with_command(self.all.engine, fact, record_also);
+        records::with_command(self.all.engine, metadata, record_also);
     }
 }
 

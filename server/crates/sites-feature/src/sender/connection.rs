@@ -1,4 +1,7 @@
 //! One connection to a node of another site: the login, then a pipeline of batches and requests for greetings.
+//!
+//! One half writes requests and queues them as open, and the other matches replies to them in order. The link outlives
+//! the connection. An idle writer sleeps until a change is queued, a reply arrives or a greeting is due.
 
 use super::{Address, Peer, SiteThread};
 use crate::keyspace::SiteKeys;
@@ -178,7 +181,8 @@ impl LinkConnection<'_> {
 
     async fn send(&self, mut writer: RequestWriter) -> Result<Infallible, ContactError> {
         let engine = &self.thread.engine;
-        let mut queued = Sites::of(engine).queued.subscribe();
+        let sites = Sites::of(engine);
+        let mut queued = sites.queued.subscribe();
         let mut greeted = Instant::now();
         let mut may_sleep = false;
         loop {
@@ -191,7 +195,7 @@ impl LinkConnection<'_> {
             }
             if may_sleep && has_slots {
                 queued.mark_unchanged();
-                Sites::of(engine).request_wake();
+                sites.request_wake();
             }
             let before = writer.queued_bytes();
             let has_more = self.push_batches(&mut writer);

@@ -42,7 +42,7 @@ pub fn is_in(target: GroupTarget<'_>, name: &[u8], has_tag: bool) -> bool {
 #[derive(Clone)]
 pub enum Record {
     Key(Vec<u8>, Option<Entry>),
-    Fact(Vec<u8>),
+    Metadata(Vec<u8>),
     Erase(u16),
 }
 
@@ -84,7 +84,7 @@ impl Node {
                 self.keys.borrow_mut().insert(name.clone(), *entry);
             }
             Record::Key(name, None) => _ = self.keys.borrow_mut().remove(name),
-            Record::Fact(fact) => _ = self.site.learn(&Fact::take(&mut &fact[..]).unwrap()),
+            Record::Metadata(metadata) => _ = self.site.apply_metadata(&Metadata::take(&mut &metadata[..]).unwrap()),
             Record::Erase(slot) => {
                 self.site.erase(&[*slot]);
                 self.keys.borrow_mut().retain(|name, _| slot_of(name) != *slot);
@@ -94,13 +94,15 @@ impl Node {
     }
 
     pub fn snapshot(&self, slots: &[u16]) -> Vec<Record> {
-        let mut facts = BTreeSet::new();
-        let mut add = |fact: Fact<'_>| _ = facts.insert(fact.to_bytes());
-        self.site.each_mark(slots, &mut add);
+        let mut items = BTreeSet::new();
+        let mut add = |metadata: Metadata<'_>| _ = items.insert(metadata.to_bytes());
+        self.site.each_watermark(slots, &mut add);
         self.site.each_tombstone(slots, &mut add);
         self.site.each_group(&mut add);
         let keys = self.keys.borrow().clone().into_iter().filter(|(name, _)| slots.contains(&slot_of(name)));
-        keys.map(|(name, entry)| Record::Key(name, Some(entry))).chain(facts.into_iter().map(Record::Fact)).collect()
+        keys.map(|(name, entry)| Record::Key(name, Some(entry)))
+            .chain(items.into_iter().map(Record::Metadata))
+            .collect()
     }
 
     pub fn get(&self, name: &[u8]) -> Option<Entry> {
@@ -140,26 +142,26 @@ impl Node {
     pub fn delete(&self, name: &[u8]) {
         let rule = self.rule(key(name)).unwrap();
         let old = self.get(name).map(|old| old.state);
-        let fact = match rule.mode {
+        let metadata = match rule.mode {
             SiteMode::Replicate => self.site.deleted(key(name), slot_of(name), rule, old, self.now_ms()),
             SiteMode::Invalidate => Some(self.site.invalidated(key(name), slot_of(name), self.now_ms())),
         };
-        fact.iter().for_each(|fact| self.record(fact));
+        metadata.iter().for_each(|metadata| self.record(metadata));
         self.put(name, None);
     }
 
     pub fn evict(&self, name: &[u8]) {
         let Some(old) = self.keys.borrow().get(name).copied() else { return };
         let rule = self.rule(key(name)).filter(|rule| rule.mode == SiteMode::Replicate);
-        let fact = rule.and_then(|rule| self.site.lost(key(name), slot_of(name), rule, old.state.version));
-        fact.iter().for_each(|fact| self.record(fact));
+        let metadata = rule.and_then(|rule| self.site.lost(key(name), slot_of(name), rule, old.state.version));
+        metadata.iter().for_each(|metadata| self.record(metadata));
         self.put(name, None);
     }
 
     /// Returns the values that it has removed.
     pub fn invalidate(&self, target: GroupTarget<'_>) -> Vec<u64> {
         let group = Group { db: Some(0), target };
-        self.site.group_invalidated(self, group, None, |fact| self.record(fact));
+        self.site.group_invalidated(self, group, None, |metadata| self.record(metadata));
         let keys = self.keys.borrow().clone().into_iter().filter(|(name, entry)| is_in(target, name, entry.has_tag));
         keys.inspect(|(name, _)| self.evict(name)).map(|(_, entry)| entry.value).collect()
     }
@@ -214,8 +216,8 @@ impl Keyspace for Node {
 
     fn end_leases(&self) {}
 
-    fn record(&self, fact: &Fact<'_>) {
-        self.stream.borrow_mut().push(Record::Fact(fact.to_bytes()));
+    fn record(&self, metadata: &Metadata<'_>) {
+        self.stream.borrow_mut().push(Record::Metadata(metadata.to_bytes()));
     }
 }
 
@@ -270,7 +272,7 @@ impl LockedKey for NodeKey<'_> {
         self.remove();
     }
 
-    fn record(&mut self, fact: &Fact<'_>) {
-        self.node.record(fact);
+    fn record(&mut self, metadata: &Metadata<'_>) {
+        self.node.record(metadata);
     }
 }

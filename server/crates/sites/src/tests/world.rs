@@ -214,7 +214,7 @@ impl World {
         new.slots.swap(&old.slots);
         (0..SLOTS).filter(|slot| !new.slots.borrow().contains(slot)).for_each(|slot| new.apply(Record::Erase(slot)));
         match start {
-            Start::Saved => new.site.loaded(old.site.own_marks()),
+            Start::Saved => new.site.loaded(old.site.own_watermarks()),
             Start::Empty | Start::File(_) => new.site.loaded(None),
             Start::Replica => {}
         }

@@ -1,8 +1,8 @@
 //! Which invalidations each slot reflects, and the queue of the node's own.
 //!
-//! Keys under `sites invalidate` have no stamps. Instead, a slot has a **mark** for each site: the stamp of that site's last
-//! invalidation that was applied to it. Marks travel with the keys. When a link starts to serve a slot, the sender names the
-//! last invalidation that it cannot send again. A receiver with a lower mark has missed something, and clears the slot.
+//! Keys under `sites invalidate` have no stamps. Instead, a slot has a **watermark** for each site: the stamp of that site's last
+//! invalidation that was applied to it. Watermarks travel with the keys. When a link starts to serve a slot, the sender names the
+//! last invalidation that it cannot send again. A receiver with a lower watermark has missed something, and clears the slot.
 
 use crate::codec::Wire;
 use crate::messages::Change;
@@ -17,26 +17,26 @@ pub struct QueuedSlot {
     pub base: Stamp,
     /// The end of the queue when the node took the slot over.
     pub since: u64,
-    /// The node's own mark at that time.
+    /// The node's own watermark at that time.
     pub inherited: Stamp,
-    /// A bit for each site that has not yet compared `inherited` with its mark.
+    /// A bit for each site that has not yet compared `inherited` with its watermark.
     pub unchecked: u8,
 }
 
-/// The marks and the queue, which change together.
-pub struct Marks {
+/// The watermarks and the queue, which change together.
+pub struct Watermarks {
     /// By site and slot. The node's own site comes first.
     pub by_site: Vec<Vec<Stamp>>,
     pub slots: Vec<QueuedSlot>,
     /// Encoded [`Change`]s.
     pub queue: ChangeLog<Vec<u8>>,
-    /// Whether the own marks are from a file that may lack the last invalidations.
+    /// Whether the own watermarks are from a file that may lack the last invalidations.
     pub is_suspect: bool,
 }
 
-impl Marks {
-    pub fn new(sites: usize, slots: u16) -> Marks {
-        Marks {
+impl Watermarks {
+    pub fn new(sites: usize, slots: u16) -> Watermarks {
+        Watermarks {
             by_site: vec![vec![Stamp::NONE; slots.into()]; sites],
             slots: vec![QueuedSlot::default(); slots.into()],
             queue: ChangeLog::default(),
@@ -44,10 +44,12 @@ impl Marks {
         }
     }
 
-    /// Returns whether any mark has risen.
+    /// Returns whether any watermark has risen.
     pub fn raise(&mut self, site: usize, slots: Range<u16>, stamp: Stamp) -> bool {
-        let marks = self.by_site[site].get_mut(slots.start.into()..slots.end.into()).unwrap_or_default();
-        marks.iter_mut().fold(false, |has_risen, mark| has_risen | (std::mem::replace(mark, stamp.max(*mark)) < stamp))
+        let watermarks = self.by_site[site].get_mut(slots.start.into()..slots.end.into()).unwrap_or_default();
+        watermarks.iter_mut().fold(false, |has_risen, watermark| {
+            has_risen | (std::mem::replace(watermark, stamp.max(*watermark)) < stamp)
+        })
     }
 
     pub fn push(&mut self, change: &Change<'_>, budget: usize) {
