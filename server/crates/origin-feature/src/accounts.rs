@@ -1,6 +1,8 @@
-//! The accounts of the origins that announce changes, and the statements in which nodes exchange them.
+//! The accounts of the origins that announce changes, and the records in which nodes exchange them.
 //!
-//! A statement travels as `REPLCONF CAPA "larder-applied ORIGIN SENDER MARK..."`. Every server accepts a capability that it
+//! An account has the origin's ledger and its pending reloads. A change counts as applied once both are done with it.
+//!
+//! A record travels as `REPLCONF CAPA "larder-applied ORIGIN SENDER CHECKPOINT..."`. Every server accepts a capability that it
 //! does not know, so earlier versions, Redis and their append-only files pass over it without an error.
 
 use crate::ledger::ChangeLedger;
@@ -14,9 +16,9 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Weak};
 
-/// The first word of a statement.
-const STATEMENT: &str = "larder-applied";
-/// The sender of a statement in the replication stream, where it does not matter.
+/// The first word of a record.
+const RECORD_NAME: &str = "larder-applied";
+/// The sender of a record in the replication stream, where it does not matter.
 const PRIMARY: &str = "-";
 
 /// What the node knows about the changes of one origin.
@@ -29,51 +31,51 @@ pub struct OriginAccount {
     pub databases: BTreeSet<usize>,
     /// Keys from the list of a warm start that are still to be loaded, with their databases.
     pub listed_keys: Vec<(usize, Vec<u8>)>,
-    /// The nodes that have sent a statement with their slots. Earlier versions send none.
+    /// The nodes that have sent a record with their slots. Earlier versions send none.
     senders: HashSet<String>,
-    /// The changes of these keys stay out of statements.
+    /// The changes of these keys stay out of records.
     pub reloads: ReloadQueue,
     /// What [`OriginAccount::applied`] was when the node was last known to be allowed to write.
     confirmed: Option<FeedPosition>,
 }
 
 impl OriginAccount {
-    /// Whether [`OriginChanges::confirm`] would change anything.
+    /// Whether [`OriginAccounts::confirm`] would change anything.
     pub fn needs_confirmation(&self) -> bool {
         self.applied().is_some_and(|applied| self.confirmed != Some(applied))
     }
 
     /// The newest batch of the origin's feed that the keys reflect.
     fn applied(&self) -> Option<FeedPosition> {
-        FeedPosition::of_mark(self.ledger.newest_applied(self.first_unfinished())?)
+        FeedPosition::of_checkpoint(self.ledger.newest_applied(self.first_unfinished())?)
     }
 
     fn first_unfinished(&self) -> Option<u64> {
         self.reloads.first_number()
     }
 
-    fn append_due_statement(&mut self, origin: &str, replication: &Replication) {
+    fn append_due_record(&mut self, origin: &str, replication: &Replication) {
         let unfinished = self.first_unfinished();
-        if let Some(marks) = self.ledger.take_due_statement(unfinished) {
-            replication.append_capability(statement_text(origin, PRIMARY, &marks).as_bytes());
+        if let Some(checkpoints) = self.ledger.take_due_record(unfinished) {
+            replication.append_capability(record_text(origin, PRIMARY, &checkpoints).as_bytes());
         }
     }
 }
 
-fn statement_text(origin: &str, sender: &str, marks: &[String]) -> String {
-    format!("{STATEMENT} {origin} {sender} {}", marks.join(" "))
+fn record_text(origin: &str, sender: &str, checkpoints: &[String]) -> String {
+    format!("{RECORD_NAME} {origin} {sender} {}", checkpoints.join(" "))
 }
 
-/// The origin, the sender and the marks of a statement.
-fn parse_statement(text: &[u8]) -> Option<(&str, &str, Vec<String>)> {
+/// The origin, the sender and the checkpoints of a record.
+fn parse_record(text: &[u8]) -> Option<(&str, &str, Vec<String>)> {
     let mut words = str::from_utf8(text).ok()?.split_ascii_whitespace();
-    words.next().filter(|word| *word == STATEMENT)?;
+    words.next().filter(|word| *word == RECORD_NAME)?;
     Some((words.next()?, words.next()?, words.map(str::to_owned).collect()))
 }
 
 /// The accounts by the name of their origin. Lock order: stripe, then the accounts, then `Replication::state`.
 #[derive(Default)]
-pub struct OriginChanges {
+pub struct OriginAccounts {
     accounts: Mutex<BTreeMap<String, OriginAccount>>,
     /// The tokens of the loads that replace a value which is known to be outdated.
     reloads: Mutex<HashSet<u64>>,
@@ -83,7 +85,7 @@ pub struct OriginChanges {
     admitted_rules: Mutex<Option<Arc<RuleSet>>>,
 }
 
-impl OriginChanges {
+impl OriginAccounts {
     /// Runs a closure on the account of an origin, which is opened if there is none.
     pub fn with<R>(&self, origin: &str, run: impl FnOnce(&mut OriginAccount) -> R) -> R {
         let mut accounts = self.accounts.lock();
@@ -121,7 +123,7 @@ impl OriginChanges {
         self.accounts.lock().get(origin).is_some_and(|it| has_reached(it.confirmed) && has_reached(it.applied()))
     }
 
-    /// Notes that the node may write, so that what it has applied counts for [`OriginChanges::has_applied`]. The caller is
+    /// Notes that the node may write, so that what it has applied counts for [`OriginAccounts::has_applied`]. The caller is
     /// inside the barrier.
     pub fn confirm(&self, origin: &str) {
         self.with(origin, |account| account.confirmed = account.applied());
@@ -129,7 +131,7 @@ impl OriginChanges {
         waiters.values().filter_map(Weak::upgrade).for_each(|client| client.wake());
     }
 
-    /// Wakes a client once, when [`OriginChanges::has_applied`] may have changed. To miss nothing, call this first and
+    /// Wakes a client once, when [`OriginAccounts::has_applied`] may have changed. To miss nothing, call this first and
     /// that afterwards.
     pub fn wake_on_progress(&self, client: &Arc<Client>) {
         let mut waiters = self.waiters.lock();
@@ -163,46 +165,46 @@ impl OriginChanges {
         self.admitted_rules.lock().replace(all.clone()).is_none_or(|before| !Arc::ptr_eq(&before, &all))
     }
 
-    /// Makes all statements due.
-    pub fn request_statements(&self) {
-        self.accounts.lock().values_mut().for_each(|account| account.ledger.request_statement());
+    /// Makes all records due.
+    pub fn request_records(&self) {
+        self.accounts.lock().values_mut().for_each(|account| account.ledger.request_record());
     }
 
-    /// Appends the statements that are due to the stream. The caller is inside the barrier of a primary.
-    pub fn append_due_statements(&self, replication: &Replication) {
-        self.accounts.lock().iter_mut().for_each(|(origin, account)| account.append_due_statement(origin, replication));
+    /// Appends the records that are due to the stream. The caller is inside the barrier of a primary.
+    pub fn append_due_records(&self, replication: &Replication) {
+        self.accounts.lock().iter_mut().for_each(|(origin, account)| account.append_due_record(origin, replication));
     }
 
-    /// The statements for a node that gets slots from this one, which has the id `sender`.
-    pub fn statements(&self, sender: &str) -> Vec<String> {
+    /// The records for a node that gets slots from this one, which has the id `sender`.
+    pub fn records(&self, sender: &str) -> Vec<String> {
         let text = |(origin, account): (&String, &OriginAccount)| {
-            statement_text(origin, sender, &account.ledger.statement(account.first_unfinished()))
+            record_text(origin, sender, &account.ledger.progress(account.first_unfinished()))
         };
         self.accounts.lock().iter().map(text).collect()
     }
 
-    /// Takes a capability from the node's primary, which may be a statement.
+    /// Takes a capability from the node's primary, which may be a record.
     pub fn follow_primary(&self, text: &[u8]) {
-        if let Some((origin, _, marks)) = parse_statement(text)
+        if let Some((origin, _, checkpoints)) = parse_record(text)
             && let Some(account) = self.accounts.lock().get_mut(origin)
         {
-            account.ledger.follow_primary(&marks);
+            account.ledger.follow_primary(&checkpoints);
         }
     }
 
-    /// Takes a capability from a node that has sent the keys of slots, which may be a statement. The replicas learn at
+    /// Takes a capability from a node that has sent the keys of slots, which may be a record. The replicas are told at
     /// once that the keys now reflect fewer changes.
     pub fn import(&self, text: &[u8], replication: &Replication) {
-        if let Some((origin, sender, marks)) = parse_statement(text)
+        if let Some((origin, sender, checkpoints)) = parse_record(text)
             && let Some(account) = self.accounts.lock().get_mut(origin)
         {
             account.senders.insert(sender.to_owned());
-            account.ledger.import(&marks);
-            account.append_due_statement(origin, replication);
+            account.ledger.import(&checkpoints);
+            account.append_due_record(origin, replication);
         }
     }
 
-    /// Notes that keys have come from a node, or from an unknown one. Without its statements, their age is unknown.
+    /// Notes that keys have come from a node, or from an unknown one. Without its records, their age is unknown.
     pub fn note_keys_from(&self, sender: Option<&str>) {
         for account in self.accounts.lock().values_mut() {
             if sender.is_none_or(|sender| !account.senders.contains(sender)) {

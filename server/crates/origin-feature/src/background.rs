@@ -1,5 +1,8 @@
 //! Read-through outside of a command: loads for requests that wait behind another one, and what the thread of the origins
 //! does to the store.
+//!
+//! Both borrow the context of a `CACHE.REFRESH` of one key, so they share the code of `reads`. Its reply is dropped, and
+//! the replication stream gets only what the closure records.
 
 use crate::HasOrigins;
 use crate::reads;

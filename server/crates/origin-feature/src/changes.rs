@@ -2,7 +2,7 @@
 //!
 //! Most changes concern nothing that is cached. So [`plan`] first turns many of them into the few actions that have an
 //! effect, without the barrier. It records their tags as invalidated, and then looks for keys with them. A load is checked and
-//! stored under the lock of its stripe, so it either sees the record, or its key is found. Only prefixes and tags with many
+//! stored under the lock of its stripe, so it either sees the invalidation, or its key is found. Only prefixes and tags with many
 //! keys take the barrier.
 //!
 //! Usually the thread of the origins does the actions in short steps. A node that takes over keys applies its whole backlog
@@ -35,7 +35,7 @@ const DELETED_KEYS_MAX: usize = 32;
 const ALL_STRIPES_COST: usize = 64;
 
 /// Something to do in one database.
-pub(super) enum Action {
+pub enum Action {
     /// Remove a key with its stale value, its negative entry and its lease.
     Delete(Box<[u8]>),
     /// Queue a key for a load if it has a value, and otherwise delete it.
@@ -53,20 +53,20 @@ pub(super) enum Action {
 
 impl Action {
     /// Whether it needs the barrier for itself.
-    pub(super) fn is_exclusive(&self) -> bool {
+    pub fn is_exclusive(&self) -> bool {
         matches!(self, Action::InvalidateTag(_) | Action::MakeTagStale(_) | Action::Clear(_))
     }
 }
 
 /// The origin whose changes are applied, and the number of the first of them.
 #[derive(Clone, Copy)]
-pub(super) struct LedgerPosition<'a> {
+pub struct LedgerPosition<'a> {
     pub origin: &'a str,
     pub number: u64,
 }
 
 /// The names of the origins whose changes the node follows.
-pub(super) fn followed_origins(engine: &Engine) -> Vec<String> {
+pub fn followed_origins(engine: &Engine) -> Vec<String> {
     let origins = engine.origins().all();
     origins.iter().filter(|origin| origin.tag().is_some()).map(|origin| origin.name.clone()).collect()
 }
@@ -83,7 +83,7 @@ pub fn distrust_loaded_keys(engine: &Engine) {
 }
 
 /// Does the work of all ledgers, if the node is a primary. The caller holds the barrier and no stripe.
-pub(super) fn replay_backlog(engine: &Engine) {
+pub fn replay_backlog(engine: &Engine) {
     // An origin that has reported nothing yet gets an account with a gap.
     followed_origins(engine).iter().for_each(|origin| engine.accounts().with(origin, |_| ()));
     let origins = engine.accounts().origins();
@@ -133,7 +133,7 @@ fn without_reloads(changes: Vec<(usize, Change)>) -> Vec<(usize, Change)> {
 /// The actions for a piece of work, each with its database. The exclusive ones come last. The caller holds no stripe.
 ///
 /// Loads of keys with the tags that it names are outdated from now on.
-pub(super) fn plan(engine: &Engine, origin: &str, work: &LedgerWork) -> Vec<(usize, Action)> {
+pub fn plan(engine: &Engine, origin: &str, work: &LedgerWork) -> Vec<(usize, Action)> {
     let mut actions = match work {
         LedgerWork::CloseGap => plan_gap(engine, origin),
         LedgerWork::Apply(changes) => {
@@ -218,7 +218,7 @@ fn plan_changes(engine: &Engine, changes: &[(usize, Change)], reloads_max: usize
 /// Does an action. Returns about how much work that was, in keys.
 ///
 /// The caller is inside the barrier, and holds it if the action is exclusive.
-pub(super) fn perform(
+pub fn perform(
     engine: &Engine,
     session: &mut Session,
     position: LedgerPosition<'_>,
@@ -280,7 +280,7 @@ fn is_elsewhere(engine: &Engine, name: &[u8]) -> bool {
 }
 
 /// Does [`Action::Delete`] in the session's database.
-pub(super) fn delete(engine: &Engine, session: &mut Session, name: &[u8]) {
+pub fn delete(engine: &Engine, session: &mut Session, name: &[u8]) {
     if !is_elsewhere(engine, name) {
         run(engine, session, &[b"DEL", name]);
     }

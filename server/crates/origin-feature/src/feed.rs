@@ -20,8 +20,8 @@ mod encoding;
 mod links;
 pub mod node_command;
 mod role;
-mod rounds;
 pub mod sync_command;
+mod sync_cycles;
 pub mod waiters;
 
 use crate::HasOrigins;
@@ -53,7 +53,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// How many nodes that could read are asked at first by a node that is not next in turn. The reader is usually among them.
 const ASKED_USUAL: usize = 4;
 
-/// Follows the origins with `capture`, and runs the rounds of `CACHE.SYNC`, until the node stops.
+/// Follows the origins with `capture`, and runs the cycles of `CACHE.SYNC`, until the node stops.
 pub fn run(runtime: Runtime, engine: &Arc<Engine>) {
     let (wake, sync_requests) = watch::channel(());
     engine.feed_waiters().set_sync_hook(Box::new(move || wake.send_modify(|()| {})));
@@ -94,7 +94,7 @@ async fn serve(engine: Arc<Engine>, origin: Arc<Origin>, sync_requests: watch::R
         newest: Cell::new(None),
         progress: Notify::new(),
     };
-    tokio::join!(feed.run(), rounds::run(&feed, sync_requests));
+    tokio::join!(feed.run(), sync_cycles::run(&feed, sync_requests));
 }
 
 fn stop_reading(engine: &Engine, origin: &Origin) {

@@ -59,7 +59,7 @@ fn guards_under(engine: &Engine, prefix: &[u8]) -> BTreeSet<Box<str>> {
 /// # Errors
 ///
 /// If that takes too long, and a rule of the origin names the guard.
-pub(super) fn must_wait(cx: &Ctx<'_>, guard: &[u8], scan: &mut GuardScan) -> Result<bool, ErrorReply> {
+pub fn must_wait(cx: &Ctx<'_>, guard: &[u8], scan: &mut GuardScan) -> Result<bool, ErrorReply> {
     let (engine, now_ms) = (cx.engine, cx.engine.clock.steady_ms());
     let is_behind = |origin: &Origin| origin.is_in_doubt() || !engine.accounts().is_followed(&origin.name);
     for origin in engine.origins().all() {

@@ -7,18 +7,18 @@ use larder_wire::slot::SLOTS;
 use std::collections::HashSet;
 
 /// Tells the replicas what the keys reflect, if that is news to them. The caller is inside the barrier.
-pub fn state_progress(engine: &Engine) {
-    // Without its lease, the node may have been replaced. What it appends would then cost it a full resync.
+pub fn publish_progress(engine: &Engine) {
+    // Without its shard lease, the node may have been replaced. What it appends would then cost it a full resync.
     let leads = || !engine.cluster.is_on() || engine.cluster.holds_lease(&engine.cluster.view());
     if engine.replication.records_writes() && leads() {
-        engine.accounts().append_due_statements(&engine.replication);
+        engine.accounts().append_due_records(&engine.replication);
     }
 }
 
-/// Like [`state_progress`], for a replica that may know nothing yet.
-pub fn restate_progress(engine: &Engine) {
-    engine.accounts().request_statements();
-    state_progress(engine);
+/// Like [`publish_progress`], for a replica that may know nothing yet.
+pub fn republish_progress(engine: &Engine) {
+    engine.accounts().request_records();
+    publish_progress(engine);
 }
 
 /// Brings the keys of slots that a primary has gained up to date, before they are read. The caller holds the barrier.
@@ -31,7 +31,7 @@ pub fn take_over_slots(engine: &Engine, before: &ClusterView, view: &ClusterView
     if gained.is_empty() {
         return;
     }
-    // A replica has the statements of its primary, which cover these keys.
+    // A replica has the records of its primary, which cover these keys.
     let filled = gained.into_iter().filter(|slot| before.is_primary && engine.store.keys_in_slot(*slot) > 0);
     for sender in filled.map(|slot| before.primary_id_of(slot)).collect::<HashSet<_>>() {
         engine.accounts().note_keys_from(sender.map(|id| id.to_string()).as_deref());

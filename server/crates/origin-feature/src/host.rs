@@ -1,13 +1,16 @@
 //! The node as its origins see it: what their thread does with the results of loads and the events of listeners.
+//!
+//! The thread writes like a worker: inside the barrier, through admission, and under the lock of a stripe. While the node
+//! may not write, changes stay in the ledger, and each tick tries again. Results wait out a handover likewise.
 
 mod audit;
 
 use super::changes::{self, LedgerPosition};
 use crate::HasOrigins;
 use crate::background::{command, context_of, serves, with_key, write_key};
+use crate::in_flight::OriginLoad;
 use crate::ledger::LedgerWork;
-use crate::loads::OriginLoad;
-use crate::{handover, loads, reads};
+use crate::{handover, in_flight, reads};
 use larder_engine::cluster::{CachedView, SlotAccess};
 use larder_engine::row::KeyOperation;
 use larder_engine::session::{Session, SessionKind, WriteCause};
@@ -62,7 +65,7 @@ struct OriginHost {
     failed_reloads: RefCell<Vec<Arc<OriginLoad>>>,
 }
 
-/// Whether the node is the primary of a key in a cluster, even if it waits for its lease or for the end of a handover.
+/// Whether the node is the primary of a key in a cluster, even if it waits for its shard lease or for the end of a handover.
 fn owns(engine: &Engine, key: Key<'_>) -> bool {
     let is_primary = |access: SlotAccess<'_>| access.view.is_primary && access.view.is_in_own_shard(key.place.slot);
     CachedView::default().current(&engine.cluster).is_some_and(is_primary)
@@ -165,20 +168,20 @@ impl OriginHost {
 
     /// Does the work of an origin's ledger, for as long as the node may write. Returns whether none is left.
     fn catch_up(&self, origin: &str) -> bool {
-        let changes = self.engine.accounts();
+        let accounts = self.engine.accounts();
         if self.engine.store.is_replica() {
-            return changes.with(origin, |account| account.ledger.next_work(1).is_none());
+            return accounts.with(origin, |account| account.ledger.next_work(1).is_none());
         }
-        if changes.take_due_admissions(&self.engine.rules) && !self.repeat_admissions() {
-            changes.request_admissions();
+        if accounts.take_due_admissions(&self.engine.rules) && !self.repeat_admissions() {
+            accounts.request_admissions();
             return false;
         }
         let is_done = self.apply_changes(origin);
         while self.begin_reload(origin) {}
-        if changes.with(origin, |account| account.needs_confirmation()) {
+        if accounts.with(origin, |account| account.needs_confirmation()) {
             self.batch(0, false, |session| {
                 if self.admits(Caller::Invalidation, None, session) {
-                    changes.confirm(origin);
+                    accounts.confirm(origin);
                 }
             });
         }
@@ -234,14 +237,14 @@ impl OriginHost {
     /// Gives new guards the keys that were inserted lately, which the list they are loaded from may lack. Returns whether
     /// the node could write.
     fn repeat_admissions(&self) -> bool {
-        let changes = self.engine.accounts();
+        let accounts = self.engine.accounts();
         let repeat = |origin: &String| {
-            let admissions = changes.with(origin, |account| {
+            let admissions = accounts.with(origin, |account| {
                 account.ledger.logged().filter(|(_, change)| matches!(change, Change::Admit(_))).cloned().collect()
             });
             self.apply(LedgerPosition { origin, number: 0 }, &LedgerWork::Apply(admissions), None)
         };
-        self.may_write(None) && changes.origins().iter().all(repeat)
+        self.may_write(None) && accounts.origins().iter().all(repeat)
     }
 
     /// Begins the load of the next key that waits for one, if its origin has room. After the origin's timeout, the value
@@ -278,12 +281,12 @@ impl OriginHost {
     }
 
     /// Tells the replicas what the keys reflect. During a pause, the stream must not grow.
-    fn state_progress(&self) {
+    fn publish_progress(&self) {
         let engine = &*self.engine;
         if engine.replication.records_writes() {
             self.batch(0, false, |_| {
                 if engine.clients.paused().is_none() {
-                    handover::state_progress(engine);
+                    handover::publish_progress(engine);
                 }
             });
         }
@@ -298,7 +301,7 @@ impl OriginHost {
         let origins = self.engine.accounts().origins();
         let behind = origins.iter().filter(|origin| !self.catch_up(origin)).count();
         if !origins.is_empty() {
-            self.state_progress();
+            self.publish_progress();
         }
         behind == 0
     }
@@ -313,17 +316,17 @@ impl Host for OriginHost {
             let ttl = lifetime.ttl.unwrap_or(if value.is_some() { source.ttl } else { source.negative_ttl });
             lifetime.ttl = Some(ttl.min(TTL_IN_DOUBT));
         }
-        let changes = self.engine.accounts();
-        let is_reload = changes.is_reload(request.token);
+        let accounts = self.engine.accounts();
+        let is_reload = accounts.is_reload(request.token);
         if let Some(load) = self.engine.loads().find(request.token) {
             self.finish_load(&load, result);
         }
         if source.origin.capture().is_some() {
-            // A replica that has joined the feed since the last statement cannot use that one.
-            changes.with(&source.origin.name, |account| account.ledger.request_statement());
+            // A replica that has joined the feed since the last record cannot use that one.
+            accounts.with(&source.origin.name, |account| account.ledger.request_record());
         }
         if is_reload {
-            for origin in changes.origins() {
+            for origin in accounts.origins() {
                 self.catch_up(&origin);
             }
         }
@@ -340,31 +343,31 @@ impl Host for OriginHost {
                     account.ledger.interrupt();
                 }
             }
-            ListenerEvent::Proven { mark, databases } => {
+            ListenerEvent::Proven { checkpoint, databases } => {
                 account.problem = None;
                 account.databases = databases;
                 account.ledger.interrupt();
-                account.ledger.add_mark(mark);
+                account.ledger.add_checkpoint(checkpoint);
             }
-            ListenerEvent::Mark { mark, is_first } => {
-                account.ledger.add_mark(mark);
+            ListenerEvent::Checkpoint { checkpoint, is_first } => {
+                account.ledger.add_checkpoint(checkpoint);
                 if is_first {
-                    account.ledger.request_statement();
+                    account.ledger.request_record();
                 }
             }
             ListenerEvent::Change(db, change) => account.ledger.add_change(db, change),
             ListenerEvent::Batch { changes, position } => {
                 changes.into_iter().for_each(|(db, change)| account.ledger.add_change(db, change));
-                account.ledger.add_mark(position.mark());
+                account.ledger.add_checkpoint(position.checkpoint());
             }
         });
-        // A feed is too fast for a plan after each change and a statement after each mark. The next tick does what is left.
+        // A feed is too fast for a plan after each change and a record after each checkpoint. The next tick does what is left.
         let is_feed = is_batch || origin.capture().is_some();
         if !(is_feed && is_change) {
             self.catch_up(&origin.name);
         }
         if !is_feed && !is_change {
-            self.state_progress();
+            self.publish_progress();
         }
     }
 
@@ -397,7 +400,7 @@ impl Host for OriginHost {
         self.engine.accounts().retain(&changes::followed_origins(&self.engine));
         self.do_pending_work();
         self.run_audits();
-        loads::remove_obsolete(&self.engine);
+        in_flight::remove_obsolete(&self.engine);
         !self.engine.is_stopping()
     }
 }

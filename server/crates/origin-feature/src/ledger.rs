@@ -1,15 +1,15 @@
 //! An exact account of which changes at an origin a node's keys reflect.
 //!
-//! All nodes receive the changes of an origin in one order. Between the changes come *marks*: positions in that order,
+//! All nodes receive the changes of an origin in one order. Between the changes come *checkpoints*: positions in that order,
 //! which mean the same on every node. Each node logs what it receives, and has a cursor in its log:
 //!
 //! ```text
-//!   log:     c1  c2  [m1]  c3  [m2]  c4  c5  [m3]
-//!                                        ^ cursor: the keys reflect c1 to c4, so the node can state m2 and m1
+//!   log:     c1  c2  [P1]  c3  [P2]  c4  c5  [P3]
+//!                                        ^ cursor: the keys reflect c1 to c4, so the node can publish P2 and P1
 //! ```
 //!
-//! A primary applies the changes behind its cursor, and *states* the last marks in front of it to whoever gets its keys.
-//! The receiver moves its own cursor to the newest of these marks that it knows. If it knows none, or has lost changes
+//! A primary applies the changes behind its cursor, and publishes the last checkpoints in front of it to whoever gets its keys.
+//! The receiver moves its own cursor to the newest of these checkpoints that it knows. If it knows none, or has lost changes
 //! behind its cursor, the ledger has a *gap*, which only making all keys stale closes.
 //!
 //! The ledger has no clock and no I/O, and only compares positions for equality.
@@ -22,10 +22,10 @@ use larder_origin::Change;
 use std::collections::VecDeque;
 
 /// The limits of the log. They also bound the pause in which a node replays it. It holds five seconds of 40,000 changes a
-/// second, and sixteen seconds of a thousand marks a second.
+/// second, and sixteen seconds of a thousand checkpoints a second.
 const CHANGES_MAX: usize = 200_000;
 const NAME_BYTES_MAX: usize = 12 << 20;
-const MARKS_MAX: usize = 16_384;
+const CHECKPOINTS_MAX: usize = 16_384;
 
 /// What a primary has to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,18 +51,18 @@ pub struct ChangeLedger<P> {
     /// Changes with their databases. Only their names count as bytes.
     log: ChangeLog<(usize, Change)>,
     changes_max: usize,
-    /// The marks since the last interruption, each with the number of the change that follows it.
-    marks: VecDeque<(P, u64)>,
+    /// The checkpoints since the last interruption, each with the number of the change that follows it.
+    checkpoints: VecDeque<(P, u64)>,
     /// The number of the first change that the keys may not reflect.
     cursor: u64,
     has_gap: bool,
     /// Grows when the cursor moves back or a gap opens. Work that began before then is repeated.
     revision: u64,
-    /// Marks that the node's primary has stated, and that have not arrived here yet.
+    /// Checkpoints that the node's primary has published, and that have not arrived here yet.
     awaited: Vec<P>,
-    /// The number after the newest mark of the last statement.
-    stated: Option<u64>,
-    is_statement_due: bool,
+    /// The number after the newest checkpoint of the last record.
+    published: Option<u64>,
+    is_record_due: bool,
 }
 
 impl<P> Default for ChangeLedger<P> {
@@ -71,13 +71,13 @@ impl<P> Default for ChangeLedger<P> {
         ChangeLedger {
             log: ChangeLog::default(),
             changes_max: CHANGES_MAX,
-            marks: VecDeque::new(),
+            checkpoints: VecDeque::new(),
             cursor: 0,
             has_gap: true,
             revision: 0,
             awaited: Vec::new(),
-            stated: None,
-            is_statement_due: true,
+            published: None,
+            is_record_due: true,
         }
     }
 }
@@ -88,8 +88,8 @@ impl<P: Clone + PartialEq> ChangeLedger<P> {
         let name_bytes = change.name().len();
         self.log.push((db, change), name_bytes);
         self.log.trim(self.changes_max, NAME_BYTES_MAX);
-        while self.marks.front().is_some_and(|(_, number)| *number < self.log.numbers().start) {
-            self.marks.pop_front();
+        while self.checkpoints.front().is_some_and(|(_, number)| *number < self.log.numbers().start) {
+            self.checkpoints.pop_front();
         }
         if self.cursor < self.log.numbers().start {
             self.cursor = self.log.numbers().start;
@@ -97,21 +97,21 @@ impl<P: Clone + PartialEq> ChangeLedger<P> {
         }
     }
 
-    /// Logs a mark.
-    pub fn add_mark(&mut self, position: P) {
+    /// Logs a checkpoint.
+    pub fn add_checkpoint(&mut self, position: P) {
         if self.awaited.contains(&position) {
             self.cursor = self.log.numbers().end;
             self.has_gap = false;
         }
-        if self.marks.len() >= MARKS_MAX {
-            self.marks.pop_front();
+        if self.checkpoints.len() >= CHECKPOINTS_MAX {
+            self.checkpoints.pop_front();
         }
-        self.marks.push_back((position, self.log.numbers().end));
+        self.checkpoints.push_back((position, self.log.numbers().end));
     }
 
     /// Notes that changes may be missing at the end of the log.
     pub fn interrupt(&mut self) {
-        self.marks.clear();
+        self.checkpoints.clear();
         self.open_gap();
     }
 
@@ -119,7 +119,7 @@ impl<P: Clone + PartialEq> ChangeLedger<P> {
     pub fn open_gap(&mut self) {
         self.has_gap = true;
         self.revision += 1;
-        self.is_statement_due = true;
+        self.is_record_due = true;
     }
 
     /// Notes that the keys are replaced, or that another node decides about them from now on.
@@ -129,10 +129,10 @@ impl<P: Clone + PartialEq> ChangeLedger<P> {
         self.open_gap();
     }
 
-    /// Takes a statement of the node's primary, which replaces all earlier ones.
-    pub fn follow_primary(&mut self, stated: &[P]) {
-        self.awaited = stated.iter().take_while(|position| self.number_of(position).is_none()).cloned().collect();
-        match stated.iter().find_map(|position| self.number_of(position)) {
+    /// Takes a record of the node's primary, which replaces all earlier ones.
+    pub fn follow_primary(&mut self, published: &[P]) {
+        self.awaited = published.iter().take_while(|position| self.number_of(position).is_none()).cloned().collect();
+        match published.iter().find_map(|position| self.number_of(position)) {
             Some(number) => {
                 self.cursor = number;
                 self.has_gap = false;
@@ -142,9 +142,9 @@ impl<P: Clone + PartialEq> ChangeLedger<P> {
         }
     }
 
-    /// Takes a statement about keys that another primary has added to those of this one.
-    pub fn import(&mut self, stated: &[P]) {
-        match stated.iter().find_map(|position| self.number_of(position)) {
+    /// Takes a record about keys that another primary has added to those of this one.
+    pub fn import(&mut self, published: &[P]) {
+        match published.iter().find_map(|position| self.number_of(position)) {
             Some(number) => {
                 self.cursor = self.cursor.min(number);
                 self.revision += 1;
@@ -193,42 +193,43 @@ impl<P: Clone + PartialEq> ChangeLedger<P> {
         let backlog = gap.into_iter().chain(self.unapplied(usize::MAX).map(LedgerWork::Apply)).collect();
         self.cursor = self.log.numbers().end;
         self.awaited.clear();
-        self.is_statement_due = true;
+        self.is_record_due = true;
         backlog
     }
 
-    /// Marks up to which the keys reflect all changes, the newest first. The older ones serve a receiver that is behind.
+    /// Checkpoints up to which the keys reflect all changes, the newest first. The older ones serve a receiver that is behind.
     /// Their distances double, so it finds one that costs it at most as much again.
     ///
     /// `unfinished` is the number of the first change whose effect is still to come.
-    pub fn statement(&self, unfinished: Option<u64>) -> Vec<P> {
-        let marks = self.applied_marks(unfinished).enumerate().filter(|(age, _)| *age == 0 || age.is_power_of_two());
-        marks.map(|(_, (position, _))| position.clone()).collect()
+    pub fn progress(&self, unfinished: Option<u64>) -> Vec<P> {
+        let checkpoints =
+            self.applied_checkpoints(unfinished).enumerate().filter(|(age, _)| *age == 0 || age.is_power_of_two());
+        checkpoints.map(|(_, (position, _))| position.clone()).collect()
     }
 
-    /// The first mark of [`ChangeLedger::statement`].
+    /// The first checkpoint of [`ChangeLedger::progress`].
     pub fn newest_applied(&self, unfinished: Option<u64>) -> Option<&P> {
-        self.applied_marks(unfinished).next().map(|(position, _)| position)
+        self.applied_checkpoints(unfinished).next().map(|(position, _)| position)
     }
 
-    /// The statement for the replicas, if it tells them something new. So an idle primary states nothing.
-    pub fn take_due_statement(&mut self, unfinished: Option<u64>) -> Option<Vec<P>> {
-        let newest = self.applied_marks(unfinished).next().map(|(_, number)| *number);
-        let has_moved = std::mem::replace(&mut self.stated, newest) != newest;
-        (std::mem::take(&mut self.is_statement_due) || has_moved).then(|| self.statement(unfinished))
+    /// The record for the replicas, if it tells them something new. So an idle primary publishes nothing.
+    pub fn take_due_record(&mut self, unfinished: Option<u64>) -> Option<Vec<P>> {
+        let newest = self.applied_checkpoints(unfinished).next().map(|(_, number)| *number);
+        let has_moved = std::mem::replace(&mut self.published, newest) != newest;
+        (std::mem::take(&mut self.is_record_due) || has_moved).then(|| self.progress(unfinished))
     }
 
-    /// Makes a statement due, since there may be a replica that has missed the last one or cannot use it.
-    pub fn request_statement(&mut self) {
-        self.is_statement_due = true;
+    /// Makes a record due, since there may be a replica that has missed the last one or cannot use it.
+    pub fn request_record(&mut self) {
+        self.is_record_due = true;
     }
 
-    fn applied_marks(&self, unfinished: Option<u64>) -> impl Iterator<Item = &(P, u64)> {
+    fn applied_checkpoints(&self, unfinished: Option<u64>) -> impl Iterator<Item = &(P, u64)> {
         let end = unfinished.map_or(self.cursor, |number| number.min(self.cursor));
-        self.marks.iter().rev().filter(move |(_, number)| !self.has_gap && *number <= end)
+        self.checkpoints.iter().rev().filter(move |(_, number)| !self.has_gap && *number <= end)
     }
 
     fn number_of(&self, position: &P) -> Option<u64> {
-        self.marks.iter().rev().find(|(known, _)| known == position).map(|(_, number)| *number)
+        self.checkpoints.iter().rev().find(|(known, _)| known == position).map(|(_, number)| *number)
     }
 }

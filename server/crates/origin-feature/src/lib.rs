@@ -13,18 +13,19 @@ mod file_reload;
 mod guards;
 mod handover;
 mod host;
+mod in_flight;
 mod ledger;
 mod loader;
-mod loads;
 mod monitoring;
 mod reads;
 mod reload_queue;
 #[cfg(test)]
 mod tests;
 
-use accounts::OriginChanges;
+use accounts::OriginAccounts;
 pub use feed::run as run_feeds;
 use feed::waiters::FeedWaiters;
+use in_flight::OriginLoads;
 use larder_commands::prelude::{COMMAND, Command, ErrorReply};
 use larder_engine::feature::{Feature, Features, NodeEvent, RecordPlace};
 use larder_engine::{Engine, databases};
@@ -32,7 +33,6 @@ use larder_observe::exposition::Exposition;
 use larder_observe::trouble::Trouble;
 use larder_origin::KeyPrefix;
 pub use larder_origin::{OriginFileError, Origins};
-use loads::OriginLoads;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -49,7 +49,7 @@ pub const COMMANDS: &[Command] = &[
 struct ReadThrough {
     origins: Origins,
     loads: OriginLoads,
-    accounts: Arc<OriginChanges>,
+    accounts: Arc<OriginAccounts>,
     feed_waiters: FeedWaiters,
     outdated: Mutex<BTreeMap<KeyPrefix, file_reload::OutdatedKeys>>,
 }
@@ -84,7 +84,7 @@ trait HasOrigins {
         &self.read_through().loads
     }
 
-    fn accounts(&self) -> &Arc<OriginChanges> {
+    fn accounts(&self) -> &Arc<OriginAccounts> {
         &self.read_through().accounts
     }
 
@@ -113,7 +113,7 @@ impl Feature for ReadThrough {
             NodeEvent::Started { has_files: true } => changes::distrust_loaded_keys(engine),
             NodeEvent::TopologyInstalled { before, view } => handover::take_over_slots(engine, before, view),
             NodeEvent::RoleChanged => changes::replay_backlog(engine),
-            NodeEvent::StreamJoined => handover::restate_progress(engine),
+            NodeEvent::StreamJoined => handover::republish_progress(engine),
             NodeEvent::FullResyncBegun => self.accounts.forget(),
             NodeEvent::UpstreamChanged => {
                 // The new primary does not know them. It would never delete them, and its commands would find empty strings.
@@ -134,10 +134,7 @@ impl Feature for ReadThrough {
 
     fn export(&self, engine: &Engine, place: RecordPlace<'_>, emit: &mut dyn FnMut(&[u8])) {
         if matches!(place, RecordPlace::FrozenSlots) {
-            self.accounts
-                .statements(&engine.cluster.view().me.to_string())
-                .iter()
-                .for_each(|text| emit(text.as_bytes()));
+            self.accounts.records(&engine.cluster.view().me.to_string()).iter().for_each(|text| emit(text.as_bytes()));
         }
     }
 

@@ -1,14 +1,17 @@
 //! Reads of keys that have an origin. A read that finds no usable value joins the load of its key, and runs again when
 //! that has ended. See `docs/internals/read-through.md`.
+//!
+//! The second run answers from the store. If the result is not there, such as an error or an evicted value, it answers
+//! from the load itself. So every read makes progress.
 
 mod audit;
 mod fill;
-mod loads;
+mod lookup;
 mod reload;
 
 use crate::HasOrigins;
 use crate::ReadThrough;
-use crate::loads::OriginLoad;
+use crate::in_flight::OriginLoad;
 pub use audit::audited_entry;
 pub use fill::{finish_load, remove};
 use larder_commands::cache::{self, CACHE, ValueView, WholeString};
@@ -22,8 +25,8 @@ use larder_rules::{EntryState, StaleUse};
 use larder_store::{CacheEntry, Key, LockedKeys};
 use larder_types::hash::Hash;
 use larder_types::object::CollectionType;
-use loads::Lookup;
-pub use loads::{load_ahead, preload};
+use lookup::Lookup;
+pub use lookup::{load_ahead, preload};
 pub use reload::{make_stale, prepare_reload, reload_if_cached};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -232,12 +235,12 @@ fn answer_by_state(
     source: &Arc<Source>,
     requests: &mut Vec<LoadRequest>,
 ) -> Result<Answer, NoAnswer> {
-    let Lookup { state, rule } = loads::look_up(cx, key, source);
+    let Lookup { state, rule } = lookup::look_up(cx, key, source);
     let is_replica = cx.engine.store.is_replica();
     let StaleUse { while_loading, if_error } = match state {
         EntryState::Fresh { is_due } => {
             let before = requests.len();
-            if is_due && !is_replica && loads::join(cx, key, source, requests).is_ok() && requests.len() > before {
+            if is_due && !is_replica && lookup::join(cx, key, source, requests).is_ok() && requests.len() > before {
                 rule.counts.early_refreshes.fetch_add(1, Relaxed);
             }
             return Ok(Answer::Fresh);
@@ -252,7 +255,7 @@ fn answer_by_state(
             Err(NoAnswer::Failed(refusal_of_replica(cx, key)))
         };
     }
-    let load = match joined(cx, key).map_or_else(|| loads::join(cx, key, source, requests), |load| Ok(Some(load))) {
+    let load = match joined(cx, key).map_or_else(|| lookup::join(cx, key, source, requests), |load| Ok(Some(load))) {
         Ok(Some(load)) => load,
         Ok(None) => {
             source.count_invalid_key();
@@ -272,7 +275,7 @@ fn answer_by_state(
         None if while_loading || if_error && (is_late || cx.session.in_transaction()) => Ok(Answer::Stale),
         None if is_late => Err(LoadError::from(FailureKind::Timeout).into()),
         None => {
-            loads::expect_result(cx, &load, &rule);
+            lookup::expect_result(cx, &load, &rule);
             Err(NoAnswer::Pending(load, until_ms))
         }
     }

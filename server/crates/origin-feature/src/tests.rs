@@ -51,8 +51,8 @@ impl FedNode {
         engine.announce(NodeEvent::Created);
         let source = engine.origins().source_of(0, b"p:1").unwrap();
         let host = origin_host(engine);
-        let mark = FeedPosition { session: 7, number: 0 }.mark();
-        host.follow(&source.origin, ListenerEvent::Proven { mark, databases: [0].into() });
+        let checkpoint = FeedPosition { session: 7, number: 0 }.checkpoint();
+        host.follow(&source.origin, ListenerEvent::Proven { checkpoint, databases: [0].into() });
         FedNode { client, replica, host, source, batch: 0 }
     }
 

@@ -69,14 +69,14 @@ pub struct FeedPosition {
 }
 
 impl FeedPosition {
-    /// The mark that stands for it.
-    pub fn mark(self) -> String {
+    /// The checkpoint that stands for it.
+    pub fn checkpoint(self) -> String {
         format!("{:016x}-{}", self.session, self.number)
     }
 
-    /// The inverse of [`FeedPosition::mark`].
-    pub fn of_mark(mark: &str) -> Option<FeedPosition> {
-        let (session, number) = mark.split_once('-')?;
+    /// The inverse of [`FeedPosition::checkpoint`].
+    pub fn of_checkpoint(checkpoint: &str) -> Option<FeedPosition> {
+        let (session, number) = checkpoint.split_once('-')?;
         Some(FeedPosition { session: u64::from_str_radix(session, 16).ok()?, number: number.parse().ok()? })
     }
 
@@ -86,19 +86,19 @@ impl FeedPosition {
     }
 }
 
-/// What the listener or the feed of an origin reports. Changes and marks come in an order that is the same on all nodes.
-/// The marks of a feed are those of [`FeedPosition::mark`].
+/// What the listener or the feed of an origin reports. Changes and checkpoints come in an order that is the same on all nodes.
+/// The checkpoints of a feed are those of [`FeedPosition::checkpoint`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListenerEvent {
     /// No changes arrive. The text says why and what to do, and is safe to show to clients.
     Lost(String),
-    /// From this mark on, all changes arrive. The origin fills these databases.
-    Proven { mark: String, databases: BTreeSet<usize> },
+    /// From this checkpoint on, all changes arrive. The origin fills these databases.
+    Proven { checkpoint: String, databases: BTreeSet<usize> },
     /// A position between two changes. `is_first` says that the listener of a node begins there.
-    Mark { mark: String, is_first: bool },
-    /// A change that concerns a database. That of a feed is applied with the next mark or tick.
+    Checkpoint { checkpoint: String, is_first: bool },
+    /// A change that concerns a database. That of a feed is applied with the next checkpoint or tick.
     Change(usize, Change),
-    /// The changes of a batch, each with its database, and then its mark. They are applied together, which is much cheaper
+    /// The changes of a batch, each with its database, and then its checkpoint. They are applied together, which is much cheaper
     /// than one by one. A feed reports each batch after [`ListenerEvent::Proven`] in this way, also an empty one.
     Batch { changes: Vec<(usize, Change)>, position: FeedPosition },
 }

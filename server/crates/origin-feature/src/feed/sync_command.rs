@@ -1,6 +1,6 @@
 //! `CACHE.SYNC`: waits until the cache reflects all commits that an origin's database has completed.
 //!
-//! The command only joins the next round of its origin (`waiters.rs`). It reads and changes no key, so like `WAIT` it
+//! The command only joins the next cycle of its origin (`waiters.rs`). It reads and changes no key, so like `WAIT` it
 //! needs no permission for a database.
 
 use crate::HasOrigins;

@@ -1,9 +1,9 @@
 //! The commands that wait for the feed of an origin with `capture`.
 //!
-//! `CACHE.SYNC` waits for a *round*: one request for a marker in the database's log, and one question to each shard.
-//! An origin has one round at a time, which `feed.rs` runs. It answers all callers that came before it began.
+//! `CACHE.SYNC` waits for a *cycle*: one request for a marker in the database's log, and one question to each shard.
+//! An origin has one cycle at a time, which `sync_cycles.rs` runs. It answers all callers that came before it began.
 
-use crate::accounts::OriginChanges;
+use crate::accounts::OriginAccounts;
 use larder_engine::clients::Client;
 use larder_engine::session::{Awaited, Session};
 use parking_lot::Mutex;
@@ -27,7 +27,7 @@ pub struct FeedWait {
     /// In `Clock::steady_ms`; `u64::MAX` for no limit.
     pub until_ms: u64,
     /// The origin, the session and the number of a batch, if the command waits until the node has applied one.
-    batch: Option<(Arc<OriginChanges>, String, u64, u64)>,
+    batch: Option<(Arc<OriginAccounts>, String, u64, u64)>,
     is_signalled: AtomicBool,
 }
 
@@ -41,7 +41,7 @@ impl FeedWait {
     pub fn for_batch(
         client: &Arc<Client>,
         until_ms: u64,
-        accounts: &Arc<OriginChanges>,
+        accounts: &Arc<OriginAccounts>,
         origin: &str,
         (session, number): (u64, u64),
     ) -> Arc<FeedWait> {
@@ -100,10 +100,10 @@ impl WaitList {
 struct OriginWaiters {
     /// Other nodes, which want the next batch.
     polls: WaitList,
-    /// The callers of `CACHE.SYNC` that the running round answers, and those that came too late for it.
-    this_round: WaitList,
-    next_round: WaitList,
-    /// What keeps the round from ending.
+    /// The callers of `CACHE.SYNC` that the running cycle answers, and those that came too late for it.
+    this_cycle: WaitList,
+    next_cycle: WaitList,
+    /// What keeps the cycle from ending.
     delay: Option<String>,
 }
 
@@ -133,43 +133,43 @@ impl FeedWaiters {
         self.with(origin, |waiters| std::mem::take(&mut waiters.polls)).signal();
     }
 
-    /// Sets the function that is called when a round is needed. A second call changes nothing.
+    /// Sets the function that is called when a cycle is needed. A second call changes nothing.
     pub fn set_sync_hook(&self, wake: Box<dyn Fn() + Send + Sync>) {
         let _ = self.sync_hook.set(wake);
     }
 
     /// Adds a caller of `CACHE.SYNC`.
     pub fn add_sync(&self, origin: &str, wait: &Arc<FeedWait>) {
-        self.with(origin, |waiters| waiters.next_round.add(wait));
+        self.with(origin, |waiters| waiters.next_cycle.add(wait));
         if let Some(wake) = self.sync_hook.get() {
             wake();
         }
     }
 
-    /// Begins a round for all callers so far, including those of a round that has failed. Returns whether there are any.
-    pub fn begin_round(&self, origin: &str) -> bool {
-        self.with(origin, |waiters| waiters.this_round.0.append(&mut waiters.next_round.0));
-        self.is_round_awaited(origin)
+    /// Begins a cycle for all callers so far, including those of a cycle that has failed. Returns whether there are any.
+    pub fn begin_cycle(&self, origin: &str) -> bool {
+        self.with(origin, |waiters| waiters.this_cycle.0.append(&mut waiters.next_cycle.0));
+        self.is_cycle_awaited(origin)
     }
 
-    /// Whether a caller still waits for the running round.
-    pub fn is_round_awaited(&self, origin: &str) -> bool {
+    /// Whether a caller still waits for the running cycle.
+    pub fn is_cycle_awaited(&self, origin: &str) -> bool {
         self.with(origin, |waiters| {
-            waiters.this_round.remove_ended();
-            !waiters.this_round.0.is_empty()
+            waiters.this_cycle.remove_ended();
+            !waiters.this_cycle.0.is_empty()
         })
     }
 
-    /// Answers the callers of the running round.
-    pub fn end_round(&self, origin: &str) {
+    /// Answers the callers of the running cycle.
+    pub fn end_cycle(&self, origin: &str) {
         let callers = self.with(origin, |waiters| {
             waiters.delay = None;
-            std::mem::take(&mut waiters.this_round)
+            std::mem::take(&mut waiters.this_cycle)
         });
         callers.signal();
     }
 
-    /// Notes what keeps the round from ending, for callers whose time runs out.
+    /// Notes what keeps the cycle from ending, for callers whose time runs out.
     pub fn set_delay(&self, origin: &str, cause: String) {
         self.with(origin, |waiters| waiters.delay = Some(cause));
     }
@@ -195,32 +195,32 @@ mod tests {
     }
 
     #[test]
-    fn a_round_answers_only_the_callers_that_came_before_it() {
+    fn a_cycle_answers_only_the_callers_that_came_before_it() {
         let waiters = FeedWaiters::default();
         let early = [call(&waiters), call(&waiters)];
-        assert!(!waiters.begin_round("other"));
-        assert!(waiters.begin_round("shop"));
+        assert!(!waiters.begin_cycle("other"));
+        assert!(waiters.begin_cycle("shop"));
         let late = call(&waiters);
-        waiters.end_round("shop");
+        waiters.end_cycle("shop");
         assert!(early.iter().all(|wait| wait.is_signalled()) && !late.is_signalled());
-        // This round fails, so the next one has its caller, too.
-        assert!(waiters.begin_round("shop"));
+        // This cycle fails, so the next one has its caller, too.
+        assert!(waiters.begin_cycle("shop"));
         let last = call(&waiters);
-        assert!(waiters.begin_round("shop"));
-        waiters.end_round("shop");
+        assert!(waiters.begin_cycle("shop"));
+        waiters.end_cycle("shop");
         assert!(late.is_signalled() && last.is_signalled());
-        assert!(!waiters.begin_round("shop"));
+        assert!(!waiters.begin_cycle("shop"));
     }
 
     #[test]
-    fn callers_that_have_left_need_no_round_and_no_memory() {
+    fn callers_that_have_left_need_no_cycle_and_no_memory() {
         let waiters = FeedWaiters::default();
         let caller = call(&waiters);
-        assert!(waiters.begin_round("shop"));
+        assert!(waiters.begin_cycle("shop"));
         drop(caller);
-        assert!(!waiters.is_round_awaited("shop"));
+        assert!(!waiters.is_cycle_awaited("shop"));
         (0..1000).for_each(|_| drop(call(&waiters)));
-        assert!(waiters.with("shop", |it| it.next_round.0.len()) < 100);
-        assert!(!waiters.begin_round("shop"));
+        assert!(waiters.with("shop", |it| it.next_cycle.0.len()) < 100);
+        assert!(!waiters.begin_cycle("shop"));
     }
 }

@@ -73,7 +73,9 @@ impl OriginHost {
         let position = match event {
             _ if origin.audit_milli_rate() == 0 => return,
             ListenerEvent::Batch { position, .. } => Some(*position),
-            ListenerEvent::Mark { mark, .. } | ListenerEvent::Proven { mark, .. } => FeedPosition::of_mark(mark),
+            ListenerEvent::Checkpoint { checkpoint, .. } | ListenerEvent::Proven { checkpoint, .. } => {
+                FeedPosition::of_checkpoint(checkpoint)
+            }
             ListenerEvent::Lost(_) => None,
             ListenerEvent::Change(..) => return,
         };

@@ -15,7 +15,7 @@ enum StreamItem {
     Set(usize, usize),
     Delete(usize),
     Clear,
-    Statement(Vec<usize>),
+    Record(Vec<usize>),
 }
 
 struct ModelNode {
@@ -31,12 +31,12 @@ impl ModelNode {
         ModelNode { ledger: ChangeLedger { changes_max, ..ChangeLedger::default() }, heard: 0, keys: BTreeMap::new() }
     }
 
-    /// An event is the change of a key, or else a mark, whose position is its index.
+    /// An event is the change of a key, or else a checkpoint, whose position is its index.
     fn hear(&mut self, events: &[Option<usize>], count: usize) {
         for (position, event) in events.iter().enumerate().skip(self.heard).take(count) {
             match event {
                 Some(key) => self.ledger.add_change(0, change(*key)),
-                None => self.ledger.add_mark(position),
+                None => self.ledger.add_checkpoint(position),
             }
             self.heard = position + 1;
         }
@@ -60,7 +60,7 @@ impl ModelNode {
             StreamItem::Set(key, version) => _ = self.keys.insert(*key, *version),
             StreamItem::Delete(key) => _ = self.keys.remove(key),
             StreamItem::Clear => self.keys.clear(),
-            StreamItem::Statement(marks) => self.ledger.follow_primary(marks),
+            StreamItem::Record(checkpoints) => self.ledger.follow_primary(checkpoints),
         }
     }
 
@@ -116,20 +116,20 @@ fn simulate(seed: u64) -> usize {
                 stream.push_back(StreamItem::Set(key, events.len()));
             }
             68..72 => _ = other.keys.insert(key, events.len()),
-            72..82 => stream.extend(primary.ledger.take_due_statement(None).map(StreamItem::Statement)),
+            72..82 => stream.extend(primary.ledger.take_due_record(None).map(StreamItem::Record)),
             82..96 => stream.drain(..count.min(stream.len())).for_each(|item| replica.follow(&item)),
             96 => {
                 nodes[node].heard = events.len();
                 nodes[node].ledger.interrupt();
             }
             97 => {
-                // The move ends only once the replica has the keys and the statement about them.
+                // The move ends only once the replica has the keys and the record about them.
                 for (key, version) in std::mem::take(&mut other.keys) {
                     primary.keys.insert(key, version);
                     stream.push_back(StreamItem::Set(key, version));
                 }
-                primary.ledger.import(&other.ledger.statement(None));
-                stream.extend(primary.ledger.take_due_statement(None).map(StreamItem::Statement));
+                primary.ledger.import(&other.ledger.progress(None));
+                stream.extend(primary.ledger.take_due_record(None).map(StreamItem::Record));
                 stream.drain(..).for_each(|item| replica.follow(&item));
                 if count > 4 {
                     primary.take_over(&mut stream);
@@ -149,7 +149,7 @@ fn simulate(seed: u64) -> usize {
         let primary = &nodes[0];
         assert!(primary.ledger.next_work(1).is_some() || primary.is_right(&events), "seed {seed}, step {step}");
         let applied = primary.ledger.newest_applied(None).copied().unwrap_or(0);
-        assert!(primary.reflects(&events[..applied]), "seed {seed}, step {step}: up to the newest applied mark");
+        assert!(primary.reflects(&events[..applied]), "seed {seed}, step {step}: up to the newest applied checkpoint");
     }
     kept
 }
@@ -160,22 +160,22 @@ fn no_takeover_keeps_an_outdated_key() {
     assert!(kept > 100, "only {kept} takeovers kept their keys");
 }
 
-/// A ledger without work that has got these marks.
-fn ledger_with(marks: &[usize]) -> ChangeLedger<usize> {
+/// A ledger without work that has got these checkpoints.
+fn ledger_with(checkpoints: &[usize]) -> ChangeLedger<usize> {
     let mut ledger = ChangeLedger::default();
     ledger.take_backlog();
-    marks.iter().for_each(|mark| ledger.add_mark(*mark));
+    checkpoints.iter().for_each(|checkpoint| ledger.add_checkpoint(*checkpoint));
     ledger
 }
 
 #[test]
 fn an_idle_primary_states_nothing_and_its_replica_stays_exact() {
     let [mut primary, mut replica] = [(); 2].map(|()| ledger_with(&[0]));
-    replica.follow_primary(&primary.take_due_statement(None).unwrap());
-    for mark in 1..3 * MARKS_MAX {
-        primary.add_mark(mark);
-        replica.add_mark(mark);
-        assert_eq!(primary.take_due_statement(None), None);
+    replica.follow_primary(&primary.take_due_record(None).unwrap());
+    for checkpoint in 1..3 * CHECKPOINTS_MAX {
+        primary.add_checkpoint(checkpoint);
+        replica.add_checkpoint(checkpoint);
+        assert_eq!(primary.take_due_record(None), None);
     }
     replica.add_change(0, change(1));
     assert_eq!(replica.take_backlog(), [LedgerWork::Apply(vec![(0, change(1))])]);
@@ -184,26 +184,26 @@ fn an_idle_primary_states_nothing_and_its_replica_stays_exact() {
 #[test]
 fn a_receiver_that_is_seconds_behind_a_busy_primary_replays() {
     let [mut primary, mut receiver] = [(); 2].map(|()| ledger_with(&[0]));
-    for mark in 1..=4000 {
-        for ledger in [&mut primary, &mut receiver].into_iter().take(if mark <= 2500 { 2 } else { 1 }) {
+    for checkpoint in 1..=4000 {
+        for ledger in [&mut primary, &mut receiver].into_iter().take(if checkpoint <= 2500 { 2 } else { 1 }) {
             (0..40).for_each(|key| ledger.add_change(0, change(key)));
-            ledger.add_mark(mark);
+            ledger.add_checkpoint(checkpoint);
         }
     }
     primary.take_backlog();
-    let statement = primary.statement(None);
-    assert_eq!(statement.len(), 13);
-    receiver.follow_primary(&statement);
+    let record = primary.progress(None);
+    assert_eq!(record.len(), 13);
+    receiver.follow_primary(&record);
     let backlog = receiver.take_backlog();
     assert!(matches!(&backlog[..], [LedgerWork::Apply(changes)] if changes.len() == 40 * (2500 - (4000 - 2048))));
 }
 
 #[test]
-fn a_statement_may_arrive_before_its_mark() {
+fn a_record_may_arrive_before_its_checkpoint() {
     let mut replica = ChangeLedger::default();
     replica.follow_primary(&[7]);
     replica.interrupt();
-    replica.add_mark(7);
+    replica.add_checkpoint(7);
     assert!(replica.take_backlog().is_empty());
 }
 
@@ -211,11 +211,11 @@ fn a_statement_may_arrive_before_its_mark() {
 fn an_unfinished_change_is_not_stated() {
     let mut primary = ledger_with(&[1]);
     primary.add_change(0, change(1));
-    primary.add_mark(2);
+    primary.add_checkpoint(2);
     let (_, ticket) = primary.next_work(1).unwrap();
     primary.complete(ticket);
-    assert_eq!(primary.statement(Some(ticket.number)), [1]);
-    assert_eq!(primary.statement(None), [2, 1]);
+    assert_eq!(primary.progress(Some(ticket.number)), [1]);
+    assert_eq!(primary.progress(None), [2, 1]);
 }
 
 #[test]

@@ -23,7 +23,7 @@ pub fn finish_load(
 ) {
     let polled_ms = if load.is_polled.load(Relaxed) { POLLED_KEEP_MS } else { 0 };
     let keep_ms = match &result {
-        _ if !crate::loads::is_current(cx.engine, load) => 0,
+        _ if !crate::in_flight::is_current(cx.engine, load) => 0,
         // The origin has not been asked, so the key needs no rest.
         Err(error) if error.kind == FailureKind::BreakerOpen => polled_ms,
         Err(error) => {
@@ -37,14 +37,14 @@ pub fn finish_load(
         Ok(_) => polled_ms,
     };
     if keep_ms > 0 {
-        loads::take_lease(cx, key, load);
+        lookup::take_lease(cx, key, load);
     }
-    crate::loads::end_origin_load(cx.engine, load, result, keep_ms);
+    crate::in_flight::end_origin_load(cx.engine, load, result, keep_ms);
 }
 
 /// The pause after a failed load. As for clients, it grows only while readers get a stale value.
 fn back_off_ms(cx: &mut Ctx<'_>, key: Key<'_>, load: &OriginLoad) -> u64 {
-    let Lookup { state, rule } = loads::look_up(cx, key, &load.source);
+    let Lookup { state, rule } = lookup::look_up(cx, key, &load.source);
     let failed_loads =
         cx.engine.key_watchers.with_lease(load.stripe, cx.store.db(), key.bytes, LoadLease::count_failure);
     let has_stale = matches!(state, EntryState::Missing(StaleUse { if_error: true, .. }));
@@ -61,7 +61,7 @@ fn store(cx: &mut Ctx<'_>, key: Key<'_>, load: &OriginLoad, Loaded { value, life
     if cx.check_value_size(key, bytes).is_err() {
         return false;
     }
-    let (source, rule) = (&load.source, loads::rule_of(cx, key));
+    let (source, rule) = (&load.source, lookup::rule_of(cx, key));
     let usual_ttl = if value.is_some() { source.ttl } else { rule.policy.negative_ttl.unwrap_or(source.negative_ttl) };
     let ttl_ms = millis(lifetime.ttl.unwrap_or(usual_ttl));
     // The context is a millisecond behind, so that a value with a TTL of 0 is stored, and stale for all readers.

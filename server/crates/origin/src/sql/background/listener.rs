@@ -1,10 +1,10 @@
 //! Receives the notifications of PostgreSQL on a connection of its own, and proves that they arrive.
 //!
 //! `LISTEN` also succeeds where nothing will be delivered, as behind a pooler in transaction mode. So a listener counts
-//! only once it has received a *mark*: a notification that it has sent itself, through another connection. Whenever a
-//! second passes without a mark from any node, it sends another one, which finds a link that has gone silent.
+//! only once it has received a *checkpoint*: a notification that it has sent itself, through another connection. Whenever a
+//! second passes without a checkpoint from any node, it sends another one, which finds a link that has gone silent.
 //!
-//! PostgreSQL delivers the notifications of all channels in the order of their commits. So marks are also positions that
+//! PostgreSQL delivers the notifications of all channels in the order of their commits. So checkpoints are also positions that
 //! all nodes share. They have a channel of their own, which other programs do not listen on.
 
 use super::TaskContext;
@@ -29,15 +29,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-const MARK_CHANNEL: &str = "larder:marks";
-const MARK_INTERVAL: Duration = Duration::from_secs(1);
-/// A mark is the id of a connection and a number. Longer payloads are not marks.
-const MARK_LEN_MAX: usize = 40;
-/// The end of the first mark of a connection.
-const FIRST_MARK: &str = "-0";
+const CHECKPOINT_CHANNEL: &str = "larder:marks";
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+/// A checkpoint is the id of a connection and a number. Longer payloads are not checkpoints.
+const CHECKPOINT_LEN_MAX: usize = 40;
+/// The end of the first checkpoint of a connection.
+const FIRST_CHECKPOINT: &str = "-0";
 /// After this many intervals without an answer, the connection counts as silent.
 const SILENT_INTERVALS: u32 = 3;
-/// The shortest pause after a mark that has not arrived. Each attempt may cost a pooler one of its connections.
+/// The shortest pause after a checkpoint that has not arrived. Each attempt may cost a pooler one of its connections.
 const UNHEARD_PAUSE: Duration = Duration::from_secs(5);
 /// The SQLSTATE with which a hot standby refuses `LISTEN` and `NOTIFY`.
 const READ_ONLY: &str = "25006";
@@ -69,7 +69,7 @@ impl ListenAddress {
 enum ListenerProblem {
     Failed(LoadError),
     Standby,
-    /// The first mark did not come back.
+    /// The first checkpoint did not come back.
     Unheard,
     /// A proven connection does not answer.
     Silent,
@@ -135,10 +135,10 @@ pub(super) async fn run(context: Rc<TaskContext>, channel: String) {
     }
 }
 
-/// Tries once whether notifications arrive. Running nodes take the test for an ordinary mark.
+/// Tries once whether notifications arrive. Running nodes take the test for an ordinary checkpoint.
 pub(crate) async fn check_listener(origin: &Origin, channel: &str) -> Result<(), LoadError> {
-    let mark = format!("{:016x}-1", RandomState::new().hash_one(()));
-    connect_and_prove(origin, channel, &mark).await.map(drop).map_err(|problem| match problem {
+    let checkpoint = format!("{:016x}-1", RandomState::new().hash_one(()));
+    connect_and_prove(origin, channel, &checkpoint).await.map(drop).map_err(|problem| match problem {
         ListenerProblem::Failed(error) => error,
         other => LoadError::from(FailureKind::Query).caused_by(other),
     })
@@ -152,30 +152,30 @@ async fn listen(
 ) -> Result<Infallible, ListenerProblem> {
     let origin = &*context.origin;
     let id = format!("{:016x}", RandomState::new().hash_one(()));
-    let mark = format!("{id}{FIRST_MARK}");
-    let mut listener = connect_and_prove(origin, channel, &mark).await?;
+    let checkpoint = format!("{id}{FIRST_CHECKPOINT}");
+    let mut listener = connect_and_prove(origin, channel, &checkpoint).await?;
     let databases = context.sources.borrow().iter().map(|source| source.db).collect();
-    context.host.follow(origin, ListenerEvent::Proven { mark, databases });
+    context.host.follow(origin, ListenerEvent::Proven { checkpoint, databases });
     origin.counts.is_listening.store(true, Relaxed);
     context.listener_refusals.set(0);
     if logged.take().is_some() {
         tracing::info!(origin = origin.name, "notifications arrive again");
     }
     let mut has_warned = false;
-    let mut marks_sent = 0_u64;
-    let mut mark_due = Instant::now() + MARK_INTERVAL;
+    let mut checkpoints_sent = 0_u64;
+    let mut checkpoint_due = Instant::now() + CHECKPOINT_INTERVAL;
     loop {
-        let Ok(received) = timeout_at(mark_due, listener.notification()).await else {
-            // The connection is proven to be a session of its own, so it can send marks itself.
-            marks_sent += 1;
-            let sent = patiently(listener.rows(&notify(&format!("{id}-{marks_sent}")))).await;
+        let Ok(received) = timeout_at(checkpoint_due, listener.notification()).await else {
+            // The connection is proven to be a session of its own, so it can send checkpoints itself.
+            checkpoints_sent += 1;
+            let sent = patiently(listener.rows(&notify(&format!("{id}-{checkpoints_sent}")))).await;
             sent.ok_or(ListenerProblem::Silent)?.map_err(ListenerProblem::of_query)?;
-            mark_due = Instant::now() + MARK_INTERVAL;
+            checkpoint_due = Instant::now() + CHECKPOINT_INTERVAL;
             continue;
         };
         let notification = received.map_err(ListenerProblem::of_query)?;
         let payload = notification.payload.as_str();
-        if notification.channel != MARK_CHANNEL {
+        if notification.channel != CHECKPOINT_CHANNEL {
             match parse_change(payload) {
                 Some(change) => pass_on(context, &change),
                 None if std::mem::replace(&mut has_warned, true) => {}
@@ -185,72 +185,76 @@ async fn listen(
                 ),
             }
             origin.counts.notifications.fetch_add(1, Relaxed);
-        } else if is_mark(payload) {
-            // The pauses differ, so that one node's mark spares the others theirs.
-            mark_due = Instant::now() + with_jitter(MARK_INTERVAL);
-            let is_first = payload.ends_with(FIRST_MARK);
-            context.host.follow(origin, ListenerEvent::Mark { mark: payload.to_owned(), is_first });
+        } else if is_checkpoint(payload) {
+            // The pauses differ, so that one node's checkpoint spares the others theirs.
+            checkpoint_due = Instant::now() + with_jitter(CHECKPOINT_INTERVAL);
+            let is_first = payload.ends_with(FIRST_CHECKPOINT);
+            context.host.follow(origin, ListenerEvent::Checkpoint { checkpoint: payload.to_owned(), is_first });
         }
         tokio::task::coop::consume_budget().await;
     }
 }
 
-/// Returns a connection whose last notification was `mark`.
-async fn connect_and_prove(origin: &Origin, channel: &str, mark: &str) -> Result<PostgresConnection, ListenerProblem> {
+/// Returns a connection whose last notification was `checkpoint`.
+async fn connect_and_prove(
+    origin: &Origin,
+    channel: &str,
+    checkpoint: &str,
+) -> Result<PostgresConnection, ListenerProblem> {
     let Address::Postgres(of_loads) = &origin.sql().address else { unreachable!("only PostgreSQL has channels") };
     let direct = origin.listen_address.as_ref().map(|address| &address.0);
     let opened = timeout(origin.timeout(), PostgresConnection::open(direct.unwrap_or(of_loads))).await;
     let opened = opened.unwrap_or_else(|_| Err(SqlError::Connection("the connection has timed out".to_owned())));
     let mut listener = opened.map_err(ListenerProblem::of_connect)?;
-    let listening = patiently(listener.listen(&[channel, MARK_CHANNEL])).await;
+    let listening = patiently(listener.listen(&[channel, CHECKPOINT_CHANNEL])).await;
     listening.ok_or(ListenerProblem::Silent)?.map_err(ListenerProblem::of_query)?;
-    // The mark takes the way of the loads, so it also proves that both addresses lead to one database.
-    match (send_mark(origin, of_loads, mark).await, direct) {
+    // The checkpoint takes the way of the loads, so it also proves that both addresses lead to one database.
+    match (send_checkpoint(origin, of_loads, checkpoint).await, direct) {
         (Err(ListenerProblem::Standby), Some(direct)) => {
             tracing::warn!(
                 origin = origin.name,
                 "url is a hot standby; while it lags behind listen-url, a load may cache a row from before a \
                  notification; set url to the primary, or use a short ttl"
             );
-            send_mark(origin, direct, mark).await?;
+            send_checkpoint(origin, direct, checkpoint).await?;
         }
         (sent, _) => sent?,
     }
     let arrival = async {
-        // What comes before the mark needs no attention, since all keys become stale when it arrives.
-        while listener.notification().await.map_err(ListenerProblem::of_query)?.payload != mark {}
+        // What comes before the checkpoint needs no attention, since all keys become stale when it arrives.
+        while listener.notification().await.map_err(ListenerProblem::of_query)?.payload != checkpoint {}
         Ok::<(), ListenerProblem>(())
     };
     patiently(arrival).await.ok_or(ListenerProblem::Unheard)??;
     Ok(listener)
 }
 
-/// Sends a mark on a new connection.
-async fn send_mark(origin: &Origin, address: &PostgresAddress, mark: &str) -> Result<(), ListenerProblem> {
+/// Sends a checkpoint on a new connection.
+async fn send_checkpoint(origin: &Origin, address: &PostgresAddress, checkpoint: &str) -> Result<(), ListenerProblem> {
     let sending = async {
         let mut connection = PostgresConnection::open(address).await.map_err(ListenerProblem::of_connect)?;
-        connection.rows(&notify(mark)).await.map_err(ListenerProblem::of_query)?;
-        // The mark is on its way, whatever becomes of the connection.
+        connection.rows(&notify(checkpoint)).await.map_err(ListenerProblem::of_query)?;
+        // The checkpoint is on its way, whatever becomes of the connection.
         connection.close().await;
         Ok::<(), ListenerProblem>(())
     };
     timeout(origin.timeout(), sending).await.map_err(|_| ListenerProblem::Failed(FailureKind::Timeout.into()))?
 }
 
-/// The statement that sends a mark of this node.
-fn notify(mark: &str) -> String {
-    format!("NOTIFY \"{MARK_CHANNEL}\", '{mark}'")
+/// The statement that sends a checkpoint of this node.
+fn notify(checkpoint: &str) -> String {
+    format!("NOTIFY \"{CHECKPOINT_CHANNEL}\", '{checkpoint}'")
 }
 
-fn is_mark(payload: &str) -> bool {
-    (1..=MARK_LEN_MAX).contains(&payload.len()) && payload.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-')
+fn is_checkpoint(payload: &str) -> bool {
+    (1..=CHECKPOINT_LEN_MAX).contains(&payload.len()) && payload.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-')
 }
 
 /// Waits for [`SILENT_INTERVALS`]. A time in which this thread stands still counts as one of them, however long it is.
 async fn patiently<T>(future: impl Future<Output = T>) -> Option<T> {
     let mut future = pin!(future);
     for _ in 0..SILENT_INTERVALS {
-        if let Ok(result) = timeout(MARK_INTERVAL, &mut future).await {
+        if let Ok(result) = timeout(CHECKPOINT_INTERVAL, &mut future).await {
             return Some(result);
         }
     }

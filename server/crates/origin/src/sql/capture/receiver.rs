@@ -115,7 +115,7 @@ impl FeedReceiver {
         if self.problem.take().is_some() {
             // All keys become stale, so the changes of this batch need no attention.
             let databases = definition.targets.iter().map(|target| target.db).collect();
-            events.push(ListenerEvent::Proven { mark: position.mark(), databases });
+            events.push(ListenerEvent::Proven { checkpoint: position.checkpoint(), databases });
             return events;
         }
         let mut changes = definition.narrow(&batch.changes);

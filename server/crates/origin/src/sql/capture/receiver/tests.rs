@@ -59,7 +59,7 @@ fn show(events: Vec<ListenerEvent>) -> String {
     let word = |event: ListenerEvent| match event {
         ListenerEvent::Lost(_) => "lost".to_owned(),
         ListenerEvent::Proven { .. } => "proven".to_owned(),
-        ListenerEvent::Mark { mark, .. } => mark,
+        ListenerEvent::Checkpoint { checkpoint, .. } => checkpoint,
         ListenerEvent::Change(_, change) => change.name().to_owned(),
         ListenerEvent::Batch { changes, position } => {
             format!("{}[{}]", position.number, changes.iter().map(|(_, it)| it.name()).collect::<String>())

@@ -1,12 +1,12 @@
-//! The rounds that answer the callers of `CACHE.SYNC` on this node.
+//! The cycles that answer the callers of `CACHE.SYNC` on this node.
 //!
 //! 1. The reader gives a ticket, and puts a marker into the database's log.
-//! 2. A batch answers the ticket. It follows all commits that had returned when the round began.
+//! 2. A batch answers the ticket. It follows all commits that had returned when the cycle began.
 //! 3. The primary of each shard confirms that it has applied this batch, and that its in-sync replicas have the writes.
 //!
 //! All primaries confirm in one epoch of the topology, so no slot slips between them. A later failover promotes a replica
 //! that has the writes, and a later slot move copies keys that are up to date. If the reader's session ends, its batches
-//! may never be applied, so the round begins again.
+//! may never be applied, so the cycle begins again.
 
 use super::links::{CallError, NodeLinks};
 use super::{BatchHead, LogReader, OriginFeed};
@@ -21,24 +21,24 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// The pause after a round that has failed.
+/// The pause after a cycle that has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// How often a round that waits for its batch checks whether that can still come.
+/// How often a cycle that waits for its batch checks whether that can still come.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The pauses between checks whether a batch is applied.
 const POLLING: Backoff = Backoff { first: Duration::from_millis(1), factor: 1.25, max: CHECK_INTERVAL };
 
-/// Runs a round whenever there are callers.
+/// Runs a cycle whenever there are callers.
 pub(super) async fn run(feed: &OriginFeed<'_>, mut requests: watch::Receiver<()>) {
     let name: &str = &feed.origin.name;
     let waiters = &feed.engine.feed_waiters();
-    let mut rounds = SyncRounds { feed, links: NodeLinks::new(feed.engine, name) };
+    let mut cycles = SyncCycles { feed, links: NodeLinks::new(feed.engine, name) };
     loop {
-        while waiters.begin_round(name) {
-            match rounds.run_round().await {
-                Some(()) => waiters.end_round(name),
+        while waiters.begin_cycle(name) {
+            match cycles.run_cycle().await {
+                Some(()) => waiters.end_cycle(name),
                 None => sleep(RETRY_PAUSE).await,
             }
         }
@@ -49,13 +49,13 @@ pub(super) async fn run(feed: &OriginFeed<'_>, mut requests: watch::Receiver<()>
 }
 
 /// A step that returns `None` has noted the reason for the callers.
-struct SyncRounds<'a> {
+struct SyncCycles<'a> {
     feed: &'a OriginFeed<'a>,
     links: NodeLinks<'a>,
 }
 
-impl SyncRounds<'_> {
-    async fn run_round(&mut self) -> Option<()> {
+impl SyncCycles<'_> {
+    async fn run_cycle(&mut self) -> Option<()> {
         let (session, ticket) = self.take_ticket().await?;
         let batch = self.await_batch(session, ticket).await?;
         let is_in_cluster = self.feed.engine.cluster.is_on();
@@ -86,10 +86,10 @@ impl SyncRounds<'_> {
         self.note_delay(format!("the {role} at {} has not confirmed them: {error}", self.links.address_of(node)));
     }
 
-    /// Whether the round has callers, and this node still gets the batches of a session.
+    /// Whether the cycle has callers, and this node still gets the batches of a session.
     fn is_worth_waiting(&self, session: u64) -> bool {
         let feed = self.feed;
-        feed.engine.feed_waiters().is_round_awaited(&feed.origin.name)
+        feed.engine.feed_waiters().is_cycle_awaited(&feed.origin.name)
             && feed.reader.get().is_some()
             && feed.newest.get().is_some_and(|head| head.session == session)
     }

@@ -1,7 +1,7 @@
 //! Whether a key needs a load, and how a load begins. The callers hold the key's stripe.
 
 use super::*;
-use crate::loads;
+use crate::in_flight;
 use larder_engine::session::JoinedLoads;
 use larder_rules::{Rule, StatedTimes};
 
@@ -36,7 +36,8 @@ fn current(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<Arc<OriginLoad>> {
     let load = engine.loads().find(engine.key_watchers.lease_token(key.place.stripe(), cx.store.db(), key.bytes)?)?;
     // A value is only kept for other nodes, which cannot wait for it.
     let is_for_others = matches!(load.result(), Some(Ok(_))) && !cx.session.is_forwarder();
-    (!is_for_others && !load.is_obsolete(engine.clock.steady_ms()) && loads::is_current(engine, &load)).then_some(load)
+    (!is_for_others && !load.is_obsolete(engine.clock.steady_ms()) && in_flight::is_current(engine, &load))
+        .then_some(load)
 }
 
 /// `None` if the origin cannot have the key.
