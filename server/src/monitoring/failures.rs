@@ -37,7 +37,7 @@ impl Failures {
         Failures { attempts: replies.saturating_sub(signals.values().sum()), by_kind }
     }
 
-    /// The loads of an origin, from its statistics.
+    /// The loads from a server, from its statistics.
     pub fn of_loads(stats: &[(String, u64)]) -> Failures {
         let kinds = stats.iter().filter_map(|(name, count)| Some((name.strip_prefix("errors_")?.to_owned(), *count)));
         let by_kind: BTreeMap<String, u64> = kinds.collect();
@@ -78,12 +78,12 @@ impl Failures {
     }
 }
 
-/// One of the statistics of an origin or a rule; 0 if it has none of this name.
+/// One of the statistics of a server or a rule; 0 if it has none of this name.
 pub fn stat(stats: &[(String, u64)], wanted: &str) -> u64 {
     stats.iter().find(|(name, _)| name == wanted).map_or(0, |(_, count)| *count)
 }
 
-/// The lookups that an origin was spared: the reads that were answered, less the keys that were loaded.
+/// The lookups that a server was spared: the reads that were answered, less the keys that were loaded.
 pub fn spared_reads(stats: &[(String, u64)]) -> u64 {
     stat(stats, "reads").saturating_sub(stat(stats, "failed_reads") + stat(stats, "loads"))
 }

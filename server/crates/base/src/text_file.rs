@@ -1,4 +1,4 @@
-//! The reader for text files that people write: configuration, users, origins, certificates, keys and passwords.
+//! The reader for text files that people write: configuration, users, certificates, keys and passwords.
 //!
 //! Such files come from many editors and systems. A file means the same in UTF-8 and UTF-16, with or without a byte
 //! order mark, with LF, CRLF or CR, and with or without blank lines at its end.

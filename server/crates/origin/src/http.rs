@@ -17,7 +17,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use larder_tls::authorities::Authorities;
-use larder_tls::context::origin_config;
+use larder_tls::context::anonymous_config;
 use larder_tls::error::TlsConfigProblem;
 use larder_tls::pem::PemFile;
 use larder_tls::verifier::ServerCheck;
@@ -67,7 +67,7 @@ impl HttpOrigin {
         headers.entry(header::USER_AGENT).or_insert(user_agent);
         headers.entry(header::ACCEPT_ENCODING).or_insert(HeaderValue::from_static("gzip"));
         let authorities = if url.starts_with("https:") { trusted(ca_file)? } else { Authorities::default() };
-        let tls = origin_config(ServerCheck::AuthorityAndHost(Arc::new(authorities)));
+        let tls = anonymous_config(ServerCheck::AuthorityAndHost(Arc::new(authorities)));
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);

@@ -1,4 +1,4 @@
-//! The life of an entry, which is the same whether a client or an origin loads it.
+//! The life of an entry, which is the same whether a client or the node loads it.
 //!
 //! ```text
 //!          load             TTL or soft TTL           stale-while-revalidate              stale-if-error
@@ -62,7 +62,7 @@ impl RulePolicy {
             own.map_or(is_unlimited || age.saturating_add(stated.stale_on_arrival) < of_rule, |span| age < span)
         };
         let while_loading = is_within(stated.stale_while_revalidate, self.stale_while_revalidate);
-        // An origin tells a failure from a deleted row, so the time for loads also covers their retries.
+        // The loader tells a failure from a deleted row, so the time for loads also covers their retries.
         let covers_retries = self.stale_if_error.is_zero() || stated.stale_while_revalidate.is_some();
         let of_rule = if self.stale_if_error.is_zero() { self.stale_while_revalidate } else { self.stale_if_error };
         StaleUse {

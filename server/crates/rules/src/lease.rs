@@ -3,7 +3,7 @@
 //! An ordinary client that gets nil loads the value and sets it. So the first client to miss gets nil and, with it, the
 //! *lease* to load the value. The others get the stale value, wait, or get nil after waiting long enough. (Nishtala et
 //! al., "Scaling Memcache at Facebook", NSDI 2013, section 3.2.1, describe leases for clients that support them.) For a key
-//! with an origin, the node holds the lease itself.
+//! with a loader, the node holds the lease itself.
 //!
 //! A plain `GET` cannot promise a `SET`: the row may not exist, or the load may fail. So a lease also knows everyone else
 //! who got nil. `turns` decides when one more of the waiting readers loads, and `open_loads` which writes may be outdated.
@@ -162,7 +162,7 @@ pub struct LeasedWrite {
 }
 
 impl LoadLease {
-    /// Gives the lease to the node itself, while it loads the key from an origin.
+    /// Gives the lease to the node itself, while it loads the key.
     pub fn grant_to_node(&mut self, token: u64, now_ms: u64, lease_ms: u64) {
         self.begin(0, token, now_ms, lease_ms);
         self.rule_id = 0;
@@ -297,7 +297,7 @@ impl LoadLease {
         true
     }
 
-    /// Counts a failed load from an origin, and returns how many have failed in a row. The node keeps the lease for as long
+    /// Counts a failed load of the node, and returns how many have failed in a row. The node keeps the lease for as long
     /// as readers get that result.
     pub fn count_failure(&mut self) -> u8 {
         self.failed_loads = self.failed_loads.saturating_add(1);

@@ -51,7 +51,7 @@ pub struct GroupTombstones {
     tags: GroupTable,
     others: GroupTable,
     prefix_lens: BTreeSet<usize>,
-    /// The prefixes that have holes. They come from the origins file, so they are few.
+    /// The prefixes that have holes. They come from configured key patterns, so they are few.
     shapes: BTreeSet<Box<[u8]>>,
 }
 

@@ -198,8 +198,8 @@ pub fn tool_config(options: &ConnectOptions, config: &Config) -> Result<Arc<Clie
     Ok(Arc::new(client_config(check, identity.as_ref(), &Protocols::of(config)?)))
 }
 
-/// The configuration for an origin that needs no client certificate. It allows all versions and ciphers.
-pub fn origin_config(check: ServerCheck) -> ClientConfig {
+/// The configuration for a server that needs no client certificate. It allows all versions and ciphers.
+pub fn anonymous_config(check: ServerCheck) -> ClientConfig {
     client_config(check, None, &Protocols::all())
 }
 

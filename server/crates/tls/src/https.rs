@@ -2,7 +2,7 @@
 
 use crate::authorities::Authorities;
 use crate::blocking::{self, BlockingStream};
-use crate::context::{ClientConfig, origin_config};
+use crate::context::{ClientConfig, anonymous_config};
 use crate::verifier::ServerCheck;
 use std::fmt;
 use std::io::{Read, Write};
@@ -16,7 +16,7 @@ use ureq::{Agent, Error};
 
 /// A client that encrypts all its connections, and uses no proxy.
 pub fn agent(config: Config, authorities: Authorities) -> Agent {
-    let tls = origin_config(ServerCheck::AuthorityAndHost(Arc::new(authorities)));
+    let tls = anonymous_config(ServerCheck::AuthorityAndHost(Arc::new(authorities)));
     Agent::with_parts(config, HttpsConnector(Arc::new(tls)), DefaultResolver::default())
 }
 

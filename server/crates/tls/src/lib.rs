@@ -1,4 +1,4 @@
-//! TLS for clients, other nodes and origins: certificates and settings in [`context`], and the protocol of one
+//! TLS for clients, nodes and other servers: certificates and settings in [`context`], and the protocol of one
 //! connection in [`session`]. Neither owns a socket.
 //!
 //! rustls does the work, with the cryptography of ring, which a C compiler alone can build. Both are made for the public
