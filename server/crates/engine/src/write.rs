@@ -29,6 +29,8 @@ pub struct KeyBefore {
     pub digest: Option<u64>,
     /// Whether the writer held the key's lease.
     pub answers_lease: bool,
+    /// Whether its rule has versions, and the length of the rule's prefix. Rules may change while a command runs.
+    pub rule: (bool, u16),
 }
 
 /// Writes that have happened, while their keys are still locked and the stream does not have them yet.
@@ -71,7 +73,7 @@ pub enum KeyGroup<'a> {
 
 /// A feature that takes part in writes to keys under rules. Callers hold the stripes of the keys that they pass.
 pub trait WriteSubscriber: Send + Sync {
-    /// While this is `false`, no other method is called.
+    /// While this is `false`, it may miss any call except the commit of a write that it has admitted.
     fn is_active(&self) -> bool;
 
     /// Looks at a key before a command writes it, in its database. An error refuses the command.

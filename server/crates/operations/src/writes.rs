@@ -163,7 +163,7 @@ fn commit(mut commit: Commit<'_, '_>, writes: &[Write<'_>], recorded: Option<Req
     let Commit { engine, db, is_changed, .. } = commit;
     for write in writes {
         commit.keys.select_db(write.db);
-        engine.features.subscribers().for_each(|subscriber| subscriber.committed(&mut commit, write));
+        engine.features.write_subscribers.iter().for_each(|subscriber| subscriber.committed(&mut commit, write));
         if engine.rules.has_guards() {
             guards::committed(&mut commit, write);
         }

@@ -76,6 +76,7 @@ impl WriteSubscriber for Sites {
             state: state.map(|state| (state.version, state.expiry_ms)),
             digest: (may_fill || may_touch).then(|| string_digest(&cx.store, key)).flatten(),
             answers_lease: may_fill && !cx.engine.features.loads(db, key.bytes) && answers_lease(cx, key),
+            rule: (rule.mode == SiteMode::Replicate, rule.prefix_len),
         });
         Ok(())
     }
@@ -118,10 +119,11 @@ impl WriteSubscriber for Sites {
 
     fn committed(&self, commit: &mut Commit<'_, '_>, write: &Write<'_>) {
         let Some(before) = write.before else { return };
-        let Some(rule) = rule_of(commit.engine, name_of(write.db, write.key)) else { return };
-        match rule.mode {
-            SiteMode::Replicate => self.replicate(commit, write, before, rule),
-            SiteMode::Invalidate => self.invalidate(commit, write, before),
+        match before.rule {
+            (true, prefix_len) => {
+                self.replicate(commit, write, before, SiteRule { mode: SiteMode::Replicate, prefix_len })
+            }
+            (false, _) => self.invalidate(commit, write, before),
         }
         self.wake_links();
     }
