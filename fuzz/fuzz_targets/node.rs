@@ -14,6 +14,7 @@ const MACHINE: HostResources = HostResources { memory: 1 << 30, cores: 1 };
 const SETTINGS: &[(&str, &str)] = &[("enable-debug-command", "yes"), ("proto-max-bulk-len", "1mb")];
 
 pub fn start() -> Engine {
+    larder::internals::add_commands();
     let mut values = SettingValues::defaults(&MACHINE);
     for (name, text) in SETTINGS {
         let id = table::find(name).expect("the settings are known");

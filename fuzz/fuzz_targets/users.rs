@@ -8,6 +8,7 @@ use larder::internals::{CATALOG, OwnedWords, parse_users, table};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
+    larder::internals::add_commands();
     let Ok(users) = parse_users("fuzz", input, &CATALOG, false) else { return };
     for user in users {
         let line = [&b"user "[..], &user.name, b" ", &user.text()].concat();

@@ -143,6 +143,7 @@ pub fn request(input: &mut Unstructured<'_>) -> Result<Request> {
 }
 
 fn command(input: &mut Unstructured<'_>) -> Result<Vec<Vec<u8>>> {
+    larder::internals::add_commands();
     let mut found = input.choose(table::all())?;
     let mut words = vec![found.row.name.as_bytes().to_vec()];
     if !found.subcommands.is_empty() && input.ratio(9, 10)? {

@@ -72,20 +72,29 @@ pub enum KeyGroup<'a> {
 }
 
 /// A feature that takes part in writes to keys under rules. Callers hold the stripes of the keys that they pass.
+#[expect(unused_variables, reason = "the defaults admit everything")]
 pub trait WriteSubscriber: Send + Sync {
     /// While this is `false`, it may miss any call except the commit of a write that it has admitted.
-    fn is_active(&self) -> bool;
+    fn is_active(&self) -> bool {
+        true
+    }
 
     /// Looks at a key before a command writes it, in its database. An error refuses the command.
     fn admit(&self, cx: &mut Ctx<'_>, write: &mut Write<'_>) -> Result<(), ErrorReply>;
 
-    fn admit_intent(&self, cx: &Ctx<'_>, intent: Intent<'_>) -> Result<(), ErrorReply>;
+    fn admit_intent(&self, cx: &Ctx<'_>, intent: Intent<'_>) -> Result<(), ErrorReply> {
+        Ok(())
+    }
 
     /// Admits a plain `SET` on the fast path, which stores the returned version along with the value.
-    fn admit_set(&self, keys: &mut LockedKeys<'_>, write: &Write<'_>, value: &[u8], expiry_ms: Option<u64>) -> Version;
+    fn admit_set(&self, keys: &mut LockedKeys<'_>, write: &Write<'_>, value: &[u8], expiry_ms: Option<u64>) -> Version {
+        Version::provisional(keys.context().now_ms)
+    }
 
     /// Whether a key may have the version that it had in a backup or on another node. Otherwise it is deleted.
-    fn admit_version(&self, cx: &Ctx<'_>, key: Key<'_>, version: Version) -> bool;
+    fn admit_version(&self, cx: &Ctx<'_>, key: Key<'_>, version: Version) -> bool {
+        true
+    }
 
     /// Follows a write, in its database. What this records reaches the stream in one transaction with the write.
     fn committed(&self, commit: &mut Commit<'_, '_>, write: &Write<'_>);
@@ -94,8 +103,8 @@ pub trait WriteSubscriber: Send + Sync {
     fn removed(&self, engine: &Engine, write: &Write<'_>, version: Version);
 
     /// Follows the invalidation of a group in one database, or in all. The command holds the barrier.
-    fn invalidated(&self, cx: &Ctx<'_>, db: Option<usize>, group: KeyGroup<'_>, plan: ExpiryPlan);
+    fn invalidated(&self, cx: &Ctx<'_>, db: Option<usize>, group: KeyGroup<'_>, plan: ExpiryPlan) {}
 
     /// Follows a command that has read keys. A miss tells a later fill from a change.
-    fn read(&self, cx: &mut Ctx<'_>);
+    fn read(&self, cx: &mut Ctx<'_>) {}
 }

@@ -5,3 +5,4 @@ mod replication;
 mod slot_access;
 mod users;
 mod value_size;
+mod writes;

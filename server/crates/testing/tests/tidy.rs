@@ -22,6 +22,7 @@ const LAYERS: &[&str] = &[
     "server/commands",
     "server/pipeline",
     "server/cli",
+    "server/sites-feature",
     "server/monitoring",
     "server/net",
     "server/node",
@@ -182,6 +183,20 @@ fn packages_use_their_dependencies() {
         }
     }
     found.report("Remove the dependency.");
+}
+
+#[test]
+fn the_core_knows_no_feature() {
+    let mut found = Findings::default();
+    for layer in ["engine", "operations", "commands", "pipeline", "link"] {
+        let file = format!("server/crates/{layer}/Cargo.toml");
+        for (line, text) in dependency_lines(&read(&file), |table| table.ends_with("dependencies")) {
+            if ["-feature", "-sites", "-origin", "-capture", "-backup", "https"].iter().any(|it| text.contains(it)) {
+                found.add_at(&file, line, text);
+            }
+        }
+    }
+    found.report("A feature depends on the core, and reaches it through the traits in `engine/feature.rs`.");
 }
 
 #[test]

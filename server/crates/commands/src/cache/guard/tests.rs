@@ -421,3 +421,11 @@ fn a_node_full_of_filters_refuses_writes() {
     assert!(refused.is_some_and(|number| number > 0), "{refused:?}");
     assert_eq!(run(&mut client, "CACHE.GUARD DEL g0"), ":16384");
 }
+
+#[test]
+fn a_key_from_another_database_reaches_the_guard_there() {
+    let mut client = guarded("");
+    client.call_all(&["SELECT 1", "SET p:moved v", "COPY p:moved p:copied DB 0", "MOVE p:moved 0", "SELECT 0"]);
+    client.check("CACHE.GUARD ADD known p:moved p:copied", ":0");
+    client.check("CACHE.GUARD ADD known p:other", ":1");
+}
