@@ -37,7 +37,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::task::{JoinHandle, LocalSet};
 use tokio::time::{sleep, timeout};
 
@@ -55,8 +55,6 @@ const ASKED_USUAL: usize = 4;
 
 /// Follows the origins with `capture`, and runs the cycles of `CACHE.SYNC`, until the node stops.
 pub fn run(runtime: Runtime, engine: &Arc<Engine>) {
-    let (wake, sync_requests) = watch::channel(());
-    engine.feed_waiters().set_sync_hook(Box::new(move || wake.send_modify(|()| {})));
     runtime.block_on(LocalSet::new().run_until(async {
         let mut tasks: Vec<(Arc<Origin>, JoinHandle<()>)> = Vec::new();
         while !engine.is_stopping() {
@@ -72,7 +70,7 @@ pub fn run(runtime: Runtime, engine: &Arc<Engine>) {
             });
             for origin in origins {
                 if !tasks.iter().any(|(known, _)| Arc::ptr_eq(known, &origin)) {
-                    let task = tokio::task::spawn_local(serve(engine.clone(), origin.clone(), sync_requests.clone()));
+                    let task = tokio::task::spawn_local(serve(engine.clone(), origin.clone()));
                     tasks.push((origin, task));
                 }
             }
@@ -84,7 +82,7 @@ pub fn run(runtime: Runtime, engine: &Arc<Engine>) {
     runtime.shutdown_background();
 }
 
-async fn serve(engine: Arc<Engine>, origin: Arc<Origin>, sync_requests: watch::Receiver<()>) {
+async fn serve(engine: Arc<Engine>, origin: Arc<Origin>) {
     let Some(capture) = origin.capture() else { return };
     let feed = OriginFeed {
         engine: &engine,
@@ -94,7 +92,7 @@ async fn serve(engine: Arc<Engine>, origin: Arc<Origin>, sync_requests: watch::R
         newest: Cell::new(None),
         progress: Notify::new(),
     };
-    tokio::join!(feed.run(), sync_cycles::run(&feed, sync_requests));
+    tokio::join!(feed.run(), sync_cycles::run(&feed));
 }
 
 fn stop_reading(engine: &Engine, origin: &Origin) {
@@ -121,7 +119,7 @@ struct BatchHead {
 
 /// The feed of one origin at this node.
 struct OriginFeed<'a> {
-    engine: &'a Arc<Engine>,
+    engine: &'a Engine,
     origin: &'a Origin,
     capture: &'a Capture,
     /// `None` during a search.
@@ -206,17 +204,6 @@ impl OriginFeed<'_> {
 
     /// Reads the log for as long as that is up to this node.
     async fn read(&self, links: &mut NodeLinks<'_>) {
-        let has_batch = Arc::new(Notify::new());
-        let notify = has_batch.clone();
-        // The engine owns the origin, and so this function.
-        let engine = Arc::downgrade(self.engine);
-        let name = self.origin.name.clone();
-        self.capture.on_batch(Box::new(move || {
-            notify.notify_one();
-            if let Some(engine) = engine.upgrade() {
-                engine.feed_waiters().wake_polls(&name);
-            }
-        }));
         tracing::info!(origin = %self.origin.name, "this node now reads the log of the database");
         self.capture.set_reading(true);
         let take_own_batches = async {
@@ -224,7 +211,9 @@ impl OriginFeed<'_> {
                 let newest = self.newest.get();
                 let session = newest.map_or(0, |head| head.session);
                 self.receive(self.capture.batches_after(session, newest.map(|head| head.number)).unwrap_or_default());
-                let _ = timeout(TICK, has_batch.notified()).await;
+                if timeout(TICK, self.capture.has_published.notified()).await.is_ok() {
+                    self.engine.feed_waiters().wake_polls(&self.origin.name);
+                }
             }
         };
         tokio::select! {

@@ -61,7 +61,8 @@ pub struct Capture {
     has_new_role: Notify,
     /// Wakes the reader for a sync or a new definition.
     pub(crate) has_request: Notify,
-    on_batch: Mutex<Option<Arc<dyn Fn() + Send + Sync>>>,
+    /// Wakes one task after each new batch in the ring.
+    pub has_published: Notify,
     inbox: Mutex<ChangeLog<Arc<FeedBatch>>>,
     pub(crate) has_batches: Notify,
     /// Without the fields that [`Capture::status`] computes.
@@ -80,7 +81,7 @@ impl Capture {
             role: Mutex::default(),
             has_new_role: Notify::new(),
             has_request: Notify::new(),
-            on_batch: Mutex::default(),
+            has_published: Notify::new(),
             inbox: Mutex::default(),
             has_batches: Notify::new(),
             received: Mutex::new(CaptureStatus { problem, ..CaptureStatus::default() }),
@@ -117,11 +118,6 @@ impl Capture {
     /// A caller gets only the newest batch if it has none, one of another session, or one that the ring has left behind.
     pub fn batches_after(&self, session: u64, number: Option<u64>) -> Option<Vec<Arc<FeedBatch>>> {
         self.role.lock().ring.as_ref().map(|ring| ring.after(session, number))
-    }
-
-    /// Sets the function that is called after each new batch, without any lock. It replaces the previous one.
-    pub fn on_batch(&self, notify: Box<dyn Fn() + Send + Sync>) {
-        *self.on_batch.lock() = Some(Arc::from(notify));
     }
 
     /// Returns a session and a ticket. The first batch of that session with `synced >= ticket` follows every commit that
@@ -202,16 +198,11 @@ impl Capture {
 
     /// Gives a batch its session and number, and offers it to the nodes.
     pub(crate) fn publish(&self, term: u64, batch: FeedBatch) {
-        {
-            let mut role = self.role.lock();
-            let is_current = role.term == term;
-            let Some(ring) = role.ring.as_mut().filter(|_| is_current) else { return };
-            ring.push(batch);
-        }
-        let notify = self.on_batch.lock().clone();
-        if let Some(notify) = notify {
-            notify();
-        }
+        let mut role = self.role.lock();
+        let is_current = role.term == term;
+        let Some(ring) = role.ring.as_mut().filter(|_| is_current) else { return };
+        ring.push(batch);
+        self.has_published.notify_one();
     }
 
     /// The oldest batch that was received and not taken yet.

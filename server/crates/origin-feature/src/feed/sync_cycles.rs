@@ -18,7 +18,6 @@ use larder_link::Backoff;
 use larder_wire::resp::Reply;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 /// The pause after a cycle that has failed.
@@ -31,9 +30,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const POLLING: Backoff = Backoff { first: Duration::from_millis(1), factor: 1.25, max: CHECK_INTERVAL };
 
 /// Runs a cycle whenever there are callers.
-pub(super) async fn run(feed: &OriginFeed<'_>, mut requests: watch::Receiver<()>) {
+pub(super) async fn run(feed: &OriginFeed<'_>) {
     let name: &str = &feed.origin.name;
-    let waiters = &feed.engine.feed_waiters();
+    let waiters = feed.engine.feed_waiters();
+    let mut requests = waiters.sync_requests.subscribe();
     let mut cycles = SyncCycles { feed, links: NodeLinks::new(feed.engine, name) };
     loop {
         while waiters.begin_cycle(name) {

@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Release};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
+use tokio::sync::watch;
 
 /// What a node can do for the feed of an origin. The numbers are the replies of `CLUSTER CAPTURE origin STATE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +112,8 @@ struct OriginWaiters {
 #[derive(Default)]
 pub struct FeedWaiters {
     origins: Mutex<BTreeMap<String, OriginWaiters>>,
-    sync_hook: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// Changes when a cycle is needed.
+    pub sync_requests: watch::Sender<()>,
 }
 
 impl FeedWaiters {
@@ -133,17 +135,10 @@ impl FeedWaiters {
         self.with(origin, |waiters| std::mem::take(&mut waiters.polls)).signal();
     }
 
-    /// Sets the function that is called when a cycle is needed. A second call changes nothing.
-    pub fn set_sync_hook(&self, wake: Box<dyn Fn() + Send + Sync>) {
-        let _ = self.sync_hook.set(wake);
-    }
-
     /// Adds a caller of `CACHE.SYNC`.
     pub fn add_sync(&self, origin: &str, wait: &Arc<FeedWait>) {
         self.with(origin, |waiters| waiters.next_cycle.add(wait));
-        if let Some(wake) = self.sync_hook.get() {
-            wake();
-        }
+        self.sync_requests.send_replace(());
     }
 
     /// Begins a cycle for all callers so far, including those of a cycle that has failed. Returns whether there are any.
