@@ -77,8 +77,6 @@ fn parse_record(text: &[u8]) -> Option<(&str, &str, Vec<String>)> {
 #[derive(Default)]
 pub struct OriginAccounts {
     accounts: Mutex<BTreeMap<String, OriginAccount>>,
-    /// The tokens of the loads that replace a value which is known to be outdated.
-    reloads: Mutex<HashSet<u64>>,
     /// The clients that wait for a batch to be applied, by id.
     waiters: Mutex<HashMap<u64, Weak<Client>>>,
     /// The rules whose guards have got all new keys in the logs.
@@ -213,19 +211,8 @@ impl OriginAccounts {
         }
     }
 
-    /// Notes that a load replaces an outdated value.
-    pub fn begin_reload(&self, token: u64) {
-        self.reloads.lock().insert(token);
-    }
-
-    /// Whether a load replaces an outdated value.
-    pub fn is_reload(&self, token: u64) -> bool {
-        self.reloads.lock().contains(&token)
-    }
-
-    /// Notes the end of such a load. It `is_settled` if it has replaced the outdated value, or made it stale.
+    /// Notes the end of a reload. It `is_settled` if it has replaced the outdated value, or made it stale.
     pub fn end_reload(&self, token: u64, is_settled: bool) {
-        self.reloads.lock().remove(&token);
         self.accounts.lock().values_mut().for_each(|account| account.reloads.end(token, is_settled));
     }
 }

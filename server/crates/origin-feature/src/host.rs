@@ -26,6 +26,7 @@ use larder_store::{AccessContext, Key};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// How long a result is fresh while its origin's notifications may not arrive.
@@ -118,7 +119,7 @@ impl OriginHost {
             }
             let context = context_of(engine, session);
             let may_store = is_served && self.admits(Caller::Fill, Some(key), session);
-            let is_reload = engine.accounts().is_reload(load.token);
+            let is_reload = load.is_reload.load(Relaxed);
             let may_write = is_reload && self.admits(Caller::Invalidation, Some(key), session);
             // Whatever has ended the lease has also replaced the value, or loads it again.
             let mut has_lease = false;
@@ -317,15 +318,15 @@ impl Host for OriginHost {
             lifetime.ttl = Some(ttl.min(TTL_IN_DOUBT));
         }
         let accounts = self.engine.accounts();
-        let is_reload = accounts.is_reload(request.token);
-        if let Some(load) = self.engine.loads().find(request.token) {
-            self.finish_load(&load, result);
+        let load = self.engine.loads().find(request.token);
+        if let Some(load) = &load {
+            self.finish_load(load, result);
         }
         if source.origin.capture().is_some() {
             // A replica that has joined the feed since the last record cannot use that one.
             accounts.with(&source.origin.name, |account| account.ledger.request_record());
         }
-        if is_reload {
+        if load.is_some_and(|load| load.is_reload.load(Relaxed)) {
             for origin in accounts.origins() {
                 self.catch_up(&origin);
             }

@@ -29,6 +29,8 @@ pub struct OriginLoad {
     pub lease_ms: u64,
     /// Whether another node will ask again for the result.
     pub is_polled: AtomicBool,
+    /// Whether it replaces a value that is known to be outdated.
+    pub is_reload: AtomicBool,
     /// The result, and until when reads that have not waited for it may get it.
     pub end: OnceLock<(Result<Loaded, LoadError>, u64)>,
     pub waiters: Mutex<HashMap<u64, Arc<Client>>>,

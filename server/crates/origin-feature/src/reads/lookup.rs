@@ -75,6 +75,7 @@ pub(super) fn start(
         started_ms: cx.engine.clock.steady_ms(),
         lease_ms: request.time_limit().as_millis() as u64 + TIMEOUT_MARGIN_MS,
         is_polled: false.into(),
+        is_reload: false.into(),
         end: Default::default(),
         waiters: Default::default(),
     });

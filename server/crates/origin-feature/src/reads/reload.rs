@@ -8,9 +8,9 @@ pub(super) fn start(cx: &mut Ctx<'_>, key: Key<'_>, source: &Arc<Source>) -> Res
     let until_ms = cx.now_ms() + source.origin.timeout().as_millis() as u64 + TIMEOUT_MARGIN_MS;
     expire_by(cx, key, until_ms);
     let token = with_requests(cx, |cx, requests| {
-        let token = lookup::start(cx, key, source, requests)?.map(|load| load.token);
+        let load = lookup::start(cx, key, source, requests)?;
         // Once the thread of the origins has the request, it may end the load at any time, and must know it as a reload.
-        Ok(token.inspect(|token| cx.engine.accounts().begin_reload(*token)))
+        Ok(load.inspect(|load| load.is_reload.store(true, Relaxed)).map(|load| load.token))
     });
     if !matches!(token, Ok(Some(_))) {
         make_stale(cx, key);
