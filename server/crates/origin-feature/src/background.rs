@@ -99,11 +99,13 @@ pub fn with_key(
 pub fn write_key(
     engine: &Engine,
     session: &mut Session,
-    context: AccessContext,
     key: Key<'_>,
     operation: KeyOperation,
     run: impl FnOnce(&mut Ctx<'_>),
 ) {
+    let mut context = context_of(engine, session);
+    // A fill runs a millisecond behind, so that it can store a value with a TTL of 0.
+    context.now_ms -= u64::from(operation == KeyOperation::Fill);
     with_key(engine, session, context, key, |cx| {
         let own = OwnWrite::begin(engine, &cx.store);
         run(cx);

@@ -255,8 +255,8 @@ fn queue_reload(engine: &Engine, session: &mut Session, position: LedgerPosition
     let key = engine.store.key(name);
     let mut is_cached = false;
     if serves(engine, key) {
-        let (db, context) = (session.db, context_of(engine, session));
-        write_key(engine, session, context, key, KeyOperation::Expiry, |cx| {
+        let db = session.db;
+        write_key(engine, session, key, KeyOperation::Expiry, |cx| {
             is_cached = reads::prepare_reload(cx, key);
             let now_ms = engine.clock.steady_ms();
             let is_refused = is_cached

@@ -22,7 +22,7 @@ use larder_pipeline::dispatch::admission::Caller;
 use larder_pipeline::dispatch::route::CommandRoute;
 use larder_request::reply::Reply;
 use larder_request::words::OwnedWords;
-use larder_store::{AccessContext, Key};
+use larder_store::Key;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -117,31 +117,23 @@ impl OriginHost {
             if !is_served && owns(engine, key) && engine.clock.steady_ms() < deadline_ms {
                 return self.postponed.borrow_mut().push((load.clone(), result));
             }
-            let context = context_of(engine, session);
             let may_store = is_served && self.admits(Caller::Fill, Some(key), session);
             let is_reload = load.is_reload.load(Relaxed);
             let may_write = is_reload && self.admits(Caller::Invalidation, Some(key), session);
             // Whatever has ended the lease has also replaced the value, or loads it again.
             let mut has_lease = false;
             let mut is_outdated = false;
-            write_key(
-                engine,
-                session,
-                AccessContext { now_ms: context.now_ms - 1, ..context },
-                key,
-                KeyOperation::Fill,
-                |cx| {
-                    let changes = cx.store.changes();
-                    has_lease =
-                        is_reload && engine.key_watchers.is_lease(load.stripe, cx.store.db(), key.bytes, load.token);
-                    reads::finish_load(cx, key, load, result, may_store);
-                    let is_stored = cx.store.changes() != changes;
-                    is_outdated = has_lease && !is_stored;
-                    if is_outdated && may_write {
-                        reads::make_stale(cx, key);
-                    }
-                },
-            );
+            write_key(engine, session, key, KeyOperation::Fill, |cx| {
+                let changes = cx.store.changes();
+                has_lease =
+                    is_reload && engine.key_watchers.is_lease(load.stripe, cx.store.db(), key.bytes, load.token);
+                reads::finish_load(cx, key, load, result, may_store);
+                let is_stored = cx.store.changes() != changes;
+                is_outdated = has_lease && !is_stored;
+                if is_outdated && may_write {
+                    reads::make_stale(cx, key);
+                }
+            });
             if is_outdated && !may_write {
                 self.failed_reloads.borrow_mut().push(load.clone());
             } else if is_reload {
@@ -159,8 +151,7 @@ impl OriginHost {
                 if !self.admits(Caller::Invalidation, Some(key), session) {
                     return false;
                 }
-                let context = context_of(engine, session);
-                write_key(engine, session, context, key, KeyOperation::Expiry, |cx| reads::make_stale(cx, key));
+                write_key(engine, session, key, KeyOperation::Expiry, |cx| reads::make_stale(cx, key));
             }
             engine.accounts().end_reload(load.token, true);
             true
@@ -268,8 +259,7 @@ impl OriginHost {
             }
             let mut token = None;
             if serves(engine, key) {
-                let context = context_of(engine, session);
-                write_key(engine, session, context, key, KeyOperation::Expiry, |cx| match source {
+                write_key(engine, session, key, KeyOperation::Expiry, |cx| match source {
                     Some(_) => token = reads::reload_if_cached(cx, key),
                     None => reads::make_stale(cx, key),
                 });

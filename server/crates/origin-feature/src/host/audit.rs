@@ -158,9 +158,9 @@ impl OriginHost {
         let (engine, source) = (&*self.engine, &check.key.source);
         let key = engine.store.key(&check.key.name);
         self.batch(source.db, false, |session| {
-            let (context, mut is_removed) = (context_of(engine, session), false);
+            let mut is_removed = false;
             if serves(engine, key) && self.admits(Caller::Invalidation, Some(key), session) {
-                write_key(engine, session, context, key, KeyOperation::Delete, |cx| {
+                write_key(engine, session, key, KeyOperation::Delete, |cx| {
                     is_removed = audited_entry(cx, key, source) == Some(check.cached);
                     if is_removed {
                         remove(cx, key);
