@@ -13,7 +13,6 @@ pub(crate) use mysql::MysqlLog;
 pub(crate) use postgres::PostgresLog;
 pub(crate) use sqlite::SqliteLog;
 use std::collections::BTreeSet;
-use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -75,25 +74,26 @@ pub(crate) struct Prerequisite {
     pub(crate) is_advice: bool,
 }
 
-/// Why the log cannot be followed.
-#[derive(Debug)]
-pub(crate) enum LogError {
-    /// A connection or a query has failed, or the stream was cut.
-    Failed(LoadError),
-    /// The database refuses for lack of a right or a setting.
-    Missing(Prerequisite),
-    /// The stream has a message that this version cannot read. The text names it.
-    Unreadable(String),
+fn required(problem: impl Into<String>, remedy: impl Into<String>) -> Prerequisite {
+    Prerequisite { problem: problem.into(), remedy: remedy.into(), is_advice: false }
 }
 
-impl fmt::Display for LogError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LogError::Failed(error) => error.fmt(out),
-            LogError::Missing(missing) => write!(out, "{}; {}", missing.problem, missing.remedy),
-            LogError::Unreadable(what) => write!(out, "the log has a message that cannot be read: {what}"),
-        }
-    }
+fn missing(problem: impl Into<String>, remedy: impl Into<String>) -> LogError {
+    LogError::Missing(required(problem, remedy))
+}
+
+/// Why the log cannot be followed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LogError {
+    /// A connection or a query has failed, or the stream was cut.
+    #[error(transparent)]
+    Failed(#[from] LoadError),
+    /// The database refuses for lack of a right or a setting.
+    #[error("{}; {}", .0.problem, .0.remedy)]
+    Missing(Prerequisite),
+    /// The stream has a message that this version cannot read. The text names it.
+    #[error("the log has a message that cannot be read: {0}")]
+    Unreadable(String),
 }
 
 /// The control connection to a database whose log is followed. After any error, the caller drops it, with its stream and its
@@ -117,7 +117,9 @@ pub(crate) trait DatabaseLog: Sized {
     ) -> Result<Vec<Prerequisite>, LogError>;
 
     /// Provides the prerequisites that the settings allow the node to provide, and only those that harm no application.
-    async fn provide(&mut self, catalog: &Catalog, tables: &BTreeSet<TableName>) -> Result<(), LogError>;
+    async fn provide(&mut self, _catalog: &Catalog, _tables: &BTreeSet<TableName>) -> Result<(), LogError> {
+        Ok(())
+    }
 
     /// Prepares for a check, which changes nothing. From now on, what [`DatabaseLog::provide`] would provide is only advice,
     /// and so is what would narrow the plan.

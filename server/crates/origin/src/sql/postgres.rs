@@ -332,7 +332,7 @@ fn null() -> Vec<String> {
 }
 
 /// A string constant that means the same under all settings. Nothing in it has a meaning in SQL, not even a space.
-fn literal(value: &str) -> String {
+pub(super) fn literal(value: &str) -> String {
     let mut text = "E'".to_owned();
     for it in value.chars() {
         if it.is_ascii_alphanumeric() || !it.is_ascii() || matches!(it, '_' | '.' | '@') {

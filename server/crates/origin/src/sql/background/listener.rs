@@ -19,7 +19,6 @@ use crate::sql::postgres::{PostgresAddress, PostgresConnection};
 use crate::sql::tls::TlsSettings;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 use std::pin::pin;
@@ -66,41 +65,24 @@ impl ListenAddress {
 }
 
 /// Why no notifications arrive.
+#[derive(Debug, thiserror::Error)]
 enum ListenerProblem {
-    Failed(LoadError),
+    #[error("the listener failed with {0}; check that the database is up and allows the node two more connections")]
+    Failed(#[from] LoadError),
+    #[error("the database is a hot standby and cannot notify; set listen-url to its primary")]
     Standby,
     /// The first checkpoint did not come back.
+    #[error(
+        "a test notification did not arrive; a pooler in transaction mode passes none on; set listen-url to a \
+         direct connection to the same database"
+    )]
     Unheard,
     /// A proven connection does not answer.
+    #[error("the listener's connection has gone silent; check the database and the network to it")]
     Silent,
 }
 
-impl fmt::Display for ListenerProblem {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ListenerProblem::Failed(error) => write!(
-                out,
-                "the listener failed with {error}; check that the database is up and allows the node two more connections"
-            ),
-            ListenerProblem::Standby => {
-                out.write_str("the database is a hot standby and cannot notify; set listen-url to its primary")
-            }
-            ListenerProblem::Unheard => out.write_str(
-                "a test notification did not arrive; a pooler in transaction mode passes none on; set listen-url to a \
-                 direct connection to the same database",
-            ),
-            ListenerProblem::Silent => {
-                out.write_str("the listener's connection has gone silent; check the database and the network to it")
-            }
-        }
-    }
-}
-
 impl ListenerProblem {
-    fn of_connect(error: SqlError) -> ListenerProblem {
-        ListenerProblem::Failed(connect_error(error))
-    }
-
     fn of_query(error: SqlError) -> ListenerProblem {
         if error.has_code(READ_ONLY) { ListenerProblem::Standby } else { ListenerProblem::Failed(query_error(error)) }
     }
@@ -205,7 +187,7 @@ async fn connect_and_prove(
     let direct = origin.listen_address.as_ref().map(|address| &address.0);
     let opened = timeout(origin.timeout(), PostgresConnection::open(direct.unwrap_or(of_loads))).await;
     let opened = opened.unwrap_or_else(|_| Err(SqlError::Connection("the connection has timed out".to_owned())));
-    let mut listener = opened.map_err(ListenerProblem::of_connect)?;
+    let mut listener = opened.map_err(connect_error)?;
     let listening = patiently(listener.listen(&[channel, CHECKPOINT_CHANNEL])).await;
     listening.ok_or(ListenerProblem::Silent)?.map_err(ListenerProblem::of_query)?;
     // The checkpoint takes the way of the loads, so it also proves that both addresses lead to one database.
@@ -232,7 +214,7 @@ async fn connect_and_prove(
 /// Sends a checkpoint on a new connection.
 async fn send_checkpoint(origin: &Origin, address: &PostgresAddress, checkpoint: &str) -> Result<(), ListenerProblem> {
     let sending = async {
-        let mut connection = PostgresConnection::open(address).await.map_err(ListenerProblem::of_connect)?;
+        let mut connection = PostgresConnection::open(address).await.map_err(connect_error)?;
         connection.rows(&notify(checkpoint)).await.map_err(ListenerProblem::of_query)?;
         // The checkpoint is on its way, whatever becomes of the connection.
         connection.close().await;

@@ -21,7 +21,7 @@ mod state;
 mod statement;
 mod stream;
 
-use super::{Commit, DatabaseLog, LogError, LogPosition, LogSettings, Prerequisite};
+use super::{Commit, DatabaseLog, LogError, LogPosition, LogSettings, Prerequisite, missing};
 use crate::error::{FailureKind, LoadError};
 use crate::sql::driver::Address;
 use crate::sql::tls::TlsSettings;
@@ -75,13 +75,16 @@ impl DatabaseLog for MysqlLog {
         let mut tls = TlsSettings::new(&settings.url, settings.ca_file.as_deref());
         let address = Address::parse(&settings.url, settings.password.as_deref(), &mut tls, &settings.folder);
         let (Ok(Address::MySql(address)), Address::MySql(loads)) = (address, loads) else {
-            return Err(LogError::Missing(prerequisites::unusable_address()));
+            let problem = "the address of the log is no MySQL URL, or its CA file cannot be read";
+            return Err(missing(problem, "correct capture-url or ca-file"));
         };
         let server = Server::connect(&address).await?;
         let of_loads = Server::connect(loads).await?;
         let is_source = server.endpoint.identity == of_loads.endpoint.identity;
         if !is_source && !settings.is_separate {
-            return Err(LogError::Missing(prerequisites::several_servers()));
+            let problem =
+                "two connections to url have reached different servers, so a load may see older data than the log";
+            return Err(missing(problem, "let url name one server, and capture-url the primary"));
         }
         let log = MysqlLog {
             server,
@@ -132,10 +135,6 @@ impl DatabaseLog for MysqlLog {
         }
         self.missing = Some((Instant::now(), missing.clone()));
         Ok(missing)
-    }
-
-    async fn provide(&mut self, _: &Catalog, _: &BTreeSet<TableName>) -> Result<(), LogError> {
-        Ok(())
     }
 
     async fn open(&mut self, catalog: &Catalog, tables: &BTreeSet<TableName>) -> Result<MysqlStream, LogError> {

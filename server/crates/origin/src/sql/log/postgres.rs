@@ -22,7 +22,7 @@ mod server;
 mod session;
 mod stream;
 
-use super::{DatabaseLog, LogError, LogPosition, LogSettings, Prerequisite};
+use super::{DatabaseLog, LogError, LogPosition, LogSettings, Prerequisite, missing};
 use crate::error::{FailureKind, LoadError};
 use crate::sql::driver::Address;
 use crate::sql::postgres::{PostgresAddress, PostgresConnection};
@@ -34,7 +34,7 @@ use larder_capture::{Catalog, Dependent, Plan, TableName};
 use parking_lot::Mutex;
 use publication::Publication;
 use server::{LoadServer, Server};
-use session::{Session, missing, unexpected};
+use session::{Session, unexpected};
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;

@@ -50,11 +50,10 @@ impl DatabaseLog for SqliteLog {
 
     async fn connect(settings: &LogSettings, loads: &Address) -> Result<(SqliteLog, SqliteFence), LogError> {
         let (Address::Sqlite(address), false) = (loads, settings.is_separate) else {
-            return Err(LogError::Missing(Prerequisite {
-                problem: "SQLite has no other address for its changes than its file".to_owned(),
-                remedy: "remove capture-url".to_owned(),
-                is_advice: false,
-            }));
+            return Err(super::missing(
+                "SQLite has no other address for its changes than its file",
+                "remove capture-url",
+            ));
         };
         let log = SqliteLog {
             address: address.clone(),
@@ -70,7 +69,7 @@ impl DatabaseLog for SqliteLog {
         let stamp = stamp_of(&self.address.path);
         let has_mappings = dependents.iter().any(|it| matches!(it, Dependent::Mapping(_)));
         if has_mappings && (stamp.is_none() || stamp != self.stamp) {
-            self.catalog = read_catalog(&self.address, self.busy_timeout).await.map_err(LogError::Failed)?;
+            self.catalog = read_catalog(&self.address, self.busy_timeout).await?;
             self.stamp = stamp;
         }
         Ok(self.catalog.clone())
@@ -80,13 +79,9 @@ impl DatabaseLog for SqliteLog {
         Ok(Vec::new())
     }
 
-    async fn provide(&mut self, _: &Catalog, _: &BTreeSet<TableName>) -> Result<(), LogError> {
-        Ok(())
-    }
-
     async fn open(&mut self, _: &Catalog, _: &BTreeSet<TableName>) -> Result<SqliteStream, LogError> {
         let mut watcher = Watcher {
-            session: SqliteSession::open(&self.address, self.busy_timeout).await.map_err(LogError::Failed)?,
+            session: SqliteSession::open(&self.address, self.busy_timeout).await?,
             path: self.address.path.clone(),
             requests: self.requests.clone(),
             answered: 0,
@@ -148,7 +143,7 @@ impl Watcher {
 
     async fn has_changed(&mut self) -> Result<bool, LogError> {
         let read = |connection: &Connection| connection.query_row("PRAGMA data_version", [], |row| row.get(0));
-        let version: i64 = self.session.run(None, read).await.map_err(LogError::Failed)?;
+        let version: i64 = self.session.run(None, read).await?;
         let version = (self.session.file(), version);
         Ok(std::mem::replace(&mut self.version, version) != version)
     }

@@ -19,10 +19,10 @@ use super::gtid_set::GtidSet;
 use super::prerequisites::replica_without_gtids;
 use super::server::{Server, gtids, number, parse_position};
 use super::state::SharedState;
-use crate::sql::log::{Commit, LogError, LogFence, LogPosition, Prerequisite};
+use crate::sql::IDLE_MAX;
+use crate::sql::log::{Commit, LogError, LogFence, LogPosition, missing};
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write as _};
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// A set of GTIDs.
@@ -33,9 +33,6 @@ pub(super) const ANONYMOUS: &str = "anonymous";
 pub(super) const XA: &str = "xa";
 /// A table that must have been unlocked.
 pub(super) const TABLE: &str = "table";
-
-/// A connection that has been idle for longer is replaced. Firewalls drop such connections silently.
-const IDLE_MAX: Duration = Duration::from_secs(120);
 
 /// One condition of a [`Commit::id`]. No name of a table contains the byte at its end.
 pub(super) fn condition(kind: &str, value: impl Display) -> String {
@@ -85,11 +82,8 @@ impl LogFence for MysqlFence {
         if self.is_source || applied_gtids(&mut self.server).await?.intersects(&gtids(logged)?) {
             return Ok(false);
         }
-        Err(LogError::Missing(Prerequisite {
-            problem: "the server at url has applied nothing from the log of the server at capture-url".to_owned(),
-            remedy: "let url name that server or one of its replicas".to_owned(),
-            is_advice: false,
-        }))
+        let problem = "the server at url has applied nothing from the log of the server at capture-url";
+        Err(missing(problem, "let url name that server or one of its replicas"))
     }
 }
 

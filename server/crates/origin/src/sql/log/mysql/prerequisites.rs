@@ -1,13 +1,9 @@
 //! The settings and rights that capture needs, each with the statement that provides it.
 
 use super::server::{Answer, LogStatus, Server, Variables, quoted};
-use crate::sql::log::{LogError, Prerequisite};
+use crate::sql::log::{LogError, Prerequisite, required};
 use larder_capture::{Catalog, TableName};
 use std::collections::BTreeSet;
-
-fn required(problem: impl Into<String>, remedy: impl Into<String>) -> Prerequisite {
-    Prerequisite { problem: problem.into(), remedy: remedy.into(), is_advice: false }
-}
 
 fn advised(problem: impl Into<String>, remedy: impl Into<String>) -> Prerequisite {
     Prerequisite { is_advice: true, ..required(problem, remedy) }
@@ -16,17 +12,6 @@ fn advised(problem: impl Into<String>, remedy: impl Into<String>) -> Prerequisit
 const ENABLE_GTIDS: &str = "SET PERSIST enforce_gtid_consistency = ON; SET PERSIST gtid_mode = OFF_PERMISSIVE; \
     SET PERSIST gtid_mode = ON_PERMISSIVE; SET PERSIST gtid_mode = ON; -- each on all servers, before the next one. \
     Warning: statements that are unsafe for GTIDs then fail; find them first with enforce_gtid_consistency = WARN";
-
-pub(super) fn unusable_address() -> Prerequisite {
-    required("the address of the log is no MySQL URL, or its CA file cannot be read", "correct capture-url or ca-file")
-}
-
-pub(super) fn several_servers() -> Prerequisite {
-    required(
-        "two connections to url have reached different servers, so a load may see older data than the log",
-        "let url name one server, and capture-url the primary",
-    )
-}
 
 pub(super) fn replica_without_gtids() -> Prerequisite {
     required("loads run on a replica, and without GTIDs it cannot tell which transactions it has applied", ENABLE_GTIDS)

@@ -2,8 +2,8 @@
 
 use super::gtid_set::GtidSet;
 use crate::error::{FailureKind, LoadError};
-use crate::sql::failures::{SqlError, connect_error, query_error};
-use crate::sql::log::{LogError, LogPosition, Prerequisite};
+use crate::sql::failures::{connect_error, query_error};
+use crate::sql::log::{LogError, LogPosition, Prerequisite, required};
 use crate::sql::mysql::{MySqlAddress, all_rows, bytes_of};
 use crate::sql::session_settings::{OF_MYSQL_CAPTURE, set_up_mysql};
 use larder_capture::TableName;
@@ -100,10 +100,11 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) async fn connect(address: &Arc<MySqlAddress>) -> Result<Server, LogError> {
-        let mut connection = address.connect().await.map_err(|error| LogError::Failed(connect_error(error)))?;
-        let is_mariadb = set_up_mysql(&mut connection, SERVER_TIMEOUT).await.map_err(failed)?;
-        connection.query_drop(OF_MYSQL_CAPTURE).await.map_err(failed)?;
-        let rows = all_rows(&mut connection, &format!("SELECT {IDENTITY}, CURRENT_USER()")).await.map_err(failed)?;
+        let mut connection = address.connect().await.map_err(connect_error)?;
+        let is_mariadb = set_up_mysql(&mut connection, SERVER_TIMEOUT).await.map_err(query_error)?;
+        connection.query_drop(OF_MYSQL_CAPTURE).await.map_err(query_error)?;
+        let rows =
+            all_rows(&mut connection, &format!("SELECT {IDENTITY}, CURRENT_USER()")).await.map_err(query_error)?;
         let [identity, user] = rows.first().map(texts::<2>).unwrap_or_default();
         let (name, host) = user.rsplit_once('@').unwrap_or((user.as_str(), "%"));
         let account = format!("'{}'@'{}'", name.replace('\'', "''"), host.replace('\'', "''"));
@@ -118,7 +119,7 @@ impl Server {
 
     /// The first `N` columns of each row. NULL is empty.
     pub(super) async fn rows<const N: usize>(&mut self, query: &str) -> Result<Vec<[String; N]>, LogError> {
-        let rows = all_rows(&mut self.connection, query).await.map_err(failed)?;
+        let rows = all_rows(&mut self.connection, query).await.map_err(query_error)?;
         Ok(rows.iter().map(texts::<N>).collect())
     }
 
@@ -138,7 +139,7 @@ impl Server {
 
     /// One column of each row, which need not be text.
     pub(super) async fn byte_column(&mut self, query: &'static str, at: usize) -> Result<Vec<Vec<u8>>, LogError> {
-        let rows = all_rows(&mut self.connection, query).await.map_err(failed)?;
+        let rows = all_rows(&mut self.connection, query).await.map_err(query_error)?;
         Ok(rows.iter().map(|row| bytes_of(row, at).to_vec()).collect())
     }
 
@@ -213,24 +214,14 @@ impl Server {
     }
 
     pub(super) fn missing_log() -> Prerequisite {
-        Prerequisite {
-            problem: "the server writes no binary log, since log_bin is OFF".to_owned(),
-            remedy: "put log_bin into the [mysqld] section of its option file, and restart it".to_owned(),
-            is_advice: false,
-        }
+        let problem = "the server writes no binary log, since log_bin is OFF";
+        required(problem, "put log_bin into the [mysqld] section of its option file, and restart it")
     }
 
     pub(super) fn missing_right(&self, action: &str, right: &str, object: &str) -> Prerequisite {
-        Prerequisite {
-            problem: format!("the user {} may not {action}", self.account),
-            remedy: format!("GRANT {right} ON {object} TO {};", self.account),
-            is_advice: false,
-        }
+        let problem = format!("the user {} may not {action}", self.account);
+        required(problem, format!("GRANT {right} ON {object} TO {};", self.account))
     }
-}
-
-fn failed(error: impl Into<SqlError>) -> LogError {
-    LogError::Failed(query_error(error))
 }
 
 /// A statement without parameters returns all values as text.

@@ -1,8 +1,8 @@
 //! The settings and rights that logical replication needs.
 
 use super::replication::APPLICATION_NAME;
-use super::session::{Session, required};
-use crate::sql::log::{LogError, Prerequisite};
+use super::session::Session;
+use crate::sql::log::{LogError, Prerequisite, required};
 
 /// Amazon RDS grants replication through a role of its own.
 const SETTINGS: &str = "SELECT current_setting('wal_level'), quote_ident(session_user),

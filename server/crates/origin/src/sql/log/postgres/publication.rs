@@ -4,9 +4,10 @@
 //! added, and no advice adds it without giving it an identity first. A partitioned table brings its future partitions along.
 //! It is added as a whole only if they inherit a primary key from it.
 
-use super::session::{Session, TextRow, literal, required};
+use super::session::{Session, TextRow};
 use crate::error::FailureKind;
-use crate::sql::log::{LogError, Prerequisite};
+use crate::sql::log::{LogError, Prerequisite, required};
+use crate::sql::postgres::literal;
 use crate::sql::session_settings::WRITING;
 use larder_capture::{Catalog, TableName};
 use std::collections::{BTreeSet, HashSet};

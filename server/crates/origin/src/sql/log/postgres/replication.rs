@@ -1,9 +1,9 @@
 //! The replication connection: its start, its queries, and what its errors mean for capture.
 
-use super::session::{TextRow, missing, unexpected};
+use super::session::{TextRow, unexpected};
 use crate::error::{FailureKind, LoadError};
 use crate::sql::failures::{Refusal, SqlError, connect_error};
-use crate::sql::log::LogError;
+use crate::sql::log::{LogError, missing};
 use crate::sql::postgres::{PostgresAddress, PostgresConnection};
 use std::fmt;
 

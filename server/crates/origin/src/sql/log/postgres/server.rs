@@ -3,8 +3,8 @@
 //! Loads must run on the primary whose log is read, or on one physical standby of it. The time of its start tells a server
 //! from its standbys and its copies.
 
-use super::session::{Session, missing};
-use crate::sql::log::{LogError, LogSettings};
+use super::session::Session;
+use crate::sql::log::{LogError, LogSettings, missing};
 use crate::sql::postgres::PostgresAddress;
 use std::time::Duration;
 

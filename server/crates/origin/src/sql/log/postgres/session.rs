@@ -4,7 +4,7 @@
 
 use crate::error::FailureKind;
 use crate::sql::failures::{connect_error, is_locked, query_error};
-use crate::sql::log::{LogError, Prerequisite};
+use crate::sql::log::LogError;
 use crate::sql::postgres::{PgRow, PostgresAddress, PostgresConnection};
 use crate::sql::session_settings::{self, LOCK_PAUSE, OF_POSTGRES_CAPTURE, READING};
 use std::time::Duration;
@@ -23,8 +23,7 @@ pub(super) struct TextRow(pub(super) Vec<String>);
 
 impl Session {
     pub(super) async fn open(address: &PostgresAddress, timeout: Duration) -> Result<Session, LogError> {
-        let connection =
-            PostgresConnection::open(address).await.map_err(|error| LogError::Failed(connect_error(error)))?;
+        let connection = PostgresConnection::open(address).await.map_err(connect_error)?;
         Ok(Session { connection, timeout: timeout.max(TIMEOUT_MIN), is_in_transaction: false })
     }
 
@@ -59,7 +58,7 @@ impl Session {
         let found = loop {
             let result = self.connection.rows(&text).await;
             if self.is_in_transaction || !result.as_ref().is_err_and(is_locked) {
-                break result.map_err(|error| LogError::Failed(query_error(error)))?;
+                break result.map_err(query_error)?;
             }
             tokio::time::sleep(LOCK_PAUSE).await;
         };
@@ -104,19 +103,6 @@ impl TextRow {
         let position = self.text(at).split_once('/').and_then(|(high, low)| Some((half(high)? << 32) | half(low)?));
         position.ok_or_else(|| unexpected("no position"))
     }
-}
-
-/// A string constant that means the same under all settings.
-pub(super) fn literal(text: &str) -> String {
-    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
-}
-
-pub(super) fn required(problem: impl Into<String>, remedy: impl Into<String>) -> Prerequisite {
-    Prerequisite { problem: problem.into(), remedy: remedy.into(), is_advice: false }
-}
-
-pub(super) fn missing(problem: impl Into<String>, remedy: impl Into<String>) -> LogError {
-    LogError::Missing(required(problem, remedy))
 }
 
 /// The error for an answer that PostgreSQL would not give.
