@@ -175,11 +175,8 @@ fn parse_after(path: &Path, text: &str, previous: &OriginFile, files: &FileLog) 
     let mappings = top.tables("invalidate")?;
     top.finish()?;
     for (name, mut fields) in origins {
-        let url = match (fields.text("url")?, fields.secret("url")?) {
-            (Some(url), None) => without_password(url, &fields, "url")?,
-            (None, Some(url)) => url,
-            _ => return Err(fields.invalid("url", "an origin needs one of url, url-env and url-file")),
-        };
+        let advice = "an origin needs one of url, url-env and url-file";
+        let url = url_in(&mut fields, "url", advice)?.ok_or_else(|| fields.invalid("url", advice))?;
         file.add_origin(name, url, &mut fields, previous)?;
         fields.finish()?;
     }
@@ -218,6 +215,15 @@ fn without_password(url: String, fields: &Fields<'_>, field: &str) -> Parsed<Str
     if password_in(&url).is_some() { Err(fields.invalid(field, advice)) } else { Ok(url) }
 }
 
+/// The URL in `FIELD`, `FIELD-env` or `FIELD-file`. `advice` is the error if there are several.
+fn url_in(fields: &mut Fields<'_>, field: &str, advice: &'static str) -> Parsed<Option<String>> {
+    match (fields.text(field)?, fields.secret(field)?) {
+        (None, url) => Ok(url),
+        (Some(url), None) => without_password(url, fields, field).map(Some),
+        (Some(_), Some(_)) => Err(fields.invalid(field, advice)),
+    }
+}
+
 fn origin(name: String, url: &str, fields: &mut Fields<'_>) -> Parsed<Arc<Origin>> {
     let limits = limits(fields)?;
     let scheme = url.split(':').next().unwrap_or_default();
@@ -229,14 +235,21 @@ fn origin(name: String, url: &str, fields: &mut Fields<'_>) -> Parsed<Arc<Origin
         _ => return Err(fields.error("url", OriginFileProblem::Url)),
     };
     let channel = if scheme.starts_with("postgres") { fields.text("listen")? } else { None };
-    let (login, ca_file) = (secret.as_deref(), ca_file.as_deref());
+    let login = secret.as_deref();
+    #[cfg(feature = "sql")]
+    let database = crate::sql::DatabaseLogin {
+        url: url.to_owned(),
+        password: secret.clone(),
+        ca_file: ca_file.clone(),
+        folder: fields.folder().to_owned(),
+    };
     let backend = match scheme {
         "http" | "https" => {
             let headers = http_headers::read(fields, login)?;
-            HttpOrigin::new(url, headers, ca_file, limits.connections).map(Box::new).map(Backend::Http)
+            HttpOrigin::new(url, headers, ca_file.as_deref(), limits.connections).map(Box::new).map(Backend::Http)
         }
         #[cfg(feature = "sql")]
-        _ => crate::sql::SqlOrigin::new(&name, url, login, ca_file, fields.folder()).map(Box::new).map(Backend::Sql),
+        _ => crate::sql::SqlOrigin::new(&name, &database).map(Box::new).map(Backend::Sql),
         #[cfg(not(feature = "sql"))]
         _ => Err(OriginFileProblem::Invalid(NO_SQL)),
     };
@@ -244,10 +257,9 @@ fn origin(name: String, url: &str, fields: &mut Fields<'_>) -> Parsed<Arc<Origin
     let secrets = [login, password_in(url)].into_iter().flatten().filter(|it| !it.is_empty()).map(str::to_owned);
     let origin = Origin::new(name, backend, limits, channel, secrets.collect());
     #[cfg(feature = "sql")]
-    let origin =
-        if scheme.starts_with("postgres") { listen::with_address(origin, fields, login, ca_file)? } else { origin };
+    let origin = if scheme.starts_with("postgres") { listen::with_address(origin, fields, &database)? } else { origin };
     #[cfg(feature = "sql")]
-    let origin = capture::with_capture(origin, fields, url, login, ca_file)?;
+    let origin = capture::with_capture(origin, fields, database)?;
     Ok(Arc::new(origin))
 }
 

@@ -26,18 +26,17 @@ use crate::pattern::{PartType, Template};
 use crate::source::{Shape, Source};
 pub(crate) use background::{BackgroundTasks, ListenAddress, check_listener, start_background_tasks};
 pub(crate) use capture::{NO_READER_YET, check_capture};
+pub(crate) use driver::DatabaseLogin;
 use driver::{Address, SqlConnection};
 pub(crate) use log::LogSettings;
 use parking_lot::Mutex;
 use rows::{RowSink, ValueBuilder};
 use statement::{Parameter, QueryOutcome, ResultColumn, Statement};
 use std::collections::{HashMap, HashSet};
-use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tls::TlsSettings;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::Instrument;
 
@@ -63,21 +62,10 @@ impl Origin {
 }
 
 impl SqlOrigin {
-    /// The file of SQLite is relative to `folder`. Weaknesses of the link are logged, with the origin's `name`.
-    pub(crate) fn new(
-        name: &str,
-        url: &str,
-        password: Option<&str>,
-        ca_file: Option<&Path>,
-        folder: &Path,
-    ) -> Result<SqlOrigin, OriginFileProblem> {
-        let mut tls = TlsSettings::new(url, ca_file);
-        let address = Address::parse(url, password, &mut tls, folder)?;
-        for warning in &tls.warnings {
-            tracing::warn!(origin = name, "{warning}");
-        }
+    /// Weaknesses of the link are logged, with the origin's `name`.
+    pub(crate) fn new(name: &str, login: &DatabaseLogin) -> Result<SqlOrigin, OriginFileProblem> {
         Ok(SqlOrigin {
-            address,
+            address: Address::parse(login, |warning| tracing::warn!(origin = name, "{warning}"))?,
             idle: Mutex::default(),
             generation: AtomicU64::new(0),
             unusable_bulks: Mutex::default(),

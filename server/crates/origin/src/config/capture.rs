@@ -4,14 +4,13 @@
 mod tests;
 
 use super::fields::{Fields, Parsed};
-use super::{MappingEntry, OriginFile, OriginFileProblem, password_in, without_password};
+use super::{MappingEntry, OriginFile, OriginFileProblem, password_in, url_in};
 use crate::capture::{Capture, Target, TargetKeys};
 use crate::origin::Origin;
 use crate::pattern::{PartType, PatternError, Template, split_type};
 use crate::source::{Source, TAGS_MAX};
-use crate::sql::{LogSettings, SqlOrigin};
+use crate::sql::{DatabaseLogin, LogSettings, SqlOrigin};
 use larder_capture::{Dependent, Dialect, Mapping, Query, TAGS_PER_PART_MAX, check_query};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,14 +27,8 @@ fn refuse(fields: &Fields<'_>, names: &[&str], advice: &'static str) -> Parsed<(
     names.iter().find(|name| fields.has(name)).map_or(Ok(()), |name| Err(fields.invalid(name, advice)))
 }
 
-/// Reads the fields for `capture` of an origin. `url`, `password` and `ca_file` are those of its loads.
-pub(super) fn with_capture(
-    mut origin: Origin,
-    fields: &mut Fields<'_>,
-    url: &str,
-    password: Option<&str>,
-    ca_file: Option<&Path>,
-) -> Parsed<Origin> {
+/// Reads the fields for `capture` of an origin. `login` is that of its loads.
+pub(super) fn with_capture(mut origin: Origin, fields: &mut Fields<'_>, login: DatabaseLogin) -> Parsed<Origin> {
     if origin.is_http() {
         let advice = "an HTTP server has no log; give capture to an origin for its database, and name these keys in an \
             [[invalidate]] table";
@@ -52,10 +45,7 @@ pub(super) fn with_capture(
     }
     let mut settings = LogSettings {
         origin: origin.name.clone(),
-        url: url.to_owned(),
-        password: password.map(str::to_owned),
-        ca_file: ca_file.map(Path::to_owned),
-        folder: fields.folder().to_owned(),
+        login,
         is_separate: false,
         publication: "larder".to_owned(),
         may_publish: false,
@@ -83,19 +73,8 @@ pub(super) fn with_capture(
 /// Reads `capture-url` and its password. Without one of its own, it takes that of the loads.
 fn read_login(origin: &mut Origin, fields: &mut Fields<'_>, settings: &mut LogSettings) -> Parsed<()> {
     let password = fields.secret("capture-password")?;
-    let url = match (fields.text(URL)?, fields.secret(URL)?) {
-        (None, None) => {
-            return refuse(
-                fields,
-                &LOGIN_FIELDS,
-                "this is the password for capture-url; add that, or remove this field",
-            );
-        }
-        (Some(url), None) => without_password(url, fields, URL)?,
-        (None, Some(url)) => url,
-        (Some(_), Some(_)) => {
-            return Err(fields.invalid(URL, "use only one of capture-url, capture-url-env and capture-url-file"));
-        }
+    let Some(url) = url_in(fields, URL, "use only one of capture-url, capture-url-env and capture-url-file")? else {
+        return refuse(fields, &LOGIN_FIELDS, "this is the password for capture-url; add that, or remove this field");
     };
     let field = fields.place().first_of(&LOGIN_FIELDS);
     match (origin.dialect(), url.split_once("://")) {
@@ -106,11 +85,10 @@ fn read_login(origin: &mut Origin, fields: &mut Fields<'_>, settings: &mut LogSe
     let in_url = password_in(&url).filter(|text| !text.is_empty());
     origin.secrets.extend(password.as_deref().into_iter().chain(in_url).map(str::to_owned));
     if password.is_some() || in_url.is_some() {
-        settings.password = password;
+        settings.login.password = password;
     }
-    SqlOrigin::new(&origin.name, &url, settings.password.as_deref(), settings.ca_file.as_deref(), fields.folder())
-        .map_err(|problem| fields.error(field, problem))?;
-    settings.url = url;
+    settings.login.url = url;
+    SqlOrigin::new(&origin.name, &settings.login).map_err(|problem| fields.error(field, problem))?;
     settings.is_separate = true;
     Ok(())
 }

@@ -1,29 +1,17 @@
 //! The field `listen-url`: a direct connection for notifications, where `url` leads to a pooler.
 
 use super::fields::{Fields, Parsed};
-use super::{password_in, without_password};
+use super::{password_in, url_in};
 use crate::origin::Origin;
-use crate::sql::ListenAddress;
-use std::path::Path;
+use crate::sql::{DatabaseLogin, ListenAddress};
 
 const FIELD: &str = "listen-url";
 
-/// Gives a PostgreSQL origin the address of its listener, if that has its own. `password` and `ca_file` are those of the
-/// origin. A password in the URL takes precedence.
-pub(super) fn with_address(
-    mut origin: Origin,
-    fields: &mut Fields<'_>,
-    password: Option<&str>,
-    ca_file: Option<&Path>,
-) -> Parsed<Origin> {
-    let url = match (fields.text(FIELD)?, fields.secret(FIELD)?) {
-        (None, None) => return Ok(origin),
-        (Some(url), None) => without_password(url, fields, FIELD)?,
-        (None, Some(url)) => url,
-        (Some(_), Some(_)) => {
-            return Err(fields.invalid(FIELD, "use only one of listen-url, listen-url-env and listen-url-file"));
-        }
-    };
+/// Gives a PostgreSQL origin the address of its listener, if that has its own. `loads` is the login of its `url`.
+/// A password in the URL takes precedence.
+pub(super) fn with_address(mut origin: Origin, fields: &mut Fields<'_>, loads: &DatabaseLogin) -> Parsed<Origin> {
+    let advice = "use only one of listen-url, listen-url-env and listen-url-file";
+    let Some(url) = url_in(fields, FIELD, advice)? else { return Ok(origin) };
     if origin.channel.is_none() {
         return Err(fields.invalid(FIELD, "listen-url has no effect without a channel; add listen, or remove it"));
     }
@@ -32,8 +20,8 @@ pub(super) fn with_address(
     }
     let own_password = password_in(&url).filter(|text| !text.is_empty());
     origin.secrets.extend(own_password.map(str::to_owned));
-    let address =
-        ListenAddress::parse(&origin.name, &url, password.filter(|_| own_password.is_none()), ca_file, fields.folder());
+    let password = loads.password.clone().filter(|_| own_password.is_none());
+    let address = ListenAddress::parse(&origin.name, &DatabaseLogin { url, password, ..loads.clone() });
     origin.listen_address = Some(address.map_err(|problem| fields.error(FIELD, problem))?);
     Ok(origin)
 }

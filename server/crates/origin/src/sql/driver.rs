@@ -10,7 +10,7 @@ use super::statement::{QueryOutcome, ResultColumn};
 use super::tls::TlsSettings;
 use crate::config::OriginFileProblem;
 use crate::error::LoadError;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -27,22 +27,32 @@ pub(super) enum SqlConnection {
     Sqlite(SqliteSession),
 }
 
+/// What the origins file says about the way to a database. It never reaches a log line or an error.
+#[derive(Clone)]
+pub(crate) struct DatabaseLogin {
+    pub(crate) url: String,
+    pub(crate) password: Option<String>,
+    pub(crate) ca_file: Option<PathBuf>,
+    /// The folder of the origins file, to which the file of SQLite is relative.
+    pub(crate) folder: PathBuf,
+}
+
 impl Address {
-    pub(super) fn parse(
-        url: &str,
-        password: Option<&str>,
-        tls: &mut TlsSettings<'_>,
-        folder: &Path,
-    ) -> Result<Address, OriginFileProblem> {
+    /// `warn` gets the weaknesses of the link.
+    pub(super) fn parse(login: &DatabaseLogin, warn: impl FnMut(String)) -> Result<Address, OriginFileProblem> {
+        let DatabaseLogin { url, password, ca_file, folder } = login;
         if url.starts_with("sqlite") {
             return Ok(Address::Sqlite(Arc::new(SqliteAddress::parse(url, folder).ok_or(OriginFileProblem::Url)?)));
         }
+        let mut tls = TlsSettings::new(url, ca_file.as_deref());
         tls.check_files()?;
-        if url.starts_with("postgres") {
-            Ok(Address::Postgres(Box::new(PostgresAddress::parse(url, password, tls)?)))
+        let address = if url.starts_with("postgres") {
+            Address::Postgres(Box::new(PostgresAddress::parse(url, password.as_deref(), &mut tls)?))
         } else {
-            Ok(Address::MySql(Arc::new(MySqlAddress::parse(url, password, tls)?)))
-        }
+            Address::MySql(Arc::new(MySqlAddress::parse(url, password.as_deref(), &mut tls)?))
+        };
+        tls.warnings.into_iter().for_each(warn);
+        Ok(address)
     }
 
     /// Opens a connection that only reads, and on which the database ends queries after `timeout`.

@@ -6,26 +6,21 @@ mod mysql;
 mod postgres;
 mod sqlite;
 
-use super::driver::Address;
+use super::driver::{Address, DatabaseLogin};
 use crate::error::LoadError;
 use larder_capture::{Catalog, Dependent, Plan, RowChange, TableName};
 pub(crate) use mysql::MysqlLog;
 pub(crate) use postgres::PostgresLog;
 pub(crate) use sqlite::SqliteLog;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// How to reach the log of an origin.
 pub(crate) struct LogSettings {
     /// The name of the origin.
     pub(crate) origin: String,
-    /// `capture-url`, or else `url`, with its password and CA file. They never reach a log line or an error.
-    pub(crate) url: String,
-    pub(crate) password: Option<String>,
-    pub(crate) ca_file: Option<PathBuf>,
-    /// The folder of the origins file.
-    pub(crate) folder: PathBuf,
+    /// That of `capture-url`, or else of `url`.
+    pub(crate) login: DatabaseLogin,
     /// Whether the URL is `capture-url`, so that loads may run on a replica of this server.
     pub(crate) is_separate: bool,
     /// PostgreSQL's publication, and whether the node may create it and add tables to it.

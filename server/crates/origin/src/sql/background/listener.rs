@@ -13,14 +13,12 @@ use crate::error::{FailureKind, LoadError};
 use crate::host::{Change, ListenerEvent};
 use crate::origin::{Origin, with_jitter};
 use crate::source::Source;
-use crate::sql::driver::Address;
+use crate::sql::driver::{Address, DatabaseLogin};
 use crate::sql::failures::{SqlError, connect_error, query_error};
 use crate::sql::postgres::{PostgresAddress, PostgresConnection};
-use crate::sql::tls::TlsSettings;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::hash::{BuildHasher, RandomState};
-use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -46,21 +44,11 @@ pub(crate) struct ListenAddress(Box<PostgresAddress>);
 
 impl ListenAddress {
     /// Weaknesses of the link are logged, with the origin's `name`.
-    pub(crate) fn parse(
-        name: &str,
-        url: &str,
-        password: Option<&str>,
-        ca_file: Option<&Path>,
-        folder: &Path,
-    ) -> Result<ListenAddress, OriginFileProblem> {
-        let mut tls = TlsSettings::new(url, ca_file);
-        let Address::Postgres(address) = Address::parse(url, password, &mut tls, folder)? else {
-            return Err(OriginFileProblem::Url);
-        };
-        for warning in &tls.warnings {
-            tracing::warn!(origin = name, "listen-url: {warning}");
+    pub(crate) fn parse(name: &str, login: &DatabaseLogin) -> Result<ListenAddress, OriginFileProblem> {
+        match Address::parse(login, |warning| tracing::warn!(origin = name, "listen-url: {warning}"))? {
+            Address::Postgres(address) => Ok(ListenAddress(address)),
+            _ => Err(OriginFileProblem::Url),
         }
-        Ok(ListenAddress(address))
     }
 }
 

@@ -24,7 +24,6 @@ mod stream;
 use super::{Commit, DatabaseLog, LogError, LogPosition, LogSettings, Prerequisite, missing};
 use crate::error::{FailureKind, LoadError};
 use crate::sql::driver::Address;
-use crate::sql::tls::TlsSettings;
 use catalog::LoadSession;
 use events::EventDecoder;
 use fence::MysqlFence;
@@ -72,8 +71,7 @@ impl DatabaseLog for MysqlLog {
     type Fence = MysqlFence;
 
     async fn connect(settings: &LogSettings, loads: &Address) -> Result<(MysqlLog, MysqlFence), LogError> {
-        let mut tls = TlsSettings::new(&settings.url, settings.ca_file.as_deref());
-        let address = Address::parse(&settings.url, settings.password.as_deref(), &mut tls, &settings.folder);
+        let address = Address::parse(&settings.login, drop);
         let (Ok(Address::MySql(address)), Address::MySql(loads)) = (address, loads) else {
             let problem = "the address of the log is no MySQL URL, or its CA file cannot be read";
             return Err(missing(problem, "correct capture-url or ca-file"));

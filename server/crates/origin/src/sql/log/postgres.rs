@@ -27,7 +27,6 @@ use crate::error::{FailureKind, LoadError};
 use crate::sql::driver::Address;
 use crate::sql::postgres::{PostgresAddress, PostgresConnection};
 use crate::sql::session_settings::{OF_POSTGRES_STREAM, WRITING};
-use crate::sql::tls::TlsSettings;
 use catalog::CatalogReader;
 use fence::{History, PostgresFence};
 use larder_capture::{Catalog, Dependent, Plan, TableName};
@@ -94,8 +93,7 @@ impl DatabaseLog for PostgresLog {
     type Fence = PostgresFence;
 
     async fn connect(settings: &LogSettings, loads: &Address) -> Result<(PostgresLog, PostgresFence), LogError> {
-        let mut tls = TlsSettings::new(&settings.url, settings.ca_file.as_deref());
-        let address = Address::parse(&settings.url, settings.password.as_deref(), &mut tls, &settings.folder)
+        let address = Address::parse(&settings.login, drop)
             .map_err(|problem| missing(format!("the URL of the log cannot be used: {problem}"), "correct it"))?;
         let (Address::Postgres(address), Address::Postgres(loads)) = (address, loads) else {
             return Err(missing("only one of url and capture-url names PostgreSQL", "let both name the same database"));
