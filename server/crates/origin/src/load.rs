@@ -103,6 +103,15 @@ impl LoadRequest {
         self.source.origin.report(error);
     }
 
+    /// Asks the origin once. The boxes keep the tasks small that wait in the queue.
+    pub(crate) async fn send(&self, parts: &[String]) -> Result<Loaded, LoadError> {
+        match &self.source.origin.backend {
+            Backend::Http(http) => Box::pin(http.load(self, parts)).await,
+            #[cfg(feature = "sql")]
+            Backend::Sql(sql) => Box::pin(sql.load(self, parts)).await,
+        }
+    }
+
     /// Counts the result, and passes it to the node.
     pub(crate) fn finish(self, host: &dyn Host, result: Result<Loaded, LoadError>) {
         match &result {
@@ -149,12 +158,7 @@ pub(crate) fn spawn_loads(host: &Rc<dyn Host>, mut requests: Vec<LoadRequest>) -
 pub(crate) async fn load_one(host: Rc<dyn Host>, request: LoadRequest) {
     let Some(parts) = request.source.parts(&request.key) else { return request.finish(&*host, Ok(Loaded::default())) };
     let origin = &request.source.origin;
-    // The boxes keep the tasks small that wait in the queue.
-    let attempt = async || match &origin.backend {
-        Backend::Http(http) => Box::pin(http.load(&request, &parts)).await,
-        #[cfg(feature = "sql")]
-        Backend::Sql(sql) => Box::pin(sql.load(&request, &parts)).await,
-    };
+    let attempt = async || request.send(&parts).await;
     let result = origin.request(std::slice::from_ref(&request), attempt).instrument(request.source.load_span(1)).await;
     request.finish(&*host, result);
 }

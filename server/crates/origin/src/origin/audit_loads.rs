@@ -2,11 +2,10 @@
 //!
 //! They are not repeated, are counted apart, and have no effect on the circuit breakers.
 
-use super::{Backend, Origin, Turn};
+use super::{Origin, Turn};
 use crate::audit::{AuditCheck, AuditFinding, AuditLoadResult, ValueDigest};
-use crate::error::LoadError;
 use crate::health::Attempt;
-use crate::load::{LoadRequest, Loaded};
+use crate::load::LoadRequest;
 use crate::source::Source;
 use larder_rules::Rule;
 use std::cell::RefCell;
@@ -93,19 +92,11 @@ async fn load(key: &AuditedKey) -> AuditLoadResult {
     let Ok(request) = LoadRequest::new(source, &key.name, 0, &key.rule) else { return AuditLoadResult::Skipped };
     let Some(_turn) = origin.take_free_turn(&request) else { return AuditLoadResult::Skipped };
     source.count(|counts| &counts.audit.requests);
-    if let Ok(Ok(loaded)) = timeout_at(request.deadline, send(&request, &parts)).await {
+    if let Ok(Ok(loaded)) = timeout_at(request.deadline, request.send(&parts)).await {
         return AuditLoadResult::Loaded(ValueDigest::of(loaded.value.as_ref()));
     }
     source.count(|counts| &counts.audit.errors);
     AuditLoadResult::Failed
-}
-
-async fn send(request: &LoadRequest, parts: &[String]) -> Result<Loaded, LoadError> {
-    match &request.source.origin.backend {
-        Backend::Http(http) => http.load(request, parts).await,
-        #[cfg(feature = "sql")]
-        Backend::Sql(sql) => sql.load(request, parts).await,
-    }
 }
 
 impl Origin {
