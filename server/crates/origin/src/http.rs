@@ -7,7 +7,6 @@ use crate::cache_control::{self, Arrival, Freshness, Lifetime, ResponseNote, Rev
 use crate::config::OriginFileProblem;
 use crate::error::{FailureKind, LoadError, causes, describe, is_tls};
 use crate::load::{LoadRequest, Loaded, Value};
-use crate::pattern::push_percent_encoded;
 use http_body_util::Empty;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderValue};
@@ -21,6 +20,7 @@ use larder_tls::context::anonymous_config;
 use larder_tls::error::TlsConfigProblem;
 use larder_tls::pem::PemFile;
 use larder_tls::verifier::ServerCheck;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
@@ -28,6 +28,8 @@ use tower_service::Service;
 
 /// The most redirects that one load follows.
 const REDIRECTS_MAX: usize = 5;
+/// Keeps a part of a key within one segment of the path, or one value of the query.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b':');
 
 pub(crate) struct HttpOrigin {
     client: Client<HttpsConnector<HttpConnector>, Empty<Bytes>>,
@@ -91,7 +93,7 @@ impl HttpOrigin {
 
     pub(crate) async fn load(&self, load: &LoadRequest, parts: &[String]) -> Result<Loaded, LoadError> {
         let (source, notes) = (&load.source, &load.source.notes);
-        let key_path = source.request.render(|path, part| push_percent_encoded(path, &parts[part]));
+        let key_path = source.request.render(|path, part| path.extend(utf8_percent_encode(&parts[part], ESCAPED)));
         let mut path = format!("{}{key_path}", self.url.path().trim_end_matches('/'));
         let mut stored = load.old_value.as_deref().zip(notes.get(&load.key).and_then(|note| note.revalidation));
         let mut redirects: Vec<Lifetime> = Vec::new();

@@ -1,7 +1,6 @@
 //! Key patterns such as `product:{id}`, and templates that use their parts: paths, queries and tags.
 
 use larder_base::key_shape::Hole;
-use std::fmt::Write;
 
 /// What a part of a key may be. Each value has one spelling, so that a row has one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -207,18 +206,6 @@ pub(crate) fn split_type(hole: &str) -> Result<(&str, Option<PartType>), Pattern
         _ => return Err(PatternError::UnknownType(kind.to_owned())),
     };
     Ok((name, Some(kind)))
-}
-
-/// Appends a part to a URL, so that it stays within one segment of the path or one value of the query.
-pub(crate) fn push_percent_encoded(url: &mut String, part: &str) {
-    for byte in part.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~:".contains(&byte) {
-            url.push(byte.into());
-        } else {
-            // Writing to a string cannot fail.
-            let _ = write!(url, "%{byte:02X}");
-        }
-    }
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::Notify;
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::JoinSet;
 
 /// What the tasks of one origin share.
 struct TaskContext {
@@ -27,7 +27,7 @@ struct TaskContext {
 /// The tasks of one origin. Dropping it stops them.
 pub(crate) struct BackgroundTasks {
     context: Rc<TaskContext>,
-    tasks: Vec<JoinHandle<()>>,
+    _tasks: JoinSet<()>,
 }
 
 impl BackgroundTasks {
@@ -35,12 +35,6 @@ impl BackgroundTasks {
     pub(crate) fn set_sources(&self, sources: Vec<Arc<Source>>) {
         *self.context.sources.borrow_mut() = sources;
         self.context.has_new_sources.notify_one();
-    }
-}
-
-impl Drop for BackgroundTasks {
-    fn drop(&mut self) {
-        self.tasks.iter().for_each(JoinHandle::abort);
     }
 }
 
@@ -57,18 +51,17 @@ pub(crate) fn start_background_tasks(
         has_new_sources: Notify::new(),
         listener_refusals: Cell::new(0),
     });
-    let mut tasks = vec![spawn_local(preload::run_warm_queries(context.clone()))];
+    let mut tasks = JoinSet::new();
+    tasks.spawn_local(preload::run_warm_queries(context.clone()));
     if let Some(channel) = origin.channel.clone() {
-        tasks.push(spawn_local(listener::run(context.clone(), channel)));
+        tasks.spawn_local(listener::run(context.clone(), channel));
     }
-    if origin.capture().is_some() {
-        tasks.push(spawn_local(read_log(context.clone())));
-        tasks.push(spawn_local(receive_feed(context.clone())));
-    }
+    tasks.spawn_local(read_log(context.clone()));
+    tasks.spawn_local(receive_feed(context.clone()));
     if origin.is_followed() {
-        tasks.push(spawn_local(preload::load_listed_keys(context.clone())));
+        tasks.spawn_local(preload::load_listed_keys(context.clone()));
     }
-    BackgroundTasks { context, tasks }
+    BackgroundTasks { context, _tasks: tasks }
 }
 
 async fn read_log(context: Rc<TaskContext>) {

@@ -17,10 +17,8 @@ use rusqlite::Connection;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -28,20 +26,14 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const COLUMNS: &str = "SELECT t.name, c.name, lower(c.type) FROM sqlite_master t, pragma_table_xinfo(t.name) c
     WHERE t.type = 'table' AND t.rootpage > 0";
 
-/// The requests for a check at once.
-#[derive(Default)]
-struct Requests {
-    count: AtomicU64,
-    added: Notify,
-}
-
 pub(crate) struct SqliteLog {
     address: Arc<SqliteAddress>,
     busy_timeout: Duration,
     catalog: Catalog,
     /// That of the file when the catalog was read.
     stamp: Option<String>,
-    requests: Arc<Requests>,
+    /// Counts the requests for a check at once.
+    requests: watch::Sender<u64>,
 }
 
 impl DatabaseLog for SqliteLog {
@@ -60,7 +52,7 @@ impl DatabaseLog for SqliteLog {
             busy_timeout: settings.timeout,
             catalog: Catalog::default(),
             stamp: None,
-            requests: Arc::default(),
+            requests: watch::Sender::new(0),
         };
         Ok((log, SqliteFence))
     }
@@ -83,7 +75,7 @@ impl DatabaseLog for SqliteLog {
         let mut watcher = Watcher {
             session: SqliteSession::open(&self.address, self.busy_timeout).await?,
             path: self.address.path.clone(),
-            requests: self.requests.clone(),
+            requests: self.requests.subscribe(),
             answered: 0,
             stamp: None,
             version: (None, 0),
@@ -96,16 +88,15 @@ impl DatabaseLog for SqliteLog {
     }
 
     async fn end_position(&mut self, _is_exact: bool) -> Result<LogPosition, LogError> {
-        let request = self.requests.count.fetch_add(1, SeqCst) + 1;
-        self.requests.added.notify_one();
-        Ok(LogPosition(request.into()))
+        self.requests.send_modify(|count| *count += 1);
+        Ok(LogPosition(u128::from(*self.requests.borrow())))
     }
 }
 
 struct Watcher {
     session: SqliteSession,
     path: PathBuf,
-    requests: Arc<Requests>,
+    requests: watch::Receiver<u64>,
     /// The number of requests before the latest check.
     answered: u64,
     /// What the file system said about the file before the latest check.
@@ -121,8 +112,8 @@ impl Watcher {
             return Ok(LogEvent::Commit(commit));
         }
         loop {
-            let _ = timeout(CHECK_INTERVAL, self.requests.added.notified()).await;
-            let requested = self.requests.count.load(SeqCst);
+            let _ = timeout(CHECK_INTERVAL, self.requests.changed()).await;
+            let requested = *self.requests.borrow_and_update();
             let is_requested = requested > self.answered;
             let stamp = stamp_of(&self.path);
             if !is_requested && stamp.is_some() && stamp == self.stamp {
