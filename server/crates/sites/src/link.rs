@@ -46,6 +46,7 @@ pub struct Batch {
 }
 
 /// The sending side of a link.
+#[derive(Default)]
 pub struct Link {
     /// The index of the receiver's site.
     pub(crate) peer: usize,
@@ -87,30 +88,12 @@ impl Link {
     pub(crate) fn new(site: &Site, peer: usize, last_number: u64, now_ms: u64) -> Link {
         Link {
             peer,
-            greeting: Greeting::default(),
-            is_connected: false,
-            is_repeating: false,
-            round_trip_ms: 0,
-            clock_difference_ms: 0,
             clocks_agree: true,
             delivered_ms: now_ms,
-            tenures: Arc::default(),
-            shared_epoch: 0,
             shared: vec![0; site.slots.into()],
-            shared_count: 0,
-            key_offset: 0,
-            invalidation_offset: 0,
             invalidations_from: vec![0; site.slots.into()],
-            to_resume: BTreeSet::new(),
-            to_request: BTreeSet::new(),
-            to_sync: BTreeSet::new(),
-            sync: None,
-            wanted: VecDeque::new(),
-            unanswered: VecDeque::new(),
-            written: 0,
-            unanswered_bytes: 0,
-            unanswered_offers: 0,
             last_number,
+            ..Link::default()
         }
     }
 
