@@ -76,7 +76,7 @@ fn explain_origin_loads(policy: &RulePolicy) -> Vec<String> {
 pub fn explain_dependencies(origins: &Origins, session: &Session, key: &[u8]) -> Vec<String> {
     let db = session.db;
     let source = origins.source_of(db, key);
-    let query = source.as_ref().and_then(|source| source.query_name());
+    let query = source.as_ref().and_then(|source| source.query_name.as_deref());
     let may_read = |name: &[u8]| {
         session.user.selectors.iter().any(|it| it.permits_database(db) && it.covers_key(name, KeyPermissions::READ))
     };

@@ -6,15 +6,7 @@
 use crate::capture::{CaptureStatus, Target, TargetKeys};
 use crate::origins::Origins;
 use crate::pattern::Template;
-use crate::source::Source;
 use larder_capture::Dependent;
-
-impl Source {
-    /// The name that `CACHE.QUERY` takes, and that a user needs permission for, if this is a named query.
-    pub fn query_name(&self) -> Option<&str> {
-        self.query_name.as_deref()
-    }
-}
 
 impl Origins {
     /// Says how the logs of databases keep a key right. Empty if none does.

@@ -95,11 +95,11 @@ impl LoadRequest {
 
     /// Equal for loads that may share a bulk query.
     fn group(&self) -> (u64, &[u8]) {
-        (self.source.state.id.0, &*self.rule_prefix)
+        (self.source.id.0, &*self.rule_prefix)
     }
 
     fn report(&self, error: &LoadError) {
-        self.source.state.counts.failures[error.kind as usize].fetch_add(1, Relaxed);
+        self.source.own_counts.failures[error.kind as usize].fetch_add(1, Relaxed);
         self.source.origin.report(error);
     }
 

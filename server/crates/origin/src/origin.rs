@@ -200,7 +200,7 @@ impl Origin {
 
     /// Names the sources that share the connections and the queue. It has to be called whenever they change.
     pub(crate) fn set_sources(&self, sources: &[Arc<Source>]) {
-        let sources: HashSet<SourceId> = sources.iter().map(|source| source.state.id).collect();
+        let sources: HashSet<SourceId> = sources.iter().map(|source| source.id).collect();
         self.is_shared.store(sources.len() > 1, Relaxed);
         let mut admission = self.admission.lock();
         admission.health.retain(&sources);
@@ -219,7 +219,7 @@ impl Origin {
 
     /// Whether the breaker of one of its sources is open.
     pub(crate) fn is_suspended(&self, source: &Source) -> bool {
-        self.admission.lock().health.is_suspended(source.state.id, Instant::now())
+        self.admission.lock().health.is_suspended(source.id, Instant::now())
     }
 
     /// The number of sources whose breaker is open.
@@ -271,7 +271,7 @@ impl Origin {
         let load = &loads[0];
         let deadline = load.deadline;
         let key = loads.iter().fold(0u64, |sum, load| sum.wrapping_add(self.key_hasher.hash_one(&load.key)));
-        let attempt = Attempt { source: load.source.state.id, key, batch: load.batch, terms: load.breaker_terms };
+        let attempt = Attempt { source: load.source.id, key, batch: load.batch, terms: load.breaker_terms };
         let admitted = timeout_at(deadline, self.admit(load, loads.len() as u64, &attempt)).await;
         let _turn = admitted
             .map_err(|_| FailureKind::Busy)?

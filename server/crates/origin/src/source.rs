@@ -41,13 +41,6 @@ impl Default for SourceId {
     }
 }
 
-/// What a source has besides its configuration. Its origin keeps its circuit breaker under the id.
-#[derive(Default)]
-pub(crate) struct SourceState {
-    pub(crate) id: SourceId,
-    pub(crate) counts: LoadCounts,
-}
-
 /// The keys of one pattern, and how they are loaded.
 #[cfg_attr(not(feature = "sql"), expect(dead_code, reason = "only the SQL drivers read some fields"))]
 pub struct Source {
@@ -59,7 +52,7 @@ pub struct Source {
     /// The TTL of a negative entry.
     pub negative_ttl: Duration,
     /// The name for `CACHE.QUERY`. Its arguments are the parts of the key, with `%` and `:` escaped.
-    pub(crate) query_name: Option<String>,
+    pub query_name: Option<String>,
     pub(crate) pattern: KeyPattern,
     /// The path of a URL, or a query.
     pub(crate) request: Template,
@@ -71,7 +64,9 @@ pub struct Source {
     pub(crate) target: Option<Arc<Target>>,
     pub(crate) size_max: usize,
     pub(crate) notes: ResponseNotes,
-    pub(crate) state: SourceState,
+    /// Its origin keeps its circuit breaker under this id.
+    pub(crate) id: SourceId,
+    pub(crate) own_counts: LoadCounts,
 }
 
 impl Source {
@@ -110,7 +105,7 @@ impl Source {
 
     /// Its own counts, and those of its origin.
     pub(crate) fn counts(&self) -> [&LoadCounts; 2] {
-        [&self.state.counts, &self.origin.counts.of_loads]
+        [&self.own_counts, &self.origin.counts.of_loads]
     }
 
     /// Adds one to a counter of the source and of its origin.

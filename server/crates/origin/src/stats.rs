@@ -158,7 +158,7 @@ impl OriginStats {
         let by_name: BTreeMap<&str, &Origin> =
             sources.iter().map(|it| (it.origin.name.as_str(), &*it.origin)).collect();
         let origins: Vec<&Origin> = by_name.into_values().collect();
-        let counts: Vec<&LoadCounts> = sources.iter().map(|source| &source.state.counts).collect();
+        let counts: Vec<&LoadCounts> = sources.iter().map(|source| &source.own_counts).collect();
         let suspended = sources.iter().filter(|source| source.origin.is_suspended(source)).count();
         let is_open = suspended > 0 || origins.iter().any(|origin| origin.is_breaker_open());
         Some(OriginStats::new(&counts, &origins, is_open, suspended))

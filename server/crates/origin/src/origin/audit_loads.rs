@@ -115,7 +115,7 @@ impl Origin {
 
     /// A connection, if the source is healthy and no limit would make the request wait.
     fn take_free_turn(&self, request: &LoadRequest) -> Option<Turn<'_>> {
-        let (source, now) = (request.source.state.id, Instant::now());
+        let (source, now) = (request.source.id, Instant::now());
         let key = self.key_hasher.hash_one(&request.key);
         let attempt = Attempt { source, key, batch: request.batch, terms: request.breaker_terms };
         let is_healthy = {

@@ -24,7 +24,6 @@ mod stream;
 use super::{Commit, DatabaseLog, LogError, LogPosition, LogSettings, Prerequisite, missing};
 use crate::error::{FailureKind, LoadError};
 use crate::sql::driver::Address;
-use catalog::LoadSession;
 use events::EventDecoder;
 use fence::MysqlFence;
 use larder_capture::{Catalog, Dependent, TableName};
@@ -50,7 +49,6 @@ pub(crate) struct MysqlLog {
     server: Server,
     /// The server of the loads, if the log has an address of its own.
     loads: Option<Endpoint>,
-    load_session: LoadSession,
     timeout: Duration,
     state: SharedState,
     /// It is alive as long as the stream is.
@@ -87,7 +85,6 @@ impl DatabaseLog for MysqlLog {
         let log = MysqlLog {
             server,
             loads: settings.is_separate.then(|| of_loads.endpoint.clone()),
-            load_session: LoadSession { database: loads.database.clone(), is_utf8: loads.charset == "utf8mb4" },
             timeout: settings.timeout,
             state: SharedState::default(),
             stream: Weak::new(),
@@ -220,8 +217,9 @@ impl MysqlLog {
         let variables = self.server.variables().await?;
         let logs_cascades =
             variables.get("innodb_native_foreign_keys") == "OFF" && matches!(self.server.is_replica().await, Ok(false));
+        let loads = self.loads.as_ref().unwrap_or(&self.server.endpoint).clone();
         let options = catalog::Options {
-            loads: &self.load_session,
+            loads: &loads.address,
             ignores_case: number(variables.get("lower_case_table_names"))? != 0,
             logs_old_rows: variables.get("binlog_row_image").starts_with("FULL"),
             logs_cascades,

@@ -191,7 +191,7 @@ impl DatabaseLog for PostgresLog {
         let (idle, idle_reports) = watch::channel(IdleSender::default());
         let is_for_standby = self.load_server.is_standby();
         let stream =
-            PostgresStream::start(connection, &slot, self.publication.name(), is_for_standby, idle_reports).await?;
+            PostgresStream::start(connection, &slot, &self.publication.name, is_for_standby, idle_reports).await?;
         *self.history.lock() = Some(History { end: slot.start, next_transaction });
         self.opened = Some(OpenedStream { sender: slot.sender, publication_version, exact_end: 0, idle });
         Ok(stream)

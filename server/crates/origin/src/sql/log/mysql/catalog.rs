@@ -3,6 +3,7 @@
 use super::rows::{Encoding, Layout};
 use super::server::{Answer, Server, number, quoted};
 use crate::sql::log::LogError;
+use crate::sql::mysql::MySqlAddress;
 use larder_capture::{Catalog, Column, Equality, ForeignKey, Function, Relation, RelationKind, Spelling, TableName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,15 +32,8 @@ const FOLDING_COLLATIONS: [&str; 14] = [
     "latin1_swedish_ci",
 ];
 
-/// What the connections of loads have in common.
-pub(super) struct LoadSession {
-    pub(super) database: Option<String>,
-    /// Whether the server takes their parameters as the UTF-8 that they are.
-    pub(super) is_utf8: bool,
-}
-
 pub(super) struct Options<'a> {
-    pub(super) loads: &'a LoadSession,
+    pub(super) loads: &'a MySqlAddress,
     pub(super) ignores_case: bool,
     pub(super) logs_old_rows: bool,
     /// MySQL does so from 9.6 on.
@@ -140,7 +134,8 @@ async fn read_columns(
     for row in select::<9>(server, fields, "columns").await? {
         let [schema, table, ordinal, name, data_type, column_type, collation, extra, key] = row;
         let (mut equality, mut encoding) = compare_as(&data_type, &column_type, &collation);
-        if equality == Equality::Bytes && !options.loads.is_utf8 {
+        // In another character set, the server does not take parameters as the UTF-8 that they are.
+        if equality == Equality::Bytes && options.loads.charset != "utf8mb4" {
             equality = Equality::Folded;
         }
         let is_virtual = extra.contains("VIRTUAL");

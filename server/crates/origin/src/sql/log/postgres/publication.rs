@@ -19,8 +19,9 @@ const FULL_WARNING: &str = "-- Warning: UPDATE and DELETE then fail if a publica
 const KEY_WARNING: &str = "-- Warning: UPDATE and DELETE fail while a published table has no replica identity. To replace \
     its primary key, drop and add it in one transaction.";
 
+#[derive(Default)]
 pub(super) struct Publication {
-    name: String,
+    pub(super) name: String,
     /// As in `server_version_num`.
     server_version: u64,
     /// Why the server refused the latest attempt to create or extend it.
@@ -129,17 +130,7 @@ impl Coverage {
 
 impl Publication {
     pub(super) fn new(name: &str, server_version: u64) -> Publication {
-        Publication {
-            name: name.to_owned(),
-            server_version,
-            refusal: None,
-            is_provided_later: false,
-            lacking_old_rows: BTreeSet::new(),
-        }
-    }
-
-    pub(super) fn name(&self) -> &str {
-        &self.name
+        Publication { name: name.to_owned(), server_version, ..Publication::default() }
     }
 
     /// The query for the schemas in publications, which came with version 15.
