@@ -8,13 +8,12 @@
 use crate::ledger::ChangeLedger;
 use crate::reload_queue::ReloadQueue;
 use larder_engine::cache::Rules;
-use larder_engine::clients::Client;
 use larder_engine::replication::Replication;
 use larder_origin::FeedPosition;
 use larder_rules::rule_set::RuleSet;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::sync::{Arc, Weak};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
 /// The first word of a record.
 const RECORD_NAME: &str = "larder-applied";
@@ -77,8 +76,6 @@ fn parse_record(text: &[u8]) -> Option<(&str, &str, Vec<String>)> {
 #[derive(Default)]
 pub struct OriginAccounts {
     accounts: Mutex<BTreeMap<String, OriginAccount>>,
-    /// The clients that wait for a batch to be applied, by id.
-    waiters: Mutex<HashMap<u64, Weak<Client>>>,
     /// The rules whose guards have got all new keys in the logs.
     admitted_rules: Mutex<Option<Arc<RuleSet>>>,
 }
@@ -125,19 +122,6 @@ impl OriginAccounts {
     /// inside the barrier.
     pub fn confirm(&self, origin: &str) {
         self.with(origin, |account| account.confirmed = account.applied());
-        let waiters = std::mem::take(&mut *self.waiters.lock());
-        waiters.values().filter_map(Weak::upgrade).for_each(|client| client.wake());
-    }
-
-    /// Wakes a client once, when [`OriginAccounts::has_applied`] may have changed. To miss nothing, call this first and
-    /// that afterwards.
-    pub fn wake_on_progress(&self, client: &Arc<Client>) {
-        let mut waiters = self.waiters.lock();
-        // While nothing is applied, clients may come and go.
-        if waiters.len() == waiters.capacity() {
-            waiters.retain(|_, client| client.strong_count() > 0);
-        }
-        waiters.insert(client.id, Arc::downgrade(client));
     }
 
     /// Notes that the node's keys are replaced, or that it follows another primary.

@@ -174,6 +174,7 @@ impl OriginHost {
             self.batch(0, false, |session| {
                 if self.admits(Caller::Invalidation, None, session) {
                     accounts.confirm(origin);
+                    self.engine.feed_waiters().wake_polls(origin);
                 }
             });
         }

@@ -49,7 +49,7 @@ pub const COMMANDS: &[Command] = &[
 struct ReadThrough {
     origins: Origins,
     loads: OriginLoads,
-    accounts: Arc<OriginAccounts>,
+    accounts: OriginAccounts,
     feed_waiters: FeedWaiters,
     outdated: Mutex<BTreeMap<KeyPrefix, file_reload::OutdatedKeys>>,
 }
@@ -59,7 +59,7 @@ pub fn install(features: &mut Features, origins: Origins) {
     let feature = Arc::new(ReadThrough {
         origins,
         loads: OriginLoads::default(),
-        accounts: Arc::default(),
+        accounts: OriginAccounts::default(),
         feed_waiters: FeedWaiters::default(),
         outdated: Mutex::default(),
     });
@@ -84,7 +84,7 @@ trait HasOrigins {
         &self.read_through().loads
     }
 
-    fn accounts(&self) -> &Arc<OriginAccounts> {
+    fn accounts(&self) -> &OriginAccounts {
         &self.read_through().accounts
     }
 

@@ -12,6 +12,7 @@ use larder_commands::prelude::*;
 use larder_engine::replication::{AckWaiter, AcksNeeded, AwaitedAcks};
 use larder_engine::session::Pending;
 use larder_origin::{Capture, Origin};
+use std::sync::Arc;
 
 /// How long a request waits for a batch, or for the node to apply one. The other node then asks again.
 const WAIT_MS_MAX: u64 = 250;
@@ -98,18 +99,19 @@ fn run(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 const NOT_READING: ErrorReply = ErrorReply::text("ERR it does not read the database's log");
 
-/// The end of a wait that begins now, or that an earlier run of the command has begun.
-fn deadline_ms(cx: &Ctx<'_>) -> u64 {
-    FeedWait::of(cx.session).map_or(cx.engine.clock.steady_ms() + WAIT_MS_MAX, |wait| wait.until_ms)
+/// Registers a wait, with the deadline of an earlier run of the command. To miss no batch, look for it afterwards.
+fn register_wait(cx: &Ctx<'_>, origin: &Origin) -> Arc<FeedWait> {
+    let until_ms = FeedWait::of(cx.session).map_or(cx.engine.clock.steady_ms() + WAIT_MS_MAX, |wait| wait.until_ms);
+    let wait = FeedWait::new(&cx.session.client, until_ms);
+    cx.engine.feed_waiters().add_poll(&origin.name, &wait);
+    wait
 }
 
 /// Replies with the batches after one that the other node has, as soon as there are any. A negative number says that it
 /// has none.
 fn feed(cx: &mut Ctx<'_>, origin: &Origin, capture: &Capture, session: u64, number: Option<u64>) -> Outcome {
-    let until_ms = deadline_ms(cx);
-    // Registering first misses no batch.
-    let wait = FeedWait::new(&cx.session.client, until_ms);
-    cx.engine.feed_waiters().add_poll(&origin.name, &wait);
+    let wait = register_wait(cx, origin);
+    let until_ms = wait.until_ms;
     let batches = capture.batches_after(session, number).ok_or(NOT_READING)?;
     if batches.is_empty() && cx.engine.clock.steady_ms() < until_ms {
         cx.session.pending = Pending::Feature(wait);
@@ -124,6 +126,7 @@ fn feed(cx: &mut Ctx<'_>, origin: &Origin, capture: &Capture, session: u64, numb
 fn applied(cx: &mut Ctx<'_>, origin: &Origin, capture: &Capture, batch: (u64, u64), epoch: u64) -> Outcome {
     let engine = cx.engine;
     let now_ms = engine.clock.steady_ms();
+    let wait = register_wait(cx, origin);
     let has_applied = engine.accounts().has_applied(&origin.name, batch.0, batch.1);
     let obstacle = doubt_about(origin, capture).or_else(|| obstacle_in(engine, epoch).map(str::to_owned));
     if let Some(awaited) = cx.session.pending.acks().copied() {
@@ -144,14 +147,13 @@ fn applied(cx: &mut Ctx<'_>, origin: &Origin, capture: &Capture, batch: (u64, u6
         cx.session.pending = Pending::Acks(awaited);
         return Ok(Done::Wait(Wait::Until(awaited.until_ms)));
     }
-    let until_ms = deadline_ms(cx);
+    let until_ms = wait.until_ms;
     // An epoch that is over never returns.
     if now_ms >= until_ms || engine.cluster.view().topology.epoch() > epoch {
         let cause = obstacle.as_deref().unwrap_or("it has not applied the changes yet");
         return Err(ErrorReply::owned(format!("ERR {cause}")));
     }
-    cx.session.pending =
-        Pending::Feature(FeedWait::for_batch(&cx.session.client, until_ms, engine.accounts(), &origin.name, batch));
+    cx.session.pending = Pending::Feature(wait);
     Ok(Done::Wait(if obstacle.is_some() { Wait::RetryAt(now_ms + POLL_MS) } else { Wait::Until(until_ms) }))
 }
 

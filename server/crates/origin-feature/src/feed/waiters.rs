@@ -3,7 +3,6 @@
 //! `CACHE.SYNC` waits for a *cycle*: one request for a marker in the database's log, and one question to each shard.
 //! An origin has one cycle at a time, which `sync_cycles.rs` runs. It answers all callers that came before it began.
 
-use crate::accounts::OriginAccounts;
 use larder_engine::clients::Client;
 use larder_engine::session::{Awaited, Session};
 use parking_lot::Mutex;
@@ -27,27 +26,13 @@ pub struct FeedWait {
     client: Arc<Client>,
     /// In `Clock::steady_ms`; `u64::MAX` for no limit.
     pub until_ms: u64,
-    /// The origin, the session and the number of a batch, if the command waits until the node has applied one.
-    batch: Option<(Arc<OriginAccounts>, String, u64, u64)>,
     is_signalled: AtomicBool,
 }
 
 impl FeedWait {
     /// A wait that [`FeedWaiters`] ends.
     pub fn new(client: &Arc<Client>, until_ms: u64) -> Arc<FeedWait> {
-        Arc::new(FeedWait { client: client.clone(), until_ms, batch: None, is_signalled: AtomicBool::new(false) })
-    }
-
-    /// A wait until the node has applied a batch.
-    pub fn for_batch(
-        client: &Arc<Client>,
-        until_ms: u64,
-        accounts: &Arc<OriginAccounts>,
-        origin: &str,
-        (session, number): (u64, u64),
-    ) -> Arc<FeedWait> {
-        let batch = Some((accounts.clone(), origin.to_owned(), session, number));
-        Arc::new(FeedWait { client: client.clone(), until_ms, batch, is_signalled: AtomicBool::new(false) })
+        Arc::new(FeedWait { client: client.clone(), until_ms, is_signalled: AtomicBool::new(false) })
     }
 
     /// Whether [`FeedWaiters`] has ended the wait.
@@ -63,13 +48,7 @@ impl FeedWait {
 
 impl Awaited for FeedWait {
     fn is_pending(&self, now_ms: u64) -> bool {
-        if now_ms >= self.until_ms || self.is_signalled() || self.client.is_unblocked() {
-            return false;
-        }
-        self.batch.as_ref().is_none_or(|(changes, origin, session, number)| {
-            changes.wake_on_progress(&self.client);
-            !changes.has_applied(origin, *session, *number)
-        })
+        now_ms < self.until_ms && !self.is_signalled() && !self.client.is_unblocked()
     }
 }
 
@@ -99,7 +78,7 @@ impl WaitList {
 /// The waiting commands of one origin.
 #[derive(Default)]
 struct OriginWaiters {
-    /// Other nodes, which want the next batch.
+    /// Other nodes, which wait for this one to read or apply a batch.
     polls: WaitList,
     /// The callers of `CACHE.SYNC` that the running cycle answers, and those that came too late for it.
     this_cycle: WaitList,
@@ -125,12 +104,12 @@ impl FeedWaiters {
         }
     }
 
-    /// Adds a command that waits for the next batch of this node's reader.
+    /// Adds a command that waits for this node to read or apply a batch.
     pub fn add_poll(&self, origin: &str, wait: &Arc<FeedWait>) {
         self.with(origin, |waiters| waiters.polls.add(wait));
     }
 
-    /// Wakes these commands: there is a new batch, or the node no longer reads.
+    /// Wakes these commands: the node has done either, or no longer reads.
     pub fn wake_polls(&self, origin: &str) {
         self.with(origin, |waiters| std::mem::take(&mut waiters.polls)).signal();
     }
