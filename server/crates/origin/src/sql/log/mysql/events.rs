@@ -230,7 +230,7 @@ impl EventDecoder {
         if flags & COMPLETES_XA != 0 {
             input.take(if flags & HAS_COMMIT_ID == 0 { 4 } else { 12 })?;
             let len = input.length(1)? + input.length(1)?;
-            id += &condition(fence::XA, fence::hex(input.take(len)?));
+            id += &condition(fence::XA, input.take(len)?.escape_ascii());
         }
         self.transaction = Some(Transaction { id, has_begun: flags & STANDALONE == 0, ..Transaction::default() });
         Some(())

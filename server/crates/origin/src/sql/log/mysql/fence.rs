@@ -22,14 +22,14 @@ use super::state::SharedState;
 use crate::sql::IDLE_MAX;
 use crate::sql::log::{Commit, LogError, LogFence, LogPosition, missing};
 use std::collections::BTreeSet;
-use std::fmt::{Display, Write as _};
+use std::fmt::Display;
 use tokio::time::Instant;
 
 /// A set of GTIDs.
 pub(super) const GTIDS: &str = "gtids";
 /// The number of a transaction among those without a GTID.
 pub(super) const ANONYMOUS: &str = "anonymous";
-/// The id of an XA transaction, in hexadecimal.
+/// The id of an XA transaction, with its unprintable bytes escaped.
 pub(super) const XA: &str = "xa";
 /// A table that must have been unlocked.
 pub(super) const TABLE: &str = "table";
@@ -41,13 +41,6 @@ pub(super) fn condition(kind: &str, value: impl Display) -> String {
 
 fn conditions(commit: &Commit) -> impl Iterator<Item = (&str, &str)> {
     commit.id.split('\0').filter_map(|condition| condition.split_once(' '))
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 pub(crate) struct MysqlFence {
@@ -145,7 +138,7 @@ async fn last_visible_anonymous(server: &mut Server, state: &SharedState) -> Res
 }
 
 async fn prepared_transactions(server: &mut Server) -> Result<BTreeSet<String>, LogError> {
-    Ok(server.byte_column("XA RECOVER", 3).await?.iter().map(|id| hex(id)).collect())
+    Ok(server.byte_column("XA RECOVER", 3).await?.iter().map(|id| id.escape_ascii().to_string()).collect())
 }
 
 async fn tables_in_use(server: &mut Server) -> Result<BTreeSet<String>, LogError> {

@@ -4,6 +4,7 @@
 //! number, which an earlier message has described.
 
 use crate::sql::log::{LogError, LogEvent};
+use bytes::{Buf, TryGetError};
 use larder_capture::{Cell, RowChange, TableName};
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
@@ -18,41 +19,18 @@ const TEXT_TYPES: [u32; 3] = [25, 1042, 1043];
 /// Types from this OID on are not built in, and may be domains over text.
 const FIRST_DEFINED_TYPE: u32 = 10_000;
 
-/// The rest of a message.
-pub(super) struct Cursor<'a>(pub(super) &'a [u8]);
+pub(super) fn take_bytes<'a>(message: &mut &'a [u8], count: usize) -> Result<&'a [u8], LogError> {
+    message.split_off(..count).ok_or_else(cut_short)
+}
 
-impl<'a> Cursor<'a> {
-    pub(super) fn bytes(&mut self, count: usize) -> Result<&'a [u8], LogError> {
-        let (bytes, rest) = self.0.split_at_checked(count).ok_or_else(cut_short)?;
-        self.0 = rest;
-        Ok(bytes)
-    }
+fn take_name(message: &mut &[u8]) -> Result<String, LogError> {
+    let length = message.iter().position(|byte| *byte == 0).ok_or_else(cut_short)?;
+    Ok(String::from_utf8_lossy(&take_bytes(message, length + 1)?[..length]).into_owned())
+}
 
-    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], LogError> {
-        self.bytes(N)?.try_into().map_err(|_| cut_short())
-    }
-
-    pub(super) fn u8(&mut self) -> Result<u8, LogError> {
-        self.array().map(u8::from_be_bytes)
-    }
-
-    pub(super) fn u16(&mut self) -> Result<u16, LogError> {
-        self.array().map(u16::from_be_bytes)
-    }
-
-    pub(super) fn u32(&mut self) -> Result<u32, LogError> {
-        self.array().map(u32::from_be_bytes)
-    }
-
-    pub(super) fn u64(&mut self) -> Result<u64, LogError> {
-        self.array().map(u64::from_be_bytes)
-    }
-
-    fn name(&mut self) -> Result<String, LogError> {
-        let length = self.0.iter().position(|byte| *byte == 0).ok_or_else(cut_short)?;
-        let name = String::from_utf8_lossy(self.bytes(length)?).into_owned();
-        self.u8()?;
-        Ok(name)
+impl From<TryGetError> for LogError {
+    fn from(_: TryGetError) -> LogError {
+        cut_short()
     }
 }
 
@@ -104,28 +82,27 @@ impl Decoder {
     /// Appends the events of a message. A commit is returned instead.
     pub(super) fn decode(
         &mut self,
-        message: &[u8],
+        mut message: &[u8],
         events: &mut Vec<LogEvent>,
     ) -> Result<Option<TransactionEnd>, LogError> {
-        let mut message = Cursor(message);
         let mut end = None;
-        let tag = message.u8()?;
+        let tag = message.try_get_u8()?;
         match (tag, self.transaction) {
             (b'B', None) => {
                 // The position and the time of the commit.
-                message.bytes(16)?;
-                self.transaction = Some(message.u32()?);
+                take_bytes(&mut message, 16)?;
+                self.transaction = Some(message.try_get_u32()?);
             }
             (b'C', Some(id)) => {
                 // Flags, and the start of the commit's record.
-                message.bytes(9)?;
-                let position = message.u64()?;
-                let _time = message.u64()?;
+                take_bytes(&mut message, 9)?;
+                let position = message.try_get_u64()?;
+                let _time = message.try_get_u64()?;
                 self.transaction = None;
                 end = Some(TransactionEnd { id, position, has_changes: std::mem::take(&mut self.has_changes) });
             }
             (b'R', _) => {
-                let oid = message.u32()?;
+                let oid = message.try_get_u32()?;
                 let layout = Layout::parse(&mut message)?;
                 // The server repeats it after each ANALYZE.
                 if self.layouts.get(&oid) != Some(&layout) {
@@ -136,15 +113,15 @@ impl Decoder {
             }
             (b'I' | b'U' | b'D', Some(_)) => {
                 self.has_changes = true;
-                let layout = self.layout(message.u32()?)?;
+                let layout = self.layout(message.try_get_u32()?)?;
                 events.push(LogEvent::Row(layout.change(tag, &mut message)?));
             }
             (b'T', Some(_)) => {
                 self.has_changes = true;
-                let count = message.u32()?;
-                let _options = message.u8()?;
+                let count = message.try_get_u32()?;
+                let _options = message.try_get_u8()?;
                 for _ in 0..count {
-                    events.push(LogEvent::Table(TableName::clone(&self.layout(message.u32()?)?.table)));
+                    events.push(LogEvent::Table(TableName::clone(&self.layout(message.try_get_u32()?)?.table)));
                 }
             }
             // The name of a type, or the server on which a replicated transaction began.
@@ -152,7 +129,7 @@ impl Decoder {
             (b'B' | b'C' | b'I' | b'U' | b'D' | b'T', _) => return Err(unknown("the misplaced message", tag)),
             _ => return Err(unknown("the message", tag)),
         }
-        if message.0.is_empty() { Ok(end) } else { Err(unknown("more than is known of the message", tag)) }
+        if message.is_empty() { Ok(end) } else { Err(unknown("more than is known of the message", tag)) }
     }
 
     fn layout(&self, oid: u32) -> Result<&Layout, LogError> {
@@ -161,24 +138,24 @@ impl Decoder {
 }
 
 impl Layout {
-    fn parse(message: &mut Cursor<'_>) -> Result<Layout, LogError> {
-        let table = Arc::new(TableName { schema: message.name()?, name: message.name()? });
+    fn parse(message: &mut &[u8]) -> Result<Layout, LogError> {
+        let table = Arc::new(TableName { schema: take_name(message)?, name: take_name(message)? });
         // With the full identity, all columns are flagged.
-        let has_key = message.u8()? != b'f';
+        let has_key = message.try_get_u8()? != b'f';
         let mut names = Vec::new();
         let mut columns = Vec::new();
-        for _ in 0..message.u16()? {
-            let is_flagged = message.u8()? & 1 != 0;
-            names.push(message.name()?);
-            columns.push(ColumnLayout { is_key: has_key && is_flagged, type_oid: message.u32()? });
-            let _type_modifier = message.u32()?;
+        for _ in 0..message.try_get_u16()? {
+            let is_flagged = message.try_get_u8()? & 1 != 0;
+            names.push(take_name(message)?);
+            columns.push(ColumnLayout { is_key: has_key && is_flagged, type_oid: message.try_get_u32()? });
+            let _type_modifier = message.try_get_u32()?;
         }
         Ok(Layout { table, names: names.into(), columns })
     }
 
     /// Reads the rows of an insertion, an update or a deletion.
-    fn change(&self, operation: u8, message: &mut Cursor<'_>) -> Result<RowChange, LogError> {
-        let (old, new) = match (operation, message.u8()?) {
+    fn change(&self, operation: u8, message: &mut &[u8]) -> Result<RowChange, LogError> {
+        let (old, new) = match (operation, message.try_get_u8()?) {
             (b'I', b'N') => (None, Some(self.cells(message)?)),
             (b'U', b'N') => {
                 // The server sends the old key only if it has changed.
@@ -187,7 +164,7 @@ impl Layout {
             }
             (b'U', kind @ (b'K' | b'O')) => {
                 let old = self.old_cells(kind, message)?;
-                match message.u8()? {
+                match message.try_get_u8()? {
                     b'N' => (Some(old), Some(self.cells(message)?)),
                     kind => return Err(unknown("the kind of row", kind)),
                 }
@@ -199,7 +176,7 @@ impl Layout {
     }
 
     /// Reads a whole old row, or with the kind `K` one that has NULL for all but its key.
-    fn old_cells(&self, kind: u8, message: &mut Cursor<'_>) -> Result<Vec<Cell>, LogError> {
+    fn old_cells(&self, kind: u8, message: &mut &[u8]) -> Result<Vec<Cell>, LogError> {
         let mut cells = self.cells(message)?;
         for (cell, column) in cells.iter_mut().zip(&self.columns) {
             if *cell == Cell::Unchanged || kind == b'K' && !column.is_key {
@@ -216,20 +193,20 @@ impl Layout {
         cells.iter().zip(&self.columns).map(known).collect()
     }
 
-    fn cells(&self, message: &mut Cursor<'_>) -> Result<Vec<Cell>, LogError> {
-        let count = usize::from(message.u16()?);
+    fn cells(&self, message: &mut &[u8]) -> Result<Vec<Cell>, LogError> {
+        let count = usize::from(message.try_get_u16()?);
         if count != self.columns.len() {
             let wanted = self.columns.len();
             return Err(LogError::Unreadable(format!("a row of {} with {count} of {wanted} columns", self.table)));
         }
         let mut cells = Vec::with_capacity(count);
         for column in &self.columns {
-            cells.push(match message.u8()? {
+            cells.push(match message.try_get_u8()? {
                 b'n' => Cell::Null,
                 b'u' => Cell::Unchanged,
                 b't' => {
-                    let length = message.u32()? as usize;
-                    column.cell(message.bytes(length)?)
+                    let length = message.try_get_u32()? as usize;
+                    column.cell(take_bytes(message, length)?)
                 }
                 kind => return Err(unknown("the kind of value", kind)),
             });

@@ -3,11 +3,12 @@
 //! A task of its own reads the connection, so that the server gets its answers while the consumer is busy. A short
 //! queue lies between the two. While it is full the task stops reading, and the server keeps the rest of a transaction.
 
-use super::pgoutput::{Cursor, Decoder};
+use super::pgoutput::{Decoder, take_bytes};
 use super::replication::{self, disconnected, failed, refused};
 use crate::error::{FailureKind, LoadError};
 use crate::sql::log::{Commit, LogError, LogEvent, LogPosition, LogStream};
 use crate::sql::postgres::{PostgresConnection, Wire, parse_refusal};
+use bytes::Buf;
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 use tokio::sync::{mpsc, watch};
@@ -183,7 +184,7 @@ impl Follower {
 
     fn accept(&mut self, tag: u8, body: &[u8]) -> Result<(), LogError> {
         match tag {
-            b'd' => self.accept_data(Cursor(body)),
+            b'd' => self.accept_data(body),
             b'E' => Err(refused(parse_refusal(body), FailureKind::Disconnected)),
             b'c' | b'C' => Err(disconnected("the server has ended the stream")),
             // A notice, or the new value of a setting.
@@ -192,12 +193,12 @@ impl Follower {
         }
     }
 
-    fn accept_data(&mut self, mut data: Cursor<'_>) -> Result<(), LogError> {
-        match data.u8()? {
+    fn accept_data(&mut self, mut data: &[u8]) -> Result<(), LogError> {
+        match data.try_get_u8()? {
             b'w' => {
                 // Two positions and a time.
-                data.bytes(24)?;
-                match self.decoder.decode(data.0, &mut self.events)? {
+                take_bytes(&mut data, 24)?;
+                match self.decoder.decode(data, &mut self.events)? {
                     Some(end) if end.has_changes => {
                         self.received = end.position;
                         let position = LogPosition(end.position.into());
@@ -208,9 +209,9 @@ impl Follower {
                 }
             }
             b'k' => {
-                let sent = data.u64()?;
-                let _time = data.u64()?;
-                self.owes_status |= data.u8()? != 0;
+                let sent = data.try_get_u64()?;
+                let _time = data.try_get_u64()?;
+                self.owes_status |= data.try_get_u8()? != 0;
                 if !self.decoder.is_in_transaction() {
                     self.advance(sent);
                     if sent >= self.idle.exact_end && self.idle.flushed > self.received {
