@@ -30,14 +30,8 @@ pub struct CaptureStatus {
     pub lag_ms: u64,
     /// The latest report of the reader.
     pub report: Arc<CaptureReport>,
-    /// The changed rows that the reader has seen: the sum over the tables of the report.
-    pub rows: u64,
-    /// The invalidations that these rows have caused.
-    pub invalidations: u64,
     /// How often this node has lost the feed.
     pub gaps: u64,
-    /// The failures of the reader: the sum over the errors of the report.
-    pub errors: u64,
 }
 
 /// The state of the node as a reader.
@@ -65,7 +59,7 @@ pub struct Capture {
     pub has_published: Notify,
     inbox: Mutex<ChangeLog<Arc<FeedBatch>>>,
     pub(crate) has_batches: Notify,
-    /// Without the fields that [`Capture::status`] computes.
+    /// Without `is_reader`, which [`Capture::status`] adds.
     pub(crate) received: Mutex<CaptureStatus>,
 }
 
@@ -141,9 +135,6 @@ impl Capture {
     pub fn status(&self) -> CaptureStatus {
         let mut status = self.received.lock().clone();
         status.is_reader = self.is_reading();
-        status.rows = status.report.tables.values().map(|(rows, _)| rows).sum();
-        status.invalidations = status.report.tables.values().map(|(_, invalidations)| invalidations).sum();
-        status.errors = status.report.errors.values().sum();
         status
     }
 

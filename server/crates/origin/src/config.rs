@@ -10,6 +10,7 @@ mod listen;
 #[cfg(test)]
 mod tests;
 
+use crate::health::BreakerTerms;
 use crate::http::{self, HttpOrigin};
 use crate::origin::{Backend, Origin, OriginLimits};
 use crate::pattern::{KeyPattern, PatternError, Template};
@@ -132,7 +133,8 @@ pub(crate) fn read_after(path: &Path, previous: &OriginFile, files: &FileLog) ->
 }
 
 fn read_main_file(path: &Path) -> Parsed<String> {
-    read_text(path).map_err(|problem| OriginFileError { place: "origins".to_owned(), position: None, problem })
+    let text = within_limit(path, text_file::read(path));
+    text.map_err(|problem| OriginFileError { place: "origins".to_owned(), position: None, problem })
 }
 
 /// The digest of a file's content. `None` if it cannot be read, or if it is a pipe, which can be read only once.
@@ -141,10 +143,6 @@ pub(crate) fn digest_of(path: &Path) -> Option<u64> {
         return None;
     }
     Some(larder_base::digest::of(&text_file::read_raw(path).ok()?))
-}
-
-fn read_text(path: &Path) -> Result<String, OriginFileProblem> {
-    within_limit(path, text_file::read(path))
 }
 
 /// The text of a file with a credential. Warns of white space that will be part of it.
@@ -271,10 +269,12 @@ fn limits(fields: &mut Fields<'_>) -> Parsed<OriginLimits> {
         timeout: fields.duration("timeout", Duration::from_secs(3))?,
         soft_timeout: fields.duration("soft-timeout", Duration::from_millis(500))?,
         retries: fields.number("retries", 0..=10)?.unwrap_or(2) as u32,
-        failures_max: fields.number("circuit-breaker", 1..=1_000_000)?.unwrap_or(5) as u32,
-        probe_interval: fields.duration("probe-interval", Duration::from_secs(1))?,
+        breaker: BreakerTerms {
+            failures_max: fields.number("circuit-breaker", 1..=1_000_000)?.unwrap_or(5) as u32,
+            probe_interval: fields.duration("probe-interval", Duration::from_secs(1))?,
+        },
     };
-    for (name, time) in [("timeout", limits.timeout), ("probe-interval", limits.probe_interval)] {
+    for (name, time) in [("timeout", limits.timeout), ("probe-interval", limits.breaker.probe_interval)] {
         if time.is_zero() || time > Duration::from_secs(3600) {
             return Err(fields.invalid(name, "use a time from 1ms to 1h"));
         }

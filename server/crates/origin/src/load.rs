@@ -78,7 +78,7 @@ impl LoadRequest {
             batch: now,
             rule_prefix: Arc::from(&*rule.prefix),
             concurrency: policy.origin_concurrency,
-            breaker_terms: policy.circuit_breaker.map_or(origin.limits.breaker_terms(), of_rule),
+            breaker_terms: policy.circuit_breaker.map_or(origin.limits.breaker, of_rule),
         };
         if has_room_in_queue(own, origin.limits.pending_max.saturating_sub(all), origin.is_shared()) {
             return Ok(request);

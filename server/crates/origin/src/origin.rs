@@ -42,14 +42,7 @@ pub(crate) struct OriginLimits {
     pub(crate) timeout: Duration,
     pub(crate) soft_timeout: Duration,
     pub(crate) retries: u32,
-    pub(crate) failures_max: u32,
-    pub(crate) probe_interval: Duration,
-}
-
-impl OriginLimits {
-    pub(crate) fn breaker_terms(&self) -> BreakerTerms {
-        BreakerTerms { failures_max: self.failures_max, probe_interval: self.probe_interval }
-    }
+    pub(crate) breaker: BreakerTerms,
 }
 
 #[derive(Default)]
@@ -214,7 +207,7 @@ impl Origin {
 
     /// Whether the origin's own breaker is open, or those of all its sources.
     pub(crate) fn is_breaker_open(&self) -> bool {
-        self.admission.lock().is_open(self.limits.breaker_terms(), Instant::now())
+        self.admission.lock().is_open(self.limits.breaker, Instant::now())
     }
 
     /// Whether the breaker of one of its sources is open.
@@ -352,7 +345,7 @@ impl Origin {
     fn record_health(&self, source: &Source, attempt: &Attempt, failure: Option<FailureKind>, hold: Option<Hold>) {
         let now = Instant::now();
         let open_breakers = |admission: &Admission| {
-            (admission.is_open(self.limits.breaker_terms(), now), admission.health.is_suspended(attempt.source, now))
+            (admission.is_open(self.limits.breaker, now), admission.health.is_suspended(attempt.source, now))
         };
         let mut admission = self.admission.lock();
         let before = open_breakers(&admission);

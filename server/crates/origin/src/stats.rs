@@ -127,15 +127,18 @@ impl OriginStats {
     fn add_capture(&mut self, origin: &Origin) {
         let capture = origin.capture();
         let status = capture.map(|capture| capture.status()).unwrap_or_default();
+        let rows: u64 = status.report.tables.values().map(|(rows, _)| rows).sum();
+        let invalidations: u64 = status.report.tables.values().map(|(_, invalidations)| invalidations).sum();
+        let errors: u64 = status.report.errors.values().sum();
         let is_capturing = capture.is_some() && !origin.is_in_doubt();
         let lag_max_ms = capture.map_or(0, |capture| capture.lag_max().as_millis() as u64);
         let audit = &origin.counts.of_loads.audit;
         let is_recent = audit.last_difference.lock().is_some_and(|found| found.elapsed() < DIFFERENCE_SHOWN);
         self.counters.extend([
-            ("capture_rows", "Changed rows that the reader has found in the database's log.", status.rows),
-            ("capture_invalidations", "Invalidations that changed rows have caused.", status.invalidations),
+            ("capture_rows", "Changed rows that the reader has found in the database's log.", rows),
+            ("capture_invalidations", "Invalidations that changed rows have caused.", invalidations),
             ("capture_gaps", "Times that this node may have missed changes, so that keys became stale.", status.gaps),
-            ("capture_errors", "Failures of the reader of the database's log.", status.errors),
+            ("capture_errors", "Failures of the reader of the database's log.", errors),
             ("audit_queries", "Queries that the audit has sent.", audit.requests.load(Relaxed)),
             ("audit_errors", "Queries of the audit that have failed.", audit.errors.load(Relaxed)),
         ]);

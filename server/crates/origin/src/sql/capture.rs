@@ -69,7 +69,7 @@ async fn keep_reading<L: DatabaseLog>(origin: &Origin, capture: &Capture, publis
         let Err(interruption) = session::run::<L>(origin, capture, publisher).await;
         publisher.borrow_mut().interrupt(&interruption);
         if !matches!(interruption, Interruption::NewTables) {
-            sleep(with_jitter(origin.limits.probe_interval)).await;
+            sleep(with_jitter(origin.limits.breaker.probe_interval)).await;
         }
     }
 }

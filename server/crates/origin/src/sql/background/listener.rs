@@ -90,7 +90,7 @@ pub(super) async fn run(context: Rc<TaskContext>, channel: String) {
             tracing::warn!(origin = origin.name, "cached keys are stale, and loaded values last a second: {text}");
             logged = Some(text);
         }
-        let mut pause = origin.limits.probe_interval;
+        let mut pause = origin.limits.breaker.probe_interval;
         let refusals = &context.listener_refusals;
         match &problem {
             ListenerProblem::Failed(error) => origin.report(error),

@@ -79,7 +79,7 @@ async fn run_warm_query(context: &TaskContext, source: &Arc<Source>, query: &str
         let keys = timeout(WARM_TIMEOUT, warm_keys(source, query)).await;
         match keys.unwrap_or(Err(FailureKind::Timeout.into())).inspect_err(|error| origin.report(error)) {
             Ok(keys) => break keys,
-            Err(error) if error.kind.is_transient() => sleep(with_jitter(origin.limits.probe_interval)).await,
+            Err(error) if error.kind.is_transient() => sleep(with_jitter(origin.limits.breaker.probe_interval)).await,
             Err(error) => return tracing::warn!(prefix, "warm-query failed, so nothing is preloaded: {error}"),
         }
     };
