@@ -104,9 +104,7 @@ fn serve(mut run: NodeConfig) -> Result<ExitCode, LaunchError> {
     allocator::set_purge_delay_for(run.config.maxmemory.0);
     for path in [&mut run.config.load, &mut run.config.pidfile, &mut run.config.origins].into_iter().flatten() {
         // The path is relative to the current directory, which changes below.
-        *path = std::path::absolute(&path)
-            .map_err(FileIoError::new("cannot resolve the path", path))
-            .map_err(LaunchError::File)?;
+        *path = std::path::absolute(&path).map_err(FileIoError::new("cannot resolve the path", path))?;
     }
     let mut release_caller: Option<Box<dyn FnOnce()>> = None;
     #[cfg(unix)]
@@ -125,8 +123,7 @@ fn serve(mut run: NodeConfig) -> Result<ExitCode, LaunchError> {
     if run.config.is_clustered() || !run.config.site.is_empty() {
         // Each node of a cluster or site needs its own folder. Creating it lets several nodes start from one place.
         std::fs::create_dir_all(&run.config.dir)
-            .map_err(FileIoError::new("cannot create the data directory", &run.config.dir))
-            .map_err(LaunchError::File)?;
+            .map_err(FileIoError::new("cannot create the data directory", &run.config.dir))?;
     }
     scheduling::pin_to_cpus(&mut run);
     let (log, span_exporter) = telemetry::start(&run.config)?;

@@ -8,7 +8,7 @@ use std::io;
 #[derive(Debug, thiserror::Error)]
 pub enum LaunchError {
     #[error("{0}")]
-    File(FileIoError),
+    File(#[from] FileIoError),
     #[error("{0}. Create it, or choose another with --data-dir")]
     DataDir(FileIoError),
     #[error("{0}. Choose another with --logfile")]

@@ -7,7 +7,7 @@
 //! Where io_uring is missing or forbidden, as in many containers, each connection reads and sends by itself.
 
 use super::round::MEMBERS_MAX;
-use std::{fmt, io};
+use std::io;
 use system::{Socket, Uring};
 
 /// A worker's batch of socket operations.
@@ -100,16 +100,22 @@ impl IoBatch {
 }
 
 /// Why io_uring is not used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Unavailable {
     /// The setting `io-uring` is off.
+    #[error("turned off by the io-uring setting")]
     TurnedOff,
     /// The kernel setting `kernel.io_uring_disabled` forbids it.
+    #[error("turned off by the kernel setting kernel.io_uring_disabled")]
     ForbiddenByKernel,
     /// A seccomp filter forbids it, as in most container runtimes.
+    #[error("blocked by a seccomp filter, which is common in containers")]
     ForbiddenBySeccomp,
+    #[error("the kernel is older than Linux 6.1")]
     TooOldKernel,
+    #[error("the system does not support it")]
     NoSuchCall,
+    #[error("{0}")]
     Failed(io::Error),
 }
 
@@ -131,21 +137,6 @@ impl Unavailable {
             io::ErrorKind::Unsupported => Unavailable::NoSuchCall,
             io::ErrorKind::InvalidInput => Unavailable::TooOldKernel,
             _ => Unavailable::Failed(error),
-        }
-    }
-}
-
-impl fmt::Display for Unavailable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Unavailable::TurnedOff => f.write_str("turned off by the io-uring setting"),
-            Unavailable::ForbiddenByKernel => f.write_str("turned off by the kernel setting kernel.io_uring_disabled"),
-            Unavailable::ForbiddenBySeccomp => {
-                f.write_str("blocked by a seccomp filter, which is common in containers")
-            }
-            Unavailable::TooOldKernel => f.write_str("the kernel is older than Linux 6.1"),
-            Unavailable::NoSuchCall => f.write_str("the system does not support it"),
-            Unavailable::Failed(error) => error.fmt(f),
         }
     }
 }

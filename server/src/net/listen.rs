@@ -1,11 +1,12 @@
 //! Listening TCP sockets, and the replies to clients that are refused.
 
 use socket2::{Domain, Protocol, Socket, Type};
+use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::{fmt, io};
 
 /// Why a socket could not be opened. The text says what to do.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("cannot listen on {address}: {}", explain(.cause, .setting))]
 pub struct CannotListen {
     address: SocketAddr,
     /// The setting that has the port.
@@ -26,29 +27,20 @@ impl CannotListen {
     }
 }
 
-impl fmt::Display for CannotListen {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let CannotListen { address, setting, .. } = self;
-        match self.cause.kind() {
-            io::ErrorKind::AddrInUse => write!(
-                f,
-                "cannot listen on {address}: the port is taken by another process. \
-                 Choose another one with --{setting}, or stop that process"
-            ),
-            io::ErrorKind::PermissionDenied => write!(
-                f,
-                "cannot listen on {address}: this user may not use that port. Choose one above 1023 with --{setting}"
-            ),
-            io::ErrorKind::AddrNotAvailable => write!(
-                f,
-                "cannot listen on {address}: this machine has no such address. Choose a local address with --bind"
-            ),
-            _ => write!(f, "cannot listen on {address}: {}", self.cause),
+fn explain(cause: &io::Error, setting: &str) -> String {
+    match cause.kind() {
+        io::ErrorKind::AddrInUse => {
+            format!("the port is taken by another process. Choose another one with --{setting}, or stop that process")
         }
+        io::ErrorKind::PermissionDenied => {
+            format!("this user may not use that port. Choose one above 1023 with --{setting}")
+        }
+        io::ErrorKind::AddrNotAvailable => {
+            "this machine has no such address. Choose a local address with --bind".to_owned()
+        }
+        _ => cause.to_string(),
     }
 }
-
-impl std::error::Error for CannotListen {}
 
 /// Opens a listening socket. Port 0 selects a free port.
 ///

@@ -4,53 +4,28 @@ use larder_config::value::FileMode;
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::ffi::CString;
 use std::fs::{self, Permissions};
+use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
-use std::{fmt, io};
 
 /// Why a Unix socket could not be opened. The text says what to do.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("cannot listen on the Unix socket {path}: {cause}")]
 pub struct CannotOpenUnixSocket {
     path: PathBuf,
     cause: OpenError,
 }
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum OpenError {
-    /// Another process listens on it.
+    #[error("another process is listening on it. Choose another path with --unixsocket, or stop that process")]
     Taken,
-    /// There is a file of another type.
+    #[error("there is a file that is not a socket. Choose another path with --unixsocket")]
     NoSocket,
-    System(io::Error),
+    #[error("{0}")]
+    System(#[from] io::Error),
 }
-
-impl From<io::Error> for OpenError {
-    fn from(error: io::Error) -> OpenError {
-        OpenError::System(error)
-    }
-}
-
-impl fmt::Display for CannotOpenUnixSocket {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let path = self.path.display();
-        match &self.cause {
-            OpenError::Taken => write!(
-                f,
-                "cannot listen on the Unix socket {path}: another process is listening on it. Choose another path with \
-                 --unixsocket, or stop that process"
-            ),
-            OpenError::NoSocket => write!(
-                f,
-                "cannot listen on the Unix socket {path}: there is a file that is not a socket. Choose another path \
-                 with --unixsocket"
-            ),
-            OpenError::System(error) => write!(f, "cannot listen on the Unix socket {path}: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for CannotOpenUnixSocket {}
 
 /// A listening Unix socket. Its file is removed when this is dropped.
 #[derive(Debug)]

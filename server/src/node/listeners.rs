@@ -26,25 +26,16 @@ pub struct ClientListeners {
 }
 
 /// Why a socket could not be opened.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum OpenListenersError {
+    #[error("{0}")]
     Tcp(CannotListen),
     #[cfg(unix)]
+    #[error("{0}")]
     Unix(CannotOpenUnixSocket),
     #[cfg(not(unix))]
+    #[error("unixsocket: this system has no Unix sockets")]
     NoUnixSockets,
-}
-
-impl std::fmt::Display for OpenListenersError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            OpenListenersError::Tcp(error) => error.fmt(f),
-            #[cfg(unix)]
-            OpenListenersError::Unix(error) => error.fmt(f),
-            #[cfg(not(unix))]
-            OpenListenersError::NoUnixSockets => f.write_str("unixsocket: this system has no Unix sockets"),
-        }
-    }
 }
 
 impl ClientListeners {

@@ -15,11 +15,11 @@ use larder_operations::aof::{self, AofStart};
 use larder_operations::loading::{self, LoadSummary, SnapshotLoadError};
 use larder_operations::shard_role;
 use source::DataSource;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use std::{fmt, io};
 use tracing::field::Empty;
 
 /// How long to wait for another node that writes the same files. A node that is being replaced may still be
@@ -30,14 +30,17 @@ const FILE_WAIT_MAX: Duration = Duration::from_secs(3);
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// Why a node cannot start with its data. The text says what to do.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// Another node keeps the files.
+    #[error("{0}")]
     InUse(FileInUse),
-    Unreadable {
-        path: PathBuf,
-        error: io::Error,
-    },
+    #[error(
+        "cannot read the snapshot {path}: {error}. Choose another with --load FILE, or another data directory \
+         with --dir"
+    )]
+    Unreadable { path: PathBuf, error: io::Error },
+    #[error("{}", describe_damage(path, damage, *keys))]
     Damaged {
         path: PathBuf,
         damage: SnapshotLoadError,
@@ -45,62 +48,31 @@ pub enum RestoreError {
         keys: u64,
     },
     /// The damaged snapshot could not be renamed.
+    #[error("{0}")]
     Rename(FileIoError),
     /// The manifest of the append-only files cannot be read.
-    Manifest {
-        path: PathBuf,
-        error: io::Error,
-    },
+    #[error("cannot read {path}: {error}. Repair this text file, or move the folder away to start without it")]
+    Manifest { path: PathBuf, error: io::Error },
+    #[error("{0}")]
     AppendOnly(AofLoadError),
     /// The node's own append-only file could not be started.
+    #[error("cannot start the append-only file: {0}. --appendonly no starts without it")]
     Aof(AofError),
 }
 
-impl fmt::Display for RestoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RestoreError::InUse(error) => error.fmt(f),
-            RestoreError::Unreadable { path, error } => write!(
-                f,
-                "cannot read the snapshot {}: {error}. Choose another with --load FILE, or another data directory \
-                 with --dir",
-                path.display()
-            ),
-            RestoreError::Damaged { path, damage, keys } => {
-                let file = path.display();
-                if matches!(damage, SnapshotLoadError::NoDatabase(_)) {
-                    return write!(f, "the snapshot {file} cannot be loaded: {damage}. Nothing was changed");
-                }
-                if damage.is_unknown() {
-                    let advice = damage.advice();
-                    write!(f, "the snapshot {file} cannot be loaded: {damage}. Nothing was changed. {advice}")?;
-                    return if *keys == 0 {
-                        Ok(())
-                    } else {
-                        write!(f, " --salvage starts with the {keys} keys before it")
-                    };
-                }
-                write!(
-                    f,
-                    "the snapshot {file} is damaged: {damage}. Nothing was changed. `larder rdb check {file}` says \
-                     more; --salvage starts with the {keys} keys before the damage; to start empty, move the file away"
-                )
-            }
-            RestoreError::Rename(error) => error.fmt(f),
-            RestoreError::Manifest { path, error } => write!(
-                f,
-                "cannot read {}: {error}. Repair this text file, or move the folder away to start without it",
-                path.display()
-            ),
-            RestoreError::AppendOnly(error) => error.fmt(f),
-            RestoreError::Aof(error) => {
-                write!(f, "cannot start the append-only file: {error}. --appendonly no starts without it")
-            }
-        }
+fn describe_damage(path: &Path, damage: &SnapshotLoadError, keys: u64) -> String {
+    let file = path.display();
+    let not_loaded = format!("the snapshot {file} cannot be loaded: {damage}. Nothing was changed");
+    match damage {
+        SnapshotLoadError::NoDatabase(_) => not_loaded,
+        _ if !damage.is_unknown() => format!(
+            "the snapshot {file} is damaged: {damage}. Nothing was changed. `larder rdb check {file}` says \
+             more; --salvage starts with the {keys} keys before the damage; to start empty, move the file away"
+        ),
+        _ if keys == 0 => format!("{not_loaded}. {}", damage.advice()),
+        _ => format!("{not_loaded}. {} --salvage starts with the {keys} keys before it", damage.advice()),
     }
 }
-
-impl std::error::Error for RestoreError {}
 
 /// Locks the files that the node will write, then loads its snapshot on a separate thread, if there is one.
 /// Clients have to wait meanwhile. `loads` says whether the snapshot in the data directory may be loaded.

@@ -14,7 +14,6 @@ use larder_wire::connection::{self, Connection};
 use larder_wire::resp::Reply;
 use serde_json::Value;
 use status::Outage;
-use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
@@ -57,79 +56,54 @@ impl NodeStatus {
 }
 
 /// Why a subcommand of `larder cluster` failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum AdminError {
+    #[error("{0}")]
     Connect(ConnectError),
+    #[error("{0}")]
     Connection(connection::Error),
     /// The error reply to a command.
+    #[error("{}", without_code(.0))]
     Refused(String),
     /// The error reply of a node that needs a password.
+    #[error("{0}. Set the password with --requirepass")]
     NoPassword(String),
     /// The error reply of a node without cluster support.
+    #[error("{}. That node is not in a cluster; choose another with --at HOST:PORT", without_code(.0))]
     Standalone(String),
+    #[error("the node sent an unexpected reply")]
     UnexpectedReply,
     /// The reply to `CLUSTER NODES` cannot be parsed.
+    #[error("the node sent an unknown format of CLUSTER NODES")]
     UnknownFormat,
+    #[error("the cluster has no node {0}; see larder cluster status")]
     NoNode(String),
-    SeveralNodes {
-        name: String,
-        ids: Vec<String>,
-    },
+    #[error("several nodes match {name}: {}", .ids.join(", "))]
+    SeveralNodes { name: String, ids: Vec<String> },
     /// Why the node cannot give up its data.
+    #[error("{0}")]
     CannotDrain(String),
     /// The node cannot be removed, since it is a primary with these slots, or a replica without any.
-    HoldsData {
-        address: String,
-        slots: u64,
-    },
+    #[error(
+        "{address} {}. Drain it first: larder cluster drain {address} (--cancel stops that). If the node is lost: \
+         larder cluster remove {address} --force",
+        if *slots == 0 { "is still a replica".to_owned() } else { format!("still holds {slots} slots") }
+    )]
+    HoldsData { address: String, slots: u64 },
+    #[error("the cluster does not serve all slots. {0}")]
     SlotsNotServed(Outage),
     /// Why the slots that should move do not.
+    #[error("the cluster is not balanced, and no slots move: {0}")]
     CannotRebalance(String),
     /// A failover takes too long.
+    #[error("the node is not the primary of its shard yet: see larder cluster status, and the node's log")]
     NotPrimaryYet,
+    #[error("{0}")]
     Recover(recovery::RecoverError),
     /// The terminal cannot be used.
+    #[error("cannot use the terminal: {0}")]
     Terminal(io::Error),
 }
-
-impl fmt::Display for AdminError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            AdminError::Connect(error) => error.fmt(f),
-            AdminError::Connection(error) => error.fmt(f),
-            AdminError::Refused(text) => f.write_str(without_code(text)),
-            AdminError::NoPassword(text) => write!(f, "{text}. Set the password with --requirepass"),
-            AdminError::Standalone(text) => {
-                let text = without_code(text);
-                write!(f, "{text}. That node is not in a cluster; choose another with --at HOST:PORT")
-            }
-            AdminError::UnexpectedReply => f.write_str("the node sent an unexpected reply"),
-            AdminError::UnknownFormat => f.write_str("the node sent an unknown format of CLUSTER NODES"),
-            AdminError::NoNode(name) => write!(f, "the cluster has no node {name}; see larder cluster status"),
-            AdminError::SeveralNodes { name, ids } => write!(f, "several nodes match {name}: {}", ids.join(", ")),
-            AdminError::CannotDrain(reason) => f.write_str(reason),
-            AdminError::HoldsData { address, slots } => {
-                match slots {
-                    0 => write!(f, "{address} is still a replica")?,
-                    _ => write!(f, "{address} still holds {slots} slots")?,
-                }
-                write!(f, ". Drain it first: larder cluster drain {address} (--cancel stops that). ")?;
-                write!(f, "If the node is lost: larder cluster remove {address} --force")
-            }
-            AdminError::SlotsNotServed(outage) => write!(f, "the cluster does not serve all slots. {outage}"),
-            AdminError::CannotRebalance(reason) => {
-                write!(f, "the cluster is not balanced, and no slots move: {reason}")
-            }
-            AdminError::Recover(error) => error.fmt(f),
-            AdminError::Terminal(error) => write!(f, "cannot use the terminal: {error}"),
-            AdminError::NotPrimaryYet => f.write_str(
-                "the node is not the primary of its shard yet: see larder cluster status, and the node's log",
-            ),
-        }
-    }
-}
-
-impl std::error::Error for AdminError {}
 
 /// An error reply without the general code `ERR`.
 fn without_code(text: &str) -> &str {

@@ -37,7 +37,7 @@ pub enum UpError {
     #[error("{0} is not the configuration of a node")]
     NotANode(PathBuf),
     #[error("{0}")]
-    File(FileIoError),
+    File(#[from] FileIoError),
     /// Another operation of the system failed, such as `cannot handle signals`.
     #[error("{operation}: {error}")]
     System { operation: &'static str, error: io::Error },
@@ -56,12 +56,6 @@ impl UpError {
     /// Adds the failed operation to an I/O error, for `map_err`.
     fn system(operation: &'static str) -> impl FnOnce(io::Error) -> UpError {
         move |error| UpError::System { operation, error }
-    }
-}
-
-impl From<ConfigErrors> for UpError {
-    fn from(errors: ConfigErrors) -> UpError {
-        UpError::Config(errors)
     }
 }
 
@@ -111,8 +105,7 @@ pub fn run(folder: &Path) -> Result<(), UpError> {
 }
 
 fn files(folder: &Path) -> Result<Vec<PathBuf>, UpError> {
-    let entries = std::fs::read_dir(folder).map_err(FileIoError::new("cannot read the folder", folder));
-    let entries = entries.map_err(UpError::File)?;
+    let entries = std::fs::read_dir(folder).map_err(FileIoError::new("cannot read the folder", folder))?;
     let is_toml = |path: &PathBuf| path.extension().is_some_and(|ending| ending == "toml");
     let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(is_toml).collect();
     files.sort();
@@ -125,7 +118,7 @@ fn files(folder: &Path) -> Result<Vec<PathBuf>, UpError> {
 /// Reads the settings from a file, as the child will.
 fn read(file: &Path) -> Result<NodeConfig, UpError> {
     let args = [OsString::from("larder"), file.into()];
-    match larder_config::read(args.into_iter(), std::env::vars_os())? {
+    match larder_config::read(args.into_iter(), std::env::vars_os()).map_err(UpError::Config)? {
         Invocation::Run(run) => Ok(*run),
         _ => Err(UpError::NotANode(file.to_owned())),
     }

@@ -12,30 +12,37 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
-use std::{fmt, io, panic};
+use std::{io, panic};
 
 const DURATION_MAX: Duration = Duration::from_secs(30);
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 
 /// Why a demo has no result.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum DemoError {
+    #[error("{0}. Choose another temporary folder with TMPDIR")]
     File(FileIoError),
     /// Another operation of the system failed, such as `cannot handle signals`.
-    System {
-        operation: &'static str,
-        error: io::Error,
-    },
+    #[error("{operation}: {error}")]
+    System { operation: &'static str, error: io::Error },
     /// A node ended during its start, with this log.
+    #[error("a node of the demo did not start:\n{0}")]
     NodeExited(String),
-    Connection(connection::Error),
+    #[error("a node does not answer: {0}")]
+    Connection(#[from] connection::Error),
     /// An error reply.
+    #[error("a node replies {0}")]
     Refused(String),
     /// An awaited state is not reached yet. The text describes the present one.
+    #[error("{0}")]
     Pending(&'static str),
-    /// The time limit is over, with the error of the last attempt if there was one.
-    TimedOut(Option<Box<DemoError>>),
+    #[error("the demo did not finish in {DURATION_MAX:?}; is the machine busy?")]
+    TimedOut,
+    /// The time limit is over, and the last attempt has failed with this error.
+    #[error("the demo did not finish in {DURATION_MAX:?}: {0}")]
+    GaveUp(Box<DemoError>),
+    #[error("the demo was interrupted")]
     Interrupted,
 }
 
@@ -47,30 +54,6 @@ impl DemoError {
 
     fn is_transient(&self) -> bool {
         matches!(self, DemoError::Connection(_) | DemoError::Refused(_) | DemoError::Pending(_))
-    }
-}
-
-impl fmt::Display for DemoError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DemoError::File(error) => write!(f, "{error}. Choose another temporary folder with TMPDIR"),
-            DemoError::System { operation, error } => write!(f, "{operation}: {error}"),
-            DemoError::NodeExited(log) => write!(f, "a node of the demo did not start:\n{log}"),
-            DemoError::Connection(error) => write!(f, "a node does not answer: {error}"),
-            DemoError::Refused(reply) => write!(f, "a node replies {reply}"),
-            DemoError::Pending(state) => f.write_str(state),
-            DemoError::TimedOut(Some(error)) => write!(f, "the demo did not finish in {DURATION_MAX:?}: {error}"),
-            DemoError::TimedOut(None) => write!(f, "the demo did not finish in {DURATION_MAX:?}; is the machine busy?"),
-            DemoError::Interrupted => f.write_str("the demo was interrupted"),
-        }
-    }
-}
-
-impl std::error::Error for DemoError {}
-
-impl From<connection::Error> for DemoError {
-    fn from(error: connection::Error) -> DemoError {
-        DemoError::Connection(error)
     }
 }
 
@@ -105,7 +88,7 @@ impl Harness {
         if self.is_interrupted.load(Relaxed) {
             return Err(DemoError::Interrupted);
         }
-        if self.started.elapsed() < DURATION_MAX { Ok(()) } else { Err(DemoError::TimedOut(None)) }
+        if self.started.elapsed() < DURATION_MAX { Ok(()) } else { Err(DemoError::TimedOut) }
     }
 
     pub fn sleep_until(&self, end: Instant) -> Result<(), DemoError> {
@@ -122,7 +105,7 @@ impl Harness {
             match attempt() {
                 Err(error) if error.is_transient() => match self.check() {
                     Ok(()) => thread::sleep(RETRY_EVERY),
-                    Err(DemoError::TimedOut(_)) => return Err(DemoError::TimedOut(Some(Box::new(error)))),
+                    Err(DemoError::TimedOut) => return Err(DemoError::GaveUp(Box::new(error))),
                     Err(other) => return Err(other),
                 },
                 result => return result,

@@ -14,7 +14,6 @@ use larder_commands::memcached::{KEY_LEN_MAX, VERSION_LINE};
 use larder_replication::command_encoding::{push_bulk, push_command};
 use memchr::memchr;
 use std::collections::VecDeque;
-use std::fmt;
 
 /// The longest command line, as in memcached. Lists of keys have no limit.
 const LINE_MAX: usize = 2048;
@@ -36,23 +35,16 @@ const BAD_EXPTIME: &str = "CLIENT_ERROR invalid exptime argument";
 const CLASSES: u32 = 64;
 
 /// Why a connection is closed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NotMemcached {
+    #[error("it began with the binary protocol, and then sent something else")]
     BrokenPacket,
+    #[error("it speaks the Redis protocol; connect it to the Redis port (`port`)")]
     RedisProtocol,
+    #[error("it sent an HTTP request, possibly a cross-protocol attack from a web page")]
     Http,
+    #[error("it sent a command line of more than 2048 bytes")]
     LongLine,
-}
-
-impl fmt::Display for NotMemcached {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            NotMemcached::BrokenPacket => "it began with the binary protocol, and then sent something else",
-            NotMemcached::RedisProtocol => "it speaks the Redis protocol; connect it to the Redis port (`port`)",
-            NotMemcached::Http => "it sent an HTTP request, possibly a cross-protocol attack from a web page",
-            NotMemcached::LongLine => "it sent a command line of more than 2048 bytes",
-        })
-    }
 }
 
 /// What the next byte belongs to.

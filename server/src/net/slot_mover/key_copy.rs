@@ -39,14 +39,8 @@ enum Interruption {
     Failed(MoveError),
 }
 
-impl From<MoveError> for Interruption {
-    fn from(error: MoveError) -> Interruption {
-        Interruption::Failed(error)
-    }
-}
-
-impl From<TargetError> for Interruption {
-    fn from(error: TargetError) -> Interruption {
+impl<E: Into<MoveError>> From<E> for Interruption {
+    fn from(error: E) -> Interruption {
         Interruption::Failed(error.into())
     }
 }

@@ -11,48 +11,32 @@ use larder_wire::slot::SLOTS;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
-use std::{fmt, thread};
+use std::thread;
 
 /// The number of nodes that are asked at a time.
 const PROBES_MAX: usize = 64;
 
 /// Why some slots are not served. It displays what to do.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Outage {
     /// The cluster is starting or failing over, and needs no help.
+    #[error("It is starting or failing over, so try again in a moment. If this lasts, see the logs of the nodes")]
     Passing,
     /// Most voters are unreachable.
+    #[error("Start its unreachable voters; if they are lost for good: larder cluster recover")]
     NoMajority,
     /// The primaries at these addresses are unreachable, and no replica can take over.
+    #[error("Start {}; if a node is lost for good, with its data: larder cluster remove NODE --force", .0.join(", "))]
     PrimariesLost(Vec<String>),
     /// A primary is unreachable, and its replica is not known to have all writes. Both are addresses.
+    #[error(
+        "Start {primary}. Its replica has restarted or fallen behind, and may lack writes. To continue with \
+         the replica's data: larder cluster failover {replica} --force"
+    )]
     ReplicaNotInSync { primary: String, replica: String },
     /// An operator has left slots without an owner.
+    #[error("Some have no owner; to assign them: larder cluster rebalance")]
     Unassigned,
-}
-
-impl fmt::Display for Outage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Outage::Passing => f.write_str(
-                "It is starting or failing over, so try again in a moment. If this lasts, see the logs of the nodes",
-            ),
-            Outage::NoMajority => {
-                f.write_str("Start its unreachable voters; if they are lost for good: larder cluster recover")
-            }
-            Outage::PrimariesLost(addresses) => write!(
-                f,
-                "Start {}; if a node is lost for good, with its data: larder cluster remove NODE --force",
-                addresses.join(", ")
-            ),
-            Outage::ReplicaNotInSync { primary, replica } => write!(
-                f,
-                "Start {primary}. Its replica has restarted or fallen behind, and may lack writes. To continue with \
-                 the replica's data: larder cluster failover {replica} --force"
-            ),
-            Outage::Unassigned => f.write_str("Some have no owner; to assign them: larder cluster rebalance"),
-        }
-    }
 }
 
 /// What a node says about itself.
