@@ -29,7 +29,7 @@ use larder_engine::cluster::{ClusterRequest, ClusterRequestError, ClusterView};
 use larder_operations::shard_role::{HandoverStep, ShardRole};
 use larder_operations::{notifications, roles, topology};
 use leases::LeaseKeeper;
-use link::{LinkCloseReason, LinkDirection, LinkEvent};
+use link::{DialTarget, LinkCloseReason, LinkDirection, LinkEvent};
 use meeting::OperatorRequests;
 use reachability::OutageTimer;
 use recovery::PendingRecovery;
@@ -228,14 +228,6 @@ struct BusLink {
     outbox: Sender<Message>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum DialTarget {
-    Node(Id),
-    Seed(usize),
-    /// The address of a node of another cluster, by its index.
-    Meeting(usize),
-}
-
 #[derive(Default)]
 struct DialState {
     in_progress: bool,
@@ -323,12 +315,7 @@ impl Bus {
             return;
         }
         dial.in_progress = true;
-        let direction = match target {
-            DialTarget::Node(id) => LinkDirection::ToNode(id),
-            DialTarget::Seed(at) => LinkDirection::ToSeed(at),
-            DialTarget::Meeting(at) => LinkDirection::ToMeeting(at),
-        };
-        self.keeper.dial(direction, host, port);
+        self.keeper.dial(LinkDirection::To(target), host, port);
     }
 
     fn address_of(&self, target: DialTarget) -> Option<(String, u16)> {
@@ -377,7 +364,7 @@ impl Bus {
             // Dropping the outbox closes the link.
             return;
         }
-        if let LinkDirection::ToNode(id) | LinkDirection::ForLease(id) = direction
+        if let LinkDirection::To(DialTarget::Node(id)) | LinkDirection::ForLease(id) = direction
             && id != peer.node
         {
             // Another node uses this address now. The expected one will announce its new address.
@@ -387,7 +374,7 @@ impl Bus {
             }
             return;
         }
-        if let LinkDirection::ToMeeting(at) = direction
+        if let LinkDirection::To(DialTarget::Meeting(at)) = direction
             && !self.meeting_connected(at, peer)
         {
             // Members use links on which both ends name their cluster.
@@ -416,12 +403,7 @@ impl Bus {
 
     /// Ends a dial attempt. Returns the messages that were queued for the link.
     fn finish_attempt(&mut self, direction: LinkDirection, delay: Duration) -> VecDeque<Message> {
-        let target = match direction {
-            LinkDirection::ToNode(id) => DialTarget::Node(id),
-            LinkDirection::ToSeed(at) => DialTarget::Seed(at),
-            LinkDirection::ToMeeting(at) => DialTarget::Meeting(at),
-            LinkDirection::Incoming | LinkDirection::ForLease(_) => return VecDeque::new(),
-        };
+        let LinkDirection::To(target) = direction else { return VecDeque::new() };
         let not_before = self.now() + delay;
         let dial = self.dials.entry(target).or_default();
         let stays_open = !matches!(target, DialTarget::Node(_)) && delay.is_zero();
@@ -436,14 +418,15 @@ impl Bus {
                 if self.links_by_node.get(&peer.node) == Some(&link) {
                     self.link_lost(peer.node);
                 }
-                if let LinkDirection::ToSeed(_) | LinkDirection::ToMeeting(_) = direction {
+                if let LinkDirection::To(DialTarget::Seed(_) | DialTarget::Meeting(_)) = direction {
                     self.finish_attempt(direction, REDIAL_DELAY);
                 }
             }
             None => {
                 self.finish_attempt(direction, REDIAL_DELAY);
                 self.note_failure(direction, &why);
-                if let (LinkDirection::ToNode(id), MembershipState::Joined(control)) = (direction, &mut self.membership)
+                if let (LinkDirection::To(DialTarget::Node(id)), MembershipState::Joined(control)) =
+                    (direction, &mut self.membership)
                 {
                     control.peer_unreachable(id);
                     if matches!(why, LinkCloseReason::Refused) {

@@ -4,7 +4,7 @@
 //! its promises, while their control planes are stalled.
 
 use super::abandonment::abandon_delay;
-use super::link::{self, LinkDirection, LinkEvent, LinkSetup};
+use super::link::{self, DialTarget, LinkDirection, LinkEvent, LinkSetup};
 use super::{REDIAL_DELAY, random};
 use crate::net::acceptor::Acceptor;
 use larder_cluster::bus::{Message, PeerIdentity};
@@ -207,7 +207,7 @@ impl LeaseKeeper {
     fn link_setup(self: &Arc<Self>, state: &mut KeeperState, direction: LinkDirection) -> LinkSetup {
         let own = match direction {
             // A node of another cluster would refuse the connection.
-            LinkDirection::ToMeeting(_) => PeerIdentity { cluster: None, number: 0, ..state.own },
+            LinkDirection::To(DialTarget::Meeting(_)) => PeerIdentity { cluster: None, number: 0, ..state.own },
             _ => state.own,
         };
         state.last_link += 1;

@@ -38,15 +38,22 @@ const OUTBOX_MAX: usize = 512;
 const READ_BYTES: usize = 64 * 1024;
 const WRITE_BYTES: usize = 256 * 1024;
 
+/// A peer that the bus dials.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DialTarget {
+    /// A member of the cluster.
+    Node(Id),
+    /// A configured peer, by its index.
+    Seed(usize),
+    /// The address of a node of another cluster, by its index.
+    Meeting(usize),
+}
+
 /// Which side opened a link, and to which peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkDirection {
-    /// This node dialed a member of the cluster.
-    ToNode(Id),
-    /// This node dialed a configured peer, given by its index.
-    ToSeed(usize),
-    /// This node dialed a node of another cluster to meet it, given by the index of its address.
-    ToMeeting(usize),
+    /// This node dialed for the bus.
+    To(DialTarget),
     /// This node dialed a member to ask for its promise.
     ForLease(Id),
     /// The peer connected to this node.
@@ -83,13 +90,6 @@ pub enum LinkCloseReason {
     Refused,
     /// An error that is always logged.
     Failed(String),
-}
-
-/// Why a handshake failed.
-enum HandshakeError {
-    /// The connection broke.
-    Broken(io::Error),
-    Rejected(PeerRejection),
 }
 
 /// The parameters of a new link.
@@ -159,29 +159,11 @@ fn reason(error: &io::Error) -> String {
 
 /// Runs a link from the handshake until it closes.
 async fn run(mut setup: LinkSetup, mut stream: Transport) {
-    let verified = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(&setup, &mut stream)).await {
-        Ok(Ok(verified)) => verified,
-        Ok(Err(HandshakeError::Rejected(why @ PeerRejection::Itself))) => {
-            return report_closed(setup, LinkCloseReason::Unreachable(why.to_string())).await;
-        }
-        Ok(Err(HandshakeError::Rejected(why))) => {
-            let peer = stream.peer_addr().map_or("a node".to_owned(), |address| address.to_string());
-            return report_closed(
-                setup,
-                LinkCloseReason::Failed(format!("rejected the connection with {peer}: {why}")),
-            )
-            .await;
-        }
-        Ok(Err(HandshakeError::Broken(error))) => {
-            return report_closed(setup, LinkCloseReason::Unreachable(reason(&error))).await;
-        }
-        Err(_) => {
-            return report_closed(
-                setup,
-                LinkCloseReason::Unreachable("accepts connections but does not answer".to_owned()),
-            )
-            .await;
-        }
+    let silent = |_| Err(LinkCloseReason::Unreachable("accepts connections but does not answer".to_owned()));
+    let outcome = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(&setup, &mut stream)).await;
+    let verified = match outcome.unwrap_or_else(silent) {
+        Ok(verified) => verified,
+        Err(why) => return report_closed(setup, why).await,
     };
     let (outbox, queue) = channel(OUTBOX_MAX);
     let (link, direction, peer) = (setup.link, setup.direction, verified.identity);
@@ -212,7 +194,8 @@ async fn report_closed(setup: LinkSetup, why: LinkCloseReason) {
 }
 
 /// Proves to both ends that the other one knows the cluster's secret.
-async fn handshake(setup: &LinkSetup, stream: &mut Transport) -> Result<VerifiedPeer, HandshakeError> {
+async fn handshake(setup: &LinkSetup, stream: &mut Transport) -> Result<VerifiedPeer, LinkCloseReason> {
+    let broken = |error: io::Error| LinkCloseReason::Unreachable(reason(&error));
     let LinkSetup { direction, own, secret, nonce, .. } = setup;
     let mut out = Vec::new();
     let mut handshake = match direction {
@@ -221,22 +204,26 @@ async fn handshake(setup: &LinkSetup, stream: &mut Transport) -> Result<Verified
     };
     let mut buffer = [0; 1024];
     loop {
-        stream.write_all(&out).await.map_err(HandshakeError::Broken)?;
+        stream.write_all(&out).await.map_err(broken)?;
         out.clear();
-        let read = stream.read(&mut buffer).await.map_err(HandshakeError::Broken)?;
+        let read = stream.read(&mut buffer).await.map_err(broken)?;
         if read == 0 {
-            return Err(HandshakeError::Broken(io::ErrorKind::UnexpectedEof.into()));
+            return Err(broken(io::ErrorKind::UnexpectedEof.into()));
         }
         match handshake.feed(&buffer[..read], &mut out) {
             Ok(HandshakeProgress::NeedsInput) => {}
             Ok(HandshakeProgress::Done(verified)) => {
-                stream.write_all(&out).await.map_err(HandshakeError::Broken)?;
+                stream.write_all(&out).await.map_err(broken)?;
                 return Ok(*verified);
             }
             Err(refusal) => {
                 // This tells the peer why it is rejected.
                 let _ = stream.write_all(&out).await;
-                return Err(HandshakeError::Rejected(refusal));
+                let peer = stream.peer_addr().map_or("a node".to_owned(), |address| address.to_string());
+                return Err(match refusal {
+                    PeerRejection::Itself => LinkCloseReason::Unreachable(refusal.to_string()),
+                    _ => LinkCloseReason::Failed(format!("rejected the connection with {peer}: {refusal}")),
+                });
             }
         }
     }

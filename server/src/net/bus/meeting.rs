@@ -242,7 +242,9 @@ impl Bus {
 
     /// Closes the links of meetings that are over. This node has named no cluster on them, so a member would ignore it.
     fn close_meeting_links(&mut self) {
-        let is_over = |link: &BusLink| matches!(link.direction, LinkDirection::ToMeeting(_)) && self.has_met(link.peer);
+        let is_over = |link: &BusLink| {
+            matches!(link.direction, LinkDirection::To(DialTarget::Meeting(_))) && self.has_met(link.peer)
+        };
         let over: Vec<_> =
             self.links.iter().filter(|(_, link)| is_over(link)).map(|(at, link)| (*at, link.direction)).collect();
         over.into_iter().for_each(|(link, direction)| self.link_closed(link, direction, LinkCloseReason::Closed));

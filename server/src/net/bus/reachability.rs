@@ -67,12 +67,7 @@ impl Bus {
 
     /// Records why a dial attempt failed.
     pub(super) fn note_failure(&mut self, direction: LinkDirection, why: &LinkCloseReason) {
-        let target = match direction {
-            LinkDirection::ToNode(id) => DialTarget::Node(id),
-            LinkDirection::ToSeed(at) => DialTarget::Seed(at),
-            LinkDirection::ToMeeting(at) => DialTarget::Meeting(at),
-            LinkDirection::Incoming | LinkDirection::ForLease(_) => return,
-        };
+        let LinkDirection::To(target) = direction else { return };
         let why = match why {
             LinkCloseReason::Closed => return,
             LinkCloseReason::Refused => "nothing is listening there",

@@ -83,7 +83,7 @@ fn the_link_of_a_meeting_is_closed_once_both_nodes_are_members() {
     let mut founder = Founder::new("met");
     founder.bus.tick().unwrap();
     founder.wait_for_member(1);
-    let setup = founder.bus.keeper.next_link(LinkDirection::ToMeeting(0));
+    let setup = founder.bus.keeper.next_link(LinkDirection::To(DialTarget::Meeting(0)));
     let link = founder.connect(&setup);
     founder.bus.serve_operator(founder.bus.now()).unwrap();
     assert!(!link.is_closed());
