@@ -391,9 +391,7 @@ impl PrimaryLink<'_> {
         let current = self.engine.cluster.replica_identity().map(|(_, data_epoch)| data_epoch);
         let Some(data_epoch) = current.filter(|_| current != self.announced_epoch) else { return Ok(()) };
         self.announced_epoch = current;
-        let (mut out, memory) = (Vec::new(), data_epoch.to_string());
-        push_command(&mut out, [&b"REPLCONF"[..], b"memory", memory.as_bytes()].into_iter());
-        self.stream.write_all(&out).await.map_err(FollowError::Write)
+        self.send(&["REPLCONF", "memory", &data_epoch.to_string()]).await
     }
 
     /// Replaces the node's data by the primary's snapshot, whose first bytes are `first`. Returns the bytes that followed it.
@@ -417,48 +415,29 @@ impl PrimaryLink<'_> {
             report_lost();
         }
         let started = SnapshotReceiver::start(engine, goal.generation, (id, offset, ancestry), framing);
-        *receiver = Some(started.map_err(FollowError::Snapshot)?);
-        self.receive_all(goal.generation, first, receiver).await?;
+        let snapshot = receiver.insert(started.map_err(FollowError::Snapshot)?);
+        self.receive_all(&first, snapshot).await?;
+        self.renounce(goal.generation).await?;
         report_lost();
-        self.take_over(receiver)
+        let rest = snapshot.finish(engine, &mut || _ = self.stream.try_write(b"\n")).map_err(FollowError::Snapshot)?;
+        *receiver = None;
+        Ok(rest)
     }
 
     /// Receives the whole snapshot. Afterwards it only has to replace the current data.
-    async fn receive_all(
-        &mut self,
-        generation: u64,
-        first: Vec<u8>,
-        receiver: &mut Option<SnapshotReceiver>,
-    ) -> Result<(), FollowError> {
-        let mut is_whole = match receiver {
-            Some(receiver) if !first.is_empty() => receiver.feed(self.engine, &first).map_err(FollowError::Snapshot)?,
-            _ => false,
-        };
+    async fn receive_all(&mut self, first: &[u8], receiver: &mut SnapshotReceiver) -> Result<(), FollowError> {
+        let mut is_whole = !first.is_empty() && receiver.feed(self.engine, first).map_err(FollowError::Snapshot)?;
         let mut last_keepalive = Instant::now();
         while !is_whole {
             let read = self.read(self.timeout).await?;
-            is_whole = match receiver {
-                Some(receiver) => receiver.feed(self.engine, &self.buffer[..read]).map_err(FollowError::Snapshot)?,
-                None => return Err(FollowError::Superseded),
-            };
+            is_whole = receiver.feed(self.engine, &self.buffer[..read]).map_err(FollowError::Snapshot)?;
             if last_keepalive.elapsed() > ACK_EVERY {
                 // This keeps the connection alive. If the socket's buffer is full, it is not needed.
                 let _ = self.stream.try_write(b"\n");
                 last_keepalive = Instant::now();
             }
         }
-        self.renounce(generation).await
-    }
-
-    /// Replaces the current data by the snapshot. Returns the bytes that followed it.
-    fn take_over(&self, receiver: &mut Option<SnapshotReceiver>) -> Result<Vec<u8>, FollowError> {
-        let stream = &self.stream;
-        let rest = receiver.as_mut().ok_or(FollowError::Superseded)?.finish(self.engine, &mut || {
-            let _ = stream.try_write(b"\n");
-        });
-        let rest = rest.map_err(FollowError::Snapshot)?;
-        *receiver = None;
-        Ok(rest)
+        Ok(())
     }
 
     /// Applies the stream, and acknowledges offsets to the primary.
@@ -529,15 +508,16 @@ impl PrimaryLink<'_> {
     }
 
     async fn acknowledge(&mut self, offset: u64) -> Result<(), FollowError> {
-        let (mut out, offset) = (Vec::new(), offset.to_string());
-        let synced = self.engine.replication.aof_synced_offset().map(|synced| synced.to_string());
-        match &synced {
-            Some(synced) => {
-                let words = [&b"REPLCONF"[..], b"ACK", offset.as_bytes(), b"FACK", synced.as_bytes()];
-                push_command(&mut out, words.into_iter());
-            }
-            None => push_command(&mut out, [&b"REPLCONF"[..], b"ACK", offset.as_bytes()].into_iter()),
+        let offset = offset.to_string();
+        match self.engine.replication.aof_synced_offset() {
+            Some(synced) => self.send(&["REPLCONF", "ACK", &offset, "FACK", &synced.to_string()]).await,
+            None => self.send(&["REPLCONF", "ACK", &offset]).await,
         }
+    }
+
+    async fn send(&mut self, words: &[&str]) -> Result<(), FollowError> {
+        let mut out = Vec::new();
+        push_command(&mut out, words.iter().map(|word| word.as_bytes()));
         self.stream.write_all(&out).await.map_err(FollowError::Write)
     }
 }
