@@ -1,30 +1,26 @@
 //! Sends the keys of `MIGRATE` to another server.
 
 use larder_engine::migration::{MigrationError, MigrationJob, MigrationResult};
-use larder_link::outgoing::open_blocking;
+use larder_link::Dialer;
 use larder_wire::connection::{Connection, Error, Options};
 use larder_wire::resp::Reply;
 use std::io::ErrorKind;
 
 /// Copies the keys, and returns the result for each.
 pub fn run(job: MigrationJob) -> MigrationResult {
-    let keys = job.keys.len();
-    match send(&job) {
-        Ok(results) => results,
-        Err(error) => vec![Err(error); keys],
-    }
+    send(&job).unwrap_or_else(|error| vec![Err(error); job.keys.len()])
 }
 
 fn send(job: &MigrationJob) -> Result<MigrationResult, MigrationError> {
     let timeout = Some(job.timeout);
     let options =
         Options { connect_timeout: timeout, read_timeout: timeout, write_timeout: timeout, ..Options::default() };
-    let mut connection =
-        open_blocking((&job.host, job.port), job.source, options, job.tls.clone()).map_err(|error| match error {
-            // Redis notices this when it sends the first command.
-            Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused => MigrationError::Write,
-            _ => MigrationError::Connect,
-        })?;
+    let dialer = Dialer { source: job.source, tls: job.tls.clone() };
+    let mut connection = dialer.connect_blocking((&job.host, job.port), options).map_err(|error| match error {
+        // Redis notices this when it sends the first command.
+        Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused => MigrationError::Write,
+        _ => MigrationError::Connect,
+    })?;
     if !job.auth.is_empty() {
         call(&mut connection, &job.auth)?;
     }

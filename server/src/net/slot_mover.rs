@@ -35,6 +35,7 @@ use larder_engine::feature::RecordPlace;
 use larder_engine::replication::ReplicaInfo;
 use larder_engine::row::Flags;
 use larder_engine::session::{Session, SessionKind, WriteCause};
+use larder_link::Dialer;
 use larder_observe::process;
 use larder_observe::spans;
 use larder_operations::{slot_keys, users};
@@ -312,9 +313,8 @@ impl<'a> OutgoingMove<'a> {
         let (own, other) = (view.own_shard(), view.topology.shard(target));
         let (Some(own), Some(other)) = (own, other) else { return Err(MoveError::NoShard) };
         let facts = view.topology.node(other.primary).map(|node| &node.facts).ok_or(MoveError::NoPrimary)?;
-        let source = engine.settings.source_address();
-        let mut connection =
-            TargetConnection::open(&facts.address.host, facts.address.port, source, engine.tls.for_cluster())?;
+        let dialer = Dialer::for_cluster(engine);
+        let mut connection = TargetConnection::open(&dialer, &facts.address.host, facts.address.port)?;
         if let Some(password) = users::password_for_nodes(engine) {
             connection.send(&[b"AUTH", password.as_bytes()])?;
         }

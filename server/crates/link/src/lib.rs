@@ -5,7 +5,7 @@
 //! since only its owner knows which requests may be sent again.
 
 mod node_link;
-pub mod outgoing;
+mod outgoing;
 mod stream;
 pub mod tls;
 

@@ -3,18 +3,15 @@
 //! If the machine does not have that address, or the peer has none of its family, the system chooses one. The node stays
 //! connected then, and logs the reason once.
 
-use larder_tls::blocking;
-use larder_tls::context::ClientConfig;
-use larder_wire::connection::{self, Connection, Options};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, Once};
+use std::sync::Once;
 use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
 
 /// Connects to the first address of a host that answers. The error is that of the last address.
-pub(crate) async fn connect(to: (&str, u16), source: Option<IpAddr>) -> io::Result<TcpStream> {
+pub async fn connect(to: (&str, u16), source: Option<IpAddr>) -> io::Result<TcpStream> {
     let Some(source) = source else { return TcpStream::connect(to).await };
     let mut last = Err(no_address());
     let addresses = peers(tokio::net::lookup_host(to).await?, source);
@@ -29,29 +26,8 @@ pub(crate) async fn connect(to: (&str, u16), source: Option<IpAddr>) -> io::Resu
     last
 }
 
-/// Opens a blocking connection to another server, with TLS if there is a configuration for it.
-///
-/// # Errors
-///
-/// That of the socket or of the handshake.
-pub fn open_blocking(
-    to: (&str, u16),
-    source: Option<IpAddr>,
-    options: Options,
-    tls: Option<Arc<ClientConfig>>,
-) -> Result<Connection, connection::Error> {
-    let connection = match source {
-        Some(source) => Connection::from_stream(connect_blocking(to, source, options.connect_timeout)?, options)?,
-        None => Connection::open_with(to, options)?,
-    };
-    match tls {
-        Some(tls) => connection.with_layer(|socket| blocking::connect(tls, to.0, socket)),
-        None => Ok(connection),
-    }
-}
-
 /// Like [`connect`], for a thread that may block. The time limit applies to each address.
-fn connect_blocking(to: (&str, u16), source: IpAddr, within: Option<Duration>) -> io::Result<std::net::TcpStream> {
+pub fn connect_blocking(to: (&str, u16), source: IpAddr, within: Option<Duration>) -> io::Result<std::net::TcpStream> {
     let mut last = no_address();
     for peer in peers(to.to_socket_addrs()?, source) {
         let socket = socket_for(peer, source)?;

@@ -3,8 +3,10 @@
 use crate::tls::TlsStream;
 use crate::{LinkError, outgoing, within};
 use larder_engine::Engine;
+use larder_tls::blocking;
 use larder_tls::context::ClientConfig;
 use larder_tls::session::TlsSession;
+use larder_wire::connection::{self, Connection, Options};
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -40,6 +42,16 @@ impl Dialer {
     /// [`LinkError::Io`] from the system or the TLS handshake, or [`LinkError::Silent`] after `limit`.
     pub async fn connect(&self, to: (&str, u16), limit: Duration) -> Result<Stream, LinkError> {
         within(limit, self.open(to)).await
+    }
+
+    /// Opens a connection for a thread that may block. The error is that of the socket or of the TLS handshake.
+    pub fn connect_blocking(&self, to: (&str, u16), options: Options) -> Result<Connection, connection::Error> {
+        let connection = match self.source {
+            Some(ip) => Connection::from_stream(outgoing::connect_blocking(to, ip, options.connect_timeout)?, options)?,
+            None => Connection::open_with(to, options)?,
+        };
+        let Some(config) = self.tls.clone() else { return Ok(connection) };
+        connection.with_layer(|socket| blocking::connect(config, to.0, socket))
     }
 
     async fn open(&self, to: (&str, u16)) -> Result<Stream, LinkError> {

@@ -1,14 +1,11 @@
 //! The connection to the new owner of slots. Commands are pipelined, and their replies are checked later.
 
 use larder_engine::cluster::NOT_IMPORTING;
-use larder_link::outgoing::open_blocking;
+use larder_link::Dialer;
 use larder_replication::command_encoding::{push_command, push_select};
 use larder_store::DATABASES_USUAL;
-use larder_tls::context::ClientConfig;
 use larder_wire::connection::{Connection, Error, Options};
 use larder_wire::resp::Reply;
-use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Commands that may be in flight.
@@ -59,24 +56,11 @@ impl TargetConnection {
     /// # Errors
     ///
     /// [`TargetError::Unreachable`].
-    pub fn open(
-        host: &str,
-        port: u16,
-        source: Option<IpAddr>,
-        tls: Option<Arc<ClientConfig>>,
-    ) -> Result<TargetConnection, TargetError> {
+    pub fn open(dialer: &Dialer, host: &str, port: u16) -> Result<TargetConnection, TargetError> {
         let peer = format!("{host}:{port}");
-        match open_blocking((host, port), source, Options::default(), tls) {
-            Ok(connection) => Ok(TargetConnection {
-                connection,
-                peer,
-                out: Vec::new(),
-                pending: 0,
-                db: 0,
-                databases: DATABASES_USUAL,
-            }),
-            Err(cause) => Err(TargetError::Unreachable { peer, cause }),
-        }
+        let unreachable = |cause| TargetError::Unreachable { peer: peer.clone(), cause };
+        let connection = dialer.connect_blocking((host, port), Options::default()).map_err(unreachable)?;
+        Ok(TargetConnection { connection, peer, out: Vec::new(), pending: 0, db: 0, databases: DATABASES_USUAL })
     }
 
     pub fn peer(&self) -> &str {
