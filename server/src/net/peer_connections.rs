@@ -113,8 +113,7 @@ impl PeerConnections {
         let Some(owner) = request.dedicated else {
             let connection = self.shared.get(&key).filter(|connection| !connection.is_closed.get()).cloned();
             return Some(connection.unwrap_or_else(|| {
-                let connection =
-                    PeerConnection::open(key.clone(), false, self.idle.clone(), self.timeouts.clone(), worker, engine);
+                let connection = self.open(request, worker, engine);
                 self.shared.insert(key, connection.clone());
                 connection
             }));
@@ -128,32 +127,27 @@ impl PeerConnections {
         let at = idle.iter().position(|connection| connection.to == key.0 && connection.options == key.1);
         let connection = at.map(|at| idle.swap_remove(at));
         drop(idle);
-        let connection = connection.unwrap_or_else(|| {
-            PeerConnection::open(key, true, self.idle.clone(), self.timeouts.clone(), worker, engine)
-        });
+        let connection = connection.unwrap_or_else(|| self.open(request, worker, engine));
         self.dedicated.insert(owner, connection.clone());
         Some(connection)
     }
-}
 
-impl PeerConnection {
-    /// Creates a connection that accepts requests at once, and spawns its task.
-    fn open(
-        (to, options): (Id, PeerConnectionOptions),
-        is_dedicated: bool,
-        idle: IdleConnections,
-        timeouts: LastTimeouts,
-        worker: usize,
-        engine: &Arc<Engine>,
-    ) -> Rc<PeerConnection> {
+    /// Creates a connection that accepts requests like this one at once, and spawns its task.
+    fn open(&self, request: &OutgoingRequest, worker: usize, engine: &Arc<Engine>) -> Rc<PeerConnection> {
+        let to = request.to;
+        let options = request.options.clone();
+        let is_dedicated = request.dedicated.is_some();
+        let timeouts = self.timeouts.clone();
         let (queue, queued_bytes, wakeup, is_closed) = Default::default();
         let connection =
             Rc::new(PeerConnection { to, options, is_dedicated, queue, queued_bytes, wakeup, timeouts, is_closed });
         tracing::debug!(%to, worker, is_dedicated, "opening a connection to another node");
-        tokio::task::spawn_local(run(connection.clone(), idle, engine.clone()));
+        tokio::task::spawn_local(run(connection.clone(), self.idle.clone(), engine.clone()));
         connection
     }
+}
 
+impl PeerConnection {
     /// Whether this is the shared connection for a request.
     fn is_shared_by(&self, request: &OutgoingRequest) -> bool {
         !self.is_dedicated && request.dedicated.is_none() && self.to == request.to && self.options == request.options

@@ -313,12 +313,7 @@ impl DetachedTransport {
     /// The number of the descriptor, or -1 on systems without descriptors.
     pub fn descriptor(&self) -> i32 {
         #[cfg(unix)]
-        return match self {
-            DetachedTransport::Tcp(stream)
-            | DetachedTransport::Memcached(stream, _)
-            | DetachedTransport::Tls(stream, _) => stream.as_raw_fd(),
-            DetachedTransport::Unix(stream) => stream.as_raw_fd(),
-        };
+        return self.socket().as_raw_fd();
         #[cfg(not(unix))]
         return -1;
     }
