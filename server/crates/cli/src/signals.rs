@@ -1,6 +1,8 @@
 //! Signals that stop the node, and signals that must not end it.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::runtime::Runtime;
 
 /// Receives SIGTERM and SIGINT. It also records signals that arrive while nothing waits for them, so create it
@@ -33,6 +35,15 @@ impl Signals {
     pub fn wait(&mut self) -> io::Result<&'static str> {
         self.runtime.block_on(self.streams.next())
     }
+
+    /// Returns a flag that the next signal sets. Fails if no thread can be started to wait for it.
+    pub fn into_flag(mut self) -> io::Result<Arc<AtomicBool>> {
+        let flag = Arc::new(AtomicBool::new(false));
+        let shared = flag.clone();
+        let wait = move || shared.store(self.wait().is_ok(), Relaxed);
+        std::thread::Builder::new().name("larder-signals".into()).spawn(wait)?;
+        Ok(flag)
+    }
 }
 
 #[cfg(unix)]
@@ -62,7 +73,7 @@ impl SignalStreams {
 }
 
 #[cfg(not(unix))]
-struct Asked;
+struct SignalStreams;
 
 #[cfg(not(unix))]
 impl SignalStreams {

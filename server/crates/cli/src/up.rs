@@ -11,8 +11,6 @@ use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
@@ -65,16 +63,8 @@ impl UpError {
 ///
 /// What is wrong with the folder or its files, and what to do. Or the nodes that failed.
 pub fn run(folder: &Path) -> Result<(), UpError> {
-    let is_stopping = Arc::new(AtomicBool::new(false));
-    let stop_flag = is_stopping.clone();
-    let mut signals = Signals::listen().map_err(UpError::system("cannot handle signals"))?;
-    let wait = move || {
-        signals.wait()?;
-        stop_flag.store(true, Relaxed);
-        io::Result::Ok(())
-    };
-    let waiting = std::thread::Builder::new().name("larder-signals".into()).spawn(wait);
-    waiting.map_err(UpError::system("cannot start a thread"))?;
+    let signals = Signals::listen().map_err(UpError::system("cannot handle signals"))?;
+    let is_stopping = signals.into_flag().map_err(UpError::system("cannot start a thread"))?;
     let with_settings = |file: PathBuf| read(&file).map(|run| (file, run));
     let runs = files(folder)?.into_iter().map(with_settings).collect::<Result<Vec<(PathBuf, NodeConfig)>, _>>()?;
     let with_data = runs.iter().filter(|(_, run)| !run.config.cluster_witness).count();

@@ -65,10 +65,9 @@ pub struct Harness {
 impl Harness {
     /// Runs a scenario, and shows its progress on a terminal.
     pub fn run<T: Send>(scenario: fn(&Harness) -> Result<T, DemoError>) -> Result<T, DemoError> {
-        let harness = Harness { started: Instant::now(), is_interrupted: Arc::default() };
-        let mut signals = Signals::listen().map_err(DemoError::system("cannot handle signals"))?;
-        let is_interrupted = Arc::clone(&harness.is_interrupted);
-        thread::spawn(move || is_interrupted.store(signals.wait().is_ok(), Relaxed));
+        let signals = Signals::listen().map_err(DemoError::system("cannot handle signals"))?;
+        let is_interrupted = signals.into_flag().map_err(DemoError::system("cannot start a thread"))?;
+        let harness = Harness { started: Instant::now(), is_interrupted };
         let result = thread::scope(|scope| {
             let running = scope.spawn(|| scenario(&harness));
             let mut line = ProgressLine::on_terminal();

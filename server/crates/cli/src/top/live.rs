@@ -5,8 +5,8 @@ use super::table::{Table, header};
 use super::{AdminConnection, AdminError, ROWS, TopReport, TopView, report, trouble};
 use crate::signals::Signals;
 use larder_engine::top_report::NodeTotals;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, atomic::AtomicBool, atomic::Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -40,7 +40,8 @@ type Update = Result<(TopReport, Option<String>), AdminError>;
 ///
 /// If the node stops answering, or the terminal cannot be used.
 pub fn run(node: AdminConnection, at: &str) -> Result<(), AdminError> {
-    let is_stopped = stop_on_signals()?;
+    // A signal would otherwise end the process without restoring the terminal.
+    let is_stopped = Signals::listen().and_then(Signals::into_flag).map_err(AdminError::Terminal)?;
     let (views, wanted) = channel();
     let (reports, received) = channel();
     thread::spawn(move || ask(node, &wanted, &reports));
@@ -73,20 +74,6 @@ pub fn run(node: AdminConnection, at: &str) -> Result<(), AdminError> {
         }
     }
     Ok(())
-}
-
-/// Returns a flag that is set by signals which would end the process without restoring the terminal.
-fn stop_on_signals() -> Result<Arc<AtomicBool>, AdminError> {
-    let mut signals = Signals::listen().map_err(AdminError::Terminal)?;
-    let is_stopped = Arc::new(AtomicBool::new(false));
-    thread::spawn({
-        let is_stopped = is_stopped.clone();
-        move || {
-            let _ = signals.wait();
-            is_stopped.store(true, Relaxed);
-        }
-    });
-    Ok(is_stopped)
 }
 
 /// Asks the node for reports until it fails or their receiver is gone.
