@@ -7,7 +7,8 @@ mod recovery;
 mod status;
 
 use super::connect::{self, ConnectError};
-use details::{TopologyDetails, find_obstacle, items};
+use details::{TopologyDetails, find_obstacle};
+pub use details::{items, slot_count};
 use larder_base::progress::ProgressBar;
 use larder_config::{ClusterAction, ClusterCommand, Config, ConnectOptions};
 use larder_wire::connection::{self, Connection};
@@ -138,7 +139,7 @@ pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
         }
         ClusterAction::Add => {}
         ClusterAction::Drain { node, cancel: true } => {
-            cluster.change("stay", node, &[])?;
+            cluster.change("stay", node, false)?;
             print("The node is no longer being drained.\n");
         }
         ClusterAction::Drain { node, .. } => cluster.drain(node)?,
@@ -216,13 +217,14 @@ impl AdminConnection {
         }
     }
 
+    /// Sends a command whose reply is a report, such as `INFO`. A reply of another type counts as empty.
+    pub(crate) fn text(&mut self, words: &[&str]) -> Result<String, AdminError> {
+        Ok(String::from_utf8_lossy(self.reply(words)?.as_bytes().unwrap_or_default()).into_owned())
+    }
+
     /// Whether the node runs without cluster support.
     fn is_standalone(&mut self) -> bool {
-        let info = self.0.call(&["INFO", "cluster"]);
-        info.is_ok_and(|info| {
-            let text = String::from_utf8_lossy(info.as_bytes().unwrap_or_default());
-            text.lines().any(|line| line == "cluster_enabled:0")
-        })
+        self.text(&["INFO", "cluster"]).is_ok_and(|info| info_field(&info, "cluster_enabled") == Some("0"))
     }
 
     fn nodes(&mut self) -> Result<Vec<NodeStatus>, AdminError> {
@@ -237,8 +239,7 @@ impl AdminConnection {
         for shard in items(&topology["shards"]) {
             let Some(primary) = nodes.iter_mut().find(|node| shard["primary"] == node.id.as_str()) else { continue };
             let moves = items(&topology["moves"]).filter(|slot_move| slot_move["from"] == shard["number"]);
-            let runs = moves.flat_map(|slot_move| items(&slot_move["slots"]));
-            let count: u64 = runs.filter_map(|run| (run[1].as_u64()? + 1).checked_sub(run[0].as_u64()?)).sum();
+            let count: u64 = moves.map(slot_count).sum();
             primary.leaving = primary.leaving.max(count as usize);
         }
         Ok(nodes)
@@ -272,16 +273,18 @@ impl AdminConnection {
         }
     }
 
-    fn change(&mut self, verb: &str, node: &str, more: &[&str]) -> Result<(), AdminError> {
+    /// Asks the cluster for a change to a node. Returns the node's id.
+    fn change(&mut self, verb: &str, node: &str, force: bool) -> Result<String, AdminError> {
         let id = self.named(node)?.id;
-        let words: Vec<&str> = ["CLUSTER", "CHANGE", verb, &id].into_iter().chain(more.iter().copied()).collect();
-        self.call(&words).map(drop)
+        let words: Vec<&str> = ["CLUSTER", "CHANGE", verb, &id].into_iter().chain(force.then_some("force")).collect();
+        self.call(&words)?;
+        Ok(id)
     }
 
     fn remove(&mut self, name: &str, force: bool) -> Result<(), AdminError> {
         let node = self.named(name)?;
         // The leader decides. What this node knows may be out of date, so it only explains a refusal.
-        self.change("forget", &node.id, if force { &["force"] } else { &[] }).map_err(|error| match error {
+        self.change("forget", &node.id, force).map(drop).map_err(|error| match error {
             AdminError::Refused(_) if !force && (node.slot_count() > 0 || !node.is_primary) => {
                 AdminError::HoldsData { slots: node.slot_count(), address: node.address }
             }
@@ -300,8 +303,7 @@ impl AdminConnection {
     }
 
     fn drain(&mut self, node: &str) -> Result<(), AdminError> {
-        let id = self.named(node)?.id;
-        self.call(&["CLUSTER", "CHANGE", "leave", &id])?;
+        let id = self.change("leave", node, false)?;
         let mut bar = ProgressBar::on_terminal();
         let (mut most, mut last, mut since, mut last_shown) = (0, 0, Instant::now(), String::new());
         loop {
@@ -371,13 +373,9 @@ impl AdminConnection {
     }
 
     fn fail_over(&mut self, node: &str, force: bool) -> Result<(), AdminError> {
-        let wanted = self.named(node)?;
-        let verb: &[&str] = if force { &["force"] } else { &[] };
-        let words: Vec<&str> =
-            ["CLUSTER", "CHANGE", "failover", &wanted.id].into_iter().chain(verb.iter().copied()).collect();
-        self.call(&words)?;
+        let id = self.change("failover", node, force)?;
         for _ in 0..75 {
-            if self.nodes()?.iter().any(|node| node.id == wanted.id && node.is_primary) {
+            if self.nodes()?.iter().any(|node| node.id == id && node.is_primary) {
                 print("The node is now the primary of its shard.\n");
                 return Ok(());
             }

@@ -43,13 +43,8 @@ pub fn run(job: &HealthCommand, config: &Config) -> Result<(), HealthError> {
     let mut node = AdminConnection::open(&at, &job.connect, config)?;
     node.set_timeout(TIMEOUT)?;
     node.reply(&["PING"])?;
-    let info = |node: &mut AdminConnection, section: &str| -> Result<String, AdminError> {
-        let reply = node.reply(&["INFO", section])?;
-        Ok(String::from_utf8_lossy(reply.as_bytes().unwrap_or_default()).into_owned())
-    };
-    if has(&info(&mut node, "cluster")?, "cluster_enabled:1") {
-        let cluster = node.reply(&["CLUSTER", "INFO"])?;
-        let cluster = String::from_utf8_lossy(cluster.as_bytes().unwrap_or_default());
+    if has(&node.text(&["INFO", "cluster"])?, "cluster_enabled:1") {
+        let cluster = node.text(&["CLUSTER", "INFO"])?;
         check_cluster(&cluster)?;
         if lacks_voters(&cluster) {
             eprintln!(
@@ -57,12 +52,11 @@ pub fn run(job: &HealthCommand, config: &Config) -> Result<(), HealthError> {
                  larder cluster recover"
             );
         }
-        let nodes = node.reply(&["CLUSTER", "NODES"])?;
-        if has_predecessor(&String::from_utf8_lossy(nodes.as_bytes().unwrap_or_default())) {
+        if has_predecessor(&node.text(&["CLUSTER", "NODES"])?) {
             return Err(HealthError::NotReplaced);
         }
     }
-    if is_waiting_for_data(&info(&mut node, "replication")?) { Err(HealthError::NotInSync) } else { Ok(()) }
+    if is_waiting_for_data(&node.text(&["INFO", "replication"])?) { Err(HealthError::NotInSync) } else { Ok(()) }
 }
 
 /// Checks a reply of `CLUSTER INFO` as `/health/ready` does. Earlier versions lack `cluster_my_state`.

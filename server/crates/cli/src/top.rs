@@ -4,12 +4,12 @@ mod live;
 mod screen;
 mod table;
 
-use super::cluster::{AdminConnection, AdminError};
+use super::cluster::{AdminConnection, AdminError, print};
 use super::connect;
 use larder_config::{Config, TopCommand};
 use larder_engine::top_report::{TopReport, TopView};
 use larder_observe::trouble::origin_trouble;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 use table::Table;
 
@@ -44,8 +44,7 @@ pub fn run(job: &TopCommand, config: &Config) -> Result<(), AdminError> {
             trouble(&mut node).into_iter().chain(table::header(&at, &report.totals, None)).collect();
         lines.join("\n") + "\n\n" + &Table::of(&report).lines(None, None).join("\n") + "\n"
     };
-    // The reader may close the pipe early, as `head` does.
-    let _ = io::stdout().write_all(text.as_bytes());
+    print(&text);
     Ok(())
 }
 
@@ -57,8 +56,7 @@ fn report(node: &mut AdminConnection, view: TopView, rows: &str) -> Result<TopRe
 
 /// A line that names the trouble of the node's origins, if they have any. A user without permission for `INFO` gets none.
 fn trouble(node: &mut AdminConnection) -> Option<String> {
-    let reply = node.reply(&["INFO", "origins"]).ok()?;
-    let info = String::from_utf8_lossy(reply.as_bytes()?);
+    let info = node.text(&["INFO", "origins"]).ok()?;
     let titles: Vec<String> = origin_trouble(&info).into_iter().map(|trouble| trouble.title).collect();
     (!titles.is_empty()).then(|| format!("TROUBLE: {}", titles.join("; ")))
 }

@@ -2,6 +2,7 @@
 
 use super::harness::{DemoError, Harness};
 use larder_base::files::FileIoError;
+use larder_cli::cluster::{items, slot_count};
 use larder_cli::parent_death::end_with_parent;
 use larder_wire::connection::Connection;
 use larder_wire::resp::Reply;
@@ -80,17 +81,15 @@ impl<'a> DemoNode<'a> {
     /// Waits until the slots are spread evenly, the replicas are in sync, and the cluster can lose a voter.
     pub fn wait_for_shards(&self, shards: usize, replicas: usize) -> Result<(), DemoError> {
         let share = (usize::from(larder_wire::slot::SLOTS) / shards) as u64;
-        let range_len = |range: &Value| Some(range[1].as_u64()? - range[0].as_u64()? + 1);
         let is_complete = |shard: &&Value| {
-            items(&shard["slots"]).iter().filter_map(range_len).sum::<u64>() >= share
-                && items(&shard["replicas"]).iter().filter(|id| items(&shard["in_sync"]).contains(id)).count()
-                    >= replicas
+            let is_in_sync = |id: &&Value| items(&shard["in_sync"]).any(|member| member == *id);
+            slot_count(shard) >= share && items(&shard["replicas"]).filter(is_in_sync).count() >= replicas
         };
         self.harness.retry(|| {
             let reply = self.call_once("CLUSTER TOPOLOGY")?;
             let topology: Value = serde_json::from_slice(reply.as_bytes().unwrap_or_default()).unwrap_or_default();
-            let is_ready = items(&topology["shards"]).iter().filter(is_complete).count() == shards
-                && items(&topology["voters"]).len() >= 3;
+            let is_ready = items(&topology["shards"]).filter(is_complete).count() == shards
+                && items(&topology["voters"]).count() >= 3;
             if is_ready { Ok(()) } else { Err(DemoError::Pending("the cluster is still forming its shards")) }
         })
     }
@@ -175,10 +174,6 @@ pub fn accepted(reply: Reply) -> Result<Reply, DemoError> {
         Reply::Error(text) => Err(DemoError::Refused(String::from_utf8_lossy(&text).into_owned())),
         reply => Ok(reply),
     }
-}
-
-fn items(array: &Value) -> &[Value] {
-    array.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 fn free_address() -> Result<SocketAddr, DemoError> {

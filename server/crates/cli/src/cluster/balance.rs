@@ -1,7 +1,7 @@
 //! Whether `larder cluster rebalance` has to wait: what the cluster will still change to give each shard its share.
 
 use super::NodeStatus;
-use super::details::{NO_LEADER, TopologyDetails, items};
+use super::details::{NO_LEADER, TopologyDetails, items, slot_count};
 use larder_wire::slot::SLOTS;
 use serde_json::Value;
 
@@ -41,10 +41,6 @@ fn weight(topology: &Value, shard: &Value) -> u64 {
         return 0;
     }
     members(topology, shard).filter_map(|node| node["weight"].as_u64()).min().unwrap_or(1)
-}
-
-fn slot_count(shard: &Value) -> u64 {
-    items(&shard["slots"]).filter_map(|run| (run[1].as_u64()? + 1).checked_sub(run[0].as_u64()?)).sum()
 }
 
 /// Whether a node waits for its role, or there are enough spare replicas for another shard.

@@ -93,6 +93,11 @@ pub fn items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
+/// The number of slots of a shard or of a move.
+pub fn slot_count(holder: &Value) -> u64 {
+    items(&holder["slots"]).filter_map(|run| (run[1].as_u64()? + 1).checked_sub(run[0].as_u64()?)).sum()
+}
+
 /// Why draining a node makes no progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DrainObstacle {

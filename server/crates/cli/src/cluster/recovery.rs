@@ -1,6 +1,7 @@
 //! `larder cluster recover`: finds the survivors of a cluster that has lost most of its voters, says what may be lost,
 //! and lets the survivor with the newest log continue it.
 
+use super::details::items;
 use super::{AdminConnection, AdminError, CHECK_EVERY, print};
 use crate::connect::ConnectError;
 use larder_config::{ClusterCommand, Config};
@@ -107,10 +108,6 @@ impl ShardOutlook {
     }
 }
 
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
@@ -170,11 +167,11 @@ impl Survey {
         }
         let newest = self.survivors.values().max_by_key(|survivor| survivor.last_entry());
         let source = newest.ok_or(AdminError::UnexpectedReply)?;
-        let nodes = items(&source.report["nodes"]);
-        let answers = |voter: &&Value| nodes.iter().any(|node| node["number"] == **voter && self.survives(&node["id"]));
-        let has_majority = |voters: &Value| 2 * items(voters).iter().filter(answers).count() > items(voters).len();
-        let electorates = items(&source.report["electorates"]);
-        if !electorates.is_empty() && electorates.iter().all(has_majority) {
+        let nodes = &source.report["nodes"];
+        let answers = |voter: &&Value| items(nodes).any(|node| node["number"] == **voter && self.survives(&node["id"]));
+        let has_majority = |voters: &Value| 2 * items(voters).filter(answers).count() > items(voters).count();
+        let electorates: Vec<&Value> = items(&source.report["electorates"]).collect();
+        if !electorates.is_empty() && electorates.into_iter().all(has_majority) {
             return Err(AdminError::Recover(RecoverError::HasMajority));
         }
         let last_index = source.report["last_index"].as_u64();
@@ -185,7 +182,7 @@ impl Survey {
     }
 
     fn outlook(&self, shard: &Value) -> ShardOutlook {
-        let any_survives = |list: &str| items(&shard[list]).iter().any(|id| self.survives(id));
+        let any_survives = |list: &str| items(&shard[list]).any(|id| self.survives(id));
         if self.survives(&shard["primary"]) {
             ShardOutlook::Intact
         } else if any_survives("complete") {
@@ -219,7 +216,7 @@ impl Survey {
     fn plan_json(&self, source: &Survivor, is_recovered: bool) -> Value {
         let survivors = self.survivors.iter().map(|(id, survivor)| json!({ "id": id, "address": survivor.address }));
         let lost = self.lost.iter().map(|(id, address)| json!({ "id": id, "address": address }));
-        let shards = items(&source.report["shards"]).iter().map(|shard| {
+        let shards = items(&source.report["shards"]).map(|shard| {
             json!({
                 "number": shard["number"],
                 "slots": shard["slots"],
@@ -245,7 +242,7 @@ impl Survey {
         let deadline = Instant::now() + FOLLOW_TIMEOUT;
         // An earlier version only shows its epoch, which stays the same until the topology changes.
         let is_awaited = |id: &str, survivor: &Survivor| {
-            survivor.last_entry().is_some() && items(&source.report["nodes"]).iter().any(|node| text(&node["id"]) == id)
+            survivor.last_entry().is_some() && items(&source.report["nodes"]).any(|node| text(&node["id"]) == id)
         };
         let follows =
             |report: Value| report["hears_leader"] == true && report["last_index"].as_i64() > Some(first_index);
