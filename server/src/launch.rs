@@ -58,28 +58,28 @@ pub fn run(args: impl Iterator<Item = OsString>, env: impl Iterator<Item = (OsSt
             let _ = io::stdout().write_all(printed.text(io::stdout().is_terminal()).as_bytes());
             ExitCode::SUCCESS
         }
-        Ok(Invocation::Rdb(job)) => rdb::run(&job).map_or_else(fail, |()| ExitCode::SUCCESS),
-        Ok(Invocation::Demo(job)) => demo::run(job).map_or_else(fail, |()| ExitCode::SUCCESS),
-        Ok(Invocation::Up(folder)) => up::run(Path::new(&folder)).map_or_else(fail, |()| ExitCode::SUCCESS),
-        Ok(Invocation::Cluster(job, config)) => cluster::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
+        Ok(Invocation::Rdb(job)) => exit_code(rdb::run(&job)),
+        Ok(Invocation::Demo(job)) => exit_code(demo::run(job)),
+        Ok(Invocation::Up(folder)) => exit_code(up::run(Path::new(&folder))),
+        Ok(Invocation::Cluster(job, config)) => exit_code(cluster::run(&job, &config)),
         #[cfg(larder_without = "sites")]
         Ok(Invocation::Sites(..)) => fail(crate::StartError::NotBuilt("sites")),
         #[cfg(not(larder_without = "sites"))]
-        Ok(Invocation::Sites(job, config)) => {
-            larder_sites_feature::cli::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS)
-        }
-        Ok(Invocation::Top(job, config)) => top::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
-        Ok(Invocation::Health(job, config)) => health::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
-        Ok(Invocation::Backup(job, config)) => backup::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS),
+        Ok(Invocation::Sites(job, config)) => exit_code(larder_sites_feature::cli::run(&job, &config)),
+        Ok(Invocation::Top(job, config)) => exit_code(top::run(&job, &config)),
+        Ok(Invocation::Health(job, config)) => exit_code(health::run(&job, &config)),
+        Ok(Invocation::Backup(job, config)) => exit_code(backup::run(&job, &config)),
         #[cfg(larder_without = "origins")]
         Ok(Invocation::Origins(..)) => fail(crate::StartError::NotBuilt("origins")),
         #[cfg(not(larder_without = "origins"))]
-        Ok(Invocation::Origins(job, config)) => {
-            larder_origin_feature::cli::run(&job, &config).map_or_else(fail, |()| ExitCode::SUCCESS)
-        }
+        Ok(Invocation::Origins(job, config)) => exit_code(larder_origin_feature::cli::run(&job, &config)),
         Ok(Invocation::Run(run)) => serve(*run).unwrap_or_else(|error| fail_with_time_limit(error.to_string())),
         Err(errors) => fail(errors),
     }
+}
+
+fn exit_code(result: Result<(), impl Display>) -> ExitCode {
+    result.map_or_else(fail, |()| ExitCode::SUCCESS)
 }
 
 fn fail(error: impl Display) -> ExitCode {

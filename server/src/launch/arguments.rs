@@ -2,22 +2,14 @@
 
 use std::ffi::OsString;
 
-/// Overwrites secrets in the arguments with `x`, so that `ps` does not show them. Only supported on Linux.
+/// Returns the process's arguments. On Linux, it overwrites the secrets in the originals with `x`, so that `ps` does not
+/// show them.
 ///
 /// Must be called while the process has a single thread.
-pub fn hide(secrets: &[String]) {
-    #[cfg(target_os = "linux")]
-    if !secrets.is_empty() {
-        linux::hide(secrets);
-    }
-    #[cfg(not(target_os = "linux"))]
-    let _ = secrets;
-}
-
-/// Returns the process's arguments, after hiding the secrets in them.
 pub fn take(args: impl Iterator<Item = OsString>) -> std::vec::IntoIter<OsString> {
     let args: Vec<OsString> = args.collect();
-    hide(&larder_config::secrets(args.iter().cloned()));
+    #[cfg(target_os = "linux")]
+    linux::hide(&larder_config::secrets(args.iter().cloned()));
     args.into_iter()
 }
 
@@ -27,6 +19,9 @@ mod linux {
     use std::ops::Range;
 
     pub(super) fn hide(secrets: &[String]) {
+        if secrets.is_empty() {
+            return;
+        }
         let Some(place) = place() else { return };
         let start: *mut u8 = std::ptr::with_exposed_provenance_mut(place.start);
         // SAFETY: the kernel reports that the arguments are at this address, where the process may write as

@@ -38,24 +38,18 @@ impl LogWriter {
     pub fn to_file(path: &Path) -> io::Result<LogWriter> {
         // The node changes its working directory later.
         let path = std::path::absolute(path)?;
-        let file = open(&path)?;
-        LogWriter::new(LogTarget {
-            identity: identity(&file),
-            file,
-            path: Some(path),
-            dropped: 0,
-            ends_within_line: false,
-        })
+        LogWriter::new(open(&path)?, Some(path))
     }
 
     /// # Errors
     ///
     /// If the process has no standard output, or the thread cannot be started.
     pub fn to_stdout() -> io::Result<LogWriter> {
-        LogWriter::new(LogTarget { file: stdout()?, path: None, identity: None, dropped: 0, ends_within_line: false })
+        LogWriter::new(stdout()?, None)
     }
 
-    fn new(target: LogTarget) -> io::Result<LogWriter> {
+    fn new(file: File, path: Option<PathBuf>) -> io::Result<LogWriter> {
+        let target = LogTarget { identity: identity(&file), file, path, dropped: 0, ends_within_line: false };
         if target.file.metadata().is_ok_and(|data| data.is_file()) {
             return Ok(LogWriter(Arc::new(LogOutput::Direct(Mutex::new(target)))));
         }
