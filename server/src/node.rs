@@ -46,7 +46,6 @@ use tokio::sync::Notify;
 pub struct Node {
     engine: Arc<Engine>,
     addresses: Vec<SocketAddr>,
-    stop: Arc<Notify>,
     connector: Connector,
     threads: Vec<JoinHandle<ThreadResult>>,
     loader: Option<JoinHandle<Result<(), RestoreError>>>,
@@ -130,22 +129,14 @@ impl Node {
         let startup_bytes = process::anonymous_bytes().saturating_sub(bytes_before + engine.store.used_bytes());
         engine.startup_bytes.store(startup_bytes, Relaxed);
         engine.foreign_bytes.store(bytes_before, Relaxed);
-        let inputs = ThreadInputs {
-            listeners,
-            admin_listeners,
-            bus,
-            breakpoint,
-            stop: stop.clone(),
-            admin_stop,
-            feature_threads,
-        };
+        let inputs = ThreadInputs { listeners, admin_listeners, bus, breakpoint, stop, admin_stop, feature_threads };
         let (plan, connector) = ThreadPlan::new(&engine, inputs).map_err(StartError::Runtime)?;
         let loader = restore::start(&engine, &config, may_load);
         if !engine.loading.is_on() {
             engine.loading.end_startup();
         }
         let threads = plan.start(&engine);
-        Ok(Node { engine, addresses, stop, connector, threads, loader, awaited })
+        Ok(Node { engine, addresses, connector, threads, loader, awaited })
     }
 
     /// The addresses that the node listens on. A configured port 0 is replaced by the assigned port.
@@ -189,7 +180,6 @@ impl Node {
     /// Asks the node to stop. Connections finish the requests that they have read, and send the replies.
     pub fn stop(&self) {
         self.engine.stop();
-        self.stop.notify_one();
     }
 
     /// Waits until the node has stopped and has saved its data, if so configured. [`Node::stop`], `SHUTDOWN`

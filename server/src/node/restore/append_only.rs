@@ -164,12 +164,6 @@ pub fn load(engine: &Arc<Engine>, files: &AofFiles, config: &Config) -> Result<A
     let loaded = AofLoader::new(engine, files, config).load_all(files, config);
     let restart = |keeps_replaced| AofStart::Restart { replaced: files.manifest.clone(), keeps_replaced };
     let start = match loaded {
-        // A setting loads all keys, so none are given up.
-        Err(error @ AofLoadError { problem: AofLoadProblem::Snapshot(SnapshotLoadError::NoDatabase(missing)), .. })
-            if missing.is_within_reach() =>
-        {
-            return Err(error);
-        }
         Err(error) if config.salvage && error.problem.can_be_salvaged() => {
             tracing::warn!("{error}");
             tracing::warn!("--salvage: the {} keys before the damage are kept", error.keys);
@@ -231,10 +225,7 @@ impl<'a> AofLoader<'a> {
                 problem,
                 keys: self.engine.store.totals().keys.iter().sum(),
             };
-            let end = match self.load_file(path) {
-                Ok(end) => end,
-                Err(problem) => return Err(fail(problem)),
-            };
+            let end = self.load_file(path).map_err(fail)?;
             bytes += end.offset;
             if end.offset == end.len {
                 continue;
