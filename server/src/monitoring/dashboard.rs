@@ -2,7 +2,7 @@
 
 use super::failures::{Failures, spared_reads, stat};
 use super::health::{cluster_warnings, health_json, ready_problems};
-use super::history::{History, SAMPLE_INTERVAL};
+use super::history::{History, SAMPLE_INTERVAL, Sample};
 use super::info_fields::InfoFields;
 use super::larder_metrics::largest_prefixes;
 use crate::monitoring::key_usage::{KeyNames, survey};
@@ -27,54 +27,39 @@ const ROWS_MAX: usize = 15;
 /// Rules in their table: those with an open circuit breaker or a warning, then those that were read most.
 const RULES_MAX: usize = 50;
 
+/// A name in the history, and its value in a sample.
+type HistoryColumn = (&'static str, fn(&Sample) -> Value);
+
+const COLUMNS: &[HistoryColumn] = &[
+    ("number", |sample| json!(sample.number)),
+    ("time", |sample| json!(sample.time_ms)),
+    ("requests", |sample| rounded(sample.requests)),
+    ("hits", |sample| rounded(sample.hits)),
+    ("misses", |sample| rounded(sample.misses)),
+    ("evicted", |sample| rounded(sample.evicted)),
+    ("expired", |sample| rounded(sample.expired)),
+    ("input", |sample| rounded(sample.input_bytes)),
+    ("output", |sample| rounded(sample.output_bytes)),
+    ("memory", |sample| json!(sample.memory)),
+    ("clients", |sample| json!(sample.clients)),
+    ("p50", |sample| json!(sample.median)),
+    ("p99", |sample| json!(sample.slowest_percent)),
+    ("errors", |sample| rounded(sample.errors)),
+    ("error_kinds", |sample| json!(sample.error_kinds)),
+    ("origin_requests", |sample| rounded(sample.origin_requests)),
+    ("spared", |sample| rounded(sample.spared_reads)),
+    ("loaded", |sample| rounded(sample.loaded_keys)),
+];
+
+fn rounded(rate: f64) -> Value {
+    json!((rate * 10.0).round() / 10.0)
+}
+
 /// The samples after the one with this number. Each is an array in the order of `names`.
 pub fn history_since(history: &History, number: u64) -> Value {
-    let rounded = |value: f64| (value * 10.0).round() / 10.0;
-    let samples: Vec<Value> = history
-        .after(number)
-        .map(|sample| {
-            json!([
-                sample.number,
-                sample.time_ms,
-                rounded(sample.requests),
-                rounded(sample.hits),
-                rounded(sample.misses),
-                rounded(sample.evicted),
-                rounded(sample.expired),
-                rounded(sample.input_bytes),
-                rounded(sample.output_bytes),
-                sample.memory,
-                sample.clients,
-                sample.median,
-                sample.slowest_percent,
-                rounded(sample.errors),
-                sample.error_kinds,
-                rounded(sample.origin_requests),
-                rounded(sample.spared_reads),
-                rounded(sample.loaded_keys),
-            ])
-        })
-        .collect();
-    let names = [
-        "number",
-        "time",
-        "requests",
-        "hits",
-        "misses",
-        "evicted",
-        "expired",
-        "input",
-        "output",
-        "memory",
-        "clients",
-        "p50",
-        "p99",
-        "errors",
-        "error_kinds",
-        "origin_requests",
-        "spared",
-        "loaded",
-    ];
+    let names: Vec<&str> = COLUMNS.iter().map(|(name, _)| *name).collect();
+    let row = |sample: &Sample| -> Value { COLUMNS.iter().map(|(_, value)| value(sample)).collect() };
+    let samples: Vec<Value> = history.after(number).map(row).collect();
     json!({ "interval_ms": SAMPLE_INTERVAL.as_millis() as u64, "names": names, "samples": samples })
 }
 
