@@ -164,7 +164,7 @@ fn random_rules_permit_the_same_as_in_redis() {
     let seed = seed();
     let mut random = Random::new(seed);
     let mut history: Vec<String> = Vec::new();
-    let (mut permitted, cases) = (0, larder_tests::runs(100_000));
+    let (mut permitted, cases) = (0, if larder_tests::is_long() { 100_000 } else { 3_000 });
     for case in 0..cases {
         if random.below(4) == 0 {
             let rules: Vec<&str> = (0..1 + random.below(3)).map(|_| random.pick(RULES)).collect();
