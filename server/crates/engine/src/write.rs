@@ -86,9 +86,16 @@ pub trait WriteSubscriber: Send + Sync {
         Ok(())
     }
 
-    /// Admits a plain `SET` on the fast path, which stores the returned version along with the value.
-    fn admit_set(&self, keys: &mut LockedKeys<'_>, write: &Write<'_>, value: &[u8], expiry_ms: Option<u64>) -> Version {
-        Version::provisional(keys.context().now_ms)
+    /// Admits a plain `SET` on the fast path, which stores the version along with the value.
+    /// Returns that, and whether the key is new.
+    fn admit_set(
+        &self,
+        keys: &mut LockedKeys<'_>,
+        write: &Write<'_>,
+        value: &[u8],
+        expiry_ms: Option<u64>,
+    ) -> (Version, bool) {
+        (Version::provisional(keys.context().now_ms), keys.peek(write.key).is_none())
     }
 
     /// Whether a key may have the version that it had in a backup or on another node. Otherwise it is deleted.

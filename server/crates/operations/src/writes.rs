@@ -167,7 +167,9 @@ fn commit(mut commit: Commit<'_, '_>, writes: &[Write<'_>], recorded: Option<Req
         if engine.rules.has_guards() {
             guards::committed(&mut commit, write);
         }
-        commit.keys.select_db(db);
+        if write.db != db {
+            commit.keys.select_db(db);
+        }
     }
     let words = recorded?;
     // Expired and evicted keys were removed before the write changed anything.
@@ -182,7 +184,7 @@ fn commit(mut commit: Commit<'_, '_>, writes: &[Write<'_>], recorded: Option<Req
 
 /// Records deletions again for keys that the command wrote and then lost to eviction. The first deletion precedes the
 /// command in the stream.
-#[inline]
+#[inline(always)]
 fn repeat_deletions(engine: &Engine, keys: &LockedKeys<'_>, selected_db: usize) {
     for (stripe, db, key) in take_evicted() {
         if keys.holds(stripe) && db == selected_db && keys.entry(engine.store.key(&key)).is_none() {

@@ -96,7 +96,13 @@ impl WriteSubscriber for Sites {
         }
     }
 
-    fn admit_set(&self, keys: &mut LockedKeys<'_>, write: &Write<'_>, value: &[u8], expiry_ms: Option<u64>) -> Version {
+    fn admit_set(
+        &self,
+        keys: &mut LockedKeys<'_>,
+        write: &Write<'_>,
+        value: &[u8],
+        expiry_ms: Option<u64>,
+    ) -> (Version, bool) {
         let Write { db, key, .. } = *write;
         let now_ms = keys.context().now_ms;
         let entry = keys.peek(key);
@@ -110,7 +116,7 @@ impl WriteSubscriber for Sites {
             None => self.site.written(name_of(db, key), key.place.slot, old, now_ms),
         };
         self.wake_links();
-        version
+        (version, old.is_none())
     }
 
     fn admit_version(&self, cx: &Ctx<'_>, key: Key<'_>, version: Version) -> bool {

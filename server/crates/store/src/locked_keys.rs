@@ -98,6 +98,9 @@ impl<'a> LockedKeys<'a> {
 
     /// Passes the recorded changes to the listener.
     pub fn notify_listener(&mut self) {
+        if let Some(number) = self.held.only() {
+            return self.store.notify_listener(self.held.stripe_mut(number), number, self.context.client_id);
+        }
         for number in self.held.numbers() {
             self.store.notify_listener(self.held.stripe_mut(number), number, self.context.client_id);
         }

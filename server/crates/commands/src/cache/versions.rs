@@ -32,8 +32,8 @@ pub fn set_versioned(call: &FastCall<'_>, value: &[u8], expiry_ms: Option<u64>) 
     }
     let write = Write { db, key, operation: KeyOperation::Write, cause: WriteCause::Client, before: None };
     writes::run_fast(call, Some(&write), |keys| {
-        let version = subscriber.admit_set(keys, &write, value, expiry_ms);
-        if let Some(took_ms) = keys.load_ms(key).filter(|_| keys.entry(key).is_none()) {
+        let (version, is_new) = subscriber.admit_set(keys, &write, value, expiry_ms);
+        if is_new && let Some(took_ms) = keys.load_ms(key) {
             engine.rules.with_rule(key.bytes, |rule| {
                 rule.counts.loaded.fetch_add(1, Relaxed);
                 rule.counts.load_ms.fetch_add(took_ms.into(), Relaxed);
