@@ -10,6 +10,7 @@ mod mysql;
 mod postgres;
 mod rows;
 mod session_settings;
+mod socket;
 mod sqlite;
 mod statement;
 mod tls;

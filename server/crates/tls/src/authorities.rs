@@ -1,13 +1,12 @@
 //! The certificates that are trusted, and what each of them may vouch for.
 
-use crate::algorithms::is_signed_by;
 use crate::certificate::CertificateFacts;
 use crate::error::TlsConfigProblem;
-use crate::fields::{Fields, NAME_CONSTRAINTS};
-use crate::path_rules::{Candidate, PathRules};
-use crate::pem::{PemCertificate, PemFile, Purpose, Trust, certificate_block};
+use crate::fields::Fields;
+use crate::path_rules::Candidate;
+use crate::pem::{PemCertificate, PemFile, Purpose, Trust};
 use rustls::DistinguishedName;
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::pki_types::CertificateDer;
 
 /// The trusted certificates.
 #[derive(Debug, Default)]
@@ -70,34 +69,6 @@ impl Authorities {
     /// Whether nothing is trusted.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
-    }
-
-    /// The certificates that may vouch for servers now, for a library that takes each of them as an unchecked root. An
-    /// intermediate CA is left out if it would escape name constraints that way. The server has to send it then.
-    pub fn valid_as_pem(&self) -> Vec<u8> {
-        let usable = self.all.iter().filter(|it| webpki::anchor_from_trusted_cert(&it.certificate.der).is_ok());
-        let all: Vec<Candidate<'_>> = usable.filter_map(|it| it.candidate(Purpose::Server)).collect();
-        let rules = PathRules {
-            candidates: &all,
-            purpose: Purpose::Server,
-            now: UnixTime::now(),
-            security_bits_min: 0,
-            host: None,
-        };
-        let (mut valid, mut others): (Vec<&Candidate<'_>>, Vec<&Candidate<'_>>) =
-            all.iter().filter(|it| rules.check_certificate(it).is_ok()).partition(|it| it.is_anchor());
-        others.retain(|it| it.is_intermediate() && it.fields.is_ca() && it.fields.may_issue());
-        let vouches = |issuer: &Fields<'_>, below: &Fields<'_>| {
-            below.names_as_issuer(issuer)
-                && issuer.may_issue()
-                && issuer.path_len_max() != Some(0)
-                && issuer.extension(NAME_CONSTRAINTS).is_none()
-                && issuer.key().is_some_and(|(algorithm, key)| is_signed_by(below, algorithm, key))
-        };
-        while let Some(at) = others.iter().position(|below| valid.iter().any(|it| vouches(&it.fields, &below.fields))) {
-            valid.push(others.swap_remove(at));
-        }
-        valid.iter().flat_map(|it| certificate_block(it.fields.encoded).into_bytes()).collect()
     }
 
     pub(crate) fn add(&mut self, more: Authorities) {

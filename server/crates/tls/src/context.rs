@@ -203,12 +203,12 @@ pub fn anonymous_config(check: ServerCheck) -> ClientConfig {
     client_config(check, None, &Protocols::all())
 }
 
-/// The same for PostgreSQL. `files` are those of `sslcert` and `sslkey`, and `protocols` is as in `tls-protocols`.
+/// The same for a database. `files` are those of `sslcert` and `sslkey`, and `protocols` is as in `tls-protocols`.
 ///
 /// # Errors
 ///
 /// [`TlsConfigError`], which names the option.
-pub fn postgres_config(
+pub fn database_config(
     check: ServerCheck,
     files: Option<(PemFile, PemFile)>,
     key_password: &str,

@@ -94,7 +94,7 @@ impl PathRules<'_> {
     }
 
     /// The rules that do not depend on the rest of a path.
-    pub fn check_certificate(&self, candidate: &Candidate<'_>) -> Result<(), Error> {
+    fn check_certificate(&self, candidate: &Candidate<'_>) -> Result<(), Error> {
         let certificate = &candidate.fields;
         let time = self.now;
         let (not_before, not_after) = certificate.period().ok_or(Error::BadDerTime)?;

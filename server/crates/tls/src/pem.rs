@@ -54,8 +54,6 @@ pub(crate) enum Trust {
 pub struct PemFile {
     pub(crate) path: PathBuf,
     pub(crate) blocks: Vec<PemBlock>,
-    /// Whether other libraries miss a block, because of the file's encoding or of a label.
-    is_unusual: bool,
 }
 
 /// The lines from `BEGIN` to `END`.
@@ -141,16 +139,13 @@ impl PemFile {
     /// If it is binary.
     pub fn parse(path: &Path, bytes: &[u8]) -> Result<PemFile, TlsConfigProblem> {
         let undecoded = blocks(bytes);
-        let undecoded_count = undecoded.len();
         let found = match text_file::decode_bytes(bytes) {
             Ok(text) => blocks(&text),
             Err(_) if undecoded.is_empty() => return Err(TlsConfigProblem::Binary(path.to_owned())),
             // Some programs end their output with a NUL byte.
             Err(_) => undecoded,
         };
-        let is_unusual = found.len() != undecoded_count
-            || found.iter().any(|block| OTHER_CERTIFICATES.contains(&block.label.as_str()));
-        Ok(PemFile { path: path.to_owned(), blocks: found, is_unusual })
+        Ok(PemFile { path: path.to_owned(), blocks: found })
     }
 
     /// The certificates in their order. There is at least one.
@@ -162,26 +157,6 @@ impl PemFile {
             Some(found) => Ok(found),
         }
     }
-}
-
-pub(crate) fn certificate_block(der: &[u8]) -> String {
-    format!("-----BEGIN {CERTIFICATE}-----\n{}\n-----END {CERTIFICATE}-----\n", STANDARD.encode(der))
-}
-
-/// Converts a client's certificate or key for a library that reads PEM itself. `None` if the library understands the
-/// file as it is, or if it cannot be read.
-pub fn standard_form(path: &Path) -> Option<Vec<u8>> {
-    let file = PemFile::read(path)
-        .ok()
-        .filter(|file| file.is_unusual && file.blocks.iter().all(|it| it.encryption.is_none()))?;
-    let mut text = String::new();
-    for block in &file.blocks {
-        text.push_str(&match block.certificate().filter(|_| block.is_certificate()) {
-            Some(found) => certificate_block(&found.der),
-            None => format!("-----BEGIN {0}-----\n{1}\n-----END {0}-----\n", block.label, block.base64),
-        });
-    }
-    Some(text.into_bytes())
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub enum ServerCheck {
     /// It also has the name of the host.
     AuthorityAndHost(Arc<Authorities>),
     /// The same by the rules of `psql`, for which an address may also be the common name.
-    AuthorityAndPostgresHost(Arc<Authorities>),
+    AuthorityAndDatabaseHost(Arc<Authorities>),
 }
 
 impl ServerCertVerifier for ServerCheck {
@@ -39,7 +39,7 @@ impl ServerCertVerifier for ServerCheck {
             ServerCheck::Nothing => return Ok(ServerCertVerified::assertion()),
             ServerCheck::Authority(authorities) => (authorities, None),
             ServerCheck::AuthorityAndHost(authorities) => (authorities, Some(Host { name: host, is_postgres: false })),
-            ServerCheck::AuthorityAndPostgresHost(authorities) => {
+            ServerCheck::AuthorityAndDatabaseHost(authorities) => {
                 (authorities, Some(Host { name: host, is_postgres: true }))
             }
         };

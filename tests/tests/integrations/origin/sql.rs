@@ -67,9 +67,34 @@ fn mariadb() {
     );
     let row = r#"{"a":1,"b":18446744073709551615,"c":1.1,"d":4.90,"e":"2026-01-02T03:04:05","f":"/wA=","g":"x","h":"y","i":-2}"#;
     check_types(&shop, "SELECT * FROM t", row);
+    check_mysql_protocol(&shop);
     check_slow_query(&shop, "SELECT SLEEP(3600) FROM products");
     check_connection_failures(&shop);
     check_outage(&mut shop);
+}
+
+fn check_mysql_protocol(shop: &Database) {
+    shop.execute("SET GLOBAL max_allowed_packet = 67108864");
+    shop.execute("CREATE PROCEDURE find(n INT) BEGIN SELECT 'x' LIMIT 0; SELECT name FROM products WHERE id = n; END");
+    let rules = [
+        rule("long", "SELECT REPEAT('x', {id:int})", "max-size = '32mb'"),
+        rule("call", "CALL find({id:int})", ""),
+        rule("colon", r"SELECT CONCAT('\\', ':name', {id})", ""),
+        rule("surplus", "SELECT CONCAT(?, {id})", ""),
+    ];
+    let mut admin = shop.connect();
+    let aborted = admin.rows("SHOW GLOBAL STATUS LIKE 'Aborted_connects'");
+    let fields = format!("url = '{}?statement-cache-capacity=2'", shop.url());
+    let mut node = start(&origins(shop, &fields, &rules));
+    // These rows end just before, at and behind the end of a frame.
+    for length in 16_777_208..=16_777_210 {
+        assert_eq!(node.text(&format!("GET long:{length}")).len(), length);
+        assert_eq!(node.text(&format!("GET colon:{length}")), format!(r"\\:name{length}"));
+        assert_eq!(node.text("GET call:2"), "tea");
+        node.check("FLUSHALL", "OK");
+    }
+    assert!(node.text("GET surplus:1").starts_with("ORIGIN query"));
+    assert_eq!(admin.rows("SHOW GLOBAL STATUS LIKE 'Aborted_connects'"), aborted);
 }
 
 fn check_queries(shop: &Database) {

@@ -2,7 +2,7 @@
 
 use crate::origin::sql::{NAME, origins, rule, shop};
 use larder_testing::certificates::Authority;
-use larder_tests::database::DatabaseKind;
+use larder_tests::database::{Database, DatabaseKind, PASSWORD};
 use larder_tests::{Launch, Node, wait_until};
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -91,6 +91,32 @@ fn mariadb_is_verified_by_the_ca_file_alone() {
         let file = origins(&shop, &format!("url = '{}?{options}'\n{ca_file}", shop.url()), &[rule("p", NAME, "")]);
         let reply = start(Launch::new(), &file, &right.certificate.display().to_string()).text("GET p:1");
         assert!(reply.starts_with(expected), "{options} {ca_file}: {reply}");
+    }
+    check_logins(&shop);
+}
+
+/// Each login method works on each kind of link.
+fn check_logins(shop: &Database) {
+    let socket = format!("socket={}/data/socket", shop.folder.0.display());
+    let mut admin = shop.connect();
+    let mut check = |account: &str, options: &str, expected: &str| {
+        admin.execute(&format!("DROP USER IF EXISTS a; CREATE USER a {account}; GRANT SELECT ON shop.* TO a"));
+        let url = format!("url = 'mysql://a@{}/shop?{options}'", shop.address);
+        let file = origins(shop, &url, &[rule("p", NAME, "")]);
+        // The second login finds the first in the server's cache.
+        for _ in 0..2 {
+            let reply = crate::origin::start(&file).text("GET p:1");
+            assert!(reply.starts_with(expected), "{account}, {options}: {reply}");
+        }
+    };
+    for method in if shop.product.is_mysql() { &["", "WITH sha256_password"][..] } else { &[""] } {
+        for link in ["", socket.as_str()] {
+            let account = format!("IDENTIFIED {method} BY '{PASSWORD}'");
+            check(&account, &format!("{link}&ssl-mode=DISABLED"), "honey");
+            check(&format!("{account} REQUIRE SSL"), link, "honey");
+            check(&account, &format!("{link}&ssl-ca={}/right.crt", shop.folder.0.display()), "honey");
+            check(&format!("IDENTIFIED {method} BY 'another'"), link, "ORIGIN login");
+        }
     }
 }
 

@@ -4,20 +4,23 @@
 //! rows with such a column are held back until that has been read.
 
 mod address;
+mod connection;
+mod login;
+mod wire;
 
 use super::failures::{SqlError, query_error};
 use super::rows::{HELD_ROWS_MAX, Row, RowSink, SqlValue, unreadable};
-use super::session_settings::set_up_mysql;
 use super::statement::{QueryOutcome, ResultColumn, Statement};
 use crate::error::{FailureKind, LoadError};
 pub(super) use address::MySqlAddress;
-use futures_util::FutureExt;
-use mysql_async::consts::{ColumnFlags, ColumnType};
-use mysql_async::prelude::{Protocol, Queryable};
-use mysql_async::{Column, Conn, Params, QueryResult, Row as MySqlRow, Value};
+pub(super) use connection::MySqlConnection;
+use mysql_common::constants::{ColumnFlags, ColumnType};
+use mysql_common::packets::Column;
+use mysql_common::{Row as MySqlRow, Value};
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
+pub(super) use wire::{serialized, without_panic};
 
 /// How long a connection remembers which columns are JSON.
 const DEFINITION_AGE_MAX: Duration = Duration::from_secs(1);
@@ -28,9 +31,7 @@ const BINARY_CHARSET: u16 = 63;
 type ColumnPath = [String; 3];
 
 pub(super) struct MySqlSession {
-    connection: Conn,
-    /// Whether the server is still sending a result.
-    has_unread_rows: bool,
+    connection: MySqlConnection,
     decoder: Decoder,
     /// When [`Decoder::is_json`] was last emptied.
     forgotten: Instant,
@@ -45,7 +46,7 @@ struct Decoder {
 
 impl MySqlSession {
     pub(super) async fn open(address: &MySqlAddress, timeout: Duration) -> Result<MySqlSession, SqlError> {
-        let mut connection = address.connect().await?;
+        let mut connection = MySqlConnection::open(address).await?;
         let is_mariadb = set_up_mysql(&mut connection, timeout).await?;
         let zone_suffix = match address.time_zone.as_str() {
             "+00:00" | "UTC" => "Z",
@@ -54,7 +55,7 @@ impl MySqlSession {
             _ => "",
         };
         let decoder = Decoder { is_mariadb, zone_suffix: zone_suffix.to_owned(), is_json: HashMap::new() };
-        Ok(MySqlSession { connection, has_unread_rows: false, decoder, forgotten: Instant::now() })
+        Ok(MySqlSession { connection, decoder, forgotten: Instant::now() })
     }
 
     pub(super) async fn query(
@@ -69,10 +70,8 @@ impl MySqlSession {
         loop {
             let mut columns = Vec::new();
             let mut held: Vec<MySqlRow> = Vec::new();
-            let values = Params::Positional(statement.values());
-            let mut result = self.connection.exec_iter(statement.text.as_str(), values).await.map_err(query_error)?;
-            self.has_unread_rows = true;
-            while let Some(row) = next_row(&mut result).await.map_err(query_error)? {
+            self.connection.execute(&statement.text, &statement.values()).await.map_err(query_error)?;
+            while let Some(row) = self.connection.next_row().await.map_err(query_error)? {
                 if held.is_empty() && self.decoder.unknown_column(row.columns_ref()).is_none() {
                     if columns.is_empty() {
                         columns = self.decoder.result_columns(row.columns_ref());
@@ -82,8 +81,6 @@ impl MySqlSession {
                     held.push(row);
                 }
             }
-            drop(result);
-            self.has_unread_rows = false;
             let Some(first) = held.first() else { return Ok(QueryOutcome::Ran(columns)) };
             self.read_definitions(first.columns_ref()).await?;
             if held.len() <= HELD_ROWS_MAX {
@@ -96,10 +93,8 @@ impl MySqlSession {
     }
 
     pub(super) async fn describe(&mut self, statement: &Statement<'_>) -> Result<Vec<ResultColumn>, LoadError> {
-        // For a text that is in its cache, the driver would return the columns of an earlier time.
-        let prepared = self.connection.prep(format!("/* describe */ {}", statement.text)).await.map_err(query_error)?;
-        let columns = prepared.columns();
-        self.connection.close(prepared).await.map_err(query_error)?;
+        let (prepared, columns) = self.connection.prepare(&statement.text).await.map_err(query_error)?;
+        self.connection.deallocate(&prepared).await.map_err(query_error)?;
         self.read_definitions(&columns).await?;
         Ok(self.decoder.result_columns(&columns))
     }
@@ -115,7 +110,7 @@ impl MySqlSession {
     async fn is_defined_as_json(&mut self, [database, table, column]: &ColumnPath) -> Result<bool, LoadError> {
         let quoted = |name: &str, quote: &str| format!("{quote}{}{quote}", name.replace(quote, &quote.repeat(2)));
         let show = format!("SHOW CREATE TABLE {}.{}", quoted(database, "`"), quoted(table, "`"));
-        let rows = match all_rows(&mut self.connection, &show).await.map_err(query_error) {
+        let rows = match self.connection.rows(&show).await.map_err(query_error) {
             // It is a subquery, or the user may read only some of the columns.
             Err(error) if error.kind == FailureKind::Query => return Ok(false),
             rows => rows?,
@@ -127,43 +122,28 @@ impl MySqlSession {
     }
 }
 
-impl Drop for MySqlSession {
-    /// The driver would read an abandoned result to its end in the background, however long that takes. After an
-    /// abandoned command, it closes the socket at once.
-    fn drop(&mut self) {
-        if self.has_unread_rows {
-            let _ = self.connection.ping().now_or_never();
-        }
+/// Makes each statement in MySQL or MariaDB a read-only transaction of its own, which sees all committed rows and ends
+/// after `timeout`. Returns whether the server is MariaDB.
+pub(super) async fn set_up_mysql(connection: &mut MySqlConnection, timeout: Duration) -> Result<bool, SqlError> {
+    // `init_connect` may have begun a transaction. A proxy may know only the short form.
+    if connection.rows("COMMIT AND NO CHAIN NO RELEASE").await.is_err_and(|error| error.refusal().is_some()) {
+        connection.rows("COMMIT").await?;
     }
+    connection.rows("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY").await?;
+    let common = format!(
+        "SET autocommit = 1, sql_select_limit = 18446744073709551615, sql_quote_show_create = 1, wait_timeout = 600, \
+         lock_wait_timeout = {}",
+        timeout.as_secs() + 1
+    );
+    let of_mariadb = format!("{common}, max_statement_time = {}", timeout.as_secs_f64());
+    let is_mariadb = connection.rows(&of_mariadb).await.is_ok();
+    if !is_mariadb {
+        connection.rows(&format!("{common}, max_execution_time = {}", timeout.as_millis())).await?;
+    }
+    Ok(is_mariadb)
 }
 
-/// The next row of any result set. `CALL` has several.
-async fn next_row<P: Protocol>(result: &mut QueryResult<'_, 'static, P>) -> Result<Option<MySqlRow>, SqlError> {
-    loop {
-        // Behind the last set, there may be an error to read.
-        let is_past_end = result.columns().is_none();
-        let row = result.next().await?;
-        if row.is_some() || is_past_end {
-            return Ok(row);
-        }
-    }
-}
-
-/// The rows of statements without parameters. All values are text.
-pub(super) async fn all_rows(connection: &mut Conn, text: &str) -> Result<Vec<MySqlRow>, SqlError> {
-    // After a dropped future, the driver would return the answer to that query.
-    if connection.is_disconnected() {
-        return Err(SqlError::Connection("an earlier query has not ended".to_owned()));
-    }
-    let mut result = connection.query_iter(text).await?;
-    let mut rows = Vec::new();
-    while let Some(row) = next_row(&mut result).await? {
-        rows.push(row);
-    }
-    Ok(rows)
-}
-
-/// A value of [`all_rows`]. NULL is empty.
+/// A value of [`MySqlConnection::rows`]. NULL is empty.
 pub(super) fn bytes_of(row: &MySqlRow, at: usize) -> &[u8] {
     if let Some(Value::Bytes(bytes)) = row.as_ref(at) { bytes } else { &[] }
 }

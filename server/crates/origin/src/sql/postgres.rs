@@ -18,7 +18,6 @@
 mod address;
 mod connection;
 mod login;
-mod socket;
 mod values;
 mod wire;
 

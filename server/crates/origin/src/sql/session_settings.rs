@@ -3,8 +3,6 @@
 //! They decide what a connection sees, what it holds, and how long it waits. Those that give a rule's query its meaning, such
 //! as `search_path` and `sql_mode`, stay as the application has them. The encoding and the time zone are set at login.
 
-use mysql_async::Conn;
-use mysql_async::prelude::Queryable;
 use std::time::Duration;
 
 /// The mode of PostgreSQL's transactions. A serializable reader could make the application's writers fail.
@@ -42,24 +40,5 @@ pub(super) const OF_POSTGRES_STREAM: &str = "SET TRANSACTION ISOLATION LEVEL REA
       ('extra_float_digits', '3'), ('DateStyle', 'ISO')) wanted(name, value)
     WHERE current_setting(name, true) IS NOT NULL";
 
-/// What capture adds to [`set_up_mysql`], for its own queries.
+/// What capture adds to `set_up_mysql`, for its own queries.
 pub(super) const OF_MYSQL_CAPTURE: &str = "SET NAMES utf8mb4, sql_mode = '', sql_big_selects = 1";
-
-/// Makes each statement in MySQL or MariaDB a read-only transaction of its own, which sees all committed rows and ends
-/// after `timeout`. Returns whether the server is MariaDB.
-pub(super) async fn set_up_mysql(connection: &mut Conn, timeout: Duration) -> mysql_async::Result<bool> {
-    // `init_connect` may have begun a transaction.
-    connection.query_drop("COMMIT AND NO CHAIN NO RELEASE").await?;
-    connection.query_drop("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY").await?;
-    let common = format!(
-        "SET autocommit = 1, sql_select_limit = 18446744073709551615, sql_quote_show_create = 1, wait_timeout = 600, \
-         lock_wait_timeout = {}",
-        timeout.as_secs() + 1
-    );
-    let of_mariadb = format!("{common}, max_statement_time = {}", timeout.as_secs_f64());
-    let is_mariadb = connection.query_drop(of_mariadb).await.is_ok();
-    if !is_mariadb {
-        connection.query_drop(format!("{common}, max_execution_time = {}", timeout.as_millis())).await?;
-    }
-    Ok(is_mariadb)
-}

@@ -1,7 +1,7 @@
 //! TLS to databases: gives `sslmode` and `sslrootcert` the meaning that they have for `psql`, and likewise for MySQL.
 //!
 //! [`TlsSettings`] combines the URL, the `PG*` variables and `ca-file` into one [`DatabaseTls`], which all connections to
-//! that address use. They trust its authorities and no others, so those of the system are listed there when they apply.
+//! that address use.
 
 mod demands;
 
@@ -14,6 +14,7 @@ use larder_tls::authorities::Authorities;
 use larder_tls::pem::PemFile;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The names of options in URLs.
 const MODE: &[&str] = &["sslmode", "ssl-mode"];
@@ -58,15 +59,9 @@ pub(super) enum TlsMode {
     VerifyFull,
 }
 
-impl TlsMode {
-    pub(super) fn is_verifying(self) -> bool {
-        matches!(self, TlsMode::VerifyCa | TlsMode::VerifyFull)
-    }
-}
-
 /// Certificates or a key. A file is read for each connection, so that it can be renewed.
 #[derive(Clone)]
-pub(super) enum PemSource {
+enum PemSource {
     File(PathBuf),
     Text(Vec<u8>),
 }
@@ -82,13 +77,21 @@ impl PemSource {
     }
 
     /// Errors name `option`.
-    pub(super) fn read(&self, option: &'static str) -> Result<PemFile, SqlError> {
+    fn read(&self, option: &'static str) -> Result<PemFile, SqlError> {
         let file = match self {
             PemSource::File(path) => PemFile::parse(path, &larder_base::text_file::read_raw(path)?),
             PemSource::Text(text) => PemFile::parse(Path::new("its value"), text),
         };
         file.map_err(|problem| SqlError::Tls(problem.of(option).to_string()))
     }
+}
+
+/// The only CAs to trust.
+#[derive(Clone)]
+enum CaSource {
+    /// With the option that errors name.
+    Given(PemSource, &'static str),
+    System(Arc<Authorities>),
 }
 
 /// How the connections to a database are protected. The default is plaintext.
@@ -98,24 +101,29 @@ pub(super) struct DatabaseTls {
     /// For PostgreSQL's `allow` and `prefer`: what to try if the server does not accept `mode`.
     pub(super) fallback: Option<TlsMode>,
     pub(super) demands: Demands,
-    ca: Option<PemSource>,
+    ca: Option<CaSource>,
     certificate: Option<PemSource>,
     key: Option<PemSource>,
 }
 
 impl DatabaseTls {
-    /// The only authorities to trust. Errors name `option`.
-    pub(super) fn authorities(&self, option: &'static str) -> Result<Authorities, SqlError> {
-        let Some(ca) = &self.ca else { return Ok(Authorities::default()) };
-        Authorities::of_file(&ca.read(option)?).map_err(|problem| SqlError::Tls(problem.of(option).to_string()))
+    pub(super) fn authorities(&self) -> Result<Arc<Authorities>, SqlError> {
+        match &self.ca {
+            None => Ok(Arc::default()),
+            Some(CaSource::System(authorities)) => Ok(authorities.clone()),
+            Some(CaSource::Given(source, option)) => Authorities::of_file(&source.read(option)?)
+                .map(Arc::new)
+                .map_err(|problem| SqlError::Tls(problem.of(option).to_string())),
+        }
     }
 
     /// The client's certificate and key.
-    pub(super) fn identity(&self) -> Result<Option<(&PemSource, &PemSource)>, SqlError> {
-        if self.certificate.is_some() != self.key.is_some() {
-            return Err(SqlError::Tls("sslcert and sslkey must be given together".to_owned()));
+    pub(super) fn identity(&self) -> Result<Option<(PemFile, PemFile)>, SqlError> {
+        match (&self.certificate, &self.key) {
+            (Some(chain), Some(key)) => Ok(Some((chain.read("sslcert")?, key.read("sslkey")?))),
+            (None, None) => Ok(None),
+            _ => Err(SqlError::Tls("sslcert and sslkey must be given together".to_owned())),
         }
-        Ok(self.certificate.as_ref().zip(self.key.as_ref()))
     }
 }
 
@@ -199,7 +207,7 @@ impl<'a> TlsSettings<'a> {
         self.check_link(is_verified, has_ca, is_loopback(host), "sslmode=verify-full");
         let certificate = self.option(CLIENT_CERTIFICATE).or_else(|| variable("PGSSLCERT")).map(PemSource::of);
         let key = self.option(CLIENT_KEY).or_else(|| variable("PGSSLKEY")).map(PemSource::of);
-        Ok(DatabaseTls { mode: first, fallback, demands, ca: or_system_authorities(ca, mode)?, certificate, key })
+        Ok(DatabaseTls { mode: first, fallback, demands, ca: ca_source(ca, "sslrootcert", mode)?, certificate, key })
     }
 
     fn demands(&self) -> Result<Demands, OriginFileProblem> {
@@ -246,18 +254,11 @@ impl<'a> TlsSettings<'a> {
             Some("verify_identity") => TlsMode::VerifyFull,
             Some(_) => return Err(OriginFileProblem::Url),
         };
-        let Some(host) = host else {
-            if !matches!(mode, TlsMode::Disable | TlsMode::Prefer) {
-                let rule = "TLS is not supported on a Unix socket; connect by TCP, or set ssl-mode=DISABLED";
-                return Err(OriginFileProblem::Invalid(rule));
-            }
-            return Ok(DatabaseTls::default());
-        };
         let is_verified = mode == TlsMode::VerifyFull || mode == TlsMode::VerifyCa && has_ca;
-        self.check_link(is_verified, has_ca, is_loopback(host), "ssl-mode=VERIFY_IDENTITY");
+        self.check_link(is_verified, has_ca, host.is_none_or(is_loopback), "ssl-mode=VERIFY_IDENTITY");
         let certificate = self.option(CLIENT_CERTIFICATE).map(PemSource::of);
         let key = self.option(CLIENT_KEY).map(PemSource::of);
-        Ok(DatabaseTls { mode, ca: or_system_authorities(ca, mode)?, certificate, key, ..DatabaseTls::default() })
+        Ok(DatabaseTls { mode, ca: ca_source(ca, "ssl-ca", mode)?, certificate, key, ..DatabaseTls::default() })
     }
 
     fn option(&self, names: &[&str]) -> Option<String> {
@@ -300,16 +301,20 @@ fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || address.is_ok_and(|address| address.to_canonical().is_loopback())
 }
 
-/// Falls back on the valid CAs of the system, if the mode needs any.
-fn or_system_authorities(ca: Option<PemSource>, mode: TlsMode) -> Result<Option<PemSource>, OriginFileProblem> {
-    if ca.is_some() || !mode.is_verifying() {
-        return Ok(ca);
+/// Falls back on the CAs of the system, if the mode needs any.
+fn ca_source(
+    ca: Option<PemSource>,
+    option: &'static str,
+    mode: TlsMode,
+) -> Result<Option<CaSource>, OriginFileProblem> {
+    if ca.is_some() || !matches!(mode, TlsMode::VerifyCa | TlsMode::VerifyFull) {
+        return Ok(ca.map(|source| CaSource::Given(source, option)));
     }
-    let text = Authorities::for_servers(rustls_native_certs::load_native_certs().certs).valid_as_pem();
-    if text.is_empty() {
+    let authorities = Authorities::for_servers(rustls_native_certs::load_native_certs().certs);
+    if authorities.is_empty() {
         return Err(OriginFileProblem::Invalid("the system trusts no CA; set ca-file to a PEM file that has one"));
     }
-    Ok(Some(PemSource::Text(text)))
+    Ok(Some(CaSource::System(Arc::new(authorities))))
 }
 
 #[cfg(test)]

@@ -123,7 +123,7 @@ impl DatabaseLog for MysqlLog {
         let has_other_loads = self.loads.as_ref().is_some_and(|it| it.identity != self.server.endpoint.identity);
         let mut missing = prerequisites::find(&mut self.server, catalog, tables, has_other_loads).await?;
         if !self.is_streaming() {
-            match stream::try_out(&mut self.server).await {
+            match stream::register(&self.server).await.map(drop) {
                 Err(LogError::Missing(right)) => missing.push(right),
                 result => result?,
             }

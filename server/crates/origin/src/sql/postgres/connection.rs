@@ -10,18 +10,21 @@
 
 use super::address::PostgresAddress;
 use super::login::log_in;
-use super::socket;
 use super::wire::Wire;
 use crate::sql::failures::SqlError;
+use crate::sql::socket::{self, NO_TLS, ServerSocket, tls_error};
 use crate::sql::tls::TlsMode;
 use postgres_iterator::FallibleIterator;
 use postgres_protocol::message::backend::{DataRowBody, Message};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Version 3.0 of the protocol.
 const PROTOCOL: [u8; 4] = [0, 3, 0, 0];
+/// The message that asks for TLS.
+const TLS_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 
 pub(in crate::sql) struct PostgresConnection {
     wire: Wire,
@@ -94,7 +97,7 @@ impl PostgresConnection {
     }
 
     async fn attempt(address: &PostgresAddress, mode: TlsMode, startup: &[u8]) -> Result<PostgresConnection, SqlError> {
-        let server = socket::open(address, mode).await?;
+        let server = open_socket(address, mode).await?;
         let mut wire = Wire::new(server.stream);
         wire.send(b"", startup).await?;
         log_in(&mut wire, address, server.certificate_hash).await?;
@@ -207,6 +210,20 @@ impl PostgresConnection {
         }
         Ok(None)
     }
+}
+
+async fn open_socket(address: &PostgresAddress, mode: TlsMode) -> Result<ServerSocket, SqlError> {
+    let mut stream = socket::open(address.socket.as_deref(), &address.tcp_host, address.port).await?;
+    if mode != TlsMode::Disable {
+        stream.write_all(&TLS_REQUEST).await?;
+        match stream.read_u8().await? {
+            b'S' => return socket::encrypt(stream, &address.host, mode, &address.tls).await,
+            b'N' if mode == TlsMode::Prefer => {}
+            b'N' => return Err(tls_error(NO_TLS)),
+            _ => return Err(SqlError::Unreadable("an unknown answer to the request for TLS".to_owned())),
+        }
+    }
+    Ok(ServerSocket { stream, certificate_hash: None })
 }
 
 fn startup_message(address: &PostgresAddress, parameters: &[(&str, &str)]) -> Vec<u8> {

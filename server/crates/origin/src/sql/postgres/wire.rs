@@ -1,7 +1,7 @@
 //! The frames of PostgreSQL's protocol: a tag, a length and a body.
 
-use super::socket::Socket;
 use crate::sql::failures::{Refusal, SqlError};
+use crate::sql::socket::Socket;
 use bytes::BytesMut;
 use std::collections::VecDeque;
 use std::io;

@@ -27,7 +27,7 @@ const HEARTBEAT: u8 = 27;
 const GTID: u8 = 33;
 const ANONYMOUS_GTID: u8 = 34;
 const XA_PREPARE: u8 = 38;
-const COMPRESSED_TRANSACTION: u8 = 40;
+pub(super) const COMPRESSED_TRANSACTION: u8 = 40;
 pub(super) const TAGGED_GTID: u8 = 42;
 const MARIADB_GTID: u8 = 162;
 const MARIADB_COMPRESSED_QUERY: u8 = 165;
@@ -136,7 +136,6 @@ impl EventDecoder {
     pub(super) fn read(&mut self, event: &RawEvent<'_>) -> Result<(), LogError> {
         let is_compressed = self.transaction.as_ref().is_some_and(|it| it.is_compressed);
         let begins = matches!(event.kind, GTID | ANONYMOUS_GTID | TAGGED_GTID | MARIADB_GTID);
-        // The driver passes over a transaction that it cannot decompress.
         if begins && self.transaction.is_some() || is_compressed && matches!(event.kind, HEARTBEAT | ROTATE) {
             return Err(LogError::Unreadable("a transaction without an end".to_owned()));
         }

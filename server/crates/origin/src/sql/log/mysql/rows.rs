@@ -1,7 +1,7 @@
 //! Splits the rows in the log into cells.
 //!
 //! Integers, decimals, dates, UUIDs and texts are converted. Of other values, just the length matters, since they are only
-//! compared. The driver's own decoder converts every value, takes time that is quadratic in the number of columns, and lacks
+//! compared. The decoder of `mysql_common` converts every value, takes time that is quadratic in the number of columns, and lacks
 //! MariaDB's compressed columns.
 
 use larder_capture::Cell;

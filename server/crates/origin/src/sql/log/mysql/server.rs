@@ -4,11 +4,10 @@ use super::gtid_set::GtidSet;
 use crate::error::{FailureKind, LoadError};
 use crate::sql::failures::{connect_error, query_error};
 use crate::sql::log::{LogError, LogPosition, Prerequisite, required};
-use crate::sql::mysql::{MySqlAddress, all_rows, bytes_of};
-use crate::sql::session_settings::{OF_MYSQL_CAPTURE, set_up_mysql};
+use crate::sql::mysql::{MySqlAddress, MySqlConnection, bytes_of, set_up_mysql};
+use crate::sql::session_settings::OF_MYSQL_CAPTURE;
 use larder_capture::TableName;
-use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Row};
+use mysql_common::Row;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,9 +47,7 @@ impl Endpoint {
     /// Fails if a new connection reaches another server. A server without a free connection is no reason to stop.
     pub(super) async fn check(&self, limit: Duration) -> Result<(), LogError> {
         let Ok(Ok(server)) = timeout(limit, Server::connect(&self.address)).await else { return Ok(()) };
-        let result = self.expect_identity(&server.endpoint.identity);
-        let _ = timeout(limit, server.close()).await;
-        result
+        self.expect_identity(&server.endpoint.identity)
     }
 
     pub(super) fn expect_identity(&self, found: &str) -> Result<(), LogError> {
@@ -89,7 +86,7 @@ pub(super) enum Answer<T> {
 }
 
 pub(super) struct Server {
-    connection: Conn,
+    connection: MySqlConnection,
     pub(super) endpoint: Endpoint,
     pub(super) is_mariadb: bool,
     /// The user, as `GRANT` names it.
@@ -100,11 +97,10 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) async fn connect(address: &Arc<MySqlAddress>) -> Result<Server, LogError> {
-        let mut connection = address.connect().await.map_err(connect_error)?;
+        let mut connection = MySqlConnection::open(address).await.map_err(connect_error)?;
         let is_mariadb = set_up_mysql(&mut connection, SERVER_TIMEOUT).await.map_err(query_error)?;
-        connection.query_drop(OF_MYSQL_CAPTURE).await.map_err(query_error)?;
-        let rows =
-            all_rows(&mut connection, &format!("SELECT {IDENTITY}, CURRENT_USER()")).await.map_err(query_error)?;
+        connection.rows(OF_MYSQL_CAPTURE).await.map_err(query_error)?;
+        let rows = connection.rows(&format!("SELECT {IDENTITY}, CURRENT_USER()")).await.map_err(query_error)?;
         let [identity, user] = rows.first().map(texts::<2>).unwrap_or_default();
         let (name, host) = user.rsplit_once('@').unwrap_or((user.as_str(), "%"));
         let account = format!("'{}'@'{}'", name.replace('\'', "''"), host.replace('\'', "''"));
@@ -112,20 +108,15 @@ impl Server {
         Ok(Server { connection, endpoint, is_mariadb, account, has_old_names: is_mariadb })
     }
 
-    /// Says goodbye, so that the server logs no aborted connection.
-    pub(super) async fn close(self) {
-        let _ = self.connection.disconnect().await;
-    }
-
     /// The first `N` columns of each row. NULL is empty.
     pub(super) async fn rows<const N: usize>(&mut self, query: &str) -> Result<Vec<[String; N]>, LogError> {
-        let rows = all_rows(&mut self.connection, query).await.map_err(query_error)?;
+        let rows = self.connection.rows(query).await.map_err(query_error)?;
         Ok(rows.iter().map(texts::<N>).collect())
     }
 
     /// Like [`Server::rows`], but only a broken connection or a timeout is an error.
     pub(super) async fn ask<const N: usize>(&mut self, query: &str) -> Result<Answer<[String; N]>, LogError> {
-        let error = match all_rows(&mut self.connection, query).await {
+        let error = match self.connection.rows(query).await {
             Ok(rows) => return Ok(Answer::Rows(rows.iter().map(texts::<N>).collect())),
             Err(error) => error,
         };
@@ -139,7 +130,7 @@ impl Server {
 
     /// One column of each row, which need not be text.
     pub(super) async fn byte_column(&mut self, query: &'static str, at: usize) -> Result<Vec<Vec<u8>>, LogError> {
-        let rows = all_rows(&mut self.connection, query).await.map_err(query_error)?;
+        let rows = self.connection.rows(query).await.map_err(query_error)?;
         Ok(rows.iter().map(|row| bytes_of(row, at).to_vec()).collect())
     }
 

@@ -1,70 +1,64 @@
 //! The connection that reads the log as a replica does.
 
-use super::events::{EventDecoder, RawEvent, TAGGED_GTID};
+use super::events::{COMPRESSED_TRANSACTION, EventDecoder, RawEvent, TAGGED_GTID};
 use super::rows::uuid;
 use super::server::{DENIED, IDENTITY, LogStatus, Server, split_position};
 use crate::error::{FailureKind, LoadError};
 use crate::sql::failures::{Refusal, SqlError};
 use crate::sql::log::{LogError, LogEvent, LogStream};
-use futures_util::StreamExt;
-use mysql_async::binlog::events::{Event, GtidEvent};
-use mysql_async::prelude::Queryable;
-use mysql_async::{BinlogStream, BinlogStreamRequest, Error};
+use crate::sql::mysql::{MySqlConnection, bytes_of, serialized, without_panic};
+use mysql_common::binlog::EventStreamReader;
+use mysql_common::binlog::consts::BinlogVersion;
+use mysql_common::binlog::events::{Event, GtidEvent, TransactionPayloadEvent};
+use mysql_common::packets::{ComBinlogDump, ComRegisterSlave};
 use std::hash::{BuildHasher, RandomState};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::io::{self, Cursor, Read};
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// Asks for a heartbeat every half second, and for MariaDB's GTIDs. MySQL ends another replica's connection only if that has
 /// the same UUID.
 const SET_UP: &str = "SET @master_heartbeat_period = 500000000, @source_heartbeat_period = 500000000, \
-    @mariadb_slave_capability = 4, @slave_uuid = UUID(), @replica_uuid = @slave_uuid, NAMES utf8mb4";
+    @mariadb_slave_capability = 4, @slave_uuid = UUID(), @replica_uuid = @slave_uuid, \
+    @master_binlog_checksum = 'ALL', NAMES utf8mb4";
 
 /// A stream without even a heartbeat for this long counts as cut.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Connects to the same server as `server`, and asks for its log from `start` on.
-pub(super) async fn request(server: &Server, start: &LogStatus) -> Result<BinlogStream, LogError> {
-    let (_, offset) = split_position(start.position);
-    if u32::try_from(offset).is_err() {
+pub(super) async fn request(server: &Server, start: &LogStatus) -> Result<MySqlConnection, LogError> {
+    let Ok(offset) = u32::try_from(split_position(start.position).1) else {
         let why = "the file of the binary log has outgrown 4 GiB, and is about to be rotated";
         return Err(LogError::Failed(LoadError::new(FailureKind::Unavailable, why)));
-    }
-    send(server, new_request().with_filename(start.file.as_bytes()).with_pos(offset)).await
-}
-
-/// Finds out whether the user may read the log.
-pub(super) async fn try_out(server: &mut Server) -> Result<(), LogError> {
-    // The server checks the right before it answers, and ends a stream that does not block at the end of the log.
-    let (file, offset) = match server.log_status().await {
-        Ok(end) => (end.file, split_position(end.position).1),
-        Err(LogError::Missing(_)) => ("none".to_owned(), 4),
-        Err(error) => return Err(error),
     };
-    let request = new_request().with_filename(file.as_bytes()).with_pos(offset).with_non_blocking();
-    send(server, request).await.map(drop)
+    let (mut connection, id) = register(server).await?;
+    let request = ComBinlogDump::new(id).with_filename(start.file.as_bytes()).with_pos(offset);
+    connection.start(&serialized(&request)).await.map_err(disconnected)?;
+    Ok(connection)
 }
 
-async fn send(server: &Server, request: BinlogStreamRequest<'_>) -> Result<BinlogStream, LogError> {
-    let mut connection =
-        server.endpoint.address.connect().await.map_err(|error| failure(error, FailureKind::Unreachable))?;
-    let cut = |error: Error| failure(error.into(), FailureKind::Disconnected);
-    connection.query_drop(SET_UP).await.map_err(cut)?;
-    let identity: Option<Vec<u8>> = connection.query_first(format!("SELECT {IDENTITY}")).await.map_err(cut)?;
-    server.endpoint.expect_identity(&String::from_utf8_lossy(&identity.unwrap_or_default()))?;
-    connection.get_binlog_stream(request).await.map_err(|error| match error {
-        Error::Server(refusal) if DENIED.contains(&refusal.code) => {
-            LogError::Missing(server.missing_right("read the binary log", "REPLICATION SLAVE", "*.*"))
+/// Connects as a replica, which needs the right to read the log. Also returns the replica's server id.
+pub(super) async fn register(server: &Server) -> Result<(MySqlConnection, u32), LogError> {
+    let opened = MySqlConnection::open(&server.endpoint.address).await;
+    let mut connection = opened.map_err(|error| failure(error, FailureKind::Unreachable))?;
+    connection.rows(SET_UP).await.map_err(disconnected)?;
+    let rows = connection.rows(&format!("SELECT {IDENTITY}")).await.map_err(disconnected)?;
+    server.endpoint.expect_identity(&String::from_utf8_lossy(rows.first().map_or(&[], |row| bytes_of(row, 0))))?;
+    // MariaDB ends the connection of a replica with the same id. So the id is random, and far above the usual ones.
+    let id = RandomState::new().hash_one(()) as u32 | (1 << 31);
+    connection.start(&serialized(&ComRegisterSlave::new(id))).await.map_err(disconnected)?;
+    match connection.next_row().await {
+        Ok(_) => Ok((connection, id)),
+        Err(SqlError::Refused(Refusal { number: Some(number), .. })) if DENIED.contains(&number) => {
+            Err(LogError::Missing(server.missing_right("read the binary log", "REPLICATION SLAVE", "*.*")))
         }
-        error => cut(error),
-    })
+        Err(error) => Err(disconnected(error)),
+    }
 }
 
-/// MariaDB ends the connection of a replica with the same server id. So the id is random, and far above the usual ones.
-fn new_request<'a>() -> BinlogStreamRequest<'a> {
-    BinlogStreamRequest::new(RandomState::new().hash_one(()) as u32 | (1 << 31))
+fn disconnected(error: SqlError) -> LogError {
+    failure(error, FailureKind::Disconnected)
 }
 
 /// `otherwise` is the kind of an error that says nothing more.
@@ -81,7 +75,10 @@ fn failure(error: SqlError, otherwise: FailureKind) -> LogError {
 }
 
 pub(crate) struct MysqlStream {
-    events: BinlogStream,
+    connection: MySqlConnection,
+    reader: EventStreamReader,
+    /// The events of a compressed transaction.
+    unpacked: Cursor<Vec<u8>>,
     decoder: EventDecoder,
     heard: Instant,
     /// Tells the control connection that the stream exists.
@@ -89,26 +86,31 @@ pub(crate) struct MysqlStream {
 }
 
 impl MysqlStream {
-    pub(super) fn new(events: BinlogStream, decoder: EventDecoder, token: Arc<()>) -> MysqlStream {
-        MysqlStream { events, decoder, heard: Instant::now(), _token: token }
+    pub(super) fn new(connection: MySqlConnection, decoder: EventDecoder, token: Arc<()>) -> MysqlStream {
+        let reader = EventStreamReader::new(BinlogVersion::Version4);
+        MysqlStream { connection, reader, unpacked: Cursor::default(), decoder, heard: Instant::now(), _token: token }
     }
 
     async fn receive(&mut self) -> Result<Event, LogError> {
-        let deadline = self.heard + SILENCE_MAX;
-        // The driver panics on an event that is shorter than its header says, and on an unknown kind of compression.
-        let next = std::future::poll_fn(|context| {
-            match catch_unwind(AssertUnwindSafe(|| self.events.poll_next_unpin(context))) {
-                Ok(poll) => poll.map(Some),
-                Err(_) => Poll::Ready(None),
-            }
-        });
-        let cut = |why: &str| LogError::Failed(LoadError::new(FailureKind::Disconnected, why));
-        match timeout_at(deadline, next).await {
-            Ok(Some(Some(event))) => event.map_err(|error| failure(error.into(), FailureKind::Disconnected)),
-            Ok(Some(None)) => Err(cut("the server has ended the binary log")),
-            Ok(None) => Err(LogError::Unreadable("a malformed event".to_owned())),
-            Err(_) => Err(cut("the binary log has gone silent")),
+        let malformed = |_| LogError::Unreadable("a malformed event".to_owned());
+        if let Some(event) = without_panic(|| self.reader.read_decompressed(&mut self.unpacked)).map_err(malformed)? {
+            return Ok(event);
         }
+        self.unpacked = Cursor::default();
+        let cut = |why: &str| LogError::Failed(LoadError::new(FailureKind::Disconnected, why));
+        let received = timeout_at(self.heard + SILENCE_MAX, self.connection.receive()).await;
+        match &received.map_err(|_| cut("the binary log has gone silent"))?.map_err(disconnected)?[..] {
+            [0, event @ ..] => without_panic(|| self.parse(event)).map_err(malformed),
+            _ => Err(cut("the server has ended the binary log")),
+        }
+    }
+
+    fn parse(&mut self, bytes: &[u8]) -> io::Result<Event> {
+        let event = self.reader.read(bytes)?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        if event.header().event_type_raw() == COMPRESSED_TRANSACTION {
+            event.read_event::<TransactionPayloadEvent<'_>>()?.decompressed()?.read_to_end(self.unpacked.get_mut())?;
+        }
+        Ok(event)
     }
 }
 
@@ -132,7 +134,7 @@ impl LogStream for MysqlStream {
 }
 
 fn tagged_gtid(event: &Event) -> Result<String, LogError> {
-    let Ok(Ok(gtid)) = catch_unwind(AssertUnwindSafe(|| event.read_event::<GtidEvent>())) else {
+    let Ok(gtid) = without_panic(|| event.read_event::<GtidEvent>()) else {
         return Err(LogError::Unreadable("a GTID with a tag".to_owned()));
     };
     let tag = gtid.tag().map(|tag| format!(":{tag}")).unwrap_or_default();
