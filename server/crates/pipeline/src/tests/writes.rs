@@ -4,7 +4,9 @@ use crate::testing::TestClient;
 use larder_base::stamp::Version;
 use larder_commands::prelude::*;
 use larder_engine::feature::Features;
+use larder_engine::session::WriteCause;
 use larder_engine::write::{Commit, Write, WriteSubscriber};
+use larder_operations::writes::OwnWrite;
 use std::sync::{Arc, Mutex};
 
 /// Notes writes, and refuses counters.
@@ -56,6 +58,17 @@ fn each_write_is_described_once() {
     client.check("EXISTS k5", ":0");
     client.clock.stop_at(client.node.clock.now_ms() + 2000);
     assert_eq!(log.of(&mut client, "GET k2"), "Expiry Delete 0/k2");
+    client.check("FLUSHALL", "+OK");
+    log.of(&mut client, "SET k6 v");
+    client.check("CONFIG SET maxmemory 1 maxmemory-policy allkeys-lru", "+OK");
+    assert_eq!(log.of(&mut client, "SET k7 v"), "Eviction Delete 0/k6, Client Write 0/k7");
+    log.of(&mut client, "CONFIG SET maxmemory 0");
+    let key = client.node.store.key(b"k1");
+    let mut keys = client.node.store.lock_one(key.place.stripe(), 2, client.node.store.context(0));
+    let write = Write { db: 2, key, operation: KeyOperation::Fill, cause: WriteCause::Fill, before: None };
+    OwnWrite::begin(&client.node, &keys).commit(&client.node, &mut keys, write);
+    drop(keys);
+    assert_eq!(log.of(&mut client, "PING"), "Fill Fill 2/k1");
     client.session.kind = SessionKind::Primary;
     assert_eq!(log.of(&mut client, "SET k1 v"), "Primary Write 0/k1");
     client.session.kind = SessionKind::SlotImport;
