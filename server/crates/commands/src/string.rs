@@ -1,6 +1,6 @@
 //! Strings, the type that most keys hold.
 //!
-//! Handlers reach values through [`read`] and [`peek`]. Only these two check that a key holds a string.
+//! Handlers reach values through `read` and `peek`. Only these two check that a key holds a string.
 
 mod compare;
 mod counter;
