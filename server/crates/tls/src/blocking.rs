@@ -10,6 +10,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct BlockingStream<S: Read + Write>(StreamOwned<ClientConnection, S>);
 
+#[cfg(feature = "https")]
 impl<S: Read + Write> BlockingStream<S> {
     pub(crate) fn socket(&mut self) -> &mut S {
         &mut self.0.sock
