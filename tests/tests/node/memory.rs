@@ -266,10 +266,14 @@ fn flushing_releases_all_memory() {
 #[test]
 fn program_code_does_not_count_as_fragmentation() {
     let Some(mut node) = Node::larder() else { return };
-    let number = |node: &mut Node, field| node.info(field).and_then(|value| value.parse::<f64>().ok()).expect(field);
-    let [ratio, overhead] = ["mem_fragmentation_ratio", "rss_overhead_ratio"].map(|field| number(&mut node, field));
-    let [resident, used] = ["used_memory_rss", "used_memory"].map(|field| number(&mut node, field));
-    // They are rounded, and the memory may change between the replies.
+    let reply = node.call("INFO memory");
+    let info = String::from_utf8_lossy(reply.as_bytes().unwrap());
+    let number = |field: &str| {
+        info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse::<f64>().ok()).expect(field)
+    };
+    let [ratio, overhead] = ["mem_fragmentation_ratio", "rss_overhead_ratio"].map(number);
+    let [resident, used] = ["used_memory_rss", "used_memory"].map(number);
+    // The ratios are rounded.
     assert!((ratio * overhead / (resident / used) - 1.0).abs() < 0.1, "{ratio} {overhead} {resident} {used}");
     assert!(overhead > 1.1 && ratio < 10.0, "{ratio} {overhead}");
 }
