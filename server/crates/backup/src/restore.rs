@@ -254,6 +254,8 @@ impl Restore<'_, '_> {
             && node.call(&["INFO", "sites"])?.as_bytes().is_none_or(|text| text.trim_ascii().is_empty())
         {
             fields[2 * at + 1] = b"local";
+            fields =
+                fields.chunks_exact(2).filter(|field| !field[0].starts_with(b"site-")).flatten().copied().collect();
             let prefix = prefix.escape_ascii();
             self.summary
                 .warnings

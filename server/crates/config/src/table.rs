@@ -530,6 +530,10 @@ settings! {
     /// How far the clock of another site may differ. Beyond it, values stop crossing, while deletions and invalidations
     /// still cross.
     site_clock_difference_max: Duration = sites("site-clock-difference-max", timed(SettingUnit::Millis, 5000, 1, INT)),
+    /// Send FLUSHDB and FLUSHALL to the other sites, for the keys under rules with `sites`.
+    site_flushes_cross: bool = sites("site-flushes-cross", switch(true)),
+    /// How long a started node that hears from no other site stays not ready. It answers commands meanwhile.
+    site_catch_up_timeout: Duration = sites("site-catch-up-timeout", timed(SettingUnit::Millis, 5000, 0, INT)),
 }
 
 #[cfg(test)]

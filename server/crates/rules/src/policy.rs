@@ -51,6 +51,12 @@ pub struct RulePolicy {
     pub hot_copies: Duration,
     /// What other sites learn of changes. `None` if the keys are local.
     pub sites: Option<SiteMode>,
+    /// With `None`, the later change wins, but a `SET` that changes only the TTL counts as a change of the TTL.
+    pub site_winner: Option<SiteWinner>,
+    /// Whether conditional writes of replicated keys are refused, instead of being decided in their own site.
+    pub refuses_site_locks: bool,
+    /// Whether writes under `sites invalidate` leave the other sites alone.
+    pub only_deletions_cross: bool,
     /// The maximum number of keys on one node, and of their bytes. 0 means no limit.
     pub entries_max: u64,
     pub memory_max: u64,
@@ -86,6 +92,9 @@ impl Default for RulePolicy {
             evict: true,
             hot_copies: Duration::ZERO,
             sites: None,
+            site_winner: None,
+            refuses_site_locks: false,
+            only_deletions_cross: false,
             entries_max: 0,
             memory_max: 0,
             rate_max: 0,
@@ -109,6 +118,25 @@ impl SiteMode {
         match self {
             SiteMode::Invalidate => "invalidate",
             SiteMode::Replicate => "replicate",
+        }
+    }
+}
+
+/// What wins if one site deletes a replicated key while another changes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum SiteWinner {
+    /// The later of the two.
+    Latest,
+    /// The deletion, even if it is the earlier one.
+    Deletion,
+}
+
+impl SiteWinner {
+    /// The value of the field `site-winner`.
+    pub fn name(self) -> &'static str {
+        match self {
+            SiteWinner::Latest => "latest",
+            SiteWinner::Deletion => "deletion",
         }
     }
 }
@@ -292,6 +320,31 @@ pub const RULE_FIELDS: &[RuleField] = &[
         format: |policy| policy.sites.map(|mode| mode.name().to_owned()),
     },
     RuleField {
+        name: "site-winner",
+        doc: "deletion or latest, with 'sites replicate': what wins if one site deletes a key while another writes it. \
+              By default the later one wins, unless the write changes only the TTL.",
+        parse: |policy, text| {
+            let is_deletion = is_first_of(text, "deletion", "latest")?;
+            policy.site_winner = Some(if is_deletion { SiteWinner::Deletion } else { SiteWinner::Latest });
+            Ok(())
+        },
+        format: |policy| policy.site_winner.map(|winner| winner.name().to_owned()),
+    },
+    RuleField {
+        name: "site-locks",
+        doc: "local or refuse, with 'sites replicate': whether conditional writes such as SET NX are decided in their \
+              own site, or get an error. The default is local.",
+        parse: |policy, text| is_first_of(text, "refuse", "local").map(|on| policy.refuses_site_locks = on),
+        format: |policy| policy.refuses_site_locks.then(|| "refuse".to_owned()),
+    },
+    RuleField {
+        name: "site-invalidate-on",
+        doc: "writes or deletions, with 'sites invalidate': whether writes remove a key in the other sites, too, or \
+              only deletions do. The default is writes.",
+        parse: |policy, text| is_first_of(text, "deletions", "writes").map(|on| policy.only_deletions_cross = on),
+        format: |policy| policy.only_deletions_cross.then(|| "deletions".to_owned()),
+    },
+    RuleField {
         name: "max-entries",
         doc: "The maximum number of keys on one node. Beyond it, other keys of the rule are evicted.",
         parse: |policy, text| count(text).map(|most| policy.entries_max = most),
@@ -392,6 +445,7 @@ impl RulePolicy {
             return Err(RuleError::Incompatible("a rule has one marker: set either absent-value or absent-marker"));
         }
         policy.check()?;
+        policy.check_sites()?;
         Ok(policy)
     }
 
@@ -489,6 +543,22 @@ impl RulePolicy {
         }
     }
 
+    /// Checks the fields that refine `sites`.
+    fn check_sites(&self) -> Result<(), RuleError> {
+        let problem = if self.site_winner.is_some() && !self.has_versions() {
+            "site-winner needs 'sites replicate'"
+        } else if self.refuses_site_locks && !self.has_versions() {
+            "site-locks needs 'sites replicate'"
+        } else if self.only_deletions_cross && self.sites != Some(SiteMode::Invalidate) {
+            "site-invalidate-on needs 'sites invalidate'"
+        } else if self.site_winner == Some(SiteWinner::Deletion) && self.soft_ttl.is_some() {
+            "site-winner deletion does not work with soft-ttl, since the age of such a key counts from its creation"
+        } else {
+            return Ok(());
+        };
+        Err(RuleError::Incompatible(problem))
+    }
+
     /// Whether a value means that its key does not exist.
     pub fn is_marker(&self, value: &[u8]) -> bool {
         self.absent_value.as_ref().is_some_and(|marker| marker.matches(value))
@@ -565,6 +635,12 @@ fn switch(text: &str) -> Result<bool, RuleValueError> {
     }
 }
 
+/// Parses a value that must be one of two words.
+fn is_first_of(text: &str, first: &'static str, second: &'static str) -> Result<bool, RuleValueError> {
+    let at = [first, second].iter().position(|word| word.eq_ignore_ascii_case(text));
+    at.map(|at| at == 0).ok_or_else(|| RuleValueError::Choice { text: text.to_owned(), first, second })
+}
+
 fn site_mode(text: &str) -> Result<Option<SiteMode>, RuleValueError> {
     match text.to_ascii_lowercase().as_str() {
         "local" | "off" => Ok(None),
@@ -632,7 +708,16 @@ mod tests {
         assert_eq!(shown("lease on lease-wait 1s lease-wait-max 2s"), ["lease on", "lease-wait-max 2s"]);
         assert_eq!(shown("evict off"), ["evict off"]);
         assert_eq!(shown("absent-marker php negative-ttl 1s"), ["absent-marker php", "negative-ttl 1s"]);
-        assert_eq!(RULE_FIELDS.len(), 28, "the rules above set every field");
+        for line in [
+            "sites replicate site-winner deletion site-locks refuse",
+            "lease on soft-ttl 1m sites replicate site-winner latest",
+            "sites invalidate site-invalidate-on deletions",
+        ] {
+            assert_eq!(shown(line).join(" "), line);
+        }
+        assert_eq!(shown("sites replicate site-locks Local"), ["sites replicate"]);
+        assert_eq!(shown("sites invalidate site-invalidate-on writes"), ["sites invalidate"]);
+        assert_eq!(RULE_FIELDS.len(), 31, "the rules above set every field");
     }
 
     #[test]
@@ -683,6 +768,11 @@ mod tests {
             ("warm maybe", "warm: 'maybe' is neither on nor off"),
             ("hot-copies on", "hot-copies: 'on' is not a duration"),
             ("sites on", "sites: 'on' is not local, invalidate or replicate"),
+            ("sites replicate site-winner east", "site-winner: 'east' is neither deletion nor latest"),
+            ("site-winner latest", "site-winner needs 'sites replicate'"),
+            ("sites invalidate site-locks refuse", "site-locks needs 'sites replicate'"),
+            ("sites replicate site-invalidate-on deletions", "site-invalidate-on needs 'sites invalidate'"),
+            ("lease on soft-ttl 1m sites replicate site-winner deletion", "site-winner deletion does not work with"),
             ("max-entries 0", "max-entries: '0' is not an integer from 1 to"),
             ("max-memory lots", "max-memory: 'lots' is not a memory size: use"),
             ("max-connections none", "max-connections: 'none' is not an integer"),

@@ -26,12 +26,13 @@ const READS_STREAM_EPOCHS: u64 = 0xa5 << 32;
 const RULE_FIELD_BITS: u64 = 0xff << 24;
 const KNOWS_EVICT: u64 = 0x5e << 24;
 const KNOWS_LEASE_CONTRACT: u64 = 0x5f << 24;
+const KNOWS_CONFLICT_FIELDS: u64 = 0x60 << 24;
 
 impl NodeFacts {
     /// Makes an incarnation from a random number. It also says what the node's version can read.
     pub fn incarnation_from(random: u64) -> u64 {
         random & !(VERSION_BITS | STREAM_EPOCH_BITS | RULE_FIELD_BITS)
-            | KNOWS_LEASE_CONTRACT
+            | KNOWS_CONFLICT_FIELDS
             | READS_MANUAL
             | HAS_SHARD_LEASES
             | READS_STREAM_EPOCHS
@@ -66,12 +67,17 @@ impl Topology {
 
     /// Whether all nodes know the rule field `evict`.
     pub fn has_evict_field(&self) -> bool {
-        self.has_rule_fields(&[KNOWS_EVICT, KNOWS_LEASE_CONTRACT])
+        self.has_rule_fields(&[KNOWS_EVICT, KNOWS_LEASE_CONTRACT, KNOWS_CONFLICT_FIELDS])
     }
 
     /// Whether all nodes keep the contract of leases, and know the rule fields of that version, such as `absent-marker`.
     pub fn has_lease_contract(&self) -> bool {
-        self.has_rule_fields(&[KNOWS_LEASE_CONTRACT])
+        self.has_rule_fields(&[KNOWS_LEASE_CONTRACT, KNOWS_CONFLICT_FIELDS])
+    }
+
+    /// Whether all nodes know the rule fields `site-winner`, `site-locks` and `site-invalidate-on`.
+    pub fn has_conflict_fields(&self) -> bool {
+        self.has_rule_fields(&[KNOWS_CONFLICT_FIELDS])
     }
 
     fn has_rule_fields(&self, patterns: &[u64]) -> bool {

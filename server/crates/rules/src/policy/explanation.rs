@@ -1,6 +1,6 @@
 //! What a policy does to a key, in sentences for people.
 
-use super::{Duration, RulePolicy, SiteMode, duration_text, lease_wait, memory};
+use super::{Duration, RulePolicy, SiteMode, SiteWinner, duration_text, lease_wait, memory};
 
 impl RulePolicy {
     /// Describes the policy in sentences.
@@ -103,9 +103,30 @@ impl RulePolicy {
                 duration_text::format(self.hot_copies)
             ));
         }
-        sentences.extend(self.sites.map(|mode| mode.explain().to_owned()));
+        self.explain_sites(&mut sentences);
         self.explain_bounds(&mut sentences);
         sentences
+    }
+
+    /// Adds what the other sites learn of the key.
+    fn explain_sites(&self, sentences: &mut Vec<String>) {
+        let mode = self.sites.map(|mode| match mode {
+            SiteMode::Invalidate if self.only_deletions_cross => {
+                "Deletions and invalidations remove it in the other sites; writes, expiry and eviction do not."
+            }
+            SiteMode::Invalidate => {
+                "Writes, deletions and invalidations remove it in the other sites; fills, expiry and eviction do not."
+            }
+            SiteMode::Replicate => {
+                "Its value, TTL and tags are copied to the other sites, and so is its deletion; the later write wins."
+            }
+        });
+        let winner = self.site_winner.map(|winner| match winner {
+            SiteWinner::Latest => "A later write in another site undoes its deletion, even with an unchanged value.",
+            SiteWinner::Deletion => "Its deletion wins against concurrent changes in other sites, even later ones.",
+        });
+        let locks = self.refuses_site_locks.then_some("Conditional writes such as SET NX get an error.");
+        sentences.extend([mode, winner, locks].into_iter().flatten().map(str::to_owned));
     }
 
     /// Adds the limits that apply to all keys of the rule together.
@@ -133,19 +154,6 @@ impl RulePolicy {
                 "At most {} connections to this node may access keys of the rule; others get an error.",
                 self.connections_max
             ));
-        }
-    }
-}
-
-impl SiteMode {
-    fn explain(self) -> &'static str {
-        match self {
-            SiteMode::Invalidate => {
-                "Writes, deletions and invalidations remove it in the other sites; fills, expiry and eviction do not."
-            }
-            SiteMode::Replicate => {
-                "Its value, TTL and tags are copied to the other sites, and so is its deletion; the later write wins."
-            }
         }
     }
 }

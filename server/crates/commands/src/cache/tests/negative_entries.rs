@@ -85,6 +85,11 @@ fn a_cluster_with_an_older_node_refuses_absent_marker() {
         "-ERR a node of the cluster runs an earlier version, which lacks the field absent-marker: upgrade it first",
     );
     assert!(!client.connect().run(&format!("CACHE.RULE SET hot: {RULE}")).contains("earlier version"));
+    // The next version knows it, but not the fields that came later.
+    client.register(5, OLDER + (1 << 24));
+    assert!(client.node.cluster.view().topology.has_lease_contract());
+    assert!(!client.node.cluster.view().topology.has_conflict_fields());
     client.register(5, NodeFacts::incarnation_from(1));
+    assert!(client.node.cluster.view().topology.has_conflict_fields());
     assert!(client.node.cluster.view().topology.has_lease_contract());
 }
