@@ -29,6 +29,8 @@ pub enum HealthProblem {
     NoMajority,
     /// This many slots have no owner.
     UnassignedSlots(u16),
+    /// A feature is not ready.
+    Feature { reason: &'static str, text: &'static str },
     /// There is no leader, and this many voters are reachable. Only a warning.
     NoLeader { reachable: usize, voters: usize },
     /// This many shards are not served. Only a warning, as the node's own shard decides whether it is ready.
@@ -47,6 +49,7 @@ impl HealthProblem {
             HealthProblem::NotInCluster => "not_in_cluster",
             HealthProblem::NoMajority => "no_majority",
             HealthProblem::UnassignedSlots(_) => "slots_without_owner",
+            HealthProblem::Feature { reason, .. } => reason,
             HealthProblem::NoLeader { .. } => "no_leader",
             HealthProblem::ShardsDown(_) => "shards_down",
         }
@@ -65,6 +68,7 @@ impl HealthProblem {
             HealthProblem::NotInCluster => "the node is not in its cluster yet".into(),
             HealthProblem::NoMajority => "the node is cut off from the majority of its cluster".into(),
             HealthProblem::UnassignedSlots(slots) => format!("{slots} hash slots have no owner"),
+            HealthProblem::Feature { text, .. } => text.into(),
             HealthProblem::NoLeader { reachable, voters } if 2 * reachable > voters => {
                 "this node has no contact with a leader, although most voters are reachable".into()
             }
@@ -101,6 +105,8 @@ pub fn ready_problems(engine: &Engine) -> Vec<HealthProblem> {
     }
     let upstream = engine.replication.upstream();
     problems.extend(upstream.and_then(|upstream| replica_problem(&upstream, engine.settings.repl_timeout())));
+    let unready = engine.features.all.iter().filter_map(|feature| feature.unready());
+    problems.extend(unready.map(|(reason, text)| HealthProblem::Feature { reason, text }));
     problems
 }
 

@@ -31,13 +31,15 @@ pub enum HealthError {
     /// The replica has not received its primary's data yet.
     #[error("the replica does not have its primary's data yet")]
     NotInSync,
+    #[error("the node has not caught up with the other sites yet; see larder sites status")]
+    CatchingUp,
 }
 
 /// Runs `larder health`. Outside a cluster, a replica that has lost its primary is healthy, since it still serves reads.
 ///
 /// # Errors
 ///
-/// [`HealthError`], if the node cannot be reached, is loading, or waits for its cluster or its primary.
+/// [`HealthError`], if the node cannot be reached, is loading, or waits for its cluster, its primary or other sites.
 pub fn run(job: &HealthCommand, config: &Config) -> Result<(), HealthError> {
     let at = connect::address(job.at.as_deref(), &job.connect, config);
     let mut node = AdminConnection::open(&at, &job.connect, config)?;
@@ -55,6 +57,9 @@ pub fn run(job: &HealthCommand, config: &Config) -> Result<(), HealthError> {
         if has_predecessor(&node.text(&["CLUSTER", "NODES"])?) {
             return Err(HealthError::NotReplaced);
         }
+    }
+    if has(&node.text(&["INFO", "sites"])?, "site_catching_up:1") {
+        return Err(HealthError::CatchingUp);
     }
     if is_waiting_for_data(&node.text(&["INFO", "replication"])?) { Err(HealthError::NotInSync) } else { Ok(()) }
 }

@@ -97,6 +97,11 @@ pub trait Feature: Any + Send + Sync {
 
     fn metrics(&self, engine: &Engine, out: &mut Exposition);
 
+    /// Why the node should get no traffic yet: a name for programs, and a sentence for people.
+    fn unready(&self) -> Option<(&'static str, &'static str)> {
+        None
+    }
+
     /// Adds to the data of the dashboard, and returns what its banner should show.
     fn dashboard(&self, engine: &Engine, details: &mut serde_json::Value) -> Vec<Trouble>;
 }

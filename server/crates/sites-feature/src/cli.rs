@@ -27,6 +27,8 @@ pub enum SitesError {
     /// A link does not work, or a primary cannot be asked. The output has the details.
     #[error("some links to other sites do not work, or could not be checked")]
     Degraded,
+    #[error("the site has not caught up with the other sites yet")]
+    CatchingUp,
 }
 
 /// The answer of one node. It has no report if it belongs to no site.
@@ -41,6 +43,14 @@ impl NodeLinks {
     }
 
     fn is_ok(&self) -> bool {
+        self.has_working_links() && !self.is_catching_up()
+    }
+
+    fn is_catching_up(&self) -> bool {
+        self.report().is_some_and(|report| report.figures.get("catching_up") == Some(1))
+    }
+
+    fn has_working_links(&self) -> bool {
         self.report().is_some_and(|report| report.links.iter().all(SiteLinkReport::is_ok))
     }
 
@@ -62,7 +72,7 @@ impl NodeLinks {
 ///
 /// # Errors
 ///
-/// [`SitesError`], also after printing a status in which not all links work.
+/// [`SitesError`], also after printing a status in which not all links work, or a node is catching up.
 pub fn run(job: &SitesCommand, config: &Config) -> Result<(), SitesError> {
     let at = connect::address(job.at.as_deref(), &job.connect, config);
     let mut node = AdminConnection::open(&at, &job.connect, config)?;
@@ -77,7 +87,10 @@ pub fn run(job: &SitesCommand, config: &Config) -> Result<(), SitesError> {
         return Err(SitesError::NoSite(at));
     }
     print(&if job.json { format!("{}\n", status_json(&nodes)) } else { status_text(&nodes) });
-    if nodes.iter().all(NodeLinks::is_ok) { Ok(()) } else { Err(SitesError::Degraded) }
+    if !nodes.iter().all(NodeLinks::has_working_links) {
+        return Err(SitesError::Degraded);
+    }
+    if nodes.iter().any(NodeLinks::is_catching_up) { Err(SitesError::CatchingUp) } else { Ok(()) }
 }
 
 fn read_report(node: &mut AdminConnection) -> Result<Option<SiteReport>, AdminError> {
@@ -132,6 +145,9 @@ fn status_text(nodes: &[NodeLinks]) -> String {
             rows.push(Vec::from([address, "-", "-", "unknown"].map(str::to_owned)));
             continue;
         };
+        if node.is_catching_up() {
+            problems.push(format!("{address}: the node is not ready until it has caught up\n"));
+        }
         if report.links.is_empty() {
             rows.push(Vec::from([address, report.name.as_str(), "-", "no site-peer"].map(str::to_owned)));
         }
@@ -218,12 +234,13 @@ mod tests {
 
     #[test]
     fn the_status_is_ok_if_all_nodes_report_working_links() {
-        let status = status_json(&[node("a:1", "up", ""), node("b:2", "standby", "")]);
+        let status = status_json(&[node("a:1", "up", "site_catching_up:0"), node("b:2", "standby", "")]);
         assert_eq!(status["ok"], true);
         assert_eq!(status["nodes"][0]["tombstones"], 12);
         assert_eq!(status["nodes"][0]["links"][0]["clock_difference_ms"], -3);
         let without_site = NodeLinks { address: "b:2".to_owned(), answer: Ok(None) };
-        for other in [node("b:2", "rules-differ", ""), failed("b:2"), without_site] {
+        let catching_up = node("b:2", "syncing", "site_catching_up:1");
+        for other in [catching_up, node("b:2", "rules-differ", ""), failed("b:2"), without_site] {
             assert_eq!(status_json(&[node("a:1", "up", ""), other])["ok"], false);
         }
     }

@@ -1,4 +1,4 @@
-//! The links to other sites, as metrics and as data of the dashboard. They have no effect on health.
+//! The links to other sites, as metrics and as data of the dashboard.
 
 use crate::report::{LINK_STATES, SiteFigures, SiteLinkReport, SiteReport};
 use larder_commands::server::info::info_text;
@@ -12,6 +12,7 @@ type SiteMetric = (&'static str, MetricType, &'static str);
 
 const NODE_METRICS: &[SiteMetric] = &[
     ("peers", Gauge, "The number of other sites."),
+    ("catching_up", Gauge, "Whether the node is not ready because it is catching up with the other sites."),
     ("tombstones", Gauge, "Deletions that the node remembers."),
     ("tombstones_forgotten", Counter, "Tombstones that the node has forgotten."),
     ("memory_bytes", Gauge, "The memory of tombstones and queues."),
