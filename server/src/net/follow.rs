@@ -16,7 +16,7 @@ use larder_config::AppendSync;
 use larder_engine::Engine;
 use larder_engine::cluster::Cluster;
 use larder_engine::databases::MissingDatabase;
-use larder_engine::replication::{LinkState, ReplicationGoal, Superseded};
+use larder_engine::replication::{LinkState, ReadMisses, ReplicationGoal, Superseded};
 use larder_engine::session::{Session, SessionKind};
 use larder_link::Dialer;
 use larder_observe::spans;
@@ -30,6 +30,7 @@ use larder_replication::handshake::{
 use larder_replication::history::Ancestry;
 use larder_store::Defragmenter;
 use retry_delay::RetryDelay;
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
@@ -391,7 +392,7 @@ impl PrimaryLink<'_> {
         let current = self.engine.cluster.replica_identity().map(|(_, data_epoch)| data_epoch);
         let Some(data_epoch) = current.filter(|_| current != self.announced_epoch) else { return Ok(()) };
         self.announced_epoch = current;
-        self.send(&["REPLCONF", "memory", &data_epoch.to_string()]).await
+        self.send(&["REPLCONF", "memory", data_epoch.to_string().as_str()]).await
     }
 
     /// Replaces the node's data by the primary's snapshot, whose first bytes are `first`. Returns the bytes that followed it.
@@ -442,6 +443,9 @@ impl PrimaryLink<'_> {
 
     /// Applies the stream, and acknowledges offsets to the primary.
     async fn run_stream(&mut self, mut applier: StreamApplier<'_>, rest: Vec<u8>) -> Result<(), FollowError> {
+        let misses = &self.engine.replication.read_misses;
+        // Those from before this link are too old to report.
+        misses.take();
         // The first acknowledgement. A primary that has sent a snapshot waits for it before it sends the
         // stream.
         let mut offset = applier.apply(&rest)?;
@@ -482,6 +486,7 @@ impl PrimaryLink<'_> {
                         self.acknowledge(offset).await?;
                     }
                 }
+                () = poll_fn(|context| misses.poll_unsent(context)) => self.acknowledge(offset).await?,
                 Some(error) = outcome_of(&mut probing) => return Err(error),
                 _ = failover_timeout.tick() => {
                     if last_received.elapsed() > self.timeout {
@@ -509,15 +514,19 @@ impl PrimaryLink<'_> {
 
     async fn acknowledge(&mut self, offset: u64) -> Result<(), FollowError> {
         let offset = offset.to_string();
-        match self.engine.replication.aof_synced_offset() {
-            Some(synced) => self.send(&["REPLCONF", "ACK", &offset, "FACK", &synced.to_string()]).await,
-            None => self.send(&["REPLCONF", "ACK", &offset]).await,
-        }
+        let synced = self.engine.replication.aof_synced_offset().map(|synced| synced.to_string());
+        let misses = self.engine.replication.read_misses.take();
+        let mut words: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
+        words.extend(synced.iter().flat_map(|synced| [&b"FACK"[..], synced.as_bytes()]));
+        words.extend(misses.iter().flat_map(|miss| [ReadMisses::OPTION, miss.as_slice()]));
+        // Misses can fill the socket of a primary that hangs.
+        let sent = tokio::time::timeout(self.timeout, self.send(&words)).await;
+        sent.map_err(|_| self.silent_for(self.timeout))?
     }
 
-    async fn send(&mut self, words: &[&str]) -> Result<(), FollowError> {
+    async fn send(&mut self, words: &[impl AsRef<[u8]>]) -> Result<(), FollowError> {
         let mut out = Vec::new();
-        push_command(&mut out, words.iter().map(|word| word.as_bytes()));
+        push_command(&mut out, words.iter().map(|word| word.as_ref()));
         self.stream.write_all(&out).await.map_err(FollowError::Write)
     }
 }

@@ -2,7 +2,8 @@
 
 use crate::*;
 use larder_base::number::parse_i64;
-use larder_engine::replication::{FailoverOptions, ReplicaHandshake, SyncRequest, role};
+use larder_engine::feature::NodeEvent;
+use larder_engine::replication::{FailoverOptions, ReadMisses, ReplicaHandshake, SyncRequest, role};
 use larder_engine::session::SessionKind;
 use larder_operations::{failover, roles, shard_role};
 use larder_request::words::RequestWords;
@@ -235,6 +236,10 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             b"ack" => {
                 let number = cx.session.link.handshake.as_ref().and_then(|replica| replica.number);
                 if let (Some(number), Some(offset)) = (number, parse_i64(value).and_then(|at| u64::try_from(at).ok())) {
+                    let misses = (at..words.len()).step_by(2).filter(|at| words.get(*at) == ReadMisses::OPTION);
+                    for (db, key) in misses.filter_map(|at| ReadMisses::parse(words.get(at + 1))) {
+                        cx.engine.announce(NodeEvent::MissedOnReplica { db, key });
+                    }
                     let has_file = words.len() > at + 3 && words.get(at + 2).eq_ignore_ascii_case(b"fack");
                     let synced = || parse_i64(words.get(at + 3)).and_then(|synced| u64::try_from(synced).ok());
                     cx.engine.replication.record_replica_sync(number, has_file.then(|| synced().unwrap_or(0)));

@@ -52,6 +52,13 @@ pub enum NodeEvent<'a> {
     KeysReloaded,
     /// A key has arrived with this version. The thread holds its stripe.
     VersionSeen(Version),
+    /// A replica reports that a read has found no value. The thread is inside the barrier.
+    MissedOnReplica {
+        db: usize,
+        key: &'a [u8],
+    },
+    /// This thread has run the last command of a transaction or script. It still holds its locks, and can add to its record.
+    AtomicRunEnding,
     /// The node has stopped in an orderly way, and no other thread runs.
     Stopped,
     /// Sent once a second, by a thread outside the barrier that may wait for the disk.

@@ -16,6 +16,7 @@ mod info;
 mod lost_writes;
 mod provenance;
 mod publish;
+mod read_misses;
 mod replicas;
 mod upstream;
 
@@ -44,6 +45,7 @@ pub use publish::{
     TransactionRecorder, begin_recording, end_recording, record, record_addition, record_also, record_nothing,
     take_evicted,
 };
+pub use read_misses::ReadMisses;
 pub use replicas::{AttachedReplica, ReplicaDropped, ReplicaInfo, ReplicaPhase};
 use replicas::{ConnectedReplica, DepartedReplica};
 use std::collections::{BTreeMap, HashMap};
@@ -106,6 +108,7 @@ pub struct Replication {
     /// A copy of the state's generation that is read without its lock.
     generation: AtomicU64,
     pub counts: ResyncCounts,
+    pub read_misses: ReadMisses,
     losses: Mutex<LossStats>,
     state: Mutex<ReplicationState>,
     feed_wake_hook: WakeHook,
@@ -181,6 +184,7 @@ impl Default for Replication {
             written_floor: AtomicU64::new(0),
             generation: AtomicU64::new(0),
             counts: ResyncCounts::default(),
+            read_misses: ReadMisses::default(),
             losses: Mutex::default(),
             state: Mutex::new(ReplicationState {
                 history: ReplicationHistory::new(random_id()),

@@ -15,6 +15,7 @@ use larder_engine::barrier::BarrierPass;
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::{Done, Outcome, REPLIED};
 use larder_engine::databases;
+use larder_engine::feature::NodeEvent;
 use larder_engine::replication::TransactionRecorder;
 use larder_engine::row::{CommandGroup, Flags, LockScope};
 use larder_engine::session::{AtomicRun, Session};
@@ -164,7 +165,8 @@ pub fn exec(
 }
 
 /// Writes the transaction to the replication stream while the stripes are still locked.
-fn finish_recording(recorder: TransactionRecorder<'_>, session: &Session) {
+fn finish_recording(recorder: TransactionRecorder<'_>, engine: &Engine, session: &Session) {
+    engine.announce(NodeEvent::AtomicRunEnding);
     if let Some(offset) = recorder.end() {
         session.client.last_write_offset.store(offset, Relaxed);
     }
@@ -224,7 +226,7 @@ impl TransactionRun<'_> {
                 call.lock_and_run(request.info, session, reply)
             });
         }
-        finish_recording(recorder, session);
+        finish_recording(recorder, self.call.engine, session);
         REPLIED
     }
 
@@ -267,7 +269,7 @@ impl TransactionRun<'_> {
                 call.run_locked(request.info, lent, session, reply)
             });
         }
-        finish_recording(recorder, session);
+        finish_recording(recorder, self.call.engine, session);
         REPLIED
     }
 

@@ -14,6 +14,7 @@ use larder_config::Durability;
 use larder_engine::barrier::{LongRun, OverdueScript};
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::Outcome;
+use larder_engine::feature::NodeEvent;
 use larder_engine::functions;
 use larder_engine::replication::TransactionRecorder;
 use larder_engine::row::{Flags, LockScope};
@@ -159,6 +160,9 @@ impl<'a, 'k> ScriptContext<'a, 'k> {
         call.engine.scripts.end(session.worker);
         if since.is_some() {
             call.engine.scripts.set_running_function(session.worker, None);
+        }
+        if recorder.is_some() {
+            call.engine.announce(NodeEvent::AtomicRunEnding);
         }
         if let Some(offset) = recorder.and_then(TransactionRecorder::end) {
             session.client.last_write_offset.store(offset, Relaxed);
