@@ -49,6 +49,9 @@ pub enum BackupError {
     /// The number of keys that the nodes have evicted during a restore.
     #[error("{0} keys were evicted for lack of memory; raise maxmemory, or add nodes")]
     Evicted(u64),
+    /// The target's site has rejected every key.
+    #[error("no key was restored, since all were deleted after the backup. To restore them anyway, use --as-new")]
+    AllDeleted,
     /// A restore has failed after it began to write.
     #[error("{0}\nThe restore is incomplete. To retry, use --force")]
     Incomplete(Box<BackupError>),

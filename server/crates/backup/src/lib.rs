@@ -33,6 +33,10 @@ pub struct Summary {
     pub bytes: u64,
     /// Keys that a restore has left out, because their TTL has ended.
     pub expired: u64,
+    /// Keys that the target's site has rejected, because they were deleted after the backup.
+    pub deleted: u64,
+    /// Replicated keys that a restore has left alone, because the target's site has them.
+    pub kept: u64,
     /// How the copy differs from the original, in sentences without a full stop.
     pub warnings: Vec<String>,
 }

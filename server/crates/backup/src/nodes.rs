@@ -27,6 +27,7 @@ pub struct Nodes<'a> {
     pub(crate) first: String,
     /// Otherwise it is a Redis or Valkey.
     pub(crate) is_larder: bool,
+    pub(crate) has_site: bool,
     is_cluster: bool,
     /// Open connections, each with the time of its last use.
     connections: BTreeMap<String, (NodeConnection, Instant)>,
@@ -40,9 +41,10 @@ impl<'a> Nodes<'a> {
     /// If it does not answer `INFO`.
     pub fn open(at: &str, connect: Connect<'a>) -> Result<Self, BackupError> {
         let (first, connections) = (at.to_owned(), BTreeMap::new());
-        let mut nodes = Nodes { connect, first, is_larder: false, is_cluster: false, connections };
+        let mut nodes = Nodes { connect, first, is_larder: false, has_site: false, is_cluster: false, connections };
         let info = nodes.at(at)?.text(&["INFO"])?;
         nodes.is_larder = info.lines().any(|line| line.starts_with("larder_version:"));
+        nodes.has_site = info.lines().any(|line| line.starts_with("site_name:"));
         nodes.is_cluster = info.lines().any(|line| line == "cluster_enabled:1");
         Ok(nodes)
     }

@@ -24,7 +24,7 @@ const ITEM_BYTES_MAX: usize = 1 << 30;
 const TEMPORARY_ERRORS: [&str; 6] = ["MOVED ", "CLUSTERDOWN ", "TRYAGAIN ", "LOADING ", "BUSY ", "RATELIMIT "];
 
 /// Reads a backup or any other RDB file twice: to check it, and to write its keys, functions and rules to the nodes.
-/// Without `force`, they must have no keys.
+/// Without `force`, they must have no keys. With `as_new`, keys lose their versions, so sites take them for new writes.
 ///
 /// # Errors
 ///
@@ -33,6 +33,7 @@ pub fn restore(
     nodes: &mut Nodes<'_>,
     from: Location,
     force: bool,
+    as_new: bool,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Summary, BackupError> {
     let map = nodes.slot_map()?;
@@ -43,7 +44,7 @@ pub fn restore(
     let mut source = from.open()?;
     let (bytes, mut keys) = (source.size(), 0_u64);
     let mut highest_database = 0_u64;
-    let warnings = each_item(&mut *source, &mut |item, offset| {
+    let mut warnings = each_item(&mut *source, &mut |item, offset| {
         if let Item::Key(entry, _) = &item {
             keys += u64::from(entry.guard().is_none());
             if entry.database > highest_database && entry.expiry_ms.is_none_or(|expiry_ms| expiry_ms > now_ms()) {
@@ -54,10 +55,38 @@ pub fn restore(
         Ok(())
     })?;
     check_database(nodes, &map, highest_database)?;
+    let versions = if as_new {
+        VersionUse::Dropped
+    } else if !nodes.has_site {
+        VersionUse::Sent
+    } else if may_check_keys(nodes)? {
+        VersionUse::Checked
+    } else {
+        warnings.push("the user lacks +exists, so keys that the site rejects are counted as restored".to_owned());
+        VersionUse::Sent
+    };
     let summary = Summary { bytes, warnings, shards: map.primaries.len(), ..Summary::default() };
-    let restore = Restore { nodes, map, batch: Vec::new(), batch_bytes: 0, guards: GuardSet::default(), summary };
+    let restore =
+        Restore { nodes, map, versions, batch: Vec::new(), batch_bytes: 0, guards: GuardSet::default(), summary };
     let restored = restore.run(&mut *source, &mut |done| progress(Progress::Restoring { done, all: keys.max(done) }));
     restored.map_err(|error| BackupError::Incomplete(error.into()))
+}
+
+/// What a restore does with the versions of replicated keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum VersionUse {
+    Dropped,
+    Sent,
+    /// A key with a version is sent only if it is missing. It is looked up again, since a site removes a deleted version.
+    Checked,
+}
+
+/// Whether the user may run `EXISTS`.
+fn may_check_keys(nodes: &mut Nodes<'_>) -> Result<bool, BackupError> {
+    match nodes.at(&nodes.first.clone())?.call(&["EXISTS", ""]) {
+        Err(BackupError::Refused { reply, .. }) => Ok(!reply.starts_with("NOPERM")),
+        answer => answer.map(|_| true),
+    }
 }
 
 /// Fails unless all primaries have a database.
@@ -96,17 +125,33 @@ fn each_item(
     Ok(reader.findings.lines())
 }
 
+/// What the requests for a key are for, which tells what their last reply means.
+enum KeyPurpose {
+    Guard,
+    Write,
+    /// A transaction that ends with `CACHE.WRITTEN` and `EXISTS`.
+    CheckedWrite,
+    /// An `EXISTS`, and the requests that follow if the key is missing.
+    Lookup(Box<KeyRequests>),
+}
+
 /// The requests that restore one key. They can be repeated.
 struct KeyRequests {
     key: Vec<u8>,
     database: u64,
     encoded: Vec<u8>,
     commands: Vec<&'static str>,
+    purpose: KeyPurpose,
 }
 
 impl KeyRequests {
-    fn new(entry: RdbEntry, metadata: &EntryMetadata, now_ms: u64) -> Self {
-        let mut requests = Self { key: entry.key, database: entry.database, encoded: Vec::new(), commands: Vec::new() };
+    fn empty(key: Vec<u8>, database: u64, purpose: KeyPurpose) -> Self {
+        Self { key, database, encoded: Vec::new(), commands: Vec::new(), purpose }
+    }
+
+    fn new(entry: RdbEntry, metadata: &EntryMetadata, versions: VersionUse, now_ms: u64) -> Self {
+        let purpose = if entry.guard().is_some() { KeyPurpose::Guard } else { KeyPurpose::Write };
+        let mut requests = Self::empty(entry.key, entry.database, purpose);
         let (expiry, payload) = (entry.expiry_ms.unwrap_or(0).to_string(), format::payload(&entry.value));
         let frequency = entry.frequency.map(|frequency| ("FREQ", frequency.to_string()));
         let usage = frequency.or_else(|| Some(("IDLETIME", entry.idle_s?.to_string())));
@@ -125,13 +170,39 @@ impl KeyRequests {
         }
         if let Some(written) = metadata.date {
             let mut args = vec![written.unix_ms(now_ms).to_string()];
+            let version = version.filter(|_| versions != VersionUse::Dropped);
             args.extend(version.into_iter().flat_map(|version| ["VERSION".to_owned(), version.text()]));
             requests.add("CACHE.WRITTEN", args.iter().map(String::as_bytes));
         }
         if version.is_some() {
+            if versions == VersionUse::Checked && matches!(requests.purpose, KeyPurpose::Write) {
+                requests.add("EXISTS", []);
+                requests.purpose = KeyPurpose::CheckedWrite;
+            }
             requests.add_keyless("EXEC");
         }
         requests
+    }
+
+    /// Makes the requests depend on the key being missing.
+    fn if_missing(self) -> Self {
+        let mut lookup = Self::empty(self.key.clone(), self.database, KeyPurpose::Lookup(Box::new(self)));
+        lookup.add("EXISTS", []);
+        lookup
+    }
+
+    /// Counts the key by the last reply, or returns the requests that follow.
+    fn finish(self, reply: &Reply, summary: &mut Summary) -> Option<Self> {
+        match (self.purpose, reply.as_slice()) {
+            (KeyPurpose::Guard, _) => {}
+            (KeyPurpose::Lookup(write), _) if reply.as_int() == Some(0) => return Some(*write),
+            (KeyPurpose::Lookup(_), _) => summary.kept += 1,
+            // The key was gone before it got its version: its TTL has ended on the way.
+            (KeyPurpose::CheckedWrite, Some([.., Reply::Int(0), _])) => summary.expired += 1,
+            (KeyPurpose::CheckedWrite, Some([.., Reply::Int(0)])) => summary.deleted += 1,
+            (KeyPurpose::CheckedWrite | KeyPurpose::Write, _) => summary.keys += 1,
+        }
+        None
     }
 
     fn add<'a>(&mut self, command: &'static str, args: impl IntoIterator<Item = &'a [u8]>) {
@@ -146,12 +217,13 @@ impl KeyRequests {
         self.commands.push(command);
     }
 
-    /// Reads the replies. Returns whether the requests have to be repeated.
-    fn read_replies(&self, node: &mut NodeConnection, may_retry: bool) -> Result<bool, BackupError> {
+    /// Reads the replies. Returns the last one, or `None` if the requests have to be repeated.
+    fn read_replies(&self, node: &mut NodeConnection, may_retry: bool) -> Result<Option<Reply>, BackupError> {
         let mut has_failed = false;
+        let mut last = None;
         for command in &self.commands {
-            let reply = node.io(Connection::receive)?;
-            let replies = reply.as_slice().unwrap_or(std::slice::from_ref(&reply));
+            let reply: &Reply = last.insert(node.io(Connection::receive)?);
+            let replies = reply.as_slice().unwrap_or(std::slice::from_ref(reply));
             let Some(Reply::Error(reply)) = replies.iter().find(|reply| reply.is_error()) else { continue };
             let is_temporary = may_retry && TEMPORARY_ERRORS.iter().any(|code| reply.starts_with(code.as_bytes()));
             if !is_temporary && !has_failed {
@@ -159,13 +231,14 @@ impl KeyRequests {
             }
             has_failed = true;
         }
-        Ok(has_failed)
+        Ok(last.filter(|_| !has_failed))
     }
 }
 
 struct Restore<'a, 'b> {
     nodes: &'a mut Nodes<'b>,
     map: SlotOwners,
+    versions: VersionUse,
     batch: Vec<KeyRequests>,
     batch_bytes: usize,
     guards: GuardSet,
@@ -183,10 +256,14 @@ impl Restore<'_, '_> {
                 Item::Library(code) => self.load_library(&code)?,
                 Item::Rule(words) => rules.push(words),
             }
-            progress(self.summary.keys + self.summary.expired);
+            progress(self.summary.keys + self.summary.expired + self.summary.deleted + self.summary.kept);
             Ok(())
         })?;
         self.send_batch()?;
+        if let deleted @ 1.. = self.summary.deleted {
+            let advice = "To restore them, use --as-new --force";
+            self.summary.warnings.push(format!("keys deleted after the backup stay deleted: {deleted}. {advice}"));
+        }
         self.summary.guards = self.guards.count();
         let evicted = self.nodes.evicted_keys(&first_map)?.saturating_sub(evicted_before);
         // Rules come last, since their limits would slow the restore down.
@@ -200,10 +277,11 @@ impl Restore<'_, '_> {
             self.summary.expired += 1;
             return Ok(());
         }
-        self.summary.keys += u64::from(!self.guards.add(&entry));
-        let requests = KeyRequests::new(entry, metadata, now_ms);
+        self.guards.add(&entry);
+        let requests = KeyRequests::new(entry, metadata, self.versions, now_ms);
         self.batch_bytes += requests.encoded.len();
-        self.batch.push(requests);
+        let is_checked = matches!(requests.purpose, KeyPurpose::CheckedWrite);
+        self.batch.push(if is_checked { requests.if_missing() } else { requests });
         if self.batch_bytes >= BATCH_BYTES { self.send_batch() } else { Ok(()) }
     }
 
@@ -212,6 +290,7 @@ impl Restore<'_, '_> {
         self.batch_bytes = 0;
         let mut advanced = Instant::now();
         loop {
+            let mut has_failed = false;
             let mut groups: BTreeMap<(&str, u64), Vec<KeyRequests>> = BTreeMap::new();
             for key in self.batch.drain(..) {
                 groups.entry((self.map.owner(slot::of(&key.key).index())?, key.database)).or_default().push(key);
@@ -223,17 +302,22 @@ impl Restore<'_, '_> {
                 let requests = keys.iter().map(|key| &key.encoded[..]).collect::<Vec<_>>().concat();
                 node.io(|connection| connection.send_raw(&requests))?;
                 for key in keys {
-                    match key.read_replies(node, advanced.elapsed() < RETRY_MAX)? {
-                        true => self.batch.push(key),
-                        false => advanced = Instant::now(),
+                    if let Some(reply) = key.read_replies(node, advanced.elapsed() < RETRY_MAX)? {
+                        advanced = Instant::now();
+                        self.batch.extend(key.finish(&reply, &mut self.summary));
+                    } else {
+                        has_failed = true;
+                        self.batch.push(key);
                     }
                 }
             }
             if self.batch.is_empty() {
                 return Ok(());
             }
-            std::thread::sleep(RETRY_PAUSE);
-            self.map = self.nodes.slot_map()?;
+            if has_failed {
+                std::thread::sleep(RETRY_PAUSE);
+                self.map = self.nodes.slot_map()?;
+            }
         }
     }
 
@@ -248,10 +332,9 @@ impl Restore<'_, '_> {
     /// A rule that the nodes already have for the prefix stays: it may come from their configuration.
     fn set_rule(&mut self, rule: &[Vec<u8>]) -> Result<(), BackupError> {
         let Some((prefix, fields)) = rule.split_first() else { return Ok(()) };
-        let node = self.nodes.at(&self.nodes.first.clone())?;
         let mut fields: Vec<&[u8]> = fields.iter().map(Vec::as_slice).collect();
         if let Some(at) = fields.chunks_exact(2).position(|field| field[0] == b"sites")
-            && node.call(&["INFO", "sites"])?.as_bytes().is_none_or(|text| text.trim_ascii().is_empty())
+            && !self.nodes.has_site
         {
             fields[2 * at + 1] = b"local";
             fields =
@@ -261,6 +344,7 @@ impl Restore<'_, '_> {
                 .warnings
                 .push(format!("the target belongs to no site, so the keys under '{prefix}' stay local"));
         }
+        let node = self.nodes.at(&self.nodes.first.clone())?;
         match node.call(&[&b"CACHE.RULE"[..], b"GET", prefix])?.as_slice() {
             None => _ = node.call(&[&[&b"CACHE.RULE"[..], b"SET", prefix], &fields[..]].concat())?,
             Some(found) if format::rule_fields(found) == Some(fields) => {}

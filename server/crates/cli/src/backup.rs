@@ -28,21 +28,25 @@ pub fn run(job: &BackupCommand, config: &Config) -> Result<(), BackupError> {
     };
     let summary = match job.action {
         BackupAction::Backup => larder_backup::backup(&mut nodes, location, &mut show)?,
-        BackupAction::Restore { force } => larder_backup::restore(&mut nodes, location, force, &mut show)?,
+        BackupAction::Restore { force, as_new } => {
+            larder_backup::restore(&mut nodes, location, force, as_new, &mut show)?
+        }
     };
     drop(bar);
     // The work is done, even if this cannot be printed.
     let _ = print(job, &summary, started.elapsed().as_secs_f64());
-    Ok(())
+    if summary.deleted > 0 && summary.keys + summary.kept == 0 { Err(BackupError::AllDeleted) } else { Ok(()) }
 }
 
 fn print(job: &BackupCommand, summary: &Summary, seconds: f64) -> io::Result<()> {
-    let Summary { keys, guards, libraries, rules, shards, bytes, expired, warnings } = summary;
+    let Summary { keys, guards, libraries, rules, shards, bytes, expired, deleted, kept, warnings } = summary;
     let mut out = io::stdout();
     if job.json {
         let report = json!({
             "keys": keys,
             "expired": expired,
+            "deleted": deleted,
+            "kept": kept,
             "libraries": libraries,
             "rules": rules,
             "guards": guards,
@@ -61,6 +65,9 @@ fn print(job: &BackupCommand, summary: &Summary, seconds: f64) -> io::Result<()>
     }
     if *expired > 0 {
         writeln!(out, "keys that have expired since the backup: {expired}")?;
+    }
+    if *kept > 0 {
+        writeln!(out, "keys that the site already has, and keeps: {kept}. To overwrite them, use --as-new --force")?;
     }
     warnings.iter().try_for_each(|warning| writeln!(io::stderr(), "warning: {warning}"))
 }

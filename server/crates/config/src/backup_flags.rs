@@ -21,9 +21,10 @@ pub struct BackupCommand {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BackupAction {
     Backup,
-    /// `force` accepts nodes that have keys.
+    /// `force` accepts nodes that have keys. `as_new` leaves out the versions that order writes among sites.
     Restore {
         force: bool,
+        as_new: bool,
     },
 }
 
@@ -47,7 +48,8 @@ pub(crate) fn commands() -> [Command; 2] {
     [
         command("backup", "Copy all keys, functions and rules of a node or cluster to one file"),
         command("restore", "Load a backup into a running node, or a cluster of any size")
-            .arg(flag("force", "Accept nodes that have keys, and overwrite those that are also in the backup")),
+            .arg(flag("force", "Accept nodes that have keys, and overwrite those that are also in the backup"))
+            .arg(flag("as-new", "In a site: restore keys as new writes, which undo later writes and deletions")),
     ]
 }
 
@@ -56,7 +58,10 @@ impl BackupCommand {
     pub(crate) fn of(matches: &ArgMatches) -> Option<BackupCommand> {
         let (action, options) = match matches.subcommand()? {
             ("backup", options) => (BackupAction::Backup, options),
-            ("restore", options) => (BackupAction::Restore { force: options.get_flag("force") }, options),
+            ("restore", options) => (
+                BackupAction::Restore { force: options.get_flag("force"), as_new: options.get_flag("as-new") },
+                options,
+            ),
             _ => return None,
         };
         Some(BackupCommand {

@@ -395,7 +395,7 @@ fn help_as_flag(args: &mut Vec<OsString>) {
 }
 
 /// Flags that are not settings.
-const OTHER_FLAGS: &[&str] = &["help", "version", "json", "force", "yes", "cancel", "at"];
+const OTHER_FLAGS: &[&str] = &["help", "version", "json", "force", "yes", "cancel", "at", "as-new"];
 
 fn is_value(arg: &OsString) -> bool {
     !arg.as_encoded_bytes().starts_with(b"--")

@@ -161,6 +161,30 @@ fn a_restored_backup_undoes_no_later_change() {
 }
 
 #[test]
+fn a_restore_reports_deleted_keys_and_can_write_them_as_new() {
+    let sites = TwoSites::start(&[]);
+    let [mut east, mut west] = sites.clients();
+    let file = sites.nodes.data(WEST).join("backup.rdb");
+    let port = sites.nodes.address(EAST).port();
+    let check = |action: &str, code: i32, counts: [u64; 3]| {
+        let output = Launch::new().args(&format!("{action} --json --at 127.0.0.1:{port} {}", file.display())).run();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        let report: serde_json::Value = serde_json::from_str(&output.stdout).unwrap();
+        assert_eq!(["keys", "kept", "deleted"].map(|name| report[name].as_u64().unwrap()), counts, "{action}");
+    };
+    east.call("DEL session:marker");
+    east.check("MSET session:a old session:b old", "OK");
+    check("backup", 0, [2, 0, 0]);
+    east.check("DEL session:a session:b", "2");
+    check("restore", 1, [0, 0, 2]);
+    east.check("SET session:a new", "OK");
+    check("restore --force", 0, [0, 1, 1]);
+    east.check("MGET session:a session:b", r#"["new", nil]"#);
+    check("restore --as-new --force", 0, [2, 0, 0]);
+    wait_for(&mut west, "MGET session:a session:b", r#"["old", "old"]"#);
+}
+
+#[test]
 fn an_emptied_site_warms_up_hottest_first_within_the_rate() {
     let mut sites = TwoSites::start(&[]);
     let [mut east, _] = sites.clients();
