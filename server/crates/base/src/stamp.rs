@@ -38,6 +38,26 @@ impl Stamp {
         Stamp::from_bits(self.0 + (random << SITE_BITS) % (1 << TIME_SHIFT)).unwrap_or(self)
     }
 
+    /// For a stamp far ahead of the clock: the next one whose lowest ticks tell `now_ms`. So the successors of one stamp are
+    /// in the order of time, whichever site makes them.
+    pub fn paced(self, now_ms: u64) -> Stamp {
+        const CYCLE: u64 = 1 << 28;
+        let ticks = (2 * now_ms).wrapping_sub(self.0 >> SITE_BITS) % CYCLE;
+        let has_just_passed = ticks > CYCLE - (CYCLE >> 10);
+        Stamp::from_bits(self.0 + (ticks << SITE_BITS)).filter(|_| !has_just_passed).unwrap_or(self)
+    }
+
+    /// This stamp or that of the next tick. The parity of the counter carries one bit wherever the stamp goes.
+    #[inline]
+    pub fn with_parity(self, is_odd: bool) -> Stamp {
+        Stamp::from_bits(self.0 + (u64::from(self.is_odd() != is_odd) << SITE_BITS)).unwrap_or(self)
+    }
+
+    #[inline]
+    pub fn is_odd(self) -> bool {
+        self.0 >> SITE_BITS & 1 == 1
+    }
+
     #[inline]
     pub fn unix_ms(self) -> u64 {
         self.0 >> TIME_SHIFT
@@ -49,16 +69,25 @@ impl Stamp {
     }
 }
 
-/// Identifies a value and the last shortening of its TTL. The higher version wins.
+/// Identifies a value. The higher version wins, so a change that only takes a new revision loses against any later stamp.
+///
+/// A **fragment** is a value that a partial write has made from nothing. It is added to an older value, and replaces none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
     pub stamp: Stamp,
-    /// When the TTL was last shortened, in seconds after the stamp (27 bits), and by which site (5). 0 if never.
+    /// Whether it is a completed fragment (1 bit), a count that grows with time (26), and the site (5), which a fragment lacks.
     pub revision: u32,
 }
 
-/// Leaves as many numbers for revisions that come later than that, or in the same second.
-const REVISION_SECONDS_MAX: u32 = u32::MAX >> SITE_BITS >> 1;
+const COMPLETED: u32 = 1 << 31;
+const COUNT_MAX: u32 = (COMPLETED >> SITE_BITS) - 1;
+
+/// A count is at least the root of the age in milliseconds, shifted by this. It tells 15 ms apart after an hour, and 0.3 s
+/// after two weeks.
+const AGE_SHIFT: u32 = 16;
+
+/// The count at 200 days. The higher ones are for revisions that outrun time.
+const TIMED_COUNT_MAX: u64 = COUNT_MAX as u64 / 2;
 
 impl Version {
     /// That of a value which no site has stamped yet.
@@ -80,11 +109,48 @@ impl Version {
         Version { revision: u32::MAX, ..self }
     }
 
-    /// The version after the TTL was shortened.
-    pub fn revised(self, now_ms: u64, site: u8) -> Version {
-        let seconds = (now_ms.saturating_sub(self.stamp.unix_ms()) / 1000).min(REVISION_SECONDS_MAX.into()) as u32;
-        let next = (self.revision >> SITE_BITS).max(seconds).min(2 * REVISION_SECONDS_MAX) + 1;
-        Version { revision: next << SITE_BITS | u32::from(site), ..self }
+    /// The first version of a fragment.
+    pub fn fragment(stamp: Stamp) -> Version {
+        Version { stamp, revision: Stamp::NO_SITE.into() }
+    }
+
+    #[inline]
+    pub fn is_fragment(self) -> bool {
+        self.revision & (COMPLETED | u32::from(Stamp::NO_SITE)) == u32::from(Stamp::NO_SITE)
+    }
+
+    /// The version of a fragment that a site has made whole. It is higher than all revisions of the fragment.
+    pub fn completed(self, site: u8) -> Version {
+        let revision = COMPLETED | self.count() << SITE_BITS | u32::from(site);
+        if self.is_fragment() { Version { revision, ..self } } else { self }
+    }
+
+    /// As a bound, it covers all revisions of this value and nothing later.
+    pub fn beyond_revisions(self) -> Version {
+        Version { revision: if self.is_fragment() { !COMPLETED } else { u32::MAX - 1 }, ..self }
+    }
+
+    /// Whether a version is gone, if this is the bound of a deletion. That of a fragment spares other values.
+    #[inline]
+    pub fn covers(self, other: Version) -> bool {
+        other < self && (!self.is_fragment() || other.stamp == self.stamp)
+    }
+
+    fn count(self) -> u32 {
+        self.revision >> SITE_BITS & COUNT_MAX
+    }
+
+    pub fn is_revised(self) -> bool {
+        self.count() > 0
+    }
+
+    /// The next revision. `None` after at least 33 million.
+    pub fn revised(self, now_ms: u64, site: u8) -> Option<Version> {
+        let timed = (now_ms.saturating_sub(self.stamp.unix_ms()) << AGE_SHIFT).isqrt().min(TIMED_COUNT_MAX) as u32;
+        let count = self.count().max(timed) + 1;
+        let site = if self.is_fragment() { Stamp::NO_SITE } else { site };
+        let revision = self.revision & COMPLETED | count << SITE_BITS | u32::from(site);
+        (count < COUNT_MAX).then_some(Version { revision, ..self })
     }
 
     /// The site in which this version arose.
@@ -92,9 +158,12 @@ impl Version {
         if self.revision > 0 { self.revision as u8 & Stamp::NO_SITE } else { self.stamp.site() }
     }
 
-    /// When this version arose, as Unix time in milliseconds.
+    /// When this version arose at the latest, as Unix time in milliseconds.
     pub fn unix_ms(self) -> u64 {
-        self.stamp.unix_ms() + u64::from(self.revision >> SITE_BITS) * 1000
+        match u64::from(self.count()) {
+            TIMED_COUNT_MAX.. => u64::MAX,
+            count => self.stamp.unix_ms() + (count.pow(2) >> AGE_SHIFT),
+        }
     }
 
     /// Reads the form that [`Version::text`] writes.
@@ -123,9 +192,20 @@ mod tests {
     }
 
     #[test]
+    fn a_fragment_stays_one_until_it_is_completed() {
+        let older = Version::of(Stamp::NONE.next(4000, 2));
+        let first = Version::fragment(Stamp::NONE.next(5000, 1));
+        let revised = first.revised(9000, 3).unwrap();
+        assert!(revised.is_fragment() && !first.completed(2).is_fragment() && first.completed(2) > revised);
+        let covered = [older, revised, first.completed(2)].map(|version| first.beyond_revisions().covers(version));
+        assert_eq!(covered, [false, true, false]);
+    }
+
+    #[test]
     fn no_revision_wins_against_a_later_write() {
         let written = Version::of(Stamp::NONE.next(5000, 1));
-        let revised = written.revised(9000, 3).revised(9000, 3);
+        let revised = written.revised(9000, 3).unwrap().revised(9000, 3).unwrap();
+        assert!((9000..9002).contains(&revised.unix_ms()));
         assert!(written < revised && revised < written.end());
         assert!(written.end() < Version::of(Stamp::NONE.next(5000, 2)));
         assert_eq!(Version::parse(revised.text().as_bytes()), Some(revised));

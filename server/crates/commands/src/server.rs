@@ -158,12 +158,12 @@ fn flush(cx: &mut Ctx<'_>, args: &mut Args<'_>, db: Option<usize>) -> Outcome {
         return REPLIED;
     }
     cx.engine.delayed_flushes.cancel(db);
+    let target = if strings_of.is_some() { KeyGroup::Strings } else { KeyGroup::Prefix(b"") };
+    writes::invalidating(cx, db, target, ExpiryPlan::Gone);
     match strings_of {
         Some(db) => databases::flush_strings(cx.engine, db),
         None => databases::flush(cx.engine, db),
     }
-    let target = if strings_of.is_some() { KeyGroup::Strings } else { KeyGroup::Prefix(b"") };
-    writes::invalidated(cx, db, target, ExpiryPlan::Gone);
     // The keys are gone even if the disk fails.
     if delay == 0 {
         cx.replicate_as_is();

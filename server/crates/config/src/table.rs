@@ -527,8 +527,7 @@ settings! {
     site_memory: Bytes = sites("site-memory", SettingKind::MemoryOrAutomatic { min: 64 << 10 }),
     /// How much a node sends per second to each other site while it compares keys or warms that site; 0 means no limit.
     site_sync_rate: Bytes = sites("site-sync-rate", bytes(20 * MIB, 0)),
-    /// How far the clock of another site may differ. Beyond it, values stop crossing, while deletions and invalidations
-    /// still cross.
+    /// How far the clock of another site may differ. Beyond it, the link reports `clocks-differ`, and syncs wait.
     site_clock_difference_max: Duration = sites("site-clock-difference-max", timed(SettingUnit::Millis, 5000, 1, INT)),
     /// Send FLUSHDB and FLUSHALL to the other sites, for the keys under rules with `sites`.
     site_flushes_cross: bool = sites("site-flushes-cross", switch(true)),

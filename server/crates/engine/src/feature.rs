@@ -50,8 +50,8 @@ pub enum NodeEvent<'a> {
     KeysDiscarded,
     /// `DEBUG RELOAD` has replaced the keys.
     KeysReloaded,
-    /// A key has arrived with this version. The thread holds its stripe.
-    VersionSeen(Version),
+    /// A key of this slot has arrived with this version. The thread holds its stripe.
+    VersionSeen(u16, Version),
     /// A replica reports that a read has found no value. The thread is inside the barrier.
     MissedOnReplica {
         db: usize,

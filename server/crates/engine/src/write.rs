@@ -6,6 +6,7 @@ use crate::row::{Command, KeyOperation};
 use crate::session::{Session, WriteCause};
 use larder_base::stamp::Version;
 use larder_request::error_reply::ErrorReply;
+use larder_rules::SiteWinner;
 use larder_store::{ExpiryPlan, Key, LockedKeys};
 
 /// A write to one key.
@@ -25,8 +26,9 @@ pub struct Write<'a> {
 pub struct KeyBefore {
     /// The version, and the expiry as Unix time in milliseconds. `None` for a missing key.
     pub state: Option<(Version, u64)>,
-    /// That of a string with its labels.
+    /// Tells whether the value has changed.
     pub digest: Option<u64>,
+    pub tags_digest: u64,
     /// Whether the writer held the key's lease.
     pub answers_lease: bool,
     /// Whether its rule has versions, and the length of the rule's prefix. Rules may change while a command runs.
@@ -57,8 +59,10 @@ impl<'a, 'k> Commit<'a, 'k> {
 pub enum Intent<'a> {
     /// The options of the call make it this operation.
     Operation(Key<'a>, KeyOperation),
-    /// It sets a string, with this expiry, only if the key is missing.
-    Create(Key<'a>, &'a [u8], Option<u64>),
+    /// It sets a string only if the key is missing.
+    Create(Key<'a>),
+    /// It changes a part of a string.
+    Patch,
     SwapDatabases,
 }
 
@@ -94,13 +98,14 @@ pub trait WriteSubscriber: Send + Sync {
         write: &Write<'_>,
         value: &[u8],
         expiry_ms: Option<u64>,
+        winner: Option<SiteWinner>,
     ) -> (Version, bool) {
         (Version::provisional(keys.context().now_ms), keys.peek(write.key).is_none())
     }
 
-    /// Whether a key may have the version that it had in a backup or on another node. Otherwise it is deleted.
-    fn admit_version(&self, cx: &Ctx<'_>, key: Key<'_>, version: Version) -> bool {
-        true
+    /// The version for a key that had this one in a backup or on another node. With `None`, the key is deleted.
+    fn admit_version(&self, cx: &Ctx<'_>, key: Key<'_>, version: Version) -> Option<Version> {
+        Some(version)
     }
 
     /// Follows a write, in its database. What this records reaches the stream in one transaction with the write.
@@ -109,8 +114,8 @@ pub trait WriteSubscriber: Send + Sync {
     /// Follows the expiry or eviction of a value with a version. The store cannot be accessed.
     fn removed(&self, engine: &Engine, write: &Write<'_>, version: Version);
 
-    /// Follows the invalidation of a group in one database, or in all. The command holds the barrier.
-    fn invalidated(&self, cx: &Ctx<'_>, db: Option<usize>, group: KeyGroup<'_>, plan: ExpiryPlan) {}
+    /// Precedes the invalidation of a group in one database, or in all. The command holds the barrier.
+    fn invalidating(&self, cx: &Ctx<'_>, db: Option<usize>, group: KeyGroup<'_>, plan: ExpiryPlan) {}
 
     /// Follows a command that has read keys. A miss tells a later fill from a change.
     fn read(&self, cx: &mut Ctx<'_>) {}

@@ -6,6 +6,7 @@ use larder_engine::Engine;
 use larder_engine::databases::{self, MissingDatabase};
 use larder_engine::feature::NodeEvent;
 use larder_engine::replication::StreamPosition;
+use larder_engine::session::WriteCause;
 use larder_persist::rdb::file::{FileError, FileReader, RdbEntry, RdbEvent, SkippedItem};
 use larder_persist::rdb::file_write::{AUX_HIDDEN_GUARDS, EntryMetadata};
 use larder_persist::rdb::{LoadFindings, RdbValue, is_version_known};
@@ -333,11 +334,15 @@ impl SnapshotLoader {
         let metadata = std::mem::take(&mut self.metadata);
         let Some(number) = self.database(database) else { return Ok(()) };
         let now_ms = engine.clock.now_ms();
+        let place = engine.store.key(&key);
+        let version = metadata.date.and_then(|date| date.version());
         if !self.keeps_expired && expiry_ms.is_some_and(|expiry| expiry <= now_ms) {
             self.expired += 1;
+            version
+                .into_iter()
+                .for_each(|version| crate::writes::removed(engine, number, place, WriteCause::Expiry, version));
             return Ok(());
         }
-        let place = engine.store.key(&key);
         // Loading neither hides nor removes expired keys.
         let context = AccessContext { expiry_mode: ExpiryMode::PrimaryStream, ..engine.store.context(now_ms) };
         let mut keys = engine.store.lock_one(place.place.stripe(), number, context);
@@ -347,8 +352,8 @@ impl SnapshotLoader {
         }
         insert_value(&mut keys, place, value, expiry_ms);
         metadata.apply(&mut keys, place);
-        if let Some(version) = metadata.date.and_then(|date| date.version()) {
-            engine.announce(NodeEvent::VersionSeen(version));
+        if let Some(version) = version {
+            engine.announce(NodeEvent::VersionSeen(place.place.slot, version));
         }
         if self.lists_guards {
             keys.show_guard_filter(place);

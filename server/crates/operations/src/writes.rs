@@ -16,6 +16,7 @@
 //! fast path has nothing to describe for other keys.
 
 use crate::{guards, key_events, loads, tracking, tracking_broadcast};
+use larder_base::stamp::Version;
 use larder_engine::Engine;
 use larder_engine::access_args::{DatabaseArgs, KeyPermissions};
 use larder_engine::context::{Ctx, FastCall, Outcome, REPLIED};
@@ -26,7 +27,7 @@ use larder_engine::session::WriteCause;
 use larder_engine::write::{Commit, Intent, KeyGroup, Write};
 use larder_request::error_reply::ErrorReply;
 use larder_request::words::{Args, RequestWords};
-use larder_store::{ChangeKind, DATABASES_MAX, ExpiryPlan, KeyChange, KeyChangeListener, LockedKeys};
+use larder_store::{ChangeKind, DATABASES_MAX, ExpiryPlan, Key, KeyChange, KeyChangeListener, LockedKeys};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
@@ -199,9 +200,15 @@ pub fn admit(cx: &Ctx<'_>, intent: Intent<'_>) -> Result<(), ErrorReply> {
     cx.engine.features.subscribers().try_for_each(|subscriber| subscriber.admit_intent(cx, intent))
 }
 
-/// Passes on that a command has invalidated a group of keys in one database, or in all.
-pub fn invalidated(cx: &Ctx<'_>, db: Option<usize>, group: KeyGroup<'_>, plan: ExpiryPlan) {
-    cx.engine.features.subscribers().for_each(|subscriber| subscriber.invalidated(cx, db, group, plan));
+/// Passes on that a command is about to invalidate a group of keys in one database, or in all.
+pub fn invalidating(cx: &Ctx<'_>, db: Option<usize>, group: KeyGroup<'_>, plan: ExpiryPlan) {
+    cx.engine.features.subscribers().for_each(|subscriber| subscriber.invalidating(cx, db, group, plan));
+}
+
+/// Passes on that a value with a version has expired or was evicted.
+pub fn removed(engine: &Engine, db: usize, key: Key<'_>, cause: WriteCause, version: Version) {
+    let write = Write { db, key, operation: KeyOperation::Delete, cause, before: None };
+    engine.features.subscribers().for_each(|subscriber| subscriber.removed(engine, &write, version));
 }
 
 /// Registers the engine with the store to receive key changes. Called once, before any command runs.
@@ -222,9 +229,7 @@ impl KeyChangeListener for StoreListener {
             change.db = engine.store.logical(physical);
             if let Some(version) = change.version {
                 let cause = if change.kind == ChangeKind::Evicted { WriteCause::Eviction } else { WriteCause::Expiry };
-                let key = engine.store.key(&change.key);
-                let write = Write { db: change.db, key, operation: KeyOperation::Delete, cause, before: None };
-                engine.features.subscribers().for_each(|subscriber| subscriber.removed(&engine, &write, version));
+                removed(&engine, change.db, engine.store.key(&change.key), cause, version);
             }
             engine.replication.record_removal(&engine.store, stripe, change.db, &change);
             let KeyChange { ref key, kind, .. } = change;

@@ -49,8 +49,8 @@ pub enum RuleValueError {
     Switch(String),
     #[error("'{0}' is not local, invalidate or replicate")]
     SiteMode(String),
-    #[error("'{text}' is neither {first} nor {second}")]
-    Choice { text: String, first: &'static str, second: &'static str },
+    #[error("'{text}' is neither {} nor {}", .words[0], .words[1])]
+    Choice { text: String, words: &'static [&'static str; 2] },
     #[error("'{0}' is not a whole percentage")]
     Percentage(String),
     #[error("'{0}' is too high: it must be below 100%")]

@@ -324,7 +324,7 @@ pub const RULE_FIELDS: &[RuleField] = &[
         doc: "deletion or latest, with 'sites replicate': what wins if one site deletes a key while another writes it. \
               By default the later one wins, unless the write changes only the TTL.",
         parse: |policy, text| {
-            let is_deletion = is_first_of(text, "deletion", "latest")?;
+            let is_deletion = is_first_of(text, &["deletion", "latest"])?;
             policy.site_winner = Some(if is_deletion { SiteWinner::Deletion } else { SiteWinner::Latest });
             Ok(())
         },
@@ -334,14 +334,14 @@ pub const RULE_FIELDS: &[RuleField] = &[
         name: "site-locks",
         doc: "local or refuse, with 'sites replicate': whether conditional writes such as SET NX are decided in their \
               own site, or get an error. The default is local.",
-        parse: |policy, text| is_first_of(text, "refuse", "local").map(|on| policy.refuses_site_locks = on),
+        parse: |policy, text| is_first_of(text, &["refuse", "local"]).map(|on| policy.refuses_site_locks = on),
         format: |policy| policy.refuses_site_locks.then(|| "refuse".to_owned()),
     },
     RuleField {
         name: "site-invalidate-on",
         doc: "writes or deletions, with 'sites invalidate': whether writes remove a key in the other sites, too, or \
               only deletions do. The default is writes.",
-        parse: |policy, text| is_first_of(text, "deletions", "writes").map(|on| policy.only_deletions_cross = on),
+        parse: |policy, text| is_first_of(text, &["deletions", "writes"]).map(|on| policy.only_deletions_cross = on),
         format: |policy| policy.only_deletions_cross.then(|| "deletions".to_owned()),
     },
     RuleField {
@@ -636,9 +636,9 @@ fn switch(text: &str) -> Result<bool, RuleValueError> {
 }
 
 /// Parses a value that must be one of two words.
-fn is_first_of(text: &str, first: &'static str, second: &'static str) -> Result<bool, RuleValueError> {
-    let at = [first, second].iter().position(|word| word.eq_ignore_ascii_case(text));
-    at.map(|at| at == 0).ok_or_else(|| RuleValueError::Choice { text: text.to_owned(), first, second })
+fn is_first_of(text: &str, words: &'static [&'static str; 2]) -> Result<bool, RuleValueError> {
+    let at = words.iter().position(|word| word.eq_ignore_ascii_case(text));
+    at.map(|at| at == 0).ok_or_else(|| RuleValueError::Choice { text: text.to_owned(), words })
 }
 
 fn site_mode(text: &str) -> Result<Option<SiteMode>, RuleValueError> {

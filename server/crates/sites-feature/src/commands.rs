@@ -82,15 +82,18 @@ fn apply(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     }
     let mut keys = SiteKeys::new(engine);
     keys.is_exclusive = cx.command.scope == LockScope::Exclusive;
-    let queued = site.queue_offset();
+    let queued = site.queue_ends();
     let received = site.receive(&keys, args.word()?, args.word()?);
     if engine.replication.records_writes() {
         // Each key has recorded its own changes.
         begin_recording();
         record_nothing();
     }
-    if site.queue_offset() != queued {
+    if site.queue_ends() != queued {
         sites.wake_links();
+    }
+    if site.has_sweep() {
+        sites.sweep_due.notify_one();
     }
     let Some(answers) = received.map_err(|error| ErrorReply::owned(format!("ERR {error}")))? else {
         return retry_after(1);

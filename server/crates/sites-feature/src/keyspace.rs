@@ -12,7 +12,7 @@ use larder_engine::cache::InvalidationTarget;
 use larder_engine::{Engine, databases};
 use larder_rules::{Rule, SiteMode};
 use larder_sites::{Group, GroupTarget, KeyName, Keyspace, Metadata, OwnedKey, SiteRule};
-use larder_store::{AccessContext, CacheEntry, DATABASES_USUAL, ExpiryMode, ExpiryPlan};
+use larder_store::{AccessContext, DATABASES_USUAL, ExpiryMode, ExpiryPlan};
 use locked_key::SiteKey;
 pub use locked_key::{digest_of, holds_string, state_of};
 use std::cell::Cell;
@@ -23,12 +23,17 @@ use std::sync::Arc;
 #[inline]
 pub fn rule_of(engine: &Engine, key: KeyName<'_>) -> Option<SiteRule> {
     let (mode, prefix_len) = engine.rules.with_rule(key.name, |rule| (rule.policy.sites, rule.prefix.len() as u16))?;
-    let is_replicated = mode? == SiteMode::Replicate && !engine.features.loads(key.db.into(), key.name);
-    Some(SiteRule { mode: if is_replicated { SiteMode::Replicate } else { SiteMode::Invalidate }, prefix_len })
+    let says_replicate = mode? == SiteMode::Replicate;
+    let is_replicated = says_replicate && !engine.features.loads(key.db.into(), key.name);
+    Some(SiteRule {
+        mode: if is_replicated { SiteMode::Replicate } else { SiteMode::Invalidate },
+        prefix_len,
+        says_replicate,
+    })
 }
 
 /// Whether a group may have keys under a mode, where `None` stands for local keys.
-pub fn may_have_mode(engine: &Engine, target: GroupTarget<'_>, mode: Option<SiteMode>) -> bool {
+fn may_have_mode(engine: &Engine, target: GroupTarget<'_>, mode: Option<SiteMode>) -> bool {
     let GroupTarget::Prefix { prefix } = target else {
         return mode.is_none_or(|mode| Sites::of(engine).has_mode(mode));
     };
@@ -58,27 +63,6 @@ impl<'a> SiteKeys<'a> {
 
     fn has_database(&self, db: u16) -> bool {
         usize::from(db) < DATABASES_USUAL || usize::from(db) < databases::kept(&self.engine.settings)
-    }
-
-    /// Some keys of a slot with their heat, including stale values and negative entries.
-    fn select(
-        &self,
-        slot: u16,
-        work: &mut usize,
-        is_selected: impl Fn(KeyName<'_>, CacheEntry<'_>) -> bool,
-    ) -> Vec<(u32, OwnedKey)> {
-        let store = &self.engine.store;
-        let with_hidden = AccessContext { expiry_mode: ExpiryMode::PrimaryStream, ..self.context };
-        let work = Cell::from_mut(work);
-        let of_database = |db: usize| {
-            store.some_in_slot(db, slot, usize::MAX, with_hidden, |entry| {
-                work.update(|work| work + 1);
-                let key = KeyName { db: db as u16, name: entry.key() };
-                let is_selected = !entry.cache_meta().is_guard_filter() && is_selected(key, entry);
-                is_selected.then(|| (entry.heat(self.context), OwnedKey::of(key)))
-            })
-        };
-        store.databases_in_slot(slot).into_iter().flat_map(of_database).collect()
     }
 
     fn revoke_leases(&self, is_selected: impl Fn(KeyName<'_>, SiteRule) -> bool) {
@@ -111,28 +95,33 @@ impl Keyspace for SiteKeys<'_> {
         (self.has_database(name.db) && is_wanted(key.place.slot)).then(|| SiteKey::lock(self, name.db.into(), key))
     }
 
-    fn keys_in_slot(&self, slot: u16, mode: SiteMode, work: &mut usize) -> Vec<(u32, OwnedKey)> {
-        if !Sites::of(self.engine).has_mode(mode) {
-            return Vec::new();
-        }
-        self.select(slot, work, |key, _| self.rule(key).is_some_and(|rule| rule.mode == mode))
+    fn may_have(&self, group: Group<'_>, mode: SiteMode) -> bool {
+        may_have_mode(self.engine, group.target, Some(mode))
     }
 
-    fn keys_in_group(&self, group: Group<'_>, slots: Range<u16>, work: &mut usize) -> Vec<OwnedKey> {
-        if let GroupTarget::Tag { tag } = group.target {
-            let Some(db) = group.db.filter(|db| self.has_database(*db)) else { return Vec::new() };
-            let names = self.engine.store.tagged_in_slots(db.into(), tag, slots);
-            *work += names.len();
-            return names.into_iter().map(|name| OwnedKey { db, name: name.into() }).collect();
-        }
-        let is_member = |key: KeyName<'_>, entry: CacheEntry<'_>| {
-            group.db.is_none_or(|db| db == key.db)
-                && match group.target {
-                    GroupTarget::Prefix { prefix } => key_shape::covers(prefix, key.name),
-                    _ => entry.object().is_none(),
-                }
+    fn select(
+        &self,
+        slot: u16,
+        work: &mut usize,
+        is_selected: impl Fn(KeyName<'_>, bool) -> bool,
+    ) -> Vec<(u32, OwnedKey)> {
+        let store = &self.engine.store;
+        let with_hidden = AccessContext { expiry_mode: ExpiryMode::PrimaryStream, ..self.context };
+        let work = Cell::from_mut(work);
+        let of_database = |db: usize| {
+            store.some_in_slot(db, slot, usize::MAX, with_hidden, |entry| {
+                work.update(|work| work + 1);
+                let key = KeyName { db: db as u16, name: entry.key() };
+                let is_selected = !entry.cache_meta().is_guard_filter() && is_selected(key, entry.object().is_none());
+                is_selected.then(|| (entry.heat(self.context), OwnedKey::of(key)))
+            })
         };
-        slots.flat_map(|slot| self.select(slot, work, is_member)).map(|(_, key)| key).collect()
+        store.databases_in_slot(slot).into_iter().flat_map(of_database).collect()
+    }
+
+    fn tagged(&self, db: u16, tag: &[u8], slots: Range<u16>) -> Vec<OwnedKey> {
+        let names = self.has_database(db).then(|| self.engine.store.tagged_in_slots(db.into(), tag, slots));
+        names.into_iter().flatten().map(|name| OwnedKey { db, name: name.into() }).collect()
     }
 
     fn each_replicated_part(&self, group: Group<'_>, mut visit: impl FnMut(Group<'_>)) {
@@ -155,25 +144,49 @@ impl Keyspace for SiteKeys<'_> {
         }
     }
 
-    fn begin_invalidation(&self, group: Group<'_>, stale_ms: Option<u64>) -> bool {
+    fn end_leases_of(&self, group: Group<'_>) {
         let engine = self.engine;
         engine.hot_reads.forget_all();
-        match (group.target, group.db.filter(|db| self.has_database(*db))) {
-            (GroupTarget::Tag { tag }, _) => engine.recent_invalidations.record(InvalidationTarget::Tag(tag.into())),
-            (GroupTarget::Prefix { prefix: prefix @ [_, ..] }, Some(db)) => {
-                engine.recent_invalidations.record(InvalidationTarget::Prefix(prefix.into()));
-                let has_mode = |mode| may_have_mode(engine, group.target, mode);
-                if self.is_exclusive && !has_mode(Some(SiteMode::Replicate)) && !has_mode(None) {
-                    let plan = stale_ms
-                        .map_or(ExpiryPlan::Gone, |keep_ms| ExpiryPlan::Stale { at_ms: self.now_ms(), keep_ms });
-                    engine.store.invalidate_prefix(db.into(), prefix, plan, self.context);
-                    engine.replication.record_clear(db.into(), prefix);
-                    return true;
-                }
+        match group.target {
+            GroupTarget::Tag { tag } => engine.recent_invalidations.record(InvalidationTarget::Tag(tag.into())),
+            GroupTarget::Prefix { prefix: prefix @ [_, ..] } => {
+                engine.recent_invalidations.record(InvalidationTarget::Prefix(prefix.into()))
             }
             _ => self.revoke_leases(|key, _| group.db.is_none_or(|db| db == key.db)),
         }
-        false
+    }
+
+    /// That works where each part of the group under `sites invalidate` is a prefix with no other mode inside.
+    fn invalidate_at_once(&self, group: Group<'_>, stale_ms: Option<u64>) -> bool {
+        let engine = self.engine;
+        let GroupTarget::Prefix { prefix } = group.target else { return false };
+        let rules = engine.rules.all();
+        let invalidates = |rule: &Arc<Rule>| rule.policy.sites == Some(SiteMode::Invalidate);
+        let parts = match key_shape::has_holes(prefix) || rules.find(prefix).is_some_and(invalidates) {
+            true => vec![prefix],
+            false => rules
+                .iter()
+                .filter(|rule| invalidates(rule) && rule.prefix.starts_with(prefix))
+                .map(|rule| &rule.prefix[..])
+                .collect(),
+        };
+        let is_mixed = |prefix| {
+            [None, Some(SiteMode::Replicate)]
+                .into_iter()
+                .any(|mode| may_have_mode(engine, GroupTarget::Prefix { prefix }, mode))
+        };
+        if !self.is_exclusive || parts.iter().any(|part| part.is_empty() || is_mixed(part)) {
+            return false;
+        }
+        let plan = stale_ms.map_or(ExpiryPlan::Gone, |keep_ms| ExpiryPlan::Stale { at_ms: self.now_ms(), keep_ms });
+        let databases = group.db.map_or_else(|| engine.store.totals().filled_databases(), |db| vec![db.into()]);
+        for db in databases.into_iter().filter(|db| self.has_database(*db as u16)) {
+            for part in &parts {
+                engine.store.invalidate_prefix(db, part, plan, self.context);
+                engine.replication.record_clear(db, part);
+            }
+        }
+        true
     }
 
     fn end_leases(&self) {

@@ -5,13 +5,13 @@
 
 pub mod cli;
 mod commands;
+mod fills;
 mod info;
 mod keyspace;
 mod lifecycle;
 mod local_writes;
 mod monitoring;
 mod records;
-mod refusals;
 mod report;
 mod sender;
 mod state;
@@ -54,6 +54,10 @@ impl Feature for Sites {
         if records::import(&self.site, record) && is_of_slot_move {
             engine.replication.append_capability(record);
         }
+    }
+
+    fn unready(&self) -> Option<(&'static str, &'static str)> {
+        self.site.is_catching_up().then_some(("site_catching_up", "the node is catching up with the other sites"))
     }
 
     fn info(&self, put: &mut dyn FnMut(&str, &dyn Display)) {

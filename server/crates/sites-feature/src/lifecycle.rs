@@ -6,17 +6,15 @@
 use crate::keyspace::SiteKeys;
 use crate::state::Sites;
 use larder_base::files;
+use larder_config::AppendSync;
 use larder_engine::cluster::{ClusterView, SlotState};
 use larder_engine::feature::NodeEvent;
 use larder_engine::{Engine, databases};
 use larder_rules::SiteMode;
-use larder_sites::{Greeting, Site, Wire};
+use larder_sites::{Greeting, Site, VALUE_BYTES_MAX, Wire};
 use larder_store::DATABASES_USUAL;
 use larder_wire::slot::SLOTS;
 use std::path::{Path, PathBuf};
-
-/// The largest value that crosses. Each write sends all of it, and the receiver's worker decodes it in one step.
-const VALUE_BYTES_MAX: u64 = 8 << 20;
 
 pub fn handle(sites: &Sites, engine: &Engine, event: NodeEvent<'_>) {
     let site = &sites.site;
@@ -25,7 +23,9 @@ pub fn handle(sites: &Sites, engine: &Engine, event: NodeEvent<'_>) {
         NodeEvent::RulesChanged | NodeEvent::RoleSettled => serve(sites, engine, true),
         NodeEvent::Started { .. } => loaded(sites, engine),
         NodeEvent::Stopped if !engine.store.is_replica() || engine.cluster.is_on() => stopped(site),
-        NodeEvent::VersionSeen(version) => site.observe(version.stamp),
+        NodeEvent::VersionSeen(slot, version) => site.observe(slot, version.stamp),
+        NodeEvent::AtomicRunEnding => sites.send_deferred_deletions(engine),
+        NodeEvent::MissedOnReplica { db, key } => sites.note_replica_miss(engine, db, key),
         NodeEvent::KeysReloaded => restart_links(sites, engine),
         NodeEvent::KeysDiscarded => {
             site.erase(&Vec::from_iter(0..SLOTS));
@@ -54,7 +54,8 @@ fn serve(sites: &Sites, engine: &Engine, may_serve: bool) {
     let leads_shard = view.is_primary && view.own_shard().is_some_and(|shard| shard.has_valid_primary());
     let is_primary = may_serve && *is_loaded && !engine.store.is_replica();
     let is_served = |slot| is_primary && (!engine.cluster.is_on() || leads_shard && view.is_in_own_shard(slot));
-    sites.site.serve(&SiteKeys::new(engine), is_served, &rules, engine.store.totals().filled_databases().is_empty());
+    sites.site.serve(&SiteKeys::new(engine), is_served, &rules);
+    sites.sweep_due.notify_one();
     sites.wake_links();
 }
 
@@ -89,7 +90,7 @@ pub fn greeting(engine: &Engine, site: &Site, uses_tls: bool) -> Greeting {
         true => others.map(|(_, node)| (node.facts.address.host.clone(), node.facts.client_port(uses_tls))).collect(),
         false => engine.replication.neighbours(),
     };
-    let value_bytes_max = VALUE_BYTES_MAX.min(engine.settings.proto_max_bulk_len().0 / 2);
+    let value_bytes_max = (VALUE_BYTES_MAX as u64).min(engine.settings.proto_max_bulk_len().0 / 2);
     Greeting { addresses, value_bytes_max, ..site.greeting(engine.clock.now_ms()) }
 }
 
@@ -104,9 +105,10 @@ fn loaded(sites: &Sites, engine: &Engine) {
     let path = stop_file(site);
     let at_stop = std::fs::read(&path).ok().and_then(|bytes| Wire::take(&mut &bytes[..]).ok());
     // A file that stays would vouch for the next run, too.
-    site.loaded(
-        at_stop.filter(|_| std::fs::remove_file(&path).and_then(|()| files::sync_folder(Path::new("."))).is_ok()),
-    );
+    let at_stop =
+        at_stop.filter(|_| std::fs::remove_file(&path).and_then(|()| files::sync_folder(Path::new("."))).is_ok());
+    let has_all_writes = engine.settings.appendonly() && engine.settings.appendfsync() == AppendSync::Always;
+    site.loaded(at_stop.or_else(|| site.own_watermarks().filter(|_| has_all_writes)));
     *sites.is_loaded.lock() = true;
     engine.barrier.run_exclusive(|| serve(sites, engine, true));
 }
@@ -117,6 +119,6 @@ fn stopped(site: &Site) {
         && let Err(error) = files::replace(&stop_file(site), &watermarks.to_bytes())
     {
         let file = stop_file(site);
-        tracing::warn!(%error, "cannot write {}: the next start clears the keys under `sites invalidate`", file.display());
+        tracing::warn!(%error, "cannot write {}: the next start counts as one after a crash", file.display());
     }
 }

@@ -1,26 +1,38 @@
 //! Tells the node's site about the writes to keys under `sites` rules that begin here.
 //!
-//! Under `replicate`, a write gets a new version, and a deletion leaves a tombstone. Under `invalidate`, a change removes the
-//! key in the other sites, while a fill stays here. A write is a fill if it answers a lease or a recent miss.
+//! Under `replicate`, a write gets a new version, and a deletion leaves a tombstone. `fills.rs` handles `invalidate`.
 
-use crate::keyspace::{SiteKeys, digest_of, holds_string, may_have_mode, rule_of, state_of};
+use crate::keyspace::{SiteKeys, digest_of, holds_string, rule_of, state_of};
+use crate::records;
 use crate::state::Sites;
-use crate::{records, refusals};
 use larder_base::digest;
 use larder_base::stamp::{Stamp, Version};
-use larder_commands::cache::answers_lease;
 use larder_commands::prelude::*;
 use larder_engine::replication::{record_addition, record_also};
+use larder_engine::row::ArgType;
 use larder_engine::write::{Commit, KeyBefore, Write, WriteSubscriber};
 use larder_operations::recording::record_version;
-use larder_rules::SiteMode;
-use larder_sites::{Filler, Group, GroupTarget, KeyName, KeyState, SiteRule};
+use larder_rules::{SiteMode, SiteWinner};
+use larder_sites::{Edit, Group, GroupTarget, KeyName, KeyState, KeyWrite, Keyspace};
 use larder_store::{ExpiryPlan, Key, LockedKeys, WriteTime};
+use std::cell::Cell;
+
+/// What the handler of the running command has said beyond its row.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StatedIntent {
+    /// The result depends on the old value, or on its absence.
+    Partial,
+    Deletion,
+}
+
+thread_local! {
+    static STATED: Cell<Option<StatedIntent>> = const { Cell::new(None) };
+}
 
 /// Longer strings are not compared with their old value.
 const COMPARED_LEN_MAX: usize = 1 << 20;
 
-fn name_of(db: usize, key: Key<'_>) -> KeyName<'_> {
+pub fn name_of(db: usize, key: Key<'_>) -> KeyName<'_> {
     KeyName { db: db as u16, name: key.bytes }
 }
 
@@ -29,24 +41,67 @@ fn begins_here(cx: &Ctx<'_>) -> bool {
     !cx.session.kind.is_replay() && !cx.engine.store.is_replica()
 }
 
-/// Identifies a key among the misses of its stripe.
-fn miss_id(db: usize, key: Key<'_>) -> u64 {
-    key.place.hash.wrapping_add(db as u64)
+fn tags_digest(tags: &[Box<[u8]>]) -> u64 {
+    tags.iter().map(|tag| digest::of(tag)).fold(0, u64::wrapping_add)
 }
 
-fn string_digest(keys: &LockedKeys<'_>, key: Key<'_>) -> Option<u64> {
+pub fn string_digest(keys: &LockedKeys<'_>, key: Key<'_>) -> Option<u64> {
     let entry = keys.entry(key).filter(|entry| entry.object().is_none() && entry.value().len() <= COMPARED_LEN_MAX)?;
     let labels = keys.labels_of_existing(key);
-    let of_tags = labels.tags.iter().map(|tag| digest::of(tag));
-    Some(of_tags.fold(digest_of(entry)? ^ u64::from(labels.flags), u64::wrapping_add))
+    Some(digest_of(entry) ^ u64::from(labels.flags) ^ tags_digest(&labels.tags))
 }
 
-fn has_same_string(keys: &LockedKeys<'_>, key: Key<'_>, before: KeyBefore) -> bool {
-    before.digest.is_some() && before.digest == string_digest(keys, key)
+/// Refuses what `sites replicate` would get wrong, because the later of two concurrent writes replaces the other.
+fn check(engine: &Engine, key: Key<'_>, operation: KeyOperation) -> Result<(), ErrorReply> {
+    let why = match operation {
+        KeyOperation::Counter => "a counter would lose the updates of other sites",
+        KeyOperation::Queue => "a queue would lose elements, or hand them out in each site",
+        KeyOperation::Lock
+            if engine.rules.with_rule(key.bytes, |rule| rule.policy.refuses_site_locks) == Some(true) =>
+        {
+            "a lock could be taken in each site at once, and with 'site-locks refuse'"
+        }
+        _ => return Ok(()),
+    };
+    Err(ErrorReply::owned(format!(
+        "ERR this key is under a rule with 'sites replicate', where {why}. Use a key outside that rule"
+    )))
 }
 
-/// Whether setting the same string again, with a TTL, only changes that TTL. Many session stores extend a session that way,
-/// which must not undo a logout in another site.
+/// Whether a command builds on the value that it finds.
+fn is_partial(command: &Command, existed: bool) -> bool {
+    let updates =
+        matches!(command.args.first().map(|arg| arg.kind), Some(ArgType::Key(KeyAccess::Update | KeyAccess::Delete)));
+    match command.group {
+        _ if command.operation == KeyOperation::Lock || STATED.get() == Some(StatedIntent::Partial) => true,
+        // Only a whole document creates its key.
+        CommandGroup::Json => existed,
+        group => updates && (group.is_on_collections() || group == CommandGroup::Bitmap),
+    }
+}
+
+/// The change of a TTL alone.
+fn ttl_edit(old: KeyState, expiry_ms: u64) -> Edit {
+    if expiry_ms < old.expiry_ms { Edit::OtherTtl } else { Edit::LongerTtl }
+}
+
+/// A whole write without tags.
+#[inline]
+fn key_write<'a>(keys: &LockedKeys<'_>, db: usize, key: Key<'a>, old: Option<KeyState>) -> KeyWrite<'a> {
+    let now_ms = keys.context().now_ms;
+    KeyWrite {
+        key: name_of(db, key),
+        slot: key.place.slot,
+        edit: Edit::Whole,
+        old,
+        tags: &[],
+        adds_tags: false,
+        deletion_wins: false,
+        now_ms,
+    }
+}
+
+/// Whether setting the same string again, with a TTL, counts as a change of that TTL under a rule without `site-winner`.
 fn is_touchable(old: KeyState) -> bool {
     old.expiry_ms != u64::MAX && old.version.stamp.site() != Stamp::NO_SITE
 }
@@ -62,21 +117,28 @@ impl WriteSubscriber for Sites {
             return Ok(());
         }
         let Some(rule) = rule_of(cx.engine, name_of(db, key)) else { return Ok(()) };
-        if rule.mode == SiteMode::Replicate {
-            refusals::check(operation)?;
+        STATED.set(None);
+        if rule.mode == SiteMode::Invalidate {
+            write.before = Some(self.admit_invalidating(cx, write));
+            return Ok(());
         }
+        check(cx.engine, key, operation)?;
         let state = cx.store.peek(key).map(state_of);
-        let is_write = operation == KeyOperation::Write;
-        let may_fill = is_write && rule.mode == SiteMode::Invalidate;
-        let is_string_write = is_write && matches!(cx.command.group, CommandGroup::String | CommandGroup::Memcached);
+        let sets_string = operation == KeyOperation::Write
+            && matches!(cx.command.group, CommandGroup::String | CommandGroup::Memcached);
         // A soft TTL counts from the stamp, so a reload needs a new one.
-        let has_soft_ttl = || cx.engine.rules.with_rule(key.bytes, |rule| rule.policy.soft_ttl).flatten().is_some();
-        let may_touch = is_string_write && state.is_some_and(is_touchable) && !has_soft_ttl();
+        let has_touches = || {
+            cx.engine
+                .rules
+                .with_rule(key.bytes, |rule| rule.policy.soft_ttl.is_none() && rule.policy.site_winner.is_none())
+        };
+        let may_touch = sets_string && state.is_some_and(is_touchable) && has_touches() == Some(true);
         write.before = Some(KeyBefore {
             state: state.map(|state| (state.version, state.expiry_ms)),
-            digest: (may_fill || may_touch).then(|| string_digest(&cx.store, key)).flatten(),
-            answers_lease: may_fill && !cx.engine.features.loads(db, key.bytes) && answers_lease(cx, key),
-            rule: (rule.mode == SiteMode::Replicate, rule.prefix_len),
+            digest: may_touch.then(|| string_digest(&cx.store, key)).flatten(),
+            tags_digest: tags_digest(&cx.store.tags(key)),
+            answers_lease: false,
+            rule: (true, rule.prefix_len),
         });
         Ok(())
     }
@@ -85,10 +147,13 @@ impl WriteSubscriber for Sites {
         let rule = |key| rule_of(cx.engine, name_of(cx.session.db, key));
         let is_replicated = |key| begins_here(cx) && rule(key).is_some_and(|rule| rule.mode == SiteMode::Replicate);
         match intent {
-            Intent::Operation(key, operation) if is_replicated(key) => refusals::check(operation),
-            Intent::Create(key, value, until) if is_replicated(key) && refusals::is_lock(value, until, cx.now_ms()) => {
-                refusals::check(KeyOperation::Lock)
-            }
+            Intent::Create(_) | Intent::Patch => STATED.set(Some(StatedIntent::Partial)),
+            Intent::Operation(_, KeyOperation::Delete) => STATED.set(Some(StatedIntent::Deletion)),
+            _ => {}
+        }
+        match intent {
+            Intent::Operation(key, operation) if is_replicated(key) => check(cx.engine, key, operation),
+            Intent::Create(key) if is_replicated(key) => check(cx.engine, key, KeyOperation::Lock),
             Intent::SwapDatabases if !cx.session.is_primary() => {
                 Err(ErrorReply::text("ERR SWAPDB is not allowed while a rule has 'sites': other sites would not swap"))
             }
@@ -102,43 +167,48 @@ impl WriteSubscriber for Sites {
         write: &Write<'_>,
         value: &[u8],
         expiry_ms: Option<u64>,
+        winner: Option<SiteWinner>,
     ) -> (Version, bool) {
         let Write { db, key, .. } = *write;
-        let now_ms = keys.context().now_ms;
         let entry = keys.peek(key);
         let old = entry.map(state_of);
         let is_touch = expiry_ms.is_some()
+            && winner.is_none()
             && old.is_some_and(is_touchable)
             && entry.is_some_and(|entry| holds_string(entry, value))
             && keys.labels_of_existing(key).is_empty();
-        let version = match old.filter(|_| is_touch) {
-            Some(old) => self.site.expiry_changed(name_of(db, key), old, expiry_ms < Some(old.expiry_ms), now_ms),
-            None => self.site.written(name_of(db, key), key.place.slot, old, now_ms),
-        };
+        let edit =
+            old.zip(expiry_ms).filter(|_| is_touch).map_or(Edit::Whole, |(old, expiry_ms)| ttl_edit(old, expiry_ms));
+        let deletion_wins = winner == Some(SiteWinner::Deletion);
+        let version = self.site.written(&KeyWrite { edit, deletion_wins, ..key_write(keys, db, key, old) });
         self.wake_links();
         (version, old.is_none())
     }
 
-    fn admit_version(&self, cx: &Ctx<'_>, key: Key<'_>, version: Version) -> bool {
-        !begins_here(cx) || self.site.restored(name_of(cx.session.db, key), key.place.slot, version)
+    fn admit_version(&self, cx: &Ctx<'_>, key: Key<'_>, version: Version) -> Option<Version> {
+        let db = cx.session.db;
+        if !begins_here(cx) || rule_of(cx.engine, name_of(db, key)).is_none_or(|rule| rule.mode != SiteMode::Replicate)
+        {
+            return Some(version);
+        }
+        let tags = cx.store.tags(key);
+        let tags = &Vec::from_iter(tags.iter().map(|tag| &tag[..]));
+        self.site
+            .restored(&KeyWrite { tags, ..key_write(&cx.store, db, key, cx.store.entry(key).map(state_of)) }, version)
     }
 
+    #[inline]
     fn committed(&self, commit: &mut Commit<'_, '_>, write: &Write<'_>) {
-        let Some(before) = write.before else { return };
-        match before.rule {
-            (true, prefix_len) => {
-                self.replicate(commit, write, before, SiteRule { mode: SiteMode::Replicate, prefix_len })
-            }
-            (false, _) => self.invalidate(commit, write, before),
+        if let Some(before) = &write.before {
+            self.follow(commit, *write, before);
         }
-        self.wake_links();
     }
 
     fn removed(&self, engine: &Engine, write: &Write<'_>, version: Version) {
         let Write { db, key, .. } = *write;
         let name = name_of(db, key);
         let rule = rule_of(engine, name).filter(|rule| rule.mode == SiteMode::Replicate && !engine.store.is_replica());
-        if let Some(metadata) = rule.and_then(|rule| self.site.lost(name, key.place.slot, rule, version)) {
+        if let Some(metadata) = rule.and_then(|rule| self.site.lost(name, key.place.slot, rule.prefix_len, version)) {
             records::with_command(engine, &metadata, |words| {
                 engine.replication.record_unsolicited(&engine.store, key.place.stripe(), db, words)
             });
@@ -146,18 +216,19 @@ impl WriteSubscriber for Sites {
         }
     }
 
-    fn invalidated(&self, cx: &Ctx<'_>, db: Option<usize>, group: KeyGroup<'_>, plan: ExpiryPlan) {
+    fn invalidating(&self, cx: &Ctx<'_>, db: Option<usize>, group: KeyGroup<'_>, plan: ExpiryPlan) {
         let engine = cx.engine;
         let target = match group {
             KeyGroup::Tag(tag) => GroupTarget::Tag { tag },
             KeyGroup::Prefix(prefix) => GroupTarget::Prefix { prefix },
             KeyGroup::Strings => GroupTarget::Strings,
         };
-        let may_have = |mode| may_have_mode(engine, target, Some(mode));
-        if begins_here(cx) && (may_have(SiteMode::Replicate) || may_have(SiteMode::Invalidate)) {
+        let group = Group { db: db.map(|db| db as u16), target };
+        let keys = SiteKeys::new(engine);
+        if begins_here(cx) && (keys.may_have(group, SiteMode::Replicate) || keys.may_have(group, SiteMode::Invalidate))
+        {
             let stale_ms = if let ExpiryPlan::Stale { keep_ms, .. } = plan { Some(keep_ms) } else { None };
-            let group = Group { db: db.map(|db| db as u16), target };
-            self.site.group_invalidated(&SiteKeys::new(engine), group, stale_ms, |metadata| {
+            self.site.invalidate_group(&keys, group, stale_ms, engine.settings.site_flushes_cross(), |metadata| {
                 records::with_command(engine, metadata, record_addition)
             });
             self.wake_links();
@@ -165,50 +236,57 @@ impl WriteSubscriber for Sites {
     }
 
     fn read(&self, cx: &mut Ctx<'_>) {
-        let Ctx { info, words, .. } = *cx;
-        if self.has_mode(SiteMode::Invalidate) && info.row.operation != KeyOperation::Bookkeeping && begins_here(cx) {
-            let commit = Commit::of(cx, false);
-            info.lock_keys.positions(words.len()).for_each(|at| self.note_miss(&commit, words.get(at)));
-        }
+        self.note_read(cx);
     }
 }
 
 impl Sites {
-    /// Remembers that a client has found no value for a key, if that is so, and may load it.
-    fn note_miss(&self, commit: &Commit<'_, '_>, name: &[u8]) {
-        let Commit { engine, ref keys, db, command: Some((session, command)), .. } = *commit else { return };
-        let rule = engine.rules.with_rule(name, |rule| (rule.policy.sites, rule.policy.lease));
-        let Some((Some(SiteMode::Invalidate), has_leases)) = rule else { return };
-        let key = engine.store.key(name);
-        let reads_value = command.group != CommandGroup::Generic && !command.flags.contains(Flags::INSPECTS_KEY);
-        let is_miss = reads_value && keys.holds(key.place.stripe()) && keys.entry(key).is_none();
-        if is_miss && !engine.features.loads(db, name) {
-            // Under a lease, only one client loads.
-            let client = (session.is_of_client() && !has_leases).then_some(session.client.id);
-            self.misses(key.place.stripe()).missed(miss_id(db, key), client, keys.context().now_ms);
+    /// Not inlined, so that the commit of a fast path returns at once.
+    #[inline(never)]
+    fn follow(&self, commit: &mut Commit<'_, '_>, mut write: Write<'_>, before: &KeyBefore) {
+        if STATED.get() == Some(StatedIntent::Deletion) {
+            write.operation = KeyOperation::Delete;
         }
+        match before.rule {
+            (true, prefix_len) => self.replicate(commit, &write, before, prefix_len),
+            (false, _) => self.invalidate(commit, &write, *before),
+        }
+        self.wake_links();
     }
 
-    fn replicate(&self, commit: &mut Commit<'_, '_>, write: &Write<'_>, before: KeyBefore, rule: SiteRule) {
+    fn replicate(&self, commit: &mut Commit<'_, '_>, write: &Write<'_>, before: &KeyBefore, prefix_len: u16) {
         let Write { db, key, operation, .. } = *write;
-        let Sites { site, .. } = self;
-        let name = name_of(db, key);
-        let now_ms = commit.keys.context().now_ms;
         let old = before.state.map(|(version, expiry_ms)| KeyState { version, expiry_ms });
+        let mut change = key_write(commit.keys, db, key, old);
+        if commit.command.is_some_and(|(_, command)| is_partial(command, old.is_some())) {
+            change.edit = Edit::Partial;
+        }
         let Some(new) = commit.keys.entry(key).map(state_of) else {
             if old.is_some() || operation == KeyOperation::Delete {
-                let metadata = site.deleted(name, key.place.slot, rule, old, now_ms);
+                let metadata = self.site.deleted(&change, prefix_len);
                 metadata.iter().for_each(|metadata| records::with_command(commit.engine, metadata, record_also));
             }
             return;
         };
-        let is_touch = new.expiry_ms != u64::MAX && has_same_string(commit.keys, key, before);
-        let version = match (if is_touch { KeyOperation::Expiry } else { operation }, old) {
+        let is_touch =
+            new.expiry_ms != u64::MAX && before.digest.is_some() && before.digest == string_digest(commit.keys, key);
+        let edit = match (if is_touch { KeyOperation::Expiry } else { operation }, old) {
             _ if !commit.is_changed && old == Some(new) => return,
-            (KeyOperation::Expiry, Some(old)) => site.expiry_changed(name, old, new.expiry_ms < old.expiry_ms, now_ms),
-            (KeyOperation::FieldExpiry, Some(old)) => site.expiry_changed(name, old, true, now_ms),
-            _ => site.written(name, key.place.slot, old, now_ms),
+            (KeyOperation::Expiry, Some(old)) => ttl_edit(old, new.expiry_ms),
+            (KeyOperation::FieldExpiry, Some(_)) => Edit::OtherTtl,
+            // It has only labelled the value.
+            (KeyOperation::Fill, Some(old)) if old.version == new.version => Edit::Partial,
+            _ => change.edit,
         };
+        let tags = commit.keys.tags(key);
+        let version = self.site.written(&KeyWrite {
+            edit,
+            tags: &Vec::from_iter(tags.iter().map(|tag| &tag[..])),
+            adds_tags: !tags.is_empty() && tags_digest(&tags) != before.tags_digest,
+            deletion_wins: commit.engine.rules.with_rule(key.bytes, |rule| rule.policy.site_winner)
+                == Some(Some(SiteWinner::Deletion)),
+            ..change
+        });
         if version == new.version {
             return;
         }
@@ -218,40 +296,5 @@ impl Sites {
         select(db);
         record_version(commit.engine, key, version);
         select(commit.db);
-    }
-
-    fn invalidate(&self, commit: &Commit<'_, '_>, write: &Write<'_>, before: KeyBefore) {
-        let Write { db, key, operation, .. } = *write;
-        let exists = commit.keys.entry(key).is_some();
-        let crosses = match operation {
-            KeyOperation::Delete => true,
-            KeyOperation::Expiry | KeyOperation::FieldExpiry if before.state.is_none() => {
-                return self.note_miss(commit, key.bytes);
-            }
-            KeyOperation::Expiry | KeyOperation::FieldExpiry => !exists,
-            // It might have changed the value that another site has.
-            _ if !exists => operation != KeyOperation::Fill,
-            _ if !commit.is_changed => false,
-            KeyOperation::Counter => true,
-            _ => !(self.answers_miss(commit, write, before) || before.answers_lease || operation == KeyOperation::Fill),
-        };
-        if crosses {
-            let metadata = self.site.invalidated(name_of(db, key), key.place.slot, commit.keys.context().now_ms);
-            records::with_command(commit.engine, &metadata, record_also);
-        }
-    }
-
-    fn answers_miss(&self, commit: &Commit<'_, '_>, write: &Write<'_>, before: KeyBefore) -> bool {
-        let Write { db, key, .. } = *write;
-        let Some((session, command)) = commit.command else { return false };
-        let filler = Filler {
-            client: session.is_of_client().then_some(session.client.id),
-            was_missing: before.state.is_none(),
-            is_same_value: has_same_string(commit.keys, key, before),
-            is_collection: command.group.is_on_collections(),
-            now_ms: commit.keys.context().now_ms,
-        };
-        let load_ms_max = commit.engine.rules.with_rule(key.bytes, |rule| rule.policy.lease_time.as_millis() as u64);
-        self.misses(key.place.stripe()).is_fill(miss_id(db, key), filler, load_ms_max.unwrap_or(0))
     }
 }

@@ -1,22 +1,24 @@
 //! Carries what a site knows beyond its keys to replicas, files and the targets of slot moves.
 //!
-//! Watermarks must not be newer than their keys, so a snapshot has them first. Tombstones and groups come last. Metadata
-//! only raises bounds, so applying a record twice is harmless.
+//! A snapshot has first what must not be newer than its keys, and the rest last. Applying a record twice is harmless.
 
 use larder_engine::Engine;
 use larder_engine::feature::RecordPlace;
 use larder_sites::{Metadata, Site, Wire};
-use larder_store::hash::SLOTS_PER_STRIPE;
 use larder_wire::slot::SLOTS;
 
-/// A **record** has this prefix, and then any number of [`Metadata`] items.
-const PREFIX: &[u8] = b"larder-site:";
+/// A **record** has a prefix, and then any number of [`Metadata`] items. Earlier versions pass over those with the second.
+const PREFIXES: [&[u8]; 2] = [b"larder-site:", b"larder-site-2:"];
+
+fn prefix_of(metadata: &Metadata<'_>) -> &'static [u8] {
+    PREFIXES[usize::from(!metadata.is_in_first_format())]
+}
 
 /// A record is closed once it has this many bytes.
 const RECORD_BYTES: usize = 32 << 10;
 
 fn encode(metadata: &Metadata<'_>) -> Vec<u8> {
-    let mut record = PREFIX.to_vec();
+    let mut record = prefix_of(metadata).to_vec();
     metadata.put(&mut record);
     record
 }
@@ -30,7 +32,7 @@ pub fn with_command(engine: &Engine, metadata: &Metadata<'_>, record: impl FnOnc
 
 /// Applies the metadata of a record. Returns `false` for the record of another feature.
 pub fn import(site: &Site, record: &[u8]) -> bool {
-    let Some(mut rest) = record.strip_prefix(PREFIX) else { return false };
+    let Some(mut rest) = PREFIXES.iter().find_map(|prefix| record.strip_prefix(*prefix)) else { return false };
     while !rest.is_empty() {
         match Metadata::take(&mut rest) {
             Ok(metadata) => _ = site.apply_metadata(&metadata),
@@ -44,32 +46,23 @@ pub fn import(site: &Site, record: &[u8]) -> bool {
 }
 
 pub fn export(site: &Site, place: RecordPlace<'_>, emit: &mut dyn FnMut(&[u8])) {
-    let all = Vec::from_iter(0..SLOTS);
-    match place {
-        RecordPlace::SnapshotStart => emit_packed(emit, |add| site.each_watermark(&all, add)),
-        RecordPlace::SnapshotEnd => {
-            all.chunks(SLOTS_PER_STRIPE).for_each(|slots| emit_packed(emit, |add| site.each_tombstone(slots, add)));
-            emit_packed(emit, |add| site.each_group(add));
-        }
-        // Otherwise, other sites that have not received the flush would send the keys again after a crash.
-        RecordPlace::EmptySnapshot => emit_packed(emit, |add| site.each_group(add)),
-        RecordPlace::CopiedSlots(slots) => emit_packed(emit, |add| {
-            let mut slots = slots.to_vec();
-            slots.sort_unstable();
-            site.each_watermark(&slots, &mut *add);
-            site.each_tombstone(&slots, &mut *add);
-            site.each_group(add);
-        }),
-        RecordPlace::FrozenSlots => {}
-    }
-}
-
-/// Packs metadata into records. They are emitted afterwards, since `collect` holds locks and `emit` may wait.
-fn emit_packed(emit: &mut dyn FnMut(&[u8]), collect: impl FnOnce(&mut dyn FnMut(Metadata<'_>))) {
+    // Records are emitted only while the site holds no lock, since `emit` may wait.
     let mut records: Vec<Vec<u8>> = Vec::new();
-    collect(&mut |metadata| match records.last_mut().filter(|last| last.len() < RECORD_BYTES) {
-        Some(last) => metadata.put(last),
-        None => records.push(encode(&metadata)),
-    });
-    records.iter().for_each(|record| emit(record));
+    let mut add = |metadata: Option<Metadata<'_>>| match (metadata, records.last_mut()) {
+        (Some(metadata), Some(last)) if last.len() < RECORD_BYTES && last.starts_with(prefix_of(&metadata)) => {
+            metadata.put(last)
+        }
+        (Some(metadata), _) => records.push(encode(&metadata)),
+        (None, _) => records.drain(..).for_each(|record| emit(&record)),
+    };
+    let mut slots = if let RecordPlace::CopiedSlots(slots) = place { slots.to_vec() } else { Vec::from_iter(0..SLOTS) };
+    slots.sort_unstable();
+    if matches!(place, RecordPlace::SnapshotStart | RecordPlace::CopiedSlots(_)) {
+        site.each_before_keys(&slots, |metadata| add(Some(metadata)));
+    }
+    // Without its tombstones in the empty snapshot, a flush that has not crossed would be undone after a crash.
+    if matches!(place, RecordPlace::SnapshotEnd | RecordPlace::EmptySnapshot | RecordPlace::CopiedSlots(_)) {
+        site.each_after_keys(&slots, &mut add);
+    }
+    add(None);
 }

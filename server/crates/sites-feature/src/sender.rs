@@ -4,7 +4,9 @@
 //! so a failover needs no configured address.
 
 mod connection;
+mod watch;
 
+use crate::keyspace::SiteKeys;
 use crate::state::{PeerStatus, Sites};
 use connection::ContactError;
 use larder_engine::Engine;
@@ -17,6 +19,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::sleep;
+use watch::SiteWatch;
 
 const TICK: Duration = Duration::from_millis(100);
 
@@ -67,6 +70,12 @@ impl SiteThread {
     fn site(&self) -> &Site {
         &Sites::of(&self.engine).site
     }
+
+    /// Runs a step, during which the node keeps its role and slots.
+    fn with_keys<R>(&self, step: impl FnOnce(&SiteKeys<'_>) -> R) -> R {
+        let _pass = self.engine.barrier.enter(self.engine.thread_index_of::<Sites>());
+        step(&SiteKeys::new(&self.engine))
+    }
 }
 
 /// Runs until the node stops.
@@ -80,13 +89,17 @@ pub fn run(runtime: Runtime, engine: &Arc<Engine>) {
 async fn supervise(thread: &Rc<SiteThread>, peers: &[Rc<Peer>]) {
     let engine = &thread.engine;
     let mut stopping_since: Option<Instant> = None;
+    let sites = Sites::of(engine);
+    let mut watch = SiteWatch::new();
+    spawn_local(sweep(thread.clone()));
     loop {
         if engine.replication.is_synced_with_upstream() {
-            thread.site().trust_watermarks();
+            thread.site().follows_primary();
         }
-        let pass = engine.barrier.enter(engine.thread_index_of::<Sites>());
-        let reports = thread.links.borrow_mut().maintain(thread.site(), engine.clock.now_ms());
-        drop(pass);
+        let mut reports = thread.with_keys(|keys| thread.links.borrow_mut().maintain(thread.site(), keys));
+        // Pauses end, and progress becomes due.
+        sites.wake_links();
+        watch.step(engine, &mut reports);
         let is_drained = reports.iter().all(|report| report.queue_bytes == 0 || report.unlinked_slots > 0);
         if stopping_since.is_some_and(|since| is_drained || since.elapsed() > DRAIN_MAX) {
             return;
@@ -94,9 +107,18 @@ async fn supervise(thread: &Rc<SiteThread>, peers: &[Rc<Peer>]) {
         // The workers get one more tick for their last commands.
         stopping_since = stopping_since.or(engine.is_stopping().then(Instant::now));
         peers.iter().for_each(|peer| peer.update_contacts(thread));
-        *Sites::of(engine).peers.lock() =
+        *sites.peers.lock() =
             peers.iter().zip(reports).map(|(peer, report)| peer.status(thread.site(), report)).collect();
         sleep(TICK).await;
+    }
+}
+
+async fn sweep(thread: Rc<SiteThread>) {
+    loop {
+        Sites::of(&thread.engine).sweep_due.notified().await;
+        while thread.with_keys(|keys| thread.site().sweep(keys)) {
+            tokio::task::yield_now().await;
+        }
     }
 }
 

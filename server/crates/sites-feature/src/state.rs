@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The bounds of the default for `site-memory`.
 const AUTOMATIC_BYTES_MIN: u64 = 4 << 20;
@@ -55,6 +55,8 @@ pub struct Sites {
     has_invalidating_rules: AtomicBool,
     /// Whether the node has loaded its files. Held while the site follows a change of slots or rules.
     pub is_loaded: Mutex<bool>,
+    /// Tells the thread that prefixes wait to be swept.
+    pub sweep_due: Notify,
     /// By the index of the peer.
     pub peers: Mutex<Vec<PeerStatus>>,
     misses: Vec<Mutex<OpenMisses>>,
@@ -73,6 +75,7 @@ impl Sites {
             has_replicating_rules: false.into(),
             has_invalidating_rules: false.into(),
             is_loaded: false.into(),
+            sweep_due: Notify::new(),
             peers: Mutex::new(vec![PeerStatus { report, failure: "this node is starting".to_owned() }; peers.len()]),
             misses: (0..STRIPES).map(|_| Mutex::default()).collect(),
             are_links_asleep: false.into(),

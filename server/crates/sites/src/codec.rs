@@ -181,3 +181,17 @@ impl<'a, A: Wire<'a>, B: Wire<'a>> Wire<'a> for (A, B) {
         Ok((A::take(input)?, B::take(input)?))
     }
 }
+
+/// The last field of a message, which earlier versions neither send nor read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tail<T>(pub Option<T>);
+
+impl<'a, T: Wire<'a>> Wire<'a> for Tail<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.iter().for_each(|value| value.put(out));
+    }
+
+    fn take(input: &mut &'a [u8]) -> Result<Self, Malformed> {
+        (!input.is_empty()).then(|| T::take(input)).transpose().map(Tail)
+    }
+}

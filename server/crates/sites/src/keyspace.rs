@@ -1,6 +1,8 @@
 //! The keys of a node, as this crate needs them.
 
-use crate::messages::{Group, KeyName, KeyState, Metadata, Value};
+use crate::messages::{Group, GroupTarget, KeyName, KeyState, Value};
+use crate::metadata::Metadata;
+use larder_base::key_shape;
 use larder_rules::SiteMode;
 use std::ops::Range;
 
@@ -29,6 +31,8 @@ impl OwnedKey {
 pub struct SiteRule {
     pub mode: SiteMode,
     pub prefix_len: u16,
+    /// Whether the rule says `replicate`. The mode differs for a key that the node loads itself.
+    pub says_replicate: bool,
 }
 
 /// The keys of a primary. Its slots and rules stay the same while a value of this type exists.
@@ -46,18 +50,56 @@ pub trait Keyspace {
     /// Locks a key if `is_wanted` accepts its slot. One key is locked at a time.
     fn lock<'a>(&'a self, key: KeyName<'a>, is_wanted: impl FnOnce(u16) -> bool) -> Option<Self::Locked<'a>>;
 
-    /// The keys of a slot under rules of a mode, each with its heat. For invalidation, these include stale values and
-    /// negative entries. Adds the number of examined keys to `work`.
-    fn keys_in_slot(&self, slot: u16, mode: SiteMode, work: &mut usize) -> Vec<(u32, OwnedKey)>;
+    /// Whether a group may have keys under a mode.
+    fn may_have(&self, group: Group<'_>, mode: SiteMode) -> bool;
 
-    /// The keys of a group in some slots of one stripe. Adds the number of examined keys to `work`.
-    fn keys_in_group(&self, group: Group<'_>, slots: Range<u16>, work: &mut usize) -> Vec<OwnedKey>;
+    /// Some keys of a slot, each with its heat. They include stale values and negative entries. `is_selected` also learns
+    /// whether the value is a string, and must not lock a key. Adds the number of examined keys to `work`.
+    fn select(
+        &self,
+        slot: u16,
+        work: &mut usize,
+        is_selected: impl Fn(KeyName<'_>, bool) -> bool,
+    ) -> Vec<(u32, OwnedKey)>;
+
+    /// The keys with a tag in some slots of one stripe.
+    fn tagged(&self, db: u16, tag: &[u8], slots: Range<u16>) -> Vec<OwnedKey>;
+
+    /// The keys of a slot under a mode.
+    fn keys_in_slot(&self, slot: u16, mode: SiteMode, work: &mut usize) -> Vec<(u32, OwnedKey)> {
+        if !self.may_have(Group { db: None, target: GroupTarget::Strings }, mode) {
+            return Vec::new();
+        }
+        self.select(slot, work, |key, _| self.rule(key).is_some_and(|rule| rule.mode == mode))
+    }
+
+    /// The keys of a group under a mode, in some slots of one stripe.
+    fn members(&self, group: Group<'_>, mode: SiteMode, slots: Range<u16>, work: &mut usize) -> Vec<OwnedKey> {
+        let is_member = |key: KeyName<'_>, is_string| {
+            group.db.is_none_or(|db| db == key.db)
+                && if let GroupTarget::Prefix { prefix } = group.target {
+                    key_shape::covers(prefix, key.name)
+                } else {
+                    is_string
+                }
+        };
+        let mut members = match group.target {
+            GroupTarget::Tag { tag } => self.tagged(group.db.unwrap_or(0), tag, slots),
+            _ => slots.flat_map(|slot| self.select(slot, work, is_member)).map(|(_, key)| key).collect(),
+        };
+        *work += members.len();
+        members.retain(|key| self.rule(key.borrowed()).is_some_and(|rule| rule.mode == mode));
+        members
+    }
 
     /// Visits the parts of a group that lie under `sites replicate`. Keys that get such a rule later are no part of it.
     fn each_replicated_part(&self, group: Group<'_>, visit: impl FnMut(Group<'_>));
 
-    /// Ends the leases of a group. Returns `true` if it has invalidated the keys as well, in one step.
-    fn begin_invalidation(&self, group: Group<'_>, stale_ms: Option<u64>) -> bool;
+    /// Ends the leases of a group.
+    fn end_leases_of(&self, group: Group<'_>);
+
+    /// Invalidates the keys of a group under `sites invalidate` without a walk, if it can.
+    fn invalidate_at_once(&self, group: Group<'_>, stale_ms: Option<u64>) -> bool;
 
     /// Ends the leases of all keys under `sites invalidate`.
     fn end_leases(&self);
@@ -76,14 +118,21 @@ pub trait LockedKey {
     /// About the bytes of the value.
     fn size(&self) -> usize;
 
-    /// Equal for equal values, whatever their encoding. `None` if it would take long, or changes with time.
-    fn digest(&self) -> Option<u64>;
+    /// Equal for equal values, whatever their encoding.
+    fn digest(&self) -> u64;
+
+    /// Passes the value without its bytes to `visit`.
+    fn with_labels<R>(&self, visit: impl FnOnce(&Value<'_>) -> R) -> R;
 
     /// Passes the value to `visit`, and releases the key.
     fn read(self, visit: impl FnOnce(Value<'_>));
 
     /// Replaces the value. Returns `false` if the node cannot hold it.
     fn store(&mut self, state: KeyState, value: &Value<'_>) -> bool;
+
+    /// Adds the members and tags of a value to the present one. Where both have a member, the later value decides. Returns
+    /// `false` if the two are no collections of one type.
+    fn extend(&mut self, state: KeyState, value: &Value<'_>, is_earlier: bool) -> bool;
 
     /// Changes the expiry and the revision.
     fn set_state(&mut self, state: KeyState);

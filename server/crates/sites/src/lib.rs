@@ -4,26 +4,36 @@
 //! sites, and [`Site::receive`] applies such a batch. Keys are reached through the trait [`Keyspace`], and the time is an
 //! argument. So the simulation in the tests runs the same code as a node.
 
+mod clock;
 mod codec;
+mod filter;
 mod groups;
+mod horizons;
 mod keyspace;
 mod link;
 mod links;
 mod messages;
+mod metadata;
 mod misses;
 mod receive;
+mod settlement;
 mod site;
+mod sweep;
 mod sync;
 #[cfg(test)]
 mod tests;
 mod tombstones;
 mod watermarks;
+mod writes;
 
 pub use codec::{Malformed, Wire};
 pub use keyspace::{Keyspace, LockedKey, OwnedKey, SiteRule};
 pub use link::{Batch, Link};
 pub use links::{LinkReport, Links, Mismatch};
-pub use messages::{Greeting, Group, GroupTarget, KeyName, KeyState, Metadata, PROTOCOL, Value};
+pub use messages::{Greeting, Group, GroupTarget, KeyName, KeyState, PROTOCOL, Value};
+pub use metadata::Metadata;
 pub use misses::{Filler, OpenMisses};
 pub use receive::ReceiveError;
 pub use site::{Site, SiteCounters};
+pub use sync::VALUE_BYTES_MAX;
+pub use writes::{Edit, KeyWrite};

@@ -2,31 +2,49 @@
 //!
 //! A link outlives its connections: batches without a reply are sent again. Whenever the queues cannot tell what the receiver
 //! lacks, both nodes sync. That is the case when either has taken a slot over, and when a queue has overflowed.
+//!
+//! | Lane | Carries | Waits for |
+//! |---|---|---|
+//! | `urgent` | deletions and invalidations | nothing |
+//! | `values` | the queued keys | late replies |
+//! | `bulk` | large values in pieces, wanted values, syncs | the `window` |
+//!
+//! The lanes overtake each other. So each piece of unfinished work remembers the [`Checkpoint`] that it holds back, and the
+//! lowest of these is what the link has delivered.
 
-use crate::codec::{Malformed, Wire};
-use crate::keyspace::{Keyspace, LockedKey, OwnedKey};
-use crate::messages::{Answer, BatchHeader, Change, Greeting, GroupTarget, KeyName, ranges, runs};
-use crate::site::{QueueReason, Site, Tenures};
-use crate::sync::{SlotSync, SyncStep};
-use larder_base::hash::ProcessHasher;
-use larder_base::stamp::{Stamp, Version};
-use larder_rules::SiteMode;
-use std::collections::{BTreeSet, HashSet, VecDeque};
+mod answers;
+mod bulk;
+mod urgent;
+mod values;
+mod window;
+
+use crate::codec::{Tail, Wire};
+use crate::horizons::{Horizon, metadata_of};
+use crate::keyspace::{Keyspace, OwnedKey};
+use crate::messages::{BatchHeader, Change, Greeting, Progress, ranges, runs};
+use crate::metadata::Metadata;
+use crate::site::{Site, Tenures};
+use bulk::{BulkLane, WaitingValue};
+use larder_base::stamp::Stamp;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use values::SentValues;
+use window::Window;
 
 /// A batch is closed once it has this many bytes.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// The most bytes without a reply: 50 MB a second at a round trip of 150 ms. A sync may use half of them.
-const WINDOW_BYTES: usize = 8 << 20;
+/// The most bytes of values without a reply: 50 MB a second at a round trip of 150 ms. Deletions may take as much again.
+const UNANSWERED_BYTES_MAX: usize = 8 << 20;
 
-/// The most keys that are offered by a sync or wanted, and whose values are still to be sent.
-const OPEN_OFFERS_MAX: usize = 1 << 15;
-
-/// The keys and slots that a sync examines for one batch.
-const SYNC_WORK_MAX: usize = 1024;
+/// A moment in the sender's past. The default precedes all others.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Checkpoint {
+    pub progress: Progress,
+    pub unix_ms: u64,
+}
 
 /// Changes that travel in one request.
 #[derive(Default)]
@@ -36,13 +54,36 @@ pub struct Batch {
     pub is_exclusive: bool,
     number: u64,
     epoch: u64,
+    applied: Stamp,
+    checkpoint: Checkpoint,
+    made_ms: u64,
+    /// Whether next to nothing was under way before it.
+    is_alone: bool,
+    /// What it takes of the window.
+    weight: usize,
     /// The changes that count as sent.
     count: u64,
-    sync_offers: usize,
+    /// The digests and offers of a sync.
+    questions: usize,
+    has_fragment: bool,
+    /// The values whose last pieces it has.
+    assembled: Vec<(OwnedKey, WaitingValue)>,
     /// The inherited watermarks that it asks the receiver to check.
     checked: Vec<(Range<u16>, Stamp)>,
     /// The Unix time up to which it empties the queues.
     covers_ms: Option<u64>,
+}
+
+impl Batch {
+    #[inline]
+    fn add(&mut self, change: &Change<'_>) {
+        change.put(&mut self.changes);
+        self.count += u64::from(change.is_counted());
+    }
+
+    fn has_room(&self) -> bool {
+        self.changes.len() < BATCH_BYTES
+    }
 }
 
 /// The sending side of a link.
@@ -56,10 +97,11 @@ pub struct Link {
     pub(crate) is_repeating: bool,
     pub(crate) round_trip_ms: u64,
     pub(crate) clock_difference_ms: i64,
-    /// Whether stamps and expiries mean the same to both nodes. If not, a write only removes the receiver's older value.
+    /// Whether stamps and expiries mean the same to both nodes. If not, syncs wait, and nothing counts as delivered.
     pub(crate) clocks_agree: bool,
     /// The Unix time up to which the receiver has all queued changes.
     pub(crate) delivered_ms: u64,
+    is_greeted: bool,
     tenures: Arc<Tenures>,
     /// The receiver's epoch from which `shared` was computed.
     shared_epoch: u64,
@@ -67,20 +109,33 @@ pub struct Link {
     shared: Vec<u64>,
     pub(crate) shared_count: usize,
     pub(crate) key_offset: u64,
+    pub(crate) deletion_offset: u64,
+    sent_values: SentValues,
     pub(crate) invalidation_offset: u64,
     /// For each slot, the offset before which its invalidations need not be sent.
     invalidations_from: Vec<u64>,
     to_resume: BTreeSet<u16>,
     to_request: BTreeSet<u16>,
-    to_sync: BTreeSet<u16>,
-    sync: Option<SlotSync>,
-    wanted: VecDeque<OwnedKey>,
+    bulk: BulkLane,
+    window: Window,
+    /// The next checkpoint with the ends of the queues at that time, and the last one up to which they are read.
+    target: Option<(Checkpoint, [u64; 2])>,
+    read: Checkpoint,
+    /// `None` until a sync has arrived in full.
+    pub(crate) delivered: Option<Checkpoint>,
+    /// The last progress that was sent, with both epochs and the request.
+    told: (Progress, [u64; 2], u64),
+    /// The last batches in which each of the two nodes has asked for a sync.
+    our_request: u64,
+    their_request: u64,
+    /// The receiver's settled horizons for the slots that are behind, while a sync checks their keys.
+    behind: Vec<(Range<u16>, Stamp)>,
     /// Batches without a reply, of which the first `written` went over the present connection.
     unanswered: VecDeque<Batch>,
     written: usize,
     unanswered_bytes: usize,
-    unanswered_offers: usize,
     last_number: u64,
+    last_pieces: u64,
 }
 
 impl Link {
@@ -93,19 +148,21 @@ impl Link {
             shared: vec![0; site.slots.into()],
             invalidations_from: vec![0; site.slots.into()],
             last_number,
+            last_pieces: last_number,
             ..Link::default()
         }
     }
 
     /// Takes the reply to a request for a greeting. `asked_ms` and `now_ms` are the Unix times of the request and the reply.
-    pub fn greeted(&mut self, site: &Site, greeting: Greeting, asked_ms: u64, now_ms: u64) {
+    pub fn greeted(&mut self, site: &Site, keys: &impl Keyspace, greeting: Greeting, asked_ms: u64, now_ms: u64) {
         self.round_trip_ms = now_ms.saturating_sub(asked_ms);
         self.clock_difference_ms = greeting.now_ms.wrapping_sub(asked_ms.midpoint(now_ms)) as i64;
         // The receiver has read its clock at some time during the round trip.
         let certain_ms = self.clock_difference_ms.unsigned_abs().saturating_sub(self.round_trip_ms / 2);
-        let agree = certain_ms <= site.clock_difference_max_ms.load(Relaxed);
+        let agree = certain_ms <= site.clock.difference_max_ms.load(Relaxed);
         if !std::mem::replace(&mut self.clocks_agree, agree) && agree {
-            self.to_sync = self.shared_slots().collect();
+            self.start_over();
+            self.request_sync();
         }
         self.greeting = greeting;
         self.follow_tenures(site);
@@ -113,9 +170,54 @@ impl Link {
             // A receiver that has become a replica would refuse them forever.
             self.unanswered.clear();
             self.unanswered_bytes = 0;
-            self.unanswered_offers = 0;
+            self.bulk = BulkLane::default();
+            self.window = Window::default();
+            self.our_request = 0;
             self.is_repeating = false;
         }
+        if !self.has_slots() {
+            return;
+        }
+        site.watermarks.lock().has_linked = true;
+        let Some(history) = &self.greeting.history.0 else { return site.has_earlier_peer.store(true, Relaxed) };
+        site.clock.sequence.raise(history.mark);
+        history.eras.iter().for_each(|&(db, stamp)| site.publish(keys, &Metadata::Era { db, stamp }));
+        // A new site stays new for this node, even once another of its shards has taken part in a release.
+        let is_known = std::mem::replace(&mut self.is_greeted, true);
+        site.publish(keys, &Metadata::Members { members: history.members & !(u32::from(is_known) << site.number) });
+        self.find_slots_behind(site);
+    }
+
+    fn find_slots_behind(&mut self, site: &Site) {
+        if let Some(history) = self.greeting.history.0.as_ref().filter(|_| self.behind.is_empty()) {
+            let settled = history.settled.iter().filter(|(_, stamp)| *stamp > site.horizons.applied.get());
+            let settled = settled.flat_map(|(slots, stamp)| slots.clone().map(|slot| (slot, *stamp)));
+            self.behind = runs(
+                settled.filter(|&(slot, stamp)| self.shares(slot) && site.horizons.get(Horizon::Applied, slot) < stamp),
+            );
+            self.bulk.to_sync.extend(self.behind.iter().flat_map(|(slots, _)| slots.clone()));
+        }
+        self.hold_progress();
+    }
+
+    pub(crate) fn is_to_earlier_version(&self) -> bool {
+        self.greeting.history.0.is_none()
+    }
+
+    /// Whether all that the link sends takes effect.
+    pub(crate) fn is_in_order(&self) -> bool {
+        self.clocks_agree && self.tenures.rules_digest == self.greeting.rules_digest
+    }
+
+    /// The queues cannot tell what the receiver lacks.
+    fn start_over(&mut self) {
+        self.bulk.to_sync = self.shared_slots().collect();
+        self.bulk.to_repeat = self.bulk.to_sync.clone();
+    }
+
+    /// Asks the receiver for what this node lacks.
+    pub(crate) fn request_sync(&mut self) {
+        self.to_request = self.shared_slots().collect();
     }
 
     /// The connection has ended.
@@ -123,6 +225,9 @@ impl Link {
         self.is_connected = false;
         self.is_repeating = !self.unanswered.is_empty();
         self.written = 0;
+        // The receiver skips repeated pieces, so its answers to these values are lost.
+        self.bulk.wanted.extend(self.unanswered.iter_mut().flat_map(|batch| batch.assembled.drain(..)));
+        self.bulk.restart_pieces();
     }
 
     /// Whether both nodes serve any slot. If not, there is nothing to send.
@@ -130,7 +235,7 @@ impl Link {
         self.shared_count > 0
     }
 
-    fn shares(&self, slot: u16) -> bool {
+    pub(crate) fn shares(&self, slot: u16) -> bool {
         self.shared.get(usize::from(slot)).is_some_and(|tenures| *tenures > 0)
     }
 
@@ -152,35 +257,29 @@ impl Link {
             }
         }
         if !self.has_slots() {
-            self.key_offset = site.queue.lock().end();
+            [self.key_offset, self.deletion_offset] = site.queue_ends();
         }
         let before = std::mem::replace(&mut self.shared, shared);
         let is_new = |slot: &u16| self.shared[usize::from(*slot)] != before[usize::from(*slot)];
         let gained: Vec<u16> = self.shared_slots().filter(is_new).collect();
-        for slots in [&mut self.to_resume, &mut self.to_sync] {
+        for slots in [&mut self.to_resume, &mut self.bulk.to_sync, &mut self.bulk.to_repeat] {
             slots.retain(|slot| self.shared[usize::from(*slot)] > 0);
             slots.extend(&gained);
         }
         self.shared_count = self.shared_slots().count();
         self.shared_epoch = self.greeting.epoch;
         self.tenures = tenures;
+        self.behind.clear();
+        self.bulk.restart_pieces();
+        self.find_slots_behind(site);
     }
 
     /// The bytes that are queued or await a reply.
     pub(crate) fn pending_bytes(&self, site: &Site) -> u64 {
-        self.unanswered_bytes as u64 + self.queued_bytes(site)
-    }
-
-    fn queued_bytes(&self, site: &Site) -> u64 {
-        let keys = site.queue.lock().end() - self.key_offset;
-        keys + (site.watermarks.lock().queue.end() - self.invalidation_offset)
-    }
-
-    /// The keys that a sync has delivered, and all its keys. `None` without a sync.
-    pub(crate) fn sync_progress(&self) -> Option<(u64, u64)> {
-        let open = (self.unanswered_offers + self.wanted.len()) as u64;
-        let running = self.sync.as_ref().map(|sync| (sync.offered.saturating_sub(open), sync.keys));
-        running.or((!self.to_sync.is_empty()).then_some((0, 0)))
+        let [keys, deletions] = site.queue_ends();
+        let invalidations = site.watermarks.lock().queue.end() - self.invalidation_offset;
+        let queued = (keys - self.key_offset) + (deletions - self.deletion_offset) + invalidations;
+        (self.unanswered_bytes + self.bulk.pending_bytes()) as u64 + queued
     }
 
     /// The next batch to send, with its header.
@@ -193,262 +292,126 @@ impl Link {
             epoch: batch.epoch,
             number: batch.number,
             is_first: self.written == 0,
+            applied: Tail(Some(batch.applied)),
         };
         self.written += 1;
         site.counters[self.peer].sent_bytes.fetch_add(batch.changes.len() as u64, Relaxed);
         Some((header.to_bytes(), batch))
     }
 
-    /// Prepares the next batch. A sync goes on while `allowance` is positive, and subtracts its bytes. Returns whether another
+    /// Prepares the next batches. A sync goes on while `allowance` is positive, and subtracts its bytes. Returns whether another
     /// call would have more to do at once.
     pub fn fill(&mut self, site: &Site, keys: &impl Keyspace, allowance: &mut i64) -> bool {
         self.follow_tenures(site);
-        if !self.has_slots() || self.unanswered_bytes >= WINDOW_BYTES {
+        if !self.has_slots() || self.unanswered_bytes >= 2 * UNANSWERED_BYTES_MAX {
             return false;
         }
-        let mut batch = Batch { number: self.last_number + 1, epoch: self.greeting.epoch, ..Batch::default() };
-        let mut has_more = self.add_invalidations(site, &mut batch);
-        has_more |= batch.is_exclusive || self.add_queued_keys(site, keys, &mut batch);
-        batch.covers_ms = (!has_more).then_some(keys.now_ms());
+        let now_ms = keys.now_ms();
+        self.target.get_or_insert_with(|| {
+            let progress = Progress { mark: site.horizons.mark.get(), applied: site.horizons.applied.get() };
+            (Checkpoint { progress, unix_ms: now_ms }, site.queue_ends())
+        });
+        if self.send_urgent(site, keys) {
+            return true;
+        }
+        let is_late =
+            self.unanswered.front().is_some_and(|oldest| self.window.is_late(now_ms.abs_diff(oldest.made_ms)));
+        if is_late || self.unanswered_bytes >= UNANSWERED_BYTES_MAX {
+            return false;
+        }
+        let mut batch = self.new_batch(site, now_ms);
+        let mut has_more = self.add_queued_keys(site, keys, &mut batch);
+        batch.covers_ms = (!has_more).then_some(now_ms);
+        self.send(site, keys, batch);
+        self.take_requests(site);
+        let mut batch = self.new_batch(site, now_ms);
+        has_more |= self.add_bulk(site, keys, &mut batch, allowance);
         for slots in ranges(std::mem::take(&mut self.to_request)) {
-            Change::RequestSync { slots }.put(&mut batch.changes);
+            batch.add(&Change::RequestSync { slots });
+            self.our_request = self.last_number + 1;
         }
-        if !batch.is_exclusive && self.unanswered_bytes < WINDOW_BYTES / 2 {
-            let before = batch.changes.len();
-            let bytes_max = before + (*allowance).clamp(0, BATCH_BYTES as i64) as usize;
-            let is_unfinished = self.add_sync(site, keys, &mut batch, bytes_max);
-            *allowance -= (batch.changes.len() - before) as i64;
-            has_more |= is_unfinished && *allowance > 0;
+        if let Some(Checkpoint { progress, .. }) = self.delivered.filter(|_| !self.is_to_earlier_version()) {
+            let told = (progress, [self.tenures.epoch, self.greeting.epoch], self.their_request);
+            if std::mem::replace(&mut self.told, told) != told {
+                batch.add(&Change::Progress { progress, epoch: self.tenures.epoch, request: self.their_request });
+            }
         }
-        if !batch.changes.is_empty() {
-            site.counters[self.peer].sent.fetch_add(batch.count, Relaxed);
-            self.last_number = batch.number;
-            self.unanswered_bytes += batch.changes.len();
-            self.unanswered.push_back(batch);
-        }
+        self.send(site, keys, batch);
+        let reached = self.target.take_if(|(_, ends)| self.key_offset >= ends[0] && self.deletion_offset >= ends[1]);
+        self.read = reached.map_or(self.read, |(checkpoint, _)| checkpoint);
         has_more
     }
 
-    /// Returns whether more are queued.
-    fn add_invalidations(&mut self, site: &Site, batch: &mut Batch) -> bool {
-        let watermarks = site.watermarks.lock();
-        if self.invalidation_offset < watermarks.queue.start() {
-            self.to_resume = self.shared_slots().collect();
+    fn new_batch(&self, site: &Site, made_ms: u64) -> Batch {
+        Batch {
+            epoch: self.greeting.epoch,
+            applied: site.horizons.applied.get(),
+            checkpoint: self.read,
+            made_ms,
+            ..Batch::default()
         }
-        if !self.to_resume.is_empty() {
-            // The queue is read again from its start, for these slots alone.
-            let sent = std::mem::replace(&mut self.invalidation_offset, watermarks.queue.start());
-            self.invalidations_from.iter_mut().for_each(|from| *from = sent.max(*from));
-            let starts = self.to_resume.iter().map(|slot| {
-                let queued = watermarks.slots[usize::from(*slot)];
-                self.invalidations_from[usize::from(*slot)] = queued.since;
-                (*slot, (queued.base, (queued.unchecked & 1 << self.peer != 0).then_some(queued.inherited)))
-            });
-            for (slots, (base, inherited)) in runs(starts) {
-                batch.checked.extend(inherited.map(|inherited| (slots.clone(), inherited)));
-                Change::Resume { slots, base, inherited }.put(&mut batch.changes);
-            }
-            // The receiver may hold keys whose deletion only a floor or a group remembers.
-            self.to_request.append(&mut self.to_resume);
-        }
-        let block = watermarks.queue.read(self.invalidation_offset).unwrap_or_default().to_vec();
-        let end = watermarks.queue.end();
-        drop(watermarks);
-        let mut rest = &block[..];
-        let start = self.invalidation_offset;
-        while batch.changes.len() < BATCH_BYTES
-            && let Ok(mut change) = Change::take(&mut rest)
-        {
-            let offset = std::mem::replace(&mut self.invalidation_offset, start + (block.len() - rest.len()) as u64);
-            let is_due = |slot: &u16| self.shares(*slot) && self.invalidations_from[usize::from(*slot)] <= offset;
-            let is_sent = match &mut change {
-                Change::Invalidate { slot, .. } => is_due(slot),
-                Change::Resume { slots, .. } => is_due(&slots.start),
-                Change::InvalidateGroup { group, slots, .. } => {
-                    *slots = ranges(slots.drain(..).flatten().filter(is_due));
-                    batch.is_exclusive |= matches!(group.target, GroupTarget::Prefix { prefix: [_, ..] });
-                    !slots.is_empty()
-                }
-                _ => false,
-            };
-            if is_sent {
-                change.put(&mut batch.changes);
-                batch.count += 1;
-            }
-        }
-        self.invalidation_offset < end
     }
 
-    /// Returns whether more are queued.
-    fn add_queued_keys(&mut self, site: &Site, keys: &impl Keyspace, batch: &mut Batch) -> bool {
-        let queue = site.queue.lock();
-        let end = queue.end();
-        let block = queue.read(self.key_offset).map(<[u8]>::to_vec);
-        drop(queue);
-        let Some(block) = block else {
-            self.key_offset = end;
-            self.to_sync = self.shared_slots().collect();
-            self.to_request = self.to_sync.clone();
-            return true;
-        };
-        let mut rest = &block[..];
-        batch.changes.reserve((16 * block.len()).min(BATCH_BYTES + BATCH_BYTES / 8));
-        let mut sent_values = HashSet::with_capacity_and_hasher(block.len() / 16, ProcessHasher);
-        while batch.changes.len() < BATCH_BYTES
-            && let Ok((receivers, (reason, key))) = <(u8, (QueueReason, KeyName<'_>))>::take(&mut rest)
-        {
-            let is_repeated = match reason {
-                QueueReason::Written => !sent_values.insert(key),
-                QueueReason::Changed => sent_values.contains(&key),
-                QueueReason::Deleted { .. } => false,
-            };
-            if receivers & 1 << self.peer != 0 && !is_repeated {
-                self.add_key(site, keys, key, Some(reason), batch);
-            }
-        }
-        self.key_offset += (block.len() - rest.len()) as u64;
-        self.key_offset < end
-    }
-
-    /// Adds the present state of a key. Without a `reason`, the receiver has asked for its value.
-    fn add_key(
-        &self,
-        site: &Site,
-        keys: &impl Keyspace,
-        key: KeyName<'_>,
-        reason: Option<QueueReason>,
-        batch: &mut Batch,
-    ) {
-        if keys.rule(key).is_none_or(|rule| rule.mode != SiteMode::Replicate) {
+    fn send(&mut self, site: &Site, keys: &impl Keyspace, mut batch: Batch) {
+        if batch.changes.is_empty() {
             return;
         }
-        let Some(mut locked) = keys.lock(key, |slot| self.shares(slot)) else { return };
-        let is_written = reason == Some(QueueReason::Written);
-        let (state, mut bound) = match locked.state().filter(|_| is_written) {
-            Some(state) => (Some(state), Version::default()),
-            None => match site.examine(key, &mut locked) {
-                (None, bounds) => (None, bounds.highest()),
-                (state, _) => (state, Version::default()),
-            },
-        };
-        let latest = state.map_or(bound, |state| state.version).stamp;
-        let is_own = latest.site() == site.number;
-        if is_written && !is_own && latest != Stamp::NONE {
-            site.counters[self.peer].conflicts.fetch_add(1, Relaxed);
-        }
-        if let Some(QueueReason::Deleted { bound: deleted }) = reason {
-            bound = deleted;
-        }
-        let out = &mut batch.changes;
-        let before = out.len();
-        let bytes_max = self.greeting.value_bytes_max as usize;
-        if let Some(state) = state {
-            if !self.clocks_agree || locked.size() > bytes_max {
-                drop(locked);
-            } else if reason.is_none_or(|reason| reason != QueueReason::Changed && is_own) {
-                locked.read(|value| {
-                    if value.bytes.len() <= bytes_max {
-                        Change::Put { key, state, value }.put(out);
-                    }
-                });
-            } else {
-                Change::Offer { key, state, digest: locked.digest() }.put(out);
-            }
-            if out.len() == before {
-                site.oversized.fetch_add(u64::from(self.clocks_agree), Relaxed);
-                bound = state.version;
+        if batch.has_fragment {
+            // It must not be added to a value that was deleted before.
+            let [_, end] = site.queue_ends();
+            while self.deletion_offset < end {
+                self.send_urgent(site, keys);
             }
         }
-        // After the value, so that readers find no gap between a deletion and the next write.
-        if bound != Version::default() {
-            Change::Delete { key, bound }.put(out);
-        }
-        batch.count += u64::from(out.len() > before);
+        site.counters[self.peer].sent.fetch_add(batch.count, Relaxed);
+        site.horizons.sent_ms.fetch_max(site.clock.highest.get().unix_ms(), Relaxed);
+        self.last_number += 1;
+        batch.number = self.last_number;
+        batch.is_alone = self.unanswered_bytes + self.window.used < BATCH_BYTES / 2;
+        self.unanswered_bytes += batch.changes.len();
+        self.window.used += batch.weight;
+        self.unanswered.push_back(batch);
     }
 
-    /// Adds wanted values, and continues the sync. Returns whether there is more that needs no reply first.
-    fn add_sync(&mut self, site: &Site, keys: &impl Keyspace, batch: &mut Batch, bytes_max: usize) -> bool {
-        let requested = site.senders.lock().get_mut(&self.greeting.node).map(|it| std::mem::take(&mut it.requested));
-        for slot in requested.into_iter().flatten() {
-            if self.shares(slot) && !self.sync.as_ref().is_some_and(|sync| sync.will_offer(slot)) {
-                self.to_sync.insert(slot);
-            }
-        }
-        let mut work = 0;
-        // Two large values together may exceed the receiver's limit for a request.
-        while batch.changes.len() < bytes_max.min(4 * BATCH_BYTES) && work < SYNC_WORK_MAX {
-            if let Some(key) = self.wanted.pop_front() {
-                self.add_key(site, keys, key.borrowed(), None, batch);
-                work += 1;
-                continue;
-            }
-            if self.sync.is_none() && !self.to_sync.is_empty() {
-                self.sync = Some(SlotSync::new(std::mem::take(&mut self.to_sync).into_iter().collect()));
-            }
-            let may_offer = self.clocks_agree && self.unanswered_offers < OPEN_OFFERS_MAX;
-            let Some(sync) = self.sync.as_mut().filter(|_| may_offer) else { return false };
-            match sync.step(site, keys, self.unanswered_offers == 0, &mut work) {
-                SyncStep::Continue => {}
-                SyncStep::Offer(key) => {
-                    let before = batch.count;
-                    self.add_key(site, keys, key.borrowed(), Some(QueueReason::Changed), batch);
-                    let added = (batch.count - before) as usize;
-                    batch.sync_offers += added;
-                    self.unanswered_offers += added;
-                }
-                SyncStep::Wait => return false,
-                SyncStep::History(slot, change) => {
-                    let has_all_keys = slot.is_none_or(|slot| self.shares(slot) && !self.to_sync.contains(&slot));
-                    if has_all_keys && self.tenures.rules_digest == self.greeting.rules_digest {
-                        batch.changes.extend(change);
-                    }
-                }
-                SyncStep::Done => {
-                    site.counters[self.peer].syncs.fetch_add(1, Relaxed);
-                    self.sync = None;
-                }
-            }
-        }
-        true
+    /// Takes the receiver's requests for a sync. Returns its progress, if that holds for the present slots.
+    fn take_requests(&mut self, site: &Site) -> Option<Progress> {
+        let taken = site
+            .senders
+            .lock()
+            .get_mut(&self.greeting.node)
+            .map(|it| (std::mem::take(&mut it.requested), it.last_request, it.progress));
+        let (mut requested, their_request, (progress, epochs, request)) = taken.unwrap_or_default();
+        self.their_request = their_request;
+        requested.retain(|slot| self.shares(*slot));
+        self.bulk.to_sync.append(&mut requested);
+        self.hold_progress();
+        let is_answered = request >= self.our_request && self.to_request.is_empty();
+        (is_answered && epochs == [self.greeting.epoch, self.tenures.epoch]).then_some(progress)
     }
 
-    /// Takes the reply to the oldest batch.
-    ///
-    /// # Errors
-    ///
-    /// If the reply is invalid.
-    pub fn answered(&mut self, site: &Site, keys: &impl Keyspace, mut reply: &[u8]) -> Result<(), Malformed> {
-        self.follow_tenures(site);
-        let mut has_ended_leases = false;
-        while !reply.is_empty() {
-            match Answer::take(&mut reply)? {
-                Answer::Want { key } if self.wanted.len() < 2 * OPEN_OFFERS_MAX => {
-                    self.wanted.push_back(OwnedKey::of(key))
-                }
-                Answer::Want { key } => {
-                    self.to_sync.extend(keys.lock(key, |slot| self.shares(slot)).map(|it| it.slot()))
-                }
-                Answer::Ahead { slot, watermark } if self.tenures.by_slot.get(usize::from(slot)) > Some(&0) => {
-                    if !std::mem::replace(&mut has_ended_leases, true) {
-                        keys.end_leases();
-                    }
-                    site.observe(watermark);
-                    site.invalidate_slot(keys, slot);
-                }
-                Answer::Ahead { .. } => {}
+    /// Nothing counts as delivered until a sync is over, and all that follows from it.
+    fn hold_progress(&mut self) {
+        if self.sync_progress().is_some() || !self.is_in_order() {
+            self.target = None;
+            self.read = Checkpoint::default();
+            self.delivered = None;
+        }
+    }
+
+    /// Updates what is delivered. Returns the receiver's progress if both nodes have all of each other's keys.
+    pub(crate) fn update_progress(&mut self, site: &Site, keys: &impl Keyspace) -> Option<Progress> {
+        let theirs = self.take_requests(site);
+        self.bulk.end_pauses(keys.now_ms());
+        let held = self.unanswered.iter().map(|batch| batch.checkpoint).chain(self.bulk.checkpoints());
+        self.delivered = Some(held.fold(self.read, Checkpoint::min)).filter(|lowest| *lowest != Checkpoint::default());
+        let theirs = self.delivered.and(theirs)?;
+        if !self.behind.is_empty() {
+            for horizon in [Horizon::Applied, Horizon::Settled] {
+                metadata_of(horizon, &self.behind).for_each(|metadata| site.publish(keys, &metadata));
             }
+            self.behind.clear();
+            site.update_applied();
         }
-        self.written = self.written.checked_sub(1).ok_or(Malformed)?;
-        let batch = self.unanswered.pop_front().ok_or(Malformed)?;
-        self.is_repeating = false;
-        self.unanswered_bytes -= batch.changes.len();
-        self.unanswered_offers -= batch.sync_offers;
-        self.delivered_ms = batch.covers_ms.unwrap_or(self.delivered_ms);
-        for (slots, inherited) in batch.checked {
-            let mut watermarks = site.watermarks.lock();
-            let queued = watermarks.slots[slots.start.into()..slots.end.into()].iter_mut();
-            queued.filter(|slot| slot.inherited == inherited).for_each(|slot| slot.unchecked &= !(1 << self.peer));
-        }
-        Ok(())
+        Some(theirs)
     }
 }

@@ -1,7 +1,9 @@
 //! All links of a node: which are needed, what the queues must keep for them, and how each site is doing.
 
+use crate::keyspace::Keyspace;
 use crate::link::Link;
 use crate::messages::Greeting;
+use crate::settlement::{Exchange, Settlement};
 use crate::site::{OWN, Site};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,6 +13,9 @@ const SETTLE_MS: u64 = 10_000;
 
 /// For how long a link without a connection is kept. Afterwards, a sync replaces it.
 const KEPT_MS: u64 = 3_600_000;
+
+/// The sync of an earlier version counts as over once it has offered nothing new for this long.
+const QUIET_MS: u64 = 1000;
 
 /// How two sites disagree.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,7 +31,7 @@ pub enum Mismatch {
     #[error("keys cross only where the rules agree{}{}", only("here", .ours, .theirs), only("there", .theirs, .ours))]
     Rules { ours: Vec<String>, theirs: Vec<String> },
     /// The other clock is ahead by this many milliseconds.
-    #[error("its clock is {}, so deletions cross and values do not: synchronize the clocks", skew(*.0))]
+    #[error("its clock is {}, so TTLs and the order of concurrent writes are wrong: synchronize the clocks", skew(*.0))]
     Clocks(i64),
 }
 
@@ -54,6 +59,8 @@ pub struct LinkReport {
     pub clock_difference_ms: i64,
     /// `None` without a sync.
     pub sync_percent: Option<u64>,
+    /// Whether keys can cross in both directions.
+    pub is_mutual: bool,
 }
 
 /// The links of a node, by the id of their receiver.
@@ -61,6 +68,7 @@ pub struct LinkReport {
 pub struct Links {
     by_node: BTreeMap<u64, Link>,
     created: u64,
+    settlement: Settlement,
     /// Unix times, and how far the queue of invalidations had been sent to all sites by then.
     sent_invalidations: VecDeque<(u64, u64)>,
     /// For each site, the Unix time up to which it has all queued changes.
@@ -98,13 +106,16 @@ impl Links {
     }
 
     /// Frees what is no longer needed. Returns a report for each other site. Called several times a second.
-    pub fn maintain(&mut self, site: &Site, now_ms: u64) -> Vec<LinkReport> {
+    pub fn maintain(&mut self, site: &Site, keys: &impl Keyspace) -> Vec<LinkReport> {
+        let now_ms = keys.now_ms();
         for link in self.by_node.values_mut() {
             link.follow_tenures(site);
             if link.is_connected && (!link.has_slots() || link.pending_bytes(site) == 0) {
                 link.delivered_ms = now_ms;
             }
         }
+        self.settle(site, keys);
+        site.clear_faded_slots(keys);
         let reports: Vec<LinkReport> = (1..site.names.len()).map(|peer| self.report(site, peer, now_ms)).collect();
         self.by_node.retain(|_, link| {
             let may_return = reports[link.peer - 1].unlinked_slots > 0 && now_ms < link.delivered_ms + KEPT_MS;
@@ -113,7 +124,13 @@ impl Links {
         let sending = || self.by_node.values().filter(|link| link.has_slots());
         let sent = sending().map(|link| link.key_offset).min().unwrap_or(u64::MAX);
         while site.queue.lock().pop_before(sent).is_some() {}
-        site.tombstones.shrink_to(site.budget() / 2, 0);
+        let sent = sending().map(|link| link.deletion_offset).min().unwrap_or(u64::MAX);
+        while site.deletions.lock().pop_before(sent).is_some() {}
+        site.has_earlier_peer.store(sending().any(Link::is_to_earlier_version), Relaxed);
+        for sender in site.senders.lock().values_mut().filter(|sender| now_ms.abs_diff(sender.last_seen_ms) > KEPT_MS) {
+            sender.assembly.1 = Vec::new();
+        }
+        site.tombstones.shrink_to(site.budget() / 4, 0);
         if reports.iter().any(|report| report.unlinked_slots > 0 || report.lag_ms > SETTLE_MS / 2) {
             // The next primary of the other site will need the last invalidations again.
             self.sent_invalidations.clear();
@@ -128,10 +145,56 @@ impl Links {
         {
             watermarks.trim(settled.min(sent));
         }
-        if reports.iter().all(|report| report.is_sending && report.sync_percent.is_none()) {
-            site.delivered_ms.store(now_ms.saturating_sub(SETTLE_MS), Relaxed);
-        }
         reports
+    }
+
+    /// Finds out whether the node has caught up, and how far all sites have come.
+    fn settle(&mut self, site: &Site, keys: &impl Keyspace) {
+        let tenures = site.tenures();
+        if tenures.runs.is_empty() {
+            return;
+        }
+        let mut exchanges = Vec::new();
+        let mut synced = Vec::new();
+        for link in self.by_node.values_mut().filter(|link| link.is_connected && link.has_slots()) {
+            let theirs = link.update_progress(site, keys);
+            let is_quiet = || {
+                site.senders
+                    .lock()
+                    .get(&link.greeting.node)
+                    .is_some_and(|it| keys.now_ms().abs_diff(it.last_want_ms) > QUIET_MS)
+            };
+            if let Some(ours) =
+                link.delivered.filter(|_| theirs.is_some() || link.is_to_earlier_version() && is_quiet())
+            {
+                exchanges.extend(theirs.map(|theirs| Exchange { ours, theirs, number: link.greeting.number }));
+                synced.push(&*link);
+            }
+        }
+        let served: usize = tenures.runs.iter().map(|(slots, _)| slots.len()).sum();
+        let of_site = |peer| synced.iter().filter(move |link| link.peer == peer);
+        let is_synced = |peer| {
+            of_site(peer).any(|link| link.shared_count == served)
+                || tenures.served().all(|slot| of_site(peer).any(|link| link.shares(slot)))
+        };
+        let has_caught_up =
+            |peer| of_site(peer).all(|link| link.greeting.history.0.as_ref().is_none_or(|it| it.has_caught_up));
+        let are_all_synced = (1..site.names.len()).all(is_synced);
+        if !site.has_caught_up() {
+            let has_source = (1..site.names.len()).any(|peer| is_synced(peer) && has_caught_up(peer));
+            site.horizons.has_caught_up.store(are_all_synced || has_source, Relaxed);
+        }
+        for peer in (1..site.names.len()).filter(|peer| is_synced(*peer)) {
+            let delivered = of_site(peer).filter_map(|link| link.delivered).map(|it| it.progress.mark).min();
+            site.horizons.delivered[peer].raise(delivered.unwrap_or_default());
+            if !of_site(peer).any(|link| link.is_to_earlier_version()) {
+                site.horizons.owed.fetch_and(!(1 << peer), Relaxed);
+            }
+        }
+        let is_complete = are_all_synced && exchanges.len() == synced.len();
+        if self.settlement.step(site, keys, &exchanges, is_complete) && site.horizons.has_refused.swap(false, Relaxed) {
+            self.by_node.values_mut().for_each(Link::request_sync);
+        }
     }
 
     fn report(&mut self, site: &Site, peer: usize, now_ms: u64) -> LinkReport {
@@ -153,6 +216,8 @@ impl Links {
             sending().filter_map(Link::sync_progress).reduce(|one, other| (one.0 + other.0, one.1 + other.1));
         LinkReport {
             is_sending: served > 0,
+            is_mutual: unlinked_slots == 0
+                && connected().all(|link| link.is_in_order() && site.senders.lock().contains_key(&link.greeting.node)),
             unlinked_slots,
             mismatch: of_clocks.or(of_rules),
             lag_ms: now_ms.saturating_sub(*delivered_ms),

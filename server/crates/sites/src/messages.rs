@@ -1,6 +1,10 @@
-//! What nodes of different sites send each other, and what a node saves about its site.
+//! What nodes of different sites send each other.
+//!
+//! A node whose greetings and headers have no [`Tail`] is of an earlier version. It gets only the changes up to `History`,
+//! and the answers up to `Ahead`.
 
-use crate::codec::{wire_enum, wire_struct};
+use crate::codec::{Tail, wire_enum, wire_struct};
+use crate::metadata::{GroupTombstone, Metadata, Tombstone};
 use larder_base::stamp::{Stamp, Version};
 use std::ops::Range;
 
@@ -25,7 +29,7 @@ pub struct KeyState {
 wire_struct!(KeyState { version, expiry_ms });
 
 /// A whole value with its labels.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Value<'a> {
     pub is_string: bool,
     /// The flags of memcached clients.
@@ -60,29 +64,6 @@ pub enum GroupTarget<'a> {
 }
 wire_enum!(GroupTarget<'a> { 0 => Tag { tag }, 1 => Prefix { prefix }, 2 => Strings {} });
 
-/// A piece of what a site knows beyond its keys. It goes to replicas, files and the targets of slot moves, so its binary
-/// form is a stored format. They may be applied in any order, and repeatedly.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Metadata<'a> {
-    /// The versions of a key below `bound` are gone. The first `prefix_len` bytes of the key are its rule's prefix.
-    Tombstone { key: KeyName<'a>, slot: u16, prefix_len: u16, bound: Version },
-    /// Tombstones up to `bound` were forgotten for keys of this slot and prefix.
-    Floor { slot: u16, prefix: &'a [u8], bound: Version },
-    /// The values of a group with a lower stamp are gone.
-    Group { group: Group<'a>, stamp: Stamp },
-    /// Groups up to these stamps were forgotten.
-    GroupFloors { of_tags: Stamp, of_others: Stamp },
-    /// These slots reflect the invalidations of a site up to `stamp`.
-    Watermark { site: &'a [u8], slots: Range<u16>, stamp: Stamp },
-}
-wire_enum!(Metadata<'a> {
-    0 => Tombstone { key, slot, prefix_len, bound },
-    1 => Floor { slot, prefix, bound },
-    2 => Group { group, stamp },
-    3 => GroupFloors { of_tags, of_others },
-    4 => Watermark { site, slots, stamp },
-});
-
 /// An item of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change<'a> {
@@ -97,7 +78,7 @@ pub enum Change<'a> {
         state: KeyState,
         digest: Option<u64>,
     },
-    /// The versions below `bound` are gone.
+    /// A tombstone, as earlier versions exchange it.
     Delete {
         key: KeyName<'a>,
         bound: Version,
@@ -108,7 +89,7 @@ pub enum Change<'a> {
         slot: u16,
         stamp: Stamp,
     },
-    /// Removes the keys of a group. With `stale_ms`, those under `sites invalidate` become stale instead.
+    /// Removes the keys of a group under `sites invalidate`, or makes them stale. For earlier versions, it is a `Group` too.
     InvalidateGroup {
         group: Group<'a>,
         stale_ms: Option<u64>,
@@ -126,9 +107,39 @@ pub enum Change<'a> {
     RequestSync {
         slots: Range<u16>,
     },
-    /// An earlier deletion, for a receiver that may have lost its data.
+    /// A tombstone, or a group of an earlier version.
     History {
         metadata: Metadata<'a>,
+    },
+    /// Removes the keys of a group under `sites replicate`.
+    Group {
+        tombstone: GroupTombstone<'a>,
+        is_relayed: bool,
+    },
+    /// A `Put` with what the sender knows of the key's past.
+    PutInContext {
+        key: KeyName<'a>,
+        state: KeyState,
+        value: Value<'a>,
+        context: ValueContext,
+    },
+    /// A piece of a large change. The `id` grows with each such change.
+    Piece {
+        id: u64,
+        offset: u32,
+        is_last: bool,
+        bytes: &'a [u8],
+    },
+    /// The sum of the digests of the sender's keys in some slots.
+    Compare {
+        slots: Range<u16>,
+        digest: u64,
+    },
+    /// It holds for the slots that the sender served in its `epoch`, and follows the sync that the batch `request` asked for.
+    Progress {
+        progress: Progress,
+        epoch: u64,
+        request: u64,
     },
 }
 wire_enum!(Change<'a> {
@@ -140,7 +151,44 @@ wire_enum!(Change<'a> {
     5 => Resume { slots, base, inherited },
     6 => RequestSync { slots },
     7 => History { metadata },
+    8 => Group { tombstone, is_relayed },
+    9 => PutInContext { key, state, value, context },
+    10 => Piece { id, offset, is_last, bytes },
+    11 => Compare { slots, digest },
+    12 => Progress { progress, epoch, request },
 });
+
+impl Change<'_> {
+    /// Whether it counts as sent and received.
+    #[inline]
+    pub fn is_counted(&self) -> bool {
+        use Change::{Compare, Piece, Progress, RequestSync, Resume};
+        !matches!(
+            self,
+            Resume { .. } | RequestSync { .. } | Compare { .. } | Progress { .. } | Piece { is_last: false, .. }
+        )
+    }
+}
+
+/// Helps a receiver to judge a value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ValueContext {
+    /// Whether the sender has ruled out the receiver's [`Answer::Outdated`].
+    pub is_confirmed: bool,
+    /// For a fragment, the sender's settled horizon.
+    pub settled: Stamp,
+}
+wire_struct!(ValueContext { is_confirmed, settled });
+
+/// How far a link has come. `horizons.rs` has the model.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Progress {
+    /// The receiver has all that the sender had at this mark.
+    pub mark: Stamp,
+    /// The sender's applied horizon at that time.
+    pub applied: Stamp,
+}
+wire_struct!(Progress { mark, applied });
 
 /// An item of the reply to a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,8 +197,23 @@ pub enum Answer<'a> {
     Want { key: KeyName<'a> },
     /// The receiver has seen an invalidation that the sender's own site has lost in a failover.
     Ahead { slot: u16, watermark: Stamp },
+    /// The sender's value is deleted.
+    Deleted { tombstone: Tombstone<'a> },
+    /// The receiver does not hold this value, and has released tombstones that the sender seems to lack.
+    Outdated { key: KeyName<'a>, version: Version, settled: Stamp },
+    /// The receiver has forgotten a tombstone that may cover this value.
+    Refused { key: KeyName<'a>, version: Version },
+    /// The digest of these slots differs. `is_empty` says that the receiver has no keys there.
+    Differs { slots: Range<u16>, is_empty: bool },
 }
-wire_enum!(Answer<'a> { 0 => Want { key }, 1 => Ahead { slot, watermark } });
+wire_enum!(Answer<'a> {
+    0 => Want { key },
+    1 => Ahead { slot, watermark },
+    2 => Deleted { tombstone },
+    3 => Outdated { key, version, settled },
+    4 => Refused { key, version },
+    5 => Differs { slots, is_empty },
+});
 
 /// The sender of a batch, and its place among the batches of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,8 +226,10 @@ pub struct BatchHeader<'a> {
     pub number: u64,
     /// Whether all earlier batches were acknowledged.
     pub is_first: bool,
+    /// The sender's lowest applied horizon.
+    pub applied: Tail<Stamp>,
 }
-wire_struct!(BatchHeader<'a> { site, sender, receiver, epoch, number, is_first });
+wire_struct!(BatchHeader<'a> { site, sender, receiver, epoch, number, is_first, applied });
 
 /// How a node describes itself to the nodes of other sites.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -186,8 +251,32 @@ pub struct Greeting {
     pub value_bytes_max: u64,
     /// The other nodes of its site.
     pub addresses: Vec<(String, u16)>,
+    pub history: Tail<SiteHistory>,
 }
-wire_struct!(Greeting { names, number, node, now_ms, epoch, tenures, rules, rules_digest, value_bytes_max, addresses });
+wire_struct!(Greeting {
+    names,
+    number,
+    node,
+    now_ms,
+    epoch,
+    tenures,
+    rules,
+    rules_digest,
+    value_bytes_max,
+    addresses,
+    history
+});
+
+/// What a node tells of the sites' common past. `horizons.rs` explains the fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SiteHistory {
+    pub mark: Stamp,
+    pub settled: Vec<(Range<u16>, Stamp)>,
+    pub eras: Vec<(Option<u16>, Stamp)>,
+    pub members: u32,
+    pub has_caught_up: bool,
+}
+wire_struct!(SiteHistory { mark, settled, eras, members, has_caught_up });
 
 /// Joins neighbouring slots with equal values into ranges.
 pub fn runs<T: PartialEq>(slots: impl IntoIterator<Item = (u16, T)>) -> Vec<(Range<u16>, T)> {

@@ -3,13 +3,16 @@
 //! Applying a change twice is harmless. What changes a key here is queued for the remaining sites, so they agree even if the
 //! sender is lost. If the sender turns out to be behind, the key is queued for it.
 
+mod invalidations;
+mod merge;
+
 use crate::codec::{Malformed, Wire};
-use crate::keyspace::{Keyspace, LockedKey, SLOTS_PER_STRIPE, SiteRule};
-use crate::messages::{Answer, BatchHeader, Change, Group, GroupTarget, KeyName, KeyState, Metadata, Value, ranges};
-use crate::site::{ALL_SITES, OWN, QueueReason, Site, Tenures};
-use crate::tombstones::Bounds;
-use larder_base::stamp::{Stamp, Version};
+use crate::keyspace::{Keyspace, LockedKey, SLOTS_PER_STRIPE};
+use crate::messages::{Answer, BatchHeader, Change, KeyName, Progress, ValueContext};
+use crate::metadata::{GroupTombstone, Metadata, Tombstone, TombstoneKind};
+use crate::site::{OWN, Site, Tenures};
 use larder_rules::SiteMode;
+use merge::Content;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,6 +22,9 @@ const WORK_MAX: usize = 4096;
 
 /// The most senders that are remembered. Each start of a node is a new one.
 const SENDERS_MAX: usize = 4096;
+
+/// The largest change that arrives in pieces.
+const ASSEMBLED_BYTES_MAX: usize = 16 << 20;
 
 /// Why a batch was refused. The sender connects again, and repeats it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,10 +48,18 @@ impl From<Malformed> for ReceiveError {
 #[derive(Default)]
 pub struct SenderState {
     last_batch: u64,
-    last_seen_ms: u64,
+    pub last_seen_ms: u64,
+    /// When it was first seen, or last asked for a value. An earlier version does not say when its sync is over.
+    pub last_want_ms: u64,
     paused: Option<BatchProgress>,
     /// The slots whose keys the sender wants to be offered.
     pub requested: BTreeSet<u16>,
+    /// The last batch with such a request.
+    pub last_request: u64,
+    /// With the epochs of the sender and this node for which it holds, and the request that it follows.
+    pub progress: (Progress, [u64; 2], u64),
+    /// The id of a large change, and its pieces so far.
+    pub assembly: (u64, Vec<u8>),
 }
 
 /// How far a batch is applied.
@@ -55,13 +69,9 @@ struct BatchProgress {
     offset: usize,
     /// The next slot of the change at `offset`.
     slot: u16,
+    /// The digest of the slots before it.
+    digest: u64,
     answers: Vec<u8>,
-}
-
-/// What accompanies the state of a key.
-enum Content<'a> {
-    Value(Value<'a>),
-    Digest(Option<u64>),
 }
 
 impl Site {
@@ -87,9 +97,8 @@ impl Site {
         let mut received = 0;
         while !rest.is_empty() && receiver.work < WORK_MAX {
             let change = Change::take(&mut rest)?;
-            let is_counted =
-                !matches!(change, Change::Resume { .. } | Change::RequestSync { .. } | Change::History { .. });
-            if !receiver.apply(change) {
+            let is_counted = change.is_counted();
+            if !receiver.apply(change)? {
                 break;
             }
             received += u64::from(is_counted);
@@ -114,23 +123,15 @@ impl Site {
             let oldest = senders.iter().min_by_key(|(_, sender)| sender.last_seen_ms).map(|(node, _)| *node);
             senders.retain(|node, _| Some(*node) != oldest);
         }
-        let sender = senders.entry(header.sender).or_default();
+        let sender = senders
+            .entry(header.sender)
+            .or_insert_with(|| SenderState { last_want_ms: now_ms, ..SenderState::default() });
         sender.last_seen_ms = now_ms;
         if header.receiver != self.node || !header.is_first && header.number.saturating_sub(1) > sender.last_batch {
             return Err(ReceiveError::OutOfOrder);
         }
         let paused = sender.paused.take().filter(|paused| paused.number == header.number);
         Ok(paused.unwrap_or(BatchProgress { number: header.number, ..BatchProgress::default() }))
-    }
-
-    /// The state of a key and its bounds. A value below its tombstone is removed: a snapshot may have both.
-    pub(crate) fn examine(&self, key: KeyName<'_>, locked: &mut impl LockedKey) -> (Option<KeyState>, Bounds) {
-        let bounds = self.tombstones.bounds(key, locked.slot());
-        let mut state = locked.state();
-        if state.take_if(|state| state.version < bounds.tombstone).is_some() {
-            locked.remove();
-        }
-        (state, bounds)
     }
 }
 
@@ -151,206 +152,121 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
         self.tenures.by_slot.get(usize::from(slot)).is_some_and(|tenure| (1..=self.header.epoch).contains(tenure))
     }
 
-    fn lock(&self, key: KeyName<'a>, mode: SiteMode) -> Option<(K::Locked<'a>, SiteRule)> {
-        let rule = self.keys.rule(key).filter(|rule| rule.mode == mode)?;
-        Some((self.keys.lock(key, |slot| self.serves(slot))?, rule))
+    fn lock<'k>(&self, key: KeyName<'k>, mode: SiteMode) -> Option<K::Locked<'k>>
+    where
+        'a: 'k,
+    {
+        self.keys.rule(key).filter(|rule| rule.mode == mode)?;
+        self.keys.lock(key, |slot| self.serves(slot))
     }
 
     fn sender(&self) -> u8 {
         1 << self.from
     }
 
-    fn apply_metadata(&self, metadata: &Metadata<'_>) {
-        if self.site.apply_metadata(metadata) {
-            self.keys.record(metadata);
-        }
+    fn is_from_earlier_version(&self) -> bool {
+        self.header.applied.0.is_none()
+    }
+
+    fn with_sender<R>(&self, change: impl FnOnce(&mut SenderState) -> R) -> R {
+        change(self.site.senders.lock().entry(self.header.sender).or_default())
+    }
+
+    fn answer(&mut self, answer: Answer<'_>) {
+        answer.put(&mut self.progress.answers);
     }
 
     /// Returns whether the change is complete.
-    fn apply(&mut self, change: Change<'a>) -> bool {
+    fn apply(&mut self, change: Change<'_>) -> Result<bool, Malformed> {
         match change {
-            Change::Put { key, state, value } => self.merge(key, state, Content::Value(value)),
+            Change::Put { key, state, value } => self.merge(key, state, Content::Value(value, ValueContext::default())),
+            Change::PutInContext { key, state, value, context } => {
+                self.merge(key, state, Content::Value(value, context))
+            }
             Change::Offer { key, state, digest } => self.merge(key, state, Content::Digest(digest)),
-            Change::Delete { key, bound } => self.delete(key, bound, !self.sender()),
-            Change::Invalidate { key, slot, stamp } if self.serves(slot) => {
-                self.lock(key, SiteMode::Invalidate).into_iter().for_each(|(mut locked, _)| locked.remove());
-                self.apply_metadata(&self.site.watermark(self.from, slot..slot + 1, stamp));
+            Change::Piece { id, offset, is_last, bytes } => self.add_piece(id, offset as usize, is_last, bytes)?,
+            Change::Delete { key, bound } => {
+                self.delete(Tombstone { key, slot: 0, kind: TombstoneKind::default(), bound })
             }
-            Change::Invalidate { .. } => {}
+            Change::History { metadata: Metadata::Tombstone { tombstone } } => self.delete(tombstone),
+            // An earlier version rejects the keys of its groups itself, when they are offered.
+            Change::History { .. } => {}
+            Change::Group { tombstone, is_relayed } => self.delete_group(&tombstone, is_relayed),
+            Change::Invalidate { key, slot, stamp } => {
+                self.lock(key, SiteMode::Invalidate).into_iter().for_each(|mut locked| locked.remove());
+                self.raise_watermarks(slot..slot.saturating_add(1), stamp);
+            }
             Change::InvalidateGroup { group, stale_ms, slots, stamp } => {
-                return self.invalidate_group(group, stale_ms, slots, stamp);
+                return Ok(self.invalidate_group(group, stale_ms, slots, stamp));
             }
-            Change::Resume { slots, base, inherited } => return self.resume(slots, base, inherited),
+            Change::Resume { slots, base, inherited } => return Ok(self.resume(slots, base, inherited)),
+            Change::Compare { slots, digest } => return Ok(self.compare(slots, digest)),
             Change::RequestSync { slots } => {
                 self.work += slots.len() / usize::from(SLOTS_PER_STRIPE);
-                let slots = slots.filter(|slot| self.serves(*slot));
-                self.site.senders.lock().entry(self.header.sender).or_default().requested.extend(slots);
+                self.with_sender(|sender| {
+                    sender.requested.extend(slots.filter(|slot| self.serves(*slot)));
+                    sender.last_request = sender.last_request.max(self.header.number);
+                });
             }
-            Change::History { metadata } => self.add_history(&metadata),
+            Change::Progress { progress, epoch, request } => {
+                self.with_sender(|sender| sender.progress = (progress, [epoch, self.header.epoch], request))
+            }
         }
-        true
+        Ok(true)
     }
 
-    fn merge(&mut self, key: KeyName<'a>, theirs: KeyState, content: Content<'_>) {
-        let Some((mut locked, rule)) = self.lock(key, SiteMode::Replicate) else { return };
-        let site = self.site;
-        let stamp = theirs.version.stamp;
-        site.observe(stamp);
-        let (ours, bounds) = site.examine(key, &mut locked);
-        let is_value = matches!(content, Content::Value(_));
-        if ours.map_or(theirs.version < bounds.highest(), |ours| ours.version.stamp > stamp) {
-            let is_doubtful = ours.is_none() && theirs.version >= bounds.tombstone;
-            site.dropped.fetch_add(u64::from(is_doubtful), Relaxed);
-            site.counters[self.from].conflicts.fetch_add(u64::from(is_value && !is_doubtful), Relaxed);
-            return site.enqueue(self.sender(), QueueReason::Changed, key);
-        }
-        let ours_of_stamp = ours.filter(|ours| ours.version.stamp == stamp);
-        let is_equal = match content {
-            Content::Digest(Some(digest)) if ours_of_stamp.is_some() => locked.digest().map(|ours| ours == digest),
-            _ => None,
-        };
-        // A revision may have changed when fields expire, which only the value tells.
-        match (ours_of_stamp.filter(|ours| ours.version >= theirs.version || is_equal == Some(true)), content) {
-            // The values precede the rule, or a failover has repeated a stamp. So nothing tells which is later.
-            (Some(ours), _) if ours.version == theirs.version && is_equal == Some(false) => {
-                site.dropped.fetch_add(1, Relaxed);
-                self.bury(key, &mut locked, rule, theirs.version.end(), ALL_SITES);
+    /// A repeated piece is skipped.
+    fn add_piece(&mut self, id: u64, offset: usize, is_last: bool, bytes: &[u8]) -> Result<(), Malformed> {
+        let whole = self.with_sender(|SenderState { assembly, .. }| {
+            if id > assembly.0 {
+                *assembly = (id, Vec::new());
             }
-            (Some(ours), _) => {
-                if theirs > ours {
-                    locked.set_state(theirs);
-                    site.enqueue(!self.sender(), QueueReason::Changed, key);
-                }
-                if theirs < ours || is_value {
-                    site.enqueue(self.sender(), QueueReason::Changed, key);
-                }
-            }
-            (None, Content::Digest(_)) => Answer::Want { key }.put(&mut self.progress.answers),
-            (None, Content::Value(value)) => {
-                if stamp.bits() < site.highest_group.load(Relaxed) && stamp < site.groups.lock().bound(key, &value) {
-                    self.bury(key, &mut locked, rule, theirs.version.end(), ALL_SITES);
-                } else if theirs.expiry_ms > self.keys.now_ms() && locked.store(theirs, &value) {
-                    site.enqueue(!self.sender(), QueueReason::Changed, key);
-                } else if ours.is_some() {
-                    self.bury(key, &mut locked, rule, theirs.version, !self.sender());
-                }
-            }
+            let is_next = (id, offset) == (assembly.0, assembly.1.len()) && offset < ASSEMBLED_BYTES_MAX;
+            assembly.1.extend_from_slice(if is_next { bytes } else { &[] });
+            (is_next && is_last).then(|| std::mem::take(&mut assembly.1))
+        });
+        match whole.as_deref().map(|mut whole| Change::take(&mut whole)).transpose()? {
+            Some(change @ (Change::Put { .. } | Change::PutInContext { .. })) => self.apply(change).map(drop),
+            Some(_) => Err(Malformed),
+            None => Ok(()),
         }
     }
 
-    fn delete(&self, key: KeyName<'a>, bound: Version, receivers: u8) {
-        if let Some((mut locked, rule)) = self.lock(key, SiteMode::Replicate) {
-            self.bury(key, &mut locked, rule, bound, receivers);
+    fn delete(&self, tombstone: Tombstone<'_>) {
+        if let Some(mut locked) = self.lock(tombstone.key, SiteMode::Replicate) {
+            self.site.apply_tombstone(&mut locked, tombstone, self.from);
         }
     }
 
-    /// Removes the versions of a key below a bound, here and for some other sites.
-    fn bury(&self, key: KeyName<'_>, locked: &mut impl LockedKey, rule: SiteRule, bound: Version, receivers: u8) {
-        let metadata = self.site.bury(key, locked.slot(), rule, bound, receivers);
-        if locked.state().map_or(metadata.is_some(), |ours| ours.version < bound) {
-            locked.remove();
-            if metadata.is_none() {
-                // The floor stands for the tombstone here. Other sites may have a lower one.
-                self.site.enqueue(receivers, QueueReason::Deleted { bound }, key);
+    fn delete_group(&mut self, tombstone: &GroupTombstone<'_>, is_relayed: bool) {
+        let Receiver { site, keys, .. } = *self;
+        keys.each_replicated_part(tombstone.group, |group| {
+            let tombstone = GroupTombstone { group, ..tombstone.clone() };
+            if site.bury_group(&tombstone, if is_relayed { 0 } else { !self.sender() }) {
+                keys.end_leases_of(group);
+                keys.record(&Metadata::Group { tombstone: tombstone.clone() });
             }
-        }
-        metadata.iter().for_each(|metadata| locked.record(metadata));
-    }
-
-    fn add_history(&self, metadata: &Metadata<'a>) {
-        match *metadata {
-            Metadata::Tombstone { key, bound, .. } => self.delete(key, bound, 0),
-            Metadata::Floor { slot, .. } if self.serves(slot) => self.apply_metadata(metadata),
-            // The floors of groups apply to all slots. They must not rise while other shards are still warming this node.
-            Metadata::Group { .. } if self.site.groups.lock().bytes() < self.site.budget() / 32 => {
-                self.apply_metadata(metadata)
-            }
-            _ => {}
-        }
-    }
-
-    /// Clears the slots that lack an invalidation up to `base`. Returns whether all are done.
-    fn resume(&mut self, slots: Range<u16>, base: Stamp, inherited: Option<Stamp>) -> bool {
-        let first = slots.start.max(self.progress.slot);
-        let mut slot = first;
-        while slot < slots.end && self.work < WORK_MAX {
-            if self.serves(slot) {
-                let watermark = self.site.watermarks.lock().by_site[self.from][usize::from(slot)];
-                let is_first_link = watermark == Stamp::NONE && base.site() == Stamp::NO_SITE;
-                // The sender has lost invalidations, and this node may have got only some of them.
-                let is_ahead = inherited.is_some_and(|inherited| watermark > inherited);
-                if is_ahead || watermark < base && !is_first_link {
-                    if !std::mem::replace(&mut self.has_ended_leases, true) {
-                        self.keys.end_leases();
-                    }
-                    self.site.clear_slot(self.keys, slot, &mut self.work);
-                }
-                if is_ahead {
-                    Answer::Ahead { slot, watermark }.put(&mut self.progress.answers);
-                }
-            }
-            self.work += 1;
-            slot += 1;
-        }
-        self.raise_watermarks(first..slot, base);
-        self.progress.slot = slot;
-        slot >= slots.end
-    }
-
-    fn raise_watermarks(&self, slots: Range<u16>, stamp: Stamp) {
-        for slots in ranges(slots.filter(|slot| self.serves(*slot))) {
-            self.apply_metadata(&self.site.watermark(self.from, slots, stamp));
-        }
+            site.sweep_group(keys, &tombstone, &mut self.work);
+        });
+        self.work += usize::from(SLOTS_PER_STRIPE);
     }
 
     /// Returns whether all slots are done.
-    fn invalidate_group(
-        &mut self,
-        group: Group<'_>,
-        stale_ms: Option<u64>,
-        slots: Vec<Range<u16>>,
-        stamp: Stamp,
-    ) -> bool {
-        let is_done = self.progress.slot == 0 && self.keys.begin_invalidation(group, stale_ms);
-        self.keys.each_replicated_part(group, |group| self.apply_metadata(&Metadata::Group { group, stamp }));
-        // Tags have an index in each stripe. Other groups need a look at every key.
-        let step = if matches!(group.target, GroupTarget::Tag { .. }) { SLOTS_PER_STRIPE } else { 1 };
-        for slots in slots {
-            let first = slots.start.max(self.progress.slot);
-            let end = slots.end.min(self.site.slots).max(first);
-            let mut slot = if is_done { end } else { first };
-            while slot < end && self.work < WORK_MAX {
-                let next = end.min((slot / step + 1) * step);
-                for key in self.keys.keys_in_group(group, slot..next, &mut self.work) {
-                    self.invalidate_member(key.borrowed(), stale_ms, stamp);
-                }
-                self.work += 1;
-                slot = next;
-            }
-            self.raise_watermarks(first..slot, stamp);
-            self.progress.slot = slot;
-            if slot < end {
+    fn compare(&mut self, slots: Range<u16>, theirs: u64) -> bool {
+        for slot in slots.start.max(self.progress.slot)..slots.end {
+            if self.work >= WORK_MAX {
+                self.progress.slot = slot;
                 return false;
             }
-        }
-        self.work += usize::from(SLOTS_PER_STRIPE);
-        true
-    }
-
-    fn invalidate_member(&self, key: KeyName<'_>, stale_ms: Option<u64>, stamp: Stamp) {
-        let Some(rule) = self.keys.rule(key) else { return };
-        let Some(mut locked) = self.keys.lock(key, |slot| self.serves(slot)) else { return };
-        match (rule.mode, locked.state(), stale_ms) {
-            (SiteMode::Replicate, Some(ours), _) if ours.version.stamp > stamp => {}
-            (SiteMode::Replicate, Some(ours), _) => {
-                locked.remove();
-                self.site
-                    .lost(key, locked.slot(), rule, ours.version)
-                    .iter()
-                    .for_each(|metadata| locked.record(metadata));
+            if self.serves(slot) {
+                self.progress.digest =
+                    self.progress.digest.wrapping_add(self.site.slot_digest(self.keys, slot, &mut self.work));
             }
-            (SiteMode::Invalidate, _, Some(stale_ms)) => locked.make_stale(stale_ms),
-            _ => locked.remove(),
         }
+        let ours = std::mem::take(&mut self.progress.digest);
+        if ours != theirs {
+            self.answer(Answer::Differs { slots, is_empty: ours == 0 });
+        }
+        true
     }
 }

@@ -1,41 +1,77 @@
-//! A sync: a walk that offers all keys of some slots to a node that may lack any of them.
+//! A sync: finds the keys of some slots that another node lacks, at a cost in bytes that follows their number.
 //!
-//! The hottest keys come first. Tombstones and floors come last, once the receiver has all values that it wants. Any earlier,
-//! a floor would make an empty receiver reject the old keys that it is about to get.
+//! The receiver compares digests of ranges of slots, and then those of the single slots in a range that differs. The keys of
+//! the slots that differ are offered, hottest first.
 
 use crate::codec::Wire;
-use crate::keyspace::{Keyspace, OwnedKey};
-use crate::messages::Change;
+use crate::keyspace::{Keyspace, LockedKey, OwnedKey, SLOTS_PER_STRIPE};
+use crate::messages::{Change, ranges};
 use crate::site::Site;
-use crate::tombstones::by_stripe;
+use larder_base::digest;
 use larder_rules::SiteMode;
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashSet};
+use std::collections::{BinaryHeap, HashSet, VecDeque};
+use std::ops::Range;
 
 /// The keys that are sorted by heat. The others follow by slot.
 const HOT_KEYS_MAX: usize = 1 << 16;
 
+/// A range ends once it has about this many keys.
+const RANGE_WORK: usize = 512;
+
+/// The largest value that crosses. Each write sends all of it, and the receiver's worker decodes it in one step.
+pub const VALUE_BYTES_MAX: usize = 8 << 20;
+
+/// What the digest of a value costs, counted in small keys.
+pub fn work_of(locked: &impl LockedKey) -> usize {
+    1 + locked.size() / 1024
+}
+
+/// The digest of a value with its labels, which earlier versions leave out.
+pub fn digest_of(locked: &impl LockedKey, is_for_earlier_version: bool) -> u64 {
+    let of_labels =
+        || locked.with_labels(|it| it.tags.iter().map(|tag| digest::of(tag)).fold(it.flags.into(), u64::wrapping_add));
+    locked.digest() ^ if is_for_earlier_version { 0 } else { of_labels() }
+}
+
+impl Site {
+    /// The digest of the replicated keys of a slot, with their states and values. 0 if it has none.
+    pub(crate) fn slot_digest(&self, keys: &impl Keyspace, slot: u16, work: &mut usize) -> u64 {
+        *work += 1;
+        let mut encoded = Vec::new();
+        let digests = keys.keys_in_slot(slot, SiteMode::Replicate, work).into_iter().filter_map(|(_, key)| {
+            let mut locked = keys.lock(key.borrowed(), |_| true)?;
+            let state = self.examine(key.borrowed(), &mut locked)?;
+            *work += work_of(&locked);
+            encoded.clear();
+            (key.borrowed(), (state, (locked.size() <= VALUE_BYTES_MAX).then(|| digest_of(&locked, false))))
+                .put(&mut encoded);
+            Some(digest::of(&encoded))
+        });
+        digests.fold(0, u64::wrapping_add)
+    }
+}
+
 /// What a link does next for its sync.
 pub enum SyncStep {
     Continue,
+    Compare(Change<'static>),
     Offer(OwnedKey),
-    /// Nothing, until the receiver has all values that it wants.
+    /// Nothing, until the receiver has answered.
     Wait,
-    /// Sends an encoded change, which may belong to a slot.
-    History(Option<u16>, Vec<u8>),
     Done,
 }
 
 enum SyncPhase {
+    Comparing { ranges: VecDeque<Range<u16>> },
     Ranking { coldest_first: BinaryHeap<Reverse<(u32, OwnedKey)>> },
     OfferingHot { hottest_first: BinaryHeap<(u32, OwnedKey)> },
     Offering { keys: Vec<(u32, OwnedKey)> },
-    SendingHistory { changes: Vec<(Option<u16>, Vec<u8>)> },
 }
 
 /// A sync in progress.
 pub struct SlotSync {
-    /// In ascending order.
+    /// The slots that differ.
     slots: Vec<u16>,
     /// The index of the next slot in this phase.
     next: usize,
@@ -47,21 +83,50 @@ pub struct SlotSync {
 }
 
 impl SlotSync {
-    pub fn new(slots: Vec<u16>) -> SlotSync {
-        let phase = SyncPhase::Ranking { coldest_first: BinaryHeap::new() };
+    /// Without `compares`, all keys of the ascending slots are offered.
+    pub fn new(mut slots: Vec<u16>, compares: bool) -> SlotSync {
+        let phase = SyncPhase::Comparing { ranges: ranges(slots.extract_if(.., |_| compares)).into() };
         SlotSync { slots, next: 0, phase, offered_hot: HashSet::new(), keys: 0, offered: 0 }
     }
 
-    /// Whether all offers for a slot are still to come.
-    pub fn will_offer(&self, slot: u16) -> bool {
-        matches!(self.phase, SyncPhase::Ranking { .. }) && self.slots.binary_search(&slot).is_ok()
+    /// Takes the answer that the digest of some slots differs.
+    pub fn differs(&mut self, slots: Range<u16>, is_empty: bool) {
+        match &mut self.phase {
+            SyncPhase::Comparing { ranges } if slots.len() > 1 && !is_empty => {
+                ranges.extend(slots.map(|slot| slot..slot + 1))
+            }
+            _ => self.slots.extend(slots),
+        }
     }
 
-    /// `is_answered` says whether all offers are answered, and the wanted values sent. Adds to `work` what it examines.
+    /// `is_answered` says whether all digests and offers are answered, and the wanted values sent. Adds to `work` what it examines.
     pub fn step(&mut self, site: &Site, keyspace: &impl Keyspace, is_answered: bool, work: &mut usize) -> SyncStep {
         *work += 1;
         let slot = self.slots.get(self.next).copied();
         match (&mut self.phase, slot) {
+            (SyncPhase::Comparing { ranges }, _) => match ranges.front_mut() {
+                Some(range) => {
+                    let tenures = site.tenures();
+                    let first = range.start;
+                    let work_max = *work + RANGE_WORK;
+                    let mut digest = 0_u64;
+                    while *work < work_max
+                        && range.start < first + SLOTS_PER_STRIPE
+                        && let Some(slot) = range.next()
+                    {
+                        if tenures.serves(slot) {
+                            digest = digest.wrapping_add(site.slot_digest(keyspace, slot, work));
+                        }
+                    }
+                    let slots = first..range.start;
+                    ranges.pop_front_if(|range| range.start == range.end);
+                    if digest != 0 {
+                        return SyncStep::Compare(Change::Compare { slots, digest });
+                    }
+                }
+                None if !is_answered => return SyncStep::Wait,
+                None => self.enter(SyncPhase::Ranking { coldest_first: BinaryHeap::new() }),
+            },
             (SyncPhase::Ranking { coldest_first }, Some(slot)) => {
                 for key in keyspace.keys_in_slot(slot, SiteMode::Replicate, work) {
                     self.keys += 1;
@@ -92,26 +157,8 @@ impl SlotSync {
                     self.next += 1;
                 }
                 (None, None) if !is_answered => return SyncStep::Wait,
-                (None, None) => {
-                    let mut changes = Vec::new();
-                    site.each_group(|metadata| changes.push((None, Change::History { metadata }.to_bytes())));
-                    changes.reverse();
-                    self.enter(SyncPhase::SendingHistory { changes });
-                }
+                (None, None) => return SyncStep::Done,
             },
-            (SyncPhase::SendingHistory { changes }, _) => {
-                if let Some((slot, change)) = changes.pop() {
-                    return SyncStep::History(slot, change);
-                }
-                let Some(slots) = by_stripe(&self.slots[self.next..]).next() else { return SyncStep::Done };
-                site.tombstones.each_metadata(slots, |slot, metadata| {
-                    changes.push((Some(slot), Change::History { metadata }.to_bytes()))
-                });
-                // The order of a hash table differs between runs, which would keep a simulation from repeating.
-                changes.sort_unstable();
-                *work += changes.len();
-                self.next += slots.len();
-            }
         }
         SyncStep::Continue
     }

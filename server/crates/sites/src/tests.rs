@@ -1,6 +1,7 @@
 //! The protocol on simulated nodes: single cases here, and random ones in [`simulation`].
 
 mod node;
+mod promise;
 mod simulation;
 mod world;
 
@@ -80,7 +81,7 @@ fn two_sites_agree_after_the_writer_is_lost() {
 }
 
 #[test]
-fn an_emptied_site_gets_old_keys_hottest_first_despite_floors() {
+fn an_emptied_site_gets_old_keys_hottest_first_despite_forgotten_tombstones() {
     let mut world = World::new(&[1, 1], 4000);
     for (number, name) in names("s:", 50) {
         world.nodes[&EAST].set(&name, number, false, HOUR_MS);
@@ -99,7 +100,7 @@ fn an_emptied_site_gets_old_keys_hottest_first_despite_floors() {
 }
 
 #[test]
-fn values_from_before_the_rule_stay_unless_they_differ() {
+fn values_from_before_the_rule_stay_and_agree() {
     let mut world = World::new(&[1, 1], 1 << 20);
     for (shard, name, value) in
         [(EAST, b"s:a", 1), (EAST, b"s:b", 2), (WEST, b"s:b", 2), (EAST, b"s:c", 3), (WEST, b"s:c", 4)]
@@ -108,7 +109,8 @@ fn values_from_before_the_rule_stay_unless_they_differ() {
     }
     world.restart(EAST, Start::Saved);
     world.settle();
-    assert_eq!([b"s:a", b"s:b", b"s:c"].map(|name| world.values(name)), [[Some(1); 2], [Some(2); 2], [None; 2]]);
+    assert_eq!([b"s:a", b"s:b"].map(|name| world.values(name)), [[Some(1); 2], [Some(2); 2]]);
+    assert!(matches!(world.values(b"s:c")[..], [Some(one), Some(other)] if one == other));
 }
 
 #[test]
@@ -150,20 +152,23 @@ fn an_invalidation_that_only_another_site_has_seen_survives_a_failover() {
     world.restart(EAST, Start::Replica);
     assert_eq!(world.values(b"p:a"), [Some(1), None, Some(1)]);
     world.settle();
+    assert_eq!(world.values(b"p:a")[0], None);
+    world.nodes[&(2, 0)].fill(b"p:a", 1, false);
+    world.advance(300_000);
     assert_eq!(world.values(b"p:a"), [None; 3]);
     assert_eq!(world.values(&other), [Some(1); 3]);
 }
 
 #[test]
-fn while_clocks_differ_a_write_only_removes_the_older_value() {
+fn while_clocks_differ_writes_cross_in_their_order() {
     let mut world = logged_in(2, 1 << 20);
     world.skews_ms[1] = 60_000;
     world.settle();
     let east = &world.nodes[&EAST];
-    assert_eq!(east.links.borrow_mut().maintain(&east.site, east.now_ms())[0].mismatch, Some(Mismatch::Clocks(60_000)));
+    assert_eq!(east.links.borrow_mut().maintain(&east.site, east)[0].mismatch, Some(Mismatch::Clocks(60_000)));
     world.nodes[&WEST].set(KEY, 2, false, HOUR_MS);
     world.settle();
-    assert_eq!(world.values(KEY), [None, Some(2)]);
+    assert_eq!(world.values(KEY), [Some(2), Some(2)]);
     world.nodes[&EAST].set(KEY, 3, false, HOUR_MS);
     world.heal();
     assert_eq!(world.values(KEY), [Some(3), Some(3)]);
@@ -201,7 +206,9 @@ fn damaged_batches_cause_no_panic() {
     east.set(KEY, 2, true, HOUR_MS);
     [b"s:a", b"p:a"].into_iter().for_each(|name| east.delete(name));
     world.send((EAST, WEST), 1000);
-    let (header, changes) = &world.connections[&(EAST, WEST)].requests[0];
+    let requests = &world.connections[&(EAST, WEST)].requests;
+    let header = &requests[0].0;
+    let changes = Vec::from_iter(requests.iter().flat_map(|(_, changes)| changes.clone()));
     let west = &world.nodes[&WEST];
     let mut random = Random::new(1);
     let mut refused = 0;
@@ -213,4 +220,99 @@ fn damaged_batches_cause_no_panic() {
         refused += usize::from(result == Some(Err(ReceiveError::Malformed)));
     }
     assert!((1000..19_000).contains(&refused), "{refused}");
+}
+
+#[test]
+fn members_that_are_added_while_a_fragment_is_completed_stay() {
+    let mut world = World::new(&[1, 1], 1 << 20);
+    world.nodes[&EAST].add(KEY, 0);
+    world.rest();
+    world.nodes[&WEST].evict(KEY);
+    for member in 1..10 {
+        world.nodes[&WEST].add(KEY, member);
+        for pair in [(EAST, WEST), (WEST, EAST)] {
+            world.send(pair, 0);
+            while world.deliver(pair, false) || world.answer(pair) {}
+        }
+    }
+    world.settle();
+    assert!(world.nodes.values().all(|node| node.get(KEY).unwrap().members == 0x3ff));
+}
+
+#[test]
+fn emptying_a_fragment_spares_the_whole_value() {
+    let mut world = World::new(&[1, 1], 1 << 20);
+    world.nodes[&EAST].add(KEY, 0);
+    world.rest();
+    let west = &world.nodes[&WEST];
+    west.evict(KEY);
+    west.add(KEY, 1);
+    west.delete_by(KEY, Edit::Partial);
+    world.settle();
+    assert_eq!(world.nodes[&EAST].get(KEY).unwrap().members, 1);
+}
+
+#[test]
+fn a_fragment_brings_back_no_expired_value() {
+    let mut world = World::new(&[1, 1], 1 << 20);
+    world.nodes[&EAST].add(KEY, 0);
+    world.rest();
+    world.nodes[&EAST].add(KEY, 1);
+    world.rest();
+    world.nodes[&WEST].expire(KEY, 5);
+    world.advance(10);
+    world.nodes[&WEST].add(KEY, 2);
+    world.settle();
+    assert!(world.nodes.values().all(|node| node.get(KEY).unwrap().members == 4));
+}
+
+#[test]
+fn forgotten_expiries_end_only_the_values_that_they_had_replaced() {
+    let mut world = World::new(&[1, 1], 4000);
+    let write = |world: &World, shard, count, value, ttl_ms| {
+        names("s:", count).for_each(|(_, name)| world.nodes[&shard].set(&name, value, false, ttl_ms));
+    };
+    write(&world, EAST, 20, 1, HOUR_MS);
+    world.rest();
+    world.isolate(0);
+    write(&world, WEST, 20, 2, 1000);
+    world.advance(60_000);
+    write(&world, EAST, 10, 3, HOUR_MS);
+    world.advance(60_000);
+    names("s:", 20).for_each(|(_, name)| world.nodes[&WEST].evict(&name));
+    names("s:gone", 30).for_each(|(_, name)| world.nodes[&WEST].delete(&name));
+    world.heal();
+    assert!(names("s:", 20).all(|(number, name)| world.values(&name) == [(number < 10).then_some(3); 2]));
+    assert_eq!(world.nodes[&EAST].site.dropped.load(Relaxed), 10);
+}
+
+#[test]
+fn an_old_file_brings_no_key_back_after_the_other_site_was_emptied() {
+    let mut world = logged_in(2, 1 << 20);
+    world.nodes[&EAST].set(b"s:1", 2, false, HOUR_MS);
+    world.settle();
+    let file = world.snapshot(WEST);
+    world.nodes[&EAST].invalidate(GROUPS[1]);
+    world.rest();
+    for (shard, start) in [(EAST, Start::Empty), (WEST, Start::File(file))] {
+        world.restart(shard, start);
+        world.heal();
+    }
+    assert_eq!([KEY, b"s:1"].map(|name| world.values(name)), [[Some(1); 2], [None; 2]]);
+}
+
+#[test]
+fn a_site_that_is_down_for_long_costs_the_others_no_key() {
+    let mut world = logged_in(3, 4000);
+    world.rest();
+    world.isolate(2);
+    for (_, name) in names("s:gone", 3000) {
+        world.nodes[&WEST].delete(&name);
+        world.advance(1000);
+        world.exchange();
+    }
+    world.nodes[&WEST].evict(KEY);
+    world.restart(EAST, Start::Saved);
+    world.settle();
+    assert_eq!(world.values(KEY)[0], Some(1));
 }

@@ -1,55 +1,64 @@
 //! Which versions of keys are gone.
 //!
-//! A tombstone stays even after all sites have it, since any of them may restart from an older file. Beyond the budget, the
-//! oldest tombstones collapse into a **floor** for their slot and rule. The floor then stands for a tombstone of every key
-//! that the node lacks.
+//! A tombstone is **released** once all sites have applied it, and then rejects nothing. One with a stamp in the future
+//! lingers for a while, so that new writes exceed it until all sites have released it. Beyond the budget, the oldest
+//! tombstones are **forgotten**: they go into one of two [`Filter`]s, depending on [`TombstoneKind::is_binding`].
 
+mod forgotten;
+
+use crate::clock::SharedStamp;
 use crate::codec::Wire;
+use crate::filter::Filter;
 use crate::keyspace::SLOTS_PER_STRIPE;
-use crate::messages::{KeyName, Metadata};
+use crate::messages::KeyName;
+use crate::metadata::{FilterRecord, Metadata, Release, Tombstone, TombstoneKind};
+use forgotten::ForgottenKey;
 use larder_base::hash::ProcessHasher;
-use larder_base::stamp::Version;
+use larder_base::stamp::{Stamp, Version};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 /// What a tombstone takes beyond its key, in a table that is about half full.
-const OVERHEAD_BYTES: usize = 80;
+const OVERHEAD_BYTES: usize = 96;
 
-/// Further rules share the floor of the empty prefix.
-const PREFIXES_MAX: usize = 16;
-
-struct Tombstone {
+#[derive(Clone, Copy)]
+struct StoredTombstone {
     bound: Version,
+    /// It is released once the settled horizon exceeds this.
+    added: Stamp,
     slot: u16,
-    prefix_len: u16,
+    kind: TombstoneKind,
 }
 
-type SlotFloors = [Version; SLOTS_PER_STRIPE as usize];
+impl StoredTombstone {
+    fn of<'a>(&self, key: KeyName<'a>) -> Tombstone<'a> {
+        Tombstone { key, slot: self.slot, kind: self.kind, bound: self.bound }
+    }
+}
 
 #[derive(Default)]
 struct TombstoneStripe {
-    /// By the binary form of the key.
-    by_key: HashMap<Box<[u8]>, Tombstone, ProcessHasher>,
+    /// By the binary form of the key. For a fragment, its stamp follows.
+    by_key: HashMap<Box<[u8]>, StoredTombstone, ProcessHasher>,
     bytes: usize,
-    floors: Vec<(Box<[u8]>, SlotFloors)>,
-    /// The binary form of the last key that was looked up.
+    /// The second has the binding tombstones.
+    filters: [Filter; 2],
+    /// What was last looked up.
     encoded: Vec<u8>,
 }
 
-/// The versions of a key below these bounds are gone.
+/// Why a version is gone, or may be.
 #[derive(Clone, Copy)]
-pub struct Bounds {
-    pub tombstone: Version,
-    /// Applies only if the key is missing.
-    pub floor: Version,
+pub enum Verdict<'a> {
+    Deleted(Tombstone<'a>),
+    Doubtful { is_binding: bool },
 }
 
-impl Bounds {
-    pub fn highest(self) -> Version {
-        self.tombstone.max(self.floor)
-    }
+/// The size of a filter in a stripe with this share of the budget.
+fn filter_bytes(share: usize, is_binding: bool) -> usize {
+    if is_binding { share / 2 } else { share / 4 }
 }
 
 fn name_of(mut encoded: &[u8]) -> KeyName<'_> {
@@ -57,138 +66,215 @@ fn name_of(mut encoded: &[u8]) -> KeyName<'_> {
 }
 
 impl TombstoneStripe {
-    fn bounds(&mut self, key: KeyName<'_>, slot: u16) -> Bounds {
+    /// The tombstone of a key, or of one of its fragments.
+    fn find(&mut self, key: KeyName<'_>, of: Version) -> Option<StoredTombstone> {
         self.encoded.clear();
         self.encoded.shrink_to(1024);
         key.put(&mut self.encoded);
-        let floors = self.floors.iter().filter(|(prefix, _)| key.name.starts_with(prefix));
-        Bounds {
-            tombstone: self.by_key.get(&self.encoded[..]).map(|found| found.bound).unwrap_or_default(),
-            floor: floors.map(|(_, floors)| floors[usize::from(slot % SLOTS_PER_STRIPE)]).max().unwrap_or_default(),
+        if of.is_fragment() {
+            of.stamp.put(&mut self.encoded);
         }
+        self.by_key.get(&self.encoded[..]).copied()
     }
 
-    fn raise_floor(&mut self, slot: u16, prefix: &[u8], bound: Version) -> bool {
-        let at = match self.floors.iter().position(|(known, _)| **known == *prefix) {
-            Some(at) => at,
-            None if self.floors.len() >= PREFIXES_MAX && !prefix.is_empty() => {
-                return self.raise_floor(slot, b"", bound);
-            }
-            None => {
-                self.floors.push((prefix.into(), [Version::default(); _]));
-                self.floors.len() - 1
-            }
-        };
-        let floor = &mut self.floors[at].1[usize::from(slot % SLOTS_PER_STRIPE)];
-        std::mem::replace(floor, bound.max(*floor)) < bound
+    /// The bounds that the filters have for a version of what was last looked up.
+    fn forgotten_bounds(&self, key: KeyName<'_>, version: Version) -> [Version; 2] {
+        let bound = |filter| ForgottenKey::new(key.name, &self.encoded).bound(filter, version);
+        self.filters.each_ref().map(|filter| if filter.is_empty() { Version::default() } else { bound(filter) })
     }
 
-    /// Collapses the oldest quarter into the floors. Returns their number.
-    fn collapse(&mut self) -> usize {
-        let mut bounds: Vec<Version> = self.by_key.values().map(|tombstone| tombstone.bound).collect();
-        let last = *bounds.select_nth_unstable(self.by_key.len() / 4).1;
-        let oldest: Vec<_> = self.by_key.extract_if(|_, tombstone| tombstone.bound <= last).collect();
-        for (encoded, Tombstone { bound, slot, prefix_len }) in &oldest {
-            self.bytes -= encoded.len() + OVERHEAD_BYTES;
-            self.raise_floor(*slot, name_of(encoded).name.get(..usize::from(*prefix_len)).unwrap_or_default(), *bound);
-        }
-        self.by_key.shrink_to(bounds.len());
-        oldest.len()
+    fn remove_if(&mut self, mut is_removed: impl FnMut(&[u8], &StoredTombstone, &mut [Filter; 2]) -> bool) {
+        let removed = self.by_key.extract_if(|encoded, stored| is_removed(encoded, stored, &mut self.filters));
+        self.bytes -= removed.map(|(encoded, _)| encoded.len() + OVERHEAD_BYTES).sum::<usize>();
+        self.by_key.shrink_to(self.by_key.len() * 3 / 2);
+    }
+
+    /// Removes a quarter of the tombstones. Returns how many of them were not yet released.
+    fn forget(&mut self, released: Stamp, share: usize) -> u64 {
+        let spares_binding = self.by_key.values().filter(|it| it.kind.is_binding).count() <= self.by_key.len() / 2;
+        let worth = |it: &StoredTombstone| (it.added >= released, it.kind.is_binding && spares_binding, it.bound);
+        let mut worths = Vec::from_iter(self.by_key.values().map(worth));
+        let last = *worths.select_nth_unstable(self.by_key.len() / 4).1;
+        let mut count = 0;
+        self.remove_if(|encoded, stored, filters| {
+            let StoredTombstone { bound, added, kind, .. } = *stored;
+            if worth(stored) <= last && added >= released {
+                let prefix = name_of(encoded).name.get(..kind.prefix_len.into()).unwrap_or_default();
+                for hash in ForgottenKey::new(prefix, encoded).hashes(bound, kind.is_deletion) {
+                    filters[usize::from(kind.is_binding)].add(
+                        hash,
+                        prefix,
+                        bound,
+                        added,
+                        filter_bytes(share, kind.is_binding),
+                    );
+                }
+                count += 1;
+            }
+            worth(stored) <= last
+        });
+        count
+    }
+
+    fn totals(&self) -> [usize; 4] {
+        let filters = self.filters.iter().filter(|filter| !filter.is_empty());
+        [self.bytes, self.by_key.len(), filters.clone().map(Filter::bytes).sum(), filters.count()]
     }
 }
 
-/// The tombstones and floors of a node.
+/// The tombstones of a node. A `budget` is for the tables, and the filters may take as much again.
+#[derive(Default)]
 pub struct Tombstones {
     stripes: Box<[Mutex<TombstoneStripe>]>,
+    pub released: SharedStamp,
     pub bytes: AtomicUsize,
     pub count: AtomicUsize,
+    pub filter_bytes: AtomicUsize,
+    pub filters: AtomicUsize,
     pub forgotten: AtomicU64,
 }
 
 impl Tombstones {
     pub fn new(slots: u16) -> Tombstones {
         let stripes = (0..slots.div_ceil(SLOTS_PER_STRIPE)).map(|_| Mutex::default()).collect();
-        Tombstones { stripes, bytes: 0.into(), count: 0.into(), forgotten: 0.into() }
+        Tombstones { stripes, ..Tombstones::default() }
     }
 
     fn stripe(&self, slot: u16) -> &Mutex<TombstoneStripe> {
         &self.stripes[usize::from(slot / SLOTS_PER_STRIPE)]
     }
 
+    /// The first slot of each stripe, beginning with the stripe of a slot.
+    fn stripes_from(&self, slot: u16) -> impl Iterator<Item = u16> {
+        let stripes = self.stripes.len() as u16;
+        (0..stripes).map(move |step| (slot / SLOTS_PER_STRIPE + step) % stripes * SLOTS_PER_STRIPE)
+    }
+
     /// Changes a stripe, and updates the totals.
     fn change<R>(&self, slot: u16, change: impl FnOnce(&mut TombstoneStripe) -> R) -> R {
         let mut stripe = self.stripe(slot).lock();
-        let bytes = stripe.bytes;
-        let count = stripe.by_key.len();
+        let before = stripe.totals();
         let result = change(&mut stripe);
-        self.bytes.fetch_add(stripe.bytes.wrapping_sub(bytes), Relaxed);
-        self.count.fetch_add(stripe.by_key.len().wrapping_sub(count), Relaxed);
+        let after = stripe.totals();
+        for (at, total) in [&self.bytes, &self.count, &self.filter_bytes, &self.filters].into_iter().enumerate() {
+            if after[at] != before[at] {
+                total.fetch_add(after[at].wrapping_sub(before[at]), Relaxed);
+            }
+        }
         result
     }
 
-    pub fn bounds(&self, key: KeyName<'_>, slot: u16) -> Bounds {
-        self.stripe(slot).lock().bounds(key, slot)
+    pub fn is_empty(&self) -> bool {
+        self.count.load(Relaxed) == 0 && self.filters.load(Relaxed) == 0
     }
 
-    /// Adds a tombstone. Returns whether it says anything new.
-    pub fn add(&self, key: KeyName<'_>, slot: u16, prefix_len: u16, bound: Version, budget: usize) -> bool {
-        let is_new = self.change(slot, |stripe| {
-            let is_new = bound > stripe.bounds(key, slot).highest();
-            let tombstone = Tombstone { bound, slot, prefix_len };
-            if is_new && stripe.by_key.insert(stripe.encoded[..].into(), tombstone).is_none() {
+    /// The latest mark of a binding tombstone that was forgotten.
+    pub fn last_forgotten(&self) -> Option<Stamp> {
+        self.stripes.iter().filter_map(|stripe| stripe.lock().filters[1].added()).max()
+    }
+
+    fn is_in_force(&self, stored: &StoredTombstone) -> bool {
+        stored.added >= self.released.get()
+    }
+
+    /// What speaks against a version of a key.
+    pub fn verdict<'a>(&self, key: KeyName<'a>, slot: u16, version: Version) -> Option<Verdict<'a>> {
+        if self.is_empty() {
+            return None;
+        }
+        let mut stripe = self.stripe(slot).lock();
+        let mut doubt = None;
+        for of in [Version::default()].into_iter().chain(version.is_fragment().then_some(version)) {
+            if let Some(stored) = stripe.find(key, of).filter(|it| self.is_in_force(it) && version < it.bound) {
+                return Some(Verdict::Deleted(stored.of(key)));
+            }
+            doubt = doubt.max(stripe.forgotten_bounds(key, version).iter().rposition(|bound| version < *bound));
+        }
+        doubt.map(|filter| Verdict::Doubtful { is_binding: filter == 1 })
+    }
+
+    /// Whether the site has most likely deleted a key, and forgotten the tombstone.
+    pub fn has_forgotten_deletion(&self, key: KeyName<'_>, slot: u16) -> bool {
+        let is_in =
+            |filter: &Filter| ForgottenKey::new(key.name, &key.to_bytes()).is_deleted(filter) && filter.is_precise();
+        self.filters.load(Relaxed) > 0 && is_in(&self.stripe(slot).lock().filters[1])
+    }
+
+    /// The stamp that a new write of a key has to exceed.
+    pub fn highest(&self, key: KeyName<'_>, slot: u16) -> Stamp {
+        let mut stripe = self.stripe(slot).lock();
+        let bound = stripe.find(key, Version::default()).map(|stored| stored.bound).unwrap_or_default();
+        stripe.forgotten_bounds(key, Version::default()).into_iter().fold(bound, Version::max).stamp
+    }
+
+    /// Adds a tombstone. If it is news, this calls `on_news` for the present mark, and returns `true`.
+    pub fn add(&self, tombstone: Tombstone<'_>, budget: usize, on_news: impl FnOnce() -> Stamp) -> bool {
+        let Tombstone { key, slot, mut kind, bound } = tombstone;
+        let is_news = self.change(slot, |stripe| {
+            let old = stripe.find(key, bound).filter(|old| self.is_in_force(old));
+            if old.is_some_and(|old| old.bound >= bound) {
+                return false;
+            }
+            kind.is_binding |= old.is_some_and(|old| old.kind.is_binding);
+            let stored = StoredTombstone { bound, added: on_news().max(bound.stamp), slot, kind };
+            if stripe.by_key.insert(stripe.encoded[..].into(), stored).is_none() {
                 stripe.bytes += stripe.encoded.len() + OVERHEAD_BYTES;
             }
-            is_new
+            true
         });
         self.shrink_to(budget, slot);
-        is_new
+        is_news
+    }
+
+    pub fn add_filter(&self, slot: u16, is_binding: bool, filter: &FilterRecord<'_>, added: Stamp, budget: usize) {
+        let bytes = filter_bytes(budget / self.stripes.len(), is_binding);
+        self.change(slot, |stripe| stripe.filters[usize::from(is_binding)].merge(filter, added, bytes));
     }
 
     /// Takes one step towards the budget, in the next stripe from `slot` on that has more than its share.
     pub fn shrink_to(&self, budget: usize, slot: u16) {
-        if self.bytes.load(Relaxed) <= budget {
-            return;
+        if self.bytes.load(Relaxed) > budget {
+            let share = budget / self.stripes.len();
+            let forget = |it: &mut TombstoneStripe| (it.bytes > share).then(|| it.forget(self.released.get(), share));
+            self.forgotten
+                .fetch_add(self.stripes_from(slot).find_map(|slot| self.change(slot, forget)).unwrap_or(0), Relaxed);
         }
-        let stripes = self.stripes.len() as u16;
-        let mut starts = (0..stripes).map(|step| (slot / SLOTS_PER_STRIPE + step) % stripes * SLOTS_PER_STRIPE);
-        let collapse =
-            |stripe: &mut TombstoneStripe| (stripe.bytes > budget / self.stripes.len()).then(|| stripe.collapse());
-        self.forgotten.fetch_add(starts.find_map(|slot| self.change(slot, collapse)).unwrap_or(0) as u64, Relaxed);
     }
 
-    /// Returns whether the floor has risen.
-    pub fn raise_floor(&self, slot: u16, prefix: &[u8], bound: Version) -> bool {
-        self.stripe(slot).lock().raise_floor(slot, prefix, bound)
+    pub fn remove_by_stamp(&self, is_removed: impl Fn(Stamp) -> bool) {
+        self.stripes_from(0)
+            .for_each(|slot| self.change(slot, |stripe| stripe.remove_if(|_, it, _| is_removed(it.bound.stamp))));
     }
 
-    /// Visits the metadata of some ascending slots of one stripe, each item with its slot.
-    pub fn each_metadata(&self, slots: &[u16], mut visit: impl FnMut(u16, Metadata<'_>)) {
+    pub fn release(&self, release: Release) {
+        self.released.raise(release.before);
+        for slot in self.stripes_from(0).take_while(|_| !self.is_empty()) {
+            self.change(slot, |stripe| {
+                stripe.remove_if(|_, stored, _| release.removes(stored.added, stored.bound.stamp));
+                stripe.filters.iter_mut().for_each(|filter| filter.release(release.before));
+            });
+        }
+    }
+
+    /// Visits the tombstones and filters of some ascending slots of one stripe.
+    pub fn each_metadata(&self, slots: &[u16], mut visit: impl FnMut(Metadata<'_>)) {
         let stripe = self.stripe(slots[0]).lock();
-        for (encoded, &Tombstone { bound, slot, prefix_len }) in &stripe.by_key {
-            if slots.binary_search(&slot).is_ok() {
-                visit(slot, Metadata::Tombstone { key: name_of(encoded), slot, prefix_len, bound });
+        for (encoded, stored) in &stripe.by_key {
+            if self.is_in_force(stored) && slots.binary_search(&stored.slot).is_ok() {
+                visit(Metadata::Tombstone { tombstone: stored.of(name_of(encoded)) });
             }
         }
-        for (prefix, floors) in &stripe.floors {
-            for &slot in slots {
-                let bound = floors[usize::from(slot % SLOTS_PER_STRIPE)];
-                if bound != Version::default() {
-                    visit(slot, Metadata::Floor { slot, prefix, bound });
-                }
-            }
+        for (is_binding, filter) in [false, true].into_iter().zip(&stripe.filters) {
+            filter.records().for_each(|filter| visit(Metadata::KeyFilter { slot: slots[0], is_binding, filter }));
         }
     }
 
-    /// Removes all that is known about some ascending slots.
+    /// Removes the tombstones of some ascending slots.
     pub fn erase(&self, slots: &[u16]) {
         for slots in by_stripe(slots) {
-            self.change(slots[0], |stripe| {
-                let erased = stripe.by_key.extract_if(|_, tombstone| slots.binary_search(&tombstone.slot).is_ok());
-                stripe.bytes -= erased.map(|(encoded, _)| encoded.len() + OVERHEAD_BYTES).sum::<usize>();
-                stripe.by_key.shrink_to_fit();
-                for (_, floors) in &mut stripe.floors {
-                    slots.iter().for_each(|slot| floors[usize::from(slot % SLOTS_PER_STRIPE)] = Version::default());
-                }
+            self.change(slots[0], |stripe| match slots.len() == usize::from(SLOTS_PER_STRIPE) {
+                true => *stripe = TombstoneStripe::default(),
+                false => stripe.remove_if(|_, stored, _| slots.binary_search(&stored.slot).is_ok()),
             });
         }
     }

@@ -69,7 +69,7 @@ impl TestValue {
             TestValue::Set(..) => NewValue::Set(bytes),
             TestValue::Dated(_, byte) => {
                 let version = Version::of(Stamp::NONE.next(now_ms, 1));
-                let forms = [WriteTime::at(now_ms), WriteTime::of(version), WriteTime::of(version.revised(now_ms, 1))];
+                let forms = [WriteTime::at(now_ms), WriteTime::of(version), WriteTime::of(version.end())];
                 NewValue::SetAt(bytes, forms[usize::from(byte % 3)])
             }
             TestValue::Text(..) => NewValue::Verbatim(bytes),

@@ -224,8 +224,8 @@ fn invalidate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     cx.engine.hot_reads.forget_all();
     for tag in tags {
         cx.engine.recent_invalidations.record(InvalidationTarget::Tag(tag.into()));
+        writes::invalidating(cx, Some(cx.session.db), KeyGroup::Tag(tag), plan);
         cx.engine.store.invalidate_tag(cx.session.db, tag, plan);
-        writes::invalidated(cx, Some(cx.session.db), KeyGroup::Tag(tag), plan);
     }
     reply_epoch(cx);
     cx.reply.count(count as usize);
@@ -298,8 +298,8 @@ fn clear(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     }
     cx.engine.recent_invalidations.record(InvalidationTarget::Prefix(prefix.into()));
     cx.engine.hot_reads.forget_all();
+    writes::invalidating(cx, Some(cx.session.db), KeyGroup::Prefix(prefix), plan);
     cx.engine.store.invalidate_prefix(cx.session.db, prefix, plan, cx.store.context());
-    writes::invalidated(cx, Some(cx.session.db), KeyGroup::Prefix(prefix), plan);
     reply_epoch(cx);
     cx.reply.ok();
     REPLIED

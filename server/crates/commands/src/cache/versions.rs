@@ -25,14 +25,16 @@ pub fn set_versioned(call: &FastCall<'_>, value: &[u8], expiry_ms: Option<u64>) 
     let [subscriber] = &engine.features.write_subscribers[..] else { return false };
     if !(session.is_of_client() || session.is_forwarder())
         || !subscriber.is_active()
-        || engine.rules.with_rule(key.bytes, |rule| only_adds_version(&rule.policy)) != Some(true)
         || engine.features.loads(db, key.bytes)
     {
         return false;
     }
+    let winner =
+        engine.rules.with_rule(key.bytes, |rule| only_adds_version(&rule.policy).then_some(rule.policy.site_winner));
+    let Some(Some(winner)) = winner else { return false };
     let write = Write { db, key, operation: KeyOperation::Write, cause: WriteCause::Client, before: None };
     writes::run_fast(call, Some(&write), |keys| {
-        let (version, is_new) = subscriber.admit_set(keys, &write, value, expiry_ms);
+        let (version, is_new) = subscriber.admit_set(keys, &write, value, expiry_ms, winner);
         if is_new && let Some(took_ms) = keys.load_ms(key) {
             engine.rules.with_rule(key.bytes, |rule| {
                 rule.counts.loaded.fetch_add(1, Relaxed);
@@ -57,12 +59,17 @@ pub fn restore_version(cx: &mut Ctx<'_>, key: Key<'_>, version: Version) {
         // As with a write time in the future, the key counts as written now.
         return;
     }
-    cx.store.set_write_time(key, WriteTime::of(version));
-    engine.announce(NodeEvent::VersionSeen(version));
-    if !engine.features.subscribers().all(|subscriber| subscriber.admit_version(cx, key, version)) {
+    let admitted = engine
+        .features
+        .subscribers()
+        .try_fold(version, |version, subscriber| subscriber.admit_version(cx, key, version));
+    let Some(version) = admitted else {
         cx.store.remove(key);
-        cx.replicate(&[b"DEL", key.bytes]);
-    } else if cx.is_recorded() {
+        return cx.replicate(&[b"DEL", key.bytes]);
+    };
+    cx.store.set_write_time(key, WriteTime::of(version));
+    engine.announce(NodeEvent::VersionSeen(key.place.slot, version));
+    if cx.is_recorded() {
         recording::record_version(engine, key, version);
     }
 }

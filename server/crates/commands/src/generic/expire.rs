@@ -73,6 +73,9 @@ fn expire(cx: &mut Ctx<'_>, args: &mut Args<'_>, unit: TimeUnit, from: TimeBase)
         cx.event(EventClass::Generic, "del", key.bytes);
         cx.replicate(&[b"DEL", key.bytes]);
     } else if has_passed(deadline, cx.due_ms()) {
+        if condition.is_none() {
+            writes::admit(cx, Intent::Operation(key, KeyOperation::Delete))?;
+        }
         cache::remove_stale(cx, key);
     } else if changed {
         let source = match from {

@@ -237,7 +237,7 @@ fn try_store(cx: &mut Ctx<'_>, key: Key<'_>, value: &[u8], options: &StoreOption
     let exists = cx.store.peek(key).is_some();
     let is_add = options.mode == StoreMode::Add;
     if is_add && !cache::answers_lease(cx, key) {
-        writes::admit(cx, Intent::Create(key, value, expiry_of(options.exptime, cx.now_ms())))?;
+        writes::admit(cx, Intent::Create(key))?;
     }
     let mut is_outdated = false;
     let is_refused = match options.mode {

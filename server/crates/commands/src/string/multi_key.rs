@@ -126,7 +126,10 @@ fn msetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let until = expiry.deadline(cx.now_ms(), cx.command)?;
     if presence == Some(KeyPresence::Absent) && cx.engine.features.has_subscribers() {
         let mut pair = first.clone();
-        (0..pairs).try_for_each(|_| writes::admit(cx, Intent::Create(pair.key()?, pair.word()?, until)))?;
+        for _ in 0..pairs {
+            writes::admit(cx, Intent::Create(pair.key()?))?;
+            pair.word()?;
+        }
     }
     let is_allowed = presence.map_or(Ok(true), |presence| all_satisfy(cx, presence, first.clone(), pairs))?;
     if is_allowed {

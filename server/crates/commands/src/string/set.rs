@@ -132,7 +132,7 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let until = options.expiry.deadline(cx.now_ms(), cx.command)?;
     let is_if_missing = options.presence == Some(KeyPresence::Absent);
     if is_if_missing && !cache::answers_lease(cx, key) {
-        writes::admit(cx, Intent::Create(key, value, until))?;
+        writes::admit(cx, Intent::Create(key))?;
     } else if options.comparison.is_some() {
         writes::admit(cx, Intent::Operation(key, KeyOperation::Lock))?;
     }
@@ -396,7 +396,7 @@ fn setnx(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
     let value = args.word()?;
     if !cache::answers_lease(cx, key) {
-        writes::admit(cx, Intent::Create(key, value, None))?;
+        writes::admit(cx, Intent::Create(key))?;
     }
     let is_new = cx.store.peek(key).is_none();
     if !is_new {

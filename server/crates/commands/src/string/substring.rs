@@ -18,6 +18,7 @@ pub const APPEND: Command = Command {
 
 fn append(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (key, tail) = (args.key()?, args.word()?);
+    writes::admit(cx, Intent::Patch)?;
     let len = append_to(cx, key, tail)?;
     cx.reply.count(len);
     REPLIED
@@ -53,6 +54,7 @@ fn setrange(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
     let offset = usize::try_from(args.int()?).map_err(|_| ErrorReply::OutOfRange("offset"))?;
     let patch = args.word()?;
+    writes::admit(cx, Intent::Patch)?;
     let old = len_of(cx, key)?;
     if patch.is_empty() {
         cx.reply.count(old.unwrap_or(0));

@@ -17,13 +17,17 @@ use larder_operations::key_events;
 use larder_operations::recording::{self, record_version};
 use larder_operations::writes::OwnWrite;
 use larder_persist::rdb::file_write::{TAG_LEN_MAX, TAGS_MAX};
-use larder_persist::rdb::{self, RdbValue, RdbVersion};
+use larder_persist::rdb::{self, RdbLimits, RdbValue, RdbVersion};
 use larder_sites::{KeyState, LockedKey, Metadata, Value};
 use larder_store::{CacheEntry, Eviction, Key, LockedKeys, MemcachedMeta, NewValue, ValueRef, WriteTime};
+use larder_types::hash::ExpiryUpdate;
 use larder_types::object::Object;
 
 /// Larger collections are not read under their lock.
 const LOCKED_BYTES_MAX: usize = 64 << 10;
+
+/// Nothing is added to a larger collection, since replicas would get all of it again.
+const EXTENDED_BYTES_MAX: usize = 64 << 20;
 
 /// What sites compare about an entry.
 #[inline]
@@ -42,16 +46,16 @@ pub fn holds_string(entry: CacheEntry<'_>, text: &[u8]) -> bool {
     value.len() == text.len() && entry.object().is_none() && with_text(value, |held| held == text)
 }
 
-/// Equal for equal values, whatever their encoding. `None` for a value that changes with time.
-pub fn digest_of(entry: CacheEntry<'_>) -> Option<u64> {
+/// Equal for equal values, whatever their encoding.
+pub fn digest_of(entry: CacheEntry<'_>) -> u64 {
     let pair = |one: &[u8], other: &[u8]| digest::of(one).wrapping_mul(digest::of(other).rotate_left(1) | 1);
     let sum = |digests: &mut dyn Iterator<Item = u64>| digests.fold(0, u64::wrapping_add);
-    Some(match entry.object() {
+    match entry.object() {
         None => with_text(entry.value(), digest::of),
-        Some(Object::Hash(hash)) => hash.iter(0).try_fold(0, |sum: u64, field| {
+        Some(Object::Hash(hash)) => sum(&mut hash.iter(0).map(|field| {
             let digest = pair(field.field.text(&mut Digits::new()), field.value.text(&mut Digits::new()));
-            field.expiry.is_none().then_some(sum.wrapping_add(digest))
-        })?,
+            digest.wrapping_mul(2 * field.expiry.unwrap_or(0) + 1)
+        })),
         Some(Object::Set(set)) => sum(&mut set.iter().map(|member| pair(member.text(&mut Digits::new()), b"set"))),
         // Adding zero turns -0 into 0, as some encodings do.
         Some(Object::ZSet(zset)) => {
@@ -62,7 +66,27 @@ pub fn digest_of(entry: CacheEntry<'_>) -> Option<u64> {
         }
         Some(Object::Json(_) | Object::Bloom(_)) => digest::of(&dump_payload(entry, RdbVersion::default(), false)),
         Some(object @ Object::Stream(_)) => object.len() as u64,
-    })
+    }
+}
+
+/// Adds the members of one collection to another. Returns `false` if their types do not allow that.
+fn unite(base: &mut Object, more: &Object, limits: &RdbLimits) -> bool {
+    match (base, more) {
+        (Object::Hash(base), Object::Hash(more)) => more.iter(0).for_each(|entry| {
+            let mut digits = Digits::new();
+            let field = entry.field.text(&mut digits);
+            base.set(field, entry.value.text(&mut Digits::new()), ExpiryUpdate::Clear, &limits.hash);
+            entry.expiry.into_iter().for_each(|expiry| _ = base.set_expiry(field, Some(expiry)));
+        }),
+        (Object::Set(base), Object::Set(more)) => {
+            more.iter().for_each(|member| _ = base.add_element(member, &limits.set))
+        }
+        (Object::ZSet(base), Object::ZSet(more)) => {
+            more.iter().for_each(|(member, score)| _ = base.insert(&member, score, &limits.zset))
+        }
+        _ => return false,
+    }
+    true
 }
 
 /// A locked key.
@@ -200,10 +224,19 @@ impl LockedKey for SiteKey<'_> {
         self.size
     }
 
-    fn digest(&self) -> Option<u64> {
-        let entry = self.keys.entry(self.key)?;
-        let is_quick = entry.object().is_none() || self.size <= LOCKED_BYTES_MAX;
-        (is_quick || state_of(entry).version.stamp == Version::UNSTAMPED.stamp).then(|| digest_of(entry))?
+    fn digest(&self) -> u64 {
+        self.keys.entry(self.key).map_or(0, digest_of)
+    }
+
+    fn with_labels<R>(&self, visit: impl FnOnce(&Value<'_>) -> R) -> R {
+        let labels = self.keys.labels_of_existing(self.key);
+        let is_string = self.keys.entry(self.key).is_some_and(|entry| entry.object().is_none());
+        visit(&Value {
+            is_string,
+            flags: labels.flags,
+            tags: labels.tags.iter().map(|tag| &tag[..]).collect(),
+            bytes: &[],
+        })
     }
 
     fn read(mut self, visit: impl FnOnce(Value<'_>)) {
@@ -239,6 +272,20 @@ impl LockedKey for SiteKey<'_> {
         record_version(engine, self.key, state.version);
         self.state = Some(state);
         true
+    }
+
+    fn extend(&mut self, state: KeyState, value: &Value<'_>, is_earlier: bool) -> bool {
+        let limits = self.all.engine.limits.of_loaded();
+        let more = (!value.is_string && self.size <= EXTENDED_BYTES_MAX).then(|| rdb::restore(value.bytes, &limits));
+        let Some(Ok(RdbValue::Object(mut more))) = more else { return false };
+        let Some(mut united) = self.keys.share_object(self.key) else { return false };
+        if is_earlier {
+            std::mem::swap(&mut united, &mut more);
+        }
+        let own_tags = self.keys.tags(self.key);
+        let mut tags = Vec::from_iter(own_tags.iter().map(|tag| &tag[..]).filter(|tag| !value.tags.contains(tag)));
+        tags.extend(&value.tags);
+        unite(&mut united, &more, &limits) && self.store(state, &Value { tags, bytes: &payload_of(&united), ..*value })
     }
 
     fn set_state(&mut self, state: KeyState) {

@@ -138,11 +138,9 @@ struct LinkConnection<'a> {
 }
 
 impl LinkConnection<'_> {
-    /// Runs a step of the link, during which the node keeps its role and slots.
+    /// Runs a step of the link.
     fn with_link<R>(&self, step: impl FnOnce(&mut Link, &SiteKeys<'_>) -> R) -> R {
-        let engine = &self.thread.engine;
-        let _pass = engine.barrier.enter(engine.thread_index_of::<Sites>());
-        step(self.thread.links.borrow_mut().of(self.node), &SiteKeys::new(engine))
+        self.thread.with_keys(|keys| step(self.thread.links.borrow_mut().of(self.node), keys))
     }
 
     fn take_greeting(&self, mut greeting: Greeting, asked_ms: u64) {
@@ -154,7 +152,7 @@ impl LinkConnection<'_> {
         named.retain(|(host, port)| !host.is_empty() && *port > 0);
         self.peer.with_contact(self.address, |contact| contact.named = Some(named));
         let now_ms = self.thread.engine.clock.now_ms();
-        self.with_link(|link, _| link.greeted(self.thread.site(), greeting, asked_ms, now_ms));
+        self.with_link(|link, keys| link.greeted(self.thread.site(), keys, greeting, asked_ms, now_ms));
     }
 
     async fn receive(&self, mut reader: ReplyReader) -> Result<Infallible, ContactError> {

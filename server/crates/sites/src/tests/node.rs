@@ -25,14 +25,21 @@ pub fn slot_of(name: &[u8]) -> u16 {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
+    /// The number of the last write. Some make the value large.
     pub value: u64,
+    /// A bit for each member that a partial write has added.
+    pub members: u64,
     pub has_tag: bool,
     pub state: KeyState,
 }
 
+pub fn deletion_wins(name: &[u8]) -> bool {
+    name.ends_with(b"1") || name.ends_with(b"2")
+}
+
 pub fn is_in(target: GroupTarget<'_>, name: &[u8], has_tag: bool) -> bool {
     match target {
-        GroupTarget::Tag { .. } => has_tag,
+        GroupTarget::Tag { tag } => has_tag && tag == TAG,
         GroupTarget::Prefix { prefix } => name.starts_with(prefix),
         GroupTarget::Strings => true,
     }
@@ -68,8 +75,7 @@ impl Node {
     }
 
     pub fn serve(&self) {
-        let is_empty = self.keys.borrow().is_empty();
-        self.site.serve(self, |slot| self.slots.borrow().contains(&slot), &[], is_empty);
+        self.site.serve(self, |slot| self.slots.borrow().contains(&slot), &[]);
         self.replicate();
     }
 
@@ -80,7 +86,7 @@ impl Node {
     pub fn apply(&self, record: Record) {
         match &record {
             Record::Key(name, Some(entry)) => {
-                self.site.observe(entry.state.version.stamp);
+                self.site.observe(slot_of(name), entry.state.version.stamp);
                 self.keys.borrow_mut().insert(name.clone(), *entry);
             }
             Record::Key(name, None) => _ = self.keys.borrow_mut().remove(name),
@@ -94,11 +100,11 @@ impl Node {
     }
 
     pub fn snapshot(&self, slots: &[u16]) -> Vec<Record> {
-        let mut items = BTreeSet::new();
-        let mut add = |metadata: Metadata<'_>| _ = items.insert(metadata.to_bytes());
-        self.site.each_watermark(slots, &mut add);
-        self.site.each_tombstone(slots, &mut add);
-        self.site.each_group(&mut add);
+        let mut items = Vec::new();
+        self.site.each_before_keys(slots, |metadata| items.push(metadata.to_bytes()));
+        self.site.each_after_keys(slots, |metadata| items.extend(metadata.map(|metadata| metadata.to_bytes())));
+        // Tombstones come in the order of a hash table.
+        items.chunk_by_mut(|one, next| one[0] == next[0]).for_each(<[_]>::sort);
         let keys = self.keys.borrow().clone().into_iter().filter(|(name, _)| slots.contains(&slot_of(name)));
         keys.map(|(name, entry)| Record::Key(name, Some(entry)))
             .chain(items.into_iter().map(Record::Metadata))
@@ -122,28 +128,59 @@ impl Node {
     pub fn fill(&self, name: &[u8], value: u64, has_tag: bool) {
         self.put(
             name,
-            Some(Entry { value, has_tag, state: KeyState { version: Version::UNSTAMPED, expiry_ms: u64::MAX } }),
+            Some(Entry {
+                value,
+                members: 0,
+                has_tag,
+                state: KeyState { version: Version::UNSTAMPED, expiry_ms: u64::MAX },
+            }),
         );
     }
 
+    fn write<'a>(&self, name: &'a [u8], edit: Edit, has_tag: bool) -> KeyWrite<'a> {
+        let old = self.get(name);
+        KeyWrite {
+            key: key(name),
+            slot: slot_of(name),
+            edit,
+            old: old.map(|old| old.state),
+            tags: if has_tag { &[TAG] } else { &[] },
+            adds_tags: has_tag && old.is_none_or(|old| !old.has_tag),
+            deletion_wins: deletion_wins(name),
+            now_ms: self.now_ms(),
+        }
+    }
+
     pub fn set(&self, name: &[u8], value: u64, has_tag: bool, ttl_ms: u64) {
-        let version = self.site.written(key(name), slot_of(name), self.get(name).map(|old| old.state), self.now_ms());
+        let version = self.site.written(&self.write(name, Edit::Whole, has_tag));
         let state = KeyState { version, expiry_ms: self.now_ms().saturating_add(ttl_ms) };
-        self.put(name, Some(Entry { value, has_tag, state }));
+        self.put(name, Some(Entry { value, members: 0, has_tag, state }));
+    }
+
+    /// Adds a member to a collection.
+    pub fn add(&self, name: &[u8], value: u64) {
+        let state =
+            KeyState { version: self.site.written(&self.write(name, Edit::Partial, false)), expiry_ms: u64::MAX };
+        let members = self.get(name).map_or(0, |old| old.members) | 1 << (value % 64);
+        self.put(name, Some(Entry { value, members, has_tag: false, state }));
     }
 
     pub fn expire(&self, name: &[u8], ttl_ms: u64) {
         let Some(old) = self.get(name) else { return };
         let expiry_ms = self.now_ms().saturating_add(ttl_ms);
-        let version = self.site.expiry_changed(key(name), old.state, expiry_ms < old.state.expiry_ms, self.now_ms());
+        let edit = if expiry_ms < old.state.expiry_ms { Edit::OtherTtl } else { Edit::LongerTtl };
+        let version = self.site.written(&self.write(name, edit, old.has_tag));
         self.put(name, Some(Entry { state: KeyState { version, expiry_ms }, ..old }));
     }
 
     pub fn delete(&self, name: &[u8]) {
-        let rule = self.rule(key(name)).unwrap();
-        let old = self.get(name).map(|old| old.state);
-        let metadata = match rule.mode {
-            SiteMode::Replicate => self.site.deleted(key(name), slot_of(name), rule, old, self.now_ms()),
+        self.delete_by(name, Edit::Whole);
+    }
+
+    /// A partial deletion removes all members that the node has.
+    pub fn delete_by(&self, name: &[u8], edit: Edit) {
+        let metadata = match self.rule(key(name)).unwrap().mode {
+            SiteMode::Replicate => self.site.deleted(&self.write(name, edit, false), 2),
             SiteMode::Invalidate => Some(self.site.invalidated(key(name), slot_of(name), self.now_ms())),
         };
         metadata.iter().for_each(|metadata| self.record(metadata));
@@ -152,27 +189,22 @@ impl Node {
 
     pub fn evict(&self, name: &[u8]) {
         let Some(old) = self.keys.borrow().get(name).copied() else { return };
-        let rule = self.rule(key(name)).filter(|rule| rule.mode == SiteMode::Replicate);
-        let metadata = rule.and_then(|rule| self.site.lost(key(name), slot_of(name), rule, old.state.version));
-        metadata.iter().for_each(|metadata| self.record(metadata));
+        if self.rule(key(name)).unwrap().mode == SiteMode::Replicate {
+            self.site
+                .lost(key(name), slot_of(name), 2, old.state.version)
+                .iter()
+                .for_each(|metadata| self.record(metadata));
+        }
         self.put(name, None);
     }
 
     /// Returns the values that it has removed.
     pub fn invalidate(&self, target: GroupTarget<'_>) -> Vec<u64> {
         let group = Group { db: Some(0), target };
-        self.site.group_invalidated(self, group, None, |metadata| self.record(metadata));
-        let keys = self.keys.borrow().clone().into_iter().filter(|(name, entry)| is_in(target, name, entry.has_tag));
-        keys.inspect(|(name, _)| self.evict(name)).map(|(_, entry)| entry.value).collect()
-    }
-
-    /// Higher values are hotter.
-    fn select(&self, is_selected: impl Fn(&[u8], &Entry) -> bool, work: &mut usize) -> Vec<(u32, OwnedKey)> {
-        // As much as a large slot takes, so that batches pause.
-        *work += 1500;
-        let keys = self.keys.borrow();
-        let selected = keys.iter().filter(|(name, entry)| is_selected(name, entry));
-        selected.map(|(name, entry)| (entry.value as u32, OwnedKey::of(key(name)))).collect()
+        self.site.invalidate_group(self, group, None, true, |metadata| self.record(metadata));
+        let keys = self.keys.borrow().clone().into_iter();
+        let members = keys.filter(|(name, entry)| is_in(target, name, entry.has_tag) && self.get(name).is_some());
+        members.inspect(|(name, _)| self.evict(name)).map(|(_, entry)| entry.value).collect()
     }
 }
 
@@ -184,8 +216,9 @@ impl Keyspace for Node {
     }
 
     fn rule(&self, key: KeyName<'_>) -> Option<SiteRule> {
-        let mode = if key.name.starts_with(b"s:") { SiteMode::Replicate } else { SiteMode::Invalidate };
-        Some(SiteRule { mode, prefix_len: 2 })
+        let says_replicate = !key.name.starts_with(b"p:");
+        let mode = if says_replicate { SiteMode::Replicate } else { SiteMode::Invalidate };
+        Some(SiteRule { mode, prefix_len: 2, says_replicate })
     }
 
     fn lock<'a>(&'a self, key: KeyName<'a>, is_wanted: impl FnOnce(u16) -> bool) -> Option<NodeKey<'a>> {
@@ -196,21 +229,37 @@ impl Keyspace for Node {
         })
     }
 
-    fn keys_in_slot(&self, slot: u16, mode: SiteMode, work: &mut usize) -> Vec<(u32, OwnedKey)> {
-        self.select(|name, _| slot_of(name) == slot && self.rule(key(name)).unwrap().mode == mode, work)
+    fn may_have(&self, _: Group<'_>, _: SiteMode) -> bool {
+        true
     }
 
-    fn keys_in_group(&self, group: Group<'_>, slots: Range<u16>, work: &mut usize) -> Vec<OwnedKey> {
-        let found =
-            self.select(|name, entry| slots.contains(&slot_of(name)) && is_in(group.target, name, entry.has_tag), work);
-        found.into_iter().map(|(_, key)| key).collect()
+    /// Higher values are hotter.
+    fn select(
+        &self,
+        slot: u16,
+        work: &mut usize,
+        is_selected: impl Fn(KeyName<'_>, bool) -> bool,
+    ) -> Vec<(u32, OwnedKey)> {
+        // Some slots take as much as large ones, so that batches pause.
+        *work += usize::from(slot % 2) * 4200;
+        let keys = self.keys.borrow();
+        let selected = keys.iter().filter(|(name, _)| slot_of(name) == slot && is_selected(key(name), true));
+        selected.map(|(name, entry)| (entry.value as u32, OwnedKey::of(key(name)))).collect()
+    }
+
+    fn tagged(&self, _: u16, tag: &[u8], slots: Range<u16>) -> Vec<OwnedKey> {
+        let keys = self.keys.borrow();
+        let tagged = keys.iter().filter(|(name, entry)| entry.has_tag && tag == TAG && slots.contains(&slot_of(name)));
+        tagged.map(|(name, _)| OwnedKey::of(key(name))).collect()
     }
 
     fn each_replicated_part(&self, group: Group<'_>, mut visit: impl FnMut(Group<'_>)) {
         visit(group);
     }
 
-    fn begin_invalidation(&self, _: Group<'_>, _: Option<u64>) -> bool {
+    fn end_leases_of(&self, _: Group<'_>) {}
+
+    fn invalidate_at_once(&self, _: Group<'_>, _: Option<u64>) -> bool {
         false
     }
 
@@ -242,21 +291,40 @@ impl LockedKey for NodeKey<'_> {
     }
 
     fn size(&self) -> usize {
-        8
+        if self.entry().value % 100 > 90 { 40_000 } else { 16 }
     }
 
-    fn digest(&self) -> Option<u64> {
-        Some(self.entry().value).filter(|value| value % 5 != 0)
+    fn digest(&self) -> u64 {
+        digest::of(&(self.entry().value, self.entry().members).to_bytes())
+    }
+
+    fn with_labels<R>(&self, visit: impl FnOnce(&Value<'_>) -> R) -> R {
+        visit(&Value { is_string: true, tags: Vec::from_iter(self.entry().has_tag.then_some(TAG)), ..Value::default() })
     }
 
     fn read(self, visit: impl FnOnce(Value<'_>)) {
-        let tags = Vec::from_iter(self.entry().has_tag.then_some(TAG));
-        visit(Value { is_string: true, flags: 0, tags, bytes: &self.entry().value.to_bytes() });
+        let mut bytes = vec![0; self.size()];
+        bytes[..16].copy_from_slice(&(self.entry().value, self.entry().members).to_bytes());
+        self.with_labels(|labels| visit(Value { bytes: &bytes, ..labels.clone() }));
     }
 
     fn store(&mut self, state: KeyState, value: &Value<'_>) -> bool {
-        let Ok(number) = u64::take(&mut { value.bytes }) else { return false };
-        self.node.put(self.name, Some(Entry { value: number, has_tag: !value.tags.is_empty(), state }));
+        let Ok((number, members)) = Wire::take(&mut { value.bytes }) else { return false };
+        self.node.put(self.name, Some(Entry { value: number, members, has_tag: !value.tags.is_empty(), state }));
+        true
+    }
+
+    fn extend(&mut self, state: KeyState, value: &Value<'_>, _: bool) -> bool {
+        let Ok((value, members)) = <(u64, u64)>::take(&mut { value.bytes }) else { return false };
+        self.node.put(
+            self.name,
+            Some(Entry {
+                value: value.max(self.entry().value),
+                members: members | self.entry().members,
+                state,
+                ..self.entry()
+            }),
+        );
         true
     }
 

@@ -1,6 +1,7 @@
 //! Sites of one or more shards, with the connections between their primaries.
 
 use super::node::{Node, Record, SLOTS, slot_of};
+use crate::messages::Change;
 use crate::*;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -90,7 +91,8 @@ impl World {
         self.now_ms += ms;
         for ((site, _), node) in &self.nodes {
             node.now_ms.set(self.now_ms + self.skews_ms[*site]);
-            node.links.borrow_mut().maintain(&node.site, node.now_ms());
+            node.links.borrow_mut().maintain(&node.site, node);
+            node.site.sweep(node);
             assert!(node.site.used_bytes() <= self.budget + 200, "over budget: {}", node.site.used_bytes());
         }
     }
@@ -120,13 +122,13 @@ impl World {
         }
         let peer = (to.0 + self.sites() - from.0) % self.sites();
         let sender = &self.nodes[&from];
-        let greeting = Greeting { value_bytes_max: 100, ..self.nodes[&to].site.greeting(self.nodes[&to].now_ms()) };
+        let greeting = Greeting { value_bytes_max: 1 << 20, ..self.nodes[&to].site.greeting(self.nodes[&to].now_ms()) };
         let mut links = sender.links.borrow_mut();
         self.connections.entry((from, to)).or_insert_with(|| {
             assert_eq!(links.connect(&sender.site, peer, &greeting, sender.now_ms()), Ok(true));
             Connection { receiver: greeting.node, ..Connection::default() }
         });
-        links.of(greeting.node).greeted(&sender.site, greeting, sender.now_ms(), sender.now_ms());
+        links.of(greeting.node).greeted(&sender.site, sender, greeting, sender.now_ms(), sender.now_ms());
     }
 
     /// This and the next two return whether there was anything to do.
@@ -169,19 +171,32 @@ impl World {
         true
     }
 
+    /// Lets each link send, and get its replies. Returns whether anything but marks had to be sent.
+    pub fn exchange(&mut self) -> bool {
+        let mut is_busy = self.nodes.values().any(|node| node.site.has_sweep());
+        for pair in self.pairs() {
+            self.greet(pair);
+            is_busy |= self.send(pair, i64::MAX);
+            if let Some(connection) = self.connections.get(&pair) {
+                let is_mark = |mut changes: &[u8]| matches!(Change::take(&mut changes), Ok(Change::Progress { .. }));
+                is_busy |= !connection.replies.is_empty() || !connection.requests.iter().all(|(_, it)| is_mark(it));
+            }
+            while self.deliver(pair, false) || self.answer(pair) {}
+        }
+        let queued = |node: &Node| {
+            let reports = node.links.borrow_mut().maintain(&node.site, node);
+            reports.iter().any(|report| report.unlinked_slots == 0 && report.queue_bytes > 0)
+        };
+        self.nodes.values().filter(|node| queued(node)).count() > 0 || is_busy
+    }
+
     /// Runs until the links are idle.
     pub fn settle(&mut self) {
+        let mut idle_turns = 0;
         for _ in 0..2000 {
-            self.advance(1);
-            let mut is_busy = false;
-            for pair in self.pairs() {
-                self.greet(pair);
-                is_busy |= self.send(pair, i64::MAX);
-                while self.deliver(pair, false) || self.answer(pair) {
-                    is_busy = true;
-                }
-            }
-            if !is_busy {
+            self.advance(10);
+            idle_turns = if self.exchange() { 0 } else { idle_turns + 1 };
+            if idle_turns == 2 {
                 return self.nodes.values().for_each(Node::replicate);
             }
         }
@@ -192,6 +207,25 @@ impl World {
         self.cuts.clear();
         self.skews_ms.iter_mut().for_each(|skew_ms| *skew_ms %= 3000);
         self.settle();
+        // Only marks are sent at the end of catching up.
+        self.settle();
+    }
+
+    /// Runs until all tombstones are gone, and the nodes take no more marks.
+    pub fn rest(&mut self) {
+        for _ in 0..200 {
+            self.advance(4000);
+            self.exchange();
+            let is_like_new = |site: &Site| {
+                site.tombstones.is_empty()
+                    && site.groups.lock().is_empty()
+                    && site.tombstones.released.get() == site.horizons.mark.get()
+            };
+            if self.nodes.values().all(|node| !node.site.serves_slots() || is_like_new(&node.site)) {
+                return self.settle();
+            }
+        }
+        panic!("the tombstones never go");
     }
 
     pub fn snapshot(&self, shard: Shard) -> Vec<Record> {
@@ -216,7 +250,7 @@ impl World {
         match start {
             Start::Saved => new.site.loaded(old.site.own_watermarks()),
             Start::Empty | Start::File(_) => new.site.loaded(None),
-            Start::Replica => {}
+            Start::Replica => new.site.follows_primary(),
         }
         new.serve();
         self.nodes.insert(shard, new);

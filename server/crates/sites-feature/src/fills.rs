@@ -1,0 +1,180 @@
+//! Decides which writes to keys under `sites invalidate` remove the key in the other sites.
+//!
+//! A change crosses, while a fill stays here. A write is a fill if it answers a lease or a recent miss, here or on a
+//! replica. A transaction or script may delete a key in order to fill it, so such a deletion waits for the end of the run.
+
+use crate::keyspace::state_of;
+use crate::local_writes::{name_of, string_digest};
+use crate::records;
+use crate::state::Sites;
+use larder_commands::cache::answers_lease;
+use larder_commands::prelude::*;
+use larder_engine::replication::record_also;
+use larder_engine::write::{Commit, KeyBefore, Write};
+use larder_rules::SiteMode;
+use larder_sites::Filler;
+use larder_store::{Key, LockedKeys};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+/// Whether each deleted key was missing, by database and name.
+type Deletions = BTreeMap<(usize, Vec<u8>), bool>;
+
+thread_local! {
+    /// The waiting deletions of this thread's transaction or script.
+    static DEFERRED: RefCell<Deletions> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// Identifies a key among the misses of its stripe.
+fn miss_id(db: usize, key: Key<'_>) -> u64 {
+    key.place.hash.wrapping_add(db as u64)
+}
+
+/// Identifies a connection, unless the clients of another node share it.
+fn client_of(session: &Session) -> Option<u64> {
+    session.is_of_client().then_some(session.client.id)
+}
+
+fn collection_len(keys: &LockedKeys<'_>, key: Key<'_>) -> Option<u64> {
+    Some(keys.entry(key)?.object()?.len() as u64)
+}
+
+impl Sites {
+    /// Looks at a key before a write. The length of a collection serves as its digest.
+    pub fn admit_invalidating(&self, cx: &mut Ctx<'_>, write: &Write<'_>) -> KeyBefore {
+        let Write { db, key, operation, .. } = *write;
+        let state = cx.store.peek(key).map(state_of);
+        let is_write = operation == KeyOperation::Write;
+        let digest = match cx.command.group.is_on_collections() {
+            true => collection_len(&cx.store, key),
+            false if is_write => string_digest(&cx.store, key),
+            false => None,
+        };
+        KeyBefore {
+            state: state.map(|state| (state.version, state.expiry_ms)),
+            digest,
+            tags_digest: 0,
+            answers_lease: is_write && !cx.engine.features.loads(db, key.bytes) && answers_lease(cx, key),
+            rule: (false, 0),
+        }
+    }
+
+    /// Follows a write, and queues an invalidation if it crosses. The caller wakes the links.
+    pub fn invalidate(&self, commit: &Commit<'_, '_>, write: &Write<'_>, before: KeyBefore) {
+        let Write { db, key, operation, .. } = *write;
+        let existed = before.state.is_some();
+        let exists = commit.keys.entry(key).is_some();
+        let is_change = match operation {
+            KeyOperation::Delete => !self.defer_deletion(commit, write, !existed),
+            KeyOperation::Expiry | KeyOperation::FieldExpiry if !existed => return self.note_lookup(commit, key.bytes),
+            KeyOperation::Expiry | KeyOperation::FieldExpiry => {
+                self.misses(key.place.stripe()).end_fill(miss_id(db, key), None);
+                !exists
+            }
+            // It might have changed the value that another site has.
+            _ if !exists => operation != KeyOperation::Fill,
+            _ if !commit.is_changed => false,
+            KeyOperation::Counter => true,
+            _ => !(self.answers_miss(commit, write, before) || before.answers_lease || operation == KeyOperation::Fill),
+        };
+        let is_deletion = operation == KeyOperation::Delete || existed && !exists;
+        let writes_cross =
+            || commit.engine.rules.with_rule(key.bytes, |rule| rule.policy.only_deletions_cross) != Some(true);
+        if is_change && (is_deletion || writes_cross()) {
+            let metadata = self.site.invalidated(name_of(db, key), key.place.slot, commit.keys.context().now_ms);
+            records::with_command(commit.engine, &metadata, record_also);
+        }
+    }
+
+    /// Holds back a deletion that may be the start of a fill. Returns whether it did.
+    fn defer_deletion(&self, commit: &Commit<'_, '_>, write: &Write<'_>, was_missing: bool) -> bool {
+        let Write { db, key, .. } = *write;
+        let may_fill = commit.command.is_some_and(|(session, _)| session.in_transaction())
+            && self.misses(key.place.stripe()).awaits_fill(miss_id(db, key));
+        if may_fill {
+            DEFERRED.with_borrow_mut(|deferred| {
+                deferred.entry((db, key.bytes.to_vec())).or_insert(was_missing);
+            });
+        }
+        may_fill
+    }
+
+    /// Lets the deletions of a transaction or script cross that no fill has followed.
+    pub fn send_deferred_deletions(&self, engine: &Engine) {
+        for (db, name) in DEFERRED.take().into_keys() {
+            let key = engine.store.key(&name);
+            let metadata = self.site.invalidated(name_of(db, key), key.place.slot, engine.clock.now_ms());
+            records::with_command(engine, &metadata, |words| {
+                engine.replication.record_unsolicited(&engine.store, key.place.stripe(), db, words)
+            });
+            self.wake_links();
+        }
+    }
+
+    fn answers_miss(&self, commit: &Commit<'_, '_>, write: &Write<'_>, before: KeyBefore) -> bool {
+        let Write { db, key, .. } = *write;
+        let Some((session, command)) = commit.command else { return false };
+        let name = session.in_transaction().then(|| (db, key.bytes.to_vec()));
+        let was_missing = DEFERRED.with_borrow(|deferred| deferred.get(name.as_ref()?).copied());
+        let is_collection = command.group.is_on_collections();
+        let filler = Filler {
+            client: client_of(session),
+            was_missing: before.state.is_none() && was_missing != Some(false),
+            changes_nothing: before.digest.is_some() && before.digest == string_digest(commit.keys, key),
+            is_collection,
+            adds_elements: is_collection && before.digest.is_some() && before.digest < collection_len(commit.keys, key),
+            is_atomic: session.in_transaction(),
+            now_ms: commit.keys.context().now_ms,
+        };
+        let load_ms_max = commit.engine.rules.with_rule(key.bytes, |rule| rule.policy.lease_time.as_millis() as u64);
+        let is_fill = self.misses(key.place.stripe()).is_fill(miss_id(db, key), filler, load_ms_max.unwrap_or(0));
+        if is_fill && let Some(name) = name {
+            DEFERRED.with_borrow_mut(|deferred| deferred.remove(&name));
+        }
+        is_fill
+    }
+
+    /// Follows a command that has read keys, on a primary or a replica.
+    pub fn note_read(&self, cx: &mut Ctx<'_>) {
+        let Ctx { info, words, .. } = *cx;
+        let is_use = info.row.operation != KeyOperation::Bookkeeping && !info.row.flags.contains(Flags::INSPECTS_KEY);
+        if is_use && self.has_mode(SiteMode::Invalidate) && !cx.session.kind.is_replay() {
+            let commit = Commit::of(cx, false);
+            info.lock_keys.positions(words.len()).for_each(|at| self.note_lookup(&commit, words.get(at)));
+        }
+    }
+
+    /// A client that finds no value may load it. One that reads its own fill is done with that.
+    fn note_lookup(&self, commit: &Commit<'_, '_>, name: &[u8]) {
+        let Commit { engine, ref keys, db, command: Some((session, command)), .. } = *commit else { return };
+        let rule = engine.rules.with_rule(name, |rule| (rule.policy.sites, rule.policy.lease));
+        let Some((Some(SiteMode::Invalidate), has_leases)) = rule else { return };
+        let key = engine.store.key(name);
+        let stripe = key.place.stripe();
+        // `EXPIRE` and its relatives are no reads, unlike `GETEX`.
+        if !keys.holds(stripe) || command.group == CommandGroup::Generic && command.flags.contains(Flags::WRITE) {
+            return;
+        }
+        let client = client_of(session);
+        match keys.entry(key) {
+            Some(entry) if client.is_some() && entry.object().is_some() => {
+                self.misses(stripe).end_fill(miss_id(db, key), client)
+            }
+            Some(_) => {}
+            None if engine.features.loads(db, name) => {}
+            None if engine.store.is_replica() => engine.replication.read_misses.report(db, name),
+            // Under a lease, only one client loads.
+            None => self.misses(stripe).missed(miss_id(db, key), client.filter(|_| !has_leases), keys.context().now_ms),
+        }
+    }
+
+    /// Takes the report of a replica, or passes it up a chain of replicas.
+    pub fn note_replica_miss(&self, engine: &Engine, db: usize, name: &[u8]) {
+        if engine.store.is_replica() {
+            engine.replication.read_misses.report(db, name);
+        } else {
+            let key = engine.store.key(name);
+            self.misses(key.place.stripe()).missed_on_replica(miss_id(db, key), engine.clock.now_ms());
+        }
+    }
+}

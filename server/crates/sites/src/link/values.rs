@@ -1,0 +1,147 @@
+//! Sends the present states of keys.
+
+use super::bulk::{LARGE_BYTES, WaitingValue};
+use super::{BATCH_BYTES, Batch, Link};
+use crate::codec::Wire;
+use crate::horizons::Horizon;
+use crate::keyspace::{Keyspace, LockedKey};
+use crate::messages::{Change, KeyName, ValueContext};
+use crate::metadata::{Tombstone, TombstoneKind};
+use crate::site::{QueueReason, Site};
+use crate::sync::digest_of;
+use crate::tombstones::Verdict;
+use larder_base::hash::ProcessHasher;
+use larder_base::stamp::{Stamp, Version};
+use larder_rules::SiteMode;
+use std::collections::HashSet;
+use std::hash::BuildHasher;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// A larger value is offered without a digest, outside syncs and ties.
+const DIGESTED_BYTES_MAX: usize = 64 << 10;
+
+const SENT_VALUES_MAX: usize = 1 << 14;
+
+/// The hashes of the keys that were read since the queue ended at `end`. Their other entries before it say nothing new.
+#[derive(Default)]
+pub struct SentValues {
+    hashes: HashSet<u64, ProcessHasher>,
+    end: u64,
+}
+
+/// Why a key is sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Occasion {
+    Queued(QueueReason),
+    /// The bulk lane has room for its value.
+    Bulk(WaitingValue),
+}
+
+impl Link {
+    /// Returns whether more are queued.
+    pub(super) fn add_queued_keys(&mut self, site: &Site, keys: &impl Keyspace, batch: &mut Batch) -> bool {
+        let queue = site.queue.lock();
+        let end = queue.end();
+        let Some(mut block) = queue.read(self.key_offset).map(<[u8]>::to_vec) else {
+            self.key_offset = end;
+            self.start_over();
+            return true;
+        };
+        drop(queue);
+        if self.key_offset >= self.sent_values.end || self.sent_values.hashes.len() > SENT_VALUES_MAX {
+            self.sent_values =
+                SentValues { hashes: HashSet::with_capacity_and_hasher(block.len() / 16, ProcessHasher), end };
+        }
+        block.truncate((self.sent_values.end - self.key_offset) as usize);
+        let mut rest = &block[..];
+        batch.changes.reserve((16 * block.len()).min(BATCH_BYTES + BATCH_BYTES / 8));
+        while batch.has_room()
+            && let Ok((receivers, (reason, key))) = <(u8, (QueueReason, KeyName<'_>))>::take(&mut rest)
+        {
+            let hash = ProcessHasher.hash_one(key);
+            let is_due = receivers & 1 << self.peer != 0
+                && match reason {
+                    QueueReason::Written => self.sent_values.hashes.insert(hash),
+                    QueueReason::Changed => !self.sent_values.hashes.contains(&hash),
+                    QueueReason::Tied => true,
+                };
+            if is_due {
+                self.add_key(site, keys, key, Occasion::Queued(reason), batch);
+            }
+        }
+        self.key_offset += (block.len() - rest.len()) as u64;
+        self.key_offset < end
+    }
+
+    /// Adds the value of a key, an offer of it, or the tombstone that it has left.
+    pub(super) fn add_key(
+        &mut self,
+        site: &Site,
+        keys: &impl Keyspace,
+        key: KeyName<'_>,
+        occasion: Occasion,
+        batch: &mut Batch,
+    ) {
+        if keys.rule(key).is_none_or(|rule| rule.mode != SiteMode::Replicate) {
+            return;
+        }
+        let Some(mut locked) = keys.lock(key, |slot| self.shares(slot)) else { return };
+        let slot = locked.slot();
+        let is_written = occasion == Occasion::Queued(QueueReason::Written);
+        let is_own = |version: Version| version.site() == site.number || version.is_fragment();
+        let just_written = locked.state().filter(|state| is_written && state.version.revision == 0);
+        let Some(state) = just_written.or_else(|| site.examine(key, &mut locked)) else {
+            drop(locked);
+            match site.tombstones.verdict(key, slot, Version::default()) {
+                Some(Verdict::Deleted(tombstone)) => self.add_tombstone(site, tombstone, batch),
+                Some(Verdict::Doubtful { .. }) => _ = self.bulk.to_repeat.insert(slot),
+                None => {}
+            }
+            return;
+        };
+        if is_written && !is_own(state.version) {
+            site.counters[self.peer].conflicts.fetch_add(1, Relaxed);
+        }
+        // A value that cannot cross still ends the one that it has replaced.
+        let replaced = Tombstone { key, slot, kind: TombstoneKind::default(), bound: state.version };
+        if !self.fits(site, key.name.len() + locked.size()) {
+            return self.add_tombstone(site, replaced, batch);
+        }
+        let waiting = match occasion {
+            Occasion::Bulk(waiting) => waiting,
+            _ if is_written && is_own(state.version) => {
+                WaitingValue { checkpoint: batch.checkpoint, is_confirmed: false }
+            }
+            Occasion::Queued(reason) => {
+                let is_digested = reason == QueueReason::Tied || locked.size() <= DIGESTED_BYTES_MAX;
+                let digest = is_digested.then(|| digest_of(&locked, self.is_to_earlier_version()));
+                batch.weight += if reason == QueueReason::Tied { locked.size() / 64 } else { 0 };
+                return batch.add(&Change::Offer { key, state, digest });
+            }
+        };
+        let is_large = locked.size() > LARGE_BYTES;
+        let is_fragment = state.version.is_fragment();
+        if is_large && (is_written || self.bulk.is_paused(key)) || is_fragment && self.bulk.repeats_tombstones() {
+            return self.bulk.defer(key, slot, waiting);
+        }
+        batch.has_fragment |= is_fragment;
+        if is_fragment && let Some(Verdict::Deleted(tombstone)) = site.tombstones.verdict(key, slot, Version::default())
+        {
+            self.add_tombstone(site, tombstone, batch);
+        }
+        let settled = if is_fragment { site.horizons.get(Horizon::Settled, slot) } else { Stamp::NONE };
+        let context = ValueContext { is_confirmed: waiting.is_confirmed, settled };
+        locked.read(|value| {
+            let bytes = key.name.len() + value.bytes.len() + value.tags.iter().map(|tag| 4 + tag.len()).sum::<usize>();
+            let change = match context == ValueContext::default() || self.is_to_earlier_version() {
+                true => Change::Put { key, state, value },
+                false => Change::PutInContext { key, state, value, context },
+            };
+            match (self.fits(site, bytes), is_large) {
+                (false, _) => self.add_tombstone(site, replaced, batch),
+                (true, true) => self.add_large(key, waiting, &change, batch),
+                (true, false) => batch.add(&change),
+            }
+        });
+    }
+}

@@ -1,0 +1,262 @@
+//! Decides between another site's version of a replicated key and what this node has.
+//!
+//! That the node lacks a key proves nothing. Only a tombstone, or a filter of the site's own undelivered deletions, tells the
+//! sender to delete. In every other doubt, the node answers what it knows, and the sender judges by its own past.
+
+use super::Receiver;
+use crate::horizons::Horizon;
+use crate::keyspace::{Keyspace, LockedKey};
+use crate::messages::{Answer, KeyName, KeyState, Value, ValueContext};
+use crate::metadata::{Tombstone, TombstoneKind};
+use crate::site::{ALL_SITES, QueueReason, Site};
+use crate::sync::{digest_of, work_of};
+use crate::tombstones::Verdict;
+use larder_base::stamp::Version;
+use larder_rules::SiteMode;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// What accompanies the state of a key.
+pub enum Content<'a> {
+    Value(Value<'a>, ValueContext),
+    Digest(Option<u64>),
+}
+
+impl Site {
+    /// The state of a key. A value that a tombstone covers is removed: a snapshot may have both, or a sweep be under way.
+    #[inline]
+    pub(crate) fn examine(&self, key: KeyName<'_>, locked: &mut impl LockedKey) -> Option<KeyState> {
+        let version = locked.state()?.version;
+        let slot = locked.slot();
+        let is_in_group = version.stamp < self.highest_group.get()
+            && version.stamp < locked.with_labels(|labels| self.groups.lock().bound(key, slot, labels));
+        if is_in_group || matches!(self.tombstones.verdict(key, slot, version), Some(Verdict::Deleted(_))) {
+            self.discard(key, locked);
+        }
+        locked.state()
+    }
+
+    /// Applies a tombstone from the site with this index, and passes it on to the others.
+    pub(crate) fn apply_tombstone(&self, locked: &mut impl LockedKey, theirs: Tombstone<'_>, from: usize) {
+        let tombstone =
+            Tombstone { slot: locked.slot(), kind: TombstoneKind { is_binding: false, ..theirs.kind }, ..theirs };
+        let removes = locked.state().is_some_and(|ours| theirs.bound.covers(ours.version));
+        // Sites that have forgotten a tombstone must not pass it round forever.
+        let metadata = self.bury(tombstone, if removes || theirs.kind.is_binding { !(1 << from) } else { 0 });
+        if removes || locked.state().is_none() && metadata.is_some() {
+            locked.remove();
+        }
+        self.dropped.fetch_add(u64::from(removes && theirs.bound == theirs.bound.end()), Relaxed);
+        metadata.iter().for_each(|metadata| locked.record(metadata));
+    }
+
+    /// The version of a value to which a fragment is added.
+    fn merged_version(&self, base: Version, fragment: Version, now_ms: u64) -> Version {
+        // Two fragments may both lack what a third site has. The revision is ahead of those that are on their way.
+        let stays_fragment = self.names.len() > 2 && base.is_fragment() && !self.is_settled(base.stamp);
+        let ahead_ms = now_ms + self.clock.difference_max_ms.load(Relaxed);
+        fragment.revised(ahead_ms, self.number).filter(|_| stays_fragment).unwrap_or(fragment.completed(self.number))
+    }
+
+    /// What the groups say against a value.
+    fn group_verdict<'a>(
+        &self,
+        key: KeyName<'a>,
+        slot: u16,
+        version: Version,
+        value: &Value<'_>,
+    ) -> Option<Verdict<'a>> {
+        let groups = (version.stamp < self.highest_group.get()).then(|| self.groups.lock())?;
+        if version.stamp < groups.bound(key, slot, value) {
+            return Some(Verdict::Deleted(plain(key, slot, version.beyond_revisions())));
+        }
+        (version.stamp < groups.forgotten_bound(key, value)).then_some(Verdict::Doubtful { is_binding: true })
+    }
+}
+
+fn plain(key: KeyName<'_>, slot: u16, bound: Version) -> Tombstone<'_> {
+    Tombstone { key, slot, kind: TombstoneKind::default(), bound }
+}
+
+impl<K: Keyspace> Receiver<'_, K> {
+    pub(super) fn merge(&mut self, key: KeyName<'_>, theirs: KeyState, content: Content<'_>) {
+        let Some(mut locked) = self.lock(key, SiteMode::Replicate) else { return };
+        let site = self.site;
+        site.observe(locked.slot(), theirs.version.stamp);
+        let ours = site.examine(key, &mut locked);
+        self.decide(key, &mut locked, theirs, content);
+        // A late version would count as settled, and leave no tombstone when it is lost.
+        if let Some(KeyState { version, .. }) = locked.state()
+            && version.unix_ms() < site.horizons.settled_ms.load(Relaxed)
+            && ours.is_none_or(|ours| ours.version != version)
+        {
+            site.apply_tombstone(&mut locked, plain(key, 0, version), self.from);
+        }
+    }
+
+    fn decide(&mut self, key: KeyName<'_>, locked: &mut impl LockedKey, theirs: KeyState, content: Content<'_>) {
+        let site = self.site;
+        let version = theirs.version;
+        let ours = locked.state();
+        let base = ours.filter(|ours| {
+            let is_same_fragment = ours.version.is_fragment() && ours.version.stamp == version.stamp;
+            version.is_fragment() && !is_same_fragment && version.completed(0) > ours.version
+        });
+        if base.is_none() && ours.is_some_and(|ours| ours.version > version) {
+            self.is_outdated(key, locked.slot(), version, &content);
+            self.count_conflict(&content);
+            return site.enqueue(self.sender(), QueueReason::Changed, key);
+        }
+        if self.rejects(key, locked, version, &content) {
+            return;
+        }
+        let same_write = ours.filter(|ours| base.is_none() && ours.version.stamp == version.stamp);
+        if same_write.is_some_and(|ours| self.merge_states(key, locked, ours, theirs, &content)) {
+            return;
+        }
+        let Content::Value(value, context) = content else {
+            if self.is_from_earlier_version() {
+                self.with_sender(|sender| sender.last_want_ms = self.keys.now_ms());
+            }
+            return self.answer(Answer::Want { key });
+        };
+        let is_live = theirs.expiry_ms > self.keys.now_ms();
+        let is_current = |base: &KeyState| {
+            base.version.stamp == version.stamp
+                || (base.expiry_ms > version.stamp.unix_ms() || site.clock.is_ahead(version.stamp, self.keys.now_ms()))
+                    && !site.may_be_outdated(locked.slot(), base.version, context.settled)
+        };
+        if let Some(base) = base.filter(is_current) {
+            let completed =
+                KeyState { version: site.merged_version(base.version, version, self.keys.now_ms()), ..base };
+            let expiry_ms = if theirs.expiry_ms == u64::MAX { base.expiry_ms } else { theirs.expiry_ms };
+            if !(is_live && locked.extend(KeyState { expiry_ms, ..completed }, &value, false)) {
+                locked.set_state(completed);
+            }
+            return site.enqueue(ALL_SITES, QueueReason::Written, key);
+        }
+        // The sender has completed an earlier revision of this node's fragment.
+        if let Some(ours) =
+            same_write.filter(|ours| (ours.version.beyond_revisions()..ours.version.completed(0)).contains(&version))
+        {
+            let expiry_ms = if ours.expiry_ms == u64::MAX { theirs.expiry_ms } else { ours.expiry_ms };
+            if is_live
+                && locked.extend(KeyState { version: ours.version.completed(site.number), expiry_ms }, &value, true)
+            {
+                return site.enqueue(ALL_SITES, QueueReason::Written, key);
+            }
+        }
+        match is_live && locked.store(theirs, &value) {
+            true => site.enqueue(!self.sender(), QueueReason::Changed, key),
+            false => site.apply_tombstone(locked, plain(key, 0, version), self.from),
+        }
+    }
+
+    fn count_conflict(&self, content: &Content<'_>) {
+        self.site.counters[self.from].conflicts.fetch_add(matches!(content, Content::Value(..)).into(), Relaxed);
+    }
+
+    /// Tells a sender that seems to be behind that the node does not hold its version.
+    fn is_outdated(&mut self, key: KeyName<'_>, slot: u16, version: Version, content: &Content<'_>) -> bool {
+        let settled = self.site.horizons.get(Horizon::Settled, slot);
+        let is_outdated = self.header.applied.0.is_some_and(|applied| applied < settled)
+            && version.stamp <= settled
+            && !matches!(content, Content::Value(_, ValueContext { is_confirmed: true, .. }));
+        if is_outdated {
+            self.answer(Answer::Outdated { key, version, settled });
+        }
+        is_outdated
+    }
+
+    /// Answers a version that is deleted, or may be. A filter counts only if the node lacks the key.
+    fn rejects(
+        &mut self,
+        key: KeyName<'_>,
+        locked: &mut impl LockedKey,
+        version: Version,
+        content: &Content<'_>,
+    ) -> bool {
+        let site = self.site;
+        let slot = locked.slot();
+        let of_groups = match content {
+            Content::Value(value, _) => site.group_verdict(key, slot, version, value),
+            Content::Digest(_) => None,
+        };
+        let tombstone = match [site.tombstones.verdict(key, slot, version), of_groups] {
+            [Some(Verdict::Deleted(tombstone)), _] | [_, Some(Verdict::Deleted(tombstone))] => {
+                self.count_conflict(content);
+                site.apply_tombstone(locked, tombstone, self.from);
+                tombstone
+            }
+            _ if locked.state().is_some_and(|ours| ours.version.stamp == version.stamp) => return false,
+            _ if self.is_outdated(key, slot, version, content) => {
+                locked.state().iter().for_each(|_| site.enqueue(self.sender(), QueueReason::Changed, key));
+                return true;
+            }
+            _ if locked.state().is_some() => return false,
+            [None, None] => return false,
+            [Some(Verdict::Doubtful { is_binding: true }), _] | [_, Some(_)]
+                if site.horizons.owed.load(Relaxed) & self.sender() != 0 =>
+            {
+                plain(key, slot, version.end())
+            }
+            // Only the value tells whether a forgotten group has it.
+            _ if matches!(content, Content::Digest(_)) && site.groups.lock().has_forgotten() => return false,
+            // Nothing is released beside an earlier version, so a refusal would last.
+            _ if self.is_from_earlier_version() => return false,
+            _ => {
+                site.horizons.has_refused.store(true, Relaxed);
+                self.answer(Answer::Refused { key, version });
+                return true;
+            }
+        };
+        match self.is_from_earlier_version() {
+            true => site.enqueue_tombstone(self.sender(), tombstone),
+            false => self.answer(Answer::Deleted { tombstone }),
+        }
+        true
+    }
+
+    /// Handles the node's own version, or a later revision of it. Returns `false` if that takes the sender's value.
+    fn merge_states(
+        &mut self,
+        key: KeyName<'_>,
+        locked: &mut impl LockedKey,
+        ours: KeyState,
+        theirs: KeyState,
+        content: &Content<'_>,
+    ) -> bool {
+        let site = self.site;
+        let order = match content {
+            Content::Digest(Some(digest)) => {
+                self.work += work_of(locked);
+                Some(digest_of(locked, self.is_from_earlier_version()).cmp(digest))
+            }
+            _ => None,
+        };
+        if theirs.version > ours.version && order.is_none_or(|order| order.is_ne()) {
+            return false;
+        }
+        // Nothing tells which of two values with one version is later. The higher digest wins, and takes a new revision.
+        match order {
+            Some(order) if order.is_lt() && !self.is_from_earlier_version() => {
+                site.enqueue(self.sender(), QueueReason::Tied, key)
+            }
+            Some(order) if order.is_ne() => {
+                let restamped = Version::of(ours.version.stamp.next(0, site.number));
+                locked
+                    .set_state(KeyState { version: ours.version.revised(0, site.number).unwrap_or(restamped), ..ours });
+                site.enqueue(ALL_SITES, QueueReason::Written, key);
+            }
+            _ => {
+                if theirs > ours {
+                    locked.set_state(theirs);
+                    site.enqueue(!self.sender(), QueueReason::Changed, key);
+                }
+                if theirs < ours || matches!(content, Content::Value(..)) {
+                    site.enqueue(self.sender(), QueueReason::Tied, key);
+                }
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,95 @@
+//! Both halves of the promise, judged by what the clients have done.
+//!
+//! All sites know the commands of earlier rounds. So only a command of the present round can end a value.
+
+use super::node::Entry;
+use super::world::World;
+use crate::Keyspace;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A site and a key.
+pub type Place = (usize, Vec<u8>);
+
+#[derive(Default)]
+pub struct Promise {
+    /// Whether the budget is too small for the tombstones of a round.
+    pub may_forget: bool,
+    /// The sites that have lost data in this round.
+    pub failed: BTreeSet<usize>,
+    /// Where a client has deleted, replaced or shortened a key in this round.
+    pub changed: BTreeSet<Place>,
+    /// The values that each site has deleted or overwritten in this round.
+    pub ended: BTreeSet<(usize, u64)>,
+    /// Those of earlier rounds.
+    gone: BTreeSet<u64>,
+    held: BTreeMap<Place, Entry>,
+    /// The highest version that each site has had, even if it no longer does.
+    latest: BTreeMap<Place, Entry>,
+    /// The members that each collection had everywhere when the round began.
+    members: BTreeMap<Vec<u8>, u64>,
+}
+
+fn replicated(world: &World) -> BTreeMap<Place, Entry> {
+    let mut held = BTreeMap::new();
+    for ((site, _), node) in &world.nodes {
+        let keys = node.keys.borrow();
+        let live = keys.iter().filter(|(name, entry)| name[0] != b'p' && entry.state.expiry_ms > node.now_ms());
+        held.extend(live.map(|(name, entry)| ((*site, name.clone()), *entry)));
+    }
+    held
+}
+
+impl Promise {
+    /// Follows what a site's own client or store has done.
+    pub fn note(&mut self, world: &World) {
+        self.held = replicated(world);
+        self.latest.extend(self.held.clone());
+    }
+
+    /// Checks what the links have done since: a site that did not fail has lost nothing, and has not gone back.
+    pub fn check_step(&mut self, world: &World) {
+        let held = replicated(world);
+        let is_changed = |name: &[u8]| self.changed.iter().any(|(_, changed)| changed == name);
+        for (place @ (site, name), old) in self.held.iter().filter(|((site, _), _)| !self.failed.contains(site)) {
+            let is_live = old.state.expiry_ms > world.owner(*site, name).now_ms();
+            let kept = self.members.get(name).map_or(0, |members| members & old.members);
+            let is_kept = held.get(place).is_some_and(|new| new.members & kept == kept);
+            assert!(is_kept || !is_live || is_changed(name), "site {site} has lost {}: {old:?}", name.escape_ascii());
+        }
+        for (place @ (site, name), new) in
+            held.iter().filter(|((site, name), _)| !self.failed.contains(site) && name[0] == b's')
+        {
+            let is_older = self
+                .latest
+                .get(place)
+                .is_some_and(|old| new.value <= old.value && new.state.version < old.state.version);
+            // Beyond the budget, an expired write ends older values only if its own site has seen one, and still knows.
+            let is_older = is_older
+                && !(self.may_forget && (!self.latest[place].state.version.stamp.is_odd() || !self.failed.is_empty()));
+            let has_returned = self.gone.contains(&new.value) || self.ended.contains(&(*site, new.value));
+            assert!(!is_older && !has_returned, "site {site} has gone back in {}: {new:?}", name.escape_ascii());
+        }
+        self.note(world);
+    }
+
+    /// Checks that idle sites agree, and have no value that was ended. The next round begins.
+    pub fn check_round(&mut self, world: &World) {
+        self.check_step(world);
+        // What no other site has got is lost with its node.
+        let ended = std::mem::take(&mut self.ended).into_iter().filter(|(site, _)| !self.failed.contains(site));
+        self.gone.extend(ended.map(|(_, value)| value));
+        let mut by_name = BTreeMap::new();
+        for ((site, name), entry) in &self.held {
+            assert_eq!(*by_name.entry(name).or_insert(entry), entry, "site {site} differs in {}", name.escape_ascii());
+            assert!(
+                name[0] != b's' || !self.gone.contains(&entry.value),
+                "site {site} has an old {}: {entry:?}",
+                name.escape_ascii()
+            );
+        }
+        self.members = by_name.into_iter().map(|(name, entry)| (name.clone(), entry.members)).collect();
+        self.latest.retain(|(site, _), _| !self.failed.contains(site));
+        self.failed.clear();
+        self.changed.clear();
+    }
+}
