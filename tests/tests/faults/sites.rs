@@ -1,16 +1,21 @@
 //! Several active sites. The protocol's own simulation is in the crate `sites`.
 
+mod catching_up;
 mod clusters;
+mod conflicts;
 mod files;
+mod flushes;
+mod healthy_site;
 mod invalidation;
 mod links;
+mod partial_writes;
 mod random;
 mod replication;
 
 use crate::cluster::side_by_side;
 use larder_tests::cluster::{Cluster, WAIT_MAX};
 use larder_tests::concurrency::TestPermit;
-use larder_tests::{FaultProxy, TestClient, wait_long};
+use larder_tests::{FaultProxy, Launch, ProgramOutput, TestClient, wait_long};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 const EAST: usize = 0;
@@ -44,6 +49,25 @@ fn for_each(client: &mut TestClient, numbers: std::ops::Range<usize>, command: &
     Vec::from_iter(numbers).chunks(200).flat_map(pipeline).collect()
 }
 
+/// Checks that a command has the same reply for each number below `count`.
+#[track_caller]
+fn check_each(client: &mut TestClient, count: usize, command: &str, expected: &str) {
+    assert_eq!(other_reply(client, count, command, expected), None, "{command} should be {expected}");
+}
+
+/// Waits until [`check_each`] would pass.
+#[track_caller]
+fn wait_for_each(client: &mut TestClient, count: usize, command: &str, expected: &str) {
+    wait_long(WAIT_MAX, &format!("{command} is {expected}"), || {
+        let other = other_reply(client, count, command, expected);
+        (other.is_none(), format!("{other:?}"))
+    });
+}
+
+fn other_reply(client: &mut TestClient, count: usize, command: &str, expected: &str) -> Option<(usize, String)> {
+    for_each(client, 0..count, command).into_iter().enumerate().find(|(_, reply)| reply != expected)
+}
+
 /// The nodes 0 and 1 as the sites east and west, linked through proxies. The nodes 2 and 3 can be their replicas.
 struct TwoSites {
     nodes: Cluster,
@@ -68,6 +92,13 @@ impl TwoSites {
         TwoSites::prepare(flags).started()
     }
 
+    #[cfg(target_os = "linux")]
+    fn start_with_clocks(flags: &[(&str, &str)]) -> TwoSites {
+        let mut sites = TwoSites::prepare(flags);
+        sites.nodes.give_clocks();
+        sites.started()
+    }
+
     fn started(mut self) -> TwoSites {
         [EAST, WEST].into_iter().for_each(|site| drop(self.run(site)));
         self.settle();
@@ -82,6 +113,14 @@ impl TwoSites {
         client
     }
 
+    /// Cuts the sites apart, and restarts west without its files.
+    fn empty_west(&mut self) -> TestClient {
+        self.partition();
+        self.nodes.kill(WEST);
+        self.nodes.empty(WEST);
+        self.run(WEST)
+    }
+
     fn run_replica(&mut self, site: usize) -> TestClient {
         self.nodes.set(site + 2, "--replicaof", &format!("127.0.0.1 {}", self.nodes.address(site).port()));
         let mut client = self.run(site + 2);
@@ -91,6 +130,30 @@ impl TwoSites {
 
     fn clients(&self) -> [TestClient; 2] {
         [EAST, WEST].map(|site| self.nodes.client(site))
+    }
+
+    fn subcommand(&self, node: usize, words: &str) -> ProgramOutput {
+        Launch::new().args(&format!("{words} --at {}", self.nodes.address(node))).run()
+    }
+
+    /// Runs `backup` or `restore` in east, with a file in the folder of an unused node. Returns the output.
+    #[track_caller]
+    fn with_backup_file(&self, words: &str) -> String {
+        let file = self.nodes.data(WEST + 2).join("backup.rdb");
+        let output = self.subcommand(EAST, &format!("{words} {}", file.display()));
+        assert!(output.status.success(), "{output:?}");
+        format!("{}{}", output.stdout, output.stderr)
+    }
+
+    fn set_session_rule(&self, fields: &str) {
+        self.clients().iter_mut().for_each(|client| client.check(&format!("CACHE.RULE SET session: {fields}"), "OK"));
+        self.settle();
+    }
+
+    /// Takes several seconds after a deletion, which is too long for the gate.
+    fn wait_until_tombstones_are_gone(&self) {
+        self.settle();
+        self.clients().iter_mut().for_each(|client| wait_for(client, "INFO sites", "site_tombstones:0"));
     }
 
     fn partition(&self) {
@@ -108,7 +171,8 @@ impl TwoSites {
     }
 }
 
-/// Waits until two single primaries have got all that the other has done, and their answers to that.
+/// Waits until two single primaries have got all that the other has done, and their answers to that. Large values
+/// and prefix clears may take longer.
 #[track_caller]
 fn settle([mut one, mut other]: [TestClient; 2]) {
     static MARKERS: AtomicU64 = AtomicU64::new(1_000_000);

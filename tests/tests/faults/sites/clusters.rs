@@ -7,10 +7,7 @@ const KEYS: usize = 600;
 
 #[track_caller]
 fn wait_for_all(client: &mut TestClient, command: &str, expected: &str) {
-    wait_long(WAIT_MAX, &format!("{command} is {expected}"), || {
-        let other = for_each(client, 0..KEYS, command).into_iter().enumerate().find(|(_, reply)| reply != expected);
-        (other.is_none(), format!("{other:?}"))
-    });
+    wait_for_each(client, KEYS, command, expected);
 }
 
 /// The cluster `east` and the single node `west`, which both have the same sessions and products.
@@ -81,4 +78,24 @@ fn links_follow_the_failover_of_the_only_configured_node() {
     [&mut east, &mut west].into_iter().for_each(|client| wait_for_all(client, "GET product:#", "loaded"));
     west.check("CACHE.CLEAR product:", "OK");
     wait_for_all(&mut east, "EXISTS product:#", "0");
+}
+
+#[test]
+#[ignore = "waits for tombstones to go; tests/long runs it"]
+fn primaries_and_replicas_release_tombstones_once_all_sites_have_them() {
+    let _permit = under_load();
+    let (cluster, single) = start(4, "1");
+    let mut nodes = Vec::from_iter((0..4).map(|node| cluster.client(node)).chain([single.client(0)]));
+    nodes.iter_mut().for_each(|node| node.check("ACL SETUSER default -cache.site", "OK"));
+    for_each(&mut cluster.client(0), 0..KEYS / 2, "DEL session:out#");
+    for_each(&mut single.client(0), KEYS / 2..KEYS, "DEL session:out#");
+    for node in &mut nodes {
+        larder_tests::wait_until("the node has tombstones", || figure(node, "site_tombstones") > 0);
+    }
+    nodes.iter_mut().for_each(|node| node.check("ACL SETUSER default +@all", "OK"));
+    for node in &mut nodes {
+        wait_for_all(node, "GET session:out#", "nil");
+        wait_for(node, "INFO sites", "site_tombstones:0");
+        check_each(node, KEYS, "GET session:#", "first");
+    }
 }

@@ -1,7 +1,7 @@
 //! Restarts, backups and promoted replicas.
 
 use super::*;
-use larder_tests::{Launch, Node};
+use larder_tests::Node;
 
 /// Cuts the sites apart. Afterwards east has the later value of `session:e`, west that of `session:w`, and only west has
 /// `session:out`. Both have loaded `product:1`.
@@ -21,13 +21,9 @@ fn diverge(sites: &TwoSites) {
 }
 
 #[track_caller]
-fn check_merged(clients: [TestClient; 2], product: &str) {
+fn check_merged(clients: [TestClient; 2]) {
     for mut client in clients {
-        wait_for(
-            &mut client,
-            "MGET session:e session:w session:out product:1",
-            &format!(r#"["later", "later", nil, {product}]"#),
-        );
+        wait_for(&mut client, "MGET session:e session:w session:out product:1", r#"["later", "later", nil, "v"]"#);
     }
 }
 
@@ -40,7 +36,24 @@ fn an_orderly_restart_keeps_stamps_tombstones_and_cached_keys() {
         sites.run(site);
     }
     sites.heal();
-    check_merged(sites.clients(), r#""v""#);
+    check_merged(sites.clients());
+}
+
+#[test]
+fn an_orderly_restart_does_not_list_unchanged_keys() {
+    let mut sites = TwoSites::start(&[("--save", "3600 1")]);
+    let [mut east, mut west] = sites.clients();
+    // The names alone take 2 MB.
+    for_each(&mut east, 0..2000, &format!("SET session:#:{} ann", "x".repeat(1000)));
+    wait_for(&mut west, "DBSIZE", "2001");
+    sites.settle();
+    let before = figure(&mut east, "sent_bytes");
+    sites.nodes.stop(WEST);
+    let mut west = sites.run(WEST);
+    sites.settle();
+    let sent = figure(&mut east, "sent_bytes") - before + figure(&mut west, "sent_bytes");
+    assert!(sent < 1_000_000, "{sent} bytes");
+    [east, west].iter_mut().for_each(|client| client.check("DBSIZE", "2001"));
 }
 
 #[test]
@@ -70,7 +83,7 @@ fn append_only_files_keep_stamps_and_tombstones_through_a_crash() {
         sites.nodes.kill(EAST);
         sites.run(EAST);
         sites.heal();
-        check_merged(sites.clients(), "nil");
+        check_merged(sites.clients());
     }
 }
 
@@ -94,7 +107,7 @@ fn a_promoted_replica_has_stamps_and_tombstones_and_is_found() {
         sites.proxies.iter().for_each(FaultProxy::heal);
         let clients = || [EAST + 2, WEST].map(|node| sites.nodes.client(node));
         settle(clients());
-        check_merged(clients(), r#""v""#);
+        check_merged(clients());
     }
 }
 

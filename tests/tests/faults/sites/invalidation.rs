@@ -30,6 +30,90 @@ fn fills_and_expiry_stay_in_their_site() {
     west.check("EXISTS product:2 product:3 product:4", "3");
 }
 
+/// Runs commands that are separated by commas, on the connections in turn. `#` stands for the key with this number.
+#[track_caller]
+fn run_on(pool: &mut [TestClient], commands: &str, number: usize) {
+    let size = pool.len();
+    for (at, command) in commands.split(", ").enumerate() {
+        let reply = pool[at % size].text(&command.replace('#', &format!("product:{number}")));
+        assert!(!reply.contains("ERR"), "{command}: {reply}");
+    }
+}
+
+/// Runs each case in the east on a key that only the west has. Its first commands must stay, and the others must cross.
+fn check_crossing(fields: &str, connections: usize, cases: &[(&str, &str)]) {
+    let sites = TwoSites::start(&[]);
+    let [mut east, mut west] = sites.clients();
+    for client in [&mut east, &mut west] {
+        client.check(&format!("CACHE.RULE SET product: lease-time 1h {fields}"), "OK");
+    }
+    let mut pool = Vec::from_iter((0..connections).map(|_| sites.nodes.client(EAST)));
+    for (number, (staying, _)) in cases.iter().enumerate() {
+        fill(&mut west, &format!("product:{number}"), "");
+        run_on(&mut pool, staying, number);
+    }
+    sites.settle();
+    for (number, (staying, crossing)) in cases.iter().enumerate() {
+        assert_eq!(west.int(&format!("EXISTS product:{number}")), 1, "{staying}");
+        run_on(&mut pool, crossing, number);
+    }
+    wait_for(&mut west, "KEYS product:*", "[]");
+}
+
+#[test]
+fn the_usual_fills_stay_and_the_next_change_crosses() {
+    let cases = [
+        ("EXISTS #, SET # v", "SET # w"),
+        ("TTL #, SET # v", "SET # v"),
+        ("TYPE #, SET # v", "MULTI, DEL #, SET # w, EXEC"),
+        ("HGETALL #, MULTI, DEL #, HSET # f v, EXPIRE # 900, EXEC", "HSET # g v"),
+        ("HGETALL #, HSET # f v, HSET # g v", "HSET # f w"),
+        ("LRANGE # 0 -1, RPUSH # a, RPUSH # b, RPUSH # c, EXPIRE # 900", "RPUSH # d"),
+        ("SMEMBERS #, SADD # a, SADD # b, SMEMBERS #", "SADD # c"),
+        (r#"LLEN #, EVAL "redis.call('DEL',KEYS[1]) redis.call('RPUSH',KEYS[1],1)" 1 #"#, "RPUSH # 2"),
+        ("GET #", "DEL #"),
+        ("GET #", "MULTI, DEL #, EXEC"),
+        ("GET #", "MULTI, DEL #, SET # v, DEL #, EXEC"),
+        ("GET #", r#"EVAL "redis.call('DEL',KEYS[1])" 1 #"#),
+        ("EXPIRE # 900", "SET # v"),
+        ("PING", "MULTI, DEL #, HSET # f v, EXEC"),
+    ];
+    check_crossing("", 1, &cases);
+}
+
+#[test]
+fn a_pool_fills_on_any_of_its_connections() {
+    check_crossing("", 3, &[("EXISTS #, SET # v", "SET # w"), ("LLEN #, RPUSH # a, RPUSH # b, RPUSH # c", "LPOP #")]);
+}
+
+#[test]
+fn a_rule_lets_only_deletions_cross() {
+    let cases = [
+        ("SET # 1, SET # 2, INCR #", "DEL #"),
+        ("SET # v", "EXPIRE # 0"),
+        ("HDEL # f, HSET # f v", "HDEL # f"),
+        ("GET #", "MULTI, UNLINK #, EXEC"),
+        ("HGETALL #, MULTI, DEL #, HSET # f v, EXEC", "CACHE.CLEAR #"),
+    ];
+    check_crossing("site-invalidate-on deletions", 1, &cases);
+}
+
+#[test]
+fn a_fill_may_answer_a_miss_on_a_replica() {
+    let mut sites = TwoSites::start(&[]);
+    let mut replica = sites.run_replica(EAST);
+    let [mut east, mut west] = sites.clients();
+    east.check("CACHE.RULE SET product: lease-time 1h", "OK");
+    ["product:1", "product:2"].into_iter().for_each(|key| fill(&mut west, key, ""));
+    replica.check("GET product:1", "nil");
+    // The report of the miss arrives with this acknowledgement at the latest.
+    east.check("SET local v", "OK");
+    east.check("WAIT 1 0", "1");
+    east.check_all(&["SET product:1 loaded", "SET product:2 changed"], "OK");
+    sites.settle();
+    west.check("MGET product:1 product:2", r#"["loaded", nil]"#);
+}
+
 #[test]
 fn writes_and_deletions_cross_even_if_the_key_is_missing_here() {
     let mut sites = TwoSites::start(&[]);

@@ -1,7 +1,8 @@
-//! Logins, and sites that disagree.
+//! Logins, sites that disagree, and changes that must not block a link.
 
 use super::*;
-use larder_tests::{Launch, Node};
+use larder_tests::Node;
+use std::time::Instant;
 
 #[test]
 fn a_link_logs_in_and_needs_all_keys() {
@@ -24,8 +25,7 @@ fn a_link_logs_in_and_needs_all_keys() {
 fn keys_cross_where_the_rules_agree_and_the_status_names_the_rest() {
     let sites = TwoSites::start(&[]);
     let [mut east, mut west] = sites.clients();
-    let status =
-        || Launch::new().args(&format!("sites status --at 127.0.0.1:{}", sites.nodes.address(EAST).port())).run();
+    let status = || sites.subcommand(EAST, "sites status");
     assert!(status().status.success());
     west.check("SET cart:1 own", "OK");
     east.check_all(&["CACHE.RULE SET cart: sites replicate", "SET cart:1 shared", "SET session:a 1"], "OK");
@@ -56,9 +56,7 @@ fn sites_with_one_name_exchange_nothing() {
 #[test]
 #[cfg(target_os = "linux")]
 fn a_wrong_clock_is_named_and_removes_no_session() {
-    let mut sites = TwoSites::prepare(&[]);
-    sites.nodes.give_clocks();
-    let sites = sites.started();
+    let sites = TwoSites::start_with_clocks(&[]);
     let [mut east, mut west] = sites.clients();
     west.check_all(&["SET session:a ann EX 900", "SET session:out bob"], "OK");
     sites.settle();
@@ -83,6 +81,43 @@ fn a_silent_site_delays_no_request() {
     assert!(figure(&mut east, "lag_ms") > 1000 && figure(&mut east, "queue_bytes") > 0);
     sites.nodes.resume(WEST);
     wait_for(&mut west, "DBSIZE", "2001");
+}
+
+#[test]
+fn a_change_above_the_request_limit_blocks_no_other() {
+    let sites = TwoSites::start(&[("--proto-max-bulk-len", "1mb")]);
+    let [mut east, mut west] = sites.clients();
+    east.check("SET session:out ann", "OK");
+    sites.settle();
+    let key = format!("session:{}", "k".repeat(600_000));
+    assert!(!east.call_words(&["SET", key.as_str(), "v".repeat(500_000).as_str()]).is_error());
+    east.check("DEL session:out", "1");
+    east.check("SETRANGE session:large 99999 x", "100000");
+    wait_for(&mut west, "EXISTS session:out", "0");
+    wait_for(&mut west, "STRLEN session:large", "100000");
+    sites.settle();
+    assert_eq!(east.call_words(&["STRLEN", key.as_str()]).as_int(), Some(500_000));
+}
+
+#[test]
+#[ignore = "waits for large values; tests/long runs it"]
+fn repeated_changes_of_a_large_set_cross_together() {
+    let sites = TwoSites::start(&[]);
+    let [mut east, mut west] = sites.clients();
+    let ids = Vec::from_iter((0..30_000).map(|id| format!("{id:032}"))).join(" ");
+    east.check(&format!("SADD session:index {ids}"), "30000");
+    wait_for(&mut west, "SCARD session:index", "30000");
+    let started = Instant::now();
+    let before = figure(&mut east, "sent_bytes");
+    for id in 0..250 {
+        // Waiting for the small key keeps the changes in separate batches.
+        east.check_all(&[&format!("SADD session:index {id}"), &format!("HSET session:{id} user ann")], "1");
+        wait_for(&mut west, &format!("EXISTS session:{id}"), "1");
+    }
+    wait_for(&mut west, "SCARD session:index", "30250");
+    // The set has 1 MB, so it crosses about once a second.
+    let sent = figure(&mut east, "sent_bytes") - before;
+    assert!(sent < (started.elapsed().as_secs() + 2) * 2_000_000, "{sent} bytes in {:?}", started.elapsed());
 }
 
 #[test]

@@ -24,6 +24,9 @@ struct ThreeSites<'a> {
     /// The database behind the products.
     rows: [usize; KEYS],
     deleted: BTreeSet<String>,
+    /// The last values of the carts, which no site may lose. Each has one writing site, whose writes are durable, and none
+    /// is deleted or evicted. Sessions cannot show this: any site may evict them, and wrong clocks reorder their writes.
+    carts: Vec<String>,
 }
 
 impl ThreeSites<'_> {
@@ -44,6 +47,7 @@ impl ThreeSites<'_> {
         }
         nodes.run_all();
         for members in NODES {
+            wait_for(&mut nodes.client(members.start), "CACHE.RULE SET cart: sites replicate", "OK");
             RULES.iter().for_each(|rule| wait_for(&mut nodes.client(members.start), rule, "OK"));
         }
         let clients =
@@ -56,6 +60,7 @@ impl ThreeSites<'_> {
             last_value: 0,
             rows: [0; KEYS],
             deleted: BTreeSet::new(),
+            carts: vec!["nil".to_owned(); KEYS],
         }
     }
 
@@ -76,7 +81,7 @@ impl ThreeSites<'_> {
             let site = self.random.below(3);
             let key = self.random.below(KEYS);
             let seconds = 900 + self.random.below(900);
-            match self.random.below(10) {
+            match self.random.below(12) {
                 0..4 => _ = self.call(site, &format!("SET session:{key} {value} EX {seconds}")),
                 4 => _ = self.call(site, &format!("EXPIRE session:{key} {seconds}")),
                 5 => {
@@ -88,6 +93,12 @@ impl ThreeSites<'_> {
                 6 => {
                     self.rows[key] = value;
                     self.call(site, &format!("DEL product:{key}"));
+                }
+                7 | 8 => {
+                    let held = self.call(key % 3, &format!("GET cart:{key}"));
+                    assert_eq!(held, self.carts[key], "cart:{key} in the site that wrote it");
+                    assert_eq!(self.call(key % 3, &format!("SET cart:{key} {value}")), "OK");
+                    self.carts[key] = value.to_string();
                 }
                 _ if self.call(site, &format!("GET product:{key}")) != "nil" => {}
                 _ => _ = self.call(site, &format!("SET product:{key} {}", self.rows[key])),
@@ -125,6 +136,10 @@ impl ThreeSites<'_> {
             }
             if products.iter().any(|value| *value != self.rows[key].to_string()) {
                 return Err((key, products));
+            }
+            let carts = Vec::from_iter((0..3).map(|site| self.call(site, &format!("GET cart:{key}"))));
+            if carts.iter().any(|value| *value != self.carts[key]) {
+                return Err((key, carts));
             }
             shared += usize::from(sessions.len() > 1);
         }

@@ -29,6 +29,7 @@ fn values_cross_with_their_ttls_and_tags_to_primary_and_replica() {
         wait_for(&mut west, command, &east.text(command));
         wait_for(&mut replica, command, &east.text(command));
     }
+    wait_for(&mut west, "STRLEN session:long", "1000000");
     west.check("EXISTS local", "0");
     east.check("DEL local", "1");
     assert_eq!(difference(&mut east, &mut west), None);
@@ -105,6 +106,7 @@ fn every_kind_of_logout_outlasts_a_partition_in_which_the_session_is_extended() 
     west.check("HEXPIRE session:h 5000 FIELDS 1 user", "[1]");
     sites.heal();
     for client in [&mut east, &mut west] {
+        wait_for(client, "EXISTS session:4", "0");
         assert_eq!(for_each(client, 0..10, "EXISTS session:#").concat(), "0000000001");
         client.check_range("TTL session:9", 4000..=5000);
         client.check("MGET session:new session:both", r#"["bob", "east"]"#);
@@ -157,7 +159,7 @@ fn setting_the_same_string_again_only_extends_the_session() {
 }
 
 #[test]
-fn deletions_beyond_the_budget_stay_deleted() {
+fn deletions_beyond_the_budget_stay_deleted_and_are_counted_and_logged() {
     let sites = TwoSites::start(&[("--site-memory", "64kb")]);
     let [mut east, mut west] = sites.clients();
     for_each(&mut east, 0..6000, "SET session:# ann");
@@ -170,6 +172,12 @@ fn deletions_beyond_the_budget_stay_deleted() {
     sites.heal();
     wait_for(&mut west, "DBSIZE", "1001");
     assert_eq!(difference(&mut east, &mut west), None);
+    check_each(&mut west, 5000, "EXISTS session:#", "0");
+    assert_eq!(figure(&mut east, "site_keys_dropped"), 0);
+    assert!(figure(&mut west, "site_keys_dropped") > 0);
+    larder_tests::wait_until("west warns of the dropped keys", || {
+        sites.nodes.log(WEST).lines().any(|line| line.contains("WARN") && line.contains("site-memory"))
+    });
 }
 
 #[test]
@@ -180,6 +188,7 @@ fn a_flush_removes_only_the_shared_keys_of_the_other_site() {
     sites.settle();
     east.check_all(&["FLUSHDB", "SET session:later 1"], "OK");
     sites.settle();
+    wait_for(&mut sites.nodes.client(WEST), "EXISTS session:a product:a", "0");
     west.check("EXISTS session:a", "1");
     west.check("SELECT 0", "OK");
     west.check_unordered("KEYS *", &["local", "session:later", "session:marker"]);
@@ -229,24 +238,25 @@ fn a_value_that_cannot_cross_removes_the_older_one() {
     west.check("CACHE.RULE SET session: max-memory 1mb", "OK");
     east.check("SETRANGE session:huge 9999999 x", "10000000");
     east.check("SETRANGE session:large 1999999 x", "2000000");
+    wait_for(&mut west, "EXISTS session:huge session:large", "0");
     sites.settle();
-    west.check("EXISTS session:huge session:large", "0");
     east.check("EXISTS session:huge session:large", "2");
     assert!(figure(&mut east, "site_keys_oversized") >= 1);
 }
 
 #[test]
-fn counters_locks_and_queues_are_refused_and_session_stores_are_not() {
+fn counters_and_queues_are_refused_and_locks_on_request() {
     let sites = TwoSites::start(&[]);
+    sites.set_session_rule("site-locks refuse");
     let [mut east, _] = sites.clients();
     let counters = "INCR #;INCRBYFLOAT # 1;HINCRBY # f 1;ZINCRBY # 1 m;ZADD # INCR 1 m;PFADD # a;BITFIELD # INCRBY u8 0 1;BF.ADD # a";
-    let locks = "SET # 4f1c NX PX 30000;SET # host|43 NX;SETNX # 1;MSETNX # 1;MSETEX 1 # 1 NX;SET # b IFEQ a";
+    let locks = "SET # 4f1c NX PX 30000;SET # {} NX EX 1209600;SETNX # 1;MSETNX # 1;MSETEX 1 # 1 NX;SET # b IFEQ a";
     let queues =
         "LPUSH # a;BRPOP other # 0.01;XADD # * f v;SPOP #;BZPOPMIN # 0.01;ZMPOP 1 # MIN;LMOVE other # LEFT LEFT";
     for (kind, commands) in [("counter", counters), ("lock", locks), ("queue", queues)] {
         for command in commands.split(';') {
             let reply = east.text(&command.replace('#', "session:k"));
-            assert!(reply.contains(&format!("'sites replicate', where a {kind}")), "{command}: {reply}");
+            assert!(reply.contains(&format!("a {kind}")), "{command}: {reply}");
             assert!(!east.call(&command.replace('#', "product:k")).is_error(), "{command}");
             east.call("DEL product:k");
         }
@@ -254,8 +264,7 @@ fn counters_locks_and_queues_are_refused_and_session_stores_are_not() {
     assert!(east.text("EVAL \"return redis.call('INCR', KEYS[1])\" 1 session:k").contains("a counter"));
     assert!(east.text("SWAPDB 0 1").contains("other sites would not swap"));
     east.check("EXISTS session:k", "0");
-    east.check_all(&["SET session:a token NX EX 1209600", "SET session:b {} NX EX 60", "SET session:b [] XX"], "OK");
-    east.check("SETNX session:c {}", "1");
+    east.check_all(&["SET session:b {} EX 60", "SET session:b [] XX"], "OK");
 }
 
 #[test]
@@ -269,12 +278,16 @@ fn memcached_clients_share_values_flags_and_flushes() {
     let [mut east, mut west] = ports.map(MemcachedClient::connect);
     assert_eq!(east.call(b"set session:a 7 900 2\r\n42\r\n"), b"STORED\r\n");
     assert!(String::from_utf8_lossy(&east.call(b"incr session:a 1\r\n")).contains("a counter"));
+    assert_eq!(east.call(b"add session:held 0 900 1\r\n1\r\n"), b"STORED\r\n");
+    assert_eq!(east.call(b"add session:held 0 900 1\r\n2\r\n"), b"NOT_STORED\r\n");
+    sites.set_session_rule("site-locks refuse");
     assert!(String::from_utf8_lossy(&east.call(b"add session:lock 0 30 1\r\n1\r\n")).contains("a lock"));
     sites.nodes.client(EAST).check("HSET session:h f 1", "1");
     sites.settle();
     assert_eq!(west.call(b"get session:a\r\n"), b"VALUE session:a 7 2\r\n42\r\nEND\r\n");
     assert_eq!(west.call(b"flush_all\r\n"), b"OK\r\n");
     sites.settle();
+    wait_for(&mut sites.nodes.client(EAST), "EXISTS session:a session:held", "0");
     sites.nodes.client(EAST).check_unordered("KEYS *", &["session:h", "session:marker"]);
 }
 

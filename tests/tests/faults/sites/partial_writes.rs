@@ -1,0 +1,81 @@
+//! A write to a part of a value never replaces a value that its site has not seen.
+
+use super::*;
+use larder_tests::wait_until;
+
+const KEYS: usize = 20;
+
+fn add_to_collections(client: &mut TestClient, element: &str) {
+    for command in ["HSET session:h# @ v", "SADD session:s# @", "ZADD session:z# 1 @"] {
+        check_each(client, KEYS, &command.replace('@', element), "1");
+    }
+}
+
+#[track_caller]
+fn check_collections(sites: &TwoSites) {
+    for node in [EAST, WEST, WEST + 2] {
+        let mut client = sites.nodes.client(node);
+        wait_for_each(&mut client, KEYS, "HMGET session:h# east west", r#"["v", "v"]"#);
+        wait_for_each(&mut client, KEYS, "SMISMEMBER session:s# east west", "[1, 1]");
+        wait_for_each(&mut client, KEYS, "ZRANGE session:z# 0 -1", r#"["east", "west"]"#);
+    }
+}
+
+#[test]
+fn collections_that_a_warming_site_creates_are_merged() {
+    let mut sites = TwoSites::start(&[]);
+    add_to_collections(&mut sites.nodes.client(EAST), "east");
+    sites.settle();
+    let mut west = sites.empty_west();
+    sites.run_replica(WEST);
+    add_to_collections(&mut west, "west");
+    sites.heal();
+    check_collections(&sites);
+}
+
+#[test]
+fn collections_that_a_site_creates_after_evicting_them_are_merged() {
+    let mut sites = TwoSites::start(&[]);
+    sites.run_replica(WEST);
+    let [mut east, mut west] = sites.clients();
+    add_to_collections(&mut east, "east");
+    sites.settle();
+    west.check("CACHE.RULE SET session: max-entries 5", "OK");
+    wait_until("keys are evicted", || west.int("DBSIZE") <= 5);
+    west.check("CACHE.RULE DEL session: max-entries", "1");
+    add_to_collections(&mut west, "west");
+    check_collections(&sites);
+}
+
+#[test]
+fn a_field_is_merged_into_a_hash_that_is_too_large_to_cross() {
+    let sites = TwoSites::start(&[]);
+    let [mut east, mut west] = sites.clients();
+    east.call_words(&["HSET", "session:h", "large", "x".repeat(9_000_000).as_str()]);
+    wait_until("the hash stays in east", || figure(&mut east, "site_keys_oversized") > 0);
+    sites.settle();
+    west.check("HSET session:h seen yes", "1");
+    wait_for(&mut east, "HGET session:h seen", "yes");
+    wait_for(&mut west, "EXISTS session:h", "0");
+    sites.settle();
+    east.check("HSTRLEN session:h large", "9000000");
+}
+
+#[test]
+fn only_whole_writes_and_deletions_replace_an_unseen_value() {
+    let mut sites = TwoSites::start(&[]);
+    let [mut east, _] = sites.clients();
+    for_each(&mut east, 0..4, "SET session:# ann");
+    east.check("HSET session:h old v", "1");
+    sites.settle();
+    let mut west = sites.empty_west();
+    west.check_all(&["SET session:0 bob NX", "SET session:2 bob", "SET session:4 bob NX"], "OK");
+    west.check("APPEND session:1 bob", "3");
+    west.check_all(&["EXPIRE session:3 0", "DEL session:h"], "0");
+    west.check("HSET session:h new v", "1");
+    sites.heal();
+    for mut client in [east, west] {
+        assert_eq!(for_each(&mut client, 0..5, "GET session:#"), ["ann", "ann", "bob", "nil", "bob"]);
+        client.check("HKEYS session:h", r#"["new"]"#);
+    }
+}
