@@ -39,10 +39,10 @@ async function main(port) {
   }
 }
 
-function site(store) {
+function site(store, resave = false) {
   const app = express();
   const cookie = { maxAge: LIFE_SECONDS * 1000 };
-  app.use(session({ store, cookie, secret: "for this job only", resave: false, saveUninitialized: false, name: "visit" }));
+  app.use(session({ store, cookie, secret: "for this job only", resave, saveUninitialized: false, name: "visit" }));
   app.post("/login/:name", (request, response, next) =>
     // A new session id at login, to prevent session fixation.
     request.session.regenerate((error) => {

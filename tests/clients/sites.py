@@ -1,11 +1,12 @@
-"""sites LARDER: the sessions of Django and Express in two active sites, with requests that alternate between them.
+"""sites [--default-winner] LARDER STORE...: web sessions in two active sites, through a partition and a lost site.
 
 Each site has a node, and a web server for each session store. The links pass through tests/network. Replication is
 asynchronous, so a visitor waits until the sites agree before it changes to the other one.
 """
 
+import argparse
+import hashlib
 import json
-import os
 import re
 import sys
 import urllib.error
@@ -21,32 +22,38 @@ from larder_cluster import Node, free_ports
 HERE = Path(__file__).resolve().parent
 DJANGO = [sys.executable, HERE / "sites_django.py"]
 DJANGO_PREFIX = ":1:django.contrib.sessions.cache"
+EXPRESS = ["node", HERE / "sites_express.cjs", "{port}"]
+PHP = ["php", "-d", "larder.port={port}", "-S", "127.0.0.1:0"]
 # The default key prefix of each store, and the command of its web server.
 STORES = {
-    "django": (DJANGO_PREFIX, [*DJANGO, "django.core.cache.backends.redis.RedisCache"]),
-    "django-redis": (DJANGO_PREFIX, [*DJANGO, "django_redis.cache.RedisCache"]),
-    "connect-redis": ("sess:", ["node", HERE / "sites_express.cjs"]),
+    "django": (DJANGO_PREFIX, [*DJANGO, "django.core.cache.backends.redis.RedisCache", "{port}"]),
+    "django-redis": (DJANGO_PREFIX, [*DJANGO, "django_redis.cache.RedisCache", "{port}"]),
+    "connect-redis": ("sess:", EXPRESS),
+    "connect-redis-no-resave": ("sess:", [*EXPRESS, "--no-resave"]),
+    "php": ("PHPREDIS_SESSION:", [*PHP, HERE / "sites_php.php"]),
+    "laravel": ("laravel_database_laravel_cache:", [*PHP, HERE / "sites_laravel.php"]),
+    "rack": ("rack:session:", ["ruby", HERE / "sites_rack.rb", "{port}"]),
 }
 # Shorter than the TTL of any store, and longer than the test.
 AGED_TTL_SECONDS = 300
 
 
 class Site:
-    def __init__(self, children, larder, name, port, peer):
+    def __init__(self, children, options, name, port, peer):
         self.children = children
         self.name = name
-        self.port = port
-        Node(children, larder, "--site", name, "--site-peer", peer, name=name, port=port).start()
+        fields = "sites replicate" if options.default_winner else "sites replicate site-winner deletion"
+        flags = ["--site", name, "--site-peer", peer]
+        for prefix in {STORES[store][0] for store in options.stores}:
+            flags += ["--rule", f"{prefix} {fields}"]
+        self.server = Node(children, options.larder, *flags, name=name, port=port).start()
         self.node = redis.Redis("127.0.0.1", port, socket_timeout=60)
-        for prefix, _ in STORES.values():
-            self.node.execute_command("CACHE.RULE", "SET", prefix, "sites", "replicate")
-
-    def start_web_servers(self):
-        for store, (_, command) in STORES.items():
-            self.children.start(f"{store}-{self.name}", *command, str(self.port))
+        for store in options.stores:
+            children.start(f"{store}-{name}", *(str(word).replace("{port}", str(port)) for word in STORES[store][1]))
 
     def url(self, store):
-        return "http://127.0.0.1:" + self.children.wait_for_line(f"{store}-{self.name}", r"listening on (\d+)\n")[1]
+        started = r"(?:listening on |Development Server \(http://127.0.0.1:)(\d+)\D"
+        return "http://127.0.0.1:" + self.children.wait_for_line(f"{store}-{self.name}", started)[1]
 
     def is_idle(self):
         link = self.node.info("sites")["site_link0"]
@@ -73,7 +80,10 @@ class Visitor:
         headers, _ = self.request(site, "POST", "/login/ann")
         self.cookie = headers["Set-Cookie"].partition(";")[0]
         # Express signs the id: s:ID.SIGNATURE.
-        self.key = STORES[self.store][0] + re.search(r"=(?:s:)?([^.]+)", urllib.parse.unquote(self.cookie))[1]
+        name = re.search(r"=(?:s:)?([^.]+)", urllib.parse.unquote(self.cookie))[1]
+        if self.store == "rack":
+            name = "2::" + hashlib.sha256(name.encode()).hexdigest()
+        self.key = STORES[self.store][0] + name
         assert site.node.exists(self.key), self.key
 
     def log_out(self, site):
@@ -89,8 +99,13 @@ class Visitor:
             return None
 
     def touch(self, site):
+        """Views a page that only reads the session. Most stores rewrite it all the same."""
         self.request(site, "GET", "/quiet")
-        wait_for("the TTL is extended", lambda: site.node.ttl(self.key) > AGED_TTL_SECONDS)
+        wait_for("the TTL is extended", lambda: self.is_extended(site))
+
+    def is_extended(self, site):
+        ttl = site.node.ttl(self.key)
+        return ttl == -1 if self.store == "rack" else ttl > AGED_TTL_SECONDS
 
 
 def converge(one, other):
@@ -108,7 +123,7 @@ def alternate(store, here, there):
     assert 0 < there.node.ttl(visitor.key) <= AGED_TTL_SECONDS
     visitor.touch(there)
     converge(here, there)
-    assert here.node.ttl(visitor.key) > AGED_TTL_SECONDS
+    assert visitor.is_extended(here)
 
     old_key = visitor.key
     visitor.log_in(there)
@@ -119,12 +134,13 @@ def alternate(store, here, there):
     converge(here, there)
     visitor.log_out(there)
     converge(here, there)
+    assert not here.node.exists(visitor.key)
     assert visitor.count_page(here) is None
-    assert here.sessions() == {}
 
 
-def partition(network, east, west):
-    cases = [(store, *sites) for store in STORES for sites in [(east, west), (west, east)]]
+def partition(options, network, east, west):
+    """With the default winner, a touch loses against any change. Otherwise, even an update loses against a logout."""
+    cases = [(store, *sites) for store in options.stores for sites in [(east, west), (west, east)]]
     leaving = [(Visitor(store, here), here, there) for store, here, there in cases]
     staying = [(Visitor(store, here), here, there) for store, here, there in cases]
     for visitor, here, _ in leaving:
@@ -135,35 +151,65 @@ def partition(network, east, west):
     for visitor, here, there in leaving:
         visitor.log_out(here)
         visitor.touch(there)
+        if not options.default_winner:
+            assert visitor.count_page(there) == 1, visitor.store
     for visitor, here, there in staying:
         assert visitor.count_page(here) == 1, visitor.store
-        visitor.touch(there)
+        if options.default_winner:
+            visitor.touch(there)
+        else:
+            assert visitor.count_page(there) == 1, visitor.store
     arriving = [(Visitor(store, here), there) for store, here, there in cases]
     assert all(there.node.exists(visitor.key) for visitor, _, there in leaving), "no logout has crossed"
 
     network.set_links()
     converge(east, west)
-    for visitor, *sites in leaving:
-        assert all(visitor.count_page(site) is None for site in sites), f"{visitor.store}: a touch has undone a logout"
     for visitor, _, there in staying:
-        assert visitor.count_page(there) == 2, f"{visitor.store}: a touch has undone an update"
+        assert visitor.count_page(there) == 2, f"{visitor.store}: an update is lost"
     for visitor, there in arriving:
         assert visitor.count_page(there) == 1, f"{visitor.store}: a login is lost"
+    for visitor, here, there in leaving:
+        # The key comes first, since PHP and Laravel store a guest's session under any id that they are sent.
+        assert not here.node.exists(visitor.key), f"{visitor.store}: a page view has undone a logout"
+        assert visitor.count_page(there) is None, visitor.store
 
 
-def main(larder):
+def lose_site(stores, lost, survivor):
+    staying = [Visitor(store, lost) for store in stores]
+    leaving = [Visitor(store, lost) for store in stores]
+    converge(lost, survivor)
+
+    lost.server.kill()
+    for visitor in staying:
+        assert visitor.count_page(survivor) == 1, f"{visitor.store}: a login is lost with its site"
+    for visitor in leaving:
+        visitor.log_out(survivor)
+
+    lost.server.start()
+    converge(lost, survivor)
+    for visitor in staying:
+        assert visitor.count_page(lost) == 2, f"{visitor.store}: a login is lost when its site returns empty"
+    for visitor in leaving:
+        assert visitor.count_page(lost) is None, visitor.store
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--default-winner", action="store_true", help="leave `site-winner deletion` out of the rules")
+    parser.add_argument("larder")
+    parser.add_argument("stores", nargs="+", choices=STORES)
+    options = parser.parse_args()
     ports = free_ports(2)
     with Injector("ports", *ports) as network, Children() as children:
-        east = Site(children, larder, "east", ports[0], f"west 127.0.0.1:{network.endpoints[1]}")
-        west = Site(children, larder, "west", ports[1], f"east 127.0.0.1:{network.endpoints[0]}")
-        for site in east, west:
-            site.start_web_servers()
+        east = Site(children, options, "east", ports[0], f"west 127.0.0.1:{network.endpoints[1]}")
+        west = Site(children, options, "west", ports[1], f"east 127.0.0.1:{network.endpoints[0]}")
         converge(east, west)
-        for store in STORES:
+        for store in options.stores:
             print(f"alternating requests with {store}", flush=True)
             alternate(store, east, west)
-        partition(network, east, west)
+        partition(options, network, east, west)
+        lose_site(options.stores, east, west)
 
 
 if __name__ == "__main__":
-    main(os.path.abspath(sys.argv[1]))
+    main()

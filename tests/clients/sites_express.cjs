@@ -1,10 +1,14 @@
-// sites_express PORT: the application of connect_redis_job with connect-redis's default settings, for sites.py.
+// sites_express PORT [--no-resave]: the application of connect_redis_job with default settings, for sites.py.
 const { RedisStore } = require("connect-redis");
 const { createClient } = require("redis");
 const { site } = require("./connect_redis_job.cjs");
 
+// By default, express-session rewrites the session on every request. Without that, it only extends the TTL.
+const resave = process.argv[3] !== "--no-resave";
+
 createClient({ url: `redis://127.0.0.1:${process.argv[2]}` })
+  .on("error", console.error)
   .connect()
   .then((client) => {
-    const server = site(new RedisStore({ client })).listen(0, "127.0.0.1", () => console.log(`listening on ${server.address().port}`));
+    const server = site(new RedisStore({ client }), resave).listen(0, "127.0.0.1", () => console.log(`listening on ${server.address().port}`));
   });
