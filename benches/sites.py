@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""What two active sites cost: latency, the time until a write is visible, CPU time, memory, and a long partition.
+"""What two active sites cost: latency, the time until a write is visible, CPU time, memory, and faults.
 
-benches/sites.py target/release/larder [--only latency visibility cpu memory partition]
+benches/sites.py target/release/larder [--only latency visibility cpu memory partition logout restart harm]
 
 Each site is one node with one worker. The measured node has the first core. The other node, the proxy between them
 and the load share the last core. The exit status is 1 if a check of the data fails.
@@ -14,7 +14,7 @@ import statistics
 import sys
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack
 
 from compression import MIB, row, table
@@ -23,21 +23,28 @@ from servers import (
     ERRORS,
     BenchmarkError,
     Server,
-    key_name,
     median_ratio,
     progress,
     wait_until,
 )
-
-# isort: split
-from injector import Injector
-from larder_cluster import free_ports
-
-PREFIX = "session:"
-VALUE_BYTES = 300
-TTL_SECONDS = 86_400
-ROUND_TRIP_MS = 150
-SESSIONS = 200_000
+from site_faults import measure_harm, measure_restart
+from site_logouts import measure_logout
+from site_pair import (
+    PREFIX,
+    ROUND_TRIP_MS,
+    SESSIONS,
+    TTL_SECONDS,
+    VALUE_BYTES,
+    Sites,
+    link_of,
+    p50_and_p99,
+    paced,
+    read_sessions,
+    session_key,
+    set_session,
+    site_bytes,
+    wait_for_marker,
+)
 
 LATENCY_REQUESTS_PER_SECOND = 1000
 VISIBILITY_WRITES_PER_SECOND = 20_000
@@ -50,75 +57,6 @@ PARTITION_OPERATIONS_PER_SECOND = 1000
 OPERATION_PERCENTS = {"login": 10, "update": 30, "touch": 50, "logout": 10}
 # Writes in different sites that are closer than this may be ordered either way.
 CONCURRENT_SECONDS = 0.01
-
-
-class Sites:
-    """Two linked nodes that replicate sessions. Distant ones are linked through the proxy."""
-
-    def __init__(self, stack: ExitStack, larder: Sequence[str], is_distant: bool) -> None:
-        ports = free_ports(2)
-        self.network = stack.enter_context(Injector("ports", *ports))
-        self.set_partitioned(False)
-        east, west = (f"127.0.0.1:{port}" for port in (self.network.endpoints if is_distant else ports))
-        self.east = Server(stack, [*larder, "--site", "east", "--site-peer", f"west {west}"], ports[0])
-        self.west = Server(stack, [*larder, "--site", "west", "--site-peer", f"east {east}"], ports[1], CORES[-1])
-        self.nodes = [self.east, self.west]
-        for node in self.nodes:
-            node.call(f"CACHE.RULE SET {PREFIX} sites replicate")
-        self.wait_until_idle()
-        wait_for_marker(self.east, self.west)
-
-    def set_partitioned(self, is_partitioned: bool) -> None:
-        self.network.set_links(round_trip_ms=ROUND_TRIP_MS, loss_percent=100 if is_partitioned else 0)
-
-    def wait_until_idle(self) -> None:
-        def is_idle() -> bool:
-            return all(link["state"] == "up" and link["queue_bytes"] == "0" for link in map(link_of, self.nodes))
-
-        wait_until("the links are up and idle", is_idle)
-
-
-def link_of(node: Server) -> dict[str, str]:
-    return dict(field.split("=") for field in node.info("sites")["site_link0"].split(","))
-
-
-def site_bytes(node: Server) -> int:
-    return int(node.info("sites").get("site_memory_bytes", 0))
-
-
-def wait_for_marker(writer: Server, receiver: Server) -> None:
-    """Waits for a new write, which is queued behind all earlier ones."""
-    marker = str(time.monotonic_ns())
-    writer.call(f"SET {PREFIX}marker {marker}")
-    wait_until("a write arrives", lambda: receiver.call(f"GET {PREFIX}marker") == marker)
-
-
-def session_key(number: int) -> str:
-    return key_name(PREFIX, number)
-
-
-def set_session(number: int, content: str = "") -> str:
-    return f"SET {session_key(number)} {content:x<{VALUE_BYTES}} EX {TTL_SECONDS}"
-
-
-def read_sessions(node: Server, count: int) -> list[str | None]:
-    return node.call_all(f"GET {session_key(number)}" for number in range(count))
-
-
-def paced(per_second: int, seconds: float, tick_seconds: float = 0.001) -> Iterator[range]:
-    """Yields the numbers of the operations that are due in each tick."""
-    started = time.monotonic()
-    total = int(per_second * seconds)
-    done = 0
-    while done < total:
-        time.sleep(tick_seconds - (time.monotonic() - started) % tick_seconds)
-        due = min(total, int((time.monotonic() - started) * per_second))
-        yield range(done, due)
-        done = due
-
-
-def p50_and_p99(times: Sequence[float]) -> tuple[float, float]:
-    return statistics.median(times), statistics.quantiles(times, n=100, method="inclusive")[-1]
 
 
 def measure_latency(stack: ExitStack, larder: list[str], options: argparse.Namespace) -> None:
@@ -317,6 +255,9 @@ PARTS = {
     "cpu": measure_cpu,
     "memory": measure_memory,
     "partition": measure_partition,
+    "logout": measure_logout,
+    "restart": measure_restart,
+    "harm": measure_harm,
 }
 
 
