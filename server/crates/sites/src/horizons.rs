@@ -53,8 +53,8 @@ pub struct Horizons {
     /// The Unix time before which all sites have the node's versions, and that before which all versions are settled.
     pub delivered_ms: AtomicU64,
     pub settled_ms: AtomicU64,
-    /// The Unix time after which no version has left the node.
-    pub sent_ms: AtomicU64,
+    /// No other site has a value whose stamp this node has given after this Unix time.
+    pub shared_ms: AtomicU64,
     /// Whether the keys that the node takes over next are all that its site had.
     pub is_intact: AtomicBool,
     pub has_caught_up: AtomicBool,
@@ -143,6 +143,19 @@ impl Site {
         version.stamp < crashed
             && self.horizons.get(Horizon::Applied, slot) <= crashed
             && !self.is_written_here(slot, version)
+    }
+
+    /// Another site may have a value with this stamp from now on.
+    #[inline]
+    pub(crate) fn note_shared(&self, stamp: Stamp) {
+        if stamp.unix_ms() > self.horizons.shared_ms.load(Relaxed) {
+            self.horizons.shared_ms.fetch_max(stamp.unix_ms(), Relaxed);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn may_be_shared(&self, stamp: Stamp) -> bool {
+        stamp.site() != self.number || stamp.unix_ms() <= self.horizons.shared_ms.load(Relaxed)
     }
 
     fn is_written_here(&self, slot: u16, version: Version) -> bool {

@@ -364,7 +364,6 @@ impl Link {
             }
         }
         site.counters[self.peer].sent.fetch_add(batch.count, Relaxed);
-        site.horizons.sent_ms.fetch_max(site.clock.highest.get().unix_ms(), Relaxed);
         self.last_number += 1;
         batch.number = self.last_number;
         batch.is_alone = self.unanswered_bytes + self.window.used < BATCH_BYTES / 2;

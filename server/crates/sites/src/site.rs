@@ -313,7 +313,7 @@ impl Site {
         horizons.delivered_ms.store(delivered_ms.saturating_sub(clock.difference_max_ms.load(Relaxed)), Relaxed);
         horizons.settled_ms.store(0, Relaxed);
         horizons.delivered.iter().for_each(|mark| mark.set(Stamp::NONE));
-        horizons.sent_ms.fetch_max(clock.highest.get().unix_ms(), Relaxed);
+        self.note_shared(clock.highest.get());
         slots
             .iter()
             .map(|slot| usize::from(*slot))

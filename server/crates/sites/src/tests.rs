@@ -316,3 +316,20 @@ fn a_site_that_is_down_for_long_costs_the_others_no_key() {
     world.settle();
     assert_eq!(world.values(KEY)[0], Some(1));
 }
+
+#[test]
+fn keys_that_came_and_went_in_a_partition_cost_the_other_site_none() {
+    let mut world = World::new(&[1, 1], 4000);
+    world.isolate(0);
+    names("s:", 50).for_each(|(number, name)| world.nodes[&EAST].set(&name, number, false, HOUR_MS));
+    for (_, name) in names("s:brief", 3000) {
+        world.advance(1);
+        let west = &world.nodes[&WEST];
+        (0..3).for_each(|value| west.set(&name, value, false, 1000));
+        west.evict(&name);
+    }
+    world.heal();
+    world.rest();
+    world.settle();
+    assert!(names("s:", 50).all(|(number, name)| world.values(&name) == [Some(number); 2]));
+}

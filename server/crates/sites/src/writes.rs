@@ -48,14 +48,15 @@ impl KeyWrite<'_> {
 }
 
 impl Site {
-    /// A stamp above all that the node has seen for a key. It is odd if the key had a value.
+    /// A stamp above all that the node has seen for a key. It is odd if another site may have an older value.
     #[inline]
     fn next_stamp(&self, write: &KeyWrite<'_>) -> Stamp {
         let old = write.old.map_or(Stamp::NONE, |old| old.version.stamp);
         let last = self.clock.last(write.now_ms, || {
             old.max(self.tombstones.highest(write.key, write.slot)).max(self.highest_group_of(write))
         });
-        let stamp = last.max(old).next(write.now_ms, self.number).with_parity(write.old.is_some());
+        let replaces_shared = write.old.is_some() && (old.is_odd() || self.may_be_shared(old));
+        let stamp = last.max(old).next(write.now_ms, self.number).with_parity(replaces_shared);
         self.clock.highest.raise(stamp);
         stamp
     }
@@ -142,9 +143,7 @@ impl Site {
         let delivered_ms = self.horizons.delivered_ms.load(Relaxed);
         let is_undelivered =
             (version.site() == self.number || version.is_fragment()) && version.unix_ms() >= delivered_ms;
-        let may_be_known =
-            version.stamp.site() != self.number || version.stamp.unix_ms() <= self.horizons.sent_ms.load(Relaxed);
-        let has_replaced = version.stamp.is_odd() || version.is_revised() && may_be_known;
+        let has_replaced = version.stamp.is_odd() || version.is_revised() && self.may_be_shared(version.stamp);
         let kind = TombstoneKind { is_deletion: false, is_binding: is_undelivered && has_replaced, prefix_len };
         // A link that misses a queued key looks for its tombstone. It would not find that of a fragment, and a sync none at all.
         let is_queued = version.is_fragment() || self.tombstones.released.get() <= self.horizons.last_gap.get();
@@ -171,6 +170,7 @@ impl Site {
             version = Version::of(era.next(0, self.number));
         }
         self.enqueue(ALL_SITES, QueueReason::Changed, key);
+        self.note_shared(version.stamp);
         self.horizons.inherited[usize::from(slot)].raise(version.stamp);
         let is_deleted = matches!(self.tombstones.verdict(key, slot, version), Some(Verdict::Deleted(_)))
             || version.stamp < self.groups.lock().bound(key, slot, &write.labels());

@@ -99,6 +99,7 @@ impl Link {
             }
             return;
         };
+        site.note_shared(state.version.stamp);
         if is_written && !is_own(state.version) {
             site.counters[self.peer].conflicts.fetch_add(1, Relaxed);
         }

@@ -82,6 +82,7 @@ impl<K: Keyspace> Receiver<'_, K> {
         let Some(mut locked) = self.lock(key, SiteMode::Replicate) else { return };
         let site = self.site;
         site.observe(locked.slot(), theirs.version.stamp);
+        site.note_shared(theirs.version.stamp);
         let ours = site.examine(key, &mut locked);
         self.decide(key, &mut locked, theirs, content);
         // A late version would count as settled, and leave no tombstone when it is lost.
