@@ -10,12 +10,14 @@ use larder_base::stamp::{Stamp, Version};
 use larder_commands::prelude::*;
 use larder_engine::replication::{record_addition, record_also};
 use larder_engine::row::ArgType;
+use larder_engine::session::WriteCause;
 use larder_engine::write::{Commit, KeyBefore, Write, WriteSubscriber};
 use larder_operations::recording::record_version;
 use larder_rules::{SiteMode, SiteWinner};
 use larder_sites::{Edit, Group, GroupTarget, KeyName, KeyState, KeyWrite, Keyspace};
 use larder_store::{ExpiryPlan, Key, LockedKeys, WriteTime};
 use std::cell::Cell;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// What the handler of the running command has said beyond its row.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -208,7 +210,11 @@ impl WriteSubscriber for Sites {
         let Write { db, key, .. } = *write;
         let name = name_of(db, key);
         let rule = rule_of(engine, name).filter(|rule| rule.mode == SiteMode::Replicate && !engine.store.is_replica());
-        if let Some(metadata) = rule.and_then(|rule| self.site.lost(name, key.place.slot, rule.prefix_len, version)) {
+        let Some(rule) = rule else { return };
+        if write.cause == WriteCause::Eviction && !self.has_lacked_room.load(Relaxed) {
+            self.has_lacked_room.store(true, Relaxed);
+        }
+        if let Some(metadata) = self.site.lost(name, key.place.slot, rule.prefix_len, version) {
             records::with_command(engine, &metadata, |words| {
                 engine.replication.record_unsolicited(&engine.store, key.place.stripe(), db, words)
             });

@@ -53,6 +53,8 @@ pub struct Sites {
     pub site: Site,
     has_replicating_rules: AtomicBool,
     has_invalidating_rules: AtomicBool,
+    /// Whether the node has evicted a replicated key, or had no room for one.
+    pub has_lacked_room: AtomicBool,
     /// Whether the node has loaded its files. Held while the site follows a change of slots or rules.
     pub is_loaded: Mutex<bool>,
     /// Tells the thread that prefixes wait to be swept.
@@ -74,6 +76,7 @@ impl Sites {
             site: Site::new(names, RandomState::new().hash_one(0), SLOTS),
             has_replicating_rules: false.into(),
             has_invalidating_rules: false.into(),
+            has_lacked_room: false.into(),
             is_loaded: false.into(),
             sweep_due: Notify::new(),
             peers: Mutex::new(vec![PeerStatus { report, failure: "this node is starting".to_owned() }; peers.len()]),

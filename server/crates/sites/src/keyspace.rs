@@ -127,6 +127,9 @@ pub trait LockedKey {
     /// Passes the value to `visit`, and releases the key.
     fn read(self, visit: impl FnOnce(Value<'_>));
 
+    /// Whether storing the key would most likely displace another replicated one, or fail.
+    fn lacks_room(&self) -> bool;
+
     /// Replaces the value. Returns `false` if the node cannot hold it.
     fn store(&mut self, state: KeyState, value: &Value<'_>) -> bool;
 

@@ -141,6 +141,12 @@ pub enum Change<'a> {
         epoch: u64,
         request: u64,
     },
+    /// An `Offer` of a key that may not have been used for long.
+    OfferInSync {
+        key: KeyName<'a>,
+        state: KeyState,
+        digest: u64,
+    },
 }
 wire_enum!(Change<'a> {
     0 => Put { key, state, value },
@@ -156,6 +162,7 @@ wire_enum!(Change<'a> {
     10 => Piece { id, offset, is_last, bytes },
     11 => Compare { slots, digest },
     12 => Progress { progress, epoch, request },
+    13 => OfferInSync { key, state, digest },
 });
 
 impl Change<'_> {

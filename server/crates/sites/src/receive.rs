@@ -183,7 +183,12 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
             Change::PutInContext { key, state, value, context } => {
                 self.merge(key, state, Content::Value(value, context))
             }
-            Change::Offer { key, state, digest } => self.merge(key, state, Content::Digest(digest)),
+            Change::Offer { key, state, digest } => {
+                self.merge(key, state, Content::Offer { digest, is_in_sync: false })
+            }
+            Change::OfferInSync { key, state, digest } => {
+                self.merge(key, state, Content::Offer { digest: Some(digest), is_in_sync: true })
+            }
             Change::Piece { id, offset, is_last, bytes } => self.add_piece(id, offset as usize, is_last, bytes)?,
             Change::Delete { key, bound } => {
                 self.delete(Tombstone { key, slot: 0, kind: TombstoneKind::default(), bound })

@@ -297,8 +297,17 @@ impl LockedKeys<'_> {
 
     /// The most bytes of a locked key and its value that can fit, under the limits of the node and of its tenant.
     pub fn value_bytes_max(&self, key: Key<'_>) -> usize {
-        let quota = self.held.stripe(key.place.stripe()).tenant_shares.bytes_max_for(key.bytes);
-        self.store.value_bytes_max().min(quota.map_or(usize::MAX, |bytes| bytes as usize))
+        let quota = self.held.stripe(key.place.stripe()).tenant_shares.quota_of(key.bytes);
+        let bytes_max = quota.map(|quota| quota.bytes_max()).filter(|&max| max > 0);
+        self.store.value_bytes_max().min(bytes_max.map_or(usize::MAX, |bytes| bytes as usize))
+    }
+
+    /// Whether the node, or the tenant of a locked key, has less than a sixteenth of its limit free.
+    pub fn is_nearly_full(&self, key: Key<'_>) -> bool {
+        const PART: u64 = 16;
+        let quota = self.held.stripe(key.place.stripe()).tenant_shares.quota_of(key.bytes);
+        self.store.memory_limit.is_near_limit_for((self.store.memory_max() / PART) as usize)
+            || quota.is_some_and(|quota| quota.is_nearly_full(PART))
     }
 }
 

@@ -74,7 +74,7 @@ pub(super) struct Tenant {
 
 /// The quota of a tenant, and its usage on the whole node. Negative entries do not count, as they have a limit of their
 /// own.
-pub(super) struct TenantQuota {
+pub(crate) struct TenantQuota {
     keys_max: AtomicU64,
     bytes_max: AtomicU64,
     keys: AtomicI64,
@@ -119,6 +119,14 @@ impl TenantQuota {
             max > 0 && held.load(Relaxed) > max as i64
         };
         is_beyond(&self.keys, &self.keys_max) || is_beyond(&self.bytes, &self.bytes_max)
+    }
+
+    /// Whether less than a part of the quota is free, such as a sixteenth.
+    pub fn is_nearly_full(&self, part: u64) -> bool {
+        [(&self.keys, &self.keys_max), (&self.bytes, &self.bytes_max)].into_iter().any(|(held, max)| {
+            let max = max.load(Relaxed);
+            max > 0 && held.load(Relaxed) >= (max - max / part) as i64
+        })
     }
 
     /// Records whether a stripe has keys of the tenant.

@@ -41,3 +41,43 @@ fn a_site_that_hears_no_other_is_ready_after_the_timeout() {
     west.check("CONFIG SET site-catch-up-timeout 100", "OK");
     wait_until("west is ready", is_ready);
 }
+
+/// West has room for a tenth of the sessions, by a limit of its rule or of its memory.
+fn sync_with_a_smaller_site(limits: &[&str]) {
+    const SESSIONS: usize = 3000;
+    let sites = TwoSites::start(&[("--site-memory", "256kb"), ("--compress-values", "no")]);
+    let [mut east, mut west] = sites.clients();
+    west.check_all(limits, "OK");
+    for_each(&mut east, 0..SESSIONS, &format!("SET session:# {}", "x".repeat(3000)));
+    wait_long(WAIT_MAX, "the sites are idle", || {
+        let infos = [&mut east, &mut west].map(|client| client.text("INFO sites"));
+        (infos.iter().all(|info| info.contains("state=up") && info.contains("site_tombstones:0")), infos.concat())
+    });
+    let held = for_each(&mut west, 0..SESSIONS, "EXISTS session:#");
+    assert!(held.iter().filter(|reply| *reply == "1").count() < SESSIONS * 3 / 4, "west has room for most");
+
+    let [syncs, sent] = ["syncs", "sent_bytes"].map(|name| figure(&mut east, name));
+    // Any change of these rules starts a sync.
+    [&mut east, &mut west].into_iter().for_each(|client| client.check("CACHE.RULE SET cart: sites replicate", "OK"));
+    wait_long(WAIT_MAX, "the sync is over", || {
+        let info = east.text("INFO sites");
+        (figure(&mut east, "syncs") > syncs && info.contains("state=up"), info)
+    });
+    let sent = figure(&mut east, "sent_bytes") - sent;
+    assert!(sent < 1_000_000, "the sync has sent {sent} bytes");
+    assert_eq!(for_each(&mut west, 0..SESSIONS, "EXISTS session:#"), held);
+    check_each(&mut east, SESSIONS, "EXISTS session:#", "1");
+}
+
+#[test]
+fn a_sync_displaces_no_key_of_a_full_site() {
+    sync_with_a_smaller_site(&["CACHE.RULE SET session: max-entries 300"]);
+}
+
+#[test]
+#[ignore = "a variation; tests/long runs it"]
+fn a_sync_displaces_no_key_at_the_memory_limit() {
+    for policy in ["allkeys-lru", "noeviction"] {
+        sync_with_a_smaller_site(&[&format!("CONFIG SET maxmemory 6mb maxmemory-policy {policy}")]);
+    }
+}

@@ -2,6 +2,7 @@
 
 use super::SiteKeys;
 use crate::records;
+use crate::state::Sites;
 use larder_base::cache_meta::CacheMeta;
 use larder_base::digest;
 use larder_base::number::Digits;
@@ -22,6 +23,7 @@ use larder_sites::{KeyState, LockedKey, Metadata, Value};
 use larder_store::{CacheEntry, Eviction, Key, LockedKeys, MemcachedMeta, NewValue, ValueRef, WriteTime};
 use larder_types::hash::ExpiryUpdate;
 use larder_types::object::Object;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Larger collections are not read under their lock.
 const LOCKED_BYTES_MAX: usize = 64 << 10;
@@ -130,9 +132,11 @@ impl<'a> SiteKey<'a> {
         let excess_max = if self.all.context.eviction == Eviction::NoEviction { 0 } else { store.memory_max() / 16 };
         let is_full =
             store.is_over() && !store.awaits_compression() && store.used_bytes() >= store.memory_max() + excess_max;
-        bytes <= store.value_bytes_max()
-            && limit.is_none_or(|limit| bytes as u64 <= limit)
-            && (!is_full || bytes <= self.size)
+        if is_full && bytes > self.size {
+            Sites::of(self.all.engine).has_lacked_room.store(true, Relaxed);
+            return false;
+        }
+        bytes <= store.value_bytes_max() && limit.is_none_or(|limit| bytes as u64 <= limit)
     }
 
     /// Gives a value with a TTL what its rule keeps beside it: the stale time, or the flag of a negative entry.
@@ -254,6 +258,11 @@ impl LockedKey for SiteKey<'_> {
                 visit(&payload_of(&object));
             }
         }
+    }
+
+    fn lacks_room(&self) -> bool {
+        // A cache that is full of local keys makes room by evicting those.
+        Sites::of(self.all.engine).has_lacked_room.load(Relaxed) && self.keys.is_nearly_full(self.key)
     }
 
     fn store(&mut self, state: KeyState, value: &Value<'_>) -> bool {

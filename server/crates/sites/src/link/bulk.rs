@@ -6,7 +6,7 @@ use crate::codec::Wire;
 use crate::keyspace::{Keyspace, OwnedKey, SLOTS_PER_STRIPE};
 use crate::messages::{Change, KeyName};
 use crate::metadata::Metadata;
-use crate::site::{QueueReason, Site};
+use crate::site::Site;
 use crate::sync::{SlotSync, SyncStep};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
@@ -246,9 +246,7 @@ impl Link {
                 batch.add(&change);
                 batch.weight += (*work - work_before) * WORK_WEIGHT;
             }
-            SyncStep::Offer(key) => {
-                self.add_key(site, keys, key.borrowed(), Occasion::Queued(QueueReason::Tied), batch)
-            }
+            SyncStep::Offer(key) => self.add_key(site, keys, key.borrowed(), Occasion::Sync, batch),
             SyncStep::Wait => return false,
             SyncStep::Done => {
                 site.counters[self.peer].syncs.fetch_add(1, Relaxed);

@@ -33,6 +33,8 @@ pub struct SentValues {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Occasion {
     Queued(QueueReason),
+    /// Its slot differs.
+    Sync,
     /// The bulk lane has room for its value.
     Bulk(WaitingValue),
 }
@@ -108,16 +110,25 @@ impl Link {
         if !self.fits(site, key.name.len() + locked.size()) {
             return self.add_tombstone(site, replaced, batch);
         }
+        let digest = || digest_of(&locked, self.is_to_earlier_version());
         let waiting = match occasion {
             Occasion::Bulk(waiting) => waiting,
             _ if is_written && is_own(state.version) => {
                 WaitingValue { checkpoint: batch.checkpoint, is_confirmed: false }
             }
-            Occasion::Queued(reason) => {
-                let is_digested = reason == QueueReason::Tied || locked.size() <= DIGESTED_BYTES_MAX;
-                let digest = is_digested.then(|| digest_of(&locked, self.is_to_earlier_version()));
-                batch.weight += if reason == QueueReason::Tied { locked.size() / 64 } else { 0 };
-                return batch.add(&Change::Offer { key, state, digest });
+            Occasion::Queued(QueueReason::Written | QueueReason::Changed) => {
+                return batch.add(&Change::Offer {
+                    key,
+                    state,
+                    digest: (locked.size() <= DIGESTED_BYTES_MAX).then(digest),
+                });
+            }
+            Occasion::Queued(QueueReason::Tied) | Occasion::Sync => {
+                batch.weight += locked.size() / 64;
+                return batch.add(&match occasion == Occasion::Sync && !self.is_to_earlier_version() {
+                    true => Change::OfferInSync { key, state, digest: digest() },
+                    false => Change::Offer { key, state, digest: Some(digest()) },
+                });
             }
         };
         let is_large = locked.size() > LARGE_BYTES;

@@ -11,14 +11,14 @@ use crate::metadata::{Tombstone, TombstoneKind};
 use crate::site::{ALL_SITES, QueueReason, Site};
 use crate::sync::{digest_of, work_of};
 use crate::tombstones::Verdict;
-use larder_base::stamp::Version;
+use larder_base::stamp::{Stamp, Version};
 use larder_rules::SiteMode;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// What accompanies the state of a key.
 pub enum Content<'a> {
     Value(Value<'a>, ValueContext),
-    Digest(Option<u64>),
+    Offer { digest: Option<u64>, is_in_sync: bool },
 }
 
 impl Site {
@@ -115,6 +115,9 @@ impl<K: Keyspace> Receiver<'_, K> {
             return;
         }
         let Content::Value(value, context) = content else {
+            if matches!(content, Content::Offer { is_in_sync: true, .. }) && self.declines(locked, version) {
+                return;
+            }
             if self.is_from_earlier_version() {
                 self.with_sender(|sender| sender.last_want_ms = self.keys.now_ms());
             }
@@ -152,6 +155,17 @@ impl<K: Keyspace> Receiver<'_, K> {
         }
     }
 
+    /// Whether a full node does without a key of a sync. It has evicted that key before, or has got hotter ones since it
+    /// started empty. Taking it would displace a key in use, which the next sync would bring back in turn.
+    fn declines(&self, locked: &impl LockedKey, version: Version) -> bool {
+        let applied = self.site.horizons.get(Horizon::Applied, locked.slot());
+        locked.state().is_none()
+            && (applied == Stamp::NONE || version.unix_ms() < applied.unix_ms())
+            && locked.lacks_room()
+            // Only the value tells whether the sender has to delete it.
+            && !self.site.groups.lock().has_forgotten()
+    }
+
     fn count_conflict(&self, content: &Content<'_>) {
         self.site.counters[self.from].conflicts.fetch_add(matches!(content, Content::Value(..)).into(), Relaxed);
     }
@@ -180,7 +194,7 @@ impl<K: Keyspace> Receiver<'_, K> {
         let slot = locked.slot();
         let of_groups = match content {
             Content::Value(value, _) => site.group_verdict(key, slot, version, value),
-            Content::Digest(_) => None,
+            Content::Offer { .. } => None,
         };
         let tombstone = match [site.tombstones.verdict(key, slot, version), of_groups] {
             [Some(Verdict::Deleted(tombstone)), _] | [_, Some(Verdict::Deleted(tombstone))] => {
@@ -201,7 +215,7 @@ impl<K: Keyspace> Receiver<'_, K> {
                 plain(key, slot, version.end())
             }
             // Only the value tells whether a forgotten group has it.
-            _ if matches!(content, Content::Digest(_)) && site.groups.lock().has_forgotten() => return false,
+            _ if matches!(content, Content::Offer { .. }) && site.groups.lock().has_forgotten() => return false,
             // Nothing is released beside an earlier version, so a refusal would last.
             _ if self.is_from_earlier_version() => return false,
             _ => {
@@ -228,7 +242,7 @@ impl<K: Keyspace> Receiver<'_, K> {
     ) -> bool {
         let site = self.site;
         let order = match content {
-            Content::Digest(Some(digest)) => {
+            Content::Offer { digest: Some(digest), .. } => {
                 self.work += work_of(locked);
                 Some(digest_of(locked, self.is_from_earlier_version()).cmp(digest))
             }

@@ -62,6 +62,7 @@ pub struct Node {
     pub stream: RefCell<Vec<Record>>,
     /// The length of the stream that the replica has.
     pub replicated: Cell<usize>,
+    pub is_full: Cell<bool>,
 }
 
 fn key(name: &[u8]) -> KeyName<'_> {
@@ -70,8 +71,8 @@ fn key(name: &[u8]) -> KeyName<'_> {
 
 impl Node {
     pub fn new(site: Site, now_ms: u64) -> Node {
-        let (links, slots, keys, stream, replicated) = Default::default();
-        Node { site, links, slots, now_ms: now_ms.into(), keys, stream, replicated }
+        let (links, slots, keys, stream, replicated, is_full) = Default::default();
+        Node { site, links, slots, now_ms: now_ms.into(), keys, stream, replicated, is_full }
     }
 
     pub fn serve(&self) {
@@ -306,6 +307,10 @@ impl LockedKey for NodeKey<'_> {
         let mut bytes = vec![0; self.size()];
         bytes[..16].copy_from_slice(&(self.entry().value, self.entry().members).to_bytes());
         self.with_labels(|labels| visit(Value { bytes: &bytes, ..labels.clone() }));
+    }
+
+    fn lacks_room(&self) -> bool {
+        self.node.is_full.get()
     }
 
     fn store(&mut self, state: KeyState, value: &Value<'_>) -> bool {

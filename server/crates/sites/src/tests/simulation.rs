@@ -149,6 +149,7 @@ impl Simulation {
                 .for_each(|old| node.expire(&session, old.state.expiry_ms.saturating_add(30_000) - node.now_ms.get())),
             33..37 if self.is_lossy => {
                 node.evict(&session);
+                node.is_full.set(number.is_multiple_of(2));
                 let node = self.world.owner(site, &hash);
                 // A merge is a write, too.
                 let is_merged =

@@ -4,7 +4,7 @@
 //! records are counted again in steps, leaf by leaf in the order of their hashes. So the position of a record tells
 //! whether it was counted. Without tenants, all this only tests one pointer.
 
-use super::super::tenants::Tenants;
+use super::super::tenants::{TenantQuota, Tenants};
 use super::super::walk::{Stride, WalkCursor};
 use super::*;
 use larder_base::hash::ProcessHasher;
@@ -70,10 +70,10 @@ impl TenantShares {
         !self.over.is_empty()
     }
 
-    /// The most bytes that the tenant of a key may use, if it has such a limit.
-    pub(crate) fn bytes_max_for(&self, key: &[u8]) -> Option<u64> {
+    /// The quota of a key's tenant.
+    pub(crate) fn quota_of(&self, key: &[u8]) -> Option<&TenantQuota> {
         let tenants = self.tenants.as_ref()?;
-        Some(tenants.get(tenants.find(key)?).quota.as_ref()?.bytes_max()).filter(|&max| max > 0)
+        tenants.get(tenants.find(key)?).quota.as_ref()
     }
 
     /// The size of this index.
