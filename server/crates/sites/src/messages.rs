@@ -107,7 +107,7 @@ pub enum Change<'a> {
     RequestSync {
         slots: Range<u16>,
     },
-    /// A tombstone, or a group of an earlier version.
+    /// A tombstone, an era, or a group of an earlier version.
     History {
         metadata: Metadata<'a>,
     },

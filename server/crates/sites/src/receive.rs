@@ -194,6 +194,7 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
                 self.delete(Tombstone { key, slot: 0, kind: TombstoneKind::default(), bound })
             }
             Change::History { metadata: Metadata::Tombstone { tombstone } } => self.delete(tombstone),
+            Change::History { metadata: era @ Metadata::Era { .. } } => self.site.publish(self.keys, &era),
             // An earlier version rejects the keys of its groups itself, when they are offered.
             Change::History { .. } => {}
             Change::Group { tombstone, is_relayed } => self.delete_group(&tombstone, is_relayed),

@@ -111,7 +111,7 @@ pub struct Site {
     pub(crate) watermarks: Mutex<Watermarks>,
     /// Each entry has the receivers, a [`QueueReason`] and the key.
     pub(crate) queue: Mutex<ChangeLog<Vec<u8>>>,
-    /// Each entry has the receivers and a [`Change`] with a tombstone.
+    /// Each entry has the receivers and a [`Change`] with a tombstone or an era.
     pub(crate) deletions: Mutex<ChangeLog<Vec<u8>>>,
     tenures: Mutex<Arc<Tenures>>,
     pub(crate) senders: Mutex<HashMap<u64, SenderState>>,
@@ -237,15 +237,15 @@ impl Site {
         self.append(&self.queue, receivers, (reason, key));
     }
 
-    pub(crate) fn enqueue_tombstone(&self, receivers: u8, tombstone: Tombstone<'_>) {
-        self.append(&self.deletions, receivers, Change::History { metadata: Metadata::Tombstone { tombstone } });
+    pub(crate) fn enqueue_history(&self, receivers: u8, metadata: Metadata<'_>) {
+        self.append(&self.deletions, receivers, Change::History { metadata });
     }
 
     /// Adds a tombstone and queues it, if it is news. The mark is read last, so a link that passes it has the entry.
     pub(crate) fn bury<'a>(&self, tombstone: Tombstone<'a>, receivers: u8) -> Option<Metadata<'a>> {
         self.clock.observe(tombstone.bound.stamp);
         let is_news = self.tombstones.add(tombstone, self.budget() / 4, || {
-            self.enqueue_tombstone(receivers, tombstone);
+            self.enqueue_history(receivers, Metadata::Tombstone { tombstone });
             self.horizons.mark.get()
         });
         is_news.then_some(Metadata::Tombstone { tombstone })

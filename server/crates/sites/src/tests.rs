@@ -333,3 +333,17 @@ fn keys_that_came_and_went_in_a_partition_cost_the_other_site_none() {
     world.settle();
     assert!(names("s:", 50).all(|(number, name)| world.values(&name) == [Some(number); 2]));
 }
+
+#[test]
+fn a_restore_undoes_a_flush_that_has_just_arrived() {
+    let mut world = logged_in(2, 1 << 20);
+    let backup = world.nodes[&EAST].get(KEY).unwrap();
+    world.nodes[&WEST].invalidate(GROUPS[3]);
+    world.send((WEST, EAST), 0);
+    while world.deliver((WEST, EAST), false) {}
+    world.advance(1);
+    assert_eq!(world.values(KEY), [None, None]);
+    world.nodes[&EAST].restore(KEY, backup);
+    world.settle();
+    assert_eq!(world.values(KEY), [Some(1); 2]);
+}

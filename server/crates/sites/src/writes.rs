@@ -198,6 +198,10 @@ impl Site {
         if !crosses {
             return;
         }
+        if is_flush {
+            // Greetings repeat it, but a restore in another site may not wait for the next one.
+            self.enqueue_history(ALL_SITES, era);
+        }
         let slots = self.tenures().ranges();
         if self.clock.highest.get() >= stamp {
             self.delete_members_ahead(keys, group, stamp, &record);

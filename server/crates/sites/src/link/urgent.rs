@@ -47,7 +47,7 @@ impl Link {
         self.deletion_offset < end
     }
 
-    /// Adds the tombstone of a key or a group.
+    /// Adds the tombstone of a key or a group, or an era.
     pub(super) fn add_deletion(&self, site: &Site, keys: &impl Keyspace, change: &Change<'_>, batch: &mut Batch) {
         match change {
             Change::History { metadata: Metadata::Tombstone { tombstone } } => {
@@ -59,6 +59,7 @@ impl Link {
                     self.add_tombstone(site, *tombstone, batch);
                 }
             }
+            Change::History { .. } if !self.is_to_earlier_version() => batch.add(change),
             Change::Group { tombstone, .. } if !self.is_to_earlier_version() => {
                 let is_shared = tombstone.slots.iter().cloned().flatten().any(|slot| self.shares(slot));
                 if is_shared && self.fits(site, tombstone.group.to_bytes().len()) {

@@ -7,7 +7,7 @@ use super::Receiver;
 use crate::horizons::Horizon;
 use crate::keyspace::{Keyspace, LockedKey};
 use crate::messages::{Answer, KeyName, KeyState, Value, ValueContext};
-use crate::metadata::{Tombstone, TombstoneKind};
+use crate::metadata::{Metadata, Tombstone, TombstoneKind};
 use crate::site::{ALL_SITES, QueueReason, Site};
 use crate::sync::{digest_of, work_of};
 use crate::tombstones::Verdict;
@@ -225,7 +225,7 @@ impl<K: Keyspace> Receiver<'_, K> {
             }
         };
         match self.is_from_earlier_version() {
-            true => site.enqueue_tombstone(self.sender(), tombstone),
+            true => site.enqueue_history(self.sender(), Metadata::Tombstone { tombstone }),
             false => self.answer(Answer::Deleted { tombstone }),
         }
         true

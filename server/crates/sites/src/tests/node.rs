@@ -158,6 +158,13 @@ impl Node {
         self.put(name, Some(Entry { value, members: 0, has_tag, state }));
     }
 
+    /// Writes a value with the version that it has in a backup.
+    pub fn restore(&self, name: &[u8], entry: Entry) {
+        self.set(name, entry.value, entry.has_tag, u64::MAX);
+        let version = self.site.restored(&self.write(name, Edit::Whole, entry.has_tag), entry.state.version);
+        self.put(name, version.map(|version| Entry { state: KeyState { version, ..entry.state }, ..entry }));
+    }
+
     /// Adds a member to a collection.
     pub fn add(&self, name: &[u8], value: u64) {
         let state =
