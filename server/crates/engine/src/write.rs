@@ -59,9 +59,9 @@ impl<'a, 'k> Commit<'a, 'k> {
 pub enum Intent<'a> {
     /// The options of the call make it this operation.
     Operation(Key<'a>, KeyOperation),
-    /// It sets a string only if the key is missing.
+    /// It sets a value only if the key is missing.
     Create(Key<'a>),
-    /// It changes a part of a string.
+    /// It changes a part of a string or document.
     Patch,
     SwapDatabases,
 }

@@ -75,11 +75,21 @@ fn is_partial(command: &Command, existed: bool) -> bool {
     let updates =
         matches!(command.args.first().map(|arg| arg.kind), Some(ArgType::Key(KeyAccess::Update | KeyAccess::Delete)));
     match command.group {
+        _ if STATED.get() == Some(StatedIntent::Deletion) => false,
         _ if command.operation == KeyOperation::Lock || STATED.get() == Some(StatedIntent::Partial) => true,
-        // Only a whole document creates its key.
         CommandGroup::Json => existed,
-        group => updates && (group.is_on_collections() || group == CommandGroup::Bitmap),
+        group => updates && has_parts(group),
     }
+}
+
+fn has_parts(group: CommandGroup) -> bool {
+    group.is_on_collections() || group == CommandGroup::Bitmap
+}
+
+/// Whether a command such as `SUNIONSTORE` has its destination among its sources.
+fn reads_destination(cx: &Ctx<'_>, key: Key<'_>) -> bool {
+    let uses = || cx.info.key_positions(cx.words).into_iter().filter(|at| cx.words.get(*at) == key.bytes).count();
+    !cx.info.lock_keys.is_one() && has_parts(cx.command.group) && uses() > 1
 }
 
 /// The change of a TTL alone.
@@ -119,7 +129,7 @@ impl WriteSubscriber for Sites {
             return Ok(());
         }
         let Some(rule) = rule_of(cx.engine, name_of(db, key)) else { return Ok(()) };
-        STATED.set(None);
+        STATED.set(reads_destination(cx, key).then_some(StatedIntent::Partial));
         if rule.mode == SiteMode::Invalidate {
             write.before = Some(self.admit_invalidating(cx, write));
             return Ok(());

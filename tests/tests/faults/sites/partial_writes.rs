@@ -79,3 +79,53 @@ fn only_whole_writes_and_deletions_replace_an_unseen_value() {
         client.check("HKEYS session:h", r#"["new"]"#);
     }
 }
+
+#[test]
+fn merges_and_unions_into_an_unseen_value_keep_it() {
+    let cases = [
+        ("JSON.SET # $ true", "JSON.MERGE # $ 2", "JSON.GET #", r#""true""#),
+        ("JSON.SET # $ true", "JSON.SET # $ 2 NX", "JSON.GET #", r#""true""#),
+        ("SET # old", "BITOP OR # # bits", "GET #", "old"),
+        ("SADD # old", "SUNIONSTORE # members #", "SCARD #", "2"),
+        ("ZADD # 1 old", "ZUNIONSTORE # 2 # members", "ZCARD #", "2"),
+        ("SADD # old", "SUNIONSTORE # members members", "SMEMBERS #", r#"["new"]"#),
+    ];
+    check_unseen_values(&cases);
+}
+
+#[test]
+fn each_deletion_without_a_condition_ends_an_unseen_value() {
+    let cases = [
+        ("SET # old", "DELEX #", "EXISTS #", "0"),
+        ("SET # old", "GETEX # PXAT 1", "EXISTS #", "0"),
+        ("SET # old", "SET # new PXAT 1", "EXISTS #", "0"),
+        ("SET # old", "MEMCACHED.TOUCH # touch -1", "EXISTS #", "0"),
+        ("SET # old", "MEMCACHED.SET # set 0 -1 new 1", "EXISTS #", "0"),
+        ("JSON.SET # $ 1", "JSON.DEL #", "EXISTS #", "0"),
+        ("JSON.SET # $ 1", "JSON.DEL # $.part", "EXISTS #", "1"),
+        ("SET # old", "DELEX # IFEQ other", "EXISTS #", "1"),
+        ("SET # old", "SET # new NX PXAT 1", "EXISTS #", "1"),
+    ];
+    check_unseen_values(&cases);
+}
+
+/// Each case has a write in east, a command in west before that arrives, and a read with its reply in both sites.
+#[track_caller]
+fn check_unseen_values(cases: &[(&str, &str, &str, &str)]) {
+    let sites = TwoSites::start(&[]);
+    let [mut east, mut west] = sites.clients();
+    let with_key = |command: &str, number: usize| command.replace('#', &format!("session:{number}"));
+    sites.partition();
+    for (number, (write, ..)) in cases.iter().enumerate() {
+        assert!(!east.call(&with_key(write, number)).is_error(), "{write}");
+    }
+    west.check_all(&["DEBUG SLEEP 0.01", "SET bits new"], "OK");
+    west.check("SADD members new", "1");
+    for (number, (_, command, ..)) in cases.iter().enumerate() {
+        assert!(!west.call(&with_key(command, number)).is_error(), "{command}");
+    }
+    sites.heal();
+    for (number, (_, _, read, expected)) in cases.iter().enumerate() {
+        [&mut east, &mut west].into_iter().for_each(|client| client.check(&with_key(read, number), expected));
+    }
+}

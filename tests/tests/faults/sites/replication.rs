@@ -250,7 +250,7 @@ fn counters_and_queues_are_refused_and_locks_on_request() {
     sites.set_session_rule("site-locks refuse");
     let [mut east, _] = sites.clients();
     let counters = "INCR #;INCRBYFLOAT # 1;HINCRBY # f 1;ZINCRBY # 1 m;ZADD # INCR 1 m;PFADD # a;BITFIELD # INCRBY u8 0 1;BF.ADD # a";
-    let locks = "SET # 4f1c NX PX 30000;SET # {} NX EX 1209600;SETNX # 1;MSETNX # 1;MSETEX 1 # 1 NX;SET # b IFEQ a";
+    let locks = "SET # 4f1c NX PX 30000;SET # {} NX EX 1209600;SETNX # 1;MSETNX # 1;MSETEX 1 # 1 NX;SET # b IFEQ a;JSON.SET # $ 1 NX";
     let queues =
         "LPUSH # a;BRPOP other # 0.01;XADD # * f v;SPOP #;BZPOPMIN # 0.01;ZMPOP 1 # MIN;LMOVE other # LEFT LEFT";
     for (kind, commands) in [("counter", counters), ("lock", locks), ("queue", queues)] {

@@ -1,6 +1,6 @@
 //! How long written values are kept under a rule: TTL jitter, negative TTLs and stale times.
 
-use super::Ctx;
+use super::{Ctx, ErrorReply, Intent, KeyOperation, writes};
 use larder_base::cache_meta::CacheMeta;
 use larder_base::stamp::Version;
 use larder_engine::key_watchers;
@@ -337,6 +337,13 @@ pub fn remove_stale(cx: &mut Ctx<'_>, key: Key<'_>) {
     if !cx.session.is_primary() && has_remains(cx) && cx.store.peek(key).is_none() {
         cx.store.remove(key);
     }
+}
+
+/// Like [`remove_stale`], for a deletion without a condition. That also concerns copies of the key elsewhere.
+pub fn delete_missing(cx: &mut Ctx<'_>, key: Key<'_>) -> Result<(), ErrorReply> {
+    writes::admit(cx, Intent::Operation(key, KeyOperation::Delete))?;
+    remove_stale(cx, key);
+    Ok(())
 }
 
 /// Moves a time closer to now by a random part of what is left, up to the rule's `ttl-jitter`.

@@ -72,10 +72,9 @@ fn expire(cx: &mut Ctx<'_>, args: &mut Args<'_>, unit: TimeUnit, from: TimeBase)
         cx.store.remove(key);
         cx.event(EventClass::Generic, "del", key.bytes);
         cx.replicate(&[b"DEL", key.bytes]);
+    } else if has_passed(deadline, cx.due_ms()) && condition.is_none() {
+        cache::delete_missing(cx, key)?;
     } else if has_passed(deadline, cx.due_ms()) {
-        if condition.is_none() {
-            writes::admit(cx, Intent::Operation(key, KeyOperation::Delete))?;
-        }
         cache::remove_stale(cx, key);
     } else if changed {
         let source = match from {

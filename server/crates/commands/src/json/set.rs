@@ -172,6 +172,9 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
             return Err(ErrorReply::Syntax);
         }
     }
+    if condition == Condition::IfMissing && path.is_root() && !cache::answers_lease(cx, key) {
+        writes::admit(cx, Intent::Create(key))?;
+    }
     let is_set = Assignment::new(cx, key, path, value)?.apply(cx, condition, "json.set")?;
     reply_whether_set(cx, is_set)
 }
@@ -282,6 +285,7 @@ fn merge(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome 
             return Err(ErrorReply::Syntax);
         }
     }
+    writes::admit(cx, Intent::Patch)?;
     let patch = Assignment::new(cx, key, path, patch)?;
     let is_set = if patch.content == KeyContent::Missing {
         patch.apply(cx, Condition::Always, "json.merge")?
@@ -304,6 +308,9 @@ pub(super) const FORGET: Command = Command { name: "JSON.FORGET", summary: "Anot
 
 fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
     let (key, path) = (args.key()?, optional_path(cx, args, budget)?);
+    if path.is_root() {
+        writes::admit(cx, Intent::Operation(key, KeyOperation::Delete))?;
+    }
     let deleted = match content_of(cx, key, &path)? {
         KeyContent::Missing => {
             let changes = cx.store.changes();

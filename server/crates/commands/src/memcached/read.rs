@@ -71,7 +71,7 @@ fn get_and_touch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let exists = string::read(&mut cx.store, key)?.is_some();
     count_touch(cx, exists);
     if is_past(cx, exptime) {
-        cache::remove_stale(cx, key);
+        cache::delete_missing(cx, key)?;
     }
     match command {
         b"touch" if exists => {

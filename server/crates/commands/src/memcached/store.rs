@@ -273,6 +273,9 @@ fn try_store(cx: &mut Ctx<'_>, key: Key<'_>, value: &[u8], options: &StoreOption
             // A CAS value may be the token of a lease.
             let is_leased = options.cas.is_some_and(|cas| cache::may_fill(cx, key, cas));
             let is_conditional = options.mode != StoreMode::Set || options.cas.is_some() && exists && !is_leased;
+            if !is_conditional && until.is_some_and(|until| has_passed(until, cx.due_ms())) {
+                writes::admit(cx, Intent::Operation(key, KeyOperation::Delete))?;
+            }
             let mode = if is_conditional { SetMode::Conditional } else { SetMode::Plain };
             string::set_with_rule(cx, key, value, (until, None), ExpiryOption::Unspecified, mode);
             if options.flags != 0 && cx.store.entry(key).is_some() {

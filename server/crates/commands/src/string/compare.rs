@@ -150,6 +150,9 @@ fn delex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if !matches!(args.len(), 0 | 2) {
         return Err(ErrorReply::Arity(cx.name().into()));
     }
+    if args.is_empty() {
+        writes::admit(cx, Intent::Operation(key, KeyOperation::Delete))?;
+    }
     let is_deleted = match cx.store.peek(key) {
         Some(_) if args.is_empty() => true,
         Some(entry) => {

@@ -147,6 +147,9 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return REPLIED;
     }
     let has_condition = options.presence.is_some() || options.comparison.is_some();
+    if !has_condition && until.is_some_and(|until| has_passed(until, cx.due_ms())) {
+        writes::admit(cx, Intent::Operation(key, KeyOperation::Delete))?;
+    }
     let mode = if has_condition { SetMode::Conditional } else { SetMode::Plain };
     set_with_rule(cx, key, value, (until, old.and_then(|old| old.expiry)), options.expiry, mode);
     if !options.get {
@@ -431,7 +434,7 @@ fn getex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         if let Ok(Some(until)) = expiry.deadline(cx.now_ms(), cx.command)
             && has_passed(until, cx.due_ms())
         {
-            cache::remove_stale(cx, key);
+            cache::delete_missing(cx, key)?;
             cx.reply.null();
             return REPLIED;
         }
