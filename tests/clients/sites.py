@@ -12,6 +12,7 @@ import sys
 import urllib.error
 import urllib.parse
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import redis
@@ -42,10 +43,10 @@ class Site:
     def __init__(self, children, options, name, port, peer):
         self.children = children
         self.name = name
-        fields = "sites replicate" if options.default_winner else "sites replicate site-winner deletion"
         flags = ["--site", name, "--site-peer", peer]
         for prefix in {STORES[store][0] for store in options.stores}:
-            flags += ["--rule", f"{prefix} {fields}"]
+            fields = "site-winner deletion" + (" site-locks local" if prefix == STORES["php"][0] else "")
+            flags += ["--rule", f"{prefix} sites replicate {'' if options.default_winner else fields}"]
         self.server = Node(children, options.larder, *flags, name=name, port=port).start()
         self.node = redis.Redis("127.0.0.1", port, socket_timeout=60)
         for store in options.stores:
@@ -138,6 +139,17 @@ def alternate(store, here, there):
     assert visitor.count_page(here) is None
 
 
+def overlap(east, west):
+    """PHP locks a session in both sites at once, and fails a request whose lock has changed by its end."""
+    visitor = Visitor("php", east)
+    converge(east, west)
+    with ThreadPoolExecutor() as pool:
+        for _ in range(3):
+            list(pool.map(lambda site: visitor.request(site, "GET", "/slow"), [east, west]))
+    converge(east, west)
+    assert visitor.count_page(west) > 1
+
+
 def partition(options, network, east, west):
     """With the default winner, a touch loses against any change. Otherwise, even an update loses against a logout."""
     cases = [(store, *sites) for store in options.stores for sites in [(east, west), (west, east)]]
@@ -195,7 +207,7 @@ def lose_site(stores, lost, survivor):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--default-winner", action="store_true", help="leave `site-winner deletion` out of the rules")
+    parser.add_argument("--default-winner", action="store_true", help="leave the `site-*` fields out of the rules")
     parser.add_argument("larder")
     parser.add_argument("stores", nargs="+", choices=STORES)
     options = parser.parse_args()
@@ -207,6 +219,8 @@ def main():
         for store in options.stores:
             print(f"alternating requests with {store}", flush=True)
             alternate(store, east, west)
+        if "php" in options.stores and not options.default_winner:
+            overlap(east, west)
         partition(options, network, east, west)
         lose_site(options.stores, east, west)
 

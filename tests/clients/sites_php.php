@@ -16,6 +16,9 @@ if (str_starts_with($path, '/login/')) {
     http_response_code(401);
 } elseif ($path === '/page') {
     $_SESSION['pages'] += 1;
+} elseif ($path === '/slow') {
+    usleep(300000);
+    $_SESSION['pages'] += 1;
 } elseif ($path === '/logout') {
     session_destroy();
 }

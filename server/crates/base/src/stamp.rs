@@ -99,6 +99,16 @@ impl Version {
     /// The version of a value that was written without a stamp. Every stamped write wins against it.
     pub const UNSTAMPED: Version = Version::of(Stamp(Stamp::NO_SITE as u64));
 
+    /// That of a value which never leaves its site. No revision of another value is as high.
+    pub fn local(now_ms: u64) -> Version {
+        Version::provisional(now_ms).end()
+    }
+
+    #[inline]
+    pub fn is_local(self) -> bool {
+        self == self.end()
+    }
+
     /// The first version of a write.
     pub const fn of(stamp: Stamp) -> Version {
         Version { stamp, revision: 0 }

@@ -169,7 +169,7 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             ("compress", !new.compress && !topology.has_stream_epochs()),
             ("sites", new.sites.is_some() && !topology.has_stream_epochs()),
             ("site-winner", new.site_winner.is_some() && !topology.has_conflict_fields()),
-            ("site-locks", new.refuses_site_locks && !topology.has_conflict_fields()),
+            ("site-locks", new.site_locks.is_some() && !topology.has_conflict_fields()),
             ("site-invalidate-on", new.only_deletions_cross && !topology.has_conflict_fields()),
             ("lease-wait-max", new.lease_wait_max.is_some() && !topology.has_lease_contract()),
             ("shorten-doubtful", !new.shorten_doubtful && !topology.has_lease_contract()),

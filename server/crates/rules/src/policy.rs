@@ -53,8 +53,8 @@ pub struct RulePolicy {
     pub sites: Option<SiteMode>,
     /// With `None`, the later change wins, but a `SET` that changes only the TTL counts as a change of the TTL.
     pub site_winner: Option<SiteWinner>,
-    /// Whether conditional writes of replicated keys are refused, instead of being decided in their own site.
-    pub refuses_site_locks: bool,
+    /// With `None`, each site decides conditional writes alone, and their results cross.
+    pub site_locks: Option<SiteLocks>,
     /// Whether writes under `sites invalidate` leave the other sites alone.
     pub only_deletions_cross: bool,
     /// The maximum number of keys on one node, and of their bytes. 0 means no limit.
@@ -93,7 +93,7 @@ impl Default for RulePolicy {
             hot_copies: Duration::ZERO,
             sites: None,
             site_winner: None,
-            refuses_site_locks: false,
+            site_locks: None,
             only_deletions_cross: false,
             entries_max: 0,
             memory_max: 0,
@@ -137,6 +137,25 @@ impl SiteWinner {
         match self {
             SiteWinner::Latest => "latest",
             SiteWinner::Deletion => "deletion",
+        }
+    }
+}
+
+/// What becomes of conditional writes to replicated keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum SiteLocks {
+    /// A key that one creates stays in its site, out of the reach of the others.
+    Local,
+    /// They get an error.
+    Refuse,
+}
+
+impl SiteLocks {
+    /// The value of the field `site-locks`.
+    pub fn name(self) -> &'static str {
+        match self {
+            SiteLocks::Local => "local",
+            SiteLocks::Refuse => "refuse",
         }
     }
 }
@@ -332,10 +351,14 @@ pub const RULE_FIELDS: &[RuleField] = &[
     },
     RuleField {
         name: "site-locks",
-        doc: "local or refuse, with 'sites replicate': whether conditional writes such as SET NX are decided in their \
-              own site, or get an error. The default is local.",
-        parse: |policy, text| is_first_of(text, &["refuse", "local"]).map(|on| policy.refuses_site_locks = on),
-        format: |policy| policy.refuses_site_locks.then(|| "refuse".to_owned()),
+        doc: "local or refuse, with 'sites replicate': whether the keys that SET NX and its relatives create stay in \
+              their site, or these commands get an error. By default each site decides them alone, and the keys cross.",
+        parse: |policy, text| {
+            let is_local = is_first_of(text, &["local", "refuse"])?;
+            policy.site_locks = Some(if is_local { SiteLocks::Local } else { SiteLocks::Refuse });
+            Ok(())
+        },
+        format: |policy| policy.site_locks.map(|locks| locks.name().to_owned()),
     },
     RuleField {
         name: "site-invalidate-on",
@@ -547,7 +570,7 @@ impl RulePolicy {
     fn check_sites(&self) -> Result<(), RuleError> {
         let problem = if self.site_winner.is_some() && !self.has_versions() {
             "site-winner needs 'sites replicate'"
-        } else if self.refuses_site_locks && !self.has_versions() {
+        } else if self.site_locks.is_some() && !self.has_versions() {
             "site-locks needs 'sites replicate'"
         } else if self.only_deletions_cross && self.sites != Some(SiteMode::Invalidate) {
             "site-invalidate-on needs 'sites invalidate'"
@@ -715,7 +738,7 @@ mod tests {
         ] {
             assert_eq!(shown(line).join(" "), line);
         }
-        assert_eq!(shown("sites replicate site-locks Local"), ["sites replicate"]);
+        assert_eq!(shown("sites replicate site-locks Local"), ["sites replicate", "site-locks local"]);
         assert_eq!(shown("sites invalidate site-invalidate-on writes"), ["sites invalidate"]);
         assert_eq!(RULE_FIELDS.len(), 31, "the rules above set every field");
     }

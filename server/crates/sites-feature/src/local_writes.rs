@@ -1,6 +1,7 @@
 //! Tells the node's site about the writes to keys under `sites` rules that begin here.
 //!
 //! Under `replicate`, a write gets a new version, and a deletion leaves a tombstone. `fills.rs` handles `invalidate`.
+//! Under `site-locks local`, a key that `NX` creates has a [local version](Version::local) until it is gone.
 
 use crate::keyspace::{SiteKeys, digest_of, holds_string, rule_of, state_of};
 use crate::records;
@@ -13,7 +14,7 @@ use larder_engine::row::ArgType;
 use larder_engine::session::WriteCause;
 use larder_engine::write::{Commit, KeyBefore, Write, WriteSubscriber};
 use larder_operations::recording::record_version;
-use larder_rules::{SiteMode, SiteWinner};
+use larder_rules::{SiteLocks, SiteMode, SiteWinner};
 use larder_sites::{Edit, Group, GroupTarget, KeyName, KeyState, KeyWrite, Keyspace};
 use larder_store::{ExpiryPlan, Key, LockedKeys, WriteTime};
 use std::cell::Cell;
@@ -22,8 +23,10 @@ use std::sync::atomic::Ordering::Relaxed;
 /// What the handler of the running command has said beyond its row.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StatedIntent {
-    /// The result depends on the old value, or on its absence.
+    /// The result depends on the old value.
     Partial,
+    /// It writes only a missing key.
+    Creation,
     Deletion,
 }
 
@@ -53,14 +56,16 @@ pub fn string_digest(keys: &LockedKeys<'_>, key: Key<'_>) -> Option<u64> {
     Some(digest_of(entry) ^ u64::from(labels.flags) ^ tags_digest(&labels.tags))
 }
 
+fn locks_of(engine: &Engine, key: Key<'_>) -> Option<SiteLocks> {
+    engine.rules.with_rule(key.bytes, |rule| rule.policy.site_locks)?
+}
+
 /// Refuses what `sites replicate` would get wrong, because the later of two concurrent writes replaces the other.
 fn check(engine: &Engine, key: Key<'_>, operation: KeyOperation) -> Result<(), ErrorReply> {
     let why = match operation {
         KeyOperation::Counter => "a counter would lose the updates of other sites",
         KeyOperation::Queue => "a queue would lose elements, or hand them out in each site",
-        KeyOperation::Lock
-            if engine.rules.with_rule(key.bytes, |rule| rule.policy.refuses_site_locks) == Some(true) =>
-        {
+        KeyOperation::Lock if locks_of(engine, key) == Some(SiteLocks::Refuse) => {
             "a lock could be taken in each site at once, and with 'site-locks refuse'"
         }
         _ => return Ok(()),
@@ -76,7 +81,7 @@ fn is_partial(command: &Command, existed: bool) -> bool {
         matches!(command.args.first().map(|arg| arg.kind), Some(ArgType::Key(KeyAccess::Update | KeyAccess::Delete)));
     match command.group {
         _ if STATED.get() == Some(StatedIntent::Deletion) => false,
-        _ if command.operation == KeyOperation::Lock || STATED.get() == Some(StatedIntent::Partial) => true,
+        _ if command.operation == KeyOperation::Lock || STATED.get().is_some() => true,
         CommandGroup::Json => existed,
         group => updates && has_parts(group),
     }
@@ -159,7 +164,8 @@ impl WriteSubscriber for Sites {
         let rule = |key| rule_of(cx.engine, name_of(cx.session.db, key));
         let is_replicated = |key| begins_here(cx) && rule(key).is_some_and(|rule| rule.mode == SiteMode::Replicate);
         match intent {
-            Intent::Create(_) | Intent::Patch => STATED.set(Some(StatedIntent::Partial)),
+            Intent::Create(_) => STATED.set(Some(StatedIntent::Creation)),
+            Intent::Patch => STATED.set(Some(StatedIntent::Partial)),
             Intent::Operation(_, KeyOperation::Delete) => STATED.set(Some(StatedIntent::Deletion)),
             _ => {}
         }
@@ -184,6 +190,9 @@ impl WriteSubscriber for Sites {
         let Write { db, key, .. } = *write;
         let entry = keys.peek(key);
         let old = entry.map(state_of);
+        if let Some(old) = old.filter(|old| old.version.is_local()) {
+            return (old.version, false);
+        }
         let is_touch = expiry_ms.is_some()
             && winner.is_none()
             && old.is_some_and(is_touchable)
@@ -199,7 +208,9 @@ impl WriteSubscriber for Sites {
 
     fn admit_version(&self, cx: &Ctx<'_>, key: Key<'_>, version: Version) -> Option<Version> {
         let db = cx.session.db;
-        if !begins_here(cx) || rule_of(cx.engine, name_of(db, key)).is_none_or(|rule| rule.mode != SiteMode::Replicate)
+        if !begins_here(cx)
+            || version.is_local()
+            || rule_of(cx.engine, name_of(db, key)).is_none_or(|rule| rule.mode != SiteMode::Replicate)
         {
             return Some(version);
         }
@@ -220,7 +231,7 @@ impl WriteSubscriber for Sites {
         let Write { db, key, .. } = *write;
         let name = name_of(db, key);
         let rule = rule_of(engine, name).filter(|rule| rule.mode == SiteMode::Replicate && !engine.store.is_replica());
-        let Some(rule) = rule else { return };
+        let Some(rule) = rule.filter(|_| !version.is_local()) else { return };
         if write.cause == WriteCause::Eviction && !self.has_lacked_room.load(Relaxed) {
             self.has_lacked_room.store(true, Relaxed);
         }
@@ -274,6 +285,13 @@ impl Sites {
         let Write { db, key, operation, .. } = *write;
         let old = before.state.map(|(version, expiry_ms)| KeyState { version, expiry_ms });
         let mut change = key_write(commit.keys, db, key, old);
+        let takes_lock = || {
+            (operation == KeyOperation::Lock || STATED.get() == Some(StatedIntent::Creation))
+                && locks_of(commit.engine, key) == Some(SiteLocks::Local)
+        };
+        if old.map_or_else(takes_lock, |old| old.version.is_local()) {
+            return set_version(commit, write, old.map_or(Version::local(change.now_ms), |old| old.version));
+        }
         if commit.command.is_some_and(|(_, command)| is_partial(command, old.is_some())) {
             change.edit = Edit::Partial;
         }
@@ -303,14 +321,20 @@ impl Sites {
                 == Some(Some(SiteWinner::Deletion)),
             ..change
         });
-        if version == new.version {
-            return;
-        }
-        commit.keys.set_write_time(key, WriteTime::of(version));
-        let is_elsewhere = db != commit.db && commit.engine.replication.records_writes();
-        let select = |db: usize| is_elsewhere.then(|| record_also(&[b"SELECT", db.to_string().as_bytes()]));
-        select(db);
-        record_version(commit.engine, key, version);
-        select(commit.db);
+        set_version(commit, write, version);
     }
+}
+
+/// Stores the version of a key if that exists, also on replicas.
+fn set_version(commit: &mut Commit<'_, '_>, write: &Write<'_>, version: Version) {
+    let Write { db, key, .. } = *write;
+    if commit.keys.entry(key).is_none_or(|entry| state_of(entry).version == version) {
+        return;
+    }
+    commit.keys.set_write_time(key, WriteTime::of(version));
+    let is_elsewhere = db != commit.db && commit.engine.replication.records_writes();
+    let select = |db: usize| is_elsewhere.then(|| record_also(&[b"SELECT", db.to_string().as_bytes()]));
+    select(db);
+    record_version(commit.engine, key, version);
+    select(commit.db);
 }

@@ -55,6 +55,38 @@ fn locks_hold_in_their_own_site() {
 }
 
 #[test]
+fn no_other_site_takes_or_frees_a_local_lock() {
+    let mut sites = TwoSites::start(&[("--save", "3600 1")]);
+    sites.set_session_rule("site-locks local");
+    let mut replica = sites.run_replica(WEST);
+    let [mut east, mut west] = sites.clients();
+    east.check_all(&["SET session:lock east NX EX 500", "SET session:ann 1", "SET session:brief east NX PX 1"], "OK");
+    sites.settle();
+    west.check_all(&["SET session:lock west NX EX 500", "SET session:lock held IFEQ west EX 600"], "OK");
+    west.check("SET session:lock renewed EX 600", "OK");
+    west.check("SETNX session:ann other", "0");
+    sites.settle();
+    east.check("GET session:lock", "east");
+    east.check("DEL session:lock", "1");
+    east.check_all(&["SET session:lock plain", "CACHE.CLEAR session:l"], "OK");
+    east.check("DEL session:lock session:ann", "1");
+    sites.settle();
+    west.check("MGET session:lock session:ann", r#"["renewed", nil]"#);
+    wait_for(&mut replica, "MGET session:lock session:ann", r#"["renewed", nil]"#);
+
+    // The lock stays local in a file, and its key crosses again once it is free.
+    sites.nodes.stop(WEST);
+    let mut west = sites.run(WEST);
+    sites.settle();
+    east.check("SET session:lock east NX EX 500", "OK");
+    west.check("GETDEL session:lock", "renewed");
+    sites.settle();
+    east.check("GETDEL session:lock", "east");
+    west.check("SET session:lock shared", "OK");
+    wait_for(&mut east, "GET session:lock", "shared");
+}
+
+#[test]
 #[cfg(target_os = "linux")]
 fn a_corrected_clock_undoes_no_logout() {
     let sites = TwoSites::start_with_clocks(&[]);

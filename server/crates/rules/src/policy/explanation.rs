@@ -1,6 +1,6 @@
 //! What a policy does to a key, in sentences for people.
 
-use super::{Duration, RulePolicy, SiteMode, SiteWinner, duration_text, lease_wait, memory};
+use super::{Duration, RulePolicy, SiteLocks, SiteMode, SiteWinner, duration_text, lease_wait, memory};
 
 impl RulePolicy {
     /// Describes the policy in sentences.
@@ -125,7 +125,10 @@ impl RulePolicy {
             SiteWinner::Latest => "A later write in another site undoes its deletion, even with an unchanged value.",
             SiteWinner::Deletion => "Its deletion wins against concurrent changes in other sites, even later ones.",
         });
-        let locks = self.refuses_site_locks.then_some("Conditional writes such as SET NX get an error.");
+        let locks = self.site_locks.map(|locks| match locks {
+            SiteLocks::Local => "If SET NX creates it, it stays in this site instead, and no other site can change it.",
+            SiteLocks::Refuse => "Conditional writes such as SET NX get an error.",
+        });
         sentences.extend([mode, winner, locks].into_iter().flatten().map(str::to_owned));
     }
 

@@ -91,13 +91,14 @@ fn unite(base: &mut Object, more: &Object, limits: &RdbLimits) -> bool {
     true
 }
 
-/// A locked key.
+/// A locked key. One that is local counts as missing, and cannot be changed.
 pub struct SiteKey<'a> {
     all: &'a SiteKeys<'a>,
     keys: LockedKeys<'a>,
     db: usize,
     key: Key<'a>,
     state: Option<KeyState>,
+    is_local: bool,
     size: usize,
     write: Option<OwnWrite>,
 }
@@ -112,7 +113,8 @@ impl<'a> SiteKey<'a> {
             // A key that has just been found expired may leave a tombstone.
             keys.notify_listener();
         }
-        SiteKey { all, keys, db, key, state, size, write: None }
+        let is_local = state.is_some_and(|state| state.version.is_local());
+        SiteKey { all, keys, db, key, state: state.filter(|_| !is_local), is_local, size, write: None }
     }
 
     /// Prepares a change. Returns whether it is recorded.
@@ -267,7 +269,10 @@ impl LockedKey for SiteKey<'_> {
 
     fn store(&mut self, state: KeyState, value: &Value<'_>) -> bool {
         let engine = self.all.engine;
-        if value.tags.len() > TAGS_MAX || value.tags.iter().any(|tag| tag.is_empty() || tag.len() > TAG_LEN_MAX) {
+        if self.is_local
+            || value.tags.len() > TAGS_MAX
+            || value.tags.iter().any(|tag| tag.is_empty() || tag.len() > TAG_LEN_MAX)
+        {
             return false;
         }
         match (!value.is_string).then(|| rdb::restore(value.bytes, &engine.limits.of_loaded())) {
@@ -319,6 +324,9 @@ impl LockedKey for SiteKey<'_> {
     }
 
     fn remove(&mut self) {
+        if self.is_local {
+            return;
+        }
         let is_recorded = self.begin_change();
         self.state = None;
         if self.keys.remove(self.key) {
@@ -330,6 +338,9 @@ impl LockedKey for SiteKey<'_> {
     }
 
     fn make_stale(&mut self, stale_ms: u64) {
+        if self.is_local {
+            return;
+        }
         let is_recorded = self.begin_change();
         self.state = None;
         self.keys.make_stale(self.key, stale_ms);
