@@ -10,7 +10,7 @@ pub fn write(sites: &Sites, put: &mut dyn FnMut(&str, &dyn Display)) {
     let (tombstones, forgotten) = site.tombstone_counts();
     put("site_name", &site.names[0]);
     put("site_peers", &peers.len());
-    put("site_catching_up", &u8::from(sites.site.is_catching_up()));
+    put("site_catching_up", &u8::from(site.is_unready()));
     put("site_tombstones", &tombstones);
     put("site_tombstones_forgotten", &forgotten);
     put("site_memory_bytes", &site.used_bytes());

@@ -57,7 +57,7 @@ impl Feature for Sites {
     }
 
     fn unready(&self) -> Option<(&'static str, &'static str)> {
-        self.site.is_catching_up().then_some(("site_catching_up", "the node is catching up with the other sites"))
+        self.site.is_unready().then_some(("site_catching_up", "the node is catching up with the other sites"))
     }
 
     fn info(&self, put: &mut dyn FnMut(&str, &dyn Display)) {

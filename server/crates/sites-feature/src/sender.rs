@@ -96,7 +96,13 @@ async fn supervise(thread: &Rc<SiteThread>, peers: &[Rc<Peer>]) {
         if engine.replication.is_synced_with_upstream() {
             thread.site().follows_primary();
         }
-        let mut reports = thread.with_keys(|keys| thread.links.borrow_mut().maintain(thread.site(), keys));
+        let is_loaded = *sites.is_loaded.lock();
+        let mut reports = thread.with_keys(|keys| {
+            if is_loaded && !engine.store.is_replica() {
+                thread.site().publish_readiness(keys);
+            }
+            thread.links.borrow_mut().maintain(thread.site(), keys)
+        });
         // Pauses end, and progress becomes due.
         sites.wake_links();
         watch.step(engine, &mut reports);

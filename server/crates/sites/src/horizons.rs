@@ -60,6 +60,8 @@ pub struct Horizons {
     pub has_caught_up: AtomicBool,
     /// Whether the node has stopped waiting for that.
     pub is_alone: AtomicBool,
+    /// What the primary has last published about itself.
+    pub is_primary_catching_up: AtomicBool,
     /// Whether a filter has refused a value since the last release.
     pub has_refused: AtomicBool,
 }
@@ -120,6 +122,11 @@ impl Site {
     /// Whether the node serves slots, and is not yet to be trusted with them.
     pub fn is_catching_up(&self) -> bool {
         !self.has_caught_up() && !self.horizons.is_alone.load(Relaxed) && self.serves_slots()
+    }
+
+    /// Whether the node or its primary is catching up.
+    pub fn is_unready(&self) -> bool {
+        if self.serves_slots() { self.is_catching_up() } else { self.horizons.is_primary_catching_up.load(Relaxed) }
     }
 
     /// Whether a version is from a file, and may have been replaced while the node was away.

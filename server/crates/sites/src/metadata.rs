@@ -73,6 +73,10 @@ pub enum Metadata<'a> {
     SettledTime {
         unix_ms: u64,
     },
+    /// Whether the primary is catching up. Its replicas have the same keys, and are no more to be trusted.
+    Readiness {
+        is_catching_up: bool,
+    },
 }
 wire_enum!(Metadata<'a> {
     0 => Tombstone { tombstone },
@@ -89,6 +93,7 @@ wire_enum!(Metadata<'a> {
     11 => Era { db, stamp },
     12 => Members { members },
     13 => SettledTime { unix_ms },
+    14 => Readiness { is_catching_up },
 });
 
 impl Metadata<'_> {
@@ -198,6 +203,9 @@ impl Site {
             Metadata::Era { db, stamp } if stamp <= horizons.era_of(db) => return false,
             Metadata::Era { db, stamp } => _ = horizons.eras.lock().insert(db, stamp),
             Metadata::Members { members } => return members & !horizons.members.fetch_or(members, Relaxed) != 0,
+            Metadata::Readiness { is_catching_up } => {
+                return horizons.is_primary_catching_up.swap(is_catching_up, Relaxed) != is_catching_up;
+            }
             Metadata::KeyFilter { slot, is_binding, ref filter } if slot < self.slots => {
                 self.tombstones.add_filter(slot, is_binding, filter, added(filter), self.budget() / 4);
             }
@@ -230,6 +238,11 @@ impl Site {
         }
     }
 
+    /// Tells the replicas when the node begins or ends catching up. Called several times a second on a primary.
+    pub fn publish_readiness(&self, keys: &impl Keyspace) {
+        self.publish(keys, &Metadata::Readiness { is_catching_up: self.is_catching_up() });
+    }
+
     /// Replicas learn a mark before any tombstone that is added at it.
     pub(crate) fn publish_mark(&self, keys: &impl Keyspace, mark: Stamp) {
         if mark > self.horizons.mark.get() {
@@ -259,5 +272,6 @@ impl Site {
         }
         horizons.eras.lock().iter().for_each(|(&db, &stamp)| visit(Some(Metadata::Era { db, stamp })));
         visit(Some(Metadata::Members { members: horizons.members.load(Relaxed) }));
+        visit(Some(Metadata::Readiness { is_catching_up: horizons.is_primary_catching_up.load(Relaxed) }));
     }
 }

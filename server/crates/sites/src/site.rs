@@ -336,6 +336,11 @@ impl Site {
             self.groups.lock().remove_by_stamp(|stamp| clock.is_ahead(stamp, keys.now_ms()));
         }
         self.take_over_watermarks(keys, slots);
+        if horizons.is_primary_catching_up.load(Relaxed) {
+            // The last owner of the slots had not caught up.
+            [&horizons.has_caught_up, &horizons.is_alone].into_iter().for_each(|flag| flag.store(false, Relaxed));
+        }
+        self.publish_readiness(keys);
     }
 
     /// Forgets some ascending slots, whose keys the node discards.
@@ -351,6 +356,7 @@ impl Site {
         if slots.len() == usize::from(self.slots) {
             *self.groups.lock() = GroupTombstones::default();
             self.watermarks.lock().is_suspect = false;
+            self.horizons.is_primary_catching_up.store(false, Relaxed);
         }
     }
 

@@ -33,6 +33,27 @@ fn a_site_is_ready_once_it_has_all_keys() {
 }
 
 #[test]
+fn a_replica_is_no_more_ready_than_its_primary() {
+    let mut sites = TwoSites::start(&[LONG_TIMEOUT]);
+    sites.empty_west();
+    let mut replica = sites.run_replica(WEST);
+    let is_ready = |sites: &TwoSites| sites.subcommand(WEST + 2, "health").status.success();
+    assert_eq!((figure(&mut replica, "site_catching_up"), is_ready(&sites)), (1, false));
+    sites.heal();
+    wait_until("the replica is ready", || is_ready(&sites));
+
+    sites.empty_west();
+    wait_for(&mut replica, "INFO sites", "site_catching_up:1");
+    wait_for(&mut replica, "INFO replication", "master_link_status:up");
+    sites.nodes.kill(WEST);
+    replica.check("REPLICAOF NO ONE", "OK");
+    wait_for(&mut replica, "INFO sites", "state=down");
+    assert!(!is_ready(&sites), "a promotion has ended the wait");
+    replica.check("CONFIG SET site-catch-up-timeout 100", "OK");
+    wait_until("the new primary is ready", || is_ready(&sites));
+}
+
+#[test]
 fn a_site_that_hears_no_other_is_ready_after_the_timeout() {
     let mut sites = TwoSites::prepare(&[LONG_TIMEOUT]);
     let mut west = sites.run(WEST);

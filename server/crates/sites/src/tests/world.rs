@@ -92,6 +92,7 @@ impl World {
         for ((site, _), node) in &self.nodes {
             node.now_ms.set(self.now_ms + self.skews_ms[*site]);
             node.links.borrow_mut().maintain(&node.site, node);
+            node.site.publish_readiness(node);
             node.site.sweep(node);
             assert!(node.site.used_bytes() <= self.budget + 200, "over budget: {}", node.site.used_bytes());
         }
