@@ -1,6 +1,7 @@
 //! Tombstones for tags, prefixes and flushes. They are released and forgotten like those of keys.
 //!
 //! Each shard stamps a group by its own clock, so a tombstone holds only for the slots of the shard that made it.
+//! Sites release at different times, and an old value may get a tag in between. So a released tag always lingers.
 
 use crate::filter::Filter;
 use crate::messages::{Group, GroupTarget, KeyName, Value};
@@ -84,6 +85,14 @@ impl GroupTombstones {
         self.tables.iter().map(|table| table.bytes + table.filter.bytes()).sum()
     }
 
+    /// Whether the tombstones that are not released take more than this many bytes.
+    pub fn exceed(&self, bytes: usize) -> bool {
+        let in_force = |(name, groups): (&Box<[u8]>, &Vec<StoredGroup>)| {
+            groups.iter().filter(|group| group.added >= self.released).count() * (name.len() + OVERHEAD_BYTES)
+        };
+        self.bytes() > bytes && self.tables.iter().flat_map(|table| &table.by_name).map(in_force).sum::<usize>() > bytes
+    }
+
     /// The latest mark of a tombstone that was forgotten.
     pub fn last_forgotten(&self) -> Option<Stamp> {
         self.tables.iter().filter_map(|table| table.filter.added()).max()
@@ -149,10 +158,10 @@ impl GroupTombstones {
 
     pub fn release(&mut self, release: Release) {
         self.released = self.released.max(release.before);
-        for table in &mut self.tables {
-            table.remove_if(|_, group, _| release.removes(group.added, group.stamp));
-            table.filter.release(release.before);
-        }
+        let [prefixes, tags] = &mut self.tables;
+        prefixes.remove_if(|_, group, _| release.removes(group.added, group.stamp));
+        tags.remove_if(|_, group, _| group.added < release.long_before);
+        self.tables.iter_mut().for_each(|table| table.filter.release(release.before));
         self.prefix_lens = self.tables[0].by_name.keys().map(|prefix| prefix.len()).collect();
     }
 

@@ -15,7 +15,7 @@ const MARK_EVERY_MS: u64 = 1000;
 /// For how long tombstones stay after all sites have them. So a replica or an append-only file that lags is not behind.
 const HOLD_MS: u64 = 3000;
 
-/// For how long a released tombstone with a stamp in the future stays, at least.
+/// For how long the released tombstone of a tag, or one with a stamp in the future, stays, at least.
 const LINGER_MS: u64 = 60_000;
 
 /// The state of a link on which both nodes have all of each other's keys.
@@ -69,7 +69,7 @@ impl Settlement {
             return false;
         }
         let is_pressed = site.tombstones.bytes.load(Relaxed) > site.budget() / 8
-            || site.groups.lock().bytes() > site.budget() / 64
+            || site.groups.lock().exceed(site.budget() / 64)
             || site.has_forgotten();
         site.publish_mark(keys, exchanges.iter().map(|it| it.theirs.mark).max().unwrap_or_default());
         if self.is_busy(site, now_ms)

@@ -347,3 +347,35 @@ fn a_restore_undoes_a_flush_that_has_just_arrived() {
     world.settle();
     assert_eq!(world.values(KEY), [Some(1); 2]);
 }
+
+#[test]
+fn a_tag_that_only_one_site_has_released_spares_a_key_that_gets_it_later() {
+    const SESSION: &[u8] = b"s:2";
+    let mut world = World::new(&[1, 1], 1 << 20);
+    world.nodes[&EAST].set(SESSION, 1, false, HOUR_MS);
+    world.rest();
+    world.advance(1);
+    world.nodes[&EAST].invalidate(GROUPS[0]);
+    world.settle();
+    let east = &world.nodes[&EAST];
+    let before = east.site.horizons.mark.get().max(east.site.highest_group.get()).next(0, 0);
+    east.site.apply_metadata(&Metadata::Release {
+        release: metadata::Release { before, long_before: Default::default(), now_ms: east.now_ms() },
+    });
+    east.set(SESSION, 2, true, HOUR_MS);
+    world.settle();
+    assert_eq!(world.values(SESSION), [Some(2); 2]);
+}
+
+#[test]
+fn a_deletion_does_not_vouch_for_a_key_that_was_created_and_evicted_since() {
+    let mut world = World::new(&[1, 1], 1 << 20);
+    world.nodes[&EAST].delete(KEY);
+    world.advance(1);
+    world.nodes[&WEST].add(KEY, 0);
+    world.settle();
+    world.nodes[&EAST].evict(KEY);
+    world.nodes[&EAST].add(KEY, 1);
+    world.settle();
+    assert!(world.nodes.values().all(|node| node.get(KEY).unwrap().members == 3));
+}

@@ -200,6 +200,15 @@ impl Tombstones {
         self.filters.load(Relaxed) > 0 && is_in(&self.stripe(slot).lock().filters[1])
     }
 
+    /// A key has had this version. An earlier deletion keeps its bound, but no longer says that the key is missing.
+    pub fn note_recreated(&self, key: KeyName<'_>, slot: u16, version: Version) {
+        let stripe = &mut *self.stripe(slot).lock();
+        stripe.find(key, Version::default());
+        if let Some(stored) = stripe.by_key.get_mut(&stripe.encoded[..]).filter(|stored| stored.bound <= version) {
+            stored.kind.is_deletion = false;
+        }
+    }
+
     /// The stamp that a new write of a key has to exceed.
     pub fn highest(&self, key: KeyName<'_>, slot: u16) -> Stamp {
         let mut stripe = self.stripe(slot).lock();

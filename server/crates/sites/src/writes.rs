@@ -137,6 +137,10 @@ impl Site {
     /// A value has expired, was evicted, or was removed with a group. Other sites keep it, and it may return. Until it is
     /// settled, a tombstone keeps out the values that it has replaced.
     pub fn lost<'a>(&self, key: KeyName<'a>, slot: u16, prefix_len: u16, version: Version) -> Option<Metadata<'a>> {
+        if version.is_fragment() && !self.tombstones.is_empty() {
+            // The next partial write has to be added to the copies that other sites have.
+            self.tombstones.note_recreated(key, slot, version);
+        }
         if version.unix_ms() < self.horizons.settled_ms.load(Relaxed) || version == Version::fragment(version.stamp) {
             return None;
         }

@@ -3,16 +3,19 @@
 //! A run has several rounds. In each, one site may lose data, and all may suffer any other fault. Then the links heal.
 //! Each round changes only some of the keys, so the others must survive it. [`Promise`] checks every step.
 
-use super::node::{GROUPS, Node, Record, SLOTS, deletion_wins, is_in};
+use super::node::{GROUPS, Node, Record, SLOTS, deletion_wins, is_in, slot_of};
 use super::promise::{Place, Promise};
 use super::world::{Shard, Start, World};
-use crate::GroupTarget;
+use crate::{GroupTarget, KeyName, Keyspace};
 use larder_base::stamp::Version;
-use larder_testing::{Random, seeds};
+use larder_testing::{Random, seeds_after};
 use std::collections::{BTreeMap, BTreeSet};
 
 const KEYS: usize = 14;
 const LARGE_BUDGET: usize = 1 << 20;
+
+/// Seeds that once failed.
+const REGRESSIONS: &[u64] = &[612_383_836_107, 890_137_093_725, 942_750_544_504, 19_198_266_180];
 
 fn name(prefix: &str, number: usize) -> Vec<u8> {
     format!("{prefix}:{number}").into_bytes()
@@ -171,7 +174,8 @@ impl Simulation {
                     node.add(&hash, self.last_value);
                     // Two fragments at once are concurrent writes, of which a third site may get the later.
                     let is_second = !is_seen && !self.fragments.insert(number) && self.world.sites() > 2;
-                    self.promise.changed.extend((is_seen || is_second).then_some((site, hash)));
+                    let is_outstamped = !is_seen && self.is_outstamped(site, &hash);
+                    self.promise.changed.extend((is_seen || is_second || is_outstamped).then_some((site, hash)));
                 }
             }
             56 if may_change => {
@@ -181,6 +185,17 @@ impl Simulation {
             _ => self.world.owner(site, &product).fill(&product, self.rows[number], has_tag(number)),
         }
         self.promise.note(&self.world);
+    }
+
+    /// Whether a wrong clock has given a key a stamp above that of a site's new value, and another site still has it.
+    fn is_outstamped(&self, site: usize, name: &[u8]) -> bool {
+        let node = self.world.owner(site, name);
+        let own = node.get(name).unwrap().state.version.stamp;
+        (0..self.world.sites()).map(|other| self.world.owner(other, name)).any(|other| {
+            let lost = other.site.tombstones.highest(KeyName { db: 0, name }, slot_of(name));
+            let highest = other.keys.borrow().get(name).map_or(lost, |it| it.state.version.stamp.max(lost));
+            highest > own && node.site.clock.is_ahead(highest, node.now_ms())
+        })
     }
 
     fn invalidate(&mut self, site: usize) {
@@ -325,5 +340,5 @@ fn nothing_wrong_is_served_and_nothing_right_is_lost() {
         };
         std::panic::catch_unwind(run).inspect_err(|_| println!("that was seed {seed}")).is_err()
     };
-    assert_eq!(Vec::from_iter(seeds(150).filter(fails)), [], "these seeds fail");
+    assert_eq!(Vec::from_iter(seeds_after(REGRESSIONS, 150).filter(fails)), [], "these seeds fail");
 }
