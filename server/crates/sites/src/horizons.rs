@@ -152,6 +152,12 @@ impl Site {
             && !self.is_written_here(slot, version)
     }
 
+    /// Whether a version is settled. After a restart only the horizon tells, unless a wrong clock has moved that ahead.
+    pub(crate) fn was_everywhere(&self, slot: u16, version: Version, now_ms: u64) -> bool {
+        let horizon = Some(self.horizons.get(Horizon::Settled, slot)).filter(|it| !self.clock.is_ahead(*it, now_ms));
+        version.unix_ms() < horizon.unwrap_or_default().unix_ms().max(self.horizons.settled_ms.load(Relaxed))
+    }
+
     /// Another site may have a value with this stamp from now on.
     #[inline]
     pub(crate) fn note_shared(&self, stamp: Stamp) {

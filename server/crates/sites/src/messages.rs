@@ -141,8 +141,8 @@ pub enum Change<'a> {
         epoch: u64,
         request: u64,
     },
-    /// An `Offer` of a key that may not have been used for long.
-    OfferInSync {
+    /// An `Offer` of a settled value in a sync, which a full receiver may decline.
+    OptionalOffer {
         key: KeyName<'a>,
         state: KeyState,
         digest: u64,
@@ -162,7 +162,7 @@ wire_enum!(Change<'a> {
     10 => Piece { id, offset, is_last, bytes },
     11 => Compare { slots, digest },
     12 => Progress { progress, epoch, request },
-    13 => OfferInSync { key, state, digest },
+    13 => OptionalOffer { key, state, digest },
 });
 
 impl Change<'_> {

@@ -184,10 +184,10 @@ impl<'a, K: Keyspace> Receiver<'a, K> {
                 self.merge(key, state, Content::Value(value, context))
             }
             Change::Offer { key, state, digest } => {
-                self.merge(key, state, Content::Offer { digest, is_in_sync: false })
+                self.merge(key, state, Content::Offer { digest, is_optional: false })
             }
-            Change::OfferInSync { key, state, digest } => {
-                self.merge(key, state, Content::Offer { digest: Some(digest), is_in_sync: true })
+            Change::OptionalOffer { key, state, digest } => {
+                self.merge(key, state, Content::Offer { digest: Some(digest), is_optional: true })
             }
             Change::Piece { id, offset, is_last, bytes } => self.add_piece(id, offset as usize, is_last, bytes)?,
             Change::Delete { key, bound } => {

@@ -144,14 +144,18 @@ impl Site {
         if version.unix_ms() < self.horizons.settled_ms.load(Relaxed) || version == Version::fragment(version.stamp) {
             return None;
         }
-        let delivered_ms = self.horizons.delivered_ms.load(Relaxed);
-        let is_undelivered =
-            (version.site() == self.number || version.is_fragment()) && version.unix_ms() >= delivered_ms;
-        let has_replaced = version.stamp.is_odd() || version.is_revised() && self.may_be_shared(version.stamp);
-        let kind = TombstoneKind { is_deletion: false, is_binding: is_undelivered && has_replaced, prefix_len };
+        let kind = TombstoneKind { is_deletion: false, is_binding: self.is_owed(version), prefix_len };
         // A link that misses a queued key looks for its tombstone. It would not find that of a fragment, and a sync none at all.
         let is_queued = version.is_fragment() || self.tombstones.released.get() <= self.horizons.last_gap.get();
         self.bury(Tombstone { key, slot, kind, bound: version }, if is_queued { ALL_SITES } else { 0 })
+    }
+
+    /// Whether a version is an undelivered change of this site to a value that another site may have.
+    pub(crate) fn is_owed(&self, version: Version) -> bool {
+        let delivered_ms = self.horizons.delivered_ms.load(Relaxed);
+        let is_undelivered =
+            (version.site() == self.number || version.is_fragment()) && version.unix_ms() >= delivered_ms;
+        is_undelivered && (version.stamp.is_odd() || version.is_revised() && self.may_be_shared(version.stamp))
     }
 
     /// Removes a value from this site alone.

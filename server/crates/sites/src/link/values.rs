@@ -125,8 +125,9 @@ impl Link {
             }
             Occasion::Queued(QueueReason::Tied) | Occasion::Sync => {
                 batch.weight += locked.size() / 64;
-                return batch.add(&match occasion == Occasion::Sync && !self.is_to_earlier_version() {
-                    true => Change::OfferInSync { key, state, digest: digest() },
+                let is_optional = occasion == Occasion::Sync && site.was_everywhere(slot, state.version, batch.made_ms);
+                return batch.add(&match is_optional && !self.is_to_earlier_version() {
+                    true => Change::OptionalOffer { key, state, digest: digest() },
                     false => Change::Offer { key, state, digest: Some(digest()) },
                 });
             }

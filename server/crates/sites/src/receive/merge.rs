@@ -11,14 +11,14 @@ use crate::metadata::{Metadata, Tombstone, TombstoneKind};
 use crate::site::{ALL_SITES, QueueReason, Site};
 use crate::sync::{digest_of, work_of};
 use crate::tombstones::Verdict;
-use larder_base::stamp::{Stamp, Version};
+use larder_base::stamp::Version;
 use larder_rules::SiteMode;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// What accompanies the state of a key.
 pub enum Content<'a> {
     Value(Value<'a>, ValueContext),
-    Offer { digest: Option<u64>, is_in_sync: bool },
+    Offer { digest: Option<u64>, is_optional: bool },
 }
 
 impl Site {
@@ -37,9 +37,11 @@ impl Site {
 
     /// Applies a tombstone from the site with this index, and passes it on to the others.
     pub(crate) fn apply_tombstone(&self, locked: &mut impl LockedKey, theirs: Tombstone<'_>, from: usize) {
-        let tombstone =
-            Tombstone { slot: locked.slot(), kind: TombstoneKind { is_binding: false, ..theirs.kind }, ..theirs };
-        let removes = locked.state().is_some_and(|ours| theirs.bound.covers(ours.version));
+        let removed = locked.state().filter(|ours| theirs.bound.covers(ours.version));
+        let removes = removed.is_some();
+        // The tombstone takes the place of a change that a third site may lack.
+        let is_binding = self.names.len() > 2 && removed.is_some_and(|ours| self.is_owed(ours.version));
+        let tombstone = Tombstone { slot: locked.slot(), kind: TombstoneKind { is_binding, ..theirs.kind }, ..theirs };
         // Sites that have forgotten a tombstone must not pass it round forever.
         let metadata = self.bury(tombstone, if removes || theirs.kind.is_binding { !(1 << from) } else { 0 });
         if removes || locked.state().is_none() && metadata.is_some() {
@@ -115,7 +117,7 @@ impl<K: Keyspace> Receiver<'_, K> {
             return;
         }
         let Content::Value(value, context) = content else {
-            if matches!(content, Content::Offer { is_in_sync: true, .. }) && self.declines(locked, version) {
+            if matches!(content, Content::Offer { is_optional: true, .. }) && self.declines(locked) {
                 return;
             }
             if self.is_from_earlier_version() {
@@ -155,12 +157,10 @@ impl<K: Keyspace> Receiver<'_, K> {
         }
     }
 
-    /// Whether a full node does without a key of a sync. It has evicted that key before, or has got hotter ones since it
+    /// Whether a full node does without a settled value. It has evicted that before, or has got hotter ones since it
     /// started empty. Taking it would displace a key in use, which the next sync would bring back in turn.
-    fn declines(&self, locked: &impl LockedKey, version: Version) -> bool {
-        let applied = self.site.horizons.get(Horizon::Applied, locked.slot());
+    fn declines(&self, locked: &impl LockedKey) -> bool {
         locked.state().is_none()
-            && (applied == Stamp::NONE || version.unix_ms() < applied.unix_ms())
             && locked.lacks_room()
             // Only the value tells whether the sender has to delete it.
             && !self.site.groups.lock().has_forgotten()
