@@ -117,6 +117,24 @@ impl GroupTombstones {
 
     /// Adds a tombstone. If it is news, this calls `on_news` for the present mark, and returns `true`.
     pub fn add(&mut self, tombstone: &GroupTombstone<'_>, budget: usize, on_news: impl FnOnce() -> Stamp) -> bool {
+        let released = self.released;
+        let replaces = |old: &StoredGroup| old.stamp < tombstone.stamp || old.added < released;
+        self.insert(tombstone, budget, replaces, || on_news().max(tombstone.stamp))
+    }
+
+    /// Adds a tombstone that only lingers, unless the group has one.
+    pub fn add_released(&mut self, tombstone: &GroupTombstone<'_>, budget: usize) {
+        self.released = self.released.max(Stamp::NONE.next(0, 0));
+        self.insert(tombstone, budget, |_| false, || Stamp::NONE);
+    }
+
+    fn insert(
+        &mut self,
+        tombstone: &GroupTombstone<'_>,
+        budget: usize,
+        replaces: impl FnOnce(&StoredGroup) -> bool,
+        added: impl FnOnce() -> Stamp,
+    ) -> bool {
         let GroupTombstone { group: Group { db, target }, ref slots, stamp } = *tombstone;
         let (is_tag, name) = match target {
             GroupTarget::Tag { tag } => (true, tag),
@@ -137,11 +155,11 @@ impl GroupTombstones {
         let table = &mut self.tables[usize::from(is_tag)];
         let groups = table.by_name.entry(name.into()).or_insert_with(|| Vec::with_capacity(1));
         match groups.iter().position(|old| old.scope == scope) {
-            Some(at) if groups[at].stamp >= stamp && groups[at].added >= self.released => return false,
+            Some(at) if !replaces(&groups[at]) => return false,
             Some(at) => _ = groups.swap_remove(at),
             None => table.bytes += name.len() + OVERHEAD_BYTES,
         }
-        groups.push(StoredGroup { scope, stamp, added: on_news().max(stamp) });
+        groups.push(StoredGroup { scope, stamp, added: added() });
         while table.bytes > budget / 4 {
             table.forget(self.released, budget / 4);
         }
@@ -202,15 +220,17 @@ impl GroupTombstones {
         for (of_tags, table) in [false, true].into_iter().zip(&self.tables) {
             table.filter.records().for_each(|filter| visit(Metadata::GroupFilter { of_tags, filter }));
             for (name, groups) in &table.by_name {
-                for StoredGroup { scope, stamp, .. } in groups.iter().filter(|group| group.added >= self.released) {
+                for StoredGroup { scope, stamp, added } in groups {
                     let target = match (of_tags, scope.has_only_strings) {
                         (true, _) => GroupTarget::Tag { tag: name },
                         (false, true) => GroupTarget::Strings,
                         (false, false) => GroupTarget::Prefix { prefix: name },
                     };
                     let group = Group { db: scope.db, target };
-                    visit(Metadata::Group {
-                        tombstone: GroupTombstone { group, slots: scope.slots.to_vec(), stamp: *stamp },
+                    let tombstone = GroupTombstone { group, slots: scope.slots.to_vec(), stamp: *stamp };
+                    visit(match *added >= self.released {
+                        true => Metadata::Group { tombstone },
+                        false => Metadata::LingeringGroup { tombstone },
                     });
                 }
             }

@@ -77,6 +77,14 @@ pub enum Metadata<'a> {
     Readiness {
         is_catching_up: bool,
     },
+    /// A group that is released, and that new writes still have to exceed.
+    LingeringGroup {
+        tombstone: GroupTombstone<'a>,
+    },
+    /// Removes the tombstones that are far ahead of this Unix time.
+    DiscardAhead {
+        now_ms: u64,
+    },
 }
 wire_enum!(Metadata<'a> {
     0 => Tombstone { tombstone },
@@ -94,6 +102,8 @@ wire_enum!(Metadata<'a> {
     12 => Members { members },
     13 => SettledTime { unix_ms },
     14 => Readiness { is_catching_up },
+    15 => LingeringGroup { tombstone },
+    16 => DiscardAhead { now_ms },
 });
 
 impl Metadata<'_> {
@@ -183,6 +193,15 @@ impl Site {
                 return tombstone.slot < self.slots && self.bury(tombstone, 0).is_some();
             }
             Metadata::Group { ref tombstone } => return self.bury_group(tombstone, 0),
+            Metadata::LingeringGroup { ref tombstone } => {
+                clock.observe(tombstone.stamp);
+                self.groups.lock().add_released(tombstone, self.budget() / 8);
+            }
+            Metadata::DiscardAhead { now_ms } => {
+                self.tombstones.remove_by_stamp(|stamp| clock.is_ahead(stamp, now_ms));
+                self.groups.lock().remove_by_stamp(|stamp| clock.is_ahead(stamp, now_ms));
+                return clock.is_ahead(clock.highest.get(), now_ms);
+            }
             Metadata::GroupEverywhere { group, stamp } => {
                 let slots = Vec::from_iter(Some(0..self.slots));
                 return self.bury_group(&GroupTombstone { group, slots, stamp }, 0);

@@ -332,8 +332,7 @@ impl Site {
         }
         if self.watermarks.lock().is_suspect {
             // The file may be older than their release. They would then delete all that was written since.
-            self.tombstones.remove_by_stamp(|stamp| clock.is_ahead(stamp, keys.now_ms()));
-            self.groups.lock().remove_by_stamp(|stamp| clock.is_ahead(stamp, keys.now_ms()));
+            self.publish(keys, &Metadata::DiscardAhead { now_ms: keys.now_ms() });
         }
         self.take_over_watermarks(keys, slots);
         if horizons.is_primary_catching_up.load(Relaxed) {

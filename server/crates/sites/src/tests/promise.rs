@@ -5,6 +5,7 @@
 use super::node::Entry;
 use super::world::World;
 use crate::Keyspace;
+use larder_base::stamp::Version;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A site and a key.
@@ -25,6 +26,8 @@ pub struct Promise {
     held: BTreeMap<Place, Entry>,
     /// The highest version that each site has had, even if it no longer does.
     latest: BTreeMap<Place, Entry>,
+    /// The versions that each site has evicted, or otherwise lost by itself.
+    lost: BTreeSet<(Place, Version)>,
     /// The members that each collection had everywhere when the round began.
     members: BTreeMap<Vec<u8>, u64>,
 }
@@ -42,7 +45,9 @@ fn replicated(world: &World) -> BTreeMap<Place, Entry> {
 impl Promise {
     /// Follows what a site's own client or store has done.
     pub fn note(&mut self, world: &World) {
-        self.held = replicated(world);
+        let before = std::mem::replace(&mut self.held, replicated(world));
+        let lost = before.into_iter().filter(|(place, _)| !self.held.contains_key(place));
+        self.lost.extend(lost.map(|(place, entry)| (place, entry.state.version)));
         self.latest.extend(self.held.clone());
     }
 
@@ -63,9 +68,13 @@ impl Promise {
                 .latest
                 .get(place)
                 .is_some_and(|old| new.value <= old.value && new.state.version < old.state.version);
-            // Beyond the budget, an expired write ends older values only if its own site has seen one, and still knows.
-            let is_older = is_older
-                && !(self.may_forget && (!self.latest[place].state.version.stamp.is_odd() || !self.failed.is_empty()));
+            // Beyond the budget, an expired write ends older values only if it has replaced one, and its site still knows.
+            let is_untraced = || {
+                !self.latest[place].state.version.stamp.is_odd()
+                    || !self.failed.is_empty()
+                    || self.lost.contains(&(place.clone(), new.state.version))
+            };
+            let is_older = is_older && !(self.may_forget && is_untraced());
             let has_returned = self.gone.contains(&new.value) || self.ended.contains(&(*site, new.value));
             assert!(!is_older && !has_returned, "site {site} has gone back in {}: {new:?}", name.escape_ascii());
         }

@@ -15,8 +15,17 @@ const KEYS: usize = 14;
 const LARGE_BUDGET: usize = 1 << 20;
 
 /// Seeds that once failed.
-const REGRESSIONS: &[u64] =
-    &[612_383_836_107, 890_137_093_725, 942_750_544_504, 19_198_266_180, 628_240_417_144, 771_855_970_870];
+const REGRESSIONS: &[u64] = &[
+    612_383_836_107,
+    890_137_093_725,
+    942_750_544_504,
+    19_198_266_180,
+    628_240_417_144,
+    771_855_970_870,
+    916_748_508_046,
+    482_360_229_232,
+    992_195_200_713,
+];
 
 fn name(prefix: &str, number: usize) -> Vec<u8> {
     format!("{prefix}:{number}").into_bytes()
