@@ -1,11 +1,12 @@
 //! Both halves of the promise, judged by what the clients have done.
 //!
-//! All sites know the commands of earlier rounds. So only a command of the present round can end a value.
+//! All sites know the commands of earlier rounds. So only a command of the present round, or one that a crash has
+//! delayed, can end a value.
 
 use super::node::Entry;
 use super::world::World;
 use crate::Keyspace;
-use larder_base::stamp::Version;
+use larder_base::stamp::{Stamp, Version};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A site and a key.
@@ -23,6 +24,11 @@ pub struct Promise {
     pub ended: BTreeSet<(usize, u64)>,
     /// Those of earlier rounds.
     gone: BTreeSet<u64>,
+    /// The last invalidation of the tag in each site, in this round.
+    pub invalidated: BTreeMap<usize, Stamp>,
+    /// What sites have ended or invalidated in a round in which they failed. A file or another shard may yet bring it up.
+    maybe_gone: BTreeSet<u64>,
+    maybe_invalidated: Stamp,
     held: BTreeMap<Place, Entry>,
     /// The highest version that each site has had, even if it no longer does.
     latest: BTreeMap<Place, Entry>,
@@ -59,7 +65,13 @@ impl Promise {
             let is_live = old.state.expiry_ms > world.owner(*site, name).now_ms();
             let kept = self.members.get(name).map_or(0, |members| members & old.members);
             let is_kept = held.get(place).is_some_and(|new| new.members & kept == kept);
-            assert!(is_kept || !is_live || is_changed(name), "site {site} has lost {}: {old:?}", name.escape_ascii());
+            let may_go =
+                self.maybe_gone.contains(&old.value) || old.has_tag && old.state.version.stamp < self.maybe_invalidated;
+            assert!(
+                is_kept || !is_live || may_go || is_changed(name),
+                "site {site} has lost {}: {old:?}",
+                name.escape_ascii()
+            );
         }
         for (place @ (site, name), new) in
             held.iter().filter(|((site, name), _)| !self.failed.contains(site) && name[0] == b's')
@@ -85,8 +97,12 @@ impl Promise {
     pub fn check_round(&mut self, world: &World) {
         self.check_step(world);
         // What no other site has got is lost with its node.
-        let ended = std::mem::take(&mut self.ended).into_iter().filter(|(site, _)| !self.failed.contains(site));
-        self.gone.extend(ended.map(|(_, value)| value));
+        for (site, value) in std::mem::take(&mut self.ended) {
+            if self.failed.contains(&site) { &mut self.maybe_gone } else { &mut self.gone }.insert(value);
+        }
+        let invalidated =
+            std::mem::take(&mut self.invalidated).into_iter().filter(|(site, _)| self.failed.contains(site));
+        self.maybe_invalidated = invalidated.map(|(_, stamp)| stamp).fold(self.maybe_invalidated, Stamp::max);
         let mut by_name = BTreeMap::new();
         for ((site, name), entry) in &self.held {
             assert_eq!(*by_name.entry(name).or_insert(entry), entry, "site {site} differs in {}", name.escape_ascii());

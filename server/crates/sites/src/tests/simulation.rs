@@ -25,6 +25,8 @@ const REGRESSIONS: &[u64] = &[
     916_748_508_046,
     482_360_229_232,
     992_195_200_713,
+    128_321_874_661,
+    259_767_212_909,
 ];
 
 fn name(prefix: &str, number: usize) -> Vec<u8> {
@@ -214,6 +216,10 @@ impl Simulation {
         let target = GROUPS[self.random.below(GROUPS.len() - usize::from(is_new))];
         let values = self.world.nodes_of(site).flat_map(|node| node.invalidate(target));
         self.promise.ended.extend(values.map(|value| (site, value)));
+        if target == GROUPS[0] {
+            let stamps = self.world.nodes_of(site).map(|node| node.site.highest_group.get());
+            self.promise.invalidated.insert(site, stamps.max().unwrap());
+        }
         for number in 0..KEYS {
             let members =
                 ["s", "h"].map(|prefix| name(prefix, number)).into_iter().filter(|name| is_in(target, name, true));
