@@ -87,10 +87,10 @@ impl GroupTombstones {
 
     /// Whether the tombstones that are not released take more than this many bytes.
     pub fn exceed(&self, bytes: usize) -> bool {
-        let in_force = |(name, groups): (&Box<[u8]>, &Vec<StoredGroup>)| {
+        let in_force = self.tables.iter().flat_map(|table| &table.by_name).map(|(name, groups)| {
             groups.iter().filter(|group| group.added >= self.released).count() * (name.len() + OVERHEAD_BYTES)
-        };
-        self.bytes() > bytes && self.tables.iter().flat_map(|table| &table.by_name).map(in_force).sum::<usize>() > bytes
+        });
+        self.bytes() > bytes && in_force.sum::<usize>() > bytes
     }
 
     /// The latest mark of a tombstone that was forgotten.
