@@ -63,17 +63,17 @@ fn a_site_that_hears_no_other_is_ready_after_the_timeout() {
     wait_until("west is ready", is_ready);
 }
 
-/// West has room for a tenth of the sessions, by a limit of its rule or of its memory.
+/// West has room for only some of the sessions, by a limit of its rule or of its memory.
 fn sync_with_a_smaller_site(limits: &[&str]) {
     const SESSIONS: usize = 3000;
-    let sites = TwoSites::start(&[("--site-memory", "256kb"), ("--compress-values", "no")]);
+    let sites = TwoSites::start(&[("--compress-values", "no")]);
     let [mut east, mut west] = sites.clients();
     west.check_all(limits, "OK");
     for_each(&mut east, 0..SESSIONS, &format!("SET session:# {}", "x".repeat(3000)));
-    wait_long(WAIT_MAX, "the sites are idle", || {
-        let infos = [&mut east, &mut west].map(|client| client.text("INFO sites"));
-        (infos.iter().all(|info| info.contains("state=up") && info.contains("site_tombstones:0")), infos.concat())
-    });
+    // All writes are settled once the tombstone of a later deletion has gone.
+    east.check("DEBUG SLEEP 0.01", "OK");
+    east.check("DEL session:other", "0");
+    wait_for(&mut east, "INFO sites", "site_tombstones:0");
     let held = for_each(&mut west, 0..SESSIONS, "EXISTS session:#");
     assert!(held.iter().filter(|reply| *reply == "1").count() < SESSIONS * 3 / 4, "west has room for most");
 
