@@ -34,23 +34,24 @@ fn a_site_is_ready_once_it_has_all_keys() {
 
 #[test]
 fn a_replica_is_no_more_ready_than_its_primary() {
-    let mut sites = TwoSites::start(&[LONG_TIMEOUT]);
-    sites.empty_west();
-    let mut replica = sites.run_replica(WEST);
-    let is_ready = |sites: &TwoSites| sites.subcommand(WEST + 2, "health").status.success();
-    assert_eq!((figure(&mut replica, "site_catching_up"), is_ready(&sites)), (1, false));
-    sites.heal();
-    wait_until("the replica is ready", || is_ready(&sites));
-
-    sites.empty_west();
-    wait_for(&mut replica, "INFO sites", "site_catching_up:1");
-    wait_for(&mut replica, "INFO replication", "master_link_status:up");
-    sites.nodes.kill(WEST);
-    replica.check("REPLICAOF NO ONE", "OK");
-    wait_for(&mut replica, "INFO sites", "state=down");
-    assert!(!is_ready(&sites), "a promotion has ended the wait");
-    replica.check("CONFIG SET site-catch-up-timeout 100", "OK");
-    wait_until("the new primary is ready", || is_ready(&sites));
+    for is_promoted in [false, true] {
+        let mut sites = TwoSites::prepare(&[LONG_TIMEOUT]);
+        sites.run(WEST);
+        let mut replica = sites.run_replica(WEST);
+        wait_for(&mut replica, "INFO sites", "site_catching_up:1");
+        if is_promoted {
+            sites.nodes.kill(WEST);
+            replica.check("REPLICAOF NO ONE", "OK");
+            wait_for(&mut replica, "INFO sites", "state=down");
+        }
+        assert!(!sites.subcommand(WEST + 2, "health").status.success());
+        if is_promoted {
+            replica.check("CONFIG SET site-catch-up-timeout 100", "OK");
+        } else {
+            sites.run(EAST);
+        }
+        wait_until("the node is ready", || sites.subcommand(WEST + 2, "health").status.success());
+    }
 }
 
 #[test]
