@@ -53,7 +53,7 @@ Figures = dict[str, Any]
 
 
 class Postgres(Stream):
-    """Sends statements without results, so that no driver is needed."""
+    """Speaks the simple query protocol, so that no driver is needed."""
 
     def __init__(self, port: int) -> None:
         super().__init__(port)
@@ -64,18 +64,29 @@ class Postgres(Stream):
     def send(self, sql: str) -> None:
         self.socket.sendall(struct.pack("!ci", b"Q", len(sql) + 5) + sql.encode() + b"\0")
 
-    def finish(self) -> None:
+    def finish(self) -> list[str]:
+        """Returns the first column of each row; `NULL` is empty. The connection stays usable after an error."""
+        values = []
+        error = ""
         while True:
             kind, length = struct.unpack("!ci", self.take(5))
             body = self.take(length - 4)
-            if kind == b"E":
-                raise ReplyError(body.replace(b"\0", b" ").decode())
-            if kind == b"Z":
-                return
+            if kind == b"D":
+                [size] = struct.unpack_from("!i", body, 2)
+                values.append(body[6 : 6 + size].decode())
+            elif kind == b"E":
+                error = body.replace(b"\0", b" ").decode()
+                # After a fatal error, the server closes the connection.
+                if "VFATAL" in error:
+                    raise ReplyError(error)
+            elif kind == b"Z":
+                if error:
+                    raise ReplyError(error)
+                return values
 
-    def execute(self, sql: str) -> None:
+    def execute(self, sql: str) -> list[str]:
         self.send(sql)
-        self.finish()
+        return self.finish()
 
 
 class ClusterClient:
