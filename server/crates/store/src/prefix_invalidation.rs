@@ -7,7 +7,7 @@
 //! of its oldest pending one, which keeps that and all later ones in the index. One pass of the sweep completes all
 //! invalidations that preceded it, however many they are.
 //!
-//! A [shape](key_shape) may take the place of a prefix. It is filed under its fixed start, and always removes its keys.
+//! A [shape](key_shape) may take the place of a prefix. It is filed under its fixed start.
 
 use super::key_tags::{ExpiryPlan, KeyId, KeyIdMap};
 use super::walk::WalkCursor;
@@ -59,8 +59,8 @@ struct PrefixHistory {
     plans: VecDeque<(u64, ExpiryPlan)>,
     /// The number of the newest one that removes keys, or 0.
     last_removal: u64,
-    /// The shapes that start with it, each with the number of its newest invalidation.
-    shapes: Vec<(Arc<[u8]>, u64)>,
+    /// The invalidations of the shapes that start with it, without those that a later removal repeats.
+    shapes: Vec<(Arc<[u8]>, u64, ExpiryPlan)>,
 }
 
 impl PendingPrefixes {
@@ -89,8 +89,8 @@ impl PendingPrefixes {
         let start: Arc<[u8]> = if is_shape { key_shape::fixed_start(&prefix).into() } else { prefix.clone() };
         let history = index.databases.entry(db).or_default().entry(start).or_insert_with(empty);
         if is_shape {
-            history.shapes.retain(|(shape, _)| *shape != prefix);
-            history.shapes.push((prefix, number));
+            history.shapes.retain(|(shape, ..)| *shape != prefix || plan != ExpiryPlan::Gone);
+            history.shapes.push((prefix, number, plan));
         } else {
             history.plans.push_back((number, plan));
             if plan == ExpiryPlan::Gone {
@@ -133,7 +133,7 @@ impl PrefixIndex {
             && let Some(history) = prefixes.get_mut(start)
         {
             if key_shape::has_holes(&prefix) {
-                history.shapes.retain(|(_, number)| *number > oldest);
+                history.shapes.retain(|(_, number, _)| *number > oldest);
             } else {
                 history.plans.pop_front();
             }
@@ -162,10 +162,14 @@ impl PrefixIndex {
                 rest = &rest[..common];
                 continue;
             }
-            if history.last_removal > since
-                || history.shapes.iter().any(|(shape, number)| *number > since && key_shape::covers(shape, key))
-            {
+            if history.last_removal > since {
                 return Some(ExpiryPlan::Gone);
+            }
+            for (_, number, plan) in history.shapes.iter().filter(|it| it.1 > since && key_shape::covers(&it.0, key)) {
+                if *plan == ExpiryPlan::Gone {
+                    return Some(*plan);
+                }
+                first = first.filter(|(earlier, _)| earlier < number).or(Some((*number, *plan)));
             }
             let next = history.plans.get(history.plans.partition_point(|(number, _)| *number <= since));
             first = first.into_iter().chain(next.copied()).min_by_key(|(number, _)| *number);
@@ -260,7 +264,7 @@ mod tests {
             let pending = PendingPrefixes::default();
             let (mut all, mut tickets) = (Vec::new(), Vec::new());
             for ((db, prefix, kind), at_ms) in added.iter().zip(0u64..) {
-                let plan = if *kind == 0 || prefix.contains('*') {
+                let plan = if *kind == 0 {
                     ExpiryPlan::Gone
                 } else {
                     ExpiryPlan::Stale { at_ms, keep_ms: 1 }
