@@ -12,6 +12,7 @@ mod file;
 mod harm;
 mod mappings;
 mod mysql;
+mod outages;
 mod postgres;
 mod random;
 mod rows;

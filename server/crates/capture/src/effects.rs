@@ -5,6 +5,7 @@ use crate::dependent::Affected;
 use crate::plan::Plan;
 use crate::row_change::RowChange;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// Beyond either limit, the dependent with the most bytes has all its keys selected instead.
 const SELECTIONS_MAX: usize = 32_768;
@@ -20,11 +21,31 @@ pub struct TableCounts {
     pub invalidations: u64,
 }
 
+/// Why all keys of a dependent are affected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WideCause {
+    Row(TableName),
+    Table(TableName),
+    Anything,
+    TooManyKeys,
+}
+
+impl fmt::Display for WideCause {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            WideCause::Row(table) => write!(out, "a changed row of {table} does not tell which keys it concerns"),
+            WideCause::Table(table) => write!(out, "a statement has changed {table} as a whole"),
+            WideCause::Anything => write!(out, "the log does not tell which tables a commit has changed"),
+            WideCause::TooManyKeys => write!(out, "more keys have changed at once than the reader keeps track of"),
+        }
+    }
+}
+
 /// The keys that some changes affect. It takes about 4 MiB at most, however many they are.
 #[derive(Clone, Debug, Default)]
 pub struct Effects {
     /// The dependents of which all keys are affected. They are not in `partial`.
-    whole: BTreeSet<usize>,
+    whole: BTreeMap<usize, WideCause>,
     partial: BTreeMap<usize, Selections>,
     /// The sums over `partial`.
     count: usize,
@@ -58,7 +79,7 @@ impl Effects {
         let mut affected = Vec::new();
         let mut invalidations = 0;
         for watch in &table.watches {
-            if self.whole.contains(&watch.dependent) {
+            if self.whole.contains_key(&watch.dependent) {
                 continue;
             }
             match &row {
@@ -66,7 +87,10 @@ impl Effects {
                 None => affected.push(Affected::All),
             }
             for selection in affected.drain(..) {
-                invalidations += u64::from(self.add(watch.dependent, selection));
+                invalidations += u64::from(match selection {
+                    Affected::All => self.add_all(watch.dependent, WideCause::Row(TableName::clone(&change.table))),
+                    selection => self.add(watch.dependent, selection),
+                });
             }
         }
         self.count_for(&change.table, TableCounts { rows: 1, invalidations });
@@ -77,7 +101,8 @@ impl Effects {
         if plan.dialect == Dialect::Sqlite {
             self.add_everything(plan);
         } else if let Some(table) = plan.watched(name) {
-            let invalidations = table.watches.iter().map(|watch| u64::from(self.add_all(watch.dependent))).sum();
+            let dependents = table.watches.iter().map(|watch| watch.dependent);
+            let invalidations = dependents.map(|it| u64::from(self.add_all(it, WideCause::Table(name.clone())))).sum();
             self.count_for(name, TableCounts { rows: 0, invalidations });
         }
     }
@@ -85,15 +110,7 @@ impl Effects {
     /// Notes that any row of any table may have changed.
     pub fn add_everything(&mut self, plan: &Plan) {
         for dependent in 0..plan.dependent_count() {
-            self.add_all(dependent);
-        }
-    }
-
-    /// Notes a changed catalog: it affects the dependents whose relations or dependencies differ. Both plans are for
-    /// the same dependents.
-    pub fn add_plan_change(&mut self, old: &Plan, new: &Plan) {
-        for dependent in (0..new.dependent_count()).filter(|dependent| !new.is_same(old, *dependent)) {
-            self.add_all(dependent);
+            self.add_all(dependent, WideCause::Anything);
         }
     }
 
@@ -101,6 +118,9 @@ impl Effects {
     pub fn merge(&mut self, mut other: Effects) {
         for (table, counts) in std::mem::take(&mut other.counts) {
             self.count_for(&table, counts);
+        }
+        for (dependent, cause) in std::mem::take(&mut other.whole) {
+            self.add_all(dependent, cause);
         }
         for (dependent, selection) in other.into_affected() {
             self.add(dependent, selection);
@@ -127,9 +147,14 @@ impl Effects {
         &self.counts
     }
 
+    /// The dependents of which all keys are affected, each with the first cause.
+    pub fn wide_causes(&self) -> &BTreeMap<usize, WideCause> {
+        &self.whole
+    }
+
     /// Each selection once, with the place of its dependent.
     pub fn into_affected(self) -> Vec<(usize, Affected)> {
-        let mut all: Vec<_> = self.whole.into_iter().map(|dependent| (dependent, Affected::All)).collect();
+        let mut all: Vec<_> = self.whole.into_keys().map(|dependent| (dependent, Affected::All)).collect();
         for (dependent, selections) in self.partial {
             all.extend(selections.into_affected().map(|selection| (dependent, selection)));
         }
@@ -147,12 +172,12 @@ impl Effects {
 
     /// Returns whether the selection is new.
     fn add(&mut self, dependent: usize, selection: Affected) -> bool {
-        if self.whole.contains(&dependent) {
+        if self.whole.contains_key(&dependent) {
             return false;
         }
         let own = self.partial.entry(dependent).or_default();
         let (is_new, bytes) = match selection {
-            Affected::All => return self.add_all(dependent),
+            Affected::All => return self.add_all(dependent, WideCause::Anything),
             Affected::Key { parts, may_be_new } => {
                 let bytes = OVERHEAD + parts.iter().map(|part| OVERHEAD + part.len()).sum::<usize>();
                 let before = own.keys.len();
@@ -172,16 +197,18 @@ impl Effects {
         while (self.count > SELECTIONS_MAX || self.bytes > BYTES_MAX)
             && let Some(largest) = self.partial.iter().max_by_key(|(_, it)| it.bytes).map(|(dependent, _)| *dependent)
         {
-            self.add_all(largest);
+            self.add_all(largest, WideCause::TooManyKeys);
         }
         is_new
     }
 
-    fn add_all(&mut self, dependent: usize) -> bool {
+    fn add_all(&mut self, dependent: usize, cause: WideCause) -> bool {
         if let Some(replaced) = self.partial.remove(&dependent) {
             self.count -= replaced.keys.len() + replaced.tags.len();
             self.bytes -= replaced.bytes;
         }
-        self.whole.insert(dependent)
+        let is_new = !self.whole.contains_key(&dependent);
+        self.whole.entry(dependent).or_insert(cause);
+        is_new
     }
 }

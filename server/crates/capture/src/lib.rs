@@ -29,7 +29,7 @@ pub use catalog::{
 };
 pub use dependent::{Affected, Dependent, Mapping, PartKind, Query};
 #[cfg(feature = "sql")]
-pub use effects::{Effects, TableCounts};
+pub use effects::{Effects, TableCounts, WideCause};
 pub use part_tags::{PART_TAG_LEN_MAX, TAGS_PER_PART_MAX, part_tags};
 #[cfg(feature = "sql")]
 pub use plan::{Plan, check_query};

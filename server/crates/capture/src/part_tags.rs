@@ -57,13 +57,15 @@ fn digest(text: &str) -> String {
     shorten(if text.is_ascii() { fold(text) } else { text.to_owned() })
 }
 
-/// Hashes with FNV-1a, which is the same on all nodes and in all versions. A collision only selects more keys.
+/// A collision only selects more keys.
 fn shorten(text: String) -> String {
-    if text.is_ascii() && text.len() <= FOLDED_LEN_MAX {
-        return text;
-    }
+    if text.is_ascii() && text.len() <= FOLDED_LEN_MAX { text } else { format!("{:016x}", stable_hash(&text)) }
+}
+
+/// FNV-1a, which is the same on all nodes and in all versions.
+pub(crate) fn stable_hash(text: &str) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    format!("{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step))
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
 }
 
 pub(crate) fn number_tag(part: usize) -> String {

@@ -98,16 +98,16 @@ impl Plan {
         self.dependents.get(dependent).is_some_and(|it| it.names_new_keys(self.dialect))
     }
 
+    /// Differs between two catalogs if the results of a dependent may, although no row has changed.
+    pub fn version(&self, dependent: usize) -> u64 {
+        self.dependents.get(dependent).map_or(0, Dependencies::version)
+    }
+
     pub(crate) fn dependent_count(&self) -> usize {
         self.dependents.len()
     }
 
     pub(crate) fn watched(&self, table: &TableName) -> Option<&WatchedTable> {
         self.watched.get(table)
-    }
-
-    /// Whether a dependent has the same dependencies in both plans, and none of its relations has changed.
-    pub(crate) fn is_same(&self, other: &Plan, dependent: usize) -> bool {
-        self.dependents.get(dependent) == other.dependents.get(dependent)
     }
 }

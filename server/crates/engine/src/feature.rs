@@ -109,6 +109,11 @@ pub trait Feature: Any + Send + Sync {
         None
     }
 
+    /// Whether a node that leaves its cluster still hands work over to another one.
+    fn delays_stop(&self) -> bool {
+        false
+    }
+
     /// Adds to the data of the dashboard, and returns what its banner should show.
     fn dashboard(&self, engine: &Engine, details: &mut serde_json::Value) -> Vec<Trouble>;
 }

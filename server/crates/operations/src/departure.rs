@@ -23,7 +23,11 @@ pub fn leave_cluster(engine: &Engine) {
     // The handover waits for running scripts.
     engine.scripts.set_stopping(true);
     let count = notifications::announce_departure(engine);
+    let until = Instant::now() + engine.settings.shutdown_timeout();
     wait_for_replacement(engine);
+    while Instant::now() < until && engine.features.all.iter().any(|feature| feature.delays_stop()) {
+        std::thread::sleep(POLL_INTERVAL);
+    }
     if count > 0 {
         wait_for_clients_to_leave(engine);
     }

@@ -20,6 +20,9 @@ const RECORD_NAME: &str = "larder-applied";
 /// The sender of a record in the replication stream, where it does not matter.
 const PRIMARY: &str = "-";
 
+/// How much later than a node notes a gap the keys may become stale.
+const GAP_MARGIN_MS: u64 = 1000;
+
 /// What the node knows about the changes of one origin.
 #[derive(Default)]
 pub struct OriginAccount {
@@ -28,7 +31,10 @@ pub struct OriginAccount {
     pub problem: Option<String>,
     /// The databases that the origin fills.
     pub databases: BTreeSet<usize>,
-    /// Keys from the list of a warm start that are still to be loaded, with their databases.
+    /// When the last gap made the keys stale, in Unix time, and whether a `CACHE.SYNC` has been answered since.
+    gap_ms: u64,
+    pub is_synced: bool,
+    /// Keys from the list of a warm start, or from before a gap, that are still to be loaded, with their databases.
     pub listed_keys: Vec<(usize, Vec<u8>)>,
     /// The nodes that have sent a record with their slots. Earlier versions send none.
     senders: HashSet<String>,
@@ -39,6 +45,11 @@ pub struct OriginAccount {
 }
 
 impl OriginAccount {
+    /// Notes that the keys are about to become stale, here or on the node's primary.
+    pub fn note_gap(&mut self, now_ms: u64) {
+        self.gap_ms = now_ms + GAP_MARGIN_MS;
+    }
+
     /// Whether [`OriginAccounts::confirm`] would change anything.
     pub fn needs_confirmation(&self) -> bool {
         self.applied().is_some_and(|applied| self.confirmed != Some(applied))
@@ -103,6 +114,11 @@ impl OriginAccounts {
     /// Whether the changes of an origin arrive, and the keys have missed none that the log lacks.
     pub fn is_followed(&self, origin: &str) -> bool {
         self.accounts.lock().get(origin).is_some_and(|account| account.problem.is_none() && !account.ledger.has_gap())
+    }
+
+    /// Whether a value that became stale at this Unix time may have missed a change that a `CACHE.SYNC` has vouched for.
+    pub fn is_older_than_sync(&self, origin: &str, stale_ms: u64) -> bool {
+        self.accounts.lock().get(origin).is_some_and(|account| account.is_synced && stale_ms <= account.gap_ms)
     }
 
     /// Why the notifications of an origin do not arrive, if they should.

@@ -49,12 +49,16 @@ pub enum Action {
     InvalidateTag(Box<[u8]>),
     MakeTagStale(Box<[u8]>),
     Clear(Box<[u8]>),
+    MakeShapeStale(Box<[u8]>),
 }
 
 impl Action {
     /// Whether it needs the barrier for itself.
     pub fn is_exclusive(&self) -> bool {
-        matches!(self, Action::InvalidateTag(_) | Action::MakeTagStale(_) | Action::Clear(_))
+        matches!(
+            self,
+            Action::InvalidateTag(_) | Action::MakeTagStale(_) | Action::Clear(_) | Action::MakeShapeStale(_)
+        )
     }
 }
 
@@ -146,19 +150,20 @@ pub fn plan(engine: &Engine, origin: &str, work: &LedgerWork) -> Vec<(usize, Act
 
 /// Makes all keys of an origin stale and the results of its running loads outdated, and does what its mappings and guards need.
 fn plan_gap(engine: &Engine, origin: &str) -> Vec<(usize, Action)> {
-    let (mut databases, has_problem) =
-        engine.accounts().with(origin, |account| (account.databases.clone(), account.problem.is_some()));
-    // The databases are known once changes have arrived.
-    let is_followed = !has_problem && !databases.is_empty();
+    let mut databases = engine.accounts().with(origin, |account| {
+        account.note_gap(engine.clock.now_ms());
+        account.databases.clone()
+    });
     databases.extend(engine.store.totals().filled_databases());
     let origins = engine.origins().all();
     let capture = origins.iter().find(|it| it.name == origin).and_then(|it| it.capture());
     let changes = capture.map(|capture| capture.gap_changes()).unwrap_or_default();
     let mut actions = plan_changes(engine, &without_reloads(changes), 0);
     let tag = larder_origin::tag_of_origin(origin);
-    // Once `CACHE.SYNC` can succeed again, no value from before the gap may be served, not even as a stale one.
-    let action = if capture.is_some() && is_followed { Action::InvalidateTag } else { Action::MakeTagStale };
-    actions.extend(databases.into_iter().map(|db| (db, action(tag.as_bytes().into()))));
+    actions.extend(databases.into_iter().map(|db| (db, Action::MakeTagStale(tag.as_bytes().into()))));
+    // Keys from a file or another server may have no tags.
+    let shapes = capture.map(|capture| capture.loaded_shapes()).unwrap_or_default();
+    actions.extend(shapes.into_iter().map(|(db, shape)| (db, Action::MakeShapeStale(shape.as_bytes().into()))));
     actions
 }
 
@@ -247,6 +252,7 @@ pub fn perform(
         Action::InvalidateTag(tag) => run(engine, session, &[b"CACHE.INVALIDATE", &tag]),
         Action::MakeTagStale(tag) => run(engine, session, &[b"CACHE.INVALIDATE", &tag, b"SOFT"]),
         Action::Clear(prefix) => run(engine, session, &[b"CACHE.CLEAR", &prefix]),
+        Action::MakeShapeStale(shape) => run(engine, session, &[b"CACHE.CLEAR", &shape, b"SOFT"]),
     }
     cost
 }

@@ -10,8 +10,11 @@
 //! ```
 //!
 //! Nodes rank by their number in the topology, so a new one is last. Neither a shard nor a leader of the cluster is
-//! involved. A new reader makes all keys stale, so a node follows any reader that exists, even one behind it. Two readers
+//! involved. A node follows any reader that exists, even one behind it. Two readers
 //! are harmless: each node follows one of them, and the one behind soon stops. Outside a cluster, the primary reads.
+//!
+//! A new reader resumes the log where the slowest node is. Where that is impossible, a reader that is about to stop has
+//! another node begin first, and goes on until it has passed the start of that node's stream.
 //!
 //! A follower keeps one request for the next batches open at the reader. It is served from the reader's bounded ring, so
 //! a slow follower costs no memory and delays no other. It only gets a gap.
@@ -25,13 +28,14 @@ mod sync_cycles;
 pub mod waiters;
 
 use crate::HasOrigins;
-use crate::feed::encoding::decode_batches;
+use crate::feed::encoding::{decode_batches, numbers_of_place, place_of_numbers};
 use crate::feed::role::may_read;
 use crate::feed::waiters::ReaderState;
 use larder_cluster::id::Id;
 use larder_engine::Engine;
 use larder_engine::cluster::Health;
 use larder_origin::{Capture, FeedBatch, Origin};
+use larder_wire::resp::Reply;
 use links::{CallError, NodeLinks};
 use std::cell::Cell;
 use std::sync::Arc;
@@ -49,6 +53,12 @@ const RIVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a search waits for nodes that give no answer, although the cluster considers them healthy.
 const PATIENCE: Duration = Duration::from_secs(5);
+
+/// How often a reader that is about to stop asks whether the next one is ready.
+const HANDOVER_POLL: Duration = Duration::from_millis(20);
+
+/// How long it then stays, so that all nodes fetch its last batch.
+const HANDOVER_LINGER: Duration = Duration::from_millis(300);
 
 /// How many nodes that could read are asked at first by a node that is not next in turn. The reader is usually among them.
 const ASKED_USUAL: usize = 4;
@@ -97,7 +107,7 @@ async fn serve(engine: Arc<Engine>, origin: Arc<Origin>) {
 
 fn stop_reading(engine: &Engine, origin: &Origin) {
     if let Some(capture) = origin.capture() {
-        capture.set_reading(false);
+        capture.stop_reading();
         engine.feed_waiters().wake_polls(&origin.name);
     }
 }
@@ -172,6 +182,9 @@ impl OriginFeed<'_> {
     async fn search(&self, links: &mut NodeLinks<'_>) -> LogReader {
         let mut began = Instant::now();
         loop {
+            if self.capture.is_reading() {
+                return LogReader::ThisNode;
+            }
             let candidates = self.candidates();
             if candidates.is_empty() {
                 // The time before the node has joined its cluster does not count.
@@ -205,23 +218,62 @@ impl OriginFeed<'_> {
     /// Reads the log for as long as that is up to this node.
     async fn read(&self, links: &mut NodeLinks<'_>) {
         tracing::info!(origin = %self.origin.name, "this node now reads the log of the database");
-        self.capture.set_reading(true);
+        if !self.capture.is_reading() {
+            let mut places = Vec::from_iter(self.capture.place());
+            for (node, _) in self.candidates().into_iter().filter(|_| !self.capture.needs_overlap) {
+                let reply = links.call(node, "PLACE", &[]).await.ok();
+                let numbers = reply.iter().filter_map(Reply::as_slice).flatten().filter_map(Reply::as_int);
+                places.extend(place_of_numbers(&numbers.collect::<Vec<_>>()));
+            }
+            self.capture.begin_reading(places);
+        }
         let take_own_batches = async {
-            while may_read(self.engine) {
+            loop {
                 let newest = self.newest.get();
-                let session = newest.map_or(0, |head| head.session);
-                self.receive(self.capture.batches_after(session, newest.map(|head| head.number)).unwrap_or_default());
+                let (session, number) = (newest.map_or(0, |head| head.session), newest.map(|head| head.number));
+                self.receive(self.capture.batches_after(session, number, self.capture.place()).unwrap_or_default());
                 if timeout(TICK, self.capture.has_published.notified()).await.is_ok() {
                     self.engine.feed_waiters().wake_polls(&self.origin.name);
                 }
             }
         };
+        let leave = async {
+            while may_read(self.engine) {
+                sleep(HANDOVER_POLL).await;
+            }
+            if self.capture.needs_overlap && self.engine.cluster.is_leaving() {
+                self.hand_over().await;
+            }
+        };
         tokio::select! {
             () = take_own_batches => {}
+            () = leave => {}
             () = self.find_rival(links) => {}
         }
         stop_reading(self.engine, self.origin);
         tracing::info!(origin = %self.origin.name, "this node no longer reads the log of the database");
+    }
+
+    /// Has another node begin to read, and returns once all nodes can go on there. The stop of the node limits the time.
+    async fn hand_over(&self) {
+        let mut links = NodeLinks::new(self.engine, &self.origin.name);
+        for (node, _) in self.candidates() {
+            // Without a place, the nodes have no keys to lose.
+            while self.capture.place().is_some() {
+                match links.call(node, "TAKEOVER", &[]).await.map(|reply| reply.as_int()) {
+                    Ok(Some(0)) => sleep(HANDOVER_POLL).await,
+                    Ok(_) => {
+                        tracing::info!(origin = %self.origin.name, reader = %links.address_of(node), "another node takes over the log");
+                        let ticket = self.capture.request_sync().map_or(0, |(_, ticket)| ticket);
+                        while self.newest.get().is_some_and(|head| head.synced < ticket) {
+                            sleep(HANDOVER_POLL).await;
+                        }
+                        return sleep(HANDOVER_LINGER).await;
+                    }
+                    Err(_) => break,
+                }
+            }
+        }
     }
 
     /// Returns once a node ahead of this one reads.
@@ -231,22 +283,30 @@ impl OriginFeed<'_> {
             let ahead: Vec<Id> = self.candidates().into_iter().filter(|it| it.1).map(|it| it.0).collect();
             links.retain(|id| ahead.contains(&id));
             for node in ahead {
-                if links.state_of(node).await == Some(ReaderState::Reading) {
+                if links.state_of(node).await == Some(ReaderState::Reading) && !self.engine.cluster.is_leaving() {
                     return;
                 }
             }
         }
     }
 
-    /// Takes the batches of another node until that fails. A batch that is missing afterwards is a gap for the origin.
+    /// Takes the batches of another node until that fails.
     async fn follow(&self, links: &mut NodeLinks<'_>, reader: Id) -> CallError {
+        let mut is_earlier_version = false;
         loop {
             let position = self.newest.get().map_or([0, -1], |head| [head.session as i64, head.number as i64]);
-            let batches = links.call(reader, "FEED", &position).await.and_then(|reply| {
+            let reply = if is_earlier_version {
+                links.call(reader, "FEED", &position).await
+            } else {
+                links.call(reader, "CHANGES", &[&position[..], &numbers_of_place(self.capture.place())].concat()).await
+            };
+            let batches = reply.and_then(|reply| {
                 decode_batches(reply.as_bytes().ok_or(CallError::UnexpectedReply)?).map_err(CallError::Undecodable)
             });
             match batches {
                 Ok(batches) => self.receive(batches),
+                // One that has stopped reading rejects the other request, too.
+                Err(CallError::Rejected(_)) if !is_earlier_version => is_earlier_version = true,
                 Err(error) => return error,
             }
         }

@@ -4,6 +4,7 @@
 //! may not write, changes stay in the ledger, and each tick tries again. Results wait out a handover likewise.
 
 mod audit;
+mod hottest;
 
 use super::changes::{self, LedgerPosition};
 use crate::HasOrigins;
@@ -15,6 +16,7 @@ use larder_engine::cluster::{CachedView, SlotAccess};
 use larder_engine::row::KeyOperation;
 use larder_engine::session::{Session, SessionKind, WriteCause};
 use larder_engine::{Engine, key_watchers};
+use larder_operations::tracking;
 use larder_origin::{Change, Host, ListenerEvent, LoadError, LoadRequest, Loaded, Origin, Source};
 use larder_pipeline::blocking::serve_blocked;
 use larder_pipeline::dispatch::Call;
@@ -30,7 +32,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// How long a result is fresh while its origin's notifications may not arrive.
-const TTL_IN_DOUBT: Duration = Duration::from_secs(1);
+pub const TTL_IN_DOUBT: Duration = Duration::from_secs(1);
 
 /// The most changes that are planned together. Each plan visits all stripes once for its tags.
 const PLANNED_CHANGES_MAX: usize = 2048;
@@ -195,6 +197,9 @@ impl OriginHost {
             };
             let key = key.map(|name| engine.store.key(name.as_bytes()));
             let may_begin = may_write_all || key.is_some() && self.may_write(key);
+            if may_begin && work == LedgerWork::CloseGap {
+                self.list_hottest_keys(origin);
+            }
             if !may_begin || !self.apply(LedgerPosition { origin, number: ticket.number }, &work, key) {
                 return false;
             }
@@ -303,7 +308,7 @@ impl Host for OriginHost {
     fn finish(&self, request: &LoadRequest, mut result: LoadResult) {
         let source = &request.source;
         if let Ok(Loaded { value, lifetime }) = &mut result
-            && source.is_in_doubt()
+            && (source.may_miss_changes() || value.is_none() && source.origin.is_overdue())
         {
             let ttl = lifetime.ttl.unwrap_or(if value.is_some() { source.ttl } else { source.negative_ttl });
             lifetime.ttl = Some(ttl.min(TTL_IN_DOUBT));
@@ -326,10 +331,18 @@ impl Host for OriginHost {
 
     fn follow(&self, origin: &Origin, event: ListenerEvent) {
         self.note_for_audit(origin, &event);
-        let is_change = matches!(event, ListenerEvent::Change(..));
+        if event == ListenerEvent::Overdue {
+            // The keys stay, so nothing else ends the copies of their values.
+            self.engine.hot_reads.forget_all();
+            self.batch(0, false, |_| tracking::invalidate_all(&self.engine));
+        }
+        let is_change = matches!(event, ListenerEvent::Change(..) | ListenerEvent::Synced);
         let is_batch = matches!(event, ListenerEvent::Batch { .. });
         self.engine.accounts().with(&origin.name, |account| match event {
+            ListenerEvent::Overdue => {}
+            ListenerEvent::Synced => account.is_synced = true,
             ListenerEvent::Lost(problem) => {
+                account.is_synced = false;
                 // Later values have a short TTL, so further failures change nothing.
                 if account.problem.replace(problem).is_none() {
                     account.ledger.interrupt();
@@ -338,6 +351,7 @@ impl Host for OriginHost {
             ListenerEvent::Proven { checkpoint, databases } => {
                 account.problem = None;
                 account.databases = databases;
+                account.note_gap(self.engine.clock.now_ms());
                 account.ledger.interrupt();
                 account.ledger.add_checkpoint(checkpoint);
             }

@@ -154,6 +154,10 @@ impl Feature for ReadThrough {
         monitoring::metrics(engine, out);
     }
 
+    fn delays_stop(&self) -> bool {
+        self.origins.all().iter().filter_map(|origin| origin.capture()).any(|it| it.needs_overlap && it.is_reading())
+    }
+
     fn dashboard(&self, engine: &Engine, details: &mut serde_json::Value) -> Vec<Trouble> {
         monitoring::dashboard(engine, details)
     }

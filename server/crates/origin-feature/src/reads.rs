@@ -249,7 +249,8 @@ fn answer_by_state(
         EntryState::Missing(stale) => stale,
     };
     if is_replica {
-        return if cx.store.entry(key).is_some() {
+        let is_overdue = source.origin.is_overdue() && cx.engine.cluster.is_on();
+        return if cx.store.entry(key).is_some() && !is_overdue {
             Ok(Answer::Stale)
         } else {
             Err(NoAnswer::Failed(refusal_of_replica(cx, key)))

@@ -8,7 +8,7 @@
 mod ring;
 mod target;
 
-use crate::feed::{CaptureReport, FeedBatch};
+use crate::feed::{CaptureReport, FeedBatch, LogPlace};
 use crate::host::Change;
 use larder_base::change_log::ChangeLog;
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ use ring::BatchRing;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
-pub(crate) use target::{CaptureDefinition, Target, TargetKeys};
+pub(crate) use target::{CaptureDefinition, Target, TargetKeys, tag_of_whole_rule};
 use tokio::sync::Notify;
 
 /// What a node knows about the feed of an origin.
@@ -32,6 +32,8 @@ pub struct CaptureStatus {
     pub report: Arc<CaptureReport>,
     /// How often this node has lost the feed.
     pub gaps: u64,
+    /// Up to where the node has received all changes.
+    pub place: Option<LogPlace>,
 }
 
 /// The state of the node as a reader.
@@ -42,11 +44,16 @@ struct ReaderRole {
     /// Grows whenever the node gains or loses the role, so that a reader of an earlier term publishes nothing.
     term: u64,
     last_ticket: u64,
+    /// The places of the nodes when the term began.
+    places: Vec<LogPlace>,
 }
 
 /// Both ends of the feed of an origin. Its methods may be called from any thread.
 pub struct Capture {
     lag_max: Duration,
+    pub(crate) outage_max: Duration,
+    /// Whether a new reader has to begin before the old one stops, since it cannot go back in the log.
+    pub needs_overlap: bool,
     audit_rate: u64,
     #[cfg(feature = "sql")]
     pub(crate) log_settings: crate::sql::LogSettings,
@@ -65,10 +72,17 @@ pub struct Capture {
 
 impl Capture {
     #[cfg(feature = "sql")]
-    pub(crate) fn new(lag_max: Duration, audit_rate: u64, log_settings: crate::sql::LogSettings) -> Capture {
+    pub(crate) fn new(
+        lag_max: Duration,
+        outage_max: Duration,
+        audit_rate: u64,
+        log_settings: crate::sql::LogSettings,
+    ) -> Capture {
         let problem = Some(crate::sql::NO_READER_YET.to_owned());
         Capture {
             lag_max,
+            outage_max,
+            needs_overlap: log_settings.login.url.starts_with("postgres") && log_settings.slot.is_none(),
             audit_rate,
             log_settings,
             definition: Mutex::default(),
@@ -92,14 +106,21 @@ impl Capture {
         self.audit_rate
     }
 
-    /// Says whether this node is to be the reader. It is cheap if nothing changes.
-    pub fn set_reading(&self, is_reading: bool) {
+    /// Makes this node the reader, unless it is. If it can, it resumes the log at the earliest of the nodes' `places`.
+    pub fn begin_reading(&self, places: Vec<LogPlace>) {
         let mut role = self.role.lock();
-        if role.ring.is_some() != is_reading {
-            role.ring = is_reading.then(new_session);
+        if role.ring.is_none() {
+            // Those who have no session yet ask with 0.
+            role.ring = Some(BatchRing::new(RandomState::new().hash_one(()).max(1)));
+            role.places = places;
             role.term += 1;
             self.has_new_role.notify_one();
         }
+    }
+
+    pub fn stop_reading(&self) {
+        self.role.lock().ring = None;
+        self.has_new_role.notify_one();
     }
 
     /// Whether this node is to be the reader.
@@ -109,9 +130,15 @@ impl Capture {
 
     /// The batches after the one that the caller has. `None` if the node is not reading.
     ///
-    /// A caller gets only the newest batch if it has none, one of another session, or one that the ring has left behind.
-    pub fn batches_after(&self, session: u64, number: Option<u64>) -> Option<Vec<Arc<FeedBatch>>> {
-        self.role.lock().ring.as_ref().map(|ring| ring.after(session, number))
+    /// A caller without one of this session, or with one that the ring has left behind, goes on at its place in the log.
+    /// Without that, it gets only the newest batch.
+    pub fn batches_after(
+        &self,
+        session: u64,
+        number: Option<u64>,
+        place: Option<LogPlace>,
+    ) -> Option<Vec<Arc<FeedBatch>>> {
+        self.role.lock().ring.as_ref().map(|ring| ring.after(session, number, place))
     }
 
     /// Returns a session and a ticket. The first batch of that session with `synced >= ticket` follows every commit that
@@ -143,6 +170,20 @@ impl Capture {
         let mut changes = Vec::new();
         self.definition().targets.iter().for_each(|target| target.add_gap_changes(&mut changes));
         changes
+    }
+
+    /// The [shapes](larder_base::key_shape) of the keys that the origin loads, each with its database.
+    pub fn loaded_shapes(&self) -> Vec<(usize, String)> {
+        let shape_of = |target: &Arc<Target>| match &target.keys {
+            TargetKeys::Loaded { pattern, .. } => Some((target.db, pattern.shape())),
+            TargetKeys::Mapped(_) | TargetKeys::Tagged(_) => None,
+        };
+        self.definition().targets.iter().filter_map(shape_of).collect()
+    }
+
+    /// Up to where the node has received all changes.
+    pub fn place(&self) -> Option<LogPlace> {
+        self.received.lock().place
     }
 
     /// The latest report of the reader.
@@ -179,12 +220,9 @@ impl Capture {
         self.role.lock().last_ticket
     }
 
-    /// Begins a new session, unless no node can have relied on the present one.
-    pub(crate) fn end_session(&self, term: u64) {
-        let mut role = self.role.lock();
-        if role.term == term && role.ring.as_ref().is_some_and(BatchRing::was_relied_on) {
-            role.ring = Some(new_session());
-        }
+    /// What [`Capture::begin_reading`] was given.
+    pub(crate) fn places(&self) -> Vec<LogPlace> {
+        self.role.lock().places.clone()
     }
 
     /// Gives a batch its session and number, and offers it to the nodes.
@@ -200,11 +238,6 @@ impl Capture {
     pub(crate) fn take_batch(&self) -> Option<Arc<FeedBatch>> {
         self.inbox.lock().pop()
     }
-}
-
-fn new_session() -> BatchRing {
-    // Those who have no session yet ask with 0.
-    BatchRing::new(RandomState::new().hash_one(()).max(1))
 }
 
 impl CaptureReport {

@@ -1,14 +1,39 @@
 //! The feed of an origin with `capture`: what the one node that reads the database's log tells all nodes.
 
+use crate::capture::tag_of_whole_rule;
 use crate::host::Change;
 use larder_base::key_shape::Hole;
 use std::collections::BTreeMap;
+
+/// A place in the log of a database, which means the same to all readers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogPlace {
+    /// Differs between servers, and after a restart of one. Positions of different logs cannot be compared.
+    pub log: u64,
+    pub position: u128,
+}
+
+/// The part of a log whose commits a batch has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogSpan {
+    /// `None` if the batch goes on with the commits of the one before it.
+    pub since: Option<u128>,
+    pub until: LogPlace,
+}
+
+impl LogSpan {
+    /// Whether it has commits that a node at this place lacks, or tells that there are none.
+    pub(crate) fn is_needed_at(self, place: LogPlace) -> bool {
+        let is_empty = self.since.is_none_or(|since| since == self.until.position);
+        self.until.position > place.position || self.until.position == place.position && is_empty
+    }
+}
 
 /// The effects of some transactions, all of which loads can see. The reader also sends one several times a second while the
 /// database is idle or cannot be followed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeedBatch {
-    /// Differs whenever the reader may have missed changes, and between readers.
+    /// Differs between readers.
     pub session: u64,
     /// Counts the batches of a session from 0.
     pub number: u64,
@@ -16,6 +41,12 @@ pub struct FeedBatch {
     pub definition: u64,
     /// Each with its database. All are applied before the next batch.
     pub changes: Vec<(usize, Change)>,
+    /// `None` while the log is not followed, and from a reader of an earlier version.
+    pub span: Option<LogSpan>,
+    /// Whether the reader knows that it will never have some changes.
+    pub has_lost_changes: bool,
+    /// Whether its report changes the [version](DependentReport::version) of a rule or mapping.
+    pub has_new_versions: bool,
     /// The last request for a sync that this batch and the earlier ones answer. See `Capture::request_sync`.
     pub synced: u64,
     /// How far the batch was behind the database when it was sent, in milliseconds.
@@ -24,6 +55,23 @@ pub struct FeedBatch {
     pub problem: Option<String>,
     /// `None` if it is the same as in the previous batch. It is repeated about once a second.
     pub report: Option<CaptureReport>,
+}
+
+impl FeedBatch {
+    /// The batch between this node and one that has neither spans nor versions, and other tags for the parts of keys.
+    pub fn for_other_version(&self) -> FeedBatch {
+        let mut batch = self.clone();
+        for (_, change) in &mut batch.changes {
+            if let Change::InvalidateTag(tag) | Change::ReloadTag(tag) = change {
+                tag.truncate(tag_of_whole_rule(tag).len());
+            }
+        }
+        if self.has_new_versions {
+            batch.problem.get_or_insert_with(|| "the schema has changed".to_owned());
+        }
+        batch.has_lost_changes = batch.problem.is_some();
+        batch
+    }
 }
 
 /// What the reader knows and people want to see on every node.
@@ -35,10 +83,14 @@ pub struct CaptureReport {
     pub tables: BTreeMap<String, (u64, u64)>,
     /// The failures of the reader, by the name of their kind.
     pub errors: BTreeMap<String, u64>,
+    /// By the id of a rule or mapping: how often all its keys were invalidated at once, and why that happened last.
+    pub wide: BTreeMap<String, (u64, String)>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DependentReport {
+    /// A node invalidates all its keys when this changes: the schema has, or whether they are followed.
+    pub version: u64,
     /// Sentences that say what its keys depend on, and why.
     pub explanation: Vec<String>,
     /// What the placeholders of a mapping may hold, as far as the reader knows their columns.

@@ -90,6 +90,10 @@ impl FeedPosition {
 /// The checkpoints of a feed are those of [`FeedPosition::checkpoint`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListenerEvent {
+    /// Changes are more than `capture-lag-max` late, and may yet arrive. The keys stay: see [`Origin::is_overdue`].
+    Overdue,
+    /// The next event answers a `CACHE.SYNC`.
+    Synced,
     /// No changes arrive. The text says why and what to do, and is safe to show to clients.
     Lost(String),
     /// From this checkpoint on, all changes arrive. The origin fills these databases.
@@ -112,6 +116,18 @@ impl Origin {
     /// Whether the origin announces its changes, but the node may be missing them.
     pub fn is_in_doubt(&self) -> bool {
         (self.channel.is_some() || self.capture().is_some()) && !self.counts.is_listening.load(Relaxed)
+    }
+
+    /// Whether the node's values may be older than `capture-lag-max` allows.
+    #[inline]
+    pub fn is_overdue(&self) -> bool {
+        self.counts.overdue_since_ms.load(Relaxed) != 0
+    }
+
+    /// For how long that has been so, and whether old values may still stand in for loads that fail.
+    pub fn overdue(&self) -> (Duration, bool) {
+        let time = Duration::from_millis(self.now_ms().saturating_sub(self.counts.overdue_since_ms.load(Relaxed)));
+        (time, self.capture().is_some_and(|capture| time < capture.outage_max))
     }
 
     /// Whether a key that no reader waits for may be loaded, besides `running` others. Such loads leave half of the

@@ -36,7 +36,7 @@ pub use capture::{Capture, CaptureStatus};
 pub use check::{CheckResult, check};
 pub use config::{KeyPrefix, OriginFileError};
 pub use error::{FailureKind, LoadError};
-pub use feed::{CaptureReport, DependentReport, FeedBatch};
+pub use feed::{CaptureReport, DependentReport, FeedBatch, LogPlace, LogSpan};
 pub use host::{Change, FeedPosition, Host, ListenerEvent, tag_of_origin};
 pub use load::{LoadRequest, Loaded, Value};
 pub use origin::Origin;

@@ -51,6 +51,10 @@ pub(crate) struct OriginCounts {
     pub(crate) notifications: AtomicU64,
     /// Whether all changes arrive, by `listen` or by `capture`.
     pub(crate) is_listening: AtomicBool,
+    /// Whether the changes that do not arrive may all arrive later.
+    pub(crate) is_only_delayed: AtomicBool,
+    /// In [`Origin::now_ms`]. 0 while changes arrive in time.
+    pub(crate) overdue_since_ms: AtomicU64,
     pub(crate) warm_keys: AtomicU64,
     pub(crate) warm_done: AtomicU64,
 }
@@ -227,7 +231,7 @@ impl Origin {
         OriginStats::of_origin(self).fields()
     }
 
-    fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         self.started.elapsed().as_millis() as u64
     }
 

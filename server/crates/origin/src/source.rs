@@ -82,8 +82,16 @@ impl Source {
 
     /// Whether the node may be missing changes of these keys that it should learn of.
     pub fn is_in_doubt(&self) -> bool {
-        let captured = self.origin.capture().zip(self.capture_id());
-        self.origin.is_in_doubt() || captured.is_some_and(|(capture, id)| !capture.report().follows(id))
+        self.origin.is_in_doubt() || self.is_unfollowed()
+    }
+
+    /// Whether a value that is loaded now may miss a change for good.
+    pub fn may_miss_changes(&self) -> bool {
+        self.origin.is_in_doubt() && !self.origin.counts.is_only_delayed.load(Relaxed) || self.is_unfollowed()
+    }
+
+    fn is_unfollowed(&self) -> bool {
+        self.origin.capture().zip(self.capture_id()).is_some_and(|(capture, id)| !capture.report().follows(id))
     }
 
     /// Counts reads of its keys, whatever answers them.

@@ -130,6 +130,7 @@ impl OriginStats {
         let rows: u64 = status.report.tables.values().map(|(rows, _)| rows).sum();
         let invalidations: u64 = status.report.tables.values().map(|(_, invalidations)| invalidations).sum();
         let errors: u64 = status.report.errors.values().sum();
+        let wide: u64 = status.report.wide.values().map(|(count, _)| count).sum();
         let is_capturing = capture.is_some() && !origin.is_in_doubt();
         let lag_max_ms = capture.map_or(0, |capture| capture.lag_max().as_millis() as u64);
         let audit = &origin.counts.of_loads.audit;
@@ -138,6 +139,7 @@ impl OriginStats {
             ("capture_rows", "Changed rows that the reader has found in the database's log.", rows),
             ("capture_invalidations", "Invalidations that changed rows have caused.", invalidations),
             ("capture_gaps", "Times that this node may have missed changes, so that keys became stale.", status.gaps),
+            ("capture_wide_invalidations", "Times that all keys of a rule or mapping were invalidated.", wide),
             ("capture_errors", "Failures of the reader of the database's log.", errors),
             ("audit_queries", "Queries that the audit has sent.", audit.requests.load(Relaxed)),
             ("audit_errors", "Queries of the audit that have failed.", audit.errors.load(Relaxed)),

@@ -5,6 +5,7 @@ use crate::analysis::{Analysis, TableRead, analyze, analyze_relation, find_relat
 use crate::catalog::{Catalog, Dialect, ForeignKey, Relation, RelationKind, Spelling, TableName};
 use crate::comparison::always_narrows;
 use crate::dependent::{Dependent, Mapping, PartKind, Query};
+use crate::part_tags::stable_hash;
 use crate::problem::Problem;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,6 +68,10 @@ impl Dependencies {
                 let has = |part: usize| read.bindings.iter().any(|(at, name)| *at == part && is_told(read, part, name));
                 (0..self.part_kinds.len()).all(has)
             })
+    }
+
+    pub(super) fn version(&self) -> u64 {
+        stable_hash(&format!("{self:?}"))
     }
 
     /// A table with its partitions and heirs, as far as they are involved.

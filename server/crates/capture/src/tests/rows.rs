@@ -153,9 +153,8 @@ fn a_changed_catalog_affects_the_dependents_of_what_has_changed() {
     let mut catalog = catalog();
     let old = Plan::new(Dialect::Postgres, &catalog, &dependents);
     catalog.relations.get_mut(&name("t")).unwrap().fingerprint.push('2');
-    let mut effects = Effects::default();
-    effects.add_plan_change(&old, &Plan::new(Dialect::Postgres, &catalog, &dependents));
-    assert_eq!(effects.into_affected(), [(0, Affected::All)]);
+    let new = Plan::new(Dialect::Postgres, &catalog, &dependents);
+    assert_eq!([0, 1].map(|dependent| new.version(dependent) == old.version(dependent)), [false, true]);
 
     let mut effects = Effects::default();
     effects.add_table(&Plan::new(Dialect::Sqlite, &catalog, &dependents), &name("any"));

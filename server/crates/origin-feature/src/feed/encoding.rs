@@ -1,14 +1,21 @@
 //! The encoding of a feed's batches between nodes: a version, and a list of batches in the cluster's binary encoding.
+//!
+//! Nodes that know only the first version give their keys fewer and other tags. So between them and later nodes, a change
+//! of any tag of a rule stands for all its keys. And a batch that changes a rule's version is a gap for them.
 
 use larder_base::key_shape::Hole;
 use larder_cluster::codec::{ByteReader, ByteWriter, DecodeError};
-use larder_origin::{CaptureReport, Change, DependentReport, FeedBatch};
+use larder_origin::{CaptureReport, Change, DependentReport, FeedBatch, LogPlace, LogSpan};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-const VERSION: u8 = 1;
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum FeedVersion {
+    First = 1,
+    Present = 2,
+}
 
-/// The holes of a mapping travel as a further dependent, which earlier versions ignore. This follows its id.
+/// The holes of a mapping travel as a further dependent. This follows its id.
 const HOLES_SUFFIX: &str = "/holes";
 
 /// A message takes no further batch beyond this size.
@@ -18,19 +25,35 @@ const MESSAGE_BYTES_USUAL: usize = 256 << 10;
 const ITEMS_MAX: usize = 1 << 20;
 const TEXT_BYTES_MAX: usize = 16 << 20;
 
+/// A place as the arguments of a request. All are 0 if there is none.
+pub fn numbers_of_place(place: Option<LogPlace>) -> [i64; 3] {
+    place.map_or([0; 3], |LogPlace { log, position }| [log as i64, (position >> 64) as i64, position as i64])
+}
+
+/// The inverse of [`numbers_of_place`].
+pub fn place_of_numbers(numbers: &[i64]) -> Option<LogPlace> {
+    let &[log, high, low] = numbers else { return None };
+    (log != 0).then_some(LogPlace { log: log as u64, position: u128::from(high as u64) << 64 | u128::from(low as u64) })
+}
+
 /// Encodes the first batches, and at least one if there is any. The receiver asks for the others next.
-pub fn encode_batches(batches: &[Arc<FeedBatch>]) -> Vec<u8> {
+pub fn encode_batches(batches: &[Arc<FeedBatch>], version: FeedVersion) -> Vec<u8> {
     let mut body = ByteWriter::default();
     let mut count = 0;
     for batch in batches {
-        write_batch(&mut body, batch);
+        if version == FeedVersion::First {
+            write_batch(&mut body, &batch.for_other_version());
+        } else {
+            write_batch(&mut body, batch);
+            write_additions(&mut body, batch);
+        }
         count += 1;
         if body.0.len() >= MESSAGE_BYTES_USUAL {
             break;
         }
     }
     let mut message = ByteWriter::default();
-    message.byte(VERSION).number(count);
+    message.byte(version as u8).number(count);
     message.0.append(&mut body.0);
     message.0
 }
@@ -42,17 +65,18 @@ pub fn encode_batches(batches: &[Arc<FeedBatch>]) -> Vec<u8> {
 /// If the message is cut, damaged, or of a later version.
 pub fn decode_batches(message: &[u8]) -> Result<Vec<Arc<FeedBatch>>, DecodeError> {
     let mut input = ByteReader::new(message);
-    let version = input.byte()?;
-    if version != VERSION {
-        return Err(DecodeError::Version { found: version, known: VERSION });
-    }
-    let batches = input.list(MESSAGE_BYTES_USUAL, |input| read_batch(input).map(Arc::new))?;
+    let read = match input.byte()? {
+        1 => |input: &mut ByteReader<'_>| Ok(read_batch(input)?.for_other_version()),
+        2 => |input: &mut ByteReader<'_>| read_batch(input).and_then(|batch| read_additions(input, batch)),
+        found => return Err(DecodeError::Version { found, known: FeedVersion::Present as u8 }),
+    };
+    let batches = input.list(MESSAGE_BYTES_USUAL, |input| read(input).map(Arc::new))?;
     input.end()?;
     Ok(batches)
 }
 
 fn write_batch(out: &mut ByteWriter, batch: &FeedBatch) {
-    let FeedBatch { session, number, definition, changes, synced, lag_ms, problem, report } = batch;
+    let FeedBatch { session, number, definition, changes, synced, lag_ms, problem, report, .. } = batch;
     out.number(*session).number(*number).number(*definition).number(*synced).number(*lag_ms);
     out.list(changes.iter(), |out, (db, change)| {
         // Earlier versions cut the shape of keys down to a prefix, but not that of tags. Later ones narrow a prefix again.
@@ -79,7 +103,42 @@ fn read_batch(input: &mut ByteReader<'_>) -> Result<FeedBatch, DecodeError> {
         changes: input.list(ITEMS_MAX, read_change)?,
         problem: read_problem(input)?,
         report: if input.flag()? { Some(read_report(input)?) } else { None },
+        ..FeedBatch::default()
     })
+}
+
+/// Writes what the first version lacks.
+fn write_additions(out: &mut ByteWriter, batch: &FeedBatch) {
+    let position =
+        |out: &mut ByteWriter, position: u128| _ = out.number((position >> 64) as u64).number(position as u64);
+    out.flag(batch.has_lost_changes).flag(batch.has_new_versions);
+    out.list(batch.span.iter(), |out, LogSpan { since, until }| {
+        out.list(since.iter().copied(), position).number(until.log);
+        position(out, until.position);
+    });
+    let Some(report) = &batch.report else { return };
+    for dependent in report.dependents.values() {
+        out.number(dependent.version);
+    }
+    out.list(report.wide.iter(), |out, (id, (count, cause))| _ = out.text(id).number(*count).text(cause));
+}
+
+fn read_additions(input: &mut ByteReader<'_>, mut batch: FeedBatch) -> Result<FeedBatch, DecodeError> {
+    let position = |input: &mut ByteReader<'_>| Ok(u128::from(input.number()?) << 64 | u128::from(input.number()?));
+    batch.has_lost_changes = input.flag()?;
+    batch.has_new_versions = input.flag()?;
+    let span = |input: &mut ByteReader<'_>| {
+        let since = input.list(1, position)?.pop();
+        Ok(LogSpan { since, until: LogPlace { log: input.number()?, position: position(input)? } })
+    };
+    batch.span = input.list(1, span)?.pop();
+    let Some(report) = &mut batch.report else { return Ok(batch) };
+    for dependent in report.dependents.values_mut() {
+        dependent.version = input.number()?;
+    }
+    let wide = input.list(ITEMS_MAX, |input| Ok((read_text(input)?, (input.number()?, read_text(input)?))))?;
+    report.wide = wide.into_iter().collect();
+    Ok(batch)
 }
 
 fn kind_of(change: &Change) -> u8 {
@@ -132,7 +191,7 @@ fn read_problem(input: &mut ByteReader<'_>) -> Result<Option<String>, DecodeErro
 }
 
 fn write_report(out: &mut ByteWriter, report: &CaptureReport) {
-    let CaptureReport { dependents, tables, errors } = report;
+    let CaptureReport { dependents, tables, errors, .. } = report;
     let mut entries = dependents.clone();
     for (id, dependent) in dependents.iter().filter(|(_, it)| !it.holes.is_empty()) {
         let letters: String = dependent.holes.iter().map(|hole| hole.letter()).collect();
@@ -157,7 +216,7 @@ fn read_report(input: &mut ByteReader<'_>) -> Result<CaptureReport, DecodeError>
     let entries = input.list(ITEMS_MAX, |input| {
         let id = read_text(input)?;
         let explanation = input.list(ITEMS_MAX, read_text)?;
-        Ok((id, DependentReport { explanation, holes: Vec::new(), problem: read_problem(input)? }))
+        Ok((id, DependentReport { explanation, problem: read_problem(input)?, ..DependentReport::default() }))
     })?;
     let mut dependents: BTreeMap<String, DependentReport> = BTreeMap::new();
     for (id, entry) in entries {
@@ -168,7 +227,12 @@ fn read_report(input: &mut ByteReader<'_>) -> Result<CaptureReport, DecodeError>
     }
     let tables = input.list(ITEMS_MAX, |input| Ok((read_text(input)?, (input.number()?, input.number()?))))?;
     let errors = input.list(ITEMS_MAX, |input| Ok((read_text(input)?, input.number()?)))?;
-    Ok(CaptureReport { dependents, tables: tables.into_iter().collect(), errors: errors.into_iter().collect() })
+    Ok(CaptureReport {
+        dependents,
+        tables: tables.into_iter().collect(),
+        errors: errors.into_iter().collect(),
+        wide: BTreeMap::new(),
+    })
 }
 
 #[cfg(test)]
@@ -177,6 +241,7 @@ mod tests {
 
     fn batches() -> Vec<Arc<FeedBatch>> {
         let dependent = DependentReport {
+            version: 9,
             explanation: vec!["It reads one row.".to_owned()],
             holes: vec![Hole::Integer, Hole::Text],
             problem: Some("dropped".to_owned()),
@@ -185,12 +250,16 @@ mod tests {
             dependents: [("p:".to_owned(), dependent)].into(),
             tables: [("products".to_owned(), (300, 2))].into(),
             errors: [("connect".to_owned(), 1)].into(),
+            wide: [("p:".to_owned(), (4, "truncated".to_owned()))].into(),
         };
         let full = FeedBatch {
             session: u64::MAX,
             number: 7,
             definition: 1 << 63,
             changes: KINDS.iter().enumerate().map(|(db, make)| (db, make(format!("é:{db}")))).collect(),
+            span: Some(LogSpan { since: Some(5), until: LogPlace { log: u64::MAX, position: 3 << 64 | 6 } }),
+            has_lost_changes: true,
+            has_new_versions: false,
             synced: 3,
             lag_ms: 200,
             problem: Some("no rights".to_owned()),
@@ -199,10 +268,25 @@ mod tests {
         vec![Arc::new(full), Arc::default()]
     }
 
+    fn encode(batches: &[Arc<FeedBatch>]) -> Vec<u8> {
+        encode_batches(batches, FeedVersion::Present)
+    }
+
+    #[test]
+    fn the_first_version_gets_whole_rules_and_gaps() {
+        let changes = |tag: &str| vec![(0, Change::InvalidateTag(tag.to_owned()))];
+        let cross = |batch| decode_batches(&encode_batches(&[Arc::new(batch)], FeedVersion::First)).unwrap().remove(0);
+        for (tag, expected) in [("capture:0123456789:1=tea", "capture:0123456789"), ("team:1:2", "team:1:2")] {
+            assert_eq!(cross(FeedBatch { changes: changes(tag), ..FeedBatch::default() }).changes, changes(expected));
+        }
+        assert!(!cross(FeedBatch::default()).has_lost_changes);
+        assert!(cross(FeedBatch { has_new_versions: true, ..FeedBatch::default() }).has_lost_changes);
+    }
+
     #[test]
     fn batches_arrive_as_they_were_sent() {
-        assert_eq!(decode_batches(&encode_batches(&batches())), Ok(batches()));
-        assert_eq!(decode_batches(&encode_batches(&[])), Ok(Vec::new()));
+        assert_eq!(decode_batches(&encode(&batches())), Ok(batches()));
+        assert_eq!(decode_batches(&encode(&[])), Ok(Vec::new()));
     }
 
     #[test]
@@ -210,12 +294,12 @@ mod tests {
         let changes = vec![(0, Change::Invalidate("k".repeat(MESSAGE_BYTES_USUAL / 2)))];
         let batch = Arc::new(FeedBatch { changes, ..FeedBatch::default() });
         let all = vec![batch; 5];
-        assert_eq!(decode_batches(&encode_batches(&all)).map(|sent| sent.len()), Ok(2));
+        assert_eq!(decode_batches(&encode(&all)).map(|sent| sent.len()), Ok(2));
     }
 
     #[test]
     fn cut_and_damaged_messages_are_never_taken_for_the_original() {
-        let message = encode_batches(&batches());
+        let message = encode(&batches());
         for at in 0..message.len() {
             assert!(decode_batches(&message[..at]).is_err(), "cut at {at}");
             for bit in 0..8 {
@@ -225,7 +309,7 @@ mod tests {
             }
         }
         assert_eq!(decode_batches(&[&message[..], &[0]].concat()), Err(DecodeError::TrailingBytes(1)));
-        assert_eq!(decode_batches(&[2, 0]), Err(DecodeError::Version { found: 2, known: 1 }));
+        assert_eq!(decode_batches(&[3, 0]), Err(DecodeError::Version { found: 3, known: 2 }));
         // It announces four billion changes.
         let huge = [1, 1, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f];
         assert_eq!(decode_batches(&huge), Err(DecodeError::Invalid("a list is too long")));

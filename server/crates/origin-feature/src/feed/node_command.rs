@@ -3,7 +3,7 @@
 //! Sessions and the numbers of batches have 64 bits, and travel as signed integers with the same bits.
 
 use crate::HasOrigins;
-use crate::feed::encoding::encode_batches;
+use crate::feed::encoding::{FeedVersion, encode_batches, numbers_of_place, place_of_numbers};
 use crate::feed::role::{doubt_about, find_origin, may_read};
 use crate::feed::waiters::{FeedWait, ReaderState};
 use larder_commands::cache::CACHE;
@@ -11,7 +11,7 @@ use larder_commands::cluster::view;
 use larder_commands::prelude::*;
 use larder_engine::replication::{AckWaiter, AcksNeeded, AwaitedAcks};
 use larder_engine::session::Pending;
-use larder_origin::{Capture, Origin};
+use larder_origin::{Capture, LogPlace, Origin};
 use std::sync::Arc;
 
 /// How long a request waits for a batch, or for the node to apply one. The other node then asks again.
@@ -37,6 +37,12 @@ pub const CAPTURE: Command = Command {
             &[
                 token("state", "STATE"),
                 token("ticket", "TICKET"),
+                token("place", "PLACE"),
+                token("takeover", "TAKEOVER"),
+                block(
+                    "changes",
+                    &[int("session").after("CHANGES"), int("number"), int("log"), int("high"), int("low")],
+                ),
                 block("feed", &[int("session").after("FEED"), int("number")]),
                 block("applied", &[int("session").after("APPLIED"), int("number"), int("epoch")]),
             ],
@@ -53,7 +59,7 @@ pub const CAPTURE: Command = Command {
     ..CACHE
 };
 
-/// `CLUSTER CAPTURE origin STATE | TICKET | FEED session number | APPLIED session number epoch`.
+/// Earlier versions ask for `FEED` in place of `CHANGES`.
 ///
 /// It needs the login of `CLUSTER PEER`. That of `CLUSTER FORWARD` would also admit the transactions of clients.
 fn run(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
@@ -65,10 +71,10 @@ fn run(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let captured = origin.as_deref().and_then(|origin| Some((origin, origin.capture()?)));
     if args.take("STATE") {
         args.expect_end()?;
-        let state = match captured.filter(|_| may_read(cx.engine)) {
+        let state = match captured {
             Some((_, capture)) if capture.is_reading() => ReaderState::Reading,
-            Some(_) => ReaderState::Able,
-            None => ReaderState::Unable,
+            Some(_) if may_read(cx.engine) => ReaderState::Able,
+            _ => ReaderState::Unable,
         };
         cx.reply.int(state as i64);
         return REPLIED;
@@ -82,11 +88,24 @@ fn run(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         cx.reply.int(session as i64);
         cx.reply.int(ticket as i64);
         REPLIED
-    } else if args.take("FEED") {
-        let session = args.int()? as u64;
-        let number = u64::try_from(args.int()?).ok();
+    } else if args.take("PLACE") {
         args.expect_end()?;
-        feed(cx, origin, capture, session, number)
+        let numbers = numbers_of_place(capture.place());
+        cx.reply.array(numbers.len());
+        numbers.into_iter().for_each(|number| cx.reply.int(number));
+        REPLIED
+    } else if args.take("TAKEOVER") {
+        args.expect_end()?;
+        take_over(cx, capture)
+    } else if args.take("CHANGES") {
+        let last = (args.int()? as u64, u64::try_from(args.int()?).ok());
+        let place = place_of_numbers(&[args.int()?, args.int()?, args.int()?]);
+        args.expect_end()?;
+        feed(cx, origin, capture, last, place, FeedVersion::Present)
+    } else if args.take("FEED") {
+        let last = (args.int()? as u64, u64::try_from(args.int()?).ok());
+        args.expect_end()?;
+        feed(cx, origin, capture, last, None, FeedVersion::First)
     } else if args.take("APPLIED") {
         let batch = (args.int()? as u64, args.int()? as u64);
         let epoch = args.int()? as u64;
@@ -99,6 +118,17 @@ fn run(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 
 const NOT_READING: ErrorReply = ErrorReply::text("ERR it does not read the database's log");
 
+/// Begins to read beside a reader that is about to stop. Replies whether the stream is open.
+fn take_over(cx: &mut Ctx<'_>, capture: &Capture) -> Outcome {
+    if !may_read(cx.engine) {
+        return Err(NOT_READING);
+    }
+    capture.begin_reading(Vec::new());
+    let newest = capture.batches_after(0, None, None).unwrap_or_default();
+    cx.reply.int(newest.iter().any(|batch| batch.problem.is_none()).into());
+    REPLIED
+}
+
 /// Registers a wait, with the deadline of an earlier run of the command. To miss no batch, look for it afterwards.
 fn register_wait(cx: &Ctx<'_>, origin: &Origin) -> Arc<FeedWait> {
     let until_ms = FeedWait::of(cx.session).map_or(cx.engine.clock.steady_ms() + WAIT_MS_MAX, |wait| wait.until_ms);
@@ -109,15 +139,22 @@ fn register_wait(cx: &Ctx<'_>, origin: &Origin) -> Arc<FeedWait> {
 
 /// Replies with the batches after one that the other node has, as soon as there are any. A negative number says that it
 /// has none.
-fn feed(cx: &mut Ctx<'_>, origin: &Origin, capture: &Capture, session: u64, number: Option<u64>) -> Outcome {
+fn feed(
+    cx: &mut Ctx<'_>,
+    origin: &Origin,
+    capture: &Capture,
+    (session, number): (u64, Option<u64>),
+    place: Option<LogPlace>,
+    version: FeedVersion,
+) -> Outcome {
     let wait = register_wait(cx, origin);
     let until_ms = wait.until_ms;
-    let batches = capture.batches_after(session, number).ok_or(NOT_READING)?;
+    let batches = capture.batches_after(session, number, place).ok_or(NOT_READING)?;
     if batches.is_empty() && cx.engine.clock.steady_ms() < until_ms {
         cx.session.pending = Pending::Feature(wait);
         return Ok(Done::Wait(Wait::Until(until_ms)));
     }
-    cx.reply.bulk(&encode_batches(&batches));
+    cx.reply.bulk(&encode_batches(&batches, version));
     REPLIED
 }
 

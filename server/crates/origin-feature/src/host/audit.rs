@@ -77,7 +77,7 @@ impl OriginHost {
                 FeedPosition::of_checkpoint(checkpoint)
             }
             ListenerEvent::Lost(_) => None,
-            ListenerEvent::Change(..) => return,
+            ListenerEvent::Change(..) | ListenerEvent::Overdue | ListenerEvent::Synced => return,
         };
         self.audits.borrow_mut().entry(origin.name.clone()).or_default().batch = position;
     }

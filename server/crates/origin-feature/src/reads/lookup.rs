@@ -1,6 +1,7 @@
 //! Whether a key needs a load, and how a load begins. The callers hold the key's stripe.
 
 use super::*;
+use crate::host::TTL_IN_DOUBT;
 use crate::in_flight;
 use larder_engine::session::JoinedLoads;
 use larder_rules::{Rule, StatedTimes};
@@ -25,7 +26,43 @@ pub(super) fn look_up(cx: &mut Ctx<'_>, key: Key<'_>, source: &Source) -> Lookup
             stale_on_arrival: lifetime.stale_for,
         }
     };
-    Lookup { state: cache::entry_state::look_up(cx, key, &rule, stated), rule }
+    let mut state = cache::entry_state::look_up(cx, key, &rule, stated);
+    if source.origin.is_overdue() || matches!(state, EntryState::Missing(stale) if stale != StaleUse::default()) {
+        state = state_in_doubt(cx, key, source, &rule, state);
+    }
+    Lookup { state, rule }
+}
+
+/// Corrects the state of a key for the changes that capture has missed, or may yet bring.
+#[cold]
+fn state_in_doubt(cx: &Ctx<'_>, key: Key<'_>, source: &Source, rule: &Rule, state: EntryState) -> EntryState {
+    let (engine, origin) = (cx.engine, &source.origin);
+    // A replica outside a cluster gets no feed, and relies on its primary.
+    if origin.capture().is_none() || engine.store.is_replica() && !engine.cluster.is_on() {
+        return state;
+    }
+    if matches!(state, EntryState::Missing(_)) {
+        let stale_ms = cx.store.stale_entry(key).and_then(CacheEntry::expiry);
+        let is_refuted = stale_ms.is_some_and(|ms| engine.accounts().is_older_than_sync(&origin.name, ms));
+        return if is_refuted { EntryState::Missing(StaleUse::default()) } else { state };
+    }
+    if cx.session.tracking.is_some() {
+        soft_expiry::invalidate_when_stale(engine, key.bytes, cx.now_ms(), cx.now_ms());
+    }
+    let (now_ms, span_ms) = (cx.now_ms(), TTL_IN_DOUBT.as_millis() as u64);
+    let is_recent = match cx.store.absent_entry(key) {
+        // It has no write time, but gets a short TTL now.
+        Some(absent) => {
+            absent.expiry().is_some_and(|at_ms| at_ms + absent.cache_meta().grace_ms() <= now_ms + 2 * span_ms)
+        }
+        None => cx.store.entry(key).and_then(CacheEntry::write_time).is_some_and(|it| it.age_ms(now_ms) < span_ms),
+    };
+    if is_recent {
+        return state;
+    }
+    let (time, is_within_outage) = origin.overdue();
+    let stale = rule.policy.stale_use(time.as_millis() as u64, StatedTimes::default());
+    EntryState::Missing(StaleUse { if_error: stale.if_error || is_within_outage, ..stale })
 }
 
 /// The load that holds the lease of a key, if a new read may get its result.

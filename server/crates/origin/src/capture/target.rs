@@ -4,7 +4,7 @@
 //! reader has the catalog, so the other nodes learn them from its report. Until then, only integers and UUIDs count: a
 //! session that is removed cannot be loaded again, and the end of the gap removes the rest before any sync succeeds.
 
-use crate::feed::DependentReport;
+use crate::feed::{CaptureReport, DependentReport};
 use crate::host::Change;
 use crate::pattern::{KeyPattern, PartType, Template};
 use crate::source::{KEY_MAX, render_key};
@@ -16,6 +16,14 @@ use std::sync::{Arc, Once};
 
 /// The bits of an id, which is in the tags of each key.
 const ID_BITS: u32 = 40;
+/// What precedes the id in those tags.
+const TAG_START: &str = "capture:";
+
+/// The tag of all keys of the rule that a tag belongs to. Any other tag stays as it is.
+pub(crate) fn tag_of_whole_rule(tag: &str) -> &str {
+    let end = TAG_START.len() + ID_BITS as usize / 4;
+    if tag.starts_with(TAG_START) && tag.as_bytes().get(end) == Some(&b':') { &tag[..end] } else { tag }
+}
 
 /// How the keys of a target are named.
 pub(crate) enum TargetKeys {
@@ -91,15 +99,17 @@ impl Target {
         template.render(|text, _| text.push('*'))
     }
 
-    /// Takes the types of a mapping's columns. The known ones stay if its table is gone.
-    pub(crate) fn learn(&self, report: &DependentReport) {
+    /// Takes the types of a mapping's columns. The known ones stay if its table is gone. Returns whether they differ.
+    pub(crate) fn learn(&self, report: &DependentReport) -> bool {
         let mut holes = self.holes.lock();
+        let before = holes.clone();
         if report.holes.len() == self.declared.len() {
             holes.clone_from(&report.holes);
         } else if holes.is_empty() && report.problem.is_none() {
             // The reader is of an earlier version, or SQLite lacks the table.
             *holes = vec![Hole::Text; self.declared.len()];
         }
+        *holes != before
     }
 
     /// The shape of a mapping's keys or tags.
@@ -129,7 +139,7 @@ impl Target {
 
     /// The tag of all keys of a rule.
     fn tag(&self) -> String {
-        format!("capture:{}", self.id)
+        format!("{TAG_START}{}", self.id)
     }
 
     /// The tags of a key of a rule. `parts` do not include the whole key.
@@ -244,6 +254,13 @@ impl CaptureDefinition {
                 let holes = same.holes.lock().clone();
                 *target.holes.lock() = holes;
             }
+        }
+    }
+
+    /// Lets all mappings take the types of their columns.
+    pub(crate) fn learn(&self, report: &CaptureReport) {
+        for target in &self.targets {
+            report.dependents.get(&target.id).inspect(|found| _ = target.learn(found));
         }
     }
 

@@ -17,7 +17,8 @@ use std::time::Duration;
 const URL: &str = "capture-url";
 const LOGIN_FIELDS: [&str; 5] =
     [URL, "capture-url-env", "capture-url-file", "capture-password-env", "capture-password-file"];
-const PUBLICATION_FIELDS: [&str; 2] = ["publication", "create-publication"];
+const POSTGRES_FIELDS: [&str; 3] = ["publication", "create-publication", "capture-slot"];
+const TUNING_FIELDS: [&str; 3] = ["capture-lag-max", "capture-outage-max", "audit-rate"];
 const NEEDS_CAPTURE: &str = "this field has no effect without capture; give the origin capture = true, or remove it";
 /// The tags `origin:NAME` and `capture:ID`.
 const COMMON_TAGS: usize = 2;
@@ -35,7 +36,7 @@ pub(super) fn with_capture(mut origin: Origin, fields: &mut Fields<'_>, login: D
         return refuse(fields, &["capture"], advice).map(|()| origin);
     }
     if !fields.flag("capture")? {
-        let names = [&LOGIN_FIELDS[..], &PUBLICATION_FIELDS[..], &["capture-lag-max", "audit-rate"][..]].concat();
+        let names = [&LOGIN_FIELDS[..], &POSTGRES_FIELDS[..], &TUNING_FIELDS[..]].concat();
         return refuse(fields, &names, NEEDS_CAPTURE).map(|()| origin);
     }
     if origin.channel.is_some() {
@@ -49,6 +50,7 @@ pub(super) fn with_capture(mut origin: Origin, fields: &mut Fields<'_>, login: D
         is_separate: false,
         publication: "larder".to_owned(),
         may_publish: false,
+        slot: None,
         timeout: origin.timeout(),
     };
     if origin.dialect() == Dialect::Sqlite {
@@ -59,14 +61,18 @@ pub(super) fn with_capture(mut origin: Origin, fields: &mut Fields<'_>, login: D
     if origin.dialect() == Dialect::Postgres {
         read_publication(fields, &mut settings)?;
     } else {
-        refuse(fields, &PUBLICATION_FIELDS, "only PostgreSQL has publications; remove this field")?;
+        refuse(fields, &POSTGRES_FIELDS, "only PostgreSQL has publications and slots; remove this field")?;
     }
     let lag_max = fields.duration("capture-lag-max", Duration::from_secs(5))?;
     if !(Duration::from_millis(100)..=Duration::from_secs(3600)).contains(&lag_max) {
         return Err(fields.invalid("capture-lag-max", "use a time from 100ms to 1h"));
     }
+    let outage_max = fields.duration("capture-outage-max", Duration::from_secs(300))?;
+    if outage_max > Duration::from_secs(86_400) {
+        return Err(fields.invalid("capture-outage-max", "use a time from 0 to 24h"));
+    }
     let audit_rate = fields.number("audit-rate", 0..=10_000)?.unwrap_or(1);
-    origin.capture = Some(Capture::new(lag_max, audit_rate, settings));
+    origin.capture = Some(Capture::new(lag_max, outage_max, audit_rate, settings));
     Ok(origin)
 }
 
@@ -102,6 +108,11 @@ fn read_publication(fields: &mut Fields<'_>, settings: &mut LogSettings) -> Pars
         settings.publication = name;
     }
     settings.may_publish = fields.flag("create-publication")?;
+    settings.slot = fields.text("capture-slot")?;
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+    if settings.slot.as_ref().is_some_and(|name| !(1..=63).contains(&name.len()) || !name.bytes().all(is_allowed)) {
+        return Err(fields.invalid("capture-slot", "a name may contain up to 63 lower-case letters, digits and _"));
+    }
     Ok(())
 }
 

@@ -156,6 +156,10 @@ impl OriginFile {
         let mut behind: BTreeMap<usize, &Source> = BTreeMap::new();
         for (source, entry) in self.sources.iter().map(Arc::as_ref).zip(&self.source_entries).rev() {
             let position = earlier_positions.get(&entry.meaning).copied();
+            // Capture has not covered what clients have written there so far.
+            if position.is_none() && source.target.is_some() {
+                outdated.insert(keys_of(source));
+            }
             for (_, &overtaken) in behind.range(..position.unwrap_or(usize::MAX)) {
                 if may_share_keys(source, overtaken) {
                     let has_longer_prefix = source.prefix().len() > overtaken.prefix().len();

@@ -85,9 +85,9 @@ async fn send_heartbeats(capture: &Capture, publisher: &RefCell<Publisher<'_>>) 
 /// Passes the batches that the node receives to its host. `refusals` counts how often the reader has found a prerequisite
 /// missing since the feed last worked.
 pub(super) async fn receive_feed(origin: &Origin, capture: &Capture, host: &dyn Host, refusals: &Cell<u32>) {
-    let mut receiver = FeedReceiver::new(capture.lag_max(), Instant::now());
+    let mut receiver = FeedReceiver::new(capture.lag_max(), capture.outage_max, Instant::now());
     let mut earlier_refusals = 0;
-    pass_on(origin, host, vec![ListenerEvent::Lost(NO_READER_YET.to_owned())]);
+    pass_on(origin, host, &receiver, vec![ListenerEvent::Lost(NO_READER_YET.to_owned())]);
     loop {
         // Silence counts only while no batch waits, since this thread may have stood still.
         let batch = capture.take_batch();
@@ -107,15 +107,16 @@ pub(super) async fn receive_feed(origin: &Origin, capture: &Capture, host: &dyn 
         match receiver.problem() {
             None => earlier_refusals = missing,
             Some(problem) if !had_problem && !capture.is_reading() => {
-                tracing::warn!(
-                    origin = origin.name,
-                    "cached keys are stale, and loaded values last a second: {problem}"
-                );
+                tracing::warn!(origin = origin.name, "changes do not arrive: {problem}");
             }
             Some(_) => {}
         }
+        if receiver.problem().is_some() != had_problem {
+            // After a failover, they may lead to the old server, whose values no change would ever invalidate.
+            origin.sql().give_up_connections();
+        }
         refusals.set(u32::try_from(missing.saturating_sub(earlier_refusals)).unwrap_or(u32::MAX));
-        pass_on(origin, host, events);
+        pass_on(origin, host, &receiver, events);
         if batch.is_some() {
             yield_now().await;
         } else {
@@ -125,19 +126,29 @@ pub(super) async fn receive_feed(origin: &Origin, capture: &Capture, host: &dyn 
     }
 }
 
-fn pass_on(origin: &Origin, host: &dyn Host, events: Vec<ListenerEvent>) {
+/// Doubt begins before the events, and ends after them.
+fn pass_on(origin: &Origin, host: &dyn Host, receiver: &FeedReceiver, events: Vec<ListenerEvent>) {
+    let counts = &origin.counts;
+    let is_lost = receiver.has_lost_changes() || events.iter().any(|event| matches!(event, ListenerEvent::Lost(_)));
+    counts.is_only_delayed.store(!is_lost, Relaxed);
+    if is_lost || receiver.problem().is_some() {
+        counts.is_listening.store(false, Relaxed);
+    }
+    if (is_lost || receiver.is_overdue()) && !origin.is_overdue() {
+        counts.overdue_since_ms.store(origin.now_ms().max(1), Relaxed);
+    }
     for event in events {
-        let is_proof = matches!(event, ListenerEvent::Proven { .. });
-        if matches!(event, ListenerEvent::Lost(_)) {
-            origin.counts.is_listening.store(false, Relaxed);
-        }
-        if is_proof {
-            // After a failover, they may lead to the old server, whose values no change would ever invalidate.
-            origin.sql().give_up_connections();
+        match &event {
+            ListenerEvent::Lost(problem) if problem != NO_READER_YET => {
+                tracing::warn!(origin = origin.name, "changes are lost, so all keys are stale: {problem}");
+            }
+            ListenerEvent::Proven { .. } => origin.sql().give_up_connections(),
+            _ => {}
         }
         host.follow(origin, event);
-        if is_proof {
-            origin.counts.is_listening.store(true, Relaxed);
-        }
+    }
+    if receiver.problem().is_none() {
+        counts.is_listening.store(true, Relaxed);
+        counts.overdue_since_ms.store(0, Relaxed);
     }
 }

@@ -26,11 +26,13 @@ pub(crate) struct LogSettings {
     /// PostgreSQL's publication, and whether the node may create it and add tables to it.
     pub(crate) publication: String,
     pub(crate) may_publish: bool,
+    /// The name of PostgreSQL's slot, if it is to outlast its reader.
+    pub(crate) slot: Option<String>,
     /// The origin's `timeout`.
     pub(crate) timeout: Duration,
 }
 
-/// A place in the log. Later places are greater. Only those of one [`DatabaseLog`] can be compared.
+/// A place in the log. Later places are greater. Only those of one [`DatabaseLog::identity`] can be compared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LogPosition(pub(crate) u128);
 
@@ -100,6 +102,14 @@ pub(crate) trait DatabaseLog: Sized {
     /// Connects. `loads` is the address of the origin's `url`.
     async fn connect(settings: &LogSettings, loads: &Address) -> Result<(Self, Self::Fence), LogError>;
 
+    /// The same for all readers of one log. It differs once the server has restarted, since that may have cost it commits.
+    fn identity(&self) -> u64;
+
+    /// Fails if a new connection reaches another server. A failover may move an address, and leave open connections alone.
+    async fn check_addresses(&mut self) -> Result<(), LogError> {
+        Ok(())
+    }
+
     /// Reads the catalog. It is asked for about once a second, so it is cheap while nothing has changed. It may lack what
     /// the dependents do not need.
     async fn catalog(&mut self, dependents: &[Dependent]) -> Result<Catalog, LogError>;
@@ -120,8 +130,22 @@ pub(crate) trait DatabaseLog: Sized {
     /// and so is what would narrow the plan.
     fn begin_check(&mut self, _plan: &Plan) {}
 
-    /// Begins to read at the present end of the log. The stream may leave out the rows of other tables.
-    async fn open(&mut self, catalog: &Catalog, tables: &BTreeSet<TableName>) -> Result<Self::Stream, LogError>;
+    /// Whether the server has kept the log behind a place.
+    async fn can_resume(&mut self, _position: LogPosition) -> Result<bool, LogError> {
+        Ok(false)
+    }
+
+    /// Begins to read behind `resumed`, or else at the present end of the log. Also returns that place. The stream may leave
+    /// out the rows of other tables.
+    async fn open(
+        &mut self,
+        catalog: &Catalog,
+        tables: &BTreeSet<TableName>,
+        resumed: Option<LogPosition>,
+    ) -> Result<(Self::Stream, LogPosition), LogError>;
+
+    /// Notes that the changes up to a place have been published.
+    fn note_published(&mut self, _position: LogPosition) {}
 
     /// A place that the stream will reach, behind every transaction whose commit has returned before this call. Unless
     /// `is_exact`, it may leave out asynchronous commits of the last moment, and writes nothing to the database.
@@ -130,7 +154,7 @@ pub(crate) trait DatabaseLog: Sized {
 
 /// The changes of a database in the order of their commits, in bounded memory.
 pub(crate) trait LogStream {
-    /// Waits for the next event, and lets the database discard the log before it. Dropping the future loses nothing.
+    /// Waits for the next event. Dropping the future loses nothing.
     async fn next(&mut self) -> Result<LogEvent, LogError>;
 }
 

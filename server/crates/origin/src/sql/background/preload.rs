@@ -1,4 +1,5 @@
-//! Loads keys before clients ask for them: those that a warm query returns, and those in the list of a warm start.
+//! Loads keys before clients ask for them: those that a warm query returns, those in the list of a warm start, and
+//! the hottest ones after a gap.
 
 use super::TaskContext;
 use crate::error::{FailureKind, LoadError};
@@ -38,21 +39,22 @@ pub(super) async fn run_warm_queries(context: Rc<TaskContext>) {
     }
 }
 
-/// Loads the keys that a warm start has left to the origin, since their listed values may have missed changes.
+/// Loads the keys that a warm start or a gap has left to the origin, since their values may have missed changes.
 pub(super) async fn load_listed_keys(context: Rc<TaskContext>) {
     loop {
         sleep(TICK).await;
-        let mut listed = context.host.take_listed_keys(&context.origin);
-        if listed.is_empty() {
-            continue;
-        }
-        let sources = context.sources.borrow().clone();
-        for source in &sources {
-            let own = listed.extract_if(.., |(db, key)| *db == source.db && source.pattern.split(key, |_| ()));
-            let keys: Vec<Vec<u8>> = own.map(|(_, key)| key).collect();
-            if !keys.is_empty() {
-                load_keys(&context, source, &keys).await;
+        let listed = context.host.take_listed_keys(&context.origin);
+        // The hottest keys come first, whatever their rules are.
+        for step in listed.chunks(BULK_MAX) {
+            let mut step = step.to_vec();
+            let sources = context.sources.borrow().clone();
+            for source in &sources {
+                let own = step.extract_if(.., |(db, key)| *db == source.db && source.pattern.split(key, |_| ()));
+                load_keys(&context, source, &own.map(|(_, key)| key).collect::<Vec<_>>()).await;
             }
+        }
+        if !listed.is_empty() {
+            tracing::info!(origin = context.origin.name, keys = listed.len(), "preloading from the origin has ended");
         }
     }
 }
@@ -84,6 +86,7 @@ async fn run_warm_query(context: &TaskContext, source: &Arc<Source>, query: &str
         }
     };
     load_keys(context, source, &keys).await;
+    tracing::info!(prefix, keys = keys.len(), "preloading from the origin has ended");
 }
 
 /// Loads keys with half of the connections at most.
@@ -103,7 +106,6 @@ async fn load_keys(context: &TaskContext, source: &Arc<Source>, keys: &[Vec<u8>]
             tracing::info!(prefix, "preloading from the origin: {done} of {} keys", keys.len());
         }
     }
-    tracing::info!(prefix, keys = done, "preloading from the origin has ended");
 }
 
 /// Runs a warm query on a connection of its own. Its columns are the parts of keys.

@@ -7,9 +7,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const PROBE_INTERVAL_MAX: Duration = Duration::from_millis(200);
-/// A reader that is this much beyond the limit begins again at the end of the log. Its keys are stale anyway, and the
-/// database can discard what it has kept for the stream.
-const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 
 /// The time between probes, and between the batches of an idle reader.
 pub(super) fn probe_interval(lag_max: Duration) -> Duration {
@@ -37,14 +34,10 @@ impl LagMeter {
         now.saturating_duration_since(self.confirmed + probe_interval(self.lag_max))
     }
 
-    /// Whether the lag has exceeded the limit, and has not fallen to half of it since. Each crossing makes all keys stale.
+    /// Whether the lag has exceeded the limit, and has not fallen to half of it since.
     pub(super) fn check(&mut self, now: Instant) -> bool {
         self.is_over_limit = self.lag(now) > if self.is_over_limit { self.lag_max / 2 } else { self.lag_max };
         self.is_over_limit
-    }
-
-    pub(super) fn is_hopeless(&self, now: Instant) -> bool {
-        self.lag(now) > self.lag_max + CATCH_UP_MAX
     }
 }
 
@@ -64,6 +57,5 @@ mod tests {
         assert!(meter.check(at(4201)));
         meter.confirm(at(2001));
         assert!(!meter.check(at(4201)));
-        assert!(!meter.is_hopeless(at(16_201)) && meter.is_hopeless(at(16_202)));
     }
 }

@@ -8,19 +8,20 @@
 //!
 //! Every commit waits for the fence, also one without effects: a later plan may make it matter.
 
-use crate::capture::CaptureDefinition;
+use crate::capture::{CaptureDefinition, Target};
 use crate::feed::DependentReport;
 use crate::host::Change;
 use crate::sql::log::{Commit, LogPosition};
-use larder_capture::{Effects, Plan};
+use larder_capture::{Effects, Plan, WideCause};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// With more, the last group or barrier takes in the next ones. [`Effects`] are bounded, so the memory is, too.
 const GROUPS_MAX: usize = 16;
 const GROUP_BYTES_MAX: usize = 2 << 20;
 const BARRIERS_MAX: usize = 64;
-/// With more invisible commits, the reader gives up.
+/// With more invisible commits, the reader stops reading until some are visible.
 const COMMITS_MAX: usize = 100_000;
 
 /// The rules and mappings that the reader follows.
@@ -37,6 +38,10 @@ pub(super) struct Release {
     pub(super) effects: Effects,
     pub(super) changes: Vec<(usize, Change)>,
     pub(super) coverage: Option<Coverage>,
+    /// The targets of which all keys are affected, with the causes.
+    pub(super) wide: Vec<(Arc<Target>, WideCause)>,
+    /// It follows all commits up to here.
+    pub(super) position: LogPosition,
     /// The last ticket of a sync that it answers.
     pub(super) synced: u64,
     /// The last ticket of a sync whose earlier commits it follows.
@@ -53,6 +58,8 @@ impl Release {
 
     /// Turns the effects into changes. They refer to the targets of `definition` by their places.
     pub(super) fn resolve(&mut self, definition: &CaptureDefinition, plan: &Plan) {
+        let wide = self.effects.wide_causes().iter();
+        self.wide.extend(wide.map(|(place, cause)| (definition.targets[*place].clone(), cause.clone())));
         for (place, affected) in std::mem::take(&mut self.effects).into_affected() {
             definition.targets[place].add_changes(&affected, plan.names_new_keys(place), &mut self.changes);
         }
@@ -62,6 +69,8 @@ impl Release {
         self.effects.merge(later.effects);
         self.changes.extend(later.changes);
         self.coverage = later.coverage.or(self.coverage.take());
+        self.wide.extend(later.wide);
+        self.position = self.position.max(later.position);
         self.synced = self.synced.max(later.synced);
         self.caught_up = self.caught_up.max(later.caught_up);
         self.probed = self.probed.max(later.probed);
@@ -85,6 +94,7 @@ impl PendingCommits {
     pub(super) fn add_commit(&mut self, commit: Commit, release: Release) {
         let position = commit.position;
         self.commits.push_back(commit);
+        self.progress = self.progress.max(position);
         if release.concerns_keys() {
             self.add_group(release);
         }
@@ -114,7 +124,8 @@ impl PendingCommits {
         }
     }
 
-    fn add_group(&mut self, release: Release) {
+    fn add_group(&mut self, mut release: Release) {
+        release.position = self.progress;
         let needed = self.visible + self.commits.len() as u64;
         let bytes: usize = self.groups.iter().map(|(_, group)| group.effects.bytes()).sum();
         let is_full = self.groups.len() >= GROUPS_MAX || bytes >= GROUP_BYTES_MAX;

@@ -3,13 +3,14 @@
 use super::lag::LagMeter;
 use super::pending::{Coverage, Release};
 use super::session::Interruption;
-use crate::capture::Capture;
-use crate::feed::{CaptureReport, FeedBatch};
+use crate::capture::{Capture, Target};
+use crate::feed::{CaptureReport, FeedBatch, LogPlace, LogSpan};
 use crate::host::Change;
 use crate::origin::Origin;
-use crate::sql::log::LogError;
+use crate::sql::log::{LogError, LogPosition};
 use larder_capture::{Effects, TableName};
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -20,22 +21,37 @@ const LAG_ERRORS: &str = "lag";
 const DEPENDENT_ERRORS: &str = "dependent";
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The least time beyond `capture-lag-max` in which the reader tries to catch up.
+const CATCH_UP_MIN: Duration = Duration::from_secs(10);
+/// The log says once in this time that all keys of a rule were invalidated. It names each new cause among the first ones.
+const WIDE_LOG_INTERVAL: Duration = Duration::from_secs(60);
+const WIDE_LOGGED_MIN: u64 = 100;
 /// A node applies a batch without a pause, so a larger one is split.
 const BATCH_CHANGES_MAX: usize = 2048;
 
 const CONNECTING: &str =
     "the reader is opening the log of the database, which waits for the transactions that are writing";
+const CATCHING_UP: &str = "the reader has resumed the log of the database, and is catching up";
 const LAGGING: &str = "the reader is more than capture-lag-max behind the database; look for a huge transaction, \
     a commit that waits for a standby, a lagging replica in url, or a slow network";
+
+/// How the reader stands to the log.
+enum Reading {
+    /// With the reason, and the places at which it may go on. There are none if changes are lost.
+    Stopped(String, Vec<LogPlace>),
+    /// With the place of the last batch, and that of the next one.
+    Following { since: u128, until: LogPlace, is_catching_up: bool },
+}
 
 pub(super) struct Publisher<'a> {
     origin: &'a Origin,
     capture: &'a Capture,
     term: u64,
-    /// Why the log is not followed.
-    outage: Option<String>,
+    reading: Reading,
     lag: LagMeter,
     coverage: Coverage,
+    /// Whether no batch has had that coverage yet.
+    has_new_versions: bool,
     /// The last ticket that a batch without a problem answers.
     answered: u64,
     /// The ticket and the problem in the last batch.
@@ -47,6 +63,9 @@ pub(super) struct Publisher<'a> {
     report_due: Option<Instant>,
     tables: BTreeMap<TableName, (u64, u64)>,
     errors: BTreeMap<String, u64>,
+    wide: BTreeMap<String, (u64, String)>,
+    /// By the id of a target, when the log may name its next wide invalidation.
+    wide_log_due: HashMap<String, Instant>,
 }
 
 impl<'a> Publisher<'a> {
@@ -55,9 +74,10 @@ impl<'a> Publisher<'a> {
             origin,
             capture,
             term: 0,
-            outage: None,
+            reading: Reading::Stopped(CONNECTING.to_owned(), Vec::new()),
             lag: LagMeter::new(capture.lag_max(), Instant::now()),
             coverage: Coverage::default(),
+            has_new_versions: false,
             answered: 0,
             synced: 0,
             problem: None,
@@ -65,14 +85,19 @@ impl<'a> Publisher<'a> {
             report_due: None,
             tables: BTreeMap::new(),
             errors: BTreeMap::new(),
+            wide: BTreeMap::new(),
+            wide_log_due: HashMap::new(),
         }
     }
 
     pub(super) fn begin_term(&mut self, term: u64) {
         self.term = term;
         self.logged = None;
+        self.answered = 0;
+        self.synced = 0;
+        self.coverage = Coverage::default();
         self.reset_lag();
-        self.end_session(CONNECTING.to_owned());
+        self.stop(CONNECTING.to_owned(), self.capture.places());
     }
 
     /// Counts and logs why a session has ended, and tells the nodes.
@@ -80,7 +105,7 @@ impl<'a> Publisher<'a> {
         let (kind, problem, cause) = match interruption {
             Interruption::NewTables => {
                 tracing::info!(origin = self.origin.name, "the log is opened again, since more tables matter now");
-                return self.end_session(CONNECTING.to_owned());
+                return self.stop(CONNECTING.to_owned(), self.places());
             }
             Interruption::Behind => (LAG_ERRORS, LAGGING.to_owned(), ""),
             Interruption::Log(LogError::Failed(error)) => {
@@ -93,16 +118,33 @@ impl<'a> Publisher<'a> {
         let problem = problem.replace(char::is_control, " ");
         self.count_error(kind);
         self.log_once(&problem, cause);
-        self.end_session(problem);
+        let may_resume = matches!(interruption, Interruption::Log(LogError::Failed(_))) && !self.is_hopelessly_behind();
+        self.stop(problem, if may_resume { self.places() } else { Vec::new() });
     }
 
-    fn end_session(&mut self, problem: String) {
-        self.capture.end_session(self.term);
-        self.outage = Some(problem);
-        self.answered = 0;
-        self.synced = 0;
+    fn stop(&mut self, problem: String, places: Vec<LogPlace>) {
+        self.reading = Reading::Stopped(problem, places);
         self.report_due = None;
         self.publish(Vec::new());
+    }
+
+    fn places(&self) -> Vec<LogPlace> {
+        match &self.reading {
+            Reading::Stopped(_, places) => places.clone(),
+            Reading::Following { until, .. } => vec![*until],
+        }
+    }
+
+    /// Up to where the nodes have been given the changes of a log.
+    pub(super) fn position_in(&self, log: u64) -> Option<LogPosition> {
+        self.places().iter().filter(|place| place.log == log).map(|place| LogPosition(place.position)).min()
+    }
+
+    /// Tells the nodes that the stream will begin at the end of the log.
+    pub(super) fn give_up_places(&mut self) {
+        if let Reading::Stopped(_, places) = &mut self.reading {
+            places.clear();
+        }
     }
 
     fn count_error(&mut self, kind: &str) {
@@ -113,11 +155,7 @@ impl<'a> Publisher<'a> {
         if self.logged.as_deref() != Some(problem) {
             self.logged = Some(problem.to_owned());
             let cause = Some(self.origin.without_secrets(cause)).filter(|cause| !cause.is_empty());
-            tracing::warn!(
-                origin = self.origin.name,
-                cause = cause.as_deref(),
-                "cached keys are stale, and loaded values last a second: {problem}"
-            );
+            tracing::warn!(origin = self.origin.name, cause = cause.as_deref(), "changes do not arrive: {problem}");
         }
     }
 
@@ -126,20 +164,45 @@ impl<'a> Publisher<'a> {
         self.lag = LagMeter::new(self.capture.lag_max(), Instant::now());
     }
 
+    /// Whether the nodes have stopped waiting for the changes, so that the database need not keep them any longer.
     pub(super) fn is_hopelessly_behind(&self) -> bool {
-        self.lag.is_hopeless(Instant::now())
+        self.lag.lag(Instant::now()) > self.capture.lag_max() + self.capture.outage_max.max(CATCH_UP_MIN)
     }
 
-    /// Notes that loads see all that the stream has left out. The next batch says so.
-    pub(super) fn end_outage(&mut self) {
-        self.outage = None;
+    /// Notes that loads see all commits up to the start of the stream. The next batch says so.
+    pub(super) fn follow_from(&mut self, start: LogPlace, is_resumed: bool) {
+        self.reading = Reading::Following { since: start.position, until: start, is_catching_up: is_resumed };
+    }
+
+    /// Counts and logs that all keys of a target are invalidated.
+    fn note_wide(&mut self, target: &Target, cause: impl Display) {
+        let (count, last_cause) = self.wide.entry(target.id.clone()).or_default();
+        *count += 1;
+        let cause = cause.to_string();
+        let now = Instant::now();
+        if cause != *last_cause && *count <= WIDE_LOGGED_MIN
+            || self.wide_log_due.get(&target.id).is_none_or(|due| *due <= now)
+        {
+            self.wide_log_due.insert(target.id.clone(), now + WIDE_LOG_INTERVAL);
+            tracing::info!(
+                origin = self.origin.name,
+                keys = target.label(),
+                count,
+                "all keys are invalidated: {cause}"
+            );
+        }
+        *last_cause = cause;
     }
 
     /// Replaces the rules and mappings in the report, and logs their new problems.
     pub(super) fn set_coverage(&mut self, coverage: Coverage) {
         for target in &self.capture.definition().targets {
-            let [before, now] =
-                [&self.coverage, &coverage].map(|it| it.dependents.get(&target.id).and_then(|it| it.problem.clone()));
+            let [before, now] = [&self.coverage, &coverage].map(|it| it.dependents.get(&target.id));
+            let is_redefined = before.zip(now).is_some_and(|(before, now)| before.version != now.version);
+            let [before, now] = [before, now].map(|report| report.and_then(|it| it.problem.clone()));
+            if is_redefined {
+                self.note_wide(target, "a table, view, function or publication that they depend on has changed");
+            }
             if let Some(problem) = now.filter(|problem| before.as_ref() != Some(problem)) {
                 self.count_error(DEPENDENT_ERRORS);
                 tracing::warn!(
@@ -149,7 +212,10 @@ impl<'a> Publisher<'a> {
                 );
             }
         }
+        self.wide.retain(|id, _| coverage.dependents.contains_key(id));
+        self.wide_log_due.retain(|id, _| coverage.dependents.contains_key(id));
         self.coverage = coverage;
+        self.has_new_versions = true;
         self.report_due = None;
     }
 
@@ -164,7 +230,12 @@ impl<'a> Publisher<'a> {
 
     /// Publishes a release whose effects are resolved, if it tells the nodes anything.
     pub(super) fn release(&mut self, release: Release) {
-        let Release { changes, coverage, synced, probed, .. } = release;
+        let Release { changes, coverage, wide, position, synced, probed, .. } = release;
+        if let Reading::Following { until, is_catching_up, .. } = &mut self.reading {
+            until.position = until.position.max(position.0);
+            *is_catching_up &= probed.is_none();
+        }
+        wide.iter().for_each(|(target, cause)| self.note_wide(target, cause));
         self.answered = self.answered.max(synced);
         if let Some(began) = probed {
             self.lag.confirm(began);
@@ -173,7 +244,7 @@ impl<'a> Publisher<'a> {
             self.set_coverage(coverage);
         }
         let has_news = match self.problem {
-            Some(_) => !self.lag.check(Instant::now()),
+            Some(_) => self.present_problem(Instant::now()).is_none(),
             None => self.report_due.is_none() || self.answered > self.synced,
         };
         if has_news || !changes.is_empty() {
@@ -186,6 +257,7 @@ impl<'a> Publisher<'a> {
         let now = Instant::now();
         self.update_problem(now);
         let mut changes = changes.into_iter();
+        let mut is_first = true;
         loop {
             let part = changes.by_ref().take(BATCH_CHANGES_MAX).collect();
             let is_last = changes.as_slice().is_empty();
@@ -193,6 +265,9 @@ impl<'a> Publisher<'a> {
                 self.synced = self.answered;
             }
             let batch = FeedBatch {
+                span: self.take_span(std::mem::take(&mut is_first), is_last),
+                has_new_versions: std::mem::take(&mut self.has_new_versions),
+                has_lost_changes: self.places().is_empty(),
                 definition: self.coverage.definition,
                 changes: part,
                 synced: self.synced,
@@ -208,18 +283,33 @@ impl<'a> Publisher<'a> {
         }
     }
 
+    /// The span of one of the batches into which a release is split.
+    fn take_span(&mut self, is_first: bool, is_last: bool) -> Option<LogSpan> {
+        let Reading::Following { since, until, .. } = &mut self.reading else { return None };
+        let start = is_first.then_some(*since);
+        if is_last {
+            *since = until.position;
+        }
+        Some(LogSpan { since: start, until: LogPlace { log: until.log, position: *since } })
+    }
+
+    fn present_problem(&mut self, now: Instant) -> Option<String> {
+        match &self.reading {
+            Reading::Stopped(problem, _) => Some(problem.clone()),
+            Reading::Following { is_catching_up: true, .. } => Some(CATCHING_UP.to_owned()),
+            Reading::Following { .. } => self.lag.check(now).then(|| LAGGING.to_owned()),
+        }
+    }
+
     fn update_problem(&mut self, now: Instant) {
-        let problem = self.outage.clone().or_else(|| self.lag.check(now).then(|| LAGGING.to_owned()));
+        let problem = self.present_problem(now);
         if problem == self.problem {
             return;
         }
         if problem.is_none() {
             self.logged = None;
-            tracing::info!(
-                origin = self.origin.name,
-                "the reader has reached the end of the log, and keys are fresh again"
-            );
-        } else if self.outage.is_none() {
+            tracing::info!(origin = self.origin.name, "the reader has reached the end of the log");
+        } else if problem.as_deref() == Some(LAGGING) && matches!(self.reading, Reading::Following { .. }) {
             self.count_error(LAG_ERRORS);
             self.log_once(LAGGING, "");
         }
@@ -236,6 +326,7 @@ impl<'a> Publisher<'a> {
             dependents: self.coverage.dependents.clone(),
             tables: self.tables.iter().map(|(table, counts)| (table.to_string(), *counts)).collect(),
             errors: self.errors.clone(),
+            wide: self.wide.clone(),
         })
     }
 }

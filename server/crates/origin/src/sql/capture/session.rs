@@ -1,10 +1,10 @@
-//! One session of the reader: from connecting to the first thing that may have cost it a change.
+//! One session of the reader: from connecting to the first failure. The next one resumes the log if it can.
 //!
 //! Three loops share a task, so none waits for the connection of another. One judges the rows of the stream, one asks the
 //! fence and publishes, and one polls the database for its catalog, its prerequisites and the end of its log.
 //!
 //! The log does not show every change of the schema, and a row may be judged by an outdated plan. Both are made good by
-//! the next poll: it selects all keys of the dependents that the change concerns, behind a barrier at the end of the log.
+//! the next poll: it gives the dependents that the change concerns new versions, behind a barrier at the end of the log.
 //!
 //! A sync is answered behind a barrier, too, and after a look at the catalog. With `capture-url`, the catalog may come from
 //! a replica that lags. A first barrier then waits until that has caught up.
@@ -14,7 +14,7 @@ use super::pending::{Coverage, PendingCommits, Release};
 use super::publisher::Publisher;
 use crate::capture::{Capture, CaptureDefinition};
 use crate::error::FailureKind;
-use crate::feed::DependentReport;
+use crate::feed::{DependentReport, LogPlace};
 use crate::origin::Origin;
 use crate::sql::log::{DatabaseLog, LogError, LogEvent, LogFence, LogPosition, LogStream};
 use larder_base::key_shape::Hole;
@@ -30,6 +30,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 const CATALOG_INTERVAL: Duration = Duration::from_secs(1);
 const PREREQUISITES_INTERVAL: Duration = Duration::from_secs(3);
+/// How often new connections check that the addresses lead to the same servers, and how old that may be for a sync.
+const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
+const ADDRESS_AGE_MAX: Duration = Duration::from_millis(200);
 /// The least time that a query gets. One that hangs shows as lag long before.
 const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// Opening the log waits for the transactions that are writing.
@@ -71,6 +74,7 @@ struct Control<L> {
     ticket: u64,
     catalog_due: Instant,
     prerequisites_due: Instant,
+    addresses_checked: Instant,
 }
 
 /// The plan, and all effects that refer to it.
@@ -105,7 +109,7 @@ fn timed_out() -> LogError {
     LogError::Failed(FailureKind::Timeout.into())
 }
 
-/// Follows the log from its present end.
+/// Follows the log from where the nodes are, or else from its present end.
 pub(super) async fn run<L: DatabaseLog>(
     origin: &Origin,
     capture: &Capture,
@@ -116,14 +120,27 @@ pub(super) async fn run<L: DatabaseLog>(
     let catalog = limited(origin, log.catalog(&definition.dependents())).await?;
     let plan = Plan::new(origin.dialect(), &catalog, &definition.dependents());
     let coverage = coverage_of(&definition, &plan);
-    definition.targets.iter().for_each(|target| target.learn(&coverage.dependents[&target.id]));
     publisher.borrow_mut().set_coverage(coverage.clone());
     let tables = plan.tables().clone();
     limited(origin, log.provide(&catalog, &tables)).await?;
     require_prerequisites(origin, &mut log, &catalog, &tables).await?;
-    let stream = timeout(OPEN_TIMEOUT, log.open(&catalog, &tables)).await.unwrap_or_else(|_| Err(timed_out()))?;
+    let identity = log.identity();
+    let mut resumed = publisher.borrow().position_in(identity);
+    if let Some(position) = resumed
+        && !limited(origin, log.can_resume(position)).await?
+    {
+        resumed = None;
+    }
+    if resumed.is_none() {
+        publisher.borrow_mut().give_up_places();
+    }
+    let opening = timeout(OPEN_TIMEOUT, log.open(&catalog, &tables, resumed));
+    let (stream, start) = opening.await.unwrap_or_else(|_| Err(timed_out()))?;
     let opened = limited(origin, log.end_position(true)).await?;
-    publisher.borrow_mut().reset_lag();
+    if resumed.is_none() {
+        publisher.borrow_mut().reset_lag();
+    }
+    let start = LogPlace { log: identity, position: start.0 };
     let now = Instant::now();
     let opened_tables = tables.clone();
     let control = Control {
@@ -136,6 +153,7 @@ pub(super) async fn run<L: DatabaseLog>(
         ticket: 0,
         catalog_due: now,
         prerequisites_due: now,
+        addresses_checked: now,
     };
     let judgement = Judgement { definition, plan, transaction: Release::default(), pending: PendingCommits::default() };
     let session = ReaderSession {
@@ -149,7 +167,7 @@ pub(super) async fn run<L: DatabaseLog>(
     };
     tokio::select! {
         end = session.read_stream(stream) => end,
-        end = session.watch_fence(fence, opened) => end,
+        end = session.watch_fence(fence, opened, start, resumed.is_some()) => end,
         end = session.keep_polling() => end,
     }
 }
@@ -176,6 +194,7 @@ pub(super) fn describe(plan: &Plan, place: usize) -> DependentReport {
         Spelling::Text | Spelling::Padded | Spelling::Unknown => Hole::Text,
     };
     DependentReport {
+        version: plan.version(place),
         explanation: plan.explain(place),
         holes: plan.spellings(place).iter().map(hole).collect(),
         problem: plan.problem(place).map(ToString::to_string),
@@ -193,14 +212,17 @@ impl<L: DatabaseLog> ReaderSession<'_, '_, L> {
             for _ in 0..EVENTS_PER_TURN {
                 match stream.next().await? {
                     LogEvent::SchemaChanged => self.poll(true).await?,
-                    event => self.judge(event)?,
+                    event => self.judge(event),
                 }
+            }
+            while self.judgement.borrow().pending.is_overfull() {
+                sleep(FENCE_PAUSE_MAX).await;
             }
             yield_now().await;
         }
     }
 
-    fn judge(&self, event: LogEvent) -> Result<(), Interruption> {
+    fn judge(&self, event: LogEvent) {
         let mut judgement = self.judgement.borrow_mut();
         let Judgement { plan, transaction, pending, .. } = &mut *judgement;
         match event {
@@ -218,7 +240,6 @@ impl<L: DatabaseLog> ReaderSession<'_, '_, L> {
                 self.wake_fence(pending);
             }
         }
-        if pending.is_overfull() { Err(Interruption::Behind) } else { Ok(()) }
     }
 
     fn wake_fence(&self, pending: &PendingCommits) {
@@ -227,13 +248,19 @@ impl<L: DatabaseLog> ReaderSession<'_, '_, L> {
         }
     }
 
-    async fn watch_fence(&self, mut fence: L::Fence, opened: LogPosition) -> Result<Infallible, Interruption> {
+    async fn watch_fence(
+        &self,
+        mut fence: L::Fence,
+        opened: LogPosition,
+        start: LogPlace,
+        is_resumed: bool,
+    ) -> Result<Infallible, Interruption> {
         let mut pause = FENCE_PAUSE_MIN;
         while !limited(self.origin, fence.sees_history(opened)).await? {
             sleep(pause).await;
             pause = FENCE_IDLE.min(pause * 2);
         }
-        self.publisher.borrow_mut().end_outage();
+        self.publisher.borrow_mut().follow_from(start, is_resumed);
         pause = FENCE_PAUSE_MIN;
         loop {
             let commits = self.judgement.borrow().pending.invisible(COMMITS_PER_QUERY);
@@ -294,6 +321,13 @@ impl<L: DatabaseLog> ReaderSession<'_, '_, L> {
         let is_sync = ticket > control.ticket;
         let is_reloaded = !Arc::ptr_eq(&definition, &self.judgement.borrow().definition);
         let mut release = Release { synced: ticket, caught_up: requested, probed: Some(began), ..Release::default() };
+        if began - control.addresses_checked >= if is_sync { ADDRESS_AGE_MAX } else { ADDRESS_INTERVAL } {
+            limited(self.origin, control.log.check_addresses()).await?;
+            control.addresses_checked = began;
+        }
+        if let Some(position) = self.publisher.borrow().position_in(control.log.identity()) {
+            control.log.note_published(position);
+        }
         if is_schema_changed || is_sync || is_reloaded || began >= control.catalog_due {
             let catalog = limited(self.origin, control.log.catalog(&definition.dependents())).await?;
             control.catalog_due = Instant::now() + CATALOG_INTERVAL;
@@ -319,7 +353,7 @@ impl<L: DatabaseLog> ReaderSession<'_, '_, L> {
         Ok(())
     }
 
-    /// Judges the next rows by a new catalog and definition, and adds to `release` what the difference makes wrong.
+    /// Judges the next rows by a new catalog and definition, and lets `release` tell the nodes.
     fn replan(
         &self,
         control: &mut Control<L>,
@@ -329,13 +363,6 @@ impl<L: DatabaseLog> ReaderSession<'_, '_, L> {
     ) {
         let mut judgement = self.judgement.borrow_mut();
         let Judgement { definition, plan, transaction, pending } = &mut *judgement;
-        let dialect = self.origin.dialect();
-        if catalog != control.catalog {
-            let new_plan = Plan::new(dialect, &catalog, &definition.dependents());
-            release.effects.add_plan_change(plan, &new_plan);
-            *plan = new_plan;
-            control.catalog = catalog;
-        }
         if !Arc::ptr_eq(definition, &new_definition) {
             self.publisher.borrow_mut().count_rows(&transaction.effects);
             for held in pending.releases_mut().chain([transaction, &mut *release]) {
@@ -344,29 +371,12 @@ impl<L: DatabaseLog> ReaderSession<'_, '_, L> {
             let kept: BTreeSet<&str> = new_definition.targets.iter().map(|target| target.id.as_str()).collect();
             let removed = definition.targets.iter().filter(|target| !kept.contains(target.id.as_str()));
             release.changes.extend(removed.filter_map(|target| target.removal()));
-            *plan = Plan::new(dialect, &control.catalog, &new_definition.dependents());
-            *definition = new_definition.clone();
+            *definition = new_definition;
         }
+        *plan = Plan::new(self.origin.dialect(), &catalog, &definition.dependents());
+        control.catalog = catalog;
         control.tables = plan.tables().clone();
         let coverage = coverage_of(definition, plan);
-        for target in &definition.targets {
-            let follows =
-                |coverage: &Coverage| coverage.dependents.get(&target.id).is_some_and(|it| it.problem.is_none());
-            let report = &coverage.dependents[&target.id];
-            let is_retyped = control
-                .coverage
-                .dependents
-                .get(&target.id)
-                .is_some_and(|it| !it.holes.is_empty() && it.holes != report.holes);
-            if is_retyped {
-                // These are the keys of the former types.
-                target.add_all(&mut release.changes);
-            }
-            target.learn(report);
-            if is_retyped || follows(&coverage) != follows(&control.coverage) {
-                target.add_all(&mut release.changes);
-            }
-        }
         if coverage != control.coverage {
             control.coverage = coverage.clone();
             release.coverage = Some(coverage);

@@ -6,6 +6,9 @@
 //! The log numbers the columns of a row, and their names come from the catalog. A catalog describes the rows behind the place
 //! where the log ended when it was read, up to the next DDL. Any other row counts as a change of its whole table.
 //!
+//! A stream that is resumed takes the present catalog for the rows before that, too. If DDL has changed their columns
+//! since, it follows in the stream, and counts as a change of their whole table.
+//!
 //! The log lacks what a session writes with `sql_log_bin = 0`. Only the audit finds such changes.
 
 mod catalog;
@@ -22,7 +25,6 @@ mod statement;
 mod stream;
 
 use super::{Commit, DatabaseLog, LogError, LogPosition, LogSettings, Prerequisite, missing};
-use crate::error::{FailureKind, LoadError};
 use crate::sql::driver::Address;
 use events::EventDecoder;
 use fence::MysqlFence;
@@ -37,8 +39,6 @@ use tokio::time::{Instant, sleep};
 
 /// How often the catalog is read without a reason in the log, unless that takes more than a hundredth of the time.
 const CATALOG_INTERVAL: Duration = Duration::from_secs(60);
-/// How often new connections check that the addresses still lead to the same servers.
-const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the prerequisites count as checked while there is a stream. Each `CACHE.SYNC` asks for them.
 const PREREQUISITES_AGE_MAX: Duration = Duration::from_secs(2);
 /// The longest wait for DDL to become visible, before the catalog is left for the next call.
@@ -57,7 +57,7 @@ pub(crate) struct MysqlLog {
     /// The `binlog_row_image` that the catalog reflects.
     row_image: String,
     catalog_due: Instant,
-    address_due: Instant,
+    identity: u64,
     /// When the prerequisites were last checked, and those that were missing.
     missing: Option<(Instant, Vec<Prerequisite>)>,
     /// The latest end of the log.
@@ -74,7 +74,7 @@ impl DatabaseLog for MysqlLog {
             let problem = "the address of the log is no MySQL URL, or its CA file cannot be read";
             return Err(missing(problem, "correct capture-url or ca-file"));
         };
-        let server = Server::connect(&address).await?;
+        let mut server = Server::connect(&address).await?;
         let of_loads = Server::connect(loads).await?;
         let is_source = server.endpoint.identity == of_loads.endpoint.identity;
         if !is_source && !settings.is_separate {
@@ -82,6 +82,9 @@ impl DatabaseLog for MysqlLog {
                 "two connections to url have reached different servers, so a load may see older data than the log";
             return Err(missing(problem, "let url name one server, and capture-url the primary"));
         }
+        let started = server.start_time().await?.to_string();
+        let names = [&server.endpoint.identity, &started, &of_loads.endpoint.identity];
+        let identity = larder_base::digest::of_parts(names.map(String::as_bytes));
         let log = MysqlLog {
             server,
             loads: settings.is_separate.then(|| of_loads.endpoint.clone()),
@@ -91,7 +94,7 @@ impl DatabaseLog for MysqlLog {
             catalog: Catalog::default(),
             row_image: String::new(),
             catalog_due: Instant::now(),
-            address_due: Instant::now() + ADDRESS_INTERVAL,
+            identity,
             missing: None,
             end: LogPosition::default(),
         };
@@ -99,8 +102,20 @@ impl DatabaseLog for MysqlLog {
         Ok((log, fence))
     }
 
+    fn identity(&self) -> u64 {
+        self.identity
+    }
+
+    async fn check_addresses(&mut self) -> Result<(), LogError> {
+        let limit = (self.timeout / 4).min(Duration::from_secs(1));
+        self.server.endpoint.check(limit).await?;
+        match &self.loads {
+            Some(loads) => loads.check(limit).await,
+            None => Ok(()),
+        }
+    }
+
     async fn catalog(&mut self, _: &[Dependent]) -> Result<Catalog, LogError> {
-        self.check_addresses().await?;
         let row_image = self.server.checked_value("@@global.binlog_row_image").await?;
         let has_changed = self.state.lock().schema_change.is_some() || row_image != self.row_image;
         if has_changed || !self.is_streaming() || Instant::now() >= self.catalog_due {
@@ -132,10 +147,24 @@ impl DatabaseLog for MysqlLog {
         Ok(missing)
     }
 
-    async fn open(&mut self, catalog: &Catalog, tables: &BTreeSet<TableName>) -> Result<MysqlStream, LogError> {
-        let start = self.server.log_status().await?;
-        let events = stream::request(&self.server, &start).await?;
-        let history = self.history(start.position).await?;
+    async fn can_resume(&mut self, position: LogPosition) -> Result<bool, LogError> {
+        Ok(self.server.file_with(position).await?.is_some())
+    }
+
+    async fn open(
+        &mut self,
+        catalog: &Catalog,
+        tables: &BTreeSet<TableName>,
+        resumed: Option<LogPosition>,
+    ) -> Result<(MysqlStream, LogPosition), LogError> {
+        let end = self.server.log_status().await?;
+        let start = resumed.unwrap_or(end.position);
+        let file = match resumed {
+            Some(position) => self.server.file_with(position).await?.unwrap_or_default(),
+            None => end.file,
+        };
+        let events = stream::request(&self.server, &file, start).await?;
+        let history = self.history(end.position).await?;
         {
             let mut state = self.state.lock();
             // The stream does not have the DDL between the caller's catalog and its start.
@@ -146,17 +175,20 @@ impl DatabaseLog for MysqlLog {
         let token = Arc::new(());
         self.stream = Arc::downgrade(&token);
         self.read_catalog().await?;
-        let mut decoder = EventDecoder::new(self.state.clone(), tables, catalog.ignores_case, start.position);
+        if let Some((since, _)) = &mut self.state.lock().layouts {
+            *since = start;
+        }
+        let mut decoder = EventDecoder::new(self.state.clone(), tables, catalog.ignores_case, start);
         if self.catalog != *catalog {
             decoder.report_schema_change();
         }
-        Ok(MysqlStream::new(events, decoder, token))
+        Ok((MysqlStream::new(events, decoder, token), start))
     }
 
     async fn end_position(&mut self, _is_exact: bool) -> Result<LogPosition, LogError> {
         let end = self.server.log_status().await?.position;
         if end < self.end {
-            return Err(LogError::Failed(LoadError::new(FailureKind::Disconnected, "the binary log was reset")));
+            return Err(LogError::Unreadable("an end before the last one, so it was reset".to_owned()));
         }
         self.end = end;
         Ok(end)
@@ -166,20 +198,6 @@ impl DatabaseLog for MysqlLog {
 impl MysqlLog {
     fn is_streaming(&self) -> bool {
         self.stream.strong_count() > 0
-    }
-
-    /// A failover may move an address to another server, and leave the open connections as they are.
-    async fn check_addresses(&mut self) -> Result<(), LogError> {
-        if Instant::now() < self.address_due {
-            return Ok(());
-        }
-        let limit = (self.timeout / 4).min(Duration::from_secs(1));
-        self.server.endpoint.check(limit).await?;
-        if let Some(loads) = &self.loads {
-            loads.check(limit).await?;
-        }
-        self.address_due = Instant::now() + ADDRESS_INTERVAL;
-        Ok(())
     }
 
     /// A commit that is visible once all transactions before `start` are.

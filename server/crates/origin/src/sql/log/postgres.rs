@@ -2,12 +2,13 @@
 //!
 //! ```text
 //! capture-url (a primary)   control       positions, prerequisites, the publication
-//!                           replication   a temporary slot and its stream
+//!                           replication   a slot and its stream
 //! url (it, or its standby)  catalog       as loads see it, with their search path
 //!                           fence         whether loads see a commit
 //! ```
 //!
-//! The server drops the slot with its connection, so a node that is gone retains no log. The stream is never resumed.
+//! The server drops a temporary slot with its connection, so a node that is gone retains no log. Only the stream of a
+//! lasting slot can be resumed.
 //! Only the replication connection needs a direct way to the server. The others also work through a pooler.
 
 mod catalog;
@@ -20,6 +21,7 @@ mod publication;
 mod replication;
 mod server;
 mod session;
+mod slot;
 mod stream;
 
 use super::{DatabaseLog, LogError, LogPosition, LogSettings, Prerequisite, missing};
@@ -34,16 +36,21 @@ use parking_lot::Mutex;
 use publication::Publication;
 use server::{LoadServer, Server};
 use session::{Session, unexpected};
+use slot::Slot;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use stream::{IdleSender, PostgresStream};
+use stream::{Follower, IdleSender, PostgresStream};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// How often `url` is connected to again, which shows whether it leads to another server or search path by now.
+/// How often the catalog gets a new connection, which shows whether loads have another search path by now.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
+/// A lasting slot keeps the log for at least this long after it was published, since a node may not have received it.
+const RETENTION_MIN: Duration = Duration::from_secs(5);
 /// When the node's log says what the creation of the slot waits for.
 const SLOT_PATIENCE: Duration = Duration::from_secs(2);
 /// Writes a transaction that changes nothing. Its commit flushes the log before it, and waits for no standby.
@@ -61,6 +68,9 @@ pub(crate) struct PostgresLog {
     control: Session,
     publication: Publication,
     may_publish: bool,
+    /// The name of the lasting slot.
+    slot: Option<String>,
+    is_separate: bool,
     load_server: Arc<LoadServer>,
     /// The connection for the catalog, and when it was opened.
     loads: (Session, Instant),
@@ -80,6 +90,10 @@ struct OpenedStream {
     /// The latest exact result of [`DatabaseLog::end_position`].
     exact_end: u64,
     idle: watch::Sender<IdleSender>,
+    /// For a lasting slot, up to where it may discard the log.
+    discardable: Option<Arc<AtomicU64>>,
+    /// What becomes discardable next, and when it was published.
+    published: (u64, Instant),
 }
 
 /// The end of the server's log.
@@ -111,6 +125,8 @@ impl DatabaseLog for PostgresLog {
             server,
             control,
             may_publish: settings.may_publish,
+            slot: settings.slot.clone(),
+            is_separate: settings.is_separate,
             load_server,
             loads: (session, Instant::now()),
             catalog: CatalogReader::default(),
@@ -119,6 +135,16 @@ impl DatabaseLog for PostgresLog {
             history,
         };
         Ok((log, fence))
+    }
+
+    fn identity(&self) -> u64 {
+        let names = [self.server.instance.as_str(), self.load_server.instance(), &self.publication.name];
+        larder_base::digest::of_parts(names.map(|name| name.as_bytes()))
+    }
+
+    async fn check_addresses(&mut self) -> Result<(), LogError> {
+        self.server.check_address(&self.address).await?;
+        if self.is_separate { self.load_server.check_address().await } else { Ok(()) }
     }
 
     /// It is read where loads run, so that it shows a change only once they see it.
@@ -139,7 +165,13 @@ impl DatabaseLog for PostgresLog {
         tables: &BTreeSet<TableName>,
     ) -> Result<Vec<Prerequisite>, LogError> {
         let is_connected = self.opened.is_some() || self.replication.is_some();
-        let mut found = prerequisites::of_server(&mut self.control, self.opened.is_some(), is_connected).await?;
+        let lasting = match &self.slot {
+            Some(name) => Some(slot::examine(&mut self.control, name).await?),
+            None => None,
+        };
+        let has_slot = self.opened.is_some() || lasting.as_ref().is_some_and(|slot| slot.exists);
+        let mut found = prerequisites::of_server(&mut self.control, has_slot, is_connected).await?;
+        found.extend(lasting.and_then(|slot| slot.lacking));
         found.extend(self.publication.prerequisites(&mut self.control, catalog, tables).await?);
         if !is_connected && found.iter().all(|it| it.is_advice) {
             match replication::open(&self.address).await {
@@ -152,6 +184,9 @@ impl DatabaseLog for PostgresLog {
     }
 
     async fn provide(&mut self, catalog: &Catalog, tables: &BTreeSet<TableName>) -> Result<(), LogError> {
+        if let Some(name) = &self.slot {
+            slot::drop_if_unlimited(&mut self.control, name).await?;
+        }
         if self.may_publish { self.publication.provide(&mut self.control, catalog, tables).await } else { Ok(()) }
     }
 
@@ -160,7 +195,17 @@ impl DatabaseLog for PostgresLog {
         self.publication.is_provided_later = self.may_publish;
     }
 
-    async fn open(&mut self, catalog: &Catalog, tables: &BTreeSet<TableName>) -> Result<PostgresStream, LogError> {
+    async fn can_resume(&mut self, position: LogPosition) -> Result<bool, LogError> {
+        let Some(name) = &self.slot else { return Ok(false) };
+        Ok(slot::examine(&mut self.control, name).await?.start.is_some_and(|start| u128::from(start) <= position.0))
+    }
+
+    async fn open(
+        &mut self,
+        catalog: &Catalog,
+        tables: &BTreeSet<TableName>,
+        resumed: Option<LogPosition>,
+    ) -> Result<(PostgresStream, LogPosition), LogError> {
         self.opened = None;
         *self.history.lock() = None;
         // In this order, no change of the publication goes unnoticed.
@@ -174,27 +219,29 @@ impl DatabaseLog for PostgresLog {
         };
         connection.rows(OF_POSTGRES_STREAM).await.map_err(replication::failed)?;
         self.server.check_instance(replication::row(&mut connection, server::INSTANCE).await?.text(0))?;
-        let slot = {
-            let mut creating = pin!(stream::create_slot(&mut connection, &self.origin));
-            match timeout(SLOT_PATIENCE, &mut creating).await {
-                Ok(slot) => slot?,
-                Err(_) => {
-                    let writers = self.control.row(OLDEST_WRITERS).await?;
-                    let processes = writers.text(0);
-                    let text = "capture begins once the transactions that are open in the database have ended";
-                    tracing::warn!(origin = self.origin.as_str(), processes, "{text}");
-                    creating.await?
-                }
-            }
+        let (slot, next_transaction) = match self.slot.as_ref().zip(resumed) {
+            // Loads have seen all that was published.
+            Some((name, position)) => (slot::reuse(&mut connection, name, position.0 as u64).await?, 0),
+            None => (self.create_slot(&mut connection).await?, self.control.row(NEXT_TRANSACTION).await?.number(0)?),
         };
-        let next_transaction = self.control.row(NEXT_TRANSACTION).await?.number(0)?;
         let (idle, idle_reports) = watch::channel(IdleSender::default());
-        let is_for_standby = self.load_server.is_standby();
-        let stream =
-            PostgresStream::start(connection, &slot, &self.publication.name, is_for_standby, idle_reports).await?;
-        *self.history.lock() = Some(History { end: slot.start, next_transaction });
-        self.opened = Some(OpenedStream { sender: slot.sender, publication_version, exact_end: 0, idle });
-        Ok(stream)
+        let discardable = self.slot.as_ref().map(|_| Arc::default());
+        let follower = Follower::new(self.load_server.is_standby(), discardable.clone());
+        let stream = PostgresStream::start(connection, &slot, &self.publication.name, follower, idle_reports).await?;
+        *self.history.lock() = Some(History { end: if resumed.is_some() { 0 } else { slot.start }, next_transaction });
+        let published = (0, Instant::now());
+        let sender = slot.sender;
+        self.opened = Some(OpenedStream { sender, publication_version, exact_end: 0, idle, discardable, published });
+        Ok((stream, LogPosition(slot.start.into())))
+    }
+
+    fn note_published(&mut self, position: LogPosition) {
+        if let Some(OpenedStream { discardable: Some(discardable), published, .. }) = &mut self.opened
+            && published.1.elapsed() >= RETENTION_MIN
+        {
+            discardable.store(published.0, Relaxed);
+            *published = (position.0 as u64, Instant::now());
+        }
     }
 
     async fn end_position(&mut self, is_exact: bool) -> Result<LogPosition, LogError> {
@@ -213,6 +260,17 @@ impl DatabaseLog for PostgresLog {
 }
 
 impl PostgresLog {
+    async fn create_slot(&mut self, connection: &mut PostgresConnection) -> Result<Slot, LogError> {
+        let mut creating = pin!(slot::create(connection, &self.origin, self.slot.as_deref()));
+        if let Ok(slot) = timeout(SLOT_PATIENCE, &mut creating).await {
+            return slot;
+        }
+        let writers = self.control.row(OLDEST_WRITERS).await?;
+        let text = "capture begins once the transactions that are open in the database have ended";
+        tracing::warn!(origin = self.origin.as_str(), processes = writers.text(0), "{text}");
+        creating.await
+    }
+
     /// Reads the end of the log, and checks that the stream may go on.
     async fn inspect(&mut self) -> Result<LogEnd, LogError> {
         let sender = self.opened.as_ref().map_or(0, |opened| opened.sender);

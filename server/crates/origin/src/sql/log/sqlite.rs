@@ -15,6 +15,7 @@ use futures_util::stream::{LocalBoxStream, unfold};
 use larder_capture::{Catalog, Column, Dependent, Equality, Relation, RelationKind, Spelling, TableName};
 use rusqlite::Connection;
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +35,8 @@ pub(crate) struct SqliteLog {
     stamp: Option<String>,
     /// Counts the requests for a check at once.
     requests: watch::Sender<u64>,
+    /// Positions count from the connection on.
+    identity: u64,
 }
 
 impl DatabaseLog for SqliteLog {
@@ -53,8 +56,13 @@ impl DatabaseLog for SqliteLog {
             catalog: Catalog::default(),
             stamp: None,
             requests: watch::Sender::new(0),
+            identity: RandomState::new().hash_one(()),
         };
         Ok((log, SqliteFence))
+    }
+
+    fn identity(&self) -> u64 {
+        self.identity
     }
 
     async fn catalog(&mut self, dependents: &[Dependent]) -> Result<Catalog, LogError> {
@@ -71,7 +79,12 @@ impl DatabaseLog for SqliteLog {
         Ok(Vec::new())
     }
 
-    async fn open(&mut self, _: &Catalog, _: &BTreeSet<TableName>) -> Result<SqliteStream, LogError> {
+    async fn open(
+        &mut self,
+        _: &Catalog,
+        _: &BTreeSet<TableName>,
+        _: Option<LogPosition>,
+    ) -> Result<(SqliteStream, LogPosition), LogError> {
         let mut watcher = Watcher {
             session: SqliteSession::open(&self.address, self.busy_timeout).await?,
             path: self.address.path.clone(),
@@ -84,7 +97,7 @@ impl DatabaseLog for SqliteLog {
         watcher.has_changed().await?;
         // The stream keeps the state of a check whose caller has stopped waiting.
         let events = unfold(watcher, |mut watcher| async move { Some((watcher.next_event().await, watcher)) });
-        Ok(SqliteStream(events.boxed_local()))
+        Ok((SqliteStream(events.boxed_local()), LogPosition::default()))
     }
 
     async fn end_position(&mut self, _is_exact: bool) -> Result<LogPosition, LogError> {

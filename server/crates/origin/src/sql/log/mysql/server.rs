@@ -169,6 +169,27 @@ impl Server {
         Ok(LogStatus { position: parse_position(&file, &offset)?, file, included, excluded })
     }
 
+    /// The name of the file with a place, if the server still has that and a stream can begin there.
+    pub(super) async fn file_with(&mut self, place: LogPosition) -> Result<Option<String>, LogError> {
+        let (wanted, offset) = split_position(place);
+        let answer = self.ask::<2>("SHOW BINARY LOGS").await?;
+        let has_place = |[name, size]: &[String; 2]| {
+            file_number(name) == Some(wanted) && size.parse().is_ok_and(|size: u64| offset <= size.min(u32::MAX.into()))
+        };
+        Ok(self.monitored(answer)?.into_iter().find(has_place).map(|[name, _]| name))
+    }
+
+    /// When the server was started, in Unix time.
+    pub(super) async fn start_time(&mut self) -> Result<u64, LogError> {
+        loop {
+            let before = self.value("SELECT UNIX_TIMESTAMP()").await?;
+            let uptime = self.counter("Uptime").await?;
+            if self.value("SELECT UNIX_TIMESTAMP()").await? == before {
+                return Ok(number(&before)?.saturating_sub(uptime));
+            }
+        }
+    }
+
     /// Whether it applies the log of another server at the moment.
     pub(super) async fn is_replica(&mut self) -> Result<bool, LogError> {
         if self.is_mariadb {

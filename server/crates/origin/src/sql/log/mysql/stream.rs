@@ -2,10 +2,10 @@
 
 use super::events::{COMPRESSED_TRANSACTION, EventDecoder, RawEvent, TAGGED_GTID};
 use super::rows::uuid;
-use super::server::{DENIED, IDENTITY, LogStatus, Server, split_position};
+use super::server::{DENIED, IDENTITY, Server, split_position};
 use crate::error::{FailureKind, LoadError};
 use crate::sql::failures::{Refusal, SqlError};
-use crate::sql::log::{LogError, LogEvent, LogStream};
+use crate::sql::log::{LogError, LogEvent, LogPosition, LogStream};
 use crate::sql::mysql::{MySqlConnection, bytes_of, serialized, without_panic};
 use mysql_common::binlog::EventStreamReader;
 use mysql_common::binlog::consts::BinlogVersion;
@@ -26,14 +26,17 @@ const SET_UP: &str = "SET @master_heartbeat_period = 500000000, @source_heartbea
 /// A stream without even a heartbeat for this long counts as cut.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// Connects to the same server as `server`, and asks for its log from `start` on.
-pub(super) async fn request(server: &Server, start: &LogStatus) -> Result<MySqlConnection, LogError> {
-    let Ok(offset) = u32::try_from(split_position(start.position).1) else {
+/// The number of the error for a file that is gone or damaged.
+const UNREADABLE_LOG: u16 = 1236;
+
+/// Connects to the same server as `server`, and asks for its log from `start` on, which is in `file`.
+pub(super) async fn request(server: &Server, file: &str, start: LogPosition) -> Result<MySqlConnection, LogError> {
+    let Ok(offset) = u32::try_from(split_position(start).1) else {
         let why = "the file of the binary log has outgrown 4 GiB, and is about to be rotated";
         return Err(LogError::Failed(LoadError::new(FailureKind::Unavailable, why)));
     };
     let (mut connection, id) = register(server).await?;
-    let request = ComBinlogDump::new(id).with_filename(start.file.as_bytes()).with_pos(offset);
+    let request = ComBinlogDump::new(id).with_filename(file.as_bytes()).with_pos(offset);
     connection.start(&serialized(&request)).await.map_err(disconnected)?;
     Ok(connection)
 }
@@ -64,6 +67,10 @@ fn disconnected(error: SqlError) -> LogError {
 /// `otherwise` is the kind of an error that says nothing more.
 fn failure(error: SqlError, otherwise: FailureKind) -> LogError {
     let named: LoadError = match &error {
+        // Another attempt at the same place would fail, too.
+        SqlError::Refused(Refusal { number: Some(UNREADABLE_LOG), message, .. }) => {
+            return LogError::Unreadable(message.clone());
+        }
         _ if error.has_code("28000") => FailureKind::Login.into(),
         SqlError::Refused(Refusal { number: Some(number), .. }) => {
             LoadError::new(otherwise, format_args!("error {number}"))

@@ -7,6 +7,7 @@ use super::session::Session;
 use crate::sql::log::{LogError, LogSettings, missing};
 use crate::sql::postgres::PostgresAddress;
 use std::time::Duration;
+use tokio::time::timeout;
 
 /// One text that differs between servers, between databases, and after a restart or a promotion.
 pub(super) const INSTANCE: &str = "SELECT concat_ws(' ', (extract(epoch FROM pg_postmaster_start_time()) * 1e6)::int8,
@@ -20,11 +21,14 @@ const VERSION_MIN: u64 = 130_000;
 /// How many more connections must reach the same server as the first, unless `url` is the log's own.
 const POOL_PROBES: usize = 3;
 
+/// How long the check of an address waits for its connection.
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// A running server, and the database of a connection to it.
 pub(super) struct Server {
     /// As in `server_version_num`.
     pub(super) version: u64,
-    instance: String,
+    pub(super) instance: String,
     is_standby: bool,
     /// Its OID and name.
     database: String,
@@ -64,6 +68,13 @@ impl Server {
             return Err(missing(problem, "set capture-url to the primary"));
         }
         Ok(server)
+    }
+
+    /// Fails if a new connection reaches another server. A server without a free connection is no reason to stop.
+    pub(super) async fn check_address(&self, address: &PostgresAddress) -> Result<(), LogError> {
+        let ask = async { Session::open(address, ADDRESS_TIMEOUT).await?.row(INSTANCE).await };
+        let Ok(Ok(row)) = timeout(ADDRESS_TIMEOUT, ask).await else { return Ok(()) };
+        self.check_instance(row.text(0))
     }
 
     /// Checks a later result of [`INSTANCE`].
@@ -123,6 +134,15 @@ impl LoadServer {
 
     pub(super) fn is_standby(&self) -> bool {
         self.server.is_standby
+    }
+
+    pub(super) fn instance(&self) -> &str {
+        &self.server.instance
+    }
+
+    /// Like [`Server::check_address`].
+    pub(super) async fn check_address(&self) -> Result<(), LogError> {
+        self.server.check_address(&self.address).await
     }
 
     /// Opens another connection, which must reach the same server.

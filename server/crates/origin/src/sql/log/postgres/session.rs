@@ -13,6 +13,7 @@ use std::time::Duration;
 const TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
 pub(super) struct Session {
+    address: PostgresAddress,
     connection: PostgresConnection,
     timeout: Duration,
     is_in_transaction: bool,
@@ -24,7 +25,12 @@ pub(super) struct TextRow(pub(super) Vec<String>);
 impl Session {
     pub(super) async fn open(address: &PostgresAddress, timeout: Duration) -> Result<Session, LogError> {
         let connection = PostgresConnection::open(address).await.map_err(connect_error)?;
-        Ok(Session { connection, timeout: timeout.max(TIMEOUT_MIN), is_in_transaction: false })
+        Ok(Session {
+            address: address.clone(),
+            connection,
+            timeout: timeout.max(TIMEOUT_MIN),
+            is_in_transaction: false,
+        })
     }
 
     fn settings(&self, mode: &str) -> String {
@@ -53,14 +59,22 @@ impl Session {
     }
 
     /// Outside a transaction, the statements are one in this mode, which is repeated while it meets a lock.
+    /// It is also repeated once on a new connection, since the server may end an idle one and keep the stream.
     pub(super) async fn run(&mut self, mode: &str, text: &str) -> Result<Vec<TextRow>, LogError> {
         let text = if self.is_in_transaction { text.to_owned() } else { format!("{}\n{text}", self.settings(mode)) };
+        let mut may_reconnect = !self.is_in_transaction;
         let found = loop {
             let result = self.connection.rows(&text).await;
-            if self.is_in_transaction || !result.as_ref().is_err_and(is_locked) {
-                break result.map_err(query_error)?;
+            if !self.is_in_transaction && result.as_ref().is_err_and(is_locked) {
+                tokio::time::sleep(LOCK_PAUSE).await;
+                continue;
             }
-            tokio::time::sleep(LOCK_PAUSE).await;
+            match result.map_err(query_error) {
+                Err(error) if error.kind == FailureKind::Disconnected && std::mem::take(&mut may_reconnect) => {
+                    self.connection = PostgresConnection::open(&self.address).await.map_err(connect_error)?;
+                }
+                result => break result?,
+            }
         };
         Ok(found.iter().map(TextRow::of).collect())
     }

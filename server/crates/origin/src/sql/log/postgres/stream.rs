@@ -1,15 +1,19 @@
-//! The temporary slot and its stream.
+//! The stream of a slot.
 //!
 //! A task of its own reads the connection, so that the server gets its answers while the consumer is busy. A short
 //! queue lies between the two. While it is full the task stops reading, and the server keeps the rest of a transaction.
 
 use super::pgoutput::{Decoder, take_bytes};
-use super::replication::{self, disconnected, failed, refused};
+use super::replication::{disconnected, failed, refused};
+use super::slot::Slot;
 use crate::error::{FailureKind, LoadError};
 use crate::sql::log::{Commit, LogError, LogEvent, LogPosition, LogStream};
 use crate::sql::postgres::{PostgresConnection, Wire, parse_refusal};
 use bytes::Buf;
 use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -25,32 +29,6 @@ const STALLED_TICKS_MAX: u32 = 300;
 const QUEUED_READS_MAX: usize = 4;
 /// The server's clock counts from the year 2000.
 const SERVER_EPOCH: Duration = Duration::from_secs(946_684_800);
-
-pub(super) struct Slot {
-    name: String,
-    /// Its stream has the transactions that commit behind this place.
-    pub(super) start: u64,
-    /// The server's process that owns it.
-    pub(super) sender: u64,
-}
-
-/// Creates a slot, which waits for the transactions that have written and are still open.
-///
-/// The server must not go on waiting for a node that has given up, or each attempt would use up a slot. It checks the
-/// connection during an SQL function, though not during `CREATE_REPLICATION_SLOT`. Where it cannot, the wait is limited.
-pub(super) async fn create_slot(connection: &mut PostgresConnection, origin: &str) -> Result<Slot, LogError> {
-    if connection.rows("SET client_connection_check_interval = 500").await.is_err() {
-        connection.rows("SET lock_timeout = '10s'").await.map_err(failed)?;
-    }
-    let label: String = origin.chars().filter(char::is_ascii_alphanumeric).take(32).collect();
-    let query = format!(
-        "SELECT slot_name, lsn, pg_backend_pid()
-         FROM pg_create_logical_replication_slot('larder_{}_' || pg_backend_pid(), 'pgoutput', true)",
-        label.to_ascii_lowercase()
-    );
-    let row = replication::row(connection, &query).await?;
-    Ok(Slot { name: row.text(0).to_owned(), start: row.position(1)?, sender: row.number(2)? })
-}
 
 /// Says that the server's sender was waiting for more while the log was flushed up to the end of a page.
 ///
@@ -73,22 +51,22 @@ pub(crate) struct PostgresStream {
 }
 
 impl PostgresStream {
-    /// `is_for_standby` says that loads run on a standby.
     pub(super) async fn start(
         mut connection: PostgresConnection,
         slot: &Slot,
         publication: &str,
-        is_for_standby: bool,
+        follower: Follower,
         idle_reports: watch::Receiver<IdleSender>,
     ) -> Result<PostgresStream, LogError> {
         let publication = publication.replace('"', "\"\"").replace('\'', "''");
         let options = format!("proto_version '1', publication_names '\"{publication}\"'");
-        let command = format!("START_REPLICATION SLOT {} LOGICAL 0/0 ({options})", slot.name);
+        let start = format!("{:X}/{:X}", slot.start >> 32, slot.start as u32);
+        let command = format!("START_REPLICATION SLOT {} LOGICAL {start} ({options})", slot.name);
         connection.rows(&command).await.map_err(failed)?;
         let wire = connection.into_wire();
         let (sender, queue) = mpsc::channel(QUEUED_READS_MAX);
         let task = tokio::spawn(async move {
-            let Err(error) = forward(wire, Follower::new(is_for_standby), idle_reports, &sender).await;
+            let Err(error) = forward(wire, follower, idle_reports, &sender).await;
             // The connection is closed by now, however long this waits.
             let _ = sender.send(Err(error)).await;
         });
@@ -131,7 +109,7 @@ async fn forward(
             follower.accept(tag, body)?;
         }
         if std::mem::take(&mut follower.owes_status) {
-            wire.send(b"d", &follower.status(false)).await.map_err(failed)?;
+            follower.report(&mut wire, false).await?;
         }
         let has_events = !follower.events.is_empty();
         let mut asks_for_answer = false;
@@ -160,16 +138,19 @@ async fn forward(
             return Err(timed_out("the replication connection is silent"));
         }
         if asks_for_answer {
-            wire.send(b"d", &follower.status(true)).await.map_err(failed)?;
+            follower.report(&mut wire, true).await?;
         }
     }
 }
 
 /// Turns the messages of the replication protocol into events.
 #[derive(Default)]
-struct Follower {
+pub(super) struct Follower {
     decoder: Decoder,
+    /// Whether loads run on a standby.
     is_for_standby: bool,
+    /// For a lasting slot, up to where it may discard the log. A temporary one need keep nothing that was received.
+    discardable: Option<Arc<AtomicU64>>,
     events: Vec<LogEvent>,
     /// The place up to which everything has been received.
     received: u64,
@@ -178,8 +159,8 @@ struct Follower {
 }
 
 impl Follower {
-    fn new(is_for_standby: bool) -> Follower {
-        Follower { is_for_standby, ..Follower::default() }
+    pub(super) fn new(is_for_standby: bool, discardable: Option<Arc<AtomicU64>>) -> Follower {
+        Follower { is_for_standby, discardable, ..Follower::default() }
     }
 
     fn accept(&mut self, tag: u8, body: &[u8]) -> Result<(), LogError> {
@@ -238,11 +219,20 @@ impl Follower {
         }
     }
 
-    /// Reports all that was received as written, flushed and applied. No stream ever asks for it again.
-    fn status(&self, asks_for_answer: bool) -> Vec<u8> {
+    async fn report(&self, wire: &mut Wire, asks_for_answer: bool) -> Result<(), LogError> {
+        let mut flushed = self.received;
+        if let Some(discardable) = &self.discardable {
+            wire.send(b"d", &self.status(discardable.load(Relaxed), false)).await.map_err(failed)?;
+            // A server that shuts down waits until all is flushed. Without that position, it is content with what is written.
+            flushed = 0;
+        }
+        wire.send(b"d", &self.status(flushed, asks_for_answer)).await.map_err(failed)
+    }
+
+    fn status(&self, flushed: u64, asks_for_answer: bool) -> Vec<u8> {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(SERVER_EPOCH);
         let mut status = vec![b'r'];
-        for number in [self.received, self.received, self.received, now.as_micros() as u64] {
+        for number in [self.received, flushed, flushed, now.as_micros() as u64] {
             status.extend_from_slice(&number.to_be_bytes());
         }
         status.push(u8::from(asks_for_answer));
@@ -263,7 +253,7 @@ mod tests {
 
     #[test]
     fn keepalives_between_transactions_are_progress() {
-        let mut follower = Follower::new(false);
+        let mut follower = Follower::default();
         assert_eq!(keepalive(&mut follower, 100), "[Progress(LogPosition(100))]");
         assert_eq!(keepalive(&mut follower, 100), "[]");
         let mut begin = vec![b'w'];
@@ -274,12 +264,12 @@ mod tests {
 
     #[test]
     fn progress_passes_the_fence_of_a_standby() {
-        assert!(keepalive(&mut Follower::new(true), 100).starts_with("[Commit("));
+        assert!(keepalive(&mut Follower::new(true, None), 100).starts_with("[Commit("));
     }
 
     #[test]
     fn an_idle_sender_has_reached_the_flushed_page_but_skips_no_marker() {
-        let mut follower = Follower { received: 100, ..Follower::new(false) };
+        let mut follower = Follower { received: 100, ..Follower::default() };
         follower.idle = IdleSender { flushed: 8192, exact_end: 200 };
         assert_eq!(keepalive(&mut follower, 100), "[]");
         assert_eq!(keepalive(&mut follower, 200), "[Progress(LogPosition(200)), Progress(LogPosition(8192))]");
@@ -289,7 +279,7 @@ mod tests {
     #[test]
     fn unknown_messages_are_errors() {
         for (tag, body) in [(b'?', "k"), (b'd', "?"), (b'd', "k")] {
-            assert!(matches!(Follower::new(false).accept(tag, body.as_bytes()), Err(LogError::Unreadable(_))));
+            assert!(matches!(Follower::default().accept(tag, body.as_bytes()), Err(LogError::Unreadable(_))));
         }
     }
 }
