@@ -15,8 +15,10 @@ mod mysql;
 mod outages;
 mod postgres;
 mod random;
+mod routine;
 mod rows;
 mod sqlite;
+mod unseen;
 
 use crate::origin::sql::origins;
 use crate::origin::{WAIT_MAX, stat};
@@ -88,6 +90,16 @@ fn sync(client: &mut TestClient) {
         let reply = client.text("CACHE.SYNC shop");
         (reply == "OK", reply)
     });
+}
+
+/// Caches a key, runs statements, and expects another value after a sync.
+#[track_caller]
+fn check_change(shop: &Database, node: &mut TestClient, statements: &str, key: &str, expected: &str) {
+    let get = format!("GET {key}");
+    assert_ne!(node.text(&get), expected, "before {statements}");
+    shop.execute(statements);
+    sync(node);
+    assert_eq!(node.text(&get), expected, "after {statements}");
 }
 
 /// Waits until exactly one running node reads the log, and returns it.

@@ -51,6 +51,12 @@ pub(crate) struct Analysis {
     pub(crate) reads: Vec<TableRead>,
     /// The views, and the relations that the log does not show.
     pub(crate) views: BTreeSet<TableName>,
+    /// The names of the relations and functions that it has looked for, without their schemas.
+    pub(crate) names: BTreeSet<String>,
+    /// The relations that the catalog lacks.
+    pub(crate) unknown: BTreeSet<String>,
+    /// A function whose result changes by itself.
+    pub(crate) unstable_call: Option<String>,
     /// Why it may depend on further tables.
     pub(crate) doubts: BTreeSet<String>,
     /// Those of the doubts that are about a function or an operator.
@@ -82,6 +88,9 @@ struct Analyzer<'a> {
     nodes: Vec<Node>,
     /// The addresses of the `WITH` queries that are being analysed.
     open_ctes: Vec<usize>,
+    /// The views and the tables with policies that are being analysed.
+    open_views: usize,
+    open_policies: Vec<TableName>,
     /// The nesting of the present query, and the numbers of queries and aggregates so far.
     depth: usize,
     queries: usize,
@@ -170,6 +179,8 @@ impl<'a> Analyzer<'a> {
             outline: None,
             nodes: Vec::new(),
             open_ctes: Vec::new(),
+            open_views: 0,
+            open_policies: Vec::new(),
             depth: 0,
             queries: 0,
             aggregates: 0,

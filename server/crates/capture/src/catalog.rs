@@ -1,6 +1,6 @@
 //! What a database says about its tables, views and functions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The kind of a database.
@@ -36,6 +36,23 @@ pub struct Catalog {
     /// The functions that users or extensions have defined, by their names in lower case. Of several with one name, the one
     /// that may do the most.
     pub functions: BTreeMap<String, Function>,
+    /// Those functions, and the types and operators of users, likewise.
+    pub definitions: BTreeMap<String, Definition>,
+}
+
+/// What the catalog has under one name, besides relations.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Definition {
+    pub version: String,
+    /// The [`words`] in it, among which are the names of all that it uses.
+    pub mentions: BTreeSet<String>,
+}
+
+/// All that may be a name in SQL, as it is written and in lower case: words, and the symbols of operators.
+pub fn words(sql: &str) -> BTreeSet<String> {
+    let names = sql.split(|it: char| it.is_ascii() && !it.is_ascii_alphanumeric() && !"_$".contains(it));
+    let symbols = sql.split(|it: char| !"+-*/<>=~!@#%^&|?".contains(it));
+    names.chain(symbols).filter(|it| !it.is_empty()).flat_map(|it| [it.to_owned(), it.to_lowercase()]).collect()
 }
 
 /// What a function may depend on.
@@ -48,7 +65,7 @@ pub enum Function {
 }
 
 /// A table or a view.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Relation {
     pub kind: RelationKind,
     pub columns: Vec<Column>,
@@ -58,24 +75,43 @@ pub struct Relation {
     pub silent_cascades: Vec<ForeignKey>,
     /// Whether the log has the whole old row of an update or deletion.
     pub logs_old_rows: bool,
-    /// Differs after every change of the relation that the log does not show as rows, such as a rewrite.
+    /// Differs after every change of its rows that the log does not show, such as a rewrite.
     pub fingerprint: String,
+    /// Why the log may lack changes of this table at present, and what to do.
+    pub gap: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum RelationKind {
+    #[default]
     Table,
     /// With its `SELECT`.
     View(String),
-    /// A table whose rows also depend on other data, as with row-level security. The text says why.
-    Guarded(String),
-    /// The log does not show its changes: a foreign or unlogged table, or a materialized view. The text says which.
+    /// A view whose text is not known. The text says why.
+    HiddenView(String),
+    /// A table with row-level security.
+    Guarded(RowSecurity),
+    /// A materialized view whose fingerprint shows each refresh.
+    Materialized,
+    /// Nothing shows its changes, as with a foreign or unlogged table. The text says what it is.
     Unlogged(String),
+}
+
+/// What the policies of a table use.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RowSecurity {
+    /// The other tables and views.
+    pub relations: Vec<TableName>,
+    pub functions: Vec<String>,
+    /// Whether they do not apply to loads. They may still apply to the owner of a view.
+    pub is_bypassed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
     pub name: String,
+    /// The name of its type, and all else that decides its values.
+    pub definition: String,
     pub equality: Equality,
     pub spelling: Spelling,
     /// Whether the database computes it from other columns, so that the log may lack it.

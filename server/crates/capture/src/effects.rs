@@ -73,7 +73,8 @@ impl Effects {
     /// its table's dependents.
     pub fn add_row(&mut self, plan: &Plan, change: &RowChange) {
         let Some(table) = plan.watched(&change.table) else {
-            return self.add_table(plan, &change.table);
+            // A publication may have other tables, too.
+            return;
         };
         let row = table.row(change);
         let mut affected = Vec::new();
@@ -96,13 +97,15 @@ impl Effects {
         self.count_for(&change.table, TableCounts { rows: 1, invalidations });
     }
 
-    /// Notes that any row of a table may have changed.
+    /// Notes that any row of a table may have changed, or any result of a view or function.
     pub fn add_table(&mut self, plan: &Plan, name: &TableName) {
         if plan.dialect == Dialect::Sqlite {
             self.add_everything(plan);
-        } else if let Some(table) = plan.watched(name) {
-            let dependents = table.watches.iter().map(|watch| watch.dependent);
-            let invalidations = dependents.map(|it| u64::from(self.add_all(it, WideCause::Table(name.clone())))).sum();
+            return;
+        }
+        let invalidations =
+            plan.users_of(name).map(|it| u64::from(self.add_all(it, WideCause::Table(name.clone())))).sum();
+        if plan.watched(name).is_some() {
             self.count_for(name, TableCounts { rows: 0, invalidations });
         }
     }

@@ -25,7 +25,8 @@ mod tests;
 #[cfg(feature = "sql")]
 pub use analysis::outline_query;
 pub use catalog::{
-    Catalog, Column, Dialect, Equality, ForeignKey, Function, Relation, RelationKind, Spelling, TableName,
+    Catalog, Column, Definition, Dialect, Equality, ForeignKey, Function, Relation, RelationKind, RowSecurity,
+    Spelling, TableName, words,
 };
 pub use dependent::{Affected, Dependent, Mapping, PartKind, Query};
 #[cfg(feature = "sql")]

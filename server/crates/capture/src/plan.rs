@@ -61,6 +61,11 @@ impl Plan {
         self.dependents.iter().flat_map(|it| it.relations.keys()).collect()
     }
 
+    /// The names, without schemas, of all relations and definitions that the plan would use if the catalog had them.
+    pub fn names(&self) -> BTreeSet<String> {
+        self.dependents.iter().flat_map(|it| &it.names).cloned().collect()
+    }
+
     /// The tables whose log lacks the old value of a column that selects keys.
     pub fn tables_lacking_old_rows(&self) -> BTreeSet<TableName> {
         let mut tables = BTreeSet::new();
@@ -87,6 +92,11 @@ impl Plan {
         self.dependents.get(dependent).map(|it| explanation::explain(self.dialect, it)).unwrap_or_default()
     }
 
+    /// Sentences about what costs a dependent its hits or its freshness, each with the remedy.
+    pub fn advice(&self, dependent: usize) -> Vec<String> {
+        self.dependents.get(dependent).map(explanation::advise).unwrap_or_default()
+    }
+
     /// Why some changes of a dependent would be missed.
     pub fn problem(&self, dependent: usize) -> Option<&Problem> {
         self.dependents.get(dependent)?.problem.as_ref()
@@ -101,6 +111,13 @@ impl Plan {
     /// Differs between two catalogs if the results of a dependent may, although no row has changed.
     pub fn version(&self, dependent: usize) -> u64 {
         self.dependents.get(dependent).map_or(0, Dependencies::version)
+    }
+
+    /// The dependents that use a table, a view or a function.
+    pub(crate) fn users_of(&self, name: &TableName) -> impl Iterator<Item = usize> {
+        let function = name.name.to_lowercase();
+        let uses = move |it: &Dependencies| it.relations.contains_key(name) || it.definitions.contains_key(&function);
+        self.dependents.iter().enumerate().filter(move |(_, it)| uses(it)).map(|(dependent, _)| dependent)
     }
 
     pub(crate) fn dependent_count(&self) -> usize {

@@ -18,7 +18,10 @@ pub enum Problem {
     UnknownTable(String),
     #[error("the table {table} has no column {column}; check its name")]
     UnknownColumn { table: String, column: String },
-    /// A setting names a relation whose changes the log does not show.
-    #[error("the log does not show the changes of {table} ({reason}); name the tables that its rows come from")]
+    /// No setting can stand for such a relation.
+    #[error("the log does not show the changes of {table} ({reason}); use logged tables, or an origin without capture")]
     NotLogged { table: String, reason: String },
+    /// See [`Relation::gap`](crate::Relation::gap).
+    #[error("{0}")]
+    Gap(String),
 }

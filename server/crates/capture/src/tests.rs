@@ -6,7 +6,7 @@ mod rows;
 
 use crate::{
     Affected, Catalog, Cell, Column, Dependent, Dialect, Effects, Equality, Function, PartKind, Plan, Query, Relation,
-    RelationKind, RowChange, Spelling, TableName, part_tags,
+    RelationKind, RowChange, RowSecurity, Spelling, TableName, part_tags,
 };
 use std::sync::Arc;
 
@@ -27,6 +27,7 @@ fn relation(kind: RelationKind, columns: &str) -> Relation {
         };
         Column {
             name: name.to_owned(),
+            definition: kind.to_owned(),
             equality,
             spelling: Spelling::of(equality, kind),
             is_generated: kind == "generated",
@@ -36,15 +37,14 @@ fn relation(kind: RelationKind, columns: &str) -> Relation {
     Relation {
         kind,
         columns: columns.split(' ').enumerate().map(column).collect(),
-        children: Vec::new(),
-        silent_cascades: Vec::new(),
         logs_old_rows: true,
-        fingerprint: String::new(),
+        ..Relation::default()
     }
 }
 
 fn catalog() -> Catalog {
     let view = |sql: &str| RelationKind::View(sql.to_owned());
+    let bypassed = RowSecurity { relations: Vec::new(), functions: vec!["stock".to_owned()], is_bypassed: true };
     let relations = [
         ("t", RelationKind::Table, "id x y"),
         ("u", RelationKind::Table, "id t_id z"),
@@ -54,7 +54,9 @@ fn catalog() -> Catalog {
         ("nested", view("SELECT id, renamed FROM plain"), "id renamed"),
         ("first_ten", view("SELECT id, x FROM t ORDER BY x LIMIT 10"), "id x"),
         ("endless", view("SELECT id FROM endless"), "id"),
-        ("guarded", RelationKind::Guarded("row-level security".to_owned()), "id"),
+        ("guarded", RelationKind::Guarded(RowSecurity { relations: vec![name("u")], ..RowSecurity::default() }), "id"),
+        ("bypassed", RelationKind::Guarded(bypassed), "id"),
+        ("of_owner", view("SELECT id FROM bypassed"), "id"),
         ("remote", RelationKind::Unlogged("a foreign table".to_owned()), "id"),
     ];
     Catalog {
@@ -62,6 +64,7 @@ fn catalog() -> Catalog {
         ignores_case: false,
         relations: relations.into_iter().map(|(table, kind, columns)| (name(table), relation(kind, columns))).collect(),
         functions: [("net".to_owned(), Function::Pure), ("stock".to_owned(), Function::MayRead)].into(),
+        ..Catalog::default()
     }
 }
 

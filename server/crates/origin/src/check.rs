@@ -108,7 +108,9 @@ async fn check_log(table: &CheckedTable<'_>) -> Vec<CheckResult> {
     let of_mappings = mappings.map(|mapping| (format!("invalidate {}", mapping.text), &mapping.place, mapping.field));
     for ((subject, place, field), found) in of_sources.chain(of_mappings).zip(findings.dependents) {
         let result = CheckedTable { file, origin, place, subject }.result(field, None);
-        results.push(CheckResult { problem: found.problem, notes: found.explanation, ..result });
+        let advice = found.advice.iter().map(|sentence| format!("advice: {sentence}"));
+        let notes = found.explanation.into_iter().chain(advice).collect();
+        results.push(CheckResult { problem: found.problem, notes, ..result });
     }
     results
 }

@@ -65,7 +65,7 @@ fn dependencies(target: &Target, values: &[String], status: &CaptureStatus) -> V
     };
     let values: Vec<String> =
         names.iter().zip(values).map(|(name, value)| format!("{{{name}}} is '{}'", value.escape_debug())).collect();
-    let mut lines = report.explanation.clone();
+    let mut lines = [&report.explanation[..], &report.advice].concat();
     if !values.is_empty() {
         lines.push(format!("For this key, {}.", values.join(" and ")));
     }

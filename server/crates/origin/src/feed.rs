@@ -93,6 +93,8 @@ pub struct DependentReport {
     pub version: u64,
     /// Sentences that say what its keys depend on, and why.
     pub explanation: Vec<String>,
+    /// Sentences about what costs its keys their hits or their freshness, each with the remedy.
+    pub advice: Vec<String>,
     /// What the placeholders of a mapping may hold, as far as the reader knows their columns.
     pub holes: Vec<Hole>,
     /// Why its changes cannot be followed, and what to do. Its values then last a second.

@@ -1,6 +1,6 @@
 //! What is special about the log of MariaDB and MySQL: statements, cascades, collations, visibility, rights and replicas.
 
-use super::{capturing_origins, shop, start_node, sync};
+use super::{capturing_origins, check_change, shop, start_node, sync};
 use crate::origin::sql::{NAME, rule};
 use crate::origin::{WAIT_MAX, stat};
 use larder_testing::certificates::Authority;
@@ -12,16 +12,6 @@ const KIND: DatabaseKind = DatabaseKind::MariaDb;
 
 fn names(shop: &Database, fields: &str) -> String {
     capturing_origins(shop, fields, &[rule("p", NAME, "")])
-}
-
-/// Caches a key, runs statements, and expects another value.
-#[track_caller]
-fn check_change(shop: &Database, node: &mut Node, statements: &str, key: &str, expected: &str) {
-    let get = format!("GET {key}");
-    assert_ne!(node.text(&get), expected, "before {statements}");
-    shop.execute(statements);
-    sync(node);
-    assert_eq!(node.text(&get), expected, "after {statements}");
 }
 
 fn rename(name: &str) -> String {

@@ -191,13 +191,11 @@ fn capture_begins_again_after_breaks_and_leaves_no_slot() {
             .to_owned(),
     ] {
         check_renaming(&shop, &mut node, "jam");
-        let gaps = stat(&mut node, "capture_gaps");
         shop.execute(&interruption);
         wait_for_reply(&mut node, "GET p:1", "salt");
-        wait_long(WAIT_MAX, "the gap is counted", || {
-            (stat(&mut node, "capture_gaps") > gaps, node.text("INFO origins"))
-        });
     }
+    // The others concern only one table.
+    assert_eq!(stat(&mut node, "capture_gaps"), 1);
     check_renaming(&shop, &mut node, "jam");
     wait_for_value(&shop, "SELECT count(*) FROM pg_replication_slots", "1");
     node.signal("KILL");
@@ -229,7 +227,7 @@ fn what_is_missing_is_named_and_the_application_is_not_harmed() {
     node.check("GET n:1", "old");
     shop.execute("UPDATE notes SET body = 'new'");
     wait_for_reply(&mut node, "GET n:1", "new");
-    assert_eq!(stat(&mut node, "capturing"), 0);
+    crate::origin::wait_for_stat(&mut node, "capture_unfollowed", 1);
 
     shop.execute("ALTER TABLE notes REPLICA IDENTITY FULL");
     sync(&mut node);

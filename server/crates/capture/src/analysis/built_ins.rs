@@ -77,6 +77,11 @@ const MYSQL: &str = "add_months adddate addtime aes_decrypt aes_encrypt bin bin_
 const OPERATORS: &str = "## &< &<| &> *< *<= *<> *= *> *>= -|- <-> <<= <<| <^ >>= >^ ?# ?- ?-| ?|| @@@ |&> |>> ~<=~ \
     ~<~ ~= ~>=~ ~>~";
 
+/// Those that read the clock or draw random numbers.
+const UNSTABLE: &str = "clock_timestamp curdate current_date current_time current_timestamp curtime gen_random_uuid \
+    localtime localtimestamp now rand random random_normal statement_timestamp sysdate timeofday transaction_timestamp \
+    utc_date utc_time utc_timestamp uuid uuid_short uuidv4 uuidv7";
+
 fn has(list: &str, name: &str) -> bool {
     list.split(' ').any(|it| it == name)
 }
@@ -88,6 +93,10 @@ pub(super) fn is_built_in(dialect: Dialect, name: &str) -> bool {
 
 pub(super) fn is_aggregate(name: &str) -> bool {
     has(AGGREGATES, name)
+}
+
+pub(super) fn is_unstable(name: &str) -> bool {
+    has(UNSTABLE, name)
 }
 
 pub(super) fn is_built_in_operator(symbol: &str) -> bool {

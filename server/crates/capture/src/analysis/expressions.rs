@@ -1,7 +1,7 @@
 //! The columns, functions and subqueries in an expression.
 
 use super::Analyzer;
-use super::built_ins::{is_aggregate, is_built_in, is_built_in_operator};
+use super::built_ins::{is_aggregate, is_built_in, is_built_in_operator, is_unstable};
 use super::scope::Scope;
 use crate::catalog::Function;
 use sqlparser::ast::{
@@ -171,7 +171,11 @@ impl Analyzer<'_> {
     pub(super) fn call(&mut self, function: &ObjectName, arguments: &[FunctionArg], scope: &Scope<'_>) {
         let path = self.path(function);
         let Some((name, qualifier)) = path.split_last() else { return };
+        self.found.names.insert(name.clone());
         let name = name.to_lowercase();
+        if is_unstable(&name) {
+            self.found.unstable_call = Some(name.clone());
+        }
         let may_be_built_in = qualifier.is_empty() || (!self.is_mysql() && qualifier == ["pg_catalog"]);
         let is_harmless = match self.catalog.functions.get(&name) {
             Some(function) => *function == Function::Pure,

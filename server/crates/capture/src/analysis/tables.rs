@@ -2,7 +2,7 @@
 
 use super::scope::{Field, Fields, Merging, Scope, Source, all_fields};
 use super::{Analyzer, TableRead, find_relation, is_same_in_any_case, parse, unparsable};
-use crate::catalog::{RelationKind, TableName};
+use crate::catalog::{Function, RelationKind, RowSecurity, TableName};
 use sqlparser::ast::{JoinConstraint, JoinOperator, TableFactor, TableWithJoins};
 use std::collections::BTreeSet;
 
@@ -173,6 +173,7 @@ impl Analyzer<'_> {
     /// The `WITH` query, table or view with a name.
     pub(super) fn named(&mut self, path: &[String], scope: &Scope<'_>) -> Source {
         let Some((name, qualifier)) = path.split_last() else { return Source::default() };
+        self.found.names.insert(name.clone());
         let table = find_relation(self.catalog, qualifier.last().map(String::as_str), name);
         let mut source = Source { name: Some(name.clone()), columns: Fields::unknown(), ..Source::default() };
         if qualifier.is_empty()
@@ -184,6 +185,10 @@ impl Analyzer<'_> {
             source.columns = self.relation(table);
         } else if self.outline.is_none() {
             self.doubt(format!("the catalog has no table {}", path.join(".")));
+            // The parser takes these keywords for names.
+            if !["dual", "only"].iter().any(|keyword| name.eq_ignore_ascii_case(keyword)) {
+                self.found.unknown.insert(path.join("."));
+            }
         }
         source
     }
@@ -225,17 +230,23 @@ impl Analyzer<'_> {
         let Some(relation) = catalog.relations.get(name) else { return Fields::unknown() };
         let is_guarded = match &relation.kind {
             RelationKind::Table => false,
-            RelationKind::Guarded(reason) => {
-                self.doubt(format!("the rows of {name} depend on other data ({reason})"));
+            RelationKind::Guarded(security) if security.is_bypassed && self.open_views == 0 => false,
+            RelationKind::Guarded(security) => {
+                self.read_policies(name, security);
                 true
             }
-            RelationKind::Unlogged(reason) => {
+            RelationKind::HiddenView(reason) => {
                 self.found.views.insert(name.clone());
-                self.doubt(format!("the log does not show the changes of {name} ({reason})"));
+                self.doubt(format!("{name} is {reason}"));
+                return Fields::unknown();
+            }
+            RelationKind::Materialized | RelationKind::Unlogged(_) => {
+                self.found.views.insert(name.clone());
                 return Fields::unknown();
             }
             RelationKind::View(sql) => {
                 self.found.views.insert(name.clone());
+                self.open_views += 1;
                 let columns = match parse(self.dialect, sql) {
                     Ok(query) => self.query(&query, &Scope::default()),
                     Err(error) => {
@@ -243,6 +254,7 @@ impl Analyzer<'_> {
                         Fields::unknown()
                     }
                 };
+                self.open_views -= 1;
                 // The catalog may leave out columns that the user cannot read.
                 if columns.fields.len() != relation.columns.len() {
                     self.read_all(&columns.fields);
@@ -258,10 +270,34 @@ impl Analyzer<'_> {
         for column in &relation.columns {
             let place = Some((read, column.name.clone()));
             // The log may not have the values of a generated column.
-            let bindable = place.clone().filter(|_| !column.is_generated && !is_guarded);
+            let bindable = place.clone().filter(|_| !column.is_generated);
             let node = Some(self.add_node(column.equality, bindable));
             fields.push(Field { name: Some(column.name.clone()), node, column: place, merging: Merging::Kept });
         }
         Fields { fields, ..Fields::default() }
+    }
+
+    /// A policy only leaves out rows, depending on their own columns and on whatever else it reads.
+    fn read_policies(&mut self, table: &TableName, security: &RowSecurity) {
+        if self.open_policies.contains(table) {
+            return;
+        }
+        self.open_policies.push(table.clone());
+        let first_read = self.found.reads.len();
+        for name in &security.relations {
+            self.found.names.insert(name.name.clone());
+            if !self.catalog.relations.contains_key(name) {
+                self.found.unknown.insert(name.to_string());
+            }
+            self.relation(name);
+        }
+        self.read_everything_since(first_read);
+        for name in &security.functions {
+            self.found.names.insert(name.clone());
+            if self.catalog.functions.get(&name.to_lowercase()) != Some(&Function::Pure) {
+                self.doubt_call(&format!("function {name} in a policy of {table}"));
+            }
+        }
+        self.open_policies.pop();
     }
 }

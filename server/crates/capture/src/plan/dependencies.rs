@@ -2,7 +2,7 @@
 //! those.
 
 use crate::analysis::{Analysis, TableRead, analyze, analyze_relation, find_relation, is_same_in_any_case};
-use crate::catalog::{Catalog, Dialect, ForeignKey, Relation, RelationKind, Spelling, TableName};
+use crate::catalog::{Catalog, Column, Dialect, ForeignKey, Relation, RelationKind, Spelling, TableName, words};
 use crate::comparison::always_narrows;
 use crate::dependent::{Dependent, Mapping, PartKind, Query};
 use crate::part_tags::stable_hash;
@@ -23,6 +23,11 @@ pub(super) struct Dependencies {
     pub(super) cascades: Vec<(TableName, ForeignKey)>,
     /// All tables and views that are involved, as the catalog has them.
     pub(super) relations: BTreeMap<TableName, Relation>,
+    /// See [`Plan::names`](super::Plan::names).
+    pub(super) names: BTreeSet<String>,
+    /// The version of each function, type and operator that is involved.
+    pub(super) definitions: BTreeMap<String, String>,
+    pub(super) unstable_call: Option<String>,
     /// What the analysis cannot see through.
     pub(super) doubts: BTreeSet<String>,
     /// Those of the doubts that are about a function or an operator.
@@ -46,8 +51,15 @@ impl Dependencies {
             Dependent::Query(query) => found.add_query(dialect, catalog, query),
             Dependent::Mapping(mapping) => found.add_mapping(catalog, mapping),
         };
-        found.problem = outcome.err();
         found.add_cascades(catalog);
+        found.add_definitions(catalog);
+        let unseen = found.relations.iter().find_map(|(name, relation)| match &relation.kind {
+            RelationKind::Unlogged(reason) => {
+                Some(Problem::NotLogged { table: name.to_string(), reason: reason.clone() })
+            }
+            _ => relation.gap.clone().map(Problem::Gap),
+        });
+        found.problem = unseen.or(outcome.err());
         found
     }
 
@@ -71,7 +83,41 @@ impl Dependencies {
     }
 
     pub(super) fn version(&self) -> u64 {
-        stable_hash(&format!("{self:?}"))
+        let relations = self.relations.iter().map(|(name, it)| (name, &it.kind, &it.children, &it.fingerprint));
+        let columns = self.read_columns().map(|it| (&it.name, &it.definition, it.equality, it.is_generated));
+        let (relations, columns): (Vec<_>, Vec<_>) = (relations.collect(), columns.collect());
+        let facts = (relations, columns, &self.reads, &self.cascades, &self.definitions, self.problem.is_some());
+        stable_hash(&format!("{facts:?}"))
+    }
+
+    /// The columns of tables that are read, and all those of views.
+    fn read_columns(&self) -> impl Iterator<Item = &Column> {
+        let of_tables = self.reads.iter().flat_map(|read| {
+            let columns = self.family(&read.table).into_iter().flat_map(|(_, relation)| &relation.columns);
+            columns.filter(|column| read.columns.as_ref().is_none_or(|names| names.contains(&column.name)))
+        });
+        let views =
+            self.relations.values().filter(|it| !matches!(it.kind, RelationKind::Table | RelationKind::Guarded(_)));
+        of_tables.chain(views.flat_map(|view| &view.columns))
+    }
+
+    /// Follows the names in the texts that are involved through the catalog's definitions.
+    fn add_definitions(&mut self, catalog: &Catalog) {
+        let mut open: Vec<String> = std::mem::take(&mut self.names).into_iter().collect();
+        open.extend(self.read_columns().flat_map(|column| words(&column.definition)));
+        for relation in self.relations.values() {
+            if let RelationKind::View(sql) = &relation.kind {
+                open.extend(words(sql));
+            }
+        }
+        while let Some(name) = open.pop() {
+            if let Some(definition) = catalog.definitions.get(&name.to_lowercase())
+                && self.definitions.insert(name.to_lowercase(), definition.version.clone()).is_none()
+            {
+                open.extend(definition.mentions.iter().cloned());
+            }
+            self.names.insert(name);
+        }
     }
 
     /// A table with its partitions and heirs, as far as they are involved.
@@ -82,9 +128,13 @@ impl Dependencies {
     fn add_query(&mut self, dialect: Dialect, catalog: &Catalog, query: &Query) -> Result<(), Problem> {
         self.part_names = query.parts.iter().map(|(name, _)| name.clone()).collect();
         self.part_kinds = query.parts.iter().map(|(_, kind)| *kind).collect();
+        self.names.extend(query.tables.iter().flat_map(|text| spellings_of(text)));
+        let mut unknown = BTreeSet::new();
         for (sql, is_bulk) in [(Some(&query.sql), false), (query.bulk.as_ref(), true)] {
             if let Some(sql) = sql {
-                let analysis = analyze(dialect, catalog, sql, &self.part_kinds, is_bulk);
+                self.names.extend(words(sql));
+                let mut analysis = analyze(dialect, catalog, sql, &self.part_kinds, is_bulk);
+                unknown.append(&mut analysis.unknown);
                 self.is_complex |= analysis.is_complex || analysis.reads.len() > 1;
                 self.add_analysis(catalog, analysis);
             }
@@ -93,13 +143,14 @@ impl Dependencies {
         let mut is_settled = false;
         for text in &query.tables {
             let (name, relation) = find_named(catalog, text)?;
-            if let RelationKind::Unlogged(reason) = &relation.kind {
-                return Err(Problem::NotLogged { table: name.to_string(), reason: reason.clone() });
-            }
-            let analysis = analyze_relation(dialect, catalog, name);
-            is_settled |= analysis.doubts.is_empty() || !matches!(relation.kind, RelationKind::View(_));
+            let mut analysis = analyze_relation(dialect, catalog, name);
+            unknown.append(&mut analysis.unknown);
+            is_settled |= analysis.doubts.is_empty() || matches!(relation.kind, RelationKind::Guarded(_));
             self.declared.extend(analysis.reads.iter().map(|it| it.table.clone()));
             self.add_analysis(catalog, analysis);
+        }
+        if let Some(table) = unknown.pop_first() {
+            return Err(Problem::UnknownTable(table));
         }
         if is_settled {
             return Ok(());
@@ -114,16 +165,13 @@ impl Dependencies {
     fn add_analysis(&mut self, catalog: &Catalog, analysis: Analysis) {
         self.doubts.extend(analysis.doubts);
         self.calls.extend(analysis.calls);
+        self.names.extend(analysis.names);
+        self.unstable_call = self.unstable_call.take().or(analysis.unstable_call);
         for view in &analysis.views {
             self.add_relations(catalog, view);
         }
         for read in analysis.reads {
             self.add_relations(catalog, &read.table);
-            for (name, relation) in family(&catalog.relations, &read.table) {
-                if let RelationKind::Unlogged(reason) = &relation.kind {
-                    self.doubts.insert(format!("the log does not show the changes of {name} ({reason})"));
-                }
-            }
             match self.reads.iter_mut().find(|it| it.table == read.table && it.bindings == read.bindings) {
                 Some(same) => {
                     same.columns = same.columns.take().zip(read.columns).map(|(left, right)| &left | &right);
@@ -143,15 +191,11 @@ impl Dependencies {
         self.is_mapping = true;
         self.part_names.clone_from(&mapping.placeholders);
         self.part_kinds = vec![PartKind::Text; mapping.placeholders.len()];
+        self.names.extend(spellings_of(&mapping.table));
         let (table, relation) = find_named(catalog, &mapping.table)?;
         self.add_relations(catalog, table);
-        for (name, relation) in family(&catalog.relations, table) {
-            let reason = match &relation.kind {
-                RelationKind::Table | RelationKind::Guarded(_) => continue,
-                RelationKind::View(_) => "a view",
-                RelationKind::Unlogged(reason) => reason.as_str(),
-            };
-            return Err(Problem::NotLogged { table: name.to_string(), reason: reason.to_owned() });
+        if !matches!(relation.kind, RelationKind::Table | RelationKind::Guarded(_)) {
+            return Err(Problem::NotLogged { table: table.to_string(), reason: "a view".to_owned() });
         }
         let mut read = TableRead { table: table.clone(), columns: None, bindings: BTreeSet::new() };
         let mut columns = BTreeSet::new();
@@ -205,6 +249,12 @@ fn family<'a>(relations: &'a BTreeMap<TableName, Relation>, table: &TableName) -
         }
     }
     members
+}
+
+/// The names that [`find_named`] looks for.
+fn spellings_of(text: &str) -> Vec<String> {
+    let forms = [text.to_owned(), text.replace(['"', '`'], ""), text.to_ascii_lowercase()];
+    forms.iter().filter_map(|it| Some(it.split_once('.')?.1.to_owned())).chain(forms.clone()).collect()
 }
 
 /// The relation that a setting names: as the catalog spells it, or else as SQL does.

@@ -14,8 +14,10 @@ pub(super) fn explain(dialect: Dialect, of: &Dependencies) -> Vec<String> {
         lines.extend(advice(dialect, of, read));
     }
     for (name, relation) in &of.relations {
-        if matches!(relation.kind, RelationKind::View(_)) {
-            lines.push(format!("Reads the view {name}."));
+        match relation.kind {
+            RelationKind::View(_) => lines.push(format!("Reads the view {name}.")),
+            RelationKind::Materialized => lines.push(format!("Depends on each refresh of {name}.")),
+            _ => {}
         }
     }
     for (child, key) in &of.cascades {
@@ -31,9 +33,17 @@ pub(super) fn explain(dialect: Dialect, of: &Dependencies) -> Vec<String> {
     }
     if of.problem.is_none() {
         lines.extend(of.doubts.iter().map(|doubt| format!("Relies on `tables`, since {doubt}.")));
-        if of.reads.is_empty() {
+        if of.relations.is_empty() {
             lines.push("Depends on no table.".to_owned());
         }
+    }
+    lines
+}
+
+pub(super) fn advise(of: &Dependencies) -> Vec<String> {
+    let mut lines = Vec::new();
+    if let Some(name) = &of.unstable_call {
+        lines.push(format!("The result of {name} changes without a change in the log. Give these keys a short TTL."));
     }
     lines
 }

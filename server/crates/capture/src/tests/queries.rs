@@ -62,8 +62,9 @@ fn required_equalities_bind_columns() {
         ("SELECT net(x), lower('A') FROM t WHERE id = $1", "t(id=1)"),
         ("SELECT stock(x) FROM t WHERE id = $1", "t(id=1) ?"),
         ("SELECT other.lower(x) FROM t", "t() ?"),
-        ("SELECT 1 FROM guarded WHERE id = $1", "guarded() ?"),
-        ("SELECT 1 FROM remote", "?"),
+        ("SELECT 1 FROM guarded WHERE id = $1", "guarded(id=1) u()"),
+        ("SELECT 1 FROM bypassed WHERE id = $1", "bypassed(id=1)"),
+        ("SELECT 1 FROM of_owner WHERE id = $1", "bypassed(id=1) ?"),
         ("SELECT 1 FROM missing", "?"),
         ("SELECT 1 FROM endless", "?"),
         ("SELECT 1 FROM t; SELECT 1 FROM u", "?"),
@@ -169,6 +170,8 @@ fn declared_tables_settle_doubts() {
     assert!(problem(with("SELECT stock(1)", &["v"])).unwrap().starts_with("there is no table v;"));
     assert!(problem(with("SELECT stock(1)", &["remote"])).unwrap().contains("a foreign table"));
     assert!(problem(with("SELECT stock(1)", &["endless"])).is_some());
+    assert!(problem(with("SELECT 1 FROM t, remote", &["t"])).unwrap().contains("a foreign table"));
+    assert!(problem(with("SELECT 1 FROM t, missing", &["t"])).unwrap().starts_with("there is no table missing;"));
 
     let plan = plan_of(Dialect::Postgres, &catalog(), with("SELECT stock(1)", &["shop.u", "plain"]));
     assert_eq!(plan.problem(0), None);

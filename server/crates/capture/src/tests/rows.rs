@@ -3,7 +3,8 @@
 use super::{catalog, change, effects_of, is_selected, name, plan_of, query, relation};
 use crate::PartKind::{Integer, Text, Uuid};
 use crate::{
-    Affected, Dependent, Dialect, Effects, ForeignKey, Mapping, Plan, Query, RelationKind, TableCounts, part_tags,
+    Affected, Catalog, Definition, Dependent, Dialect, Effects, ForeignKey, Mapping, Plan, Query, Relation,
+    RelationKind, TableCounts, part_tags, words,
 };
 
 const UUID: &str = "123e4567-e89b-12d3-a456-426614174000";
@@ -157,8 +158,44 @@ fn a_changed_catalog_affects_the_dependents_of_what_has_changed() {
     assert_eq!([0, 1].map(|dependent| new.version(dependent) == old.version(dependent)), [false, true]);
 
     let mut effects = Effects::default();
+    effects.add_table(&old, &name("plain"));
+    assert_eq!(effects.into_affected(), [(0, Affected::All)]);
+
+    let mut effects = Effects::default();
     effects.add_table(&Plan::new(Dialect::Sqlite, &catalog, &dependents), &name("any"));
     assert_eq!(summary(effects), "all all");
+}
+
+#[test]
+fn a_version_follows_only_the_columns_and_definitions_that_are_used() {
+    let version = |change: fn(&mut Catalog)| {
+        let mut catalog = catalog();
+        for (name, text) in [("net", "rate(1)"), ("rate", ""), ("stock", ""), ("folded", ""), ("other", "")] {
+            catalog.definitions.insert(name.to_owned(), Definition { version: String::new(), mentions: words(text) });
+        }
+        change(&mut catalog);
+        plan_of(Dialect::Postgres, &catalog, query("SELECT net(id), title FROM w", &[])).version(0)
+    };
+    fn redefine(catalog: &mut Catalog, name: &str) {
+        catalog.definitions.get_mut(name).unwrap().version.push('2');
+    }
+    fn table(catalog: &mut Catalog) -> &mut Relation {
+        catalog.relations.get_mut(&name("w")).unwrap()
+    }
+    type Change = fn(&mut Catalog);
+    let cases: [(Change, bool); 8] = [
+        (|it| redefine(it, "rate"), true),
+        (|it| redefine(it, "folded"), true),
+        (|it| table(it).columns[3].definition.push('2'), true),
+        (|it| table(it).gap = Some("unpublished".to_owned()), true),
+        (|it| redefine(it, "stock"), false),
+        (|it| redefine(it, "other"), false),
+        (|it| _ = table(it).columns.pop(), false),
+        (|it| table(it).logs_old_rows = false, false),
+    ];
+    for (at, (change, is_new)) in cases.into_iter().enumerate() {
+        assert_eq!(version(change) != version(|_| ()), is_new, "case {at}");
+    }
 }
 
 #[test]

@@ -118,7 +118,7 @@ fn write_additions(out: &mut ByteWriter, batch: &FeedBatch) {
     });
     let Some(report) = &batch.report else { return };
     for dependent in report.dependents.values() {
-        out.number(dependent.version);
+        out.number(dependent.version).list(dependent.advice.iter(), |out, sentence| _ = out.text(sentence));
     }
     out.list(report.wide.iter(), |out, (id, (count, cause))| _ = out.text(id).number(*count).text(cause));
 }
@@ -135,6 +135,7 @@ fn read_additions(input: &mut ByteReader<'_>, mut batch: FeedBatch) -> Result<Fe
     let Some(report) = &mut batch.report else { return Ok(batch) };
     for dependent in report.dependents.values_mut() {
         dependent.version = input.number()?;
+        dependent.advice = input.list(ITEMS_MAX, read_text)?;
     }
     let wide = input.list(ITEMS_MAX, |input| Ok((read_text(input)?, (input.number()?, read_text(input)?))))?;
     report.wide = wide.into_iter().collect();
@@ -242,6 +243,7 @@ mod tests {
     fn batches() -> Vec<Arc<FeedBatch>> {
         let dependent = DependentReport {
             version: 9,
+            advice: vec!["Join it.".to_owned()],
             explanation: vec!["It reads one row.".to_owned()],
             holes: vec![Hole::Integer, Hole::Text],
             problem: Some("dropped".to_owned()),

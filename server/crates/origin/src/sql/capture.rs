@@ -9,6 +9,7 @@
 //! `pending`, `lag` and `receiver` make the decisions, and have neither connections nor clocks.
 
 mod check;
+mod control;
 mod lag;
 mod pending;
 mod publisher;

@@ -49,7 +49,7 @@ pub(crate) struct Commit {
 #[derive(Debug)]
 pub(crate) enum LogEvent {
     Row(RowChange),
-    /// Any row of the table may have changed, as with `TRUNCATE`.
+    /// Any row of the table may have changed, as with `TRUNCATE`. It may also be a view or a function.
     Table(TableName),
     /// Any row of any table may have changed.
     Everything,
@@ -69,10 +69,18 @@ pub(crate) struct Prerequisite {
     pub(crate) remedy: String,
     /// Whether it is only advice, without which more keys are invalidated than need be.
     pub(crate) is_advice: bool,
+    /// The table that needs it. The others are followed meanwhile.
+    pub(crate) table: Option<TableName>,
 }
 
 fn required(problem: impl Into<String>, remedy: impl Into<String>) -> Prerequisite {
-    Prerequisite { problem: problem.into(), remedy: remedy.into(), is_advice: false }
+    Prerequisite { problem: problem.into(), remedy: remedy.into(), is_advice: false, table: None }
+}
+
+impl Prerequisite {
+    fn of(self, table: &TableName) -> Prerequisite {
+        Prerequisite { table: Some(table.clone()), ..self }
+    }
 }
 
 fn missing(problem: impl Into<String>, remedy: impl Into<String>) -> LogError {
@@ -99,6 +107,9 @@ pub(crate) trait DatabaseLog: Sized {
     type Stream: LogStream;
     type Fence: LogFence;
 
+    /// Whether a stream leaves out the rows of all tables but those that it was opened for.
+    const FILTERS_TABLES: bool = false;
+
     /// Connects. `loads` is the address of the origin's `url`.
     async fn connect(settings: &LogSettings, loads: &Address) -> Result<(Self, Self::Fence), LogError>;
 
@@ -110,7 +121,7 @@ pub(crate) trait DatabaseLog: Sized {
         Ok(())
     }
 
-    /// Reads the catalog. It is asked for about once a second, so it is cheap while nothing has changed. It may lack what
+    /// Reads the catalog. It is asked for each second and for each sync, so it is cheap while nothing has changed. It may lack what
     /// the dependents do not need.
     async fn catalog(&mut self, dependents: &[Dependent]) -> Result<Catalog, LogError>;
 
@@ -135,8 +146,7 @@ pub(crate) trait DatabaseLog: Sized {
         Ok(false)
     }
 
-    /// Begins to read behind `resumed`, or else at the present end of the log. Also returns that place. The stream may leave
-    /// out the rows of other tables.
+    /// Begins to read behind `resumed`, or else at the present end of the log. Also returns that place.
     async fn open(
         &mut self,
         catalog: &Catalog,

@@ -1,6 +1,7 @@
 //! Tries what the reader needs, without a stream and without changing the database.
 
-use super::session::{describe, limited};
+use super::control::limited;
+use super::session::describe;
 use crate::capture::{Capture, CaptureDefinition};
 use crate::error::LoadError;
 use crate::feed::DependentReport;
@@ -34,7 +35,12 @@ pub(crate) async fn check_capture(
         Err(LogError::Failed(error)) => findings.failure = Some(error),
         Err(LogError::Missing(missing)) => findings.missing.push(missing),
         Err(error @ LogError::Unreadable(_)) => {
-            findings.missing.push(Prerequisite { problem: error.to_string(), remedy: String::new(), is_advice: false });
+            findings.missing.push(Prerequisite {
+                problem: error.to_string(),
+                remedy: String::new(),
+                is_advice: false,
+                table: None,
+            });
         }
     }
     findings

@@ -200,7 +200,8 @@ impl<'a> Publisher<'a> {
             let [before, now] = [&self.coverage, &coverage].map(|it| it.dependents.get(&target.id));
             let is_redefined = before.zip(now).is_some_and(|(before, now)| before.version != now.version);
             let [before, now] = [before, now].map(|report| report.and_then(|it| it.problem.clone()));
-            if is_redefined {
+            // No node acts on the versions of a reader that is still connecting.
+            if is_redefined && matches!(self.reading, Reading::Following { .. }) {
                 self.note_wide(target, "a table, view, function or publication that they depend on has changed");
             }
             if let Some(problem) = now.filter(|problem| before.as_ref() != Some(problem)) {

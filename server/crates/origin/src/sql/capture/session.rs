@@ -9,16 +9,16 @@
 //! A sync is answered behind a barrier, too, and after a look at the catalog. With `capture-url`, the catalog may come from
 //! a replica that lags. A first barrier then waits until that has caught up.
 
+use super::control::{Control, limited, timed_out};
 use super::lag::probe_interval;
 use super::pending::{Coverage, PendingCommits, Release};
 use super::publisher::Publisher;
 use crate::capture::{Capture, CaptureDefinition};
-use crate::error::FailureKind;
 use crate::feed::{DependentReport, LogPlace};
 use crate::origin::Origin;
 use crate::sql::log::{DatabaseLog, LogError, LogEvent, LogFence, LogPosition, LogStream};
 use larder_base::key_shape::Hole;
-use larder_capture::{Catalog, Plan, Spelling, TableName};
+use larder_capture::{Plan, Spelling};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -28,13 +28,9 @@ use tokio::sync::{Mutex, Notify};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
-const CATALOG_INTERVAL: Duration = Duration::from_secs(1);
-const PREREQUISITES_INTERVAL: Duration = Duration::from_secs(3);
 /// How often new connections check that the addresses lead to the same servers, and how old that may be for a sync.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
 const ADDRESS_AGE_MAX: Duration = Duration::from_millis(200);
-/// The least time that a query gets. One that hangs shows as lag long before.
-const QUERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// Opening the log waits for the transactions that are writing.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(300);
 /// The pauses between queries for a commit that is not visible. They double.
@@ -61,22 +57,6 @@ impl From<LogError> for Interruption {
     }
 }
 
-/// The control connection, and what the last poll has found.
-struct Control<L> {
-    log: L,
-    catalog: Catalog,
-    /// The tables of the plan, and those for which the stream was opened.
-    tables: BTreeSet<TableName>,
-    opened_tables: BTreeSet<TableName>,
-    coverage: Coverage,
-    /// The last request for a sync that has a barrier, and the last one that a barrier answers.
-    requested: u64,
-    ticket: u64,
-    catalog_due: Instant,
-    prerequisites_due: Instant,
-    addresses_checked: Instant,
-}
-
 /// The plan, and all effects that refer to it.
 struct Judgement {
     definition: Arc<CaptureDefinition>,
@@ -97,33 +77,26 @@ struct ReaderSession<'a, 'p, L> {
     caught_up: Cell<u64>,
 }
 
-/// Limits the time of a call to the database.
-pub(super) async fn limited<T>(
-    origin: &Origin,
-    call: impl Future<Output = Result<T, LogError>>,
-) -> Result<T, LogError> {
-    timeout(origin.timeout().max(QUERY_TIMEOUT_MIN), call).await.unwrap_or_else(|_| Err(timed_out()))
-}
-
-fn timed_out() -> LogError {
-    LogError::Failed(FailureKind::Timeout.into())
-}
-
 /// Follows the log from where the nodes are, or else from its present end.
 pub(super) async fn run<L: DatabaseLog>(
     origin: &Origin,
     capture: &Capture,
     publisher: &RefCell<Publisher<'_>>,
 ) -> Result<Infallible, Interruption> {
-    let (mut log, fence) = limited(origin, L::connect(&capture.log_settings, &origin.sql().address)).await?;
+    let (log, fence) = limited(origin, L::connect(&capture.log_settings, &origin.sql().address)).await?;
     let definition = capture.definition();
-    let catalog = limited(origin, log.catalog(&definition.dependents())).await?;
-    let plan = Plan::new(origin.dialect(), &catalog, &definition.dependents());
-    let coverage = coverage_of(&definition, &plan);
-    publisher.borrow_mut().set_coverage(coverage.clone());
-    let tables = plan.tables().clone();
-    limited(origin, log.provide(&catalog, &tables)).await?;
-    require_prerequisites(origin, &mut log, &catalog, &tables).await?;
+    let mut control = Control::new(log);
+    control.read_catalog(origin, &definition).await?;
+    let plan = control.plan(origin, &definition);
+    control.tables = plan.tables().clone();
+    // The nodes learn the types of mappings even if a prerequisite is missing.
+    publisher.borrow_mut().set_coverage(coverage_of(&definition, &plan));
+    control.require_prerequisites(origin, capture, &definition).await?;
+    let plan = control.plan(origin, &definition);
+    control.coverage = coverage_of(&definition, &plan);
+    control.opened_tables = control.tables.clone();
+    publisher.borrow_mut().set_coverage(control.coverage.clone());
+    let log = &mut control.log;
     let identity = log.identity();
     let mut resumed = publisher.borrow().position_in(identity);
     if let Some(position) = resumed
@@ -134,27 +107,13 @@ pub(super) async fn run<L: DatabaseLog>(
     if resumed.is_none() {
         publisher.borrow_mut().give_up_places();
     }
-    let opening = timeout(OPEN_TIMEOUT, log.open(&catalog, &tables, resumed));
+    let opening = timeout(OPEN_TIMEOUT, log.open(&control.catalog, &control.tables, resumed));
     let (stream, start) = opening.await.unwrap_or_else(|_| Err(timed_out()))?;
     let opened = limited(origin, log.end_position(true)).await?;
     if resumed.is_none() {
         publisher.borrow_mut().reset_lag();
     }
     let start = LogPlace { log: identity, position: start.0 };
-    let now = Instant::now();
-    let opened_tables = tables.clone();
-    let control = Control {
-        log,
-        catalog,
-        tables,
-        opened_tables,
-        coverage,
-        requested: 0,
-        ticket: 0,
-        catalog_due: now,
-        prerequisites_due: now,
-        addresses_checked: now,
-    };
     let judgement = Judgement { definition, plan, transaction: Release::default(), pending: PendingCommits::default() };
     let session = ReaderSession {
         origin,
@@ -172,17 +131,6 @@ pub(super) async fn run<L: DatabaseLog>(
     }
 }
 
-/// Fails with the first missing prerequisite.
-async fn require_prerequisites<L: DatabaseLog>(
-    origin: &Origin,
-    log: &mut L,
-    catalog: &Catalog,
-    tables: &BTreeSet<TableName>,
-) -> Result<(), LogError> {
-    let missing = limited(origin, log.prerequisites(catalog, tables)).await?;
-    missing.into_iter().find(|it| !it.is_advice).map_or(Ok(()), |first| Err(LogError::Missing(first)))
-}
-
 /// What a plan says about the target at a place.
 pub(super) fn describe(plan: &Plan, place: usize) -> DependentReport {
     let hole = |spelling: &Spelling| match spelling {
@@ -196,6 +144,7 @@ pub(super) fn describe(plan: &Plan, place: usize) -> DependentReport {
     DependentReport {
         version: plan.version(place),
         explanation: plan.explain(place),
+        advice: plan.advice(place),
         holes: plan.spellings(place).iter().map(hole).collect(),
         problem: plan.problem(place).map(ToString::to_string),
     }
@@ -328,20 +277,21 @@ impl<L: DatabaseLog> ReaderSession<'_, '_, L> {
         if let Some(position) = self.publisher.borrow().position_in(control.log.identity()) {
             control.log.note_published(position);
         }
+        let mut is_changed = is_reloaded;
         if is_schema_changed || is_sync || is_reloaded || began >= control.catalog_due {
-            let catalog = limited(self.origin, control.log.catalog(&definition.dependents())).await?;
-            control.catalog_due = Instant::now() + CATALOG_INTERVAL;
-            if is_reloaded || catalog != control.catalog {
-                self.replan(control, catalog, definition, &mut release);
-            }
+            is_changed |= control.read_catalog(self.origin, &definition).await?;
         }
-        if !control.tables.is_subset(&control.opened_tables) {
+        if is_changed {
+            control.tables = control.plan(self.origin, &definition).tables().clone();
+        }
+        if L::FILTERS_TABLES && !control.tables.is_subset(&control.opened_tables) {
             return Err(Interruption::NewTables);
         }
-        // A table that is no longer published would make the answer to a sync wrong.
-        if is_sync || release.concerns_keys() || began >= control.prerequisites_due {
-            require_prerequisites(self.origin, &mut control.log, &control.catalog, &control.tables).await?;
-            control.prerequisites_due = Instant::now() + PREREQUISITES_INTERVAL;
+        if is_changed || began >= control.prerequisites_due {
+            is_changed |= control.require_prerequisites(self.origin, self.capture, &definition).await?;
+        }
+        if is_changed {
+            self.replan(control, definition, &mut release);
         }
         let is_exact = requested > control.requested || release.concerns_keys();
         let position = limited(self.origin, control.log.end_position(is_exact)).await?;
@@ -354,13 +304,7 @@ impl<L: DatabaseLog> ReaderSession<'_, '_, L> {
     }
 
     /// Judges the next rows by a new catalog and definition, and lets `release` tell the nodes.
-    fn replan(
-        &self,
-        control: &mut Control<L>,
-        catalog: Catalog,
-        new_definition: Arc<CaptureDefinition>,
-        release: &mut Release,
-    ) {
+    fn replan(&self, control: &mut Control<L>, new_definition: Arc<CaptureDefinition>, release: &mut Release) {
         let mut judgement = self.judgement.borrow_mut();
         let Judgement { definition, plan, transaction, pending } = &mut *judgement;
         if !Arc::ptr_eq(definition, &new_definition) {
@@ -373,9 +317,7 @@ impl<L: DatabaseLog> ReaderSession<'_, '_, L> {
             release.changes.extend(removed.filter_map(|target| target.removal()));
             *definition = new_definition;
         }
-        *plan = Plan::new(self.origin.dialect(), &catalog, &definition.dependents());
-        control.catalog = catalog;
-        control.tables = plan.tables().clone();
+        *plan = control.plan(self.origin, definition);
         let coverage = coverage_of(definition, plan);
         if coverage != control.coverage {
             control.coverage = coverage.clone();

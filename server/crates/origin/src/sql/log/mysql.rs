@@ -18,6 +18,7 @@ mod fence;
 pub(super) mod fuzzing;
 mod gtid_set;
 mod prerequisites;
+mod routes;
 mod rows;
 mod server;
 mod state;
@@ -39,8 +40,6 @@ use tokio::time::{Instant, sleep};
 
 /// How often the catalog is read without a reason in the log, unless that takes more than a hundredth of the time.
 const CATALOG_INTERVAL: Duration = Duration::from_secs(60);
-/// How long the prerequisites count as checked while there is a stream. Each `CACHE.SYNC` asks for them.
-const PREREQUISITES_AGE_MAX: Duration = Duration::from_secs(2);
 /// The longest wait for DDL to become visible, before the catalog is left for the next call.
 const DDL_WAIT_MAX: Duration = Duration::from_millis(500);
 const POLL_PAUSE: Duration = Duration::from_millis(2);
@@ -58,8 +57,6 @@ pub(crate) struct MysqlLog {
     row_image: String,
     catalog_due: Instant,
     identity: u64,
-    /// When the prerequisites were last checked, and those that were missing.
-    missing: Option<(Instant, Vec<Prerequisite>)>,
     /// The latest end of the log.
     end: LogPosition,
 }
@@ -67,6 +64,8 @@ pub(crate) struct MysqlLog {
 impl DatabaseLog for MysqlLog {
     type Stream = MysqlStream;
     type Fence = MysqlFence;
+
+    const FILTERS_TABLES: bool = true;
 
     async fn connect(settings: &LogSettings, loads: &Address) -> Result<(MysqlLog, MysqlFence), LogError> {
         let address = Address::parse(&settings.login, drop);
@@ -95,7 +94,6 @@ impl DatabaseLog for MysqlLog {
             row_image: String::new(),
             catalog_due: Instant::now(),
             identity,
-            missing: None,
             end: LogPosition::default(),
         };
         let fence = MysqlFence::new(of_loads, is_source, log.state.clone());
@@ -129,12 +127,6 @@ impl DatabaseLog for MysqlLog {
         catalog: &Catalog,
         tables: &BTreeSet<TableName>,
     ) -> Result<Vec<Prerequisite>, LogError> {
-        if let Some((checked, missing)) = &self.missing
-            && checked.elapsed() < PREREQUISITES_AGE_MAX
-            && self.is_streaming()
-        {
-            return Ok(missing.clone());
-        }
         let has_other_loads = self.loads.as_ref().is_some_and(|it| it.identity != self.server.endpoint.identity);
         let mut missing = prerequisites::find(&mut self.server, catalog, tables, has_other_loads).await?;
         if !self.is_streaming() {
@@ -143,7 +135,6 @@ impl DatabaseLog for MysqlLog {
                 result => result?,
             }
         }
-        self.missing = Some((Instant::now(), missing.clone()));
         Ok(missing)
     }
 
@@ -249,7 +240,8 @@ impl MysqlLog {
         self.catalog_due = Instant::now() + CATALOG_INTERVAL.max(started.elapsed() * 100);
         let mut state = self.state.lock();
         state.table_locked = schema.table_locked;
-        state.views = schema.views;
+        state.definitions = schema.definitions;
+        state.routes = schema.routes;
         if state.schema_change == change {
             state.schema_change = None;
             state.is_catalog_overdue = false;

@@ -25,7 +25,6 @@ mod slot;
 mod stream;
 
 use super::{DatabaseLog, LogError, LogPosition, LogSettings, Prerequisite, missing};
-use crate::error::{FailureKind, LoadError};
 use crate::sql::driver::Address;
 use crate::sql::postgres::{PostgresAddress, PostgresConnection};
 use crate::sql::session_settings::{OF_POSTGRES_STREAM, WRITING};
@@ -86,7 +85,6 @@ pub(crate) struct PostgresLog {
 struct OpenedStream {
     /// The server's process that sends it.
     sender: u64,
-    publication_version: String,
     /// The latest exact result of [`DatabaseLog::end_position`].
     exact_end: u64,
     idle: watch::Sender<IdleSender>,
@@ -122,6 +120,7 @@ impl DatabaseLog for PostgresLog {
             origin: settings.origin.clone(),
             address: *address,
             publication: Publication::new(&settings.publication, server.version),
+            catalog: CatalogReader::new(&settings.publication, server.version),
             server,
             control,
             may_publish: settings.may_publish,
@@ -129,7 +128,6 @@ impl DatabaseLog for PostgresLog {
             is_separate: settings.is_separate,
             load_server,
             loads: (session, Instant::now()),
-            catalog: CatalogReader::default(),
             replication: None,
             opened: None,
             history,
@@ -153,9 +151,6 @@ impl DatabaseLog for PostgresLog {
             self.loads = (self.load_server.connect().await?, Instant::now());
         }
         self.load_server.check(&mut self.loads.0).await?;
-        if self.opened.is_some() {
-            self.inspect().await?;
-        }
         self.catalog.read(&mut self.loads.0, dependents).await
     }
 
@@ -172,8 +167,8 @@ impl DatabaseLog for PostgresLog {
         let has_slot = self.opened.is_some() || lasting.as_ref().is_some_and(|slot| slot.exists);
         let mut found = prerequisites::of_server(&mut self.control, has_slot, is_connected).await?;
         found.extend(lasting.and_then(|slot| slot.lacking));
-        found.extend(self.publication.prerequisites(&mut self.control, catalog, tables).await?);
-        if !is_connected && found.iter().all(|it| it.is_advice) {
+        found.extend(self.publication.prerequisites(&mut self.control, catalog, tables, self.opened.is_some()).await?);
+        if !is_connected && found.iter().all(|it| it.is_advice || it.table.is_some()) {
             match replication::open(&self.address).await {
                 Ok(connection) => self.replication = Some(connection),
                 Err(LogError::Missing(prerequisite)) => found.push(prerequisite),
@@ -202,17 +197,12 @@ impl DatabaseLog for PostgresLog {
 
     async fn open(
         &mut self,
-        catalog: &Catalog,
-        tables: &BTreeSet<TableName>,
+        _: &Catalog,
+        _: &BTreeSet<TableName>,
         resumed: Option<LogPosition>,
     ) -> Result<(PostgresStream, LogPosition), LogError> {
         self.opened = None;
         *self.history.lock() = None;
-        // In this order, no change of the publication goes unnoticed.
-        let publication_version = self.publication.version(&mut self.control).await?;
-        if let Some(lacking) = self.prerequisites(catalog, tables).await?.into_iter().find(|it| !it.is_advice) {
-            return Err(LogError::Missing(lacking));
-        }
         let mut connection = match self.replication.take() {
             Some(connection) => connection,
             None => replication::open(&self.address).await?,
@@ -231,7 +221,7 @@ impl DatabaseLog for PostgresLog {
         *self.history.lock() = Some(History { end: if resumed.is_some() { 0 } else { slot.start }, next_transaction });
         let published = (0, Instant::now());
         let sender = slot.sender;
-        self.opened = Some(OpenedStream { sender, publication_version, exact_end: 0, idle, discardable, published });
+        self.opened = Some(OpenedStream { sender, exact_end: 0, idle, discardable, published });
         Ok((stream, LogPosition(slot.start.into())))
     }
 
@@ -275,12 +265,11 @@ impl PostgresLog {
     async fn inspect(&mut self) -> Result<LogEnd, LogError> {
         let sender = self.opened.as_ref().map_or(0, |opened| opened.sender);
         let query = format!(
-            "SELECT ({}), flushed, pg_current_wal_insert_lsn(), current_setting('synchronous_standby_names'), ({}),
+            "SELECT ({}), flushed, pg_current_wal_insert_lsn(), current_setting('synchronous_standby_names'),
                CASE WHEN (flushed - '0/0') % current_setting('wal_block_size')::int = 0 THEN
                  (SELECT lower(wait_event) = 'walsenderwaitforwal' FROM pg_stat_get_activity({sender})) END
              FROM pg_current_wal_flush_lsn() flushed",
             server::INSTANCE,
-            self.publication.version_query(),
         );
         let row = self.control.row(&query).await?;
         self.server.check_instance(row.text(0))?;
@@ -289,13 +278,7 @@ impl PostgresLog {
         if let Some(prerequisite) = prerequisites::of_standby_names(row.text(3)) {
             return Err(LogError::Missing(prerequisite));
         }
-        // A table may have been left out for a moment. And the stream lacks what a transaction that is still open wrote to
-        // a table before it was added. A new slot waits for such transactions.
-        if row.text(4) != opened.publication_version {
-            let detail = "the publication has changed, so the stream begins again";
-            return Err(LogError::Failed(LoadError::new(FailureKind::Unavailable, detail)));
-        }
-        if row.is_true(5) {
+        if row.is_true(4) {
             opened.idle.send_replace(IdleSender { flushed: end.flushed, exact_end: opened.exact_end });
         }
         Ok(end)

@@ -12,7 +12,7 @@ use crate::sql::driver::Address;
 use crate::sql::sqlite::{FileId, SqliteAddress, SqliteSession};
 use futures_util::StreamExt;
 use futures_util::stream::{LocalBoxStream, unfold};
-use larder_capture::{Catalog, Column, Dependent, Equality, Relation, RelationKind, Spelling, TableName};
+use larder_capture::{Catalog, Column, Dependent, Equality, Spelling, TableName};
 use rusqlite::Connection;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
@@ -173,17 +173,17 @@ async fn read_catalog(address: &Arc<SqliteAddress>, busy_timeout: Duration) -> R
     let mut catalog = Catalog { search_path: vec!["main".to_owned()], ignores_case: true, ..Catalog::default() };
     for [table, name, type_name] in rows {
         let table = TableName { schema: "main".to_owned(), name: table };
-        let relation = catalog.relations.entry(table).or_insert_with(|| Relation {
-            kind: RelationKind::Table,
-            columns: Vec::new(),
-            children: Vec::new(),
-            silent_cascades: Vec::new(),
-            logs_old_rows: false,
-            fingerprint: String::new(),
-        });
+        let relation = catalog.relations.entry(table).or_default();
         let equality = if type_name.contains("int") { Equality::Integer } else { Equality::Unknown };
         let spelling = Spelling::of(equality, &type_name);
-        relation.columns.push(Column { name, equality, spelling, is_generated: false, is_in_identity: false });
+        relation.columns.push(Column {
+            name,
+            definition: type_name,
+            equality,
+            spelling,
+            is_generated: false,
+            is_in_identity: false,
+        });
     }
     Ok(catalog)
 }

@@ -1,10 +1,13 @@
 //! Reads tables, views, foreign keys and functions from `information_schema`.
 
+use super::routes::Routes;
 use super::rows::{Encoding, Layout};
 use super::server::{Answer, Server, number, quoted};
 use crate::sql::log::LogError;
 use crate::sql::mysql::MySqlAddress;
-use larder_capture::{Catalog, Column, Equality, ForeignKey, Function, Relation, RelationKind, Spelling, TableName};
+use larder_capture::{
+    Catalog, Column, Equality, ForeignKey, Function, Relation, RelationKind, Spelling, TableName, words,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -47,7 +50,9 @@ pub(super) struct Schema {
     pub(super) layouts: BTreeMap<TableName, Arc<Layout>>,
     /// The tables of MyISAM and Aria.
     pub(super) table_locked: BTreeSet<TableName>,
-    pub(super) views: Vec<TableName>,
+    /// The views and routines.
+    pub(super) definitions: Vec<TableName>,
+    pub(super) routes: Routes,
 }
 
 pub(super) async fn read(server: &mut Server, options: &Options<'_>) -> Result<Schema, LogError> {
@@ -57,9 +62,25 @@ pub(super) async fn read(server: &mut Server, options: &Options<'_>) -> Result<S
         views.into_iter().map(|[schema, name, text]| (TableName { schema, name }, text)).collect();
     let mut columns = read_columns(server, options).await?;
     let hidden = read_hidden_columns(server).await?;
-    let mut cascades = if options.logs_cascades { BTreeMap::new() } else { read_cascades(server).await? };
+    let mut cascades = read_cascades(server).await?;
     let has_merges = tables.iter().any(|[.., engine]| engine.eq_ignore_ascii_case("MRG_MyISAM"));
-    let mut result = Schema { views: views.keys().cloned().collect(), ..Schema::default() };
+    let routines = read_texts(server, "routine_schema", "routine_name, routine_definition", "routines").await?;
+    let definitions = views.keys().chain(routines.iter().map(|(name, _)| name)).cloned().collect();
+    let mut result = Schema { definitions, routes: read_triggers(server).await?, ..Schema::default() };
+    result.routes.texts.extend(views.clone().into_iter().chain(routines.clone()));
+    for (child, keys) in &cascades {
+        result.routes.texts.extend(keys.iter().map(|key| (key.parent.clone(), child.name.clone())));
+    }
+    if options.logs_cascades {
+        cascades.clear();
+    }
+    let fold = |name: &str| if options.ignores_case { name.to_lowercase() } else { name.to_owned() };
+    let visible: BTreeMap<_, _> = tables
+        .iter()
+        .map(|[schema, name, ..]| {
+            ((fold(schema), fold(name)), TableName { schema: schema.clone(), name: name.clone() })
+        })
+        .collect();
     for [schema, name, table_type, engine] in tables {
         let table = TableName { schema, name };
         let definitions = columns.remove(&table).unwrap_or_default();
@@ -78,28 +99,41 @@ pub(super) async fn read(server: &mut Server, options: &Options<'_>) -> Result<S
                 names: definitions.iter().map(|it| it.column.name.clone()).collect(),
                 encodings: definitions.iter().map(|it| it.encoding).collect(),
                 hidden_count: hidden.get(&table).copied().filter(|_| engine != "MEMORY").unwrap_or(0),
+                // MariaDB logs a `REPLACE` as an update, without the columns that it sets to their defaults.
+                resettable: (0..definitions.len()).filter(|at| server.is_mariadb && !definitions[*at].is_key).collect(),
             };
             result.layouts.insert(table.clone(), Arc::new(layout));
         }
         if engine == "MyISAM" || engine == "Aria" {
             result.table_locked.insert(table.clone());
         }
-        let types: Vec<&str> = definitions.iter().map(|it| it.full_type.as_str()).collect();
-        let fingerprint = format!("{engine} {}", types.join(","));
+        let mut silent_cascades = cascades.remove(&table).unwrap_or_default();
+        let mut gap = None;
+        for ForeignKey { parent, .. } in &mut silent_cascades {
+            if let Some(found) = visible.get(&(fold(&parent.schema), fold(&parent.name))) {
+                parent.clone_from(found);
+            } else {
+                let action = format!("see {parent}, whose changes cascade to {table} without a trace in the log");
+                gap = Some(LogError::Missing(server.missing_right(&action, "SELECT", &quoted(parent))).to_string());
+            }
+        }
         let relation = Relation {
             kind,
             columns: definitions.into_iter().map(|it| it.column).collect(),
             children: Vec::new(),
-            silent_cascades: cascades.remove(&table).unwrap_or_default(),
+            silent_cascades,
             logs_old_rows: options.logs_old_rows,
-            fingerprint,
+            fingerprint: engine,
+            gap,
         };
         result.catalog.relations.insert(table, relation);
     }
-    // The server does not enforce `DETERMINISTIC` or `NO SQL`.
-    let query = format!("SELECT routine_name FROM information_schema.routines WHERE routine_schema {OF_USERS}");
-    let routines = server.rows::<1>(&query).await?;
-    result.catalog.functions = routines.iter().map(|[name]| (name.to_lowercase(), Function::MayRead)).collect();
+    for (routine, text) in routines {
+        // The server does not enforce `DETERMINISTIC` or `NO SQL`.
+        result.catalog.functions.insert(routine.name.to_lowercase(), Function::MayRead);
+        // Its version is not needed, since the log has each change.
+        result.catalog.definitions.entry(routine.name.to_lowercase()).or_default().mentions.extend(words(&text));
+    }
     result.catalog.search_path = options.loads.database.iter().cloned().collect();
     result.catalog.ignores_case = options.ignores_case;
     Ok(result)
@@ -109,10 +143,33 @@ async fn select<const N: usize>(server: &mut Server, columns: &str, from: &str) 
     server.rows::<N>(&format!("SELECT {columns} FROM information_schema.{from} WHERE table_schema {OF_USERS}")).await
 }
 
+/// The names and texts of routines or triggers.
+async fn read_texts(
+    server: &mut Server,
+    schema: &str,
+    columns: &str,
+    from: &str,
+) -> Result<Vec<(TableName, String)>, LogError> {
+    let query = format!("SELECT {schema}, {columns} FROM information_schema.{from} WHERE {schema} {OF_USERS}");
+    Ok(server
+        .rows::<3>(&query)
+        .await?
+        .into_iter()
+        .map(|[schema, name, text]| (TableName { schema, name }, text))
+        .collect())
+}
+
+async fn read_triggers(server: &mut Server) -> Result<Routes, LogError> {
+    let texts = read_texts(server, "event_object_schema", "event_object_table, action_statement", "triggers").await?;
+    let rights = server.rows::<2>("SELECT grantee, privilege_type FROM information_schema.user_privileges").await?;
+    let has = |wanted: &str| rights.iter().any(|[user, right]| *user == server.account && right == wanted);
+    Ok(Routes { texts, is_complete: has("SELECT") && has("TRIGGER") })
+}
+
 fn view_kind(view: &TableName, text: String) -> RelationKind {
     if text.is_empty() {
         let remedy = format!("GRANT SELECT, SHOW VIEW ON {}", quoted(view));
-        return RelationKind::Unlogged(format!("a view whose text the user may not see without {remedy}"));
+        return RelationKind::HiddenView(format!("a view whose text the user may not see without {remedy}"));
     }
     RelationKind::View(text)
 }
@@ -121,8 +178,7 @@ struct ColumnDefinition {
     ordinal: u64,
     column: Column,
     encoding: Encoding,
-    /// The type with its length and collation.
-    full_type: String,
+    is_key: bool,
 }
 
 async fn read_columns(
@@ -144,13 +200,13 @@ async fn read_columns(
         }
         let column = Column {
             name,
+            definition: format!("{column_type} {collation}"),
             equality,
             spelling: Spelling::of(equality, &data_type),
             is_generated: is_virtual || extra.contains("STORED") || extra.contains("PERSISTENT"),
             is_in_identity: !is_virtual && (options.logs_old_rows || key == "PRI"),
         };
-        let full_type = format!("{column_type} {collation}");
-        let definition = ColumnDefinition { ordinal: number(&ordinal)?, column, encoding, full_type };
+        let definition = ColumnDefinition { ordinal: number(&ordinal)?, column, encoding, is_key: key == "PRI" };
         tables.entry(TableName { schema, name: table }).or_default().push(definition);
     }
     for columns in tables.values_mut() {

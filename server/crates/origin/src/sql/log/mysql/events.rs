@@ -11,7 +11,7 @@ use super::fence::{self, condition};
 use super::rows::{Input, Layout, RowFormat, RowOperation, uuid};
 use super::server::{file_number, position, split_position};
 use super::state::SharedState;
-use super::statement::{StatementKind, classify, may_name, may_name_table, xa_id};
+use super::statement::{StatementKind, classify, may_name, may_name_table, subject, xa_id};
 use crate::sql::log::{Commit, LogError, LogEvent, LogPosition};
 use larder_capture::{RowChange, TableName};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -315,22 +315,32 @@ impl EventDecoder {
             StatementKind::XaRollback => {
                 self.prepared.remove(xa_id(text));
             }
-            StatementKind::Rights => self.transaction().changes_schema = true,
-            StatementKind::Truncate => {
-                let is_named = |table: &&FollowedTable| may_name_table(text, database, &table.name);
-                let named: Vec<_> = self.followed.values().filter(is_named).map(|it| it.name.clone()).collect();
-                named.into_iter().for_each(|table| self.change_table(table));
+            StatementKind::CatalogOnly => self.transaction().changes_schema = true,
+            StatementKind::Truncate => self.change_tables(|table| may_name_table(text, database, table)),
+            StatementKind::TableDdl | StatementKind::Definition => {
+                let is_named = |name: &TableName| may_name_table(subject(text), database, name);
+                self.replace_definitions(is_named);
+                self.redefine(|table| kind == StatementKind::TableDdl && is_named(table));
             }
-            StatementKind::TableDdl => {
-                let names_view = self.state.lock().views.iter().any(|view| may_name_table(text, database, view));
-                self.transaction().changes_everything |= names_view;
-                self.redefine(|table| may_name_table(text, database, table));
+            StatementKind::DatabaseDdl => {
+                self.replace_definitions(|name| may_name(text, &name.schema));
+                self.redefine(|table| may_name(text, &table.schema));
             }
-            StatementKind::DatabaseDdl => self.redefine(|table| may_name(text, &table.schema)),
-            StatementKind::Dml => self.transaction().changes_everything = true,
-            StatementKind::Unknown => {
-                self.redefine(|_| true);
-                self.transaction().changes_everything = true;
+            StatementKind::Dml | StatementKind::Unknown => {
+                let written: Option<BTreeSet<TableName>> = {
+                    let state = self.state.lock();
+                    let writes = state.routes.of(text, database).filter(|_| !text.is_empty());
+                    let tables = self.followed.values().map(|table| &*table.name);
+                    writes.map(|writes| tables.filter(|table| writes(table)).cloned().collect())
+                };
+                let is_written = |table: &TableName| written.as_ref().is_none_or(|tables| tables.contains(table));
+                if kind == StatementKind::Unknown {
+                    self.replace_definitions(|name| may_name_table(text, database, name));
+                    self.redefine(is_written);
+                } else if written.is_some() {
+                    self.change_tables(is_written);
+                }
+                self.transaction().changes_everything |= written.is_none();
             }
         }
         if !self.transaction().has_begun {
@@ -338,15 +348,22 @@ impl EventDecoder {
         }
     }
 
+    fn change_tables(&mut self, is_selected: impl Fn(&TableName) -> bool) {
+        let names: Vec<_> = self.followed.values().map(|it| it.name.clone()).filter(|name| is_selected(name)).collect();
+        names.into_iter().for_each(|table| self.change_table(table));
+    }
+
     /// DDL has changed the tables that are selected.
     fn redefine(&mut self, is_selected: impl Fn(&TableName) -> bool) {
-        let mut names = Vec::new();
-        for table in self.followed.values_mut().filter(|table| is_selected(&table.name)) {
-            table.layout = None;
-            names.push(table.name.clone());
-        }
-        names.into_iter().for_each(|table| self.change_table(table));
+        self.followed.values_mut().filter(|table| is_selected(&table.name)).for_each(|table| table.layout = None);
+        self.change_tables(is_selected);
         self.transaction().changes_schema = true;
+    }
+
+    /// DDL may have replaced the views and routines that are selected.
+    fn replace_definitions(&mut self, is_selected: impl Fn(&TableName) -> bool) {
+        let state = self.state.lock();
+        self.ready.extend(state.definitions.iter().filter(|name| is_selected(name)).cloned().map(LogEvent::Table));
     }
 
     fn prepare(&mut self, is_commit: bool) {

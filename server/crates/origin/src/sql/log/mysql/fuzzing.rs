@@ -21,6 +21,7 @@ pub fn binlog(input: &[u8]) {
         names: (0..columns.len()).map(|at| at.to_string()).collect(),
         encodings: columns.iter().map(|byte| ENCODINGS[usize::from(*byte) % ENCODINGS.len()]).collect(),
         hidden_count: 1,
+        resettable: (1..columns.len()).collect(),
     };
     let table = TableName { schema: "shop".to_owned(), name: "p".to_owned() };
     let mut reached = LogPosition::default();

@@ -45,7 +45,9 @@ pub(super) async fn find(
     for table in tables {
         // With rights to single columns, the catalog may lack other columns and foreign keys.
         if matches!(server.ask::<1>(&format!("SHOW CREATE TABLE {}", quoted(table))).await?, Answer::Denied) {
-            missing.push(server.missing_right(&format!("see the definition of {table}"), "SELECT", &quoted(table)));
+            missing.push(
+                server.missing_right(&format!("see the definition of {table}"), "SELECT", &quoted(table)).of(table),
+            );
         }
     }
     Ok(missing)

@@ -78,6 +78,8 @@ pub(super) struct Layout {
     pub(super) encodings: Vec<Encoding>,
     /// How many columns of the server's own may follow them in the log.
     pub(super) hidden_count: usize,
+    /// The columns that may have changed although the new row of an update lacks them.
+    pub(super) resettable: Vec<usize>,
 }
 
 /// How long a value is, by the log.
@@ -188,7 +190,13 @@ impl RowFormat {
             rows.push(match operation {
                 RowOperation::Insert => (None, Some(cells)),
                 RowOperation::Delete => (Some(cells), None),
-                RowOperation::Update => (Some(cells), Some(self.image(&mut input, second, &Cell::Unchanged, &[])?)),
+                RowOperation::Update => {
+                    let mut new = self.image(&mut input, second, &Cell::Unchanged, &[])?;
+                    for at in self.layout.resettable.iter().filter(|at| !is_set(second, **at)) {
+                        new[*at] = Cell::Unknown;
+                    }
+                    (Some(cells), Some(new))
+                }
                 RowOperation::PartialUpdate => {
                     let json_count = self.widths.iter().filter(|it| matches!(it, Width::Json(_))).count();
                     let has_differences = input.packed_length()? & 1 == 1;

@@ -90,7 +90,7 @@ pub(super) struct Server {
     pub(super) endpoint: Endpoint,
     pub(super) is_mariadb: bool,
     /// The user, as `GRANT` names it.
-    account: String,
+    pub(super) account: String,
     /// Whether it lacks the statements that MySQL has renamed.
     has_old_names: bool,
 }

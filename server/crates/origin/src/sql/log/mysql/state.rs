@@ -1,5 +1,6 @@
 //! What the control connection, the stream and the fence know of each other's work.
 
+use super::routes::Routes;
 use super::rows::Layout;
 use crate::sql::log::{Commit, LogPosition};
 use larder_capture::TableName;
@@ -23,6 +24,7 @@ pub(super) struct State {
     pub(super) layouts: Option<(LogPosition, BTreeMap<TableName, Arc<Layout>>)>,
     /// The tables of MyISAM and Aria. An inserted row is visible only when the statement has unlocked the table.
     pub(super) table_locked: BTreeSet<TableName>,
-    /// `RENAME TABLE` may put another view in the place of one of these.
-    pub(super) views: Vec<TableName>,
+    /// The views and routines. DDL may replace one and put it back before the catalog is read.
+    pub(super) definitions: Vec<TableName>,
+    pub(super) routes: Routes,
 }

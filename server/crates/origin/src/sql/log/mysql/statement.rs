@@ -1,7 +1,7 @@
 //! What a statement in the log may have changed.
 //!
 //! Even a log of rows has DDL as text, and a session may choose to log all its statements. Only their first words are read.
-//! A statement that is not known to be harmless may have changed anything.
+//! A statement that is not known to be harmless may have changed anything that its names lead to.
 
 use larder_capture::TableName;
 
@@ -9,18 +9,18 @@ use larder_capture::TableName;
 const OBJECTS: [(&str, StatementKind); 18] = [
     ("TABLE", StatementKind::TableDdl),
     ("TABLES", StatementKind::TableDdl),
-    ("INDEX", StatementKind::TableDdl),
+    ("INDEX", StatementKind::CatalogOnly),
     ("SEQUENCE", StatementKind::TableDdl),
     ("DATABASE", StatementKind::DatabaseDdl),
     ("SCHEMA", StatementKind::DatabaseDdl),
-    ("VIEW", StatementKind::Unknown),
-    ("FUNCTION", StatementKind::Unknown),
-    ("PROCEDURE", StatementKind::Unknown),
-    ("PACKAGE", StatementKind::Unknown),
-    ("USER", StatementKind::Rights),
-    ("ROLE", StatementKind::Rights),
+    ("VIEW", StatementKind::Definition),
+    ("FUNCTION", StatementKind::Definition),
+    ("PROCEDURE", StatementKind::Definition),
+    ("PACKAGE", StatementKind::Definition),
+    ("USER", StatementKind::CatalogOnly),
+    ("ROLE", StatementKind::CatalogOnly),
     ("TEMPORARY", StatementKind::Harmless),
-    ("TRIGGER", StatementKind::Harmless),
+    ("TRIGGER", StatementKind::CatalogOnly),
     ("EVENT", StatementKind::Harmless),
     ("TABLESPACE", StatementKind::Harmless),
     ("INSTANCE", StatementKind::Harmless),
@@ -28,7 +28,8 @@ const OBJECTS: [(&str, StatementKind); 18] = [
 ];
 
 /// The words that may come before those.
-const MODIFIERS: &str = "OR REPLACE ONLINE IGNORE UNIQUE FULLTEXT SPATIAL VECTOR UNDO AGGREGATE DEFINER";
+const MODIFIERS: &str = "OR REPLACE ONLINE IGNORE UNIQUE FULLTEXT SPATIAL VECTOR UNDO AGGREGATE DEFINER ALGORITHM \
+    UNDEFINED MERGE TEMPTABLE SQL SECURITY INVOKER";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StatementKind {
@@ -40,11 +41,13 @@ pub(super) enum StatementKind {
     XaRollback,
     Harmless,
     /// It may change what the catalog shows, and nothing else.
-    Rights,
+    CatalogOnly,
     /// It changes the rows of the tables that it names.
     Truncate,
     /// It may also change their columns.
     TableDdl,
+    /// It replaces the views or routines that it names.
+    Definition,
     /// It may drop the database that it names.
     DatabaseDdl,
     /// It may change any rows, through views, functions and triggers.
@@ -68,7 +71,7 @@ pub(super) fn classify(text: &[u8]) -> StatementKind {
         | ("ROLLBACK", "TO")
         | ("SET", "PASSWORD")
         | ("SAVEPOINT" | "RELEASE" | "FLUSH" | "OPTIMIZE" | "", _) => StatementKind::Harmless,
-        ("GRANT" | "REVOKE", _) | ("SET", "DEFAULT") => StatementKind::Rights,
+        ("GRANT" | "REVOKE", _) | ("SET", "DEFAULT") => StatementKind::CatalogOnly,
         ("TRUNCATE" | "REPAIR", _) => StatementKind::Truncate,
         ("INSERT" | "UPDATE" | "DELETE" | "REPLACE" | "LOAD" | "SELECT" | "DO" | "WITH", _) => StatementKind::Dml,
         ("CREATE" | "ALTER" | "DROP" | "RENAME", _) => {
@@ -79,10 +82,39 @@ pub(super) fn classify(text: &[u8]) -> StatementKind {
             if first == "CREATE" && is_table && words.any(|word| word == "SELECT") {
                 return StatementKind::Unknown;
             }
+            if first == "CREATE" && second == "TABLE" {
+                return StatementKind::CatalogOnly;
+            }
             kind.unwrap_or(StatementKind::Unknown)
         }
         _ => StatementKind::Unknown,
     }
+}
+
+/// The start of DDL, with the names of all that it changes. The rest may name what it only refers to.
+pub(super) fn subject(text: &[u8]) -> &[u8] {
+    let mut words = Words(text);
+    let has_one_subject = words.next().is_some_and(|first| first == "CREATE" || first == "ALTER")
+        && !["RENAME", "EXCHANGE", "CONVERT"].iter().any(|word| may_name(text, word));
+    while has_one_subject && let Some(word) = words.next() {
+        let is_clause = ["ADD", "AS", "BEGIN", "CHANGE", "DROP", "MODIFY", "RETURNS"].contains(&word.as_str());
+        if is_clause && words.0.first().is_some_and(u8::is_ascii_whitespace) {
+            return &text[..text.len() - words.0.len()];
+        }
+    }
+    text
+}
+
+/// Whether a statement writes to one table of the database `mysql`, as managed services do for their own bookkeeping.
+pub(super) fn is_of_system_table(text: &[u8], database: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(&text[..text.len().min(256)]).to_lowercase().replace('`', "").replace('(', " (");
+    let (table, next) = match text.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+        ["insert" | "replace", "into", table, ..] | ["delete", "from", table] => (table, "set"),
+        ["update", table, next, ..] | ["delete", "from", table, next, ..] => (table, next),
+        _ => return false,
+    };
+    let is_own = table.split_once('.').map_or(database, |(schema, _)| schema.as_bytes()) == b"mysql";
+    is_own && !table.contains(',') && ["set", "where"].contains(&next)
 }
 
 /// Whether a statement may name a table. `database` is the current one of its session.
@@ -162,15 +194,30 @@ mod tests {
             ("-- commit\n# begin\ntruncate t", StatementKind::Truncate),
             ("/*!40000 ALTER TABLE `t` DISABLE KEYS */", StatementKind::TableDdl),
             ("DROP /*!40005 TEMPORARY */ TABLE IF EXISTS `t`", StatementKind::Harmless),
-            ("CREATE UNIQUE INDEX user ON t (a)", StatementKind::TableDdl),
+            ("CREATE UNIQUE INDEX user ON t (a)", StatementKind::CatalogOnly),
+            ("CREATE TABLE t (a INT REFERENCES u)", StatementKind::CatalogOnly),
+            ("CREATE OR REPLACE TABLE t (a INT)", StatementKind::TableDdl),
             ("CREATE TABLE t SELECT f()", StatementKind::Unknown),
-            ("CREATE DEFINER=`table`@`%` TRIGGER t", StatementKind::Harmless),
-            ("CREATE ALGORITHM=UNDEFINED DEFINER=`a`@`%` SQL SECURITY DEFINER VIEW v", StatementKind::Unknown),
+            ("CREATE DEFINER=`table`@`%` TRIGGER t", StatementKind::CatalogOnly),
+            ("CREATE ALGORITHM=UNDEFINED DEFINER=`a`@`%` SQL SECURITY DEFINER VIEW v", StatementKind::Definition),
             ("SET STATEMENT lock_wait_timeout=1 FOR ALTER TABLE t ADD a INT", StatementKind::Unknown),
-            ("GRANT SELECT ON t TO a", StatementKind::Rights),
+            ("GRANT SELECT ON t TO a", StatementKind::CatalogOnly),
             ("update t set a = 1", StatementKind::Dml),
         ] {
             assert_eq!(classify(text.as_bytes()), kind, "{text}");
+        }
+    }
+
+    #[test]
+    fn ddl_does_not_change_what_it_refers_to() {
+        for (text, changes_items) in [
+            ("ALTER TABLE a ADD FOREIGN KEY (b) REFERENCES items (id)", false),
+            ("CREATE VIEW a AS SELECT * FROM items", false),
+            ("ALTER TABLE returns.items ADD b INT", true),
+            ("ALTER TABLE a ADD b INT, RENAME TO items", true),
+            ("DROP TABLE modify , items", true),
+        ] {
+            assert_eq!(may_name(subject(text.as_bytes()), "items"), changes_items, "{text}");
         }
     }
 

@@ -1,6 +1,7 @@
--- The columns of the relations $relations, in order, each with the type behind its domains.
+-- The columns of the relations $oids, in order, each with the type behind its domains.
 WITH RECURSIVE domains(oid, base) AS (
-  SELECT oid, typbasetype FROM pg_type WHERE typtype = 'd'
+  SELECT oid, typbasetype FROM pg_type
+  WHERE oid = ANY (ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = ANY ($oids))) AND typtype = 'd'
   UNION ALL SELECT d.oid, t.typbasetype FROM domains d JOIN pg_type t ON t.oid = d.base AND t.typtype = 'd'
 ), bases AS (
   SELECT d.oid, d.base FROM domains d JOIN pg_type t ON t.oid = d.base AND t.typtype <> 'd'
@@ -22,7 +23,11 @@ SELECT a.attrelid, a.attname,
   END,
   a.attgenerated <> '',
   c.relreplident = 'f' OR coalesce(a.attnum = ANY (x.indkey[0:x.indnkeyatts - 1]), false),
-  t.typname
+  t.typname,
+  concat_ws(' ', a.attnum, a.atttypid::regtype, t.typname, a.atttypmod, a.attcollation,
+    has_column_privilege(a.attrelid, a.attnum, 'SELECT'),
+    -- A virtual column gets new values without a rewrite.
+    CASE WHEN a.attgenerated <> '' THEN (SELECT xmin FROM pg_attrdef WHERE adrelid = a.attrelid AND adnum = a.attnum) END)
 FROM pg_attribute a
 JOIN pg_class c ON c.oid = a.attrelid
 LEFT JOIN bases b ON b.oid = a.atttypid
@@ -30,5 +35,5 @@ JOIN pg_type t ON t.oid = coalesce(b.base, a.atttypid)
 LEFT JOIN inexact l ON l.oid = a.attcollation
 LEFT JOIN pg_index x ON x.indrelid = c.oid AND x.indisvalid AND x.indimmediate
   AND (c.relreplident = 'd' AND x.indisprimary OR c.relreplident = 'i' AND x.indisreplident)
-WHERE a.attrelid = ANY ($relations) AND a.attnum > 0 AND NOT a.attisdropped
+WHERE a.attrelid = ANY ($oids) AND a.attnum > 0 AND NOT a.attisdropped
 ORDER BY a.attrelid, a.attnum

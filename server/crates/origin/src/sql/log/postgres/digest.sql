@@ -1,21 +1,21 @@
--- Changes whenever relations.sql or definitions.sql may have another result. Each change of a catalog's row gives it a new
--- xmin, but VACUUM and ANALYZE write in place. Temporary tables do not count. Objects of users have OIDs from 16384 on.
-WITH relations AS (
-  SELECT oid, xmin FROM pg_class
-  WHERE oid >= 16384 AND relpersistence <> 't' AND relkind IN ('r', 'p', 'v', 'm', 'f', 'S', 'c')
-), schemas AS (
-  SELECT oid, xmin FROM pg_namespace WHERE nspname !~ '^pg_(toast_)?temp_'
-)
-SELECT concat_ws(' ', count(*), sum(xmin::text::int8), current_schemas(false))
+-- Changes whenever the other queries may have another result for the names $names, the relations $oids and the publication
+-- $publication. It uses only indexes. Each change of a catalog's row gives it a new xmin, but VACUUM and ANALYZE write in place.
+WITH types AS (SELECT oid, xmin, typrelid FROM pg_type WHERE typname = ANY ($names) AND oid >= 16384)
+SELECT concat_ws(' ', count(*), sum(xmin::text::int8), current_schemas(false), ($roles))
 FROM (
-  SELECT xmin FROM relations
-  UNION ALL SELECT xmin FROM schemas
-  UNION ALL SELECT xmin FROM pg_attribute WHERE attrelid >= 16384 AND attnum > 0
-    AND attrelid NOT IN (SELECT oid FROM pg_class WHERE relpersistence = 't')
-  UNION ALL SELECT xmin FROM pg_index WHERE (indisprimary OR indisreplident) AND indrelid IN (SELECT oid FROM relations)
-  UNION ALL SELECT xmin FROM pg_inherits WHERE inhrelid IN (SELECT oid FROM relations)
-  UNION ALL SELECT xmin FROM pg_rewrite WHERE ev_class IN (SELECT oid FROM relations)
-  UNION ALL SELECT xmin FROM pg_proc WHERE oid >= 16384 AND pronamespace IN (SELECT oid FROM schemas)
-  UNION ALL SELECT xmin FROM pg_policy
-  UNION ALL SELECT xmin FROM pg_enum
+  SELECT xmin FROM pg_class WHERE relname = ANY ($names) AND relpersistence <> 't'
+  UNION ALL SELECT xmin FROM pg_class WHERE oid = ANY ($oids)
+  UNION ALL SELECT xmin FROM pg_namespace WHERE oid = ANY (ARRAY(SELECT relnamespace FROM pg_class WHERE oid = ANY ($oids)))
+  UNION ALL SELECT xmin FROM pg_attribute WHERE attrelid = ANY ($oids || ARRAY(SELECT typrelid FROM types)) AND attnum > 0
+  UNION ALL SELECT xmin FROM pg_index WHERE indrelid = ANY ($oids)
+  UNION ALL SELECT xmin FROM pg_inherits WHERE inhparent = ANY ($oids)
+  UNION ALL SELECT xmin FROM pg_rewrite WHERE ev_class = ANY ($oids)
+  UNION ALL SELECT xmin FROM pg_policy WHERE polrelid = ANY ($oids)
+  UNION ALL SELECT xmin FROM pg_proc WHERE proname = ANY ($names)
+  UNION ALL SELECT xmin FROM pg_operator WHERE oprname = ANY ($names) AND oid >= 16384
+  UNION ALL SELECT xmin FROM types
+  UNION ALL SELECT xmin FROM pg_enum WHERE enumtypid = ANY (ARRAY(SELECT oid FROM types))
+  UNION ALL SELECT xmin FROM pg_publication WHERE pubname = $publication
+  UNION ALL SELECT xmin FROM pg_publication_rel WHERE prrelid = ANY ($oids)
+  UNION ALL SELECT xmin FROM ($schemas) schemas
 ) versions

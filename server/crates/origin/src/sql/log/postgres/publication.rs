@@ -5,12 +5,12 @@
 //! It is added as a whole only if they inherit a primary key from it.
 
 use super::session::{Session, TextRow};
-use crate::error::FailureKind;
+use crate::error::{FailureKind, LoadError};
 use crate::sql::log::{LogError, Prerequisite, required};
 use crate::sql::postgres::literal;
 use crate::sql::session_settings::WRITING;
 use larder_capture::{Catalog, TableName};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 /// Comments that follow a statement, and name the later migrations with which it would stop the application's writes.
 const FULL_WARNING: &str = "-- Warning: UPDATE and DELETE then fail if a publication lists the table's columns or, from \
@@ -18,6 +18,18 @@ const FULL_WARNING: &str = "-- Warning: UPDATE and DELETE then fail if a publica
     REPLICA IDENTITY DEFAULT.";
 const KEY_WARNING: &str = "-- Warning: UPDATE and DELETE fail while a published table has no replica identity. To replace \
     its primary key, drop and add it in one transaction.";
+
+/// The first version of each major one whose stream is sure to notice a table that is added while others write to it.
+const NOTICES_ADDITIONS: [u64; 5] = [130_021, 140_018, 150_013, 160_009, 170_005];
+
+/// The query for the schemas in publications, which came with version 15.
+pub(super) fn schemas_query(server_version: u64) -> &'static str {
+    if server_version >= 150_000 {
+        "SELECT oid, xmin, pnpubid, pnnspid FROM pg_publication_namespace"
+    } else {
+        "SELECT 0::oid AS oid, '0'::xid AS xmin, 0::oid AS pnpubid, 0::oid AS pnnspid WHERE false"
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Publication {
@@ -30,6 +42,8 @@ pub(super) struct Publication {
     pub(super) is_provided_later: bool,
     /// In a check, the tables for which a full identity would narrow changes.
     pub(super) lacking_old_rows: BTreeSet<TableName>,
+    /// By the [`Table::membership`] of each published table, the transactions that were writing to it when that was new.
+    early_writers: HashMap<String, Vec<String>>,
 }
 
 /// A publication and some tables, as they are now.
@@ -59,6 +73,8 @@ struct Table {
     /// Whether updates would work with `REPLICA IDENTITY FULL`.
     may_be_full: bool,
     has_default_identity: bool,
+    /// Differs each time that it is added to the publication.
+    membership: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -87,6 +103,7 @@ impl Table {
             },
             may_be_full: row.is_true(8),
             has_default_identity: row.is_true(9),
+            membership: row.text(12).to_owned(),
         })
     }
 
@@ -133,28 +150,44 @@ impl Publication {
         Publication { name: name.to_owned(), server_version, ..Publication::default() }
     }
 
-    /// The query for the schemas in publications, which came with version 15.
-    fn schemas_query(&self) -> &'static str {
-        if self.server_version >= 150_000 {
-            "SELECT oid, pnpubid, pnnspid FROM pg_publication_namespace"
-        } else {
-            "SELECT 0::oid AS oid, 0::oid AS pnpubid, 0::oid AS pnnspid WHERE false"
+    /// The stream lacks what a transaction wrote to a table before that was added. A new slot waits for such transactions.
+    /// With an open stream, the table waits for them.
+    async fn await_early_writers(
+        &mut self,
+        control: &mut Session,
+        coverage: &Coverage,
+        is_streaming: bool,
+    ) -> Result<Vec<Prerequisite>, LogError> {
+        let mut found = Vec::new();
+        let mut known = std::mem::take(&mut self.early_writers);
+        for table in coverage.wanted().filter(|table| table.is_published) {
+            let before = known.remove(&table.membership);
+            let is_unsure =
+                |fixed: &u64| fixed / 10_000 == self.server_version / 10_000 && self.server_version < *fixed;
+            if is_streaming && before.is_none() && NOTICES_ADDITIONS.iter().any(is_unsure) {
+                let detail = "the publication has a new table, for which this minor version needs a new stream";
+                return Err(LogError::Failed(LoadError::new(FailureKind::Unavailable, detail)));
+            }
+            let mut writers = Vec::new();
+            if is_streaming && before.as_ref().is_none_or(|writers| !writers.is_empty()) {
+                // Unlike its virtual id, the id of a transaction stays the same when it is prepared.
+                let query = format!(
+                    "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE granted)
+                     SELECT own.transactionid FROM locks l JOIN locks own USING (virtualtransaction)
+                     WHERE l.relation = {} AND l.mode = 'RowExclusiveLock' AND own.locktype = 'transactionid'
+                       AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())",
+                    table.oid
+                );
+                writers.extend(control.rows(&query).await?.iter().map(|row| row.text(0).to_owned()));
+                writers.retain(|id| before.as_ref().is_none_or(|before| before.contains(id)));
+            }
+            if !writers.is_empty() {
+                let problem = format!("transactions may have written to {} before it was published", table.name);
+                found.push(required(problem, "wait until they have ended").of(&table.unquoted));
+            }
+            self.early_writers.insert(table.membership.clone(), writers);
         }
-    }
-
-    /// The query for a text that differs after each change of the publication.
-    pub(super) fn version_query(&self) -> String {
-        format!(
-            "SELECT max(concat_ws(' ', p.oid, p.xmin, (SELECT sum(oid::int8) FROM pg_publication_rel WHERE prpubid = p.oid),
-               (SELECT sum(s.oid::int8) FROM ({}) s WHERE pnpubid = p.oid)))
-             FROM pg_publication p WHERE pubname = {}",
-            self.schemas_query(),
-            literal(&self.name)
-        )
-    }
-
-    pub(super) async fn version(&self, control: &mut Session) -> Result<String, LogError> {
-        Ok(control.row(&self.version_query()).await?.text(0).to_owned())
+        Ok(found)
     }
 
     async fn coverage(&self, control: &mut Session, tables: &BTreeSet<&TableName>) -> Result<Coverage, LogError> {
@@ -168,9 +201,9 @@ impl Publication {
         let schemas: Vec<String> = tables.iter().map(|table| literal(&table.schema)).collect();
         let names: Vec<String> = tables.iter().map(|table| literal(&table.name)).collect();
         let query = format!(
-            "WITH target(name) AS (SELECT {name}::name), schemas AS ({}),
+            "WITH RECURSIVE target(name) AS (SELECT {name}::name), schemas AS ({}),
              wanted(schema, name) AS (SELECT * FROM unnest(ARRAY[{}]::name[], ARRAY[{}]::name[]))\n{}",
-            self.schemas_query(),
+            schemas_query(self.server_version),
             schemas.join(","),
             names.join(","),
             include_str!("tables.sql")
@@ -206,10 +239,11 @@ impl Publication {
 
     /// What is missing, in the order in which the statements can be run.
     pub(super) async fn prerequisites(
-        &self,
+        &mut self,
         control: &mut Session,
         catalog: &Catalog,
         tables: &BTreeSet<TableName>,
+        is_streaming: bool,
     ) -> Result<Vec<Prerequisite>, LogError> {
         let coverage = self.coverage(control, &with_descendants(catalog, tables)).await?;
         let name = &coverage.name;
@@ -220,10 +254,10 @@ impl Publication {
             None if self.is_provided_later => " (the role may not run this itself)".to_owned(),
             None => String::new(),
         };
-        let mut found = Vec::new();
+        let mut found = self.await_early_writers(control, &coverage, is_streaming).await?;
         if !coverage.exists {
             let problem = format!("the publication {name} does not exist{note}");
-            found.push(Prerequisite { problem, remedy: self.create_statement(&coverage), is_advice });
+            found.push(Prerequisite { is_advice, ..required(problem, self.create_statement(&coverage)) });
         }
         for table in coverage.wanted().filter(|table| table.identity == Identity::Unusable) {
             let problem =
@@ -231,18 +265,21 @@ impl Publication {
             let mut statements = vec![table.identity_statement()];
             statements.extend((!table.is_published).then(|| coverage.add_statement(table)));
             let warning = if table.may_be_full { FULL_WARNING } else { KEY_WARNING };
-            found.push(required(problem, format!("{}\n{warning}", statements.join(" "))));
+            found.push(required(problem, format!("{}\n{warning}", statements.join(" "))).of(&table.unquoted));
         }
         for table in coverage.safe_additions() {
             let problem = format!("the publication {name} lacks {}{note}", table.name);
             let warning = if table.identity == Identity::Full { FULL_WARNING } else { KEY_WARNING };
             let remedy = format!("{}\n{warning}", coverage.add_statement(table));
-            found.push(Prerequisite { problem, remedy, is_advice });
+            found.push(Prerequisite { is_advice, ..required(problem, remedy).of(&table.unquoted) });
         }
         for table in coverage.wanted().filter(|table| table.is_filtered) {
             let problem = format!("the publication {name} leaves out rows or columns of {}", table.name);
             let remove = format!("ALTER PUBLICATION {name} DROP TABLE ONLY {};", table.name);
-            found.push(required(problem, format!("BEGIN; {remove} {} COMMIT;", coverage.add_statement(table))));
+            found.push(
+                required(problem, format!("BEGIN; {remove} {} COMMIT;", coverage.add_statement(table)))
+                    .of(&table.unquoted),
+            );
         }
         if coverage.exists && !coverage.has_all_operations {
             // Published updates need an identity that fits the table's row filter and column list.
@@ -273,7 +310,7 @@ impl Publication {
                 "-- Keep it so: with a full identity, a generated column or a column list would make updates fail."
                     .to_owned()
             };
-            found.push(Prerequisite { problem, remedy, is_advice: true });
+            found.push(Prerequisite { is_advice: true, ..required(problem, remedy) });
         }
         Ok(found)
     }

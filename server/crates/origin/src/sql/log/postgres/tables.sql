@@ -5,15 +5,17 @@
   JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = w.name
 ), publication AS (
   SELECT p.*, to_jsonb(p) ->> 'pubgencols' AS generated FROM pg_publication p, target WHERE pubname = target.name
-), members AS (
-  SELECT prrelid, to_jsonb(r) AS entry FROM pg_publication_rel r WHERE prpubid = (SELECT oid FROM publication)
+), family(oid) AS (
+  SELECT coalesce(pg_partition_root(oid)::oid, oid) FROM named
+  UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = family.oid JOIN pg_class c ON c.oid = inhrelid AND c.relispartition
+), members AS NOT MATERIALIZED (
+  SELECT oid, prrelid, to_jsonb(r) AS entry FROM pg_publication_rel r WHERE prpubid = (SELECT oid FROM publication)
 ), candidates AS MATERIALIZED (
   SELECT c.*, coalesce(pg_partition_root(c.oid)::oid, c.oid) AS root,
     ARRAY(SELECT relid::oid FROM pg_partition_ancestors(c.oid)) || c.oid AS lineage
   FROM pg_class c
-  WHERE c.oid >= 16384 AND c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND (
-    coalesce(pg_partition_root(c.oid)::oid, c.oid) IN (SELECT coalesce(pg_partition_root(oid)::oid, oid) FROM named)
-    OR (SELECT NOT (pubupdate AND pubdelete) FROM publication))
+  WHERE c.oid >= 16384 AND c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid = ANY (ARRAY(
+    SELECT oid FROM family UNION SELECT oid FROM pg_class WHERE (SELECT NOT (pubupdate AND pubdelete) FROM publication)))
 )
 SELECT c.oid, c.root, format('%I.%I', n.nspname, c.relname), c.relkind = 'r', c.oid IN (SELECT oid FROM named),
   whole.is_covered OR EXISTS (SELECT FROM unnest(c.lineage) l(oid) WHERE l.oid IN (SELECT prrelid FROM members)),
@@ -37,7 +39,8 @@ SELECT c.oid, c.root, format('%I.%I', n.nspname, c.relname), c.relkind = 'r', c.
       OR to_jsonb(p) ->> 'pubgencols' <> 's'
         AND (p.puballtables OR r.oid IS NOT NULL OR p.oid IN (SELECT pnpubid FROM schemas))
         AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped))),
-  c.relreplident = 'd', n.nspname, c.relname
+  c.relreplident = 'd', n.nspname, c.relname,
+  concat_ws(' ', c.oid, whole.is_covered, (SELECT sum(oid::int8) FROM members WHERE prrelid = ANY (c.lineage)))
 FROM candidates c
 JOIN pg_namespace n ON n.oid = c.relnamespace
 LEFT JOIN members m ON m.prrelid = c.oid,

@@ -29,7 +29,7 @@ impl Feed {
     fn new(encodings: &[Encoding], since: u64) -> Feed {
         let table = TableName { schema: "shop".to_owned(), name: "p".to_owned() };
         let names = (0..encodings.len()).map(|at| at.to_string()).collect();
-        let layout = Arc::new(Layout { names, encodings: encodings.to_vec(), hidden_count: 0 });
+        let layout = Arc::new(Layout { names, encodings: encodings.to_vec(), hidden_count: 0, resettable: Vec::new() });
         let state = SharedState::default();
         state.lock().layouts = Some((position(1, since), BTreeMap::from([(table.clone(), layout)])));
         Feed { decoder: EventDecoder::new(state, &BTreeSet::from([table]), false, position(1, 100)), end: 100 }
