@@ -6,10 +6,12 @@
 
 mod audit;
 mod check;
+mod client_writes;
 mod cluster;
 mod effects;
 mod file;
 mod harm;
+mod joins;
 mod mappings;
 mod mysql;
 mod outages;

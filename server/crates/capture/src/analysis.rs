@@ -10,6 +10,7 @@
 //! | SQL | Edges |
 //! |---|---|
 //! | `a = b` as a conjunct of `WHERE` or of an inner join | from each side that belongs to this `SELECT`, not to an outer one |
+//! | `a IN (SELECT b ...)`, likewise | from `b`, and from `a` as above |
 //! | the same in a left or right join | only from the side that may be left without a match |
 //! | a subquery's column `a` that is just `b` | from `a` to `b`; and back, unless rows influence each other, as with `LIMIT` |
 //!
@@ -19,6 +20,7 @@
 mod built_ins;
 mod conditions;
 mod expressions;
+mod joins;
 mod outline;
 mod queries;
 mod scope;
@@ -41,8 +43,53 @@ pub(crate) struct TableRead {
     pub(crate) table: TableName,
     /// `None` if every update counts.
     pub(crate) columns: Option<BTreeSet<String>>,
-    /// Parts, counted from 0, with the columns that are bound to them.
-    pub(crate) bindings: BTreeSet<(usize, String)>,
+    pub(crate) bindings: BTreeSet<Binding>,
+    /// What narrows it without a binding.
+    pub(crate) join: Option<Box<Join>>,
+    /// Whether a query of the table itself may see fewer rows than this occurrence.
+    pub(crate) is_private: bool,
+}
+
+impl TableRead {
+    pub(crate) fn of(table: &TableName, columns: Option<BTreeSet<String>>) -> TableRead {
+        TableRead { table: table.clone(), columns, bindings: BTreeSet::new(), join: None, is_private: false }
+    }
+
+    /// The columns that say whether a row matters.
+    pub(crate) fn narrowing_columns(&self) -> impl Iterator<Item = &String> {
+        self.bindings.iter().map(|binding| &binding.column).chain(self.join.iter().map(|join| &join.column))
+    }
+}
+
+/// A column that is bound to a part, which counts from 0.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Binding {
+    pub(crate) part: usize,
+    pub(crate) column: String,
+    pub(crate) calls: CaseCalls,
+}
+
+/// The calls of `lower` or `upper` in a comparison.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CaseCalls {
+    pub(crate) of_column: Option<&'static str>,
+    pub(crate) of_part: Option<&'static str>,
+}
+
+impl Binding {
+    /// How the part is compared with a column that has this equality.
+    pub(crate) fn equality(&self, of_column: Equality) -> Equality {
+        if self.calls == CaseCalls::default() { of_column } else { of_column.max(Equality::Folded) }
+    }
+}
+
+/// A column that is bound to the values of another occurrence's column.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Join {
+    pub(crate) column: String,
+    pub(crate) equality: Equality,
+    pub(crate) source: TableRead,
+    pub(crate) source_column: String,
 }
 
 /// What a query depends on.
@@ -71,9 +118,11 @@ struct Node {
     /// The [`TableRead`] and its column, if it belongs to a table.
     column: Option<(usize, String)>,
     /// The parts that a condition compares it with.
-    parts: Vec<usize>,
+    parts: Vec<(usize, CaseCalls)>,
     /// The nodes that are bound if this one is.
     followers: Vec<usize>,
+    /// Those that are compared with it by a collation, which only a [`Join`] can follow.
+    collated_followers: Vec<usize>,
 }
 
 struct Analyzer<'a> {
@@ -88,6 +137,8 @@ struct Analyzer<'a> {
     nodes: Vec<Node>,
     /// The addresses of the `WITH` queries that are being analysed.
     open_ctes: Vec<usize>,
+    /// The address of each subquery in an expression, and the node of its only column.
+    subquery_columns: Vec<(usize, usize)>,
     /// The views and the tables with policies that are being analysed.
     open_views: usize,
     open_policies: Vec<TableName>,
@@ -179,6 +230,7 @@ impl<'a> Analyzer<'a> {
             outline: None,
             nodes: Vec::new(),
             open_ctes: Vec::new(),
+            subquery_columns: Vec::new(),
             open_views: 0,
             open_policies: Vec::new(),
             depth: 0,
@@ -202,7 +254,13 @@ impl<'a> Analyzer<'a> {
     }
 
     fn add_node(&mut self, equality: Equality, column: Option<(usize, String)>) -> usize {
-        self.nodes.push(Node { equality, column, parts: Vec::new(), followers: Vec::new() });
+        self.nodes.push(Node {
+            equality,
+            column,
+            parts: Vec::new(),
+            followers: Vec::new(),
+            collated_followers: Vec::new(),
+        });
         self.nodes.len() - 1
     }
 
@@ -215,7 +273,16 @@ impl<'a> Analyzer<'a> {
     /// different collations, and equality does not carry over from one to the other.
     fn compare_alike(&self, left: usize, right: usize) -> bool {
         let equality = self.nodes[left].equality;
-        equality == self.nodes[right].equality && !matches!(equality, Equality::Folded | Equality::Unknown)
+        equality == self.nodes[right].equality && equality <= Equality::Bytes
+    }
+
+    /// Notes that `follower` must equal `leader`.
+    fn add_equality(&mut self, follower: usize, leader: usize) {
+        if self.compare_alike(follower, leader) {
+            self.add_edge(follower, leader);
+        } else if self.nodes[follower].equality.is_text() && self.nodes[leader].equality.is_text() {
+            self.nodes[leader].collated_followers.push(follower);
+        }
     }
 
     /// Makes every update count for the occurrences from this one on.
@@ -226,21 +293,20 @@ impl<'a> Analyzer<'a> {
     }
 
     fn finish(mut self) -> Analysis {
-        for part in 0..self.parts.len() {
-            let mut open: Vec<usize> =
-                (0..self.nodes.len()).filter(|at| self.nodes[*at].parts.contains(&part)).collect();
-            let mut seen = BTreeSet::new();
-            while let Some(at) = open.pop() {
-                if !seen.insert(at) {
-                    continue;
-                }
-                let node = &self.nodes[at];
-                open.extend(&node.followers);
-                if let Some((read, column)) = &node.column {
-                    self.found.reads[*read].bindings.insert((part, column.clone()));
-                }
+        let compared = self.nodes.iter().enumerate().flat_map(|(at, node)| node.parts.iter().map(move |it| (at, *it)));
+        let mut open: Vec<(usize, (usize, CaseCalls))> = compared.collect();
+        let mut seen = BTreeSet::new();
+        while let Some((at, (part, calls))) = open.pop() {
+            if !seen.insert((at, part, calls)) {
+                continue;
+            }
+            let node = &self.nodes[at];
+            open.extend(node.followers.iter().map(|follower| (*follower, (part, calls))));
+            if let Some((read, column)) = &node.column {
+                self.found.reads[*read].bindings.insert(Binding { part, column: column.clone(), calls });
             }
         }
+        self.follow_joins();
         self.found.is_complex |= self.queries > 1;
         self.found
     }

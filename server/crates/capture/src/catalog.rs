@@ -1,5 +1,7 @@
 //! What a database says about its tables, views and functions.
 
+use crate::folding::fold;
+use crate::part_tags::is_uuid;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -144,7 +146,7 @@ impl Spelling {
             (Equality::Integer, _) => Spelling::Integer,
             (Equality::Uuid, _) => Spelling::Uuid,
             (_, "bpchar") => Spelling::Padded,
-            (Equality::Bytes | Equality::Folded, _) => Spelling::Text,
+            _ if equality.is_text() => Spelling::Text,
             (_, "numeric" | "decimal") => Spelling::Decimal,
             (_, "date") => Spelling::Date,
             (_, "time" | "timetz" | "timestamp" | "timestamptz" | "datetime") => Spelling::Punctuated,
@@ -160,7 +162,7 @@ impl Spelling {
 }
 
 /// Which texts a column's value is equal to, in `column = parameter`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Equality {
     /// The log has its decimal digits.
     Integer,
@@ -168,11 +170,32 @@ pub enum Equality {
     Uuid,
     /// Text that is equal only to the same bytes.
     Bytes,
-    /// Text that may be equal to other text. Two ASCII texts are then equal only if they have the same letters and digits
-    /// in the same order, in any case. That holds for the usual collations that ignore case, accents or trailing spaces.
+    /// Text that may be equal to other text with the same [`fold`](crate::fold). That holds for the usual collations that
+    /// ignore case, accents or trailing spaces.
     Folded,
+    /// The same, if both texts are ASCII. Others may be equal to anything, as `ü` is to `y` in Swedish.
+    FoldedAscii,
     /// Anything else.
     Unknown,
+}
+
+impl Equality {
+    /// Of two such, the greater one takes more texts for equal.
+    pub fn is_text(self) -> bool {
+        matches!(self, Equality::Bytes | Equality::Folded | Equality::FoldedAscii)
+    }
+
+    /// What all texts that are equal to this one have in common. `None` if that is not known.
+    pub(crate) fn class_of(self, text: &str) -> Option<String> {
+        match self {
+            Equality::Integer => text.parse::<i128>().ok().map(|number| number.to_string()),
+            Equality::Uuid => is_uuid(text).then(|| text.to_owned()),
+            Equality::Bytes => Some(text.to_owned()),
+            Equality::FoldedAscii if !text.is_ascii() => None,
+            Equality::Folded | Equality::FoldedAscii => fold(text),
+            Equality::Unknown => None,
+        }
+    }
 }
 
 /// A foreign key with `CASCADE`, `SET NULL` or `SET DEFAULT`.

@@ -51,7 +51,7 @@ pub enum Affected {
     /// The key with these parts. `may_be_new` says that the database may not have had it before. If the pattern cannot
     /// have these parts, there is no such key.
     Key { parts: Vec<String>, may_be_new: bool },
-    /// The keys for whose parts `part_tags` returns this text.
+    /// The keys for whose parts `part_tags` returns this text, or whose read set has it.
     Tag(String),
     /// All of them.
     All,

@@ -12,12 +12,14 @@ mod comparison;
 mod dependent;
 #[cfg(feature = "sql")]
 mod effects;
+mod folding;
 mod part_tags;
 #[cfg(feature = "sql")]
 mod plan;
 #[cfg(feature = "sql")]
 mod problem;
 mod query_outline;
+mod read_set;
 mod row_change;
 #[cfg(all(test, feature = "sql"))]
 mod tests;
@@ -31,10 +33,12 @@ pub use catalog::{
 pub use dependent::{Affected, Dependent, Mapping, PartKind, Query};
 #[cfg(feature = "sql")]
 pub use effects::{Effects, TableCounts, WideCause};
+pub use folding::fold;
 pub use part_tags::{PART_TAG_LEN_MAX, TAGS_PER_PART_MAX, part_tags};
 #[cfg(feature = "sql")]
 pub use plan::{Plan, check_query};
 #[cfg(feature = "sql")]
 pub use problem::Problem;
 pub use query_outline::{QueryOutline, TableMention};
+pub use read_set::{ReadSetQuery, ReadSets, UNRECORDED_TAG};
 pub use row_change::{Cell, RowChange};

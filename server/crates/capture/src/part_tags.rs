@@ -5,15 +5,17 @@
 //!
 //! | Tag | The part | Invalidated by |
 //! |---|---|---|
-//! | `1=tea` | has these letters and digits, in any case | a row with such a value |
+//! | `1=tea` | has this [`fold`] | a row with such a value |
 //! | `*=7.tea` | and all others have them | a row that tells all parts |
 //! | `1#` | is not an integer in its shortest form, but may be read as one other than 0 | any row that is compared as an integer |
-//! | `1?` | is not ASCII, so a collation may take it for anything | any row that is compared by a collation |
+//! | `1!` | has no fold, so a collation may take it for anything | any row that is compared by a collation |
+//! | `1?` | has one, but is not ASCII | any row whose collation is known only for ASCII |
 //!
 //! A key with one part needs no tag of the first kind if that is an integer or a UUID in its usual form, since a row
 //! names it.
 
 use crate::dependent::PartKind;
+use crate::folding::fold;
 
 /// The most tags that [`part_tags`] returns for each part.
 pub const TAGS_PER_PART_MAX: usize = 4;
@@ -27,13 +29,16 @@ pub fn part_tags(parts: &[(PartKind, &str)]) -> Vec<String> {
     let mut tags = Vec::new();
     for (part, &(kind, text)) in parts.iter().enumerate() {
         let is_text = kind == PartKind::Text;
-        if parts.len() > 1 || (is_text && text.is_ascii() && !is_integer(text) && !is_uuid(text)) {
+        let has_fold = fold(text).is_some();
+        if parts.len() > 1 || (is_text && has_fold && !is_integer(text) && !is_uuid(text)) {
             tags.push(value_tag(part, text));
         }
         if is_text && !is_integer(text) && begins_as_number(text) {
             tags.push(number_tag(part));
         }
-        if !text.is_ascii() {
+        if !has_fold {
+            tags.push(unfolded_tag(part));
+        } else if !text.is_ascii() {
             tags.push(non_ascii_tag(part));
         }
     }
@@ -53,8 +58,8 @@ pub(crate) fn whole_tag(texts: &[&str]) -> String {
     format!("*={}", shorten(digests.join(".")))
 }
 
-fn digest(text: &str) -> String {
-    shorten(if text.is_ascii() { fold(text) } else { text.to_owned() })
+pub(crate) fn digest(text: &str) -> String {
+    shorten(fold(text).unwrap_or_else(|| text.to_owned()))
 }
 
 /// A collision only selects more keys.
@@ -76,9 +81,8 @@ pub(crate) fn non_ascii_tag(part: usize) -> String {
     format!("{}?", part + 1)
 }
 
-/// The ASCII letters and digits of a text, in lower case.
-pub(crate) fn fold(text: &str) -> String {
-    text.chars().filter(char::is_ascii_alphanumeric).map(|it| it.to_ascii_lowercase()).collect()
+pub(crate) fn unfolded_tag(part: usize) -> String {
+    format!("{}!", part + 1)
 }
 
 /// Whether the text is a 64-bit integer in its shortest form.

@@ -2,14 +2,17 @@
 
 mod dependencies;
 mod explanation;
+mod value_sets;
 mod watch;
 
 use crate::analysis::{analyze, parse, unparsable};
 use crate::catalog::{Catalog, Dialect, Spelling, TableName};
 use crate::dependent::{Dependent, Query};
 use crate::problem::Problem;
+use crate::read_set::ReadSetQuery;
 use dependencies::Dependencies;
 use std::collections::{BTreeSet, HashMap};
+use value_sets::ValueSet;
 pub(crate) use watch::WatchedTable;
 
 /// Refuses a query without `tables` that cannot be parsed, or that calls a function which is not built in. What only the
@@ -66,20 +69,20 @@ impl Plan {
         self.dependents.iter().flat_map(|it| &it.names).cloned().collect()
     }
 
-    /// The tables whose log lacks the old value of a column that selects keys.
+    /// The tables whose log lacks the old value of a column that selects keys, where no read set makes up for that.
     pub fn tables_lacking_old_rows(&self) -> BTreeSet<TableName> {
         let mut tables = BTreeSet::new();
         for dependent in &self.dependents {
-            for read in &dependent.reads {
-                for (table, relation) in dependent.family(&read.table) {
-                    let mut unlogged = relation.columns.iter().filter(|it| !it.is_in_identity && !it.is_generated);
-                    if unlogged.any(|column| read.bindings.iter().any(|(_, name)| *name == column.name)) {
-                        tables.insert(table.clone());
-                    }
-                }
+            for read in dependent.reads.iter().filter(|read| ValueSet::of_rows(dependent, read).is_none()) {
+                tables.extend(dependent.tables_lacking_old_values(read).cloned());
             }
         }
         tables
+    }
+
+    /// What the loads of a dependent have to record, if anything.
+    pub fn read_set_query(&self, dependent: usize) -> Option<ReadSetQuery> {
+        value_sets::query(self.dialect, self.dependents.get(dependent)?)
     }
 
     /// How the placeholders of a mapping are written, as far as the catalog has their columns.
@@ -94,7 +97,7 @@ impl Plan {
 
     /// Sentences about what costs a dependent its hits or its freshness, each with the remedy.
     pub fn advice(&self, dependent: usize) -> Vec<String> {
-        self.dependents.get(dependent).map(explanation::advise).unwrap_or_default()
+        self.dependents.get(dependent).map(|it| explanation::advise(self.dialect, it)).unwrap_or_default()
     }
 
     /// Why some changes of a dependent would be missed.

@@ -22,6 +22,7 @@ fn relation(kind: RelationKind, columns: &str) -> Relation {
             "uuid" => Equality::Uuid,
             "bytes" => Equality::Bytes,
             "folded" => Equality::Folded,
+            "ascii" => Equality::FoldedAscii,
             "other" => Equality::Unknown,
             _ => Equality::Integer,
         };

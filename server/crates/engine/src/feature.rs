@@ -48,6 +48,8 @@ pub enum NodeEvent<'a> {
     },
     /// The node has dropped its copy of the keys, which unlike a flush deletes nothing elsewhere.
     KeysDiscarded,
+    /// Two databases have swapped their keys. The thread holds the barrier.
+    DatabasesSwapped([usize; 2]),
     /// `DEBUG RELOAD` has replaced the keys.
     KeysReloaded,
     /// A key of this slot has arrived with this version. The thread holds its stripe.

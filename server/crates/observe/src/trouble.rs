@@ -57,12 +57,13 @@ fn capture_trouble(info: &str, origin: &str, number: impl Fn(&str) -> u64) -> Ve
     let seconds = |field: &str| number(field) as f64 / 1000.0;
     let mut found = Vec::new();
     if number("capturing") == 0 {
-        let detail = format!("Its cached values are stale, and new ones last a second. {}", cause("larder_capture"));
+        let detail =
+            format!("Values older than a second are loaded again when they are read. {}", cause("larder_capture"));
         found.push(Trouble::new(format!("capture of origin {origin} is down"), detail));
     } else if number("capture_lag_ms") > number("capture_lag_max_ms") / 2 {
         let title = format!("capture of origin {origin} lags by {:.1} s", seconds("capture_lag_ms"));
         let detail =
-            format!("Changes arrive late. At {} s, all its values become stale.", seconds("capture_lag_max_ms"));
+            format!("Changes arrive late. Beyond {} s, reads load their values again.", seconds("capture_lag_max_ms"));
         found.push(Trouble::new(title, detail));
     }
     if number("capture_unfollowed") > 0 {

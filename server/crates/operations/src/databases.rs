@@ -60,6 +60,7 @@ pub fn swap(engine: &Engine, one: usize, other: usize) {
     }
     engine.cluster.restart_imports();
     engine.store.swap_databases(one, other);
+    engine.announce(NodeEvent::DatabasesSwapped([one, other]));
     engine.warm.record_flush();
     engine.compression.record_flush(Some(one));
     engine.compression.record_flush(Some(other));

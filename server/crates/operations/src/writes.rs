@@ -38,6 +38,10 @@ pub fn run_command(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let engine = cx.engine;
     if (engine.rules.has_guards() || engine.features.has_subscribers()) && cx.info.has_keys {
         run_described(cx, args)
+    } else if !cx.command.flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE) {
+        (cx.command.run)(cx, args)
+    } else if engine.features.loader.is_some() && cx.info.has_keys {
+        run_described(cx, args)
     } else if is_recorded(cx) {
         run_and_commit(cx, args, &mut [])
     } else {
@@ -52,7 +56,7 @@ fn is_recorded(cx: &Ctx<'_>) -> bool {
         && !cx.session.is_primary()
 }
 
-/// Runs a command on a node that has guards or subscribers.
+/// Runs a command on a node that has guards, subscribers or a loader.
 fn run_described(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let Ctx { engine, info, words, .. } = *cx;
     if !info.is_write() {
@@ -164,6 +168,9 @@ fn commit(mut commit: Commit<'_, '_>, writes: &[Write<'_>], recorded: Option<Req
     let Commit { engine, db, is_changed, .. } = commit;
     for write in writes {
         commit.keys.select_db(write.db);
+        if let Some(loader) = engine.features.loader.as_ref().filter(|_| is_changed) {
+            loader.written(&mut commit, write);
+        }
         engine.features.write_subscribers.iter().for_each(|subscriber| subscriber.committed(&mut commit, write));
         if engine.rules.has_guards() {
             guards::committed(&mut commit, write);

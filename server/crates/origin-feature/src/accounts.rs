@@ -149,6 +149,15 @@ impl OriginAccounts {
         }
     }
 
+    /// Notes that the keys of these databases have been in others, where changes did not reach them.
+    pub fn note_swap(&self, swapped: [usize; 2]) {
+        for account in self.accounts.lock().values_mut() {
+            if swapped.iter().any(|db| account.databases.contains(db)) {
+                account.ledger.open_gap();
+            }
+        }
+    }
+
     /// Notes that a guard may lack keys which were inserted before it existed.
     pub fn request_admissions(&self) {
         *self.admitted_rules.lock() = None;

@@ -24,6 +24,8 @@ pub struct OriginLoad {
     /// The token of its lease.
     pub token: u64,
     pub tags: Vec<String>,
+    /// See [`LoadRequest::read_tags`](larder_origin::LoadRequest::read_tags).
+    pub read_tags: Arc<OnceLock<Vec<String>>>,
     pub started_ms: u64,
     /// How long it may take.
     pub lease_ms: u64,
@@ -42,7 +44,7 @@ impl OriginLoad {
     }
 
     pub fn tags(&self) -> Vec<&[u8]> {
-        self.tags.iter().map(String::as_bytes).collect()
+        self.tags.iter().chain(self.read_tags.get().into_iter().flatten()).map(String::as_bytes).collect()
     }
 
     pub fn is_obsolete(&self, now_ms: u64) -> bool {

@@ -7,6 +7,7 @@ mod accounts;
 mod background;
 mod changes;
 pub mod cli;
+mod client_writes;
 mod explanation;
 mod feed;
 mod file_reload;
@@ -114,6 +115,7 @@ impl Feature for ReadThrough {
             NodeEvent::TopologyInstalled { before, view } => handover::take_over_slots(engine, before, view),
             NodeEvent::RoleChanged => changes::replay_backlog(engine),
             NodeEvent::StreamJoined => handover::republish_progress(engine),
+            NodeEvent::DatabasesSwapped(swapped) if !engine.store.is_replica() => self.accounts.note_swap(swapped),
             NodeEvent::FullResyncBegun => self.accounts.forget(),
             NodeEvent::UpstreamChanged => {
                 // The new primary does not know them. It would never delete them, and its commands would find empty strings.

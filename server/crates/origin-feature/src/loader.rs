@@ -1,21 +1,23 @@
 //! Answers what the core asks about keys with an origin.
 
 use crate::explanation::{explain_dependencies, explain_policy};
-use crate::{ReadThrough, background, guards, reads};
+use crate::{ReadThrough, background, client_writes, guards, reads};
 use larder_commands::cache::ValueView;
 use larder_commands::prelude::*;
 use larder_engine::cache::GuardScan;
 use larder_engine::feature::{Loader, LookAhead, NamedCounts};
+use larder_engine::write::{Commit, Write};
 use larder_origin::{OriginStats, Source};
 use larder_rules::RulePolicy;
 use larder_rules::rule_set::PREFIX_MAX;
 use larder_store::Key;
 use larder_types::hash::Hash;
 
-/// Whether a value with these tags was loaded from an origin that announces changes. If it comes from a list or a backup,
-/// nothing says which of them it has missed.
-fn has_origin_tag(source: &Source, tags: &[&[u8]]) -> bool {
-    source.origin.tag().is_some_and(|tag| tags.contains(&tag.as_bytes()))
+/// Whether a value with these tags has followed the changes of its origin. If it comes from a list or a backup, nothing
+/// says which of them it has missed.
+fn has_followed(source: &Source, key: &[u8], tags: &[&[u8]]) -> bool {
+    let of_capture = source.tags_of_written(key).and_then(|mut tags| tags.pop());
+    source.origin.tag().into_iter().chain(of_capture).any(|tag| tags.contains(&tag.as_bytes()))
 }
 
 impl Loader for ReadThrough {
@@ -57,15 +59,22 @@ impl Loader for ReadThrough {
     }
 
     fn replaces_listed(&self, db: usize, key: &[u8], tags: &[&[u8]], is_wanted: bool) -> bool {
-        let Some(source) = self.origins.source_of(db, key).filter(|it| has_origin_tag(it, tags)) else { return false };
+        let source = self.origins.source_of(db, key);
+        let Some(source) = source.filter(|it| it.capture_id().is_some() || has_followed(it, key, tags)) else {
+            return false;
+        };
         if is_wanted {
             self.accounts.with(&source.origin.name, |account| account.listed_keys.push((db, key.to_vec())));
         }
         true
     }
 
+    fn written(&self, commit: &mut Commit<'_, '_>, write: &Write<'_>) {
+        client_writes::add_tags(&self.origins, commit, write);
+    }
+
     fn tagged(&self, cx: &mut Ctx<'_>, key: Key<'_>, tags: &[&[u8]]) {
-        if reads::source_of(cx, key).is_some_and(|source| has_origin_tag(&source, tags)) {
+        if reads::source_of(cx, key).is_some_and(|source| has_followed(&source, key.bytes, tags)) {
             reads::make_stale(cx, key);
         }
     }

@@ -9,7 +9,7 @@ use larder_observe::exposition::Exposition;
 use larder_observe::exposition::MetricType::{Counter, Gauge, Summary};
 use larder_observe::names::abridged;
 use larder_observe::trouble::{Trouble, origin_trouble};
-use larder_origin::{CaptureStatus, OriginStats};
+use larder_origin::{CaptureStatus, Origin, OriginStats, WideKeys};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::fmt::Display;
@@ -17,7 +17,7 @@ use std::fmt::Display;
 /// The most rules that get series. Those with the most requests are chosen.
 const RULES_MAX: usize = 100;
 
-/// The most tables of an origin in the dashboard.
+/// The most tables of an origin in the dashboard, and the most rules that lose hits.
 const TABLES_MAX: usize = 15;
 
 pub fn metrics(engine: &Engine, out: &mut Exposition) {
@@ -139,19 +139,25 @@ pub fn dashboard(engine: &Engine, details: &mut Value) -> Vec<Trouble> {
     let origins = engine.origins().all();
     for row in details["origins"].as_array_mut().into_iter().flatten() {
         let origin = origins.iter().find(|origin| row["name"] == origin.name);
-        row["capture"] = origin.and_then(|it| Some(capture_json(&it.capture()?.status(), &it.stats()))).into();
+        row["capture"] = origin.and_then(|origin| capture_json(engine, origin)).into();
     }
     origin_trouble(&info_text(engine, engine.clock.now_ms(), &[b"origins"]))
 }
 
-/// How an origin follows its database. `stats` are those of the origin.
-fn capture_json(status: &CaptureStatus, stats: &[(String, u64)]) -> Value {
+/// How an origin follows its database.
+fn capture_json(engine: &Engine, origin: &Origin) -> Option<Value> {
+    let capture = origin.capture()?;
+    let (status, stats) = (capture.status(), origin.stats());
     let stat = |wanted| stats.iter().find(|(name, _)| name == wanted).map_or(0, |(_, count)| *count);
     let table = |(name, rows, invalidations): (&str, u64, u64)| {
         let name = abridged(name.as_bytes());
         json!({ "name": name, "rows": rows, "invalidations": invalidations })
     };
-    json!({
+    let wide = |WideKeys { keys, invalidations, loads, advice }| {
+        let (invalidations, cause) = invalidations.unwrap_or_default();
+        json!({ "keys": keys, "invalidations": invalidations, "cause": cause, "loads": loads, "advice": advice })
+    };
+    Some(json!({
         "is_up": stat("capturing") > 0,
         "is_reader": status.is_reader,
         "lag_ms": status.lag_ms,
@@ -163,5 +169,6 @@ fn capture_json(status: &CaptureStatus, stats: &[(String, u64)]) -> Value {
         "unstable": stat("audit_unstable"),
         "differences": stat("audit_differences"),
         "tables": status.busiest_tables().into_iter().take(TABLES_MAX).map(table).collect::<Vec<_>>(),
-    })
+        "wide": WideKeys::of(engine.origins(), capture).into_iter().take(TABLES_MAX).map(wide).collect::<Vec<_>>(),
+    }))
 }

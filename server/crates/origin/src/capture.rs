@@ -34,6 +34,8 @@ pub struct CaptureStatus {
     pub gaps: u64,
     /// Up to where the node has received all changes.
     pub place: Option<LogPlace>,
+    /// The report whose versions the keys reflect.
+    pub(crate) applied_report: Option<Arc<CaptureReport>>,
 }
 
 /// The state of the node as a reader.

@@ -3,6 +3,7 @@
 use crate::capture::tag_of_whole_rule;
 use crate::host::Change;
 use larder_base::key_shape::Hole;
+use larder_capture::ReadSetQuery;
 use std::collections::BTreeMap;
 
 /// A place in the log of a database, which means the same to all readers.
@@ -95,6 +96,8 @@ pub struct DependentReport {
     pub explanation: Vec<String>,
     /// Sentences about what costs its keys their hits or their freshness, each with the remedy.
     pub advice: Vec<String>,
+    /// What the loads of a rule have to run first.
+    pub read_set: Option<ReadSetQuery>,
     /// What the placeholders of a mapping may hold, as far as the reader knows their columns.
     pub holes: Vec<Hole>,
     /// Why its changes cannot be followed, and what to do. Its values then last a second.

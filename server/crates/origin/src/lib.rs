@@ -38,12 +38,13 @@ pub use config::{KeyPrefix, OriginFileError};
 pub use error::{FailureKind, LoadError};
 pub use feed::{CaptureReport, DependentReport, FeedBatch, LogPlace, LogSpan};
 pub use host::{Change, FeedPosition, Host, ListenerEvent, tag_of_origin};
+pub use larder_capture::{Equality, ReadSetQuery};
 pub use load::{LoadRequest, Loaded, Value};
 pub use origin::Origin;
 pub use origin::audit_loads::{AuditLoads, AuditedKey};
 pub use origins::Origins;
-pub use source::Source;
+pub use source::{Source, TAGS_MAX};
 #[cfg(feature = "fuzzing")]
 pub use sql::fuzzing;
-pub use stats::OriginStats;
+pub use stats::{OriginStats, WideKeys};
 pub use trigger::{TriggerError, trigger_script};

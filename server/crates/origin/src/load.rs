@@ -9,8 +9,8 @@ use crate::scheduler::has_room_in_queue;
 use crate::source::Source;
 use larder_rules::{Rule, RulePolicy};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Instant;
@@ -43,6 +43,8 @@ pub struct LoadRequest {
     pub token: u64,
     /// The value in the cache, if the origin may confirm it: see [`Lifetime::has_etag`].
     pub old_value: Option<Vec<u8>>,
+    /// The tags for what the load reads besides the key's own rows. They are known before its value is read.
+    pub read_tags: Arc<OnceLock<Vec<String>>>,
     pub(crate) deadline: Instant,
     time_limit: Duration,
     /// When it was started together with others.
@@ -73,6 +75,7 @@ impl LoadRequest {
             key: key.into(),
             token,
             old_value: None,
+            read_tags: Arc::default(),
             deadline: now + time_limit,
             time_limit,
             batch: now,

@@ -5,6 +5,7 @@ use crate::capture::Target;
 use crate::origin::Origin;
 use crate::pattern::{KeyPattern, Template};
 use crate::stats::LoadCounts;
+use larder_capture::UNRECORDED_TAG;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,7 +16,7 @@ use tracing::field::Empty;
 /// The longest key that is loaded, in bytes.
 pub(crate) const KEY_MAX: usize = 2048;
 /// The limits of the store for the tags of a key: their number, and the bytes of each.
-pub(crate) const TAGS_MAX: usize = 64;
+pub const TAGS_MAX: usize = 64;
 const TAG_LEN_MAX: usize = 512;
 
 /// How rows become a value.
@@ -162,6 +163,15 @@ impl Source {
         let of_capture = self.target.iter().flat_map(|target| target.tags_of(&parts[1..]));
         let tags: Vec<String> = tags.chain(self.origin.tag()).chain(of_capture).filter(|tag| !tag.is_empty()).collect();
         tags.iter().all(|tag| tag.len() <= TAG_LEN_MAX).then_some(tags)
+    }
+
+    /// The tags by which capture finds a value that the node has not loaded. The last one is that of all keys of the rule.
+    ///
+    /// The origin's tag is not among them, so the audit leaves the value alone: it may be in another format.
+    pub fn tags_of_written(&self, key: &[u8]) -> Option<Vec<String>> {
+        let target = self.target.as_ref()?;
+        let of_parts = target.tags_of(&self.parts(key)?[1..]);
+        Some([target.tag_with(UNRECORDED_TAG)].into_iter().chain(of_parts).collect())
     }
 
     /// The number of parts of a key, or of arguments of a named query.

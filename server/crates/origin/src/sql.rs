@@ -8,6 +8,7 @@ mod failures;
 mod log;
 mod mysql;
 mod postgres;
+mod read_sets;
 mod rows;
 mod session_settings;
 mod socket;
@@ -31,6 +32,7 @@ pub(crate) use driver::DatabaseLogin;
 use driver::{Address, SqlConnection};
 pub(crate) use log::LogSettings;
 use parking_lot::Mutex;
+pub(crate) use read_sets::Recording;
 use rows::{RowSink, ValueBuilder};
 use statement::{Parameter, QueryOutcome, ResultColumn, Statement};
 use std::collections::{HashMap, HashSet};
@@ -78,7 +80,9 @@ impl SqlOrigin {
         let statement = self.statement(source, &source.request, &|part| vec![&parts[part]]);
         let mut value = ValueBuilder::new(source);
         // No row has a value that its column cannot hold.
-        self.query(request, &statement, &mut |row| value.add(&row)).await?;
+        let values_of = |part: usize| vec![parts[part].as_str()];
+        let query = async { self.query(request, &statement, &mut |row| value.add(&row)).await };
+        self.after_read_sets(std::slice::from_ref(request), &[], &values_of, query).await?;
         Ok(value.finish())
     }
 
@@ -290,7 +294,9 @@ pub(crate) async fn load_bulk(host: Rc<dyn Host>, requests: Vec<LoadRequest>) {
                 None => Err(LoadError::new(FailureKind::Type, "bulk must select the key's part, then the value")),
             }
         };
-        let is_usable = match origin.sql().query(&requests[0], &statement, &mut add).await? {
+        let parts: Vec<&str> = ids.iter().map(|id| id.as_deref().unwrap_or_default()).collect();
+        let query = origin.sql().query(&requests[0], &statement, &mut add);
+        let is_usable = match origin.sql().after_read_sets(&requests, &parts, &padded, query).await? {
             QueryOutcome::Ran(columns) => {
                 columns.is_empty() || origin.sql().is_like_query(&requests[0], &columns).await?
             }

@@ -1,7 +1,8 @@
 //! The statistics of origins and of their rules.
 
+use crate::Origins;
 use crate::audit::AuditFinding;
-use crate::capture::CaptureStatus;
+use crate::capture::{Capture, CaptureStatus, Target, TargetKeys};
 use crate::error::FailureKind;
 use crate::origin::Origin;
 use crate::source::Source;
@@ -33,6 +34,8 @@ pub(crate) struct LoadCounts {
     pub(crate) invalid_keys: AtomicU64,
     pub(crate) requests: AtomicU64,
     pub(crate) retries: AtomicU64,
+    pub(crate) read_set_queries: AtomicU64,
+    pub(crate) wide_loads: AtomicU64,
     pub(crate) pending: AtomicU64,
     pub(crate) queued: AtomicU64,
     pub(crate) failures: [AtomicU64; FailureKind::ROWS.len()],
@@ -77,6 +80,41 @@ impl CaptureStatus {
     /// The rules and mappings whose changes cannot be followed, each with the reason.
     pub fn unfollowed(&self) -> impl Iterator<Item = (&str, &str)> {
         self.report.dependents.iter().filter_map(|(id, it)| Some((id.as_str(), it.problem.as_deref()?)))
+    }
+}
+
+/// A rule or mapping whose keys lose more hits than changed rows call for.
+pub struct WideKeys {
+    /// Their pattern.
+    pub keys: String,
+    /// How often all were invalidated at once, and the last cause.
+    pub invalidations: Option<(u64, String)>,
+    /// The loads on this node that depend on a whole table, since their read set failed.
+    pub loads: u64,
+    pub advice: Vec<String>,
+}
+
+impl WideKeys {
+    /// Those of an origin, the most affected first.
+    pub fn of(origins: &Origins, capture: &Capture) -> Vec<WideKeys> {
+        let report = capture.status().report;
+        let of_target = |target: &Arc<Target>| {
+            let sources = match &target.keys {
+                TargetKeys::Loaded { pattern, .. } => origins.sources_of_rule(pattern.prefix().as_bytes()),
+                _ => Vec::new(),
+            };
+            let source = sources.iter().find(|source| source.capture_id() == Some(&target.id));
+            WideKeys {
+                keys: target.label(),
+                invalidations: report.wide.get(&target.id).cloned(),
+                loads: source.map_or(0, |source| source.own_counts.wide_loads.load(Relaxed)),
+                advice: report.dependents.get(&target.id).map(|it| it.advice.clone()).unwrap_or_default(),
+            }
+        };
+        let mut all: Vec<WideKeys> = capture.definition().targets.iter().map(of_target).collect();
+        all.retain(|it| it.invalidations.is_some() || it.loads > 0 || !it.advice.is_empty());
+        all.sort_by_key(|it| Reverse((it.invalidations.as_ref().map(|(count, _)| *count), it.loads)));
+        all
     }
 }
 
@@ -149,7 +187,7 @@ impl OriginStats {
             ("capturing", "Whether the node is following the database's log.", u64::from(is_capturing)),
             ("capture_reader", "Whether this node is the one that reads the log.", u64::from(status.is_reader)),
             ("capture_lag_ms", "How far the node is behind the database.", status.lag_ms),
-            ("capture_lag_max_ms", "The lag beyond which values are stale.", lag_max_ms),
+            ("capture_lag_max_ms", "The lag beyond which reads load values again.", lag_max_ms),
             ("capture_unfollowed", "Rules and mappings that cannot be followed.", status.unfollowed().count() as u64),
             ("audit_alarm", "Whether the audit has found a difference in the last ten minutes.", u64::from(is_recent)),
         ]);
@@ -192,6 +230,12 @@ impl OriginStats {
                 ("audit_differences", "Wrong values that the audit has removed.", sum(|it| &it.audit.differences)),
                 ("audit_unstable", "Audited keys whose query gives varying results.", sum(|it| &it.audit.unstable)),
                 ("failed_reads", "Reads that got an error in place of a value.", sum(|it| &it.failed_reads)),
+                (
+                    "read_set_queries",
+                    "Further queries, for the rows that keys depend on.",
+                    sum(|it| &it.read_set_queries),
+                ),
+                ("wide_loads", "Loads that could not record their rows of a table.", sum(|it| &it.wide_loads)),
             ],
             gauges: vec![
                 ("pending", "Keys being loaded from the origin, or queued.", sum(|it| &it.pending)),

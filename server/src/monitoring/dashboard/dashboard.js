@@ -360,6 +360,18 @@ function showCapture({ origins }) {
     number('Rows', (row) => count(row.rows)),
     number('Invalidations', (row) => count(row.invalidations)),
   ], tables, 'No table has changed.');
+  const wide = rows.flatMap((row) => row.wide);
+  $('#wide').hidden = wide.length === 0;
+  const remedy = (row) => {
+    const unrecorded = row.loads > 0 ? 'A load has read too many rows to record, or the log names a failed query.' : '';
+    return [[...row.advice, unrecorded].join(' '), note(row.cause ? `Last cause: ${row.cause}` : '')];
+  };
+  fillTable('#wide', [
+    { title: 'Keys', of: (row) => cut(row.keys), class: 'name' },
+    number('All invalidated', (row) => count(row.invalidations)),
+    number('Wide loads', (row) => count(row.loads)),
+    { title: 'Cause and remedy', of: remedy, class: 'remedy' },
+  ], wide, '');
 }
 
 function linkState({ state, is_ok: isOk, figures }) {

@@ -143,3 +143,19 @@ fn explain_says_what_a_key_depends_on_to_those_who_may_read_it() {
     check_contains(&mut node, "CACHE.RULE EXPLAIN query:{named}:8", &["products"]);
     assert!(!node.text("CACHE.RULE EXPLAIN p:7").contains("products"));
 }
+
+#[test]
+#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
+fn the_dashboard_and_the_check_name_the_rules_that_lose_hits() {
+    let shop = shop(DatabaseKind::Postgres);
+    let rules = [rule("p", NAME, ""), rule("dearer", "SELECT count(*) FROM products WHERE cents > {id:int}", "")];
+    let origins = capturing_origins(&shop, "", &rules);
+    let (mut node, address) = start_with_admin_port(&[("--origins", origins.as_str())]);
+    wait_until_capturing(&mut node);
+    shop.execute("UPDATE products SET cents = 1 WHERE id = 1");
+    let advice = "Each change of public.products affects all keys. To narrow that";
+    wait_for_page(address, "/data/details", &[advice, r#""invalidations":1,"cause":""#, r#""keys":"dearer:*""#]);
+    assert!(!get(address, "/data/details").body.contains(r#""keys":"p:*""#));
+    let output = larder_tests::Launch::new().args(&format!("origins check {origins}")).run().stdout;
+    assert!(larder_tests::matches(&format!("*rule dearer:*advice: {advice}*"), &output), "{output}");
+}

@@ -113,14 +113,16 @@ fn printed_statements_leave_the_writes_working() {
     let shop = shop(DatabaseKind::Postgres);
     let check = |query: &str| run("check", &capturing_origins(&shop, "", &[rule("p", query, "")]));
     let by_name = "SELECT cents FROM products WHERE name = {id}";
-    assert!(!check(NAME).contains("IDENTITY FULL"));
+    assert!(![NAME, by_name].iter().any(|query| check(query).contains("IDENTITY FULL")));
+    // A load cannot record its rows by such an id.
+    shop.execute("ALTER TABLE products ALTER id TYPE NUMERIC");
     assert!(larder_tests::matches("*IDENTITY FULL;*Warning*generated column*", &check(by_name)));
     shop.execute("CREATE PUBLICATION other FOR TABLE products (id, name)");
     assert!(!check(by_name).contains("IDENTITY FULL"));
 
     let file = origins(&shop, "listen = 'c'", &[rule("p", NAME, "")]);
     let mut writer = shop.connect();
-    writer.execute("DROP PUBLICATION other");
+    writer.execute("DROP PUBLICATION other; ALTER TABLE products ALTER id TYPE INT");
     writer.execute(&run("trigger", &file));
     let mut node = start(&file);
     crate::origin::wait_for_stat(&mut node, "listening", 1);

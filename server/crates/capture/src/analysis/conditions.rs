@@ -1,10 +1,14 @@
 //! The equalities that a condition requires.
 
-use super::Analyzer;
 use super::scope::Scope;
+use super::{Analyzer, CaseCalls};
 use crate::catalog::Equality;
 use crate::comparison::is_comparable;
-use sqlparser::ast::{ArrayElemTypeDef, BinaryOperator, DataType, Expr, InTarget, Value};
+use crate::dependent::PartKind;
+use sqlparser::ast::{
+    ArrayElemTypeDef, BinaryOperator, DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, InTarget, Query,
+    Value,
+};
 use std::ops::Range;
 
 /// One side of an equality.
@@ -54,6 +58,9 @@ impl Analyzer<'_> {
                         self.equate(expr, only, scope, &filtered);
                     }
                 }
+                Expr::In { expr, target: InTarget::Subquery(query), negated: false, .. } => {
+                    self.equate_with_subquery(expr, query, scope, &filtered);
+                }
                 Expr::AnyOp { left, compare_op: BinaryOperator::Eq, right, .. } => match &**right {
                     Expr::Array(array) => {
                         if let [only] = &array.elem[..] {
@@ -82,23 +89,58 @@ impl Analyzer<'_> {
             }
             return;
         }
-        let (Some(left), Some(right)) = (self.operand(left, scope), self.operand(right, scope)) else { return };
-        for (own, other) in [(left, right), (right, left)] {
+        let [left, right] = [left, right].map(|side| self.without_case_call(side));
+        let Some(operands) = self.operand(left.0, scope).zip(self.operand(right.0, scope)) else { return };
+        for (own, other, calls) in [
+            (operands.0, operands.1, CaseCalls { of_column: left.1, of_part: right.1 }),
+            (operands.1, operands.0, CaseCalls { of_column: right.1, of_part: left.1 }),
+        ] {
             let Operand::Column { node, source: Some(source) } = own else { continue };
             if !filtered.contains(&source) {
                 continue;
             }
             let equality = self.nodes[node].equality;
             match other {
-                Operand::Column { node: leader, .. } if self.compare_alike(node, leader) => self.add_edge(node, leader),
+                Operand::Column { node: leader, .. } if calls == CaseCalls::default() => {
+                    self.add_equality(node, leader)
+                }
                 Operand::Part { part, cast }
-                    if is_comparable(self.parts[part], equality) && cast.is_none_or(|cast| cast == equality) =>
+                    if is_comparable(self.parts[part], equality)
+                        && cast.is_none_or(|cast| cast == equality)
+                        && (calls == CaseCalls::default()
+                            || equality.is_text() && self.parts[part] == PartKind::Text) =>
                 {
-                    self.nodes[node].parts.push(part);
+                    self.nodes[node].parts.push((part, calls));
                 }
                 _ => {}
             }
         }
+    }
+
+    fn equate_with_subquery(&mut self, expr: &Expr, query: &Query, scope: &Scope<'_>, filtered: &Range<usize>) {
+        let address = std::ptr::from_ref(query).addr();
+        if let Some(&(_, inner)) = self.subquery_columns.iter().find(|(known, _)| *known == address)
+            && let Some(Operand::Column { node, source }) = self.operand(expr, scope).filter(|_| !filtered.is_empty())
+        {
+            self.add_equality(inner, node);
+            if source.is_some_and(|source| filtered.contains(&source)) {
+                self.add_equality(node, inner);
+            }
+        }
+    }
+
+    /// The argument of the built-in `lower` or `upper` with its name, or else the expression itself.
+    fn without_case_call<'e>(&self, expr: &'e Expr) -> (&'e Expr, Option<&'static str>) {
+        if let Expr::Function(call) = expr
+            && let FunctionArguments::List(list) = &call.args
+            && let [FunctionArg::Unnamed(FunctionArgExpr::Expr(argument))] = &list.args[..]
+            && let [own] = &self.path(&call.name)[..]
+            && let Some(name) = ["lower", "upper"].into_iter().find(|name| own.eq_ignore_ascii_case(name))
+            && !self.catalog.functions.contains_key(name)
+        {
+            return (argument, Some(name));
+        }
+        (expr, None)
     }
 
     fn operand(&self, expr: &Expr, scope: &Scope<'_>) -> Option<Operand> {

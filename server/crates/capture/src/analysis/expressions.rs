@@ -2,7 +2,7 @@
 
 use super::Analyzer;
 use super::built_ins::{is_aggregate, is_built_in, is_built_in_operator, is_unstable};
-use super::scope::Scope;
+use super::scope::{Field, Scope};
 use crate::catalog::Function;
 use sqlparser::ast::{
     AccessExpr, BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, InTarget, ObjectName, Query,
@@ -43,6 +43,13 @@ impl Visitor for Walk<'_, '_> {
         if self.subqueries == 0 {
             let outputs = self.analyzer.query(query, self.scope);
             self.analyzer.read_all(&outputs.fields);
+            let address = std::ptr::from_ref(query).addr();
+            self.analyzer.subquery_columns.retain(|(known, _)| *known != address);
+            if let [Field { node: Some(node), .. }] = outputs.fields[..]
+                && !outputs.is_open
+            {
+                self.analyzer.subquery_columns.push((address, node));
+            }
         }
         self.subqueries += 1;
         ControlFlow::Continue(())

@@ -92,19 +92,18 @@ impl Analyzer<'_> {
             && left.merging == Merging::Kept
             && right.merging == Merging::Kept
             && let Some((left_node, right_node)) = left.node.zip(right.node)
-            && self.compare_alike(left_node, right_node)
-            && (filtered.left || filtered.right)
         {
             if filtered.left {
-                self.add_edge(left_node, right_node);
+                self.add_equality(left_node, right_node);
             }
             if filtered.right {
-                self.add_edge(right_node, left_node);
-                right.merging = Merging::Hidden;
-            } else {
-                left.merging = Merging::Hidden;
+                self.add_equality(right_node, left_node);
             }
-            return;
+            if self.compare_alike(left_node, right_node) && (filtered.left || filtered.right) {
+                let hidden = if filtered.right { right } else { left };
+                hidden.merging = Merging::Hidden;
+                return;
+            }
         }
         for (_, field) in matches {
             field.merging = Merging::Mixed;
@@ -265,7 +264,8 @@ impl Analyzer<'_> {
         };
         let read = self.found.reads.len();
         let columns = (!is_guarded).then(BTreeSet::new);
-        self.found.reads.push(TableRead { table: name.clone(), columns, bindings: BTreeSet::new() });
+        let is_private = is_guarded && self.open_views > 0;
+        self.found.reads.push(TableRead { is_private, ..TableRead::of(name, columns) });
         let mut fields = Vec::new();
         for column in &relation.columns {
             let place = Some((read, column.name.clone()));

@@ -1,7 +1,10 @@
 //! What one dependent depends on: what its queries read, what its settings name, and the partitions and cascades of
 //! those.
 
-use crate::analysis::{Analysis, TableRead, analyze, analyze_relation, find_relation, is_same_in_any_case};
+use super::value_sets::{self, ValueSet};
+use crate::analysis::{
+    Analysis, Binding, CaseCalls, TableRead, analyze, analyze_relation, find_relation, is_same_in_any_case,
+};
 use crate::catalog::{Catalog, Column, Dialect, ForeignKey, Relation, RelationKind, Spelling, TableName, words};
 use crate::comparison::always_narrows;
 use crate::dependent::{Dependent, Mapping, PartKind, Query};
@@ -17,6 +20,8 @@ pub(super) struct Dependencies {
     /// For the placeholders of a mapping, as far as the catalog has their columns.
     pub(super) spellings: Vec<Spelling>,
     pub(super) reads: Vec<TableRead>,
+    /// What loads record, in the order of the numbers in tags.
+    pub(super) value_sets: Vec<ValueSet>,
     /// The tables that the setting `tables` stands for.
     pub(super) declared: BTreeSet<TableName>,
     /// The foreign keys by which a change may silently reach a table that is read, each with its own table.
@@ -53,6 +58,7 @@ impl Dependencies {
         };
         found.add_cascades(catalog);
         found.add_definitions(catalog);
+        found.value_sets = value_sets::all(&found);
         let unseen = found.relations.iter().find_map(|(name, relation)| match &relation.kind {
             RelationKind::Unlogged(reason) => {
                 Some(Problem::NotLogged { table: name.to_string(), reason: reason.clone() })
@@ -65,19 +71,22 @@ impl Dependencies {
 
     pub(super) fn names_new_keys(&self, dialect: Dialect) -> bool {
         // With several parts, a row that does not tell one of them selects a tag.
-        let is_told = |read: &TableRead, part: usize, name: &str| {
+        let is_told = |read: &TableRead, binding: &Binding| {
             self.family(&read.table).iter().filter(|(_, it)| it.children.is_empty()).all(|(_, relation)| {
                 relation.columns.iter().any(|column| {
-                    column.name == name
+                    column.name == binding.column
                         && (relation.logs_old_rows || column.is_in_identity)
-                        && always_narrows(dialect, self.part_kinds[part], column.equality)
+                        && always_narrows(dialect, self.part_kinds[binding.part], binding.equality(column.equality))
                 })
             })
         };
+        if self.is_complex && !self.value_sets.is_empty() {
+            return false;
+        }
         self.is_mapping
             || self.part_kinds.len() == 1
             || self.reads.iter().filter(|read| !read.bindings.is_empty()).all(|read| {
-                let has = |part: usize| read.bindings.iter().any(|(at, name)| *at == part && is_told(read, part, name));
+                let has = |part: usize| read.bindings.iter().any(|it| it.part == part && is_told(read, it));
                 (0..self.part_kinds.len()).all(has)
             })
     }
@@ -86,8 +95,25 @@ impl Dependencies {
         let relations = self.relations.iter().map(|(name, it)| (name, &it.kind, &it.children, &it.fingerprint));
         let columns = self.read_columns().map(|it| (&it.name, &it.definition, it.equality, it.is_generated));
         let (relations, columns): (Vec<_>, Vec<_>) = (relations.collect(), columns.collect());
-        let facts = (relations, columns, &self.reads, &self.cascades, &self.definitions, self.problem.is_some());
+        let facts = (
+            relations,
+            columns,
+            &self.reads,
+            &self.value_sets,
+            &self.cascades,
+            &self.definitions,
+            self.problem.is_some(),
+        );
         stable_hash(&format!("{facts:?}"))
+    }
+
+    /// The tables of an occurrence whose log lacks the old value of a column that narrows it.
+    pub(super) fn tables_lacking_old_values(&self, read: &TableRead) -> impl Iterator<Item = &TableName> {
+        let is_lacking = |it: &Column| {
+            !it.is_in_identity && !it.is_generated && read.narrowing_columns().any(|name| *name == it.name)
+        };
+        let family = self.family(&read.table).into_iter();
+        family.filter(move |(_, it)| it.children.is_empty() && it.columns.iter().any(is_lacking)).map(|(name, _)| name)
     }
 
     /// The columns of tables that are read, and all those of views.
@@ -172,7 +198,9 @@ impl Dependencies {
         }
         for read in analysis.reads {
             self.add_relations(catalog, &read.table);
-            match self.reads.iter_mut().find(|it| it.table == read.table && it.bindings == read.bindings) {
+            let has_same_rows =
+                |it: &&mut TableRead| TableRead { columns: read.columns.clone(), ..(**it).clone() } == read;
+            match self.reads.iter_mut().find(has_same_rows) {
                 Some(same) => {
                     same.columns = same.columns.take().zip(read.columns).map(|(left, right)| &left | &right);
                 }
@@ -197,7 +225,7 @@ impl Dependencies {
         if !matches!(relation.kind, RelationKind::Table | RelationKind::Guarded(_)) {
             return Err(Problem::NotLogged { table: table.to_string(), reason: "a view".to_owned() });
         }
-        let mut read = TableRead { table: table.clone(), columns: None, bindings: BTreeSet::new() };
+        let mut read = TableRead::of(table, None);
         let mut columns = BTreeSet::new();
         let mut has_generated = false;
         for (at, name) in mapping.placeholders.iter().chain(&mapping.columns).enumerate() {
@@ -206,7 +234,7 @@ impl Dependencies {
             let column =
                 column.ok_or_else(|| Problem::UnknownColumn { table: table.to_string(), column: name.clone() })?;
             if at < mapping.placeholders.len() {
-                read.bindings.insert((at, column.name.clone()));
+                read.bindings.insert(Binding { part: at, column: column.name.clone(), calls: CaseCalls::default() });
                 self.spellings.push(column.spelling);
             }
             has_generated |= column.is_generated;

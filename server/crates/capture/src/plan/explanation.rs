@@ -1,8 +1,9 @@
 //! Says in sentences what a dependent depends on.
 
 use super::dependencies::Dependencies;
-use crate::analysis::TableRead;
-use crate::catalog::{Column, Dialect, Equality, RelationKind};
+use super::value_sets::ValueSet;
+use crate::analysis::{Binding, TableRead};
+use crate::catalog::{Dialect, Equality, RelationKind};
 
 pub(super) fn explain(dialect: Dialect, of: &Dependencies) -> Vec<String> {
     if dialect == Dialect::Sqlite {
@@ -11,7 +12,9 @@ pub(super) fn explain(dialect: Dialect, of: &Dependencies) -> Vec<String> {
     let mut lines = Vec::new();
     for read in &of.reads {
         lines.push(rows(of, read));
-        lines.extend(advice(dialect, of, read));
+        if ValueSet::of_rows(of, read).is_some() {
+            lines.push(format!("Each load records its rows of {}, since the log lacks their old values.", read.table));
+        }
     }
     for (name, relation) in &of.relations {
         match relation.kind {
@@ -19,17 +22,6 @@ pub(super) fn explain(dialect: Dialect, of: &Dependencies) -> Vec<String> {
             RelationKind::Materialized => lines.push(format!("Depends on each refresh of {name}.")),
             _ => {}
         }
-    }
-    for (child, key) in &of.cascades {
-        let change = match (key.on_delete, key.on_update) {
-            (true, true) => "A deletion or a changed key",
-            (true, false) => "A deletion",
-            (false, _) => "A changed key",
-        };
-        let parent = &key.parent;
-        lines.push(format!(
-            "{change} in {parent} affects all keys, since the log may leave out its cascade to {child}."
-        ));
     }
     if of.problem.is_none() {
         lines.extend(of.doubts.iter().map(|doubt| format!("Relies on `tables`, since {doubt}.")));
@@ -40,26 +32,47 @@ pub(super) fn explain(dialect: Dialect, of: &Dependencies) -> Vec<String> {
     lines
 }
 
-pub(super) fn advise(of: &Dependencies) -> Vec<String> {
-    let mut lines = Vec::new();
+pub(super) fn advise(dialect: Dialect, of: &Dependencies) -> Vec<String> {
+    let mut lines: Vec<String> = of.reads.iter().flat_map(|read| advise_on_read(dialect, of, read)).collect();
+    for (child, key) in &of.cascades {
+        let change = match (key.on_delete, key.on_update) {
+            (true, true) => "A deletion or a changed key",
+            (true, false) => "A deletion",
+            (false, _) => "A changed key",
+        };
+        let parent = &key.parent;
+        lines.push(format!(
+            "{change} in {parent} affects all keys, since the log may leave out its cascade to {child}. To avoid \
+             that, let the application make the change, or use MySQL 9.6 or later."
+        ));
+    }
     if let Some(name) = &of.unstable_call {
         lines.push(format!("The result of {name} changes without a change in the log. Give these keys a short TTL."));
     }
+    lines.dedup();
     lines
 }
 
 fn rows(of: &Dependencies, read: &TableRead) -> String {
     let table = &read.table;
-    let conditions: Vec<String> =
-        read.bindings.iter().map(|(part, column)| format!("{column} = {{{}}}", of.part_names[*part])).collect();
+    let condition = |Binding { part, column, calls }: &Binding| {
+        let call =
+            |name: Option<&str>, text: String| name.map_or_else(|| text.clone(), |name| format!("{name}({text})"));
+        let part = format!("{{{}}}", of.part_names[*part]);
+        format!("{} = {}", call(calls.of_column, column.clone()), call(calls.of_part, part))
+    };
+    let conditions: Vec<String> = read.bindings.iter().map(condition).collect();
     let rows = if !conditions.is_empty() {
         format!("the rows of {table} where {}", conditions.join(" and "))
+    } else if let Some(join) = &read.join {
+        format!(
+            "the rows of {table} where {} = {}.{}, which each load records",
+            join.column, join.source.table, join.source_column
+        )
     } else if of.declared.contains(table) {
         format!("the whole table {table}, because of `tables`")
-    } else if of.part_names.is_empty() {
-        format!("the whole table {table}")
     } else {
-        format!("the whole table {table}, since no condition `column = {{part}}` narrows it")
+        format!("the whole table {table}")
     };
     match &read.columns {
         None => format!("Depends on {rows}. Every update counts."),
@@ -72,45 +85,40 @@ fn rows(of: &Dependencies, read: &TableRead) -> String {
 }
 
 /// What makes a change affect more keys than it has to.
-fn advice(dialect: Dialect, of: &Dependencies, read: &TableRead) -> Vec<String> {
+fn advise_on_read(dialect: Dialect, of: &Dependencies, read: &TableRead) -> Vec<String> {
     let table = &read.table;
     let Some(relation) = of.relations.get(table) else { return Vec::new() };
-    let is_bound = |column: &&Column| read.bindings.iter().any(|(_, name)| *name == column.name);
     let mut lines = Vec::new();
-    for column in relation.columns.iter().filter(is_bound) {
+    if read.narrowing_columns().next().is_none() && !of.part_names.is_empty() {
+        let remedy = if of.declared.contains(table) {
+            "write the SQL that reads it into the query, and remove it from `tables`"
+        } else {
+            "require an integer, UUID or text column of it to equal a placeholder, or a column of a narrowed table"
+        };
+        lines.push(format!("Each change of {table} affects all keys. To narrow that, {remedy}."));
+    }
+    for column in relation.columns.iter().filter(|column| read.narrowing_columns().any(|name| *name == column.name)) {
         let name = &column.name;
         if of.is_mapping && (!column.spelling.is_logged() || column.is_generated) {
             lines.push(format!(
                 "The log may not have the text of {name}, and a change then affects all keys. Use an integer, \
                  decimal, date, UUID or text column."
             ));
-        } else if !of.is_mapping && column.equality == Equality::Folded {
+        } else if !of.is_mapping && column.equality == Equality::FoldedAscii {
             lines.push(format!(
-                "A value of {name} that is not ASCII does not narrow the keys, since its collation may take it \
-                 for others."
+                "A value of {name} that is not ASCII affects all keys, since its collation may take it for others. Use \
+                 utf8mb4 for the column and the connection."
             ));
         }
     }
-    let family = of.family(table);
-    let Some((_, relation)) = family.iter().find(|(_, it)| it.children.is_empty() && !it.logs_old_rows) else {
-        return lines;
-    };
-    let remedy = match dialect {
-        Dialect::Mysql => "SET GLOBAL binlog_row_image = FULL",
-        // Whether a statement is safe depends on the table's publications.
-        _ => "see the advice of `larder origins check`",
-    };
-    if let Some(column) = relation.columns.iter().filter(is_bound).find(|it| !it.is_in_identity) {
-        let name = &column.name;
+    if of.tables_lacking_old_values(read).next().is_some() && ValueSet::of_rows(of, read).is_none() {
+        let remedy = match dialect {
+            Dialect::Mysql => "SET GLOBAL binlog_row_image = FULL",
+            // Whether a statement is safe depends on the table's publications.
+            _ => "see the advice of `larder origins check`",
+        };
         lines.push(format!(
-            "The log lacks the old value of {name}, so it does not narrow updates and deletions. To change \
-             that: {remedy}."
-        ));
-    } else if dialect == Dialect::Mysql
-        && read.columns.as_ref().is_some_and(|columns| columns.len() < relation.columns.len())
-    {
-        lines.push(format!(
-            "The log lacks old rows, so updates of other columns may count, too. To change that: {remedy}."
+            "The log lacks old values of {table}, so its updates and deletions affect more keys. To change that: {remedy}."
         ));
     }
     lines

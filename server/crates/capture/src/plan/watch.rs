@@ -1,10 +1,12 @@
 //! The index from a table to its dependents, and the keys that one of its rows affects.
 
 use super::dependencies::Dependencies;
-use crate::analysis::TableRead;
-use crate::catalog::{Column, Dialect, ForeignKey, Relation, RelationKind, Spelling, TableName};
+use super::value_sets::ValueSet;
+use crate::analysis::{Binding, TableRead};
+use crate::catalog::{Column, Dialect, Equality, ForeignKey, Relation, RelationKind, Spelling, TableName};
 use crate::comparison::{Equals, Spellings, equals, select};
 use crate::dependent::{Affected, PartKind};
+use crate::read_set::tags_of_change;
 use crate::row_change::{Cell, RowChange};
 use std::collections::HashMap;
 
@@ -29,12 +31,7 @@ pub(crate) struct Watch {
 
 #[derive(Clone, Debug)]
 enum Reaction {
-    /// Selects the keys whose parts equal the columns. Each binding is a part and a column.
-    Compare {
-        kinds: Vec<PartKind>,
-        bindings: Vec<(usize, usize)>,
-        is_complex: bool,
-    },
+    Compare(Comparison),
     /// Names the key whose parts are the texts of these columns.
     Spell(Vec<usize>),
     /// Selects all keys, since unknown rows of another table change as well.
@@ -42,6 +39,26 @@ enum Reaction {
         on_delete: bool,
     },
     All,
+}
+
+/// Selects the keys whose parts or read sets equal columns.
+#[derive(Clone, Debug)]
+struct Comparison {
+    kinds: Vec<PartKind>,
+    /// Each with its column.
+    bindings: Vec<(Binding, usize)>,
+    join: Option<SetColumn>,
+    /// What stands in for old values that the log lacks.
+    id: Option<SetColumn>,
+    is_complex: bool,
+}
+
+/// A column whose values the read sets of keys have.
+#[derive(Clone, Copy, Debug)]
+struct SetColumn {
+    set: usize,
+    column: usize,
+    equality: Equality,
 }
 
 pub(super) fn index(dependents: &[Dependencies]) -> HashMap<TableName, WatchedTable> {
@@ -76,13 +93,22 @@ fn place(relation: &Relation, name: &str) -> Option<usize> {
 /// `None` if the table lacks a column.
 fn watch_read(dependent: usize, dependencies: &Dependencies, read: &TableRead, relation: &Relation) -> Option<Watch> {
     let mut bindings = Vec::new();
-    for (part, name) in &read.bindings {
-        bindings.push((*part, place(relation, name)?));
+    for binding in &read.bindings {
+        bindings.push((binding.clone(), place(relation, &binding.column)?));
     }
+    let set_column = |values: &ValueSet, name: &str| {
+        let set = dependencies.value_sets.iter().position(|it| it == values)?;
+        Some(SetColumn { set, column: place(relation, name)?, equality: values.equality })
+    };
+    let join =
+        ValueSet::of_join(read).zip(read.join.as_ref()).and_then(|(values, join)| set_column(&values, &join.column));
+    let id = ValueSet::of_rows(dependencies, read).and_then(|values| set_column(&values, &values.column));
     let columns = match &read.columns {
         Some(names) => {
-            let mut places = names.iter().map(|name| place(relation, name)).collect::<Option<Vec<usize>>>()?;
-            places.extend(bindings.iter().map(|(_, column)| *column));
+            let names = names.iter().chain(read.narrowing_columns());
+            let mut places = names.map(|name| place(relation, name)).collect::<Option<Vec<usize>>>()?;
+            // A key has to learn the new id of its row.
+            places.extend(id.map(|id| id.column));
             Some(places)
         }
         None => None,
@@ -90,7 +116,8 @@ fn watch_read(dependent: usize, dependencies: &Dependencies, read: &TableRead, r
     let reaction = if dependencies.is_mapping {
         Reaction::Spell(bindings.into_iter().map(|(_, column)| column).collect())
     } else {
-        Reaction::Compare { kinds: dependencies.part_kinds.clone(), bindings, is_complex: dependencies.is_complex }
+        let kinds = dependencies.part_kinds.clone();
+        Reaction::Compare(Comparison { kinds, bindings, join, id, is_complex: dependencies.is_complex })
     };
     Some(Watch { dependent, columns, reaction })
 }
@@ -172,12 +199,10 @@ impl Watch {
         }
         let images = [Image::New, Image::Old].into_iter().filter(|image| row.cells(*image).is_some());
         match &self.reaction {
-            Reaction::Compare { kinds, bindings, is_complex } => {
-                let has_moved = !has_new || bindings.iter().any(|(_, column)| row.may_differ(*column));
+            Reaction::Compare(comparison) => {
+                let has_moved = !has_new || comparison.columns().any(|column| row.may_differ(column));
                 for image in images.filter(|image| *image == Image::New || has_moved) {
-                    if let Some(parts) = spellings(dialect, kinds, bindings, row, image) {
-                        select(kinds, &parts, image == Image::New || *is_complex, out);
-                    }
+                    comparison.select(dialect, row, image, image == Image::Old || !has_moved, out);
                 }
             }
             Reaction::Spell(columns) => out.extend(images.flat_map(|image| spell(columns, row, image))),
@@ -191,28 +216,50 @@ impl Watch {
     }
 }
 
-/// What a row tells about each part. `None` if it is equal to no key.
-fn spellings<'a>(
-    dialect: Dialect,
-    kinds: &[PartKind],
-    bindings: &[(usize, usize)],
-    row: &Row<'a>,
-    image: Image,
-) -> Option<Vec<Option<Spellings<'a>>>> {
-    let mut parts: Vec<Option<Spellings<'a>>> = kinds.iter().map(|_| None).collect();
-    for &(part, column) in bindings {
-        let equal = match row.cell(image, column) {
-            Some(Cell::Value(value)) => equals(dialect, part, kinds[part], row.columns[column].equality, value),
-            Some(_) => Equals::Nothing,
-            None => Equals::Anything,
-        };
-        match equal {
-            Equals::Nothing => return None,
-            Equals::Anything => {}
-            Equals::Spellings(spellings) => parts[part] = Some(spellings),
+impl SetColumn {
+    /// The tags of the keys whose set has the row's value. `None` if that may be any.
+    fn tags(self, row: &Row<'_>, image: Image) -> Option<Vec<String>> {
+        match row.cell(image, self.column)? {
+            Cell::Value(value) => tags_of_change(self.set, self.equality, value),
+            _ => Some(Vec::new()),
         }
     }
-    Some(parts)
+}
+
+impl Comparison {
+    fn columns(&self) -> impl Iterator<Item = usize> {
+        self.bindings.iter().map(|(_, column)| *column).chain(self.join.map(|join| join.column))
+    }
+
+    /// Appends the keys of one image of a row. `is_recorded` says that these keys had the row before, and so have its id.
+    fn select(&self, dialect: Dialect, row: &Row<'_>, image: Image, is_recorded: bool, out: &mut Vec<Affected>) {
+        let needs_id = is_recorded && self.columns().any(|column| row.cell(image, column).is_none());
+        let by_id = self.id.filter(|_| needs_id).and_then(|id| id.tags(row, Image::Old));
+        if let Some(tags) = by_id.or_else(|| self.join?.tags(row, image)) {
+            out.extend(tags.into_iter().map(Affected::Tag));
+        } else if let Some(parts) = self.spellings(dialect, row, image) {
+            select(&self.kinds, &parts, image == Image::New || self.is_complex, out);
+        }
+    }
+
+    /// What a row tells about each part. `None` if it is equal to no key.
+    fn spellings<'a>(&self, dialect: Dialect, row: &Row<'a>, image: Image) -> Option<Vec<Option<Spellings<'a>>>> {
+        let mut parts: Vec<Option<Spellings<'a>>> = self.kinds.iter().map(|_| None).collect();
+        for (binding, column) in &self.bindings {
+            let equality = binding.equality(row.columns[*column].equality);
+            let equal = match row.cell(image, *column) {
+                Some(Cell::Value(value)) => equals(dialect, binding.part, self.kinds[binding.part], equality, value),
+                Some(_) => Equals::Nothing,
+                None => Equals::Anything,
+            };
+            match equal {
+                Equals::Nothing => return None,
+                Equals::Anything => {}
+                Equals::Spellings(spellings) => parts[binding.part] = Some(spellings),
+            }
+        }
+        Some(parts)
+    }
 }
 
 /// The key of a mapping, in each spelling. There is none if a column is NULL.

@@ -1,7 +1,9 @@
 //! Random joins and changes, compared with a naive evaluation: a key whose result changes must be selected.
+//!
+//! A key keeps the read set of its load until it is selected.
 
 use super::{catalog, change, effects_of, is_selected, plan_of, query};
-use crate::{Affected, Dialect, PartKind};
+use crate::{Affected, Dialect, PartKind, ReadSetQuery, ReadSets, UNRECORDED_TAG};
 use larder_testing::{Random, seeds};
 
 type Value = Option<u64>;
@@ -91,12 +93,48 @@ fn text(row: Option<&Row>) -> String {
     row.map(|row| row.iter().map(cell).collect::<Vec<_>>().join(",")).unwrap_or_default()
 }
 
+/// Runs the query for a read set, and returns the tags.
+fn read_tags(query: &ReadSetQuery, tables: &[Vec<Row>; 2], key: [usize; 2], count_max: usize) -> Vec<String> {
+    let mut sets = ReadSets::new(query, &[]);
+    for (set, select) in query.sql.replace(['"', '(', ')', '\0'], "").split(" UNION ALL ").enumerate() {
+        let words: Vec<&str> = select.split(' ').collect();
+        // The names and values of the columns of the occurrences so far.
+        let mut names: Vec<String> = Vec::new();
+        let mut rows: Vec<Row> = vec![Vec::new()];
+        let place = |names: &[String], name: &str| names.iter().position(|it| it == name).unwrap();
+        for triple in words.windows(3) {
+            match *triple {
+                ["FROM" | "JOIN", table, alias] => {
+                    let table = usize::from(table == "shop.u");
+                    names.extend(COLUMNS[3 * table..][..3].iter().map(|column| format!("{alias}{}", &column[1..])));
+                    rows = rows.iter().flat_map(|a| tables[table].iter().map(|b| [&a[..], b].concat())).collect();
+                }
+                [a, "=", b] => {
+                    rows.retain(|row| row[place(&names, a)].is_some() && row[place(&names, a)] == row[place(&names, b)])
+                }
+                [column, "IN", part] => {
+                    rows.retain(|row| row[place(&names, column)] == Some(key[usize::from(part == "2")] as u64));
+                }
+                _ => {}
+            }
+        }
+        let column = place(&names, words[7].trim_end_matches("::text"));
+        for row in rows {
+            sets.add_row(set, b"", row[column].map(|value| VALUES[value as usize].as_bytes()));
+        }
+    }
+    sets.tags(0, count_max).map_or_else(|| vec![UNRECORDED_TAG.to_owned()], |(tags, _)| tags)
+}
+
 #[test]
 fn a_changed_result_is_selected() {
-    let catalog = catalog();
-    let mut narrow_hits = 0;
-    for seed in seeds(500) {
+    let mut by_parts = 0;
+    let mut by_read_sets = 0;
+    for seed in seeds(2000) {
         let mut random = Random::new(seed);
+        let mut catalog = catalog();
+        let logs_old_rows = random.percent(50);
+        catalog.relations.values_mut().for_each(|relation| relation.logs_old_rows = logs_old_rows);
         let join = Join {
             kind: random.below(4),
             on: random_condition(&mut random),
@@ -108,26 +146,47 @@ fn a_changed_result_is_selected() {
         let sql = join.sql();
         let plan = plan_of(Dialect::Postgres, &catalog, query(&sql, &[kind; 2]));
         assert_eq!(plan.problem(0), None, "{sql}");
-        let mut tables: [Vec<Row>; 2] = [(); 2].map(|()| (0..3).map(|_| random_row(&mut random)).collect());
+        let count_max = random.below(8);
+        let of_sets = plan.read_set_query(0);
+        let load =
+            |tables: &[Vec<Row>; 2], key| of_sets.iter().flat_map(|it| read_tags(it, tables, key, count_max)).collect();
+        let new_row = |random: &mut Random| {
+            let mut row = random_row(random);
+            row[0] = row[0].or((!logs_old_rows).then_some(0));
+            row
+        };
+        let mut tables: [Vec<Row>; 2] = [(); 2].map(|()| (0..3).map(|_| new_row(&mut random)).collect());
+        let keys = (0..9).map(|number| [number / 3, number % 3]);
+        let mut keys: Vec<([usize; 2], Vec<String>)> = keys.map(|key| (key, load(&tables, key))).collect();
         for _ in 0..8 {
             let before = tables.clone();
             let table = random.below(2);
             let at = random.below(5);
             let old = (at < tables[table].len()).then(|| tables[table].remove(at));
-            let mut new = old.clone().unwrap_or_else(|| random_row(&mut random));
-            new[random.below(3)] = random_row(&mut random)[0];
+            let mut new = old.clone().unwrap_or_else(|| new_row(&mut random));
+            let column = random.below(3);
+            new[column] = new_row(&mut random)[column];
             let new = (old.is_none() || random.below(4) > 0).then_some(new);
             tables[table].extend(new.clone());
-            let logged = change(&catalog, ["t", "u"][table], &text(old.as_ref()), &text(new.as_ref()));
+            let mut old = text(old.as_ref());
+            if !logs_old_rows && !old.is_empty() {
+                old.replace_range(1.., ",?,?");
+            }
+            let logged = change(&catalog, ["t", "u"][table], &old, &text(new.as_ref()));
             let affected = effects_of(&plan, &logged).into_affected();
-            for key in (0..9).map(|number| [number / 3, number % 3]) {
-                if join.result(&before, key) != join.result(&tables, key) {
-                    let parts = key.map(|value| (kind, VALUES[value]));
-                    assert!(is_selected(&affected, &parts), "seed {seed}: {sql} for {key:?} after {logged:?}");
-                    narrow_hits += usize::from(!affected.contains(&(0, Affected::All)));
+            for (key, tags) in &mut keys {
+                let has_parts = is_selected(&affected, &key.map(|value| (kind, VALUES[value])));
+                let has_tag = tags.iter().any(|tag| affected.contains(&(0, Affected::Tag(tag.clone()))));
+                if join.result(&before, *key) != join.result(&tables, *key) {
+                    assert!(has_parts || has_tag, "seed {seed}: {sql} for {key:?} with {tags:?} after {logged:?}");
+                    by_parts += usize::from(has_parts && !affected.contains(&(0, Affected::All)));
+                    by_read_sets += usize::from(!has_parts);
+                }
+                if has_parts || has_tag {
+                    *tags = load(&tables, *key);
                 }
             }
         }
     }
-    assert!(narrow_hits > 50, "only {narrow_hits} changed results were selected by their parts");
+    assert!(by_parts > 50 && by_read_sets > 50, "{by_parts} selected by their parts, {by_read_sets} by read sets");
 }

@@ -1,8 +1,8 @@
 //! What queries depend on.
 
-use super::{catalog, name, plan_of, query};
+use super::{catalog, name, plan_of, query, relation};
 use crate::analysis::{TableRead, analyze};
-use crate::{Dialect, PartKind, Problem, Query, check_query};
+use crate::{Dialect, PartKind, Problem, Query, RelationKind, check_query};
 
 /// Each occurrence, as `table(column=part)` or as `table[columns that are read]`, in alphabetical order. `?` is a
 /// doubt.
@@ -15,7 +15,8 @@ fn summary(dialect: Dialect, sql: &str, describe: fn(&TableRead) -> String) -> S
 }
 
 fn bindings(read: &TableRead) -> String {
-    let all: Vec<String> = read.bindings.iter().map(|(part, column)| format!("{column}={}", part + 1)).collect();
+    let mut all: Vec<String> = read.bindings.iter().map(|it| format!("{}={}", it.column, it.part + 1)).collect();
+    all.extend(read.join.iter().map(|it| format!("{}={}.{}", it.column, it.source.table.name, it.source_column)));
     format!("{}({})", read.table.name, all.join(","))
 }
 
@@ -37,7 +38,27 @@ fn required_equalities_bind_columns() {
         ("SELECT 1 FROM t LEFT JOIN u ON u.t_id = t.id AND u.t_id = $1", "t() u(t_id=1)"),
         ("SELECT 1 FROM t RIGHT JOIN u ON u.t_id = t.id AND u.t_id = $1 AND x = $2", "t(x=2) u()"),
         ("SELECT 1 FROM t LEFT JOIN u USING (id) WHERE id = $1", "t(id=1) u(id=1)"),
-        ("SELECT 1 FROM t a JOIN t b ON b.id = a.x WHERE a.id = $1", "t() t(id=1)"),
+        ("SELECT 1 FROM t a JOIN t b ON b.id = a.x WHERE a.id = $1", "t(id=1) t(id=t.x)"),
+        (
+            "SELECT 1 FROM t LEFT JOIN u ON z = x LEFT JOIN w ON w.id = t_id WHERE t.id = $1",
+            "t(id=1) u(z=t.x) w(id=u.t_id)",
+        ),
+        ("SELECT 1 FROM u LEFT JOIN t ON z = x WHERE t.id = $1", "t(id=1) u()"),
+        ("SELECT 1 FROM t JOIN u ON z = x OR z = y WHERE t.id = $1", "t(id=1) u()"),
+        ("SELECT 1 FROM t JOIN first_ten f ON f.id = t.y WHERE t.id = $1", "t() t(id=1)"),
+        ("SELECT 1 FROM u JOIN plain ON renamed = z WHERE u.id = $1", "t(x=u.z) u(id=1)"),
+        ("SELECT 1 FROM w a JOIN w b ON b.title = a.code WHERE a.id = $1", "w(id=1) w(title=w.code)"),
+        ("SELECT 1 FROM t WHERE id IN (SELECT t_id FROM u WHERE z = $1)", "t(id=u.t_id) u(z=1)"),
+        ("SELECT 1 FROM t WHERE id = $1 AND x IN (SELECT z FROM u)", "t(id=1) u(z=t.x)"),
+        ("SELECT 1 FROM t WHERE id = $1 AND x IN (SELECT z FROM u LIMIT 1)", "t(id=1) u()"),
+        ("SELECT 1 FROM t WHERE id = $1 AND x NOT IN (SELECT z FROM u)", "t(id=1) u()"),
+        ("SELECT 1 FROM t WHERE y = 1 OR id IN (SELECT t_id FROM u WHERE z = $1)", "t() u(z=1)"),
+        (
+            "SELECT 1 FROM of_owner o JOIN t ON x = o.id JOIN u ON z = y WHERE o.id = $1",
+            "bypassed(id=1) t(x=1) u(z=t.y) ?",
+        ),
+        ("SELECT 1 FROM w WHERE UPPER(code) = upper( $1 ) AND title = lower( $2 )", "w(code=1,title=2)"),
+        ("SELECT 1 FROM w WHERE lower(id) = $1", "w()"),
         ("SELECT (SELECT count(*) FROM u WHERE t_id = t.id) FROM t WHERE id = $1", "t(id=1) u(t_id=1)"),
         ("SELECT 1 FROM t WHERE NOT EXISTS (SELECT 1 FROM u WHERE t.x = $1 AND z = t.x)", "t() u()"),
         ("SELECT 1 FROM t WHERE x = $1 AND EXISTS (SELECT 1 FROM u WHERE id = $2 )", "t(x=1) u(id=2)"),
@@ -204,27 +225,30 @@ fn functions_of_users_need_tables_or_an_empty_list() {
 
 #[test]
 fn explanations_say_what_would_narrow() {
-    let mut catalog = catalog();
-    catalog.relations.get_mut(&name("t")).unwrap().logs_old_rows = false;
-    let plan = plan_of(Dialect::Postgres, &catalog, query("SELECT y, z FROM t, u WHERE x = $1", &[PartKind::Text]));
+    let plan = plan_of(Dialect::Postgres, &catalog(), query("SELECT y, z FROM t, u WHERE x = $1", &[PartKind::Text]));
     assert_eq!(
         plan.explain(0),
         [
             "Depends on the rows of shop.t where x = {p1}. Updates count if they change x, y.",
-            "The log lacks the old value of x, so it does not narrow updates and deletions. To change that: see the \
-             advice of `larder origins check`.",
-            "Depends on the whole table shop.u, since no condition `column = {part}` narrows it. Updates count if they \
-             change z.",
+            "Each load records its rows of shop.t, since the log lacks their old values.",
+            "Depends on the whole table shop.u. Updates count if they change z.",
+        ]
+    );
+    assert_eq!(
+        plan.advice(0),
+        [
+            "Each change of shop.u affects all keys. To narrow that, require an integer, UUID or text column of it to equal a \
+          placeholder, or a column of a narrowed table."
         ]
     );
 }
 
 #[test]
-fn only_a_condition_outside_the_identity_needs_old_rows() {
+fn only_a_condition_that_no_id_makes_up_for_needs_old_rows() {
     let mut catalog = catalog();
-    catalog.relations.get_mut(&name("t")).unwrap().logs_old_rows = false;
-    for (condition, count) in [("x = $1", 1), ("id = $1", 0), ("x > $1", 0)] {
-        let query = query(&format!("SELECT y FROM t WHERE {condition}"), &[PartKind::Integer]);
-        assert_eq!(plan_of(Dialect::Postgres, &catalog, query).tables_lacking_old_rows().len(), count, "{condition}");
+    catalog.relations.insert(name("t"), relation(RelationKind::Table, "id:other x y"));
+    for (rows, count) in [("t WHERE x = $1", 1), ("t WHERE x > $1", 0), ("u WHERE z = $1", 0)] {
+        let query = query(&format!("SELECT 1 FROM {rows}"), &[PartKind::Integer]);
+        assert_eq!(plan_of(Dialect::Postgres, &catalog, query).tables_lacking_old_rows().len(), count, "{rows}");
     }
 }

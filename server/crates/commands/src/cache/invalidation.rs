@@ -189,10 +189,10 @@ fn tag(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         )));
     }
     let new = add_tags(cx, key, &tags).unwrap_or(0);
-    if new > 0 && replies_to_client(cx) {
+    if replies_to_client(cx) {
         cx.engine.features.loader.iter().for_each(|loader| loader.tagged(cx, key, &tags));
         // The invalidation would have removed the value if it had come with its tags.
-        if write::is_tagged_too_late(cx, key, &tags) && cx.store.remove(key) {
+        if new > 0 && write::is_tagged_too_late(cx, key, &tags) && cx.store.remove(key) {
             cx.event(EventClass::Generic, "del", key.bytes);
             cx.replicate(&[b"DEL", key.bytes]);
         }

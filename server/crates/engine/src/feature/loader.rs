@@ -5,6 +5,7 @@ use crate::cache::GuardScan;
 use crate::context::{Ctx, Outcome};
 use crate::session::Session;
 use crate::value_view::ValueView;
+use crate::write::{Commit, Write};
 use larder_request::error_reply::ErrorReply;
 use larder_request::reply::Reply;
 use larder_request::words::RequestWords;
@@ -48,6 +49,9 @@ pub trait Loader: Send + Sync {
 
     /// Returns whether a value from the list of a warm start may be outdated. Its key is then loaded if it `is_wanted`.
     fn replaces_listed(&self, db: usize, key: &[u8], tags: &[&[u8]], is_wanted: bool) -> bool;
+
+    /// Follows a write that has changed a key, in its database. What this records is in one transaction with the write.
+    fn written(&self, commit: &mut Commit<'_, '_>, write: &Write<'_>);
 
     /// Notes that a client has given tags to a key.
     fn tagged(&self, cx: &mut Ctx<'_>, key: Key<'_>, tags: &[&[u8]]);

@@ -5,7 +5,7 @@
 
 use larder_base::key_shape::Hole;
 use larder_cluster::codec::{ByteReader, ByteWriter, DecodeError};
-use larder_origin::{CaptureReport, Change, DependentReport, FeedBatch, LogPlace, LogSpan};
+use larder_origin::{CaptureReport, Change, DependentReport, Equality, FeedBatch, LogPlace, LogSpan, ReadSetQuery};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -119,6 +119,10 @@ fn write_additions(out: &mut ByteWriter, batch: &FeedBatch) {
     let Some(report) = &batch.report else { return };
     for dependent in report.dependents.values() {
         out.number(dependent.version).list(dependent.advice.iter(), |out, sentence| _ = out.text(sentence));
+        out.list(dependent.read_set.iter(), |out, ReadSetQuery { sql, equalities, grouping }| {
+            let equality = |out: &mut ByteWriter, equality: &Equality| _ = out.byte(*equality as u8);
+            out.text(sql).list(equalities.iter(), equality).list(grouping.iter(), equality);
+        });
     }
     out.list(report.wide.iter(), |out, (id, (count, cause))| _ = out.text(id).number(*count).text(cause));
 }
@@ -136,10 +140,25 @@ fn read_additions(input: &mut ByteReader<'_>, mut batch: FeedBatch) -> Result<Fe
     for dependent in report.dependents.values_mut() {
         dependent.version = input.number()?;
         dependent.advice = input.list(ITEMS_MAX, read_text)?;
+        dependent.read_set = input.list(1, read_query)?.pop();
     }
     let wide = input.list(ITEMS_MAX, |input| Ok((read_text(input)?, (input.number()?, read_text(input)?))))?;
     report.wide = wide.into_iter().collect();
     Ok(batch)
+}
+
+fn read_query(input: &mut ByteReader<'_>) -> Result<ReadSetQuery, DecodeError> {
+    use Equality::{Bytes, Folded, FoldedAscii, Integer, Uuid};
+    let equality = |input: &mut ByteReader<'_>| {
+        let byte = input.byte()?;
+        let found = [Integer, Uuid, Bytes, Folded, FoldedAscii].into_iter().find(|it| *it as u8 == byte);
+        found.ok_or(DecodeError::Invalid("values are compared in an unknown way"))
+    };
+    Ok(ReadSetQuery {
+        sql: read_text(input)?,
+        equalities: input.list(ITEMS_MAX, equality)?,
+        grouping: input.list(1, equality)?.pop(),
+    })
 }
 
 fn kind_of(change: &Change) -> u8 {
@@ -243,6 +262,11 @@ mod tests {
     fn batches() -> Vec<Arc<FeedBatch>> {
         let dependent = DependentReport {
             version: 9,
+            read_set: Some(ReadSetQuery {
+                sql: "SELECT".to_owned(),
+                equalities: vec![Equality::Folded],
+                grouping: Some(Equality::Uuid),
+            }),
             advice: vec!["Join it.".to_owned()],
             explanation: vec!["It reads one row.".to_owned()],
             holes: vec![Hole::Integer, Hole::Text],

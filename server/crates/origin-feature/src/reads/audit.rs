@@ -15,7 +15,7 @@ pub fn audited_entry(cx: &Ctx<'_>, key: Key<'_>, source: &Arc<Source>) -> Option
         return Some(EntryStamp { value: ValueDigest::of(None), expiry_ms: entry.expiry() });
     }
     let entry = cx.store.entry(key).filter(|entry| cache::fresh_until(&engine.rules, *entry, now_ms) > now_ms)?;
-    // A value that a client has set has no tags.
+    // A value that a client has set lacks this tag.
     let tag = source.origin.tag()?;
     if !cx.store.tags(key).iter().any(|other| **other == *tag.as_bytes()) {
         return None;

@@ -109,6 +109,7 @@ pub(super) fn start(
         stripe: key.place.stripe(),
         token: request.token,
         tags,
+        read_tags: request.read_tags.clone(),
         started_ms: cx.engine.clock.steady_ms(),
         lease_ms: request.time_limit().as_millis() as u64 + TIMEOUT_MARGIN_MS,
         is_polled: false.into(),

@@ -19,7 +19,10 @@ pub(super) fn enqueue(queue: &mut ChangeLog<Arc<FeedBatch>>, batch: Arc<FeedBatc
 
 fn bytes_of(batch: &FeedBatch) -> usize {
     let of_changes: usize = batch.changes.iter().map(|(_, it)| size_of::<(usize, Change)>() + it.name().len()).sum();
-    let of_dependent = |it: &DependentReport| it.explanation.iter().chain(&it.problem).map(String::len).sum::<usize>();
+    let of_dependent = |it: &DependentReport| {
+        let texts = it.explanation.iter().chain(&it.advice).chain(&it.problem);
+        texts.chain(it.read_set.iter().map(|query| &query.sql)).map(String::len).sum::<usize>()
+    };
     let of_report = batch.report.as_ref().map_or(0, |report| {
         (report.dependents.len() + report.tables.len()) * REPORT_ENTRY_BYTES
             + report.dependents.values().map(of_dependent).sum::<usize>()

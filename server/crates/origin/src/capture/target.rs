@@ -47,6 +47,8 @@ pub(crate) struct Target {
     /// What the columns of those placeholders may hold. Empty until the reader has reported.
     holes: Mutex<Vec<Hole>>,
     misfit_warning: Once,
+    #[cfg(feature = "sql")]
+    pub(crate) recording: crate::sql::Recording,
 }
 
 impl PartType {
@@ -88,6 +90,8 @@ impl Target {
             declared: Vec::new(),
             holes: Mutex::default(),
             misfit_warning: Once::new(),
+            #[cfg(feature = "sql")]
+            recording: crate::sql::Recording::default(),
         }
     }
 
@@ -142,14 +146,16 @@ impl Target {
         format!("{TAG_START}{}", self.id)
     }
 
+    /// The tag that [`Affected::Tag`] stands for.
+    pub(crate) fn tag_with(&self, suffix: &str) -> String {
+        format!("{TAG_START}{}:{suffix}", self.id)
+    }
+
     /// The tags of a key of a rule. `parts` do not include the whole key.
     pub(crate) fn tags_of(&self, parts: &[String]) -> Vec<String> {
         let Dependent::Query(query) = &self.dependent else { return Vec::new() };
         let typed: Vec<_> = query.parts.iter().zip(parts).map(|((_, kind), text)| (*kind, text.as_str())).collect();
-        let of_all = self.tag();
-        let mut tags: Vec<String> = part_tags(&typed).iter().map(|suffix| format!("{of_all}:{suffix}")).collect();
-        tags.push(of_all);
-        tags
+        part_tags(&typed).iter().map(|suffix| self.tag_with(suffix)).chain([self.tag()]).collect()
     }
 
     /// Adds the changes for a selection. `names_new_keys` says that a tag brings no keys that the database did not have.
@@ -165,7 +171,7 @@ impl Target {
             }
             (TargetKeys::Loaded { pattern, refreshes, .. }, _) => {
                 let (tag, may_bring_keys) = match affected {
-                    Affected::Tag(suffix) => (format!("{}:{suffix}", self.tag()), !names_new_keys),
+                    Affected::Tag(suffix) => (self.tag_with(suffix), !names_new_keys),
                     _ => (self.tag(), true),
                 };
                 if may_bring_keys {

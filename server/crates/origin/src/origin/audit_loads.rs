@@ -92,6 +92,8 @@ async fn load(key: &AuditedKey) -> AuditLoadResult {
     let Ok(request) = LoadRequest::new(source, &key.name, 0, &key.rule) else { return AuditLoadResult::Skipped };
     let Some(_turn) = origin.take_free_turn(&request) else { return AuditLoadResult::Skipped };
     source.count(|counts| &counts.audit.requests);
+    // The value is not stored, so it needs no read set.
+    request.read_tags.get_or_init(Vec::new);
     if let Ok(Ok(loaded)) = timeout_at(request.deadline, request.send(&parts)).await {
         return AuditLoadResult::Loaded(ValueDigest::of(loaded.value.as_ref()));
     }

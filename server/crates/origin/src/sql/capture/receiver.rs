@@ -124,6 +124,7 @@ impl FeedReceiver {
         status.report = self.report.clone();
         status.gaps = self.gaps;
         status.place = self.bookmark.as_ref().and_then(|bookmark| bookmark.place);
+        status.applied_report = self.bookmark.as_ref().map(|bookmark| bookmark.report.clone());
     }
 
     /// The events for a batch.

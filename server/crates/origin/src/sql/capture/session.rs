@@ -145,6 +145,7 @@ pub(super) fn describe(plan: &Plan, place: usize) -> DependentReport {
         version: plan.version(place),
         explanation: plan.explain(place),
         advice: plan.advice(place),
+        read_set: plan.read_set_query(place),
         holes: plan.spellings(place).iter().map(hole).collect(),
         problem: plan.problem(place).map(ToString::to_string),
     }

@@ -191,8 +191,8 @@ async fn read_columns(
         let [schema, table, ordinal, name, data_type, column_type, collation, extra, key] = row;
         let (mut equality, mut encoding) = compare_as(&data_type, &column_type, &collation);
         // In another character set, the server does not take parameters as the UTF-8 that they are.
-        if equality == Equality::Bytes && options.loads.charset != "utf8mb4" {
-            equality = Equality::Folded;
+        if equality.is_text() && options.loads.charset != "utf8mb4" {
+            equality = Equality::FoldedAscii;
         }
         let is_virtual = extra.contains("VIRTUAL");
         if is_virtual {
@@ -244,7 +244,7 @@ fn compare_as(data_type: &str, column_type: &str, collation: &str) -> (Equality,
             if data_type != "char" && ["utf8mb4_0900_bin", "utf8mb4_nopad_bin"].contains(&collation) {
                 (Equality::Bytes, encoding)
             } else if FOLDING_COLLATIONS.contains(&rules) || FOLDING_COLLATIONS.contains(&name.as_str()) {
-                (Equality::Folded, encoding)
+                (if encoding == Encoding::Latin1 { Equality::FoldedAscii } else { Equality::Folded }, encoding)
             } else {
                 OPAQUE
             }
@@ -313,7 +313,7 @@ mod tests {
             ("char", "utf8mb4_0900_bin", Equality::Folded),
             ("varchar", "utf8mb4_bin", Equality::Folded),
             ("varchar", "utf8mb4_uca1400_nopad_ai_ci", Equality::Folded),
-            ("varchar", "latin1_swedish_ci", Equality::Folded),
+            ("varchar", "latin1_swedish_ci", Equality::FoldedAscii),
             ("varchar", "utf8mb4_roman_ci", Equality::Unknown),
             ("varchar", "utf8mb4_da_0900_ai_ci", Equality::Unknown),
             ("varchar", "utf16_general_ci", Equality::Unknown),
