@@ -1,5 +1,8 @@
-//! A cluster in front of a random schema, with random queries, transactions and faults. After each `CACHE.SYNC`, every key
-//! equals the database.
+//! A cluster in front of a random schema, with random queries, transactions, migrations and faults.
+//!
+//! * After each `CACHE.SYNC`, every key equals the database.
+//! * No statement of the application fails or waits because of the cache.
+//! * Keys that no change concerns stay cached, unless a part of the log is lost.
 //!
 //! Readers keep the cache full all the time. Each round changes the database, syncs, reads all keys at once, and only then
 //! asks the database, so that a late invalidation counts as stale. More reads through the other nodes follow, which find an
@@ -10,9 +13,11 @@
 
 mod queries;
 mod schema;
+mod surroundings;
 mod writes;
 
 use super::{capturing_origins, reader_of, start_cluster, wait_until_capturing};
+use crate::origin::sql::rule;
 use crate::origin::{WAIT_MAX, fail_over_to, stat};
 use larder_client::connection::Connection;
 use larder_client::resp::Reply;
@@ -28,6 +33,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::Duration;
+use surroundings::{CALM_KEYS, CALM_QUERY, Surroundings, connect, migrate};
 use writes::Writer;
 
 const NODES: usize = 4;
@@ -48,6 +54,7 @@ enum Fault {
     CutStream,
     Failover,
     MoveSlots,
+    RollingRestart,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +63,8 @@ enum Event {
     Change(BulkChange),
 }
 
-const EVENTS: [Event; 16] = [
+const EVENTS: [Event; 17] = [
+    Event::Fault(Fault::RollingRestart),
     Event::Fault(Fault::KillPrimary),
     Event::Fault(Fault::KillReader),
     Event::Fault(Fault::KillDatabase),
@@ -151,6 +159,9 @@ struct Trial<'a> {
     passes: usize,
     /// The rows of each key at the last comparison.
     expected: Vec<Vec<TextRow>>,
+    can_resume: bool,
+    /// The values of the keys that no change concerns. Empty if they may have been lost.
+    calm_values: Vec<Reply>,
     totals: Totals,
 }
 
@@ -183,6 +194,15 @@ impl Trial<'_> {
                 self.check(key, &again[key], round, pass);
             }
         }
+        let calm_values = self.clients.call(&what, &CALM_KEYS.map(|key| ["GET", key]));
+        assert!(
+            self.calm_values.is_empty() || calm_values == self.calm_values,
+            "keys were loaded again after {round}, with LARDER_TEST_REPLAY={}: {:?} became {calm_values:?}\n{}",
+            self.seed,
+            self.calm_values,
+            Vec::from_iter((0..NODES).map(|node| self.cluster.log(node))).join("\n"),
+        );
+        self.calm_values = calm_values;
         self.totals.syncs += 1;
         self.totals.reads += self.passes * gets.len();
         self.writers.iter_mut().for_each(|writer| writer.recent.clear());
@@ -218,6 +238,9 @@ impl Trial<'_> {
             for writer in &mut self.writers[..count] {
                 scope.spawn(move || writer.transact());
             }
+            if self.random.percent(30) {
+                migrate(&mut self.session, self.shop.product, &mut self.random);
+            }
         });
         self.compare("a calm round");
         let loads = self.loads() - loads_before;
@@ -230,10 +253,7 @@ impl Trial<'_> {
     /// No other write is in this round, since it could hide a missed change.
     fn change_round(&mut self, change: BulkChange) {
         let statements = self.schema.change(change, &mut self.random);
-        wait_long(WAIT_MAX, &statements, || match self.shop.try_execute(&statements) {
-            Ok(()) => (true, String::new()),
-            Err(error) => (false, error.to_string()),
-        });
+        connect(&self.shop.login()).expect("the database runs").execute(&statements);
         self.compare(&format!("{change:?}"));
         if matches!(change, BulkChange::Truncate | BulkChange::TruncatePartition | BulkChange::ReplaceTable) {
             self.writers[0].fill();
@@ -244,11 +264,25 @@ impl Trial<'_> {
     /// Returns whether the fault has happened. A killed node stays down until the keys have been compared.
     fn fault_round(&mut self, fault: Fault) -> bool {
         self.cluster.wait_until_healthy();
+        let is_outage = fault == Fault::KillDatabase;
+        let ends_stream = matches!(fault, Fault::KillPrimary | Fault::KillReader | Fault::CutStream);
+        if is_outage || ends_stream && !self.can_resume {
+            self.calm_values.clear();
+        }
         let is_over = AtomicBool::new(false);
         let has_happened = thread::scope(|scope| {
             let is_over = &is_over;
             let _stop = StopOnDrop(is_over);
+            let (session, product, mut random) =
+                (&mut self.session, self.shop.product, Random::new(self.random.next()));
+            scope.spawn(move || {
+                while !is_outage && !is_over.load(Relaxed) {
+                    migrate(session, product, &mut random);
+                    thread::sleep(3 * WRITE_PACE);
+                }
+            });
             for writer in &mut self.writers {
+                writer.expects_outage = is_outage;
                 scope.spawn(move || {
                     writer.transact();
                     while !is_over.load(Relaxed) {
@@ -259,7 +293,8 @@ impl Trial<'_> {
             }
             inject(fault, &mut self.cluster, &mut self.shop, &self.queries.keys, &mut self.random)
         });
-        self.session = self.shop.connect();
+        self.session = connect(&self.shop.login()).expect("the database runs");
+        self.writers.iter_mut().for_each(Writer::disconnect);
         self.compare(&format!("{fault:?}"));
         self.cluster.run_all();
         self.writers[0].transact();
@@ -303,6 +338,14 @@ fn inject(fault: Fault, cluster: &mut Cluster, shop: &mut Database, keys: &[Key]
         Fault::KillReader => {
             let reader = reader_of(cluster);
             cluster.kill(reader);
+        }
+        Fault::RollingRestart => {
+            for node in 0..NODES {
+                cluster.stop(node);
+                cluster.run(node);
+                cluster.wait_until_healthy();
+                wait_until_capturing(&mut cluster.client(node));
+            }
         }
         Fault::KillDatabase => {
             shop.kill();
@@ -354,20 +397,21 @@ fn keep_reading(mut clients: Clients, keys: &[Key], mut random: Random, is_over:
     }
 }
 
-/// `flags` are those of the database.
-fn run(product: DatabaseKind, flags: &str) {
+fn run(product: DatabaseKind) {
     let _permit = TestPermit::acquire(TestLoad::UnderLoad);
     let (calm_rounds, reads_min): (usize, usize) = if larder_tests::is_long() { (5, 1_000_000) } else { (1, 50_000) };
     let seed = seed();
     let mut random = Random::new(seed);
     let schema = Schema::random(product, &mut random);
     let queries = Queries::random(&schema, &mut random);
-    let shop = Database::start_with_log_and(product, flags);
-    let mut session = shop.connect();
+    let surroundings = Surroundings::random(product, &mut random);
+    let shop = surroundings.start_database();
+    let mut session = connect(&shop.login()).expect("the database runs");
     schema.history.iter().for_each(|statements| session.execute(statements));
     let mut writers = [(); 2].map(|()| Writer::new(shop.login(), &schema, random.next()));
     writers[0].fill();
-    let cluster = start_cluster(NODES, 1, &capturing_origins(&shop, "", &queries.sections));
+    let sections = [&queries.sections[..], &[rule("calm", CALM_QUERY, "")]].concat();
+    let cluster = start_cluster(NODES, 1, &capturing_origins(&shop, &surroundings.prepare(&shop), &sections));
     let passes = reads_min.div_ceil(EVENTS.len() * (calm_rounds + 1) * queries.keys.len()).max(NODES);
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -390,6 +434,8 @@ fn run(product: DatabaseKind, flags: &str) {
             writers,
             passes,
             expected: Vec::new(),
+            can_resume: surroundings.can_resume,
+            calm_values: Vec::new(),
             totals: Totals::default(),
         };
         trial.run(calm_rounds, reads_min);
@@ -399,11 +445,11 @@ fn run(product: DatabaseKind, flags: &str) {
 #[test]
 #[ignore = "a variation; tests/long runs it"]
 fn no_read_after_a_sync_differs_from_postgres() {
-    run(DatabaseKind::Postgres, "-c log_statement=none -c deadlock_timeout=50ms -c jit=off");
+    run(DatabaseKind::Postgres);
 }
 
 #[test]
 #[ignore = "a variation; tests/long runs it"]
 fn no_read_after_a_sync_differs_from_mariadb() {
-    run(DatabaseKind::MariaDb, "--general-log=0");
+    run(DatabaseKind::MariaDb);
 }

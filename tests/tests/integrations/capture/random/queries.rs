@@ -25,6 +25,11 @@ const SHAPES: &[&str] = &[
     "SELECT $COLUMNS, b.label AS c9 FROM $A a JOIN $B b ON b.id = a.parent WHERE a.id = {id}",
     "SELECT $COLUMNS, b.amount AS c9 FROM $A a JOIN $B b ON b.id = a.parent WHERE b.id = {id} ORDER BY a.id",
     "SELECT $COLUMNS, b.amount AS c9 FROM $A a JOIN $A b ON b.id = a.parent WHERE a.id = {id}",
+    "SELECT $COLUMNS, b.id AS c8, c.amount AS c9 FROM $A a LEFT JOIN $B b ON b.id = a.parent \
+     LEFT JOIN $A c ON c.id = b.parent WHERE a.id = {id}",
+    "SELECT a.id AS c0, b.id AS c1 FROM $A a JOIN $A b ON b.label = a.label WHERE a.id = {id} ORDER BY b.id",
+    "SELECT a.id AS c0, b.id AS c1 FROM $A a LEFT JOIN $B b ON b.parent = a.id WHERE a.label = {label} ORDER BY 1, 2",
+    "SELECT $COLUMNS FROM $A a WHERE lower(a.label) = lower({label}) ORDER BY a.id",
     "SELECT a.id AS c0, b.id AS c1 FROM $A a LEFT JOIN $B b ON b.id = a.parent AND a.amount = {amount} ORDER BY a.id",
     "SELECT $COLUMNS FROM $A a WHERE a.parent IN (SELECT b.id FROM $B b WHERE b.label = {label}) ORDER BY a.id",
     "SELECT $COLUMNS FROM $A a WHERE a.id = {id} AND NOT EXISTS (SELECT 1 FROM $B b WHERE b.parent = a.id)",

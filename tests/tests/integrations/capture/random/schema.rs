@@ -14,7 +14,7 @@ const PARTITIONED: usize = 3;
 /// It also has the column `twice`.
 pub const GENERATED: usize = 4;
 /// No view or foreign key refers to it, so it can be rewritten and replaced.
-const FREE: usize = 5;
+pub const FREE: usize = 5;
 /// Ids and parents are below this.
 pub const IDS: usize = 16;
 /// Texts that some collations take for equal.
@@ -171,7 +171,7 @@ impl Schema {
         self.relations.push(Relation { name, group, parent });
     }
 
-    /// Returns the statements of a change. They can be repeated after a deadlock.
+    /// Returns the statements of a change.
     pub fn change(&mut self, change: BulkChange, random: &mut Random) -> String {
         let free = format!("t{FREE}");
         let statements = match (change, self.is_postgres()) {

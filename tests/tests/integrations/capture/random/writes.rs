@@ -1,6 +1,7 @@
 //! Random transactions.
 
 use super::schema::{Domain, IDS, Relation, Schema, TABLES};
+use super::surroundings::connect;
 use larder_testing::Random;
 use larder_tests::database::{DatabaseLogin, DatabaseSession};
 
@@ -10,13 +11,22 @@ pub struct Writer {
     session: Option<DatabaseSession>,
     schema: Schema,
     random: Random,
+    /// Whether the database may be killed.
+    pub expects_outage: bool,
     /// The statements that it has sent since the last comparison.
     pub recent: Vec<String>,
 }
 
 impl Writer {
     pub fn new(login: DatabaseLogin, schema: &Schema, seed: u64) -> Writer {
-        Writer { login, session: None, schema: schema.clone(), random: Random::new(seed), recent: Vec::new() }
+        let random = Random::new(seed);
+        Writer { login, session: None, schema: schema.clone(), random, expects_outage: false, recent: Vec::new() }
+    }
+
+    /// Ends the session of an outage.
+    pub fn disconnect(&mut self) {
+        self.session = None;
+        self.expects_outage = false;
     }
 
     /// Gives three quarters of the ids of each table a row.
@@ -32,7 +42,7 @@ impl Writer {
         }
     }
 
-    /// Runs a transaction. A constraint, a deadlock or a fault may end it.
+    /// Runs a transaction. Only a constraint, a deadlock with another writer, or an outage may end it.
     pub fn transact(&mut self) {
         let statements = match self.random.below(10) {
             0..6 => vec![self.statement()],
@@ -54,16 +64,15 @@ impl Writer {
 
     fn run(&mut self, statements: &[String]) {
         if self.session.is_none() {
-            self.session = self.login.try_connect().ok();
+            self.session = connect(&self.login);
         }
         let Some(session) = &mut self.session else { return };
         for statement in statements {
             self.recent.push(statement.clone());
             let Err(error) = session.try_execute(statement) else { continue };
             self.recent.push(format!("-- {error}"));
-            // Class 42 is an invalid statement. With 55000, a publication has made the table refuse updates.
-            let code = error.code().unwrap_or_default();
-            assert!(!code.starts_with("42") && code != "55000", "{statement}: {error}");
+            let is_own = error.code().is_some_and(|code| code.starts_with("23") || code.starts_with("40"));
+            assert!(is_own || self.expects_outage, "{statement}: {error:?}");
             if session.try_execute("ROLLBACK").is_err() {
                 self.session = None;
             }
