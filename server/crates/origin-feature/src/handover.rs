@@ -5,6 +5,7 @@ use larder_engine::Engine;
 use larder_engine::cluster::ClusterView;
 use larder_wire::slot::SLOTS;
 use std::collections::HashSet;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Tells the replicas what the keys reflect, if that is news to them. The caller is inside the barrier.
 pub fn publish_progress(engine: &Engine) {
@@ -19,6 +20,33 @@ pub fn publish_progress(engine: &Engine) {
 pub fn republish_progress(engine: &Engine) {
     engine.accounts().request_records();
     publish_progress(engine);
+}
+
+/// Repeats the records for a while after a replica has attached, less and less often. The replica can only use a record
+/// that is newer than its own start in the feed, and an idle primary would publish none.
+#[derive(Default)]
+pub struct RecordRepeats {
+    attachments: u64,
+    since_ms: u64,
+    due_ms: Option<u64>,
+}
+
+impl RecordRepeats {
+    const SPAN_MS: u64 = 60_000;
+
+    pub fn tick(&mut self, engine: &Engine) {
+        let (counts, now_ms) = (&engine.replication.counts, engine.clock.steady_ms());
+        let attachments = counts.full.load(Relaxed) + counts.partial.load(Relaxed);
+        if attachments != self.attachments {
+            let has_feed = engine.origins().all().iter().any(|origin| origin.capture().is_some());
+            *self = RecordRepeats { attachments, since_ms: now_ms, due_ms: has_feed.then_some(now_ms) };
+        }
+        if self.due_ms.is_some_and(|due_ms| due_ms <= now_ms) {
+            engine.accounts().request_records();
+            let age_ms = now_ms - self.since_ms;
+            self.due_ms = (age_ms < Self::SPAN_MS).then_some(now_ms + age_ms / 4);
+        }
+    }
 }
 
 /// Brings the keys of slots that a primary has gained up to date, before they are read. The caller holds the barrier.

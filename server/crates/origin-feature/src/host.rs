@@ -53,6 +53,7 @@ pub fn origin_host(engine: &Arc<Engine>) -> Rc<dyn Host> {
         audits: RefCell::default(),
         postponed: RefCell::default(),
         failed_reloads: RefCell::default(),
+        repeats: RefCell::default(),
     })
 }
 
@@ -66,6 +67,7 @@ struct OriginHost {
     postponed: RefCell<Vec<(Arc<OriginLoad>, LoadResult)>>,
     /// Loads that have not replaced an outdated value, which becomes stale once the node may write.
     failed_reloads: RefCell<Vec<Arc<OriginLoad>>>,
+    repeats: RefCell<handover::RecordRepeats>,
 }
 
 /// Whether the node is the primary of a key in a cluster, even if it waits for its shard lease or for the end of a handover.
@@ -404,6 +406,7 @@ impl Host for OriginHost {
 
     fn tick(&self) -> bool {
         self.engine.accounts().retain(&changes::followed_origins(&self.engine));
+        self.repeats.borrow_mut().tick(&self.engine);
         self.do_pending_work();
         self.run_audits();
         in_flight::remove_obsolete(&self.engine);

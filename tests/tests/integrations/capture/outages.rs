@@ -103,8 +103,17 @@ fn check_new_readers(shop: &Database, fields: &str, stop: fn(&mut Cluster, usize
         let reader = reader_of(&cluster);
         let mut client = cluster.client((reader + 1) % 3);
         client.text("GET p:1");
-        // The replicas have the keys then.
         sync(&mut client);
+        // The replicas have the keys then, and a record of the changes that these reflect.
+        let offsets = |cluster: &Cluster| {
+            [0, 1, 2].map(|node| {
+                let info = cluster.client(node).text("INFO replication");
+                let digits = info.split("master_repl_offset:").nth(1).unwrap().chars().take_while(char::is_ascii_digit);
+                digits.collect::<String>().parse::<u64>().unwrap()
+            })
+        };
+        let newest = offsets(&cluster).into_iter().max().unwrap();
+        cluster.wait_until("all nodes have a new record", |it| offsets(it).iter().all(|offset| *offset > newest));
         stop(&mut cluster, reader);
         shop.execute(&format!("UPDATE products SET name = 'round-{round}' WHERE id = 1"));
         sync(&mut client);
