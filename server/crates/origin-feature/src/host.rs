@@ -291,6 +291,13 @@ impl OriginHost {
         }
     }
 
+    /// Keeps reads off their fast path while an origin's changes are overdue. Once they are lost, its keys are stale anyway.
+    fn update_doubt(&self) {
+        let engine = &*self.engine;
+        let has_feed = engine.cluster.is_on() || !engine.store.is_replica();
+        engine.rules.set_doubt(has_feed && engine.origins().all().iter().any(|origin| origin.is_only_overdue()));
+    }
+
     /// Does what had to wait. Returns whether all changes are applied.
     fn do_pending_work(&self) -> bool {
         self.postponed.take().into_iter().for_each(|(load, result)| self.finish_load(&load, result));
@@ -334,6 +341,7 @@ impl Host for OriginHost {
     fn follow(&self, origin: &Origin, event: ListenerEvent) {
         self.note_for_audit(origin, &event);
         if event == ListenerEvent::Overdue {
+            self.update_doubt();
             // The keys stay, so nothing else ends the copies of their values.
             self.engine.hot_reads.forget_all();
             self.batch(0, false, |_| tracking::invalidate_all(&self.engine));
@@ -406,6 +414,7 @@ impl Host for OriginHost {
 
     fn tick(&self) -> bool {
         self.engine.accounts().retain(&changes::followed_origins(&self.engine));
+        self.update_doubt();
         self.repeats.borrow_mut().tick(&self.engine);
         self.do_pending_work();
         self.run_audits();

@@ -124,6 +124,11 @@ impl Origin {
         self.counts.overdue_since_ms.load(Relaxed) != 0
     }
 
+    /// Whether that is so, and the node has kept its keys.
+    pub fn is_only_overdue(&self) -> bool {
+        self.is_overdue() && self.counts.is_only_delayed.load(Relaxed)
+    }
+
     /// For how long that has been so, and whether old values may still stand in for loads that fail.
     pub fn overdue(&self) -> (Duration, bool) {
         let time = Duration::from_millis(self.now_ms().saturating_sub(self.counts.overdue_since_ms.load(Relaxed)));

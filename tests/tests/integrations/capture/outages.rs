@@ -49,6 +49,10 @@ fn check_cut_and_stalled_streams(product: DatabaseKind) {
         shop.execute(&format!("UPDATE products SET name = '{name}' WHERE id <> 3"));
         // No value is served for longer than the lag allows.
         wait_for_reply(&mut node, "GET p:1", name);
+        // Nor by a busy worker, which takes its fast path.
+        let reads: Vec<[&str; 2]> = [["GET", "own:3"]].repeat(5000).into_iter().chain([["GET", "p:2"]]).collect();
+        let replies = node.connection().pipeline::<&str>(&reads).unwrap();
+        assert_eq!(replies.last().map(larder_tests::render).as_deref(), Some(name));
         node.check_matches("CACHE.SYNC shop TIMEOUT 50", "TIMEOUT *");
         proxy.heal();
         sync(&mut node);

@@ -22,7 +22,8 @@ pub fn copy_for_node(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let reads = u64::try_from(reads).ok().filter(|reads| *reads <= READS_MAX);
     let reads = reads.ok_or(ErrorReply::text("ERR the number of reads must be from 0 to 1000000000"))?;
     cx.engine.store.activity.count_requests(cx.session.db, key.bytes, reads, now);
-    let fresh = string::read(&mut cx.store, key)?.and_then(|entry| {
+    let is_in_doubt = cx.engine.rules.plain_age_max_ms() == 0 && cx.engine.features.loads(cx.session.db, key.bytes);
+    let fresh = string::read(&mut cx.store, key)?.filter(|_| !is_in_doubt).and_then(|entry| {
         let until = fresh_until(&cx.engine.rules, entry, now);
         // The clock has only milliseconds, so one may be over already.
         let left = until.saturating_sub(now).saturating_sub(1);

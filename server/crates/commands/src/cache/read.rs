@@ -64,7 +64,12 @@ fn needs_no_refresh(meta: CacheMeta, until: u64, now: u64) -> bool {
 #[inline]
 pub fn is_plain_hit(rules: &Rules, entry: CacheEntry<'_>, now: u64) -> bool {
     let meta = entry.cache_meta();
-    !meta.is_negative() && needs_no_refresh(meta, freshness::fresh_until_with(entry, rules.soft_ttl_min_ms(), now), now)
+    let until = match rules.plain_age_max_ms() {
+        u64::MAX => entry.expiry().unwrap_or(u64::MAX),
+        0 => return false,
+        age_ms => freshness::fresh_until_with(entry, age_ms, now),
+    };
+    !meta.is_negative() && needs_no_refresh(meta, until, now)
 }
 
 /// Replies for a key that is missing or stale, or that may be refreshed early.

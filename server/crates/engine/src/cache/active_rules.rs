@@ -33,6 +33,8 @@ pub struct Rules {
     has_mget_leases: AtomicBool,
     /// The shortest soft TTL of all rules, in milliseconds; `u64::MAX` without one.
     soft_ttl_min_ms: AtomicU64,
+    /// The same, or 0 while the loader doubts its values.
+    plain_age_max_ms: AtomicU64,
     /// The version of the current set; 0 for the empty one at the start.
     number: AtomicU64,
     state: Mutex<RuleSources>,
@@ -56,6 +58,7 @@ struct RuleSources {
     cluster_fields: BTreeMap<String, String>,
     /// The loader's rules. All others take precedence.
     of_loader: BTreeMap<Box<[u8]>, RulePolicy>,
+    is_in_doubt: bool,
     /// All of them merged.
     merged: Arc<RuleSet>,
     features: FeatureCounts,
@@ -204,6 +207,7 @@ impl Default for Rules {
             has_hot_copies: AtomicBool::default(),
             has_mget_leases: AtomicBool::default(),
             soft_ttl_min_ms: AtomicU64::new(u64::MAX),
+            plain_age_max_ms: AtomicU64::new(u64::MAX),
             number: AtomicU64::default(),
             state: Mutex::default(),
             file: Mutex::default(),
@@ -339,6 +343,23 @@ impl Rules {
         self.soft_ttl_min_ms.load(Relaxed)
     }
 
+    /// The age up to which a value is fresh whatever its rule is, in milliseconds. With 0, only the loader can tell.
+    #[inline]
+    pub fn plain_age_max_ms(&self) -> u64 {
+        self.plain_age_max_ms.load(Relaxed)
+    }
+
+    /// Says whether the loader may take values for outdated that are fresh by their rules.
+    pub fn set_doubt(&self, is_in_doubt: bool) {
+        let mut state = self.state.lock();
+        state.is_in_doubt = is_in_doubt;
+        self.publish_plain_age(&state);
+    }
+
+    fn publish_plain_age(&self, state: &RuleSources) {
+        self.plain_age_max_ms.store(if state.is_in_doubt { 0 } else { self.soft_ttl_min_ms() }, Relaxed);
+    }
+
     /// Whether any rule is shared.
     pub fn has_shared(&self) -> bool {
         self.state.lock().features.shared > 0
@@ -460,6 +481,7 @@ impl Rules {
         self.has_hot_copies.store(features.hot_copies > 0, Relaxed);
         self.has_mget_leases.store(features.mget_leases > 0, Relaxed);
         self.soft_ttl_min_ms.store(features.soft_ttls.keys().next().copied().unwrap_or(u64::MAX), Relaxed);
+        self.publish_plain_age(&state);
         self.number.store(LAST_VERSION.fetch_add(1, Relaxed) + 1, Release);
         result
     }
