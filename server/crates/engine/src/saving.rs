@@ -13,7 +13,7 @@ pub use schedule::TEMPORARY_END;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU8, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 use std::time::{Duration, Instant};
 
 /// Writes snapshots, and keeps their status.
@@ -34,6 +34,8 @@ pub struct SnapshotSaver {
     pub replacing: Mutex<Option<FileLock>>,
     /// Whether the last `SHUTDOWN` wants a snapshot. It overrides the settings for signals.
     pub saves_at_shutdown: Mutex<Option<bool>>,
+    /// Whether the last snapshot has to be written even if no key has changed, since the records of a feature have.
+    pub has_new_records: AtomicBool,
 }
 
 struct SaveState {
@@ -152,6 +154,7 @@ impl SnapshotSaver {
             flushes: AtomicU64::new(0),
             replacing: Mutex::new(None),
             saves_at_shutdown: Mutex::new(None),
+            has_new_records: AtomicBool::new(false),
         }
     }
 

@@ -4,6 +4,7 @@ use crate::notifications;
 use larder_cluster::orchestrator::StopImpact;
 use larder_engine::Engine;
 use larder_engine::cluster::ANSWER_MAX;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// How long a replica may take to become primary in place of this node.
@@ -24,8 +25,10 @@ pub fn leave_cluster(engine: &Engine) {
     engine.scripts.set_stopping(true);
     let count = notifications::announce_departure(engine);
     let until = Instant::now() + engine.settings.shutdown_timeout();
+    let is_delayed = || engine.features.all.iter().any(|feature| feature.delays_stop());
+    engine.saves.has_new_records.store(is_delayed(), Relaxed);
     wait_for_replacement(engine);
-    while Instant::now() < until && engine.features.all.iter().any(|feature| feature.delays_stop()) {
+    while Instant::now() < until && is_delayed() {
         std::thread::sleep(POLL_INTERVAL);
     }
     if count > 0 {

@@ -156,7 +156,8 @@ pub fn save_last(engine: &Engine) -> Result<(), SaveError> {
     }
     let status = engine.saves.status(engine.change_count());
     let is_wanted = engine.saves.saves_at_shutdown.lock().unwrap_or(engine.saves_last());
-    if !is_wanted || engine.loading.is_on() || status.changes == 0 && status.failed.is_none() {
+    let is_saved = status.changes == 0 && status.failed.is_none() && !engine.saves.has_new_records.load(Relaxed);
+    if !is_wanted || engine.loading.is_on() || is_saved {
         return Ok(());
     }
     tracing::info!("saving before the node stops");

@@ -7,6 +7,7 @@
 
 use crate::ledger::ChangeLedger;
 use crate::reload_queue::ReloadQueue;
+use crate::restarts::SavedMark;
 use larder_engine::cache::Rules;
 use larder_engine::replication::Replication;
 use larder_origin::FeedPosition;
@@ -36,6 +37,10 @@ pub struct OriginAccount {
     pub is_synced: bool,
     /// Keys from the list of a warm start, or from before a gap, that are still to be loaded, with their databases.
     pub listed_keys: Vec<(usize, Vec<u8>)>,
+    /// What a snapshot says about the keys, for the next start.
+    pub mark: Option<SavedMark>,
+    /// Whether the feed goes on at the mark from a snapshot.
+    pub is_resumed: bool,
     /// The nodes that have sent a record with their slots. Earlier versions send none.
     senders: HashSet<String>,
     /// The changes of these keys stay out of records.
@@ -60,7 +65,7 @@ impl OriginAccount {
         FeedPosition::of_checkpoint(self.ledger.newest_applied(self.first_unfinished())?)
     }
 
-    fn first_unfinished(&self) -> Option<u64> {
+    pub fn first_unfinished(&self) -> Option<u64> {
         self.reloads.first_number()
     }
 

@@ -77,10 +77,10 @@ pub fn followed_origins(engine: &Engine) -> Vec<String> {
 
 /// Makes the keys that a node has loaded from files stale, if their origin announces changes. A replica leaves that to its
 /// primary, or to its promotion.
-pub fn distrust_loaded_keys(engine: &Engine) {
-    for origin in followed_origins(engine) {
+pub fn distrust_loaded_keys(engine: &Engine, origin: &str) {
+    if followed_origins(engine).iter().any(|followed| followed == origin) {
         engine.barrier.run_exclusive(|| {
-            engine.accounts().with(&origin, |account| account.ledger.forget());
+            engine.accounts().with(origin, |account| account.ledger.forget());
             replay_backlog(engine);
         });
     }

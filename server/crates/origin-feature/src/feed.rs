@@ -19,7 +19,7 @@
 //! A follower keeps one request for the next batches open at the reader. It is served from the reader's bounded ring, so
 //! a slow follower costs no memory and delays no other. It only gets a gap.
 
-mod encoding;
+pub mod encoding;
 mod links;
 pub mod node_command;
 mod role;
@@ -29,7 +29,7 @@ pub mod waiters;
 
 use crate::HasOrigins;
 use crate::feed::encoding::{decode_batches, numbers_of_place, place_of_numbers};
-use crate::feed::role::may_read;
+use crate::feed::role::{has_started, may_read};
 use crate::feed::waiters::ReaderState;
 use larder_cluster::id::Id;
 use larder_engine::Engine;
@@ -94,6 +94,10 @@ pub fn run(runtime: Runtime, engine: &Arc<Engine>) {
 
 async fn serve(engine: Arc<Engine>, origin: Arc<Origin>) {
     let Some(capture) = origin.capture() else { return };
+    // The node's files may say where to begin.
+    while !has_started(&engine) {
+        sleep(HANDOVER_POLL).await;
+    }
     let feed = OriginFeed {
         engine: &engine,
         origin: &origin,

@@ -11,7 +11,7 @@ use crate::HasOrigins;
 use crate::background::{command, context_of, serves, with_key, write_key};
 use crate::in_flight::OriginLoad;
 use crate::ledger::LedgerWork;
-use crate::{handover, in_flight, reads};
+use crate::{handover, in_flight, reads, restarts};
 use larder_engine::cluster::{CachedView, SlotAccess};
 use larder_engine::row::KeyOperation;
 use larder_engine::session::{Session, SessionKind, WriteCause};
@@ -340,7 +340,9 @@ impl Host for OriginHost {
 
     fn follow(&self, origin: &Origin, event: ListenerEvent) {
         self.note_for_audit(origin, &event);
-        if event == ListenerEvent::Overdue {
+        if matches!(event, ListenerEvent::Resumed { .. }) {
+            self.update_doubt();
+        } else if event == ListenerEvent::Overdue {
             self.update_doubt();
             // The keys stay, so nothing else ends the copies of their values.
             self.engine.hot_reads.forget_all();
@@ -364,6 +366,14 @@ impl Host for OriginHost {
                 account.note_gap(self.engine.clock.now_ms());
                 account.ledger.interrupt();
                 account.ledger.add_checkpoint(checkpoint);
+            }
+            ListenerEvent::Resumed { databases } => {
+                account.problem = None;
+                account.databases = databases;
+                // The stale values in the snapshot may be from an earlier gap.
+                account.note_gap(self.engine.clock.now_ms());
+                account.ledger.resume();
+                account.is_resumed = true;
             }
             ListenerEvent::Checkpoint { checkpoint, is_first } => {
                 account.ledger.add_checkpoint(checkpoint);
@@ -416,7 +426,9 @@ impl Host for OriginHost {
         self.engine.accounts().retain(&changes::followed_origins(&self.engine));
         self.update_doubt();
         self.repeats.borrow_mut().tick(&self.engine);
-        self.do_pending_work();
+        if self.do_pending_work() {
+            restarts::note_marks(&self.engine);
+        }
         self.run_audits();
         in_flight::remove_obsolete(&self.engine);
         !self.engine.is_stopping()

@@ -129,6 +129,18 @@ impl<P: Clone + PartialEq> ChangeLedger<P> {
         self.open_gap();
     }
 
+    /// Notes that the keys lack only the changes that are logged from now on.
+    pub fn resume(&mut self) {
+        self.cursor = self.log.numbers().end;
+        self.has_gap = false;
+        self.revision += 1;
+    }
+
+    /// A number that stays the same for as long as the keys go on reflecting the changes that they do now.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
     /// Takes a record of the node's primary, which replaces all earlier ones.
     pub fn follow_primary(&mut self, published: &[P]) {
         self.awaited = published.iter().take_while(|position| self.number_of(position).is_none()).cloned().collect();

@@ -20,6 +20,7 @@ mod loader;
 mod monitoring;
 mod reads;
 mod reload_queue;
+mod restarts;
 #[cfg(test)]
 mod tests;
 
@@ -38,6 +39,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 pub const COMMANDS: &[Command] = &[
     reads::QUERY,
@@ -53,6 +55,9 @@ struct ReadThrough {
     accounts: OriginAccounts,
     feed_waiters: FeedWaiters,
     outdated: Mutex<BTreeMap<KeyPrefix, file_reload::OutdatedKeys>>,
+    /// The records of `restarts` from the node's files. `None` once it has loaded those.
+    saved_marks: Mutex<Option<Vec<Vec<u8>>>>,
+    has_started: AtomicBool,
 }
 
 /// Turns the feature on. The node then needs a thread for [`run_loads`], and one for [`run_feeds`].
@@ -63,6 +68,8 @@ pub fn install(features: &mut Features, origins: Origins) {
         accounts: OriginAccounts::default(),
         feed_waiters: FeedWaiters::default(),
         outdated: Mutex::default(),
+        saved_marks: Mutex::new(Some(Vec::new())),
+        has_started: AtomicBool::new(false),
     });
     features.loader = Some(feature.clone());
     features.all.push(feature);
@@ -111,7 +118,7 @@ impl Feature for ReadThrough {
             NodeEvent::SettingsChanged => file_reload::apply_changes(engine),
             NodeEvent::FilesDue => self.origins.watch_files(databases::kept(&engine.settings)),
             NodeEvent::GuardCreated => self.accounts.request_admissions(),
-            NodeEvent::Started { has_files: true } => changes::distrust_loaded_keys(engine),
+            NodeEvent::Started { has_files } => restarts::start(engine, has_files),
             NodeEvent::TopologyInstalled { before, view } => handover::take_over_slots(engine, before, view),
             NodeEvent::RoleChanged => changes::replay_backlog(engine),
             NodeEvent::StreamJoined => handover::republish_progress(engine),
@@ -135,7 +142,9 @@ impl Feature for ReadThrough {
     }
 
     fn export(&self, engine: &Engine, place: RecordPlace<'_>, emit: &mut dyn FnMut(&[u8])) {
-        if matches!(place, RecordPlace::FrozenSlots) {
+        if matches!(place, RecordPlace::SnapshotStart) {
+            restarts::export(engine, emit);
+        } else if matches!(place, RecordPlace::FrozenSlots) {
             self.accounts.records(&engine.cluster.view().me.to_string()).iter().for_each(|text| emit(text.as_bytes()));
         }
     }
@@ -144,6 +153,7 @@ impl Feature for ReadThrough {
         if is_of_slot_move {
             self.accounts.import(record, &engine.replication)
         } else {
+            restarts::import(engine, record);
             self.accounts.follow_primary(record)
         }
     }

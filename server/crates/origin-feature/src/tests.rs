@@ -239,3 +239,13 @@ fn a_missing_row_is_listed_until_it_is_deleted_or_expires() {
     node.client.clock.stop_at(START_MS + 3_600_001);
     check_keys(&mut node, "*0");
 }
+
+#[test]
+fn keys_from_a_node_that_records_no_read_sets_are_a_gap() {
+    let node = FedNode::new();
+    let (engine, name) = (&node.client.node, &node.source.origin.name);
+    for (checkpoint, has_gap) in [("0000000000000007+0", false), ("0000000000000007-0", true)] {
+        engine.accounts().follow_primary(format!("larder-applied {name} - {checkpoint}").as_bytes());
+        assert_eq!(engine.accounts().with(name, |account| account.ledger.has_gap()), has_gap);
+    }
+}

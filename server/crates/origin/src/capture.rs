@@ -38,6 +38,13 @@ pub struct CaptureStatus {
     pub(crate) applied_report: Option<Arc<CaptureReport>>,
 }
 
+/// A place in the log, with the versions that the keys had there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FeedMark {
+    pub place: LogPlace,
+    pub report: Arc<CaptureReport>,
+}
+
 /// The state of the node as a reader.
 #[derive(Default)]
 struct ReaderRole {
@@ -68,6 +75,8 @@ pub struct Capture {
     pub has_published: Notify,
     inbox: Mutex<ChangeLog<Arc<FeedBatch>>>,
     pub(crate) has_batches: Notify,
+    /// What [`Capture::resume`] has left for the receiver.
+    pub(crate) resumed: Mutex<Option<(FeedMark, Duration)>>,
     /// Without `is_reader`, which [`Capture::status`] adds.
     pub(crate) received: Mutex<CaptureStatus>,
 }
@@ -94,6 +103,7 @@ impl Capture {
             has_published: Notify::new(),
             inbox: Mutex::default(),
             has_batches: Notify::new(),
+            resumed: Mutex::default(),
             received: Mutex::new(CaptureStatus { problem, ..CaptureStatus::default() }),
         }
     }
@@ -186,6 +196,23 @@ impl Capture {
     /// Up to where the node has received all changes.
     pub fn place(&self) -> Option<LogPlace> {
         self.received.lock().place
+    }
+
+    /// The same with its versions, if the feed is in time.
+    pub fn mark(&self) -> Option<FeedMark> {
+        let status = self.received.lock();
+        let place = status.place.filter(|_| status.problem.is_none())?;
+        Some(FeedMark { place, report: status.applied_report.clone()? })
+    }
+
+    /// Has a node that has received nothing yet go on at a mark of this age. Returns `false` if that is too old.
+    pub fn resume(&self, mark: FeedMark, age: Duration) -> bool {
+        if age >= self.outage_max {
+            return false;
+        }
+        *self.resumed.lock() = Some((mark, age));
+        self.has_batches.notify_one();
+        true
     }
 
     /// The latest report of the reader.

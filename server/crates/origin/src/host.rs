@@ -70,13 +70,16 @@ pub struct FeedPosition {
 
 impl FeedPosition {
     /// The checkpoint that stands for it.
+    ///
+    /// Nodes that record no read sets write a hyphen. Their keys have other tags, so neither side may know the checkpoints
+    /// of the other: whoever takes over such keys has a gap.
     pub fn checkpoint(self) -> String {
-        format!("{:016x}-{}", self.session, self.number)
+        format!("{:016x}+{}", self.session, self.number)
     }
 
     /// The inverse of [`FeedPosition::checkpoint`].
     pub fn of_checkpoint(checkpoint: &str) -> Option<FeedPosition> {
-        let (session, number) = checkpoint.split_once('-')?;
+        let (session, number) = checkpoint.split_once('+')?;
         Some(FeedPosition { session: u64::from_str_radix(session, 16).ok()?, number: number.parse().ok()? })
     }
 
@@ -98,6 +101,8 @@ pub enum ListenerEvent {
     Lost(String),
     /// From this checkpoint on, all changes arrive. The origin fills these databases.
     Proven { checkpoint: String, databases: BTreeSet<usize> },
+    /// The feed goes on where the node's keys were saved, and is overdue until it has caught up.
+    Resumed { databases: BTreeSet<usize> },
     /// A position between two changes. `is_first` says that the listener of a node begins there.
     Checkpoint { checkpoint: String, is_first: bool },
     /// A change that concerns a database. That of a feed is applied with the next checkpoint or tick.

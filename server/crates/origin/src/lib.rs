@@ -32,7 +32,7 @@ mod trigger;
 
 pub use audit::{AuditCheck, AuditFinding, AuditLoadResult, Auditor, EntryStamp, FeedProgress, ValueDigest};
 pub use cache_control::Lifetime;
-pub use capture::{Capture, CaptureStatus};
+pub use capture::{Capture, CaptureStatus, FeedMark};
 pub use check::{CheckResult, check};
 pub use config::{KeyPrefix, OriginFileError};
 pub use error::{FailureKind, LoadError};

@@ -186,6 +186,13 @@ impl Origins {
         Some(outdated)
     }
 
+    /// A digest of all that decides which values an origin's keys have.
+    pub fn digest_of(&self, origin: &Origin) -> u64 {
+        let file = self.file();
+        let address = file.origins_by_name.get(&origin.name).map_or(0, |entry| entry.meaning());
+        larder_base::digest::of_parts([file.text.as_bytes(), &address.to_le_bytes()])
+    }
+
     /// How often the file was reloaded with success.
     pub fn reloads(&self) -> u64 {
         self.reloads.load(Relaxed)

@@ -149,6 +149,100 @@ fn the_next_reader_of_mariadb_resumes_the_log_of_a_killed_one() {
     check_new_readers(&shop(DatabaseKind::MariaDb), "", Cluster::kill);
 }
 
+fn check_restarts_of_a_single_node(product: DatabaseKind) {
+    let (shop, fields) = resumable_shop(product);
+    let proxy = FaultProxy::to(shop.address);
+    let url = url_through(&proxy, &shop);
+    let fields = format!("{fields}\ncapture-url = '{url}'\ncapture-password-file = 'password'");
+    let joined = "SELECT b.name FROM products a JOIN products b ON b.cents = a.cents WHERE a.id = {id:int}";
+    let file = capturing_origins(&shop, &fields, &[rule("p", NAME, ""), rule("j", joined, ""), MAPPING.to_owned()]);
+    let mut alone = Cluster::prepare_alone(1, &[("--origins", &file), ("--save", "3600 1")]);
+    let restart = |alone: &mut Cluster, statements: &str| {
+        // A snapshot has a place in the log from the first tick on.
+        wait_long(WAIT_MAX, "a snapshot has the place", || {
+            let reply = alone.client(0).text("SAVE");
+            let snapshot = std::fs::read(alone.data(0).join("dump.rdb")).unwrap_or_default();
+            (String::from_utf8_lossy(&snapshot).contains("larder-capture:shop"), reply)
+        });
+        alone.stop(0);
+        shop.execute(statements);
+        proxy.stall();
+        alone.run(0);
+        let mut node = alone.client(0);
+        wait_for_reply(&mut node, "EXISTS other", "1");
+        node
+    };
+    alone.run(0);
+    let mut node = alone.client(0);
+    wait_until_capturing(&mut node);
+    node.text("MGET p:1 p:2 p:3 j:1 j:2");
+    node.check("MSET other 1 own:1 v own:2 v own:3 v", "OK");
+
+    let mut node = restart(&mut alone, "UPDATE products SET name = 'jam' WHERE id <> 3");
+    // Until the log is followed, reads ask the database.
+    node.check("MGET p:1 j:1", r#"["jam", "jam"]"#);
+    proxy.heal();
+    sync(&mut node);
+    node.check("EXISTS p:3 own:3", "2");
+    node.check("MGET p:2 j:2 own:2 j:1", r#"["jam", "jam", nil, "jam"]"#);
+    super::check_change(&shop, &mut node, "UPDATE products SET name = 'oil' WHERE id = 1", "j:1", "oil");
+    assert_eq!(stat(&mut node, "capture_gaps"), 0);
+
+    let mut node =
+        restart(&mut alone, "ALTER TABLE products DROP name; ALTER TABLE products ADD name CHAR(3) DEFAULT 'new'");
+    proxy.heal();
+    sync(&mut node);
+    node.check("GET p:3", "new");
+
+    // The saved values are those of another query.
+    node.check("SAVE", "OK");
+    alone.kill(0);
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, text.replace("SELECT name", "SELECT upper(name)")).unwrap();
+    alone.run(0);
+    let mut node = alone.client(0);
+    wait_for_reply(&mut node, "EXISTS other", "1");
+    wait_until_capturing(&mut node);
+    node.check("GET p:3", "NEW");
+}
+
+#[test]
+#[cfg_attr(any(missing = "mariadbd", missing = "mariadb-install-db"), ignore = "needs mariadbd and mariadb-install-db")]
+fn a_single_node_resumes_the_log_of_mariadb_where_it_has_saved_its_keys() {
+    check_restarts_of_a_single_node(DatabaseKind::MariaDb);
+}
+
+#[test]
+#[ignore = "a variation; tests/long runs it"]
+fn a_single_node_resumes_its_slot_where_it_has_saved_its_keys() {
+    check_restarts_of_a_single_node(DatabaseKind::Postgres);
+}
+
+#[test]
+#[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
+fn shards_without_replicas_keep_their_keys_through_a_rolling_restart() {
+    let _permit = TestPermit::acquire(TestLoad::Waiting);
+    let shop = shop(DatabaseKind::Postgres);
+    shop.execute("INSERT INTO products SELECT n, 'old' FROM generate_series(10, 49) n");
+    let file = capturing_origins(&shop, "", &[rule("p", NAME, "")]);
+    let flags = [("--cluster-replicas", "0"), ("--origins", &file), ("--routing", "auto"), ("--save", "3600 1")];
+    let mut cluster = Cluster::start(3, &flags);
+    let keys = |ids: std::ops::Range<u32>| Vec::from_iter(ids.map(|id| format!("p:{id}"))).join(" ");
+    (0..3).for_each(|node| wait_until_capturing(&mut cluster.client(node)));
+    for node in 0..3 {
+        cluster.client(node).text(&format!("MGET {}", keys(10..50)));
+        cluster.stop(node);
+        shop.execute(&format!("UPDATE products SET name = 'new{node}' WHERE id BETWEEN 10 AND 29"));
+        cluster.run(node);
+        cluster.wait_until_healthy();
+        let mut client = cluster.client(node);
+        wait_until_capturing(&mut client);
+        client.check(&format!("EXISTS {}", keys(30..50)), "20");
+        client.check(&format!("MGET {}", keys(10..30)), &format!("{:?}", vec![format!("new{node}"); 20]));
+        assert!(stat(&mut client, "loads") <= 20 && stat(&mut client, "capture_gaps") == 0, "{}", cluster.log(node));
+    }
+}
+
 #[test]
 #[cfg_attr(any(missing = "postgres", missing = "initdb"), ignore = "needs postgres and initdb")]
 fn old_values_outlast_the_database_and_are_loaded_again_after_it() {

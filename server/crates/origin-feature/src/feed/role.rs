@@ -3,16 +3,22 @@
 use larder_engine::Engine;
 use larder_origin::{Capture, Origin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Acquire;
 
 /// The origin with a name, whether it has `capture` or not.
 pub fn find_origin(engine: &Engine, name: &[u8]) -> Option<Arc<Origin>> {
     engine.features.get::<crate::ReadThrough>()?.origins.all().into_iter().find(|origin| origin.name.as_bytes() == name)
 }
 
+/// Whether the node has loaded its files.
+pub fn has_started(engine: &Engine) -> bool {
+    engine.features.get::<crate::ReadThrough>().is_some_and(|feature| feature.has_started.load(Acquire))
+}
+
 /// Whether the node may read the logs of databases: as a member of a cluster that holds data and is not about to stop,
 /// or else as a primary.
 pub fn may_read(engine: &Engine) -> bool {
-    if engine.is_stopping() || engine.cluster.is_leaving() {
+    if !has_started(engine) || engine.is_stopping() || engine.cluster.is_leaving() {
         return false;
     }
     if !engine.cluster.is_on() {

@@ -76,7 +76,7 @@ impl OriginHost {
             ListenerEvent::Checkpoint { checkpoint, .. } | ListenerEvent::Proven { checkpoint, .. } => {
                 FeedPosition::of_checkpoint(checkpoint)
             }
-            ListenerEvent::Lost(_) => None,
+            ListenerEvent::Lost(_) | ListenerEvent::Resumed { .. } => None,
             ListenerEvent::Change(..) | ListenerEvent::Overdue | ListenerEvent::Synced => return,
         };
         self.audits.borrow_mut().entry(origin.name.clone()).or_default().batch = position;

@@ -59,7 +59,7 @@ pub(crate) struct OriginEntry {
 
 impl OriginEntry {
     /// A digest of what decides the answers and tags of the origin. Secrets are left out, so that they can be rotated.
-    fn meaning(&self) -> u64 {
+    pub(crate) fn meaning(&self) -> u64 {
         let url = self.url.as_str();
         let around_password = password_in(url).map_or((url, ""), |password| {
             let start = password.as_ptr().addr() - url.as_ptr().addr();

@@ -91,12 +91,14 @@ pub(super) async fn receive_feed(origin: &Origin, capture: &Capture, host: &dyn 
     pass_on(origin, host, &receiver, vec![ListenerEvent::Lost(NO_READER_YET.to_owned())]);
     loop {
         // Silence counts only while no batch waits, since this thread may have stood still.
-        let batch = capture.take_batch();
+        let resumed = capture.resumed.lock().take();
+        let batch = resumed.is_none().then(|| capture.take_batch()).flatten();
         let definition = capture.definition();
         let now = Instant::now();
-        let events = match &batch {
-            Some(batch) => receiver.take(batch, &definition, now),
-            None => receiver.tick(&definition, now),
+        let events = match (resumed, &batch) {
+            (Some((mark, age)), _) => receiver.resume(mark, age, &definition, now),
+            (None, Some(batch)) => receiver.take(batch, &definition, now),
+            (None, None) => receiver.tick(&definition, now),
         };
         let had_problem = {
             let mut status = capture.received.lock();

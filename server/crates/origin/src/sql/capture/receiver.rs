@@ -17,7 +17,7 @@
 mod tests;
 
 use super::lag::probe_interval;
-use crate::capture::{CaptureDefinition, CaptureStatus};
+use crate::capture::{CaptureDefinition, CaptureStatus, FeedMark};
 use crate::feed::{CaptureReport, FeedBatch, LogPlace};
 use crate::host::{Change, FeedPosition, ListenerEvent};
 use std::sync::Arc;
@@ -125,6 +125,25 @@ impl FeedReceiver {
         status.gaps = self.gaps;
         status.place = self.bookmark.as_ref().and_then(|bookmark| bookmark.place);
         status.applied_report = self.bookmark.as_ref().map(|bookmark| bookmark.report.clone());
+    }
+
+    /// The events for keys that were saved at a mark of this age.
+    pub(super) fn resume(
+        &mut self,
+        FeedMark { place, report }: FeedMark,
+        age: Duration,
+        definition: &CaptureDefinition,
+        now: Instant,
+    ) -> Vec<ListenerEvent> {
+        if self.last.is_some() {
+            return Vec::new();
+        }
+        definition.learn(&report);
+        self.report = report.clone();
+        self.confirmed = now.checked_sub(age).unwrap_or(now);
+        // No reader has session 0.
+        self.bookmark = Some(Bookmark { position: FeedPosition { session: 0, number: 0 }, place: Some(place), report });
+        vec![ListenerEvent::Resumed { databases: definition.targets.iter().map(|target| target.db).collect() }]
     }
 
     /// The events for a batch.

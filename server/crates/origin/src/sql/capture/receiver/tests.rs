@@ -63,6 +63,7 @@ impl TestFeed {
 fn show(events: Vec<ListenerEvent>) -> String {
     let word = |event: ListenerEvent| match event {
         ListenerEvent::Lost(_) => "lost".to_owned(),
+        ListenerEvent::Resumed { .. } => "resumed".to_owned(),
         ListenerEvent::Overdue => "overdue".to_owned(),
         ListenerEvent::Synced => "synced".to_owned(),
         ListenerEvent::Proven { .. } => "proven".to_owned(),
