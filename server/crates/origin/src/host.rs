@@ -72,7 +72,7 @@ impl FeedPosition {
     /// The checkpoint that stands for it.
     ///
     /// Nodes that record no read sets write a hyphen. Their keys have other tags, so neither side may know the checkpoints
-    /// of the other: whoever takes over such keys has a gap.
+    /// of the other. A node that takes over such keys then has a gap.
     pub fn checkpoint(self) -> String {
         format!("{:016x}+{}", self.session, self.number)
     }
