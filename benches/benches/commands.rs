@@ -1,31 +1,24 @@
 //! Commands from parsed words to replies, without sockets, in batches of 16 on a node with a million keys.
 
 mod common;
+mod node;
 
 use common::{VALUE, key, numbers};
 use criterion::Throughput;
-use larder::internals::{
-    Batch, BatchEnd, Client, Engine, EngineParts, Reply, RequestWords, Session, Span, SystemClock, User,
-};
-use larder_config::checked::SettingValues;
-use larder_config::{Config, HostResources, LiveSettings, RawConfig};
-use larder_store::{NewValue, Store, StoreOptions};
+use larder::internals::{Engine, RequestWords, User};
+use node::{DEPTH, Pipeline, Worker};
 use std::collections::BTreeMap;
 use std::hint::black_box;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 use std::time::Instant;
 
 const KEYS: u64 = 1_000_000;
-
-/// Requests in a batch.
-const DEPTH: usize = 16;
 
 /// Batches that are generated before the measurement.
 const BATCHES: usize = 4_096;
 
 fn main() {
-    let node = node();
+    let node = node::start(1);
+    node::fill(&node, KEYS);
     let mut criterion = common::criterion();
     let get = |number| vec![b"GET".to_vec(), key(number).to_vec()];
     let set = |number| vec![b"SET".to_vec(), key(number).to_vec(), VALUE.to_vec()];
@@ -118,7 +111,6 @@ fn cost_of_rules(node: &Engine, rules: &BTreeMap<String, String>, name: &str, re
             if pair % 2 == 0 { other / one } else { one / other }
         })
         .collect();
-    runner.disconnect();
     node.rules.set_cluster_rules(&BTreeMap::new());
     ratios.sort_by(f64::total_cmp);
     let [low, median, high] = [PAIRS / 4, PAIRS / 2, PAIRS * 3 / 4].map(|at| ratios[at]);
@@ -126,68 +118,6 @@ fn cost_of_rules(node: &Engine, rules: &BTreeMap<String, String>, name: &str, re
         "{name} with {} rules takes {median:.3} times as long as without (interquartile range of {PAIRS} pairs: {low:.3} to {high:.3})",
         rules.len()
     );
-}
-
-fn node() -> Engine {
-    const MACHINE: HostResources = HostResources { memory: 8 << 30, cores: 1 };
-    let live =
-        Arc::new(LiveSettings::new(&Config::new(SettingValues::defaults(&MACHINE)), RawConfig::default(), MACHINE));
-    let store = Store::new(StoreOptions::default());
-    let node = Engine::new(EngineParts {
-        tls: Default::default(),
-        clock: Arc::new(SystemClock::default()),
-        commands: larder::internals::table::CATALOG,
-        features: Default::default(),
-        store,
-        live,
-        port: 6379,
-        workers: 1,
-        cluster_id: None,
-        stop: Box::new(|| ()),
-        room: Box::new(|clients| clients),
-        pause_slot_moves: Box::new(|_| Ok(())),
-    });
-    larder::internals::settings::apply(&node);
-    for number in 0..KEYS {
-        let bytes = key(number);
-        let key = node.store.key(&bytes);
-        node.store.lock_one(key.place.stripe(), 0, node.store.context(node.clock.now_ms())).set(
-            key,
-            NewValue::Set(VALUE),
-            None,
-        );
-    }
-    node
-}
-
-fn session(node: &Engine) -> Session {
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 50_000));
-    let client = Arc::new(Client::new(node.clients.next_id(), address, address, -1, 0, node.clock.clone()));
-    node.clients.add(client.clone());
-    Session::new(client, true)
-}
-
-/// Parsed requests: a buffer with the positions of their words.
-struct Pipeline {
-    buffer: Vec<u8>,
-    requests: Vec<(Vec<Span>, usize)>,
-}
-
-impl Pipeline {
-    fn new(requests: impl Iterator<Item = Vec<Vec<u8>>>) -> Pipeline {
-        let mut pipeline = Pipeline { buffer: Vec::new(), requests: Vec::new() };
-        for words in requests {
-            let start = pipeline.buffer.len();
-            let mut spans = Vec::new();
-            for word in words {
-                spans.push(Span { start: (pipeline.buffer.len() - start) as u32, len: word.len() as u32 });
-                pipeline.buffer.extend(word);
-                pipeline.buffer.extend(b"\r\n");
-            }
-            pipeline.requests.push((spans, start));
-        }
-        pipeline
-    }
 }
 
 fn bench(
@@ -198,40 +128,24 @@ fn bench(
 ) {
     let mut runner = Runner::new(node, request);
     group.bench_function(format!("16 times {name}"), |bench| bench.iter(|| runner.run()));
-    runner.disconnect();
 }
 
-/// A connection that runs one pipeline after another.
+/// Runs one pipeline after another.
 struct Runner<'a> {
-    node: &'a Engine,
+    worker: Worker<'a>,
     pipelines: Vec<Pipeline>,
     next: usize,
-    session: Session,
-    batch: Batch,
-    reply: Reply,
 }
 
 impl<'a> Runner<'a> {
     fn new(node: &'a Engine, request: impl Fn(u64) -> Vec<Vec<u8>>) -> Runner<'a> {
         let mut key_numbers = numbers(KEYS);
         let pipelines = (0..BATCHES).map(|_| Pipeline::new(key_numbers.by_ref().take(DEPTH).map(&request))).collect();
-        Runner { node, pipelines, next: 0, session: session(node), batch: Batch::default(), reply: Reply::default() }
+        Runner { worker: Worker::new(node, 0), pipelines, next: 0 }
     }
 
     fn run(&mut self) {
-        let pipeline = &self.pipelines[self.next % BATCHES];
+        self.worker.run(&self.pipelines[self.next % BATCHES]);
         self.next += 1;
-        self.batch.clear();
-        for (spans, start) in &pipeline.requests {
-            self.batch.add(&pipeline.buffer, self.node, spans, *start);
-        }
-        let mut pass = self.node.barrier.enter(0);
-        let ended = self.batch.run(None, &pipeline.buffer, self.node, &mut self.session, &mut self.reply, &mut pass);
-        assert!(ended == BatchEnd::Done && self.reply.out[0] != b'-', "commands succeed");
-        self.reply.out.clear();
-    }
-
-    fn disconnect(self) {
-        larder::internals::maintenance::disconnect(self.node, self.session);
     }
 }
