@@ -5,6 +5,7 @@
 mod applications;
 mod client;
 mod cluster;
+mod commands;
 mod compare;
 mod constant;
 mod elements;
@@ -61,6 +62,7 @@ fn run() -> Result<(), BenchError> {
         Subcommand::Load(options) => load::run(&options),
         Subcommand::Fill(options) => fill::run(&options),
         Subcommand::Compare(options) if options.applications => applications::run(&options),
+        Subcommand::Compare(options) if options.commands => commands::run(&options),
         Subcommand::Compare(options) => compare::run(&options),
         Subcommand::Elements(options) => elements::run(&options),
         Subcommand::Expire(options) => expire::run(&options),

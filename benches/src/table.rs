@@ -67,6 +67,11 @@ pub fn median(mut numbers: Vec<f64>) -> Option<f64> {
     }
 }
 
+/// The median over the rounds of the ratio within a round.
+pub fn median_ratio(own: &[f64], other: &[f64]) -> Option<f64> {
+    median(own.iter().zip(other).map(|(own, other)| own / other).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -20,7 +20,7 @@ impl ApplicationsReport {
     /// The median over the rounds of the ratio to the reference in the same round. `None` for the reference.
     fn ratio(&self, figures: &[Vec<f64>], server: usize) -> Option<f64> {
         let reference = self.specs.iter().position(|spec| spec.name == REFERENCE).filter(|&index| index != server)?;
-        table::median(figures[server].iter().zip(&figures[reference]).map(|(own, other)| own / other).collect())
+        table::median_ratio(&figures[server], &figures[reference])
     }
 
     /// A ratio if there is one, and otherwise the figure with its unit.

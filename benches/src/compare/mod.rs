@@ -34,6 +34,8 @@ pub struct CompareArgs {
     pub two_workers: bool,
     /// Measures the loads of [`crate::applications`] instead of the scenarios.
     pub applications: bool,
+    /// Measures the loads of [`crate::commands`] instead of the scenarios.
+    pub commands: bool,
     pub workers: usize,
     pub rounds: usize,
     /// The length of each measurement, and of the load before it.

@@ -27,6 +27,9 @@ pub(super) fn command() -> Command {
             flag("applications")
                 .conflicts_with_all(["two-workers", "seconds", "warmup", "client-threads", "rate", "keys", "value-length"])
                 .help("Measure loads that applications send, each on new servers, and print one Markdown table"),
+            flag("commands")
+                .conflicts_with_all(["applications", "two-workers", "seconds", "warmup", "client-cores", "client-threads", "rate", "keys", "value-length"])
+                .help("Measure the CPU time of every command, on small and on large data"),
             number("workers").default_value("1").help("Larder's workers"),
             number("rounds").help("Rounds; each runs every server [default: 5]"),
             float("seconds").help("The length of each measurement [default: 2]"),
@@ -65,6 +68,7 @@ pub(super) fn parse(matches: &ArgMatches) -> Result<CompareArgs, BenchError> {
         extra: many(matches, "server"),
         two_workers: matches.get_flag("two-workers"),
         applications: matches.get_flag("applications"),
+        commands: matches.get_flag("commands"),
         workers: size(matches, "workers"),
         rounds,
         time: seconds(matches, "seconds", if quick { 1.0 } else { 2.0 }),
