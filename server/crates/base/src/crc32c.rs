@@ -1,23 +1,21 @@
 //! CRC-32C (Castagnoli), reflected and inverted at both ends: the checksum of iSCSI, ext4 and many journals.
-//!
-//! Computed in software, eight bytes at a time, like `crc64`. The hardware instruction is ten times as fast, but a
-//! journal writes only a few kilobytes between two syncs.
 
-use super::crc64::{Tables, add, tables};
-
-/// 0x1edc6f41 with its bits reversed.
-const POLYNOMIAL: u32 = 0x82f6_3b78;
-
-static TABLES: Tables = tables(POLYNOMIAL as u64);
+use crc_fast::{CrcAlgorithm, Digest};
 
 /// Updates a checksum with more bytes. Start with 0.
 pub fn crc32c(sum: u32, bytes: &[u8]) -> u32 {
-    !(add(&TABLES, u64::from(!sum), bytes) as u32)
+    let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!sum));
+    digest.update(bytes);
+    digest.finalize() as u32
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::{collection::vec, prelude::any, sample::Index};
+
+    /// 0x1edc6f41 with its bits reversed.
+    const POLYNOMIAL: u32 = 0x82f6_3b78;
 
     fn bit_by_bit(sum: u32, bytes: &[u8]) -> u32 {
         !bytes.iter().fold(!sum, |sum, &byte| {
@@ -34,7 +32,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn tables_agree_with_the_bitwise_algorithm(bytes: Vec<u8>, cut: proptest::sample::Index) {
+        fn vectors_agree_with_the_bitwise_algorithm(bytes in vec(any::<u8>(), 0..2000), cut in any::<Index>()) {
             let whole = bit_by_bit(0, &bytes);
             proptest::prop_assert_eq!(crc32c(0, &bytes), whole);
             let (front, back) = bytes.split_at(cut.index(bytes.len() + 1));

@@ -4,10 +4,11 @@
 //! compression of RDB files. `ticks` is a cheap clock for timing commands. `while_blocked` lets a thread serve its
 //! other connections while a script or a lock blocks it.
 //!
-//! Besides the standard library, the crate depends on `itoa` (in `number`), `foldhash` (in `hash`) and `xxhash-rust`
-//! (in `digest`).
+//! Besides the standard library, the crate depends on `itoa` (in `number`), `foldhash` (in `hash`), `xxhash-rust`
+//! (in `digest`) and `crc-fast` (in the checksums).
 
 pub mod allocator;
+pub mod cache_line;
 pub mod cache_meta;
 pub mod calendar;
 pub mod change_log;
@@ -35,5 +36,6 @@ pub mod ticks;
 #[cfg(target_arch = "x86_64")]
 mod ticks_x86_64;
 pub mod user_data;
+pub mod vectors;
 pub mod version;
 pub mod while_blocked;

@@ -9,6 +9,9 @@ const DISTANCE_MAX: usize = 1 << 13;
 const REPEAT_MIN: usize = 3;
 const REPEAT_MAX: usize = 2 + 7 + 255;
 
+/// After each such number of bytes without a match, the search skips one more byte at each step.
+const MISSES_PER_SKIP: usize = 256;
+
 /// The input is not valid LZF data, or does not decompress to the expected length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("corrupt LZF data, or its announced length is wrong")]
@@ -16,7 +19,7 @@ pub struct CorruptLzf;
 
 /// Decompresses `input`, which must yield exactly `length` bytes.
 ///
-/// Allocates at most `length` bytes and at most 88 times the input, which is the best ratio that three bytes can reach.
+/// Allocates about `length` bytes, and at most 88 times the input, which is the best ratio that three bytes can reach.
 /// So a wrong length alone cannot cause a large allocation.
 ///
 /// # Errors
@@ -26,26 +29,45 @@ pub fn decompress(input: &[u8], length: usize) -> Result<Vec<u8>, CorruptLzf> {
     if length > input.len().saturating_mul(REPEAT_MAX / 3) {
         return Err(CorruptLzf);
     }
-    let mut out = Vec::with_capacity(length);
+    // Short parts are copied as whole blocks, which needs no call. The next part overwrites the surplus.
+    let mut out = vec![0; length + RUN_MAX];
+    let mut end = 0;
     let mut rest = input;
     while let Some((&control, behind)) = rest.split_first() {
-        let room = length - out.len();
-        rest = if usize::from(control) < RUN_MAX {
-            copy_run(&mut out, behind, usize::from(control) + 1, room)?
+        let added;
+        (added, rest) = if usize::from(control) < RUN_MAX {
+            copy_run(&mut out[end..], behind, usize::from(control) + 1)?
         } else {
-            copy_repeat(&mut out, behind, usize::from(control), room)?
+            copy_repeat(&mut out, end, behind, usize::from(control))?
         };
+        end += added;
+        if end > length {
+            return Err(CorruptLzf);
+        }
     }
-    (out.len() == length).then_some(out).ok_or(CorruptLzf)
+    out.truncate(length);
+    (end == length).then_some(out).ok_or(CorruptLzf)
 }
 
-fn copy_run<'a>(out: &mut Vec<u8>, input: &'a [u8], length: usize, room: usize) -> Result<&'a [u8], CorruptLzf> {
-    let (run, behind) = input.split_at_checked(length).filter(|_| length <= room).ok_or(CorruptLzf)?;
-    out.extend_from_slice(run);
-    Ok(behind)
+/// Returns the number of new bytes, and the rest of the input.
+#[inline]
+fn copy_run<'a>(out: &mut [u8], input: &'a [u8], length: usize) -> Result<(usize, &'a [u8]), CorruptLzf> {
+    let (run, behind) = input.split_at_checked(length).ok_or(CorruptLzf)?;
+    match input.first_chunk::<RUN_MAX>() {
+        Some(block) => out[..RUN_MAX].copy_from_slice(block),
+        None => out[..length].copy_from_slice(run),
+    }
+    Ok((length, behind))
 }
 
-fn copy_repeat<'a>(out: &mut Vec<u8>, input: &'a [u8], control: usize, room: usize) -> Result<&'a [u8], CorruptLzf> {
+#[inline]
+fn copy_repeat<'a>(
+    out: &mut [u8],
+    end: usize,
+    input: &'a [u8],
+    control: usize,
+) -> Result<(usize, &'a [u8]), CorruptLzf> {
+    const BLOCK: usize = 8;
     let (length, low, behind) = match (control >> 5, input) {
         (7, &[more, low, ref behind @ ..]) => (9 + usize::from(more), low, behind),
         (7, _) => return Err(CorruptLzf),
@@ -53,54 +75,76 @@ fn copy_repeat<'a>(out: &mut Vec<u8>, input: &'a [u8], control: usize, room: usi
         (_, []) => return Err(CorruptLzf),
     };
     let distance = ((control & 31) << 8 | usize::from(low)) + 1;
-    let start = out.len().checked_sub(distance).filter(|_| length <= room).ok_or(CorruptLzf)?;
-    // The source may overlap the output. Each round copies all that exists of the repeated pattern.
-    let end = out.len() + length;
-    while out.len() < end {
-        let part = (end - out.len()).min(out.len() - start);
-        out.extend_from_within(start..start + part);
+    let start = end.checked_sub(distance).filter(|_| end + length <= out.len()).ok_or(CorruptLzf)?;
+    if length <= BLOCK.min(distance) {
+        out.copy_within(start..start + BLOCK, end);
+        return Ok((length, behind));
     }
-    Ok(behind)
+    // The source may overlap the output. Each round copies all that exists of the repeated pattern.
+    let mut copied = 0;
+    while copied < length {
+        let part = (length - copied).min(distance + copied);
+        out.copy_within(start..start + part, end + copied);
+        copied += part;
+    }
+    Ok((length, behind))
 }
 
 /// Compresses `input` into at most `length_max` bytes, or returns `None`.
 pub fn compress(input: &[u8], length_max: usize) -> Option<Vec<u8>> {
-    let mut out = Vec::with_capacity(length_max.min(input.len()));
-    let mut table = MatchTable::new();
+    // Clearing a large table would take longer than compressing a short input.
+    if input.len() <= 256 { compress_with::<1024>(input, length_max) } else { compress_with::<8192>(input, length_max) }
+}
+
+fn compress_with<const SLOTS: usize>(input: &[u8], length_max: usize) -> Option<Vec<u8>> {
+    let mut out = Vec::with_capacity(length_max.min(input.len()) + RUN_MAX);
+    let mut table = MatchTable([0; SLOTS]);
     let (mut at, mut pending) = (0, 0);
     while at + REPEAT_MIN <= input.len() {
-        let found = table.swap(input, at).filter(|&earlier| is_match(input, earlier, at));
-        let Some(earlier) = found else {
-            at += 1;
-            if out.len() + (at - pending) > length_max {
-                return None;
-            }
+        let Some(earlier) = table.swap(input, at) else {
+            // The longer nothing matches, the fewer places are tried.
+            at += 1 + (at - pending) / MISSES_PER_SKIP;
             continue;
         };
-        push_runs(&mut out, &input[pending..at]);
+        push_runs(&mut out, &input[pending..], at - pending);
         let length = common_length(input, earlier, at);
         push_repeat(&mut out, at - earlier, length);
         // Record only the end of the match. In most data the rest is still found through its first occurrence.
         let end = at + length;
-        for place in (end - 2..end).filter(|place| place + REPEAT_MIN <= input.len()) {
-            table.swap(input, place);
+        if end + REPEAT_MIN <= input.len() {
+            table.record(input, end - 2);
+            table.record(input, end - 1);
         }
         (at, pending) = (end, end);
         if out.len() > length_max {
             return None;
         }
     }
-    push_runs(&mut out, &input[pending..]);
-    (out.len() <= length_max).then_some(out)
+    let left = input.len() - pending;
+    (out.len() + left + left.div_ceil(RUN_MAX) <= length_max).then(|| {
+        push_runs(&mut out, &input[pending..], left);
+        out
+    })
 }
 
-fn push_runs(out: &mut Vec<u8>, plain: &[u8]) {
-    for run in plain.chunks(RUN_MAX) {
-        out.push(run.len() as u8 - 1);
-        out.extend_from_slice(run);
+/// Appends the first `length` bytes of `plain` as literals.
+#[inline]
+fn push_runs(out: &mut Vec<u8>, mut plain: &[u8], mut length: usize) {
+    while length > 0 {
+        let run = length.min(RUN_MAX);
+        out.push(run as u8 - 1);
+        let end = out.len() + run;
+        match plain.first_chunk::<RUN_MAX>() {
+            Some(block) => out.extend_from_slice(block),
+            None => out.extend_from_slice(plain),
+        }
+        out.truncate(end);
+        plain = &plain[run..];
+        length -= run;
     }
 }
 
+#[inline]
 fn push_repeat(out: &mut Vec<u8>, distance: usize, length: usize) {
     let (high, low) = ((distance - 1) >> 8, (distance - 1) as u8);
     match length - 2 {
@@ -110,35 +154,49 @@ fn push_repeat(out: &mut Vec<u8>, distance: usize, length: usize) {
     out.push(low);
 }
 
-fn is_match(input: &[u8], earlier: usize, at: usize) -> bool {
-    at - earlier <= DISTANCE_MAX && input[earlier..earlier + REPEAT_MIN] == input[at..at + REPEAT_MIN]
-}
-
+#[inline]
 fn common_length(input: &[u8], earlier: usize, at: usize) -> usize {
-    let length_max = REPEAT_MAX.min(input.len() - at);
-    input[earlier..].iter().zip(&input[at..at + length_max]).take_while(|(a, b)| a == b).count()
+    let later = &input[at..input.len().min(at + REPEAT_MAX)];
+    let mut length = 0;
+    for (one, other) in input[earlier..].as_chunks().0.iter().zip(later.as_chunks().0) {
+        let difference = u64::from_le_bytes(*one) ^ u64::from_le_bytes(*other);
+        if difference != 0 {
+            return length + difference.trailing_zeros() as usize / 8;
+        }
+        length += 8;
+    }
+    length + input[earlier + length..].iter().zip(&later[length..]).take_while(|(one, other)| one == other).count()
 }
 
-/// The last position of each group of three bytes, by a hash of the group. 16 KiB are cheap to clear.
+/// The last position of each group of three bytes, by a hash of the group.
 ///
 /// Positions are stored modulo 2^16, since only those up to [`DISTANCE_MAX`] back are useful. A wrong position costs
-/// one comparison: [`is_match`] checks the bytes.
-struct MatchTable([u16; 1 << Self::BITS]);
+/// one comparison of the bytes.
+struct MatchTable<const SLOTS: usize>([u16; SLOTS]);
 
-impl MatchTable {
-    const BITS: u32 = 13;
-
-    fn new() -> Self {
-        Self([0; 1 << Self::BITS])
+impl<const SLOTS: usize> MatchTable<SLOTS> {
+    /// Records the group at `at`. Returns the distance to the one that had its slot.
+    #[inline]
+    fn record(&mut self, input: &[u8], at: usize) -> usize {
+        let slot = &mut self.0[(group_at(input, at).wrapping_mul(0x9e37_79b1) >> (u32::BITS - SLOTS.ilog2())) as usize];
+        (at as u16).wrapping_sub(std::mem::replace(slot, at as u16)).into()
     }
 
-    /// Records the three bytes at `at`, and returns their possible previous position within the last 64 KiB.
+    /// Records the group at `at`, and returns where it occurred before within reach.
+    #[inline]
     fn swap(&mut self, input: &[u8], at: usize) -> Option<usize> {
-        let group = u32::from_le_bytes([input[at], input[at + 1], input[at + 2], 0]);
-        let slot = &mut self.0[(group.wrapping_mul(0x9e37_79b1) >> (u32::BITS - Self::BITS)) as usize];
-        let distance = (at as u16).wrapping_sub(*slot);
-        *slot = at as u16;
-        if distance == 0 { None } else { at.checked_sub(usize::from(distance)) }
+        let distance = self.record(input, at);
+        // One branch for all three conditions, as none of them is predictable.
+        let difference = group_at(input, at - distance) ^ group_at(input, at);
+        (difference as usize | (distance.wrapping_sub(1) / DISTANCE_MAX) == 0).then_some(at - distance)
+    }
+}
+
+#[inline]
+fn group_at(input: &[u8], at: usize) -> u32 {
+    match input[at..].first_chunk() {
+        Some(word) => u32::from_le_bytes(*word) & 0xff_ffff,
+        None => u32::from_le_bytes([input[at], input[at + 1], input[at + 2], 0]),
     }
 }
 
