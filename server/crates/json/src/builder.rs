@@ -4,6 +4,7 @@ use crate::document::Document;
 use crate::encoding::{self, ARRAY, FALSE, NULL, OBJECT, STRING, TABLE_AT, TRUE, Token};
 use crate::error::Error;
 use crate::number::Number;
+use crate::pages::Directory;
 use crate::value::{Value, View};
 use larder_base::hash::{KeyedHasher, ProcessHasher};
 use std::collections::HashMap;
@@ -185,6 +186,7 @@ impl Builder {
     /// Ends an array, or an object whose keys are known to differ.
     pub(crate) fn close(&mut self, open: OpenContainer, kind: u8, count: usize) {
         let body_at = open.at + CONTAINER_START.len();
+        Directory::append(&self.table, &mut self.bytes, body_at, kind, count);
         let start = Token::container(kind, count, self.bytes.len() - body_at);
         encoding::replace_range(&mut self.bytes, open.at..body_at, start.bytes());
         self.hashes.truncate(open.first_hash);

@@ -7,9 +7,10 @@ use crate::builder::Builder;
 use crate::document::{Document, STORED_BYTES_MAX};
 use crate::encoding::{self, ARRAY, FALSE, OBJECT, TRUE, Token};
 use crate::error::Error;
+use crate::node::Node;
 use crate::number::{Arithmetic, Number};
 use crate::path::{Path, Step};
-use crate::splice::{Node, Target, Targets};
+use crate::splice::{Target, Targets};
 use crate::value::{Value, View, clamp_index};
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -89,8 +90,8 @@ impl Document {
         let insertion = self.insertion(Some(key), std::slice::from_ref(value))?;
         self.edit(&targets, insertion.encoded.len(), |node, _| {
             insertion.check_depth_in(node)?;
-            let end = node.value().end();
-            node.splice(end..end, &insertion.encoded, child_count(node) + 1)
+            let end = child_count(node);
+            node.splice(end..end, &insertion.encoded, 1)
         })?;
         Ok(true)
     }
@@ -240,9 +241,8 @@ impl Document {
         self.reshape_arrays(path, 0, |node| {
             let Some(last) = child_count(node).checked_sub(1) else { return Ok(None) };
             let index = clamp_index(index, last + 1).min(last);
-            let range = node.elements(index..index + 1);
-            let element = Document::copy_of(Value::new(node.buffer(), range.start))?;
-            node.splice(range, &[], last).map(|()| Some(element))
+            let element = Document::copy_of(node.value().children().get(index).1)?;
+            node.splice(index..index + 1, &[], 0).map(|()| Some(element))
         })
     }
 
@@ -252,9 +252,8 @@ impl Document {
             let length = child_count(node);
             let end = (clamp_index(stop, length) + 1).min(length);
             let start = clamp_index(start, length).min(end);
-            let kept = node.elements(start..end);
-            node.splice(kept.end..node.value().end(), &[], end)?;
-            node.splice(node.elements(0..start), &[], end - start).map(|()| end - start)
+            node.splice(end..length, &[], 0)?;
+            node.splice(0..start, &[], 0).map(|()| end - start)
         })
     }
 
@@ -303,7 +302,7 @@ impl Insertion<'_> {
     fn insert(&self, node: &mut Node<'_>, index: usize, count: usize) -> Result<usize, Error> {
         self.check_depth_in(node)?;
         let length = child_count(node) + count;
-        node.splice(node.elements(index..index), &self.encoded, length).map(|()| length)
+        node.splice(index..index, &self.encoded, count).map(|()| length)
     }
 }
 
@@ -343,28 +342,24 @@ fn changed_last<'a>(mut value: Value<'a>, targets: &[Target]) -> Option<usize> {
 
 /// Removes the elements at `indexes`, which ascend, in one pass.
 fn remove_elements(node: &mut Node<'_>, indexes: &[usize]) -> Result<(), Error> {
-    let buffer = node.buffer();
-    let start = node.elements(indexes[0]..indexes[0]).start;
-    let mut end = encoding::skip(buffer, start);
+    let span = indexes[0]..indexes[indexes.len() - 1] + 1;
+    let mut removed = indexes.iter().peekable();
     let mut kept = Vec::new();
-    for pair in indexes.windows(2) {
-        let next = (pair[0] + 1..pair[1]).fold(end, |at, _| encoding::skip(buffer, at));
-        kept.extend_from_slice(&buffer[end..next]);
-        end = encoding::skip(buffer, next);
+    for (index, element) in span.clone().zip(node.value().children().encoded_from(span.start)) {
+        if removed.next_if_eq(&&index).is_none() {
+            kept.extend_from_slice(element);
+        }
     }
-    node.splice(start..end, &kept, child_count(node) - indexes.len())
+    node.splice(span.clone(), &kept, span.len() - indexes.len())
 }
 
 /// Removes the members at `indexes`. As in Redis, the last member takes the place of each.
 fn remove_members(node: &mut Node<'_>, mut indexes: Vec<usize>) -> Result<(), Error> {
-    let buffer = node.buffer();
-    let body = node.value().body();
-    let mut members = Vec::new();
-    let mut start = body.start;
-    for (key, value) in node.value().children().iter() {
-        members.push((key, &buffer[start..value.end()]));
-        start = value.end();
+    if let [index] = indexes[..] {
+        return node.remove_member(index);
     }
+    let children = node.value().children();
+    let members: Vec<_> = children.iter().map(|(key, _)| key).zip(children.encoded_from(0)).collect();
     indexes.sort_by_cached_key(|&index| change_order(members[index].0));
     // The members in their new order, and the position of each in it.
     let mut order: Vec<usize> = (0..members.len()).collect();
@@ -376,9 +371,9 @@ fn remove_members(node: &mut Node<'_>, mut indexes: Vec<usize>) -> Result<(), Er
             positions[moved] = position;
         }
     }
-    let mut kept = Vec::with_capacity(body.len());
+    let mut kept = Vec::with_capacity(node.value().encoded_bytes());
     for &index in &order {
         kept.extend_from_slice(members[index].1);
     }
-    node.splice(body, &kept, order.len())
+    node.splice(0..children.count, &kept, order.len())
 }

@@ -15,10 +15,13 @@
 //! | `STRING` | the length | UTF-8 |
 //! | `ARRAY`, `OBJECT` | the number of children | varint length of the children, then values, or keys and values |
 //!
+//! The children of a large container are in [pages](crate::pages).
+//!
 //! The key table holds keys that repeat, each after its length in one byte. The size class is the binary logarithm of the
 //! document's size when the table was chosen.
 
 use crate::number::Number;
+use crate::pages::PAGED_MIN;
 use std::ops::Range;
 
 /// Where the key table starts.
@@ -157,10 +160,18 @@ impl Token {
         token
     }
 
-    /// All that precedes the children of a container.
+    /// All that precedes the children of a container. With pages it has a fixed length, so that they never move for it.
     #[inline]
     pub(crate) fn container(kind: u8, count: usize, body_bytes: usize) -> Token {
-        Token::head(kind, count as u64).and_varint(body_bytes as u64)
+        if count < PAGED_MIN {
+            return Token::head(kind, count as u64).and_varint(body_bytes as u64);
+        }
+        let mut token = Token::head(kind, u32::MAX.into()).and_varint(u32::MAX.into());
+        token.bytes[1..5].copy_from_slice(&(count as u32).to_le_bytes());
+        for (position, byte) in token.bytes[5..10].iter_mut().enumerate() {
+            *byte = *byte & 0x80 | (body_bytes >> (7 * position)) as u8 & 0x7f;
+        }
+        token
     }
 
     /// All that precedes the bytes of a key that is not in the key table.
@@ -221,13 +232,18 @@ impl Token {
 
 /// Replaces a range of a buffer with bytes of any length.
 pub(crate) fn replace_range(buffer: &mut Vec<u8>, range: Range<usize>, bytes: &[u8]) {
-    let end = range.start + bytes.len();
-    if end != range.end {
+    resize_range(buffer, range.clone(), bytes.len());
+    buffer[range.start..][..bytes.len()].copy_from_slice(bytes);
+}
+
+/// Gives a range of a buffer another length, and undefined contents.
+#[inline]
+pub(crate) fn resize_range(buffer: &mut Vec<u8>, range: Range<usize>, length: usize) {
+    if length != range.len() {
         let old_length = buffer.len();
-        let new_length = old_length - range.len() + bytes.len();
+        let new_length = old_length - range.len() + length;
         buffer.resize(old_length.max(new_length), 0);
-        buffer.copy_within(range.end..old_length, end);
+        buffer.copy_within(range.end..old_length, range.start + length);
         buffer.truncate(new_length);
     }
-    buffer[range.start..end].copy_from_slice(bytes);
 }

@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::number::Number;
 use crate::path::{Evaluator, Path};
 use crate::value::{Value, View};
+use larder_base::vectors;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -90,12 +91,31 @@ pub(crate) fn compact_text(value: Value<'_>) -> Vec<u8> {
 /// The number of bytes before the first one that a JSON string must escape.
 #[inline]
 pub(crate) fn plain_prefix(bytes: &[u8]) -> usize {
+    // Most strings end before wider vectors would pay for the call.
+    const SHORT_BYTES: usize = 64;
+    let (short, long) = bytes.split_at(bytes.len().min(SHORT_BYTES));
+    match plain_prefix_by::<16>(short) {
+        SHORT_BYTES => {
+            SHORT_BYTES
+                + vectors::widest(
+                    #[inline(always)]
+                    || plain_prefix_by::<32>(long),
+                )
+        }
+        length => length,
+    }
+}
+
+#[inline(always)]
+pub(crate) fn plain_prefix_by<const BLOCK: usize>(bytes: &[u8]) -> usize {
     let needs_escape = |byte: u8| (byte < 0x20) | (byte == b'"') | (byte == b'\\');
+    let mut start = 0;
     // Without a branch inside, a block is checked with vector instructions.
-    let (blocks, _) = bytes.as_chunks::<16>();
-    let is_plain =
-        |block: &&[u8; 16]| block.iter().fold(0_u8, |found, &byte| found | u8::from(needs_escape(byte))) == 0;
-    let start = 16 * blocks.iter().take_while(is_plain).count();
+    while let Some(block) = bytes[start..].first_chunk::<BLOCK>()
+        && block.iter().fold(0_u8, |found, &byte| found | u8::from(needs_escape(byte))) == 0
+    {
+        start += BLOCK;
+    }
     bytes[start..].iter().position(|&byte| needs_escape(byte)).map_or(bytes.len(), |offset| start + offset)
 }
 

@@ -4,13 +4,13 @@
 //!
 //! | Module | What it holds |
 //! |---|---|
-//! | `encoding`, `builder` | the layout of the buffer, and how a new one is written |
+//! | `encoding`, `pages`, `builder` | the layout of the buffer, and how a new one is written |
 //! | `value`, `number` | reading and comparing values; arithmetic |
 //! | `parser`, `format`, `cbor` | from and to text, and from the files of Redis 8.8 |
 //! | `path` | both dialects of paths: their syntax and their evaluation |
 //! | `budget` | the work and the memory that a command may use |
 //! | `edits`, `merge` | what the commands change |
-//! | `splice` | how a change gets into the buffer |
+//! | `splice`, `node` | how a change gets into the buffer |
 
 mod budget;
 mod builder;
@@ -21,7 +21,9 @@ mod encoding;
 mod error;
 mod format;
 mod merge;
+mod node;
 mod number;
+mod pages;
 mod parser;
 mod path;
 mod splice;

@@ -5,8 +5,9 @@ use crate::builder::Builder;
 use crate::document::{Document, STORED_BYTES_MAX};
 use crate::encoding::{self, OBJECT};
 use crate::error::Error;
+use crate::node::Node;
 use crate::path::Path;
-use crate::splice::{Node, Target, Targets};
+use crate::splice::{Target, Targets};
 use crate::value::{Value, View};
 use larder_base::hash::ProcessHasher;
 use std::collections::HashMap;
@@ -16,6 +17,11 @@ const SCANNED_MEMBERS_MAX: usize = 8;
 
 /// The work to apply a small patch, which is free for each match.
 const SMALL_PATCH_WORK: usize = 64 * VISIT;
+
+/// A patch with up to this many values is applied member by member, to objects of at least that many bytes. Others are
+/// written again.
+const IN_PLACE_VALUES_MAX: usize = 64;
+const IN_PLACE_BYTES_MIN: usize = 1024;
 
 impl Document {
     /// JSON.MERGE. Without a match, it adds the patch as a new member, like [`Document::set`]. Returns whether it did
@@ -28,7 +34,9 @@ impl Document {
         let mut builder = Builder::with_table(encoding::table(&self.bytes), STORED_BYTES_MAX);
         builder.copy(patch.root())?;
         let patch_bytes = builder.bytes().len();
-        let patch_work = 2 * VISIT * patch.root().value_count() + patch_bytes / 4;
+        let patch_levels = builder.deepest();
+        let patch_values = patch.root().value_count();
+        let patch_work = 2 * VISIT * patch_values + patch_bytes / 4;
         let meter = path.meter(self.root());
         meter.spend((targets.list.len() - 1).saturating_mul(patch_work.saturating_sub(SMALL_PATCH_WORK)))?;
         let mut growth = targets.times(patch_bytes);
@@ -46,10 +54,11 @@ impl Document {
             }
         }
         let mut edit = |node: &mut Node<'_>, _: &Target| {
-            builder.clear();
-            write_merged(&mut builder, Some(node.value()), patch.root())?;
-            node.check_depth(builder.deepest())?;
-            node.replace(builder.bytes())
+            node.check_depth(patch_levels)?;
+            if patch_values > IN_PLACE_VALUES_MAX {
+                return replace_merged(&mut builder, node, patch.root());
+            }
+            merge_members(&mut builder, node, patch.root(), patch_bytes)
         };
         if nested.is_empty() {
             self.edit(&targets, growth, edit)?;
@@ -59,10 +68,10 @@ impl Document {
         meter.budget.check_growth(self.bytes.len(), growth)?;
         let mut merged = self.clone();
         for target in targets.list.iter().chain(&nested) {
-            if let Some((at, ancestors)) = same_place(self.root(), target.at, merged.root(), &meter)? {
+            if let Some((at, mut ancestors)) = same_place(self.root(), target.at, merged.root(), &meter)? {
                 let old_bytes = merged.root().value_at(at).encoded_bytes();
                 meter.spend(patch_work + old_bytes.saturating_mul(COMPARISON) + merged.bytes.len() / 16)?;
-                merged.edit_in_place(&Target { at, ..*target }, &ancestors, &mut edit)?;
+                merged.edit_in_place(&Target { at, ..*target }, &mut ancestors, &mut edit)?;
             }
         }
         merged.tidy();
@@ -96,6 +105,36 @@ fn same_place(
     }
     ancestors.reverse();
     Ok(Some((new.at, ancestors)))
+}
+
+/// Applies a patch without reading the members of large objects that it does not name. It adds about `growth` bytes at most.
+fn merge_members(builder: &mut Builder, node: &mut Node<'_>, patch: Value<'_>, growth: usize) -> Result<(), Error> {
+    let is_large_object = node.value().kind() == OBJECT && node.value().encoded_bytes() >= IN_PLACE_BYTES_MIN;
+    if !is_large_object || patch.kind() != OBJECT {
+        return replace_merged(builder, node, patch);
+    }
+    node.reserve(growth)?;
+    for (key, value) in patch.children().iter() {
+        let View::Object(object) = node.value().view() else { unreachable!("only its members change") };
+        match (object.find(key), value.view()) {
+            (None, View::Null) => {}
+            (Some((index, _)), View::Null) => node.remove_member(index)?,
+            (Some((_, old)), _) => node.edit_child(old.at, |child| merge_members(builder, child, value, 0))?,
+            (None, _) => {
+                builder.clear();
+                builder.key(key)?;
+                write_merged(builder, None, value)?;
+                node.splice(object.len()..object.len(), builder.bytes(), 1)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn replace_merged(builder: &mut Builder, node: &mut Node<'_>, patch: Value<'_>) -> Result<(), Error> {
+    builder.clear();
+    write_merged(builder, Some(node.value()), patch)?;
+    node.replace(builder.bytes())
 }
 
 struct Member<'a> {

@@ -19,7 +19,7 @@ const LONE_SURROGATE: &str = "lone leading surrogate in hex escape";
 
 /// The text must nest fewer than `depth_max` containers.
 pub(crate) fn parse(text: &[u8], depth_max: usize, bytes_max: usize) -> Result<Document, Error> {
-    let text = str::from_utf8(text).map_err(|_| Error::NotUtf8)?;
+    let text = simdutf8::basic::from_utf8(text).map_err(|_| Error::NotUtf8)?;
     let builder = Builder::new(text.len() + 8, bytes_max);
     let mut parser = Parser { text, at: 0, depth_max, builder, unescaped: Vec::new() };
     parser.value()?;

@@ -7,17 +7,15 @@
 //!
 //! Each edit states beforehand how much the document will grow, so that nothing is allocated without room for it.
 
-use crate::DEPTH_MAX;
 use crate::budget::{Budget, COMPARISON, Meter, VISIT};
 use crate::document::Document;
-use crate::encoding::{self, ARRAY, Token};
+use crate::encoding::{self, Token};
 use crate::error::Error;
+use crate::node::{EXACT_BYTES_MAX, Node, reserve, spare_bytes};
+use crate::pages::{Directory, PAGED_MIN};
 use crate::path::{Evaluator, Path, Step, Trail};
 use crate::value::{Value, View};
 use std::ops::Range;
-
-/// Documents up to this size have no spare capacity. Larger ones grow by a sixteenth at least.
-const EXACT_BYTES_MAX: usize = 4096;
 
 /// Smaller documents gain nothing from a new key table. For larger ones it would take too long to choose.
 const REPACKED_BYTES: Range<usize> = 256..1 << 20;
@@ -113,85 +111,6 @@ impl<'p> Targets<'p> {
     }
 }
 
-/// A value that is being edited.
-pub(crate) struct Node<'a> {
-    bytes: &'a mut Vec<u8>,
-    at: usize,
-    depth: usize,
-}
-
-impl Node<'_> {
-    pub(crate) fn value(&self) -> Value<'_> {
-        Value::new(self.bytes.as_slice(), self.at)
-    }
-
-    /// The buffer that the positions of its values refer to.
-    pub(crate) fn buffer(&self) -> &[u8] {
-        self.bytes.as_slice()
-    }
-
-    /// Checks that it may become a value that nests `levels` containers.
-    pub(crate) fn check_depth(&self, levels: usize) -> Result<(), Error> {
-        if levels > 0 && self.depth + levels >= DEPTH_MAX { Err(Error::TooDeep) } else { Ok(()) }
-    }
-
-    pub(crate) fn replace(&mut self, encoded: &[u8]) -> Result<(), Error> {
-        let range = self.at..self.value().end();
-        reserve(self.bytes, encoded.len().saturating_sub(range.len()))?;
-        encoding::replace_range(self.bytes, range, encoded);
-        Ok(())
-    }
-
-    /// Appends to a string, and returns its new length.
-    pub(crate) fn extend_string(&mut self, suffix: &[u8]) -> Result<usize, Error> {
-        let (kind, length, text_at) = encoding::read_head(self.bytes, self.at);
-        let end = text_at + length as usize;
-        let length = length as usize + suffix.len();
-        let head = Token::head(kind, length as u64);
-        reserve(self.bytes, suffix.len() + head.bytes().len() - (text_at - self.at))?;
-        encoding::replace_range(self.bytes, end..end, suffix);
-        encoding::replace_range(self.bytes, self.at..text_at, head.bytes());
-        Ok(length)
-    }
-
-    /// Replaces a range of a container's children, after which it has `count` of them.
-    pub(crate) fn splice(&mut self, range: Range<usize>, encoded: &[u8], count: usize) -> Result<(), Error> {
-        let body = self.value().body();
-        let body_bytes = body.len() - range.len() + encoded.len();
-        let start = Token::container(self.value().kind(), count, body_bytes);
-        reserve(self.bytes, (start.bytes().len() + body_bytes).saturating_sub(body.end - self.at))?;
-        encoding::replace_range(self.bytes, range, encoded);
-        encoding::replace_range(self.bytes, self.at..body.start, start.bytes());
-        Ok(())
-    }
-
-    /// Where a range of an array's elements is. The end of the array is found without reading it.
-    pub(crate) fn elements(&self, indexes: Range<usize>) -> Range<usize> {
-        let value = self.value();
-        debug_assert_eq!(value.kind(), ARRAY);
-        let count = value.children().count;
-        let body = value.body();
-        let advance = |from: usize, skipped: Range<usize>| {
-            if skipped.end == count { body.end } else { skipped.fold(from, |at, _| encoding::skip(self.buffer(), at)) }
-        };
-        let start = advance(body.start, 0..indexes.start);
-        start..advance(start, indexes)
-    }
-}
-
-fn reserve(bytes: &mut Vec<u8>, growth: usize) -> Result<(), Error> {
-    let length = bytes.len() + growth;
-    if length <= bytes.capacity() {
-        return Ok(());
-    }
-    bytes.try_reserve_exact(spare_bytes(length, growth)).map_err(|_| Error::OutOfMemory)
-}
-
-/// What to allocate for a buffer that grows to `length`.
-fn spare_bytes(length: usize, growth: usize) -> usize {
-    if length <= EXACT_BYTES_MAX { growth } else { growth.max(length / 16) }
-}
-
 impl Document {
     /// Calls `edit` for each target: for inner ones before outer ones, and for repeated ones in the order of the matches.
     /// `growth` is what they add in all, without the longer heads of containers.
@@ -204,7 +123,7 @@ impl Document {
         targets.budget.check_growth(self.bytes.len(), growth)?;
         match (targets.list.as_slice(), &targets.ancestors) {
             ([], _) => return Ok(()),
-            ([target], Some(ancestors)) => self.edit_in_place(target, ancestors, edit)?,
+            ([target], Some(ancestors)) => self.edit_in_place(target, &mut ancestors.clone(), edit)?,
             (list, _) => {
                 let root = self.root();
                 let meter = Meter::new(targets.budget, root, true);
@@ -227,27 +146,10 @@ impl Document {
     pub(crate) fn edit_in_place(
         &mut self,
         target: &Target,
-        ancestors: &[usize],
+        ancestors: &mut [usize],
         edit: impl FnOnce(&mut Node<'_>, &Target) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let bytes = &mut self.bytes;
-        let old_length = bytes.len();
-        edit(&mut Node { bytes: &mut *bytes, at: target.at, depth: target.depth }, target)?;
-        if bytes.len() == old_length {
-            return Ok(());
-        }
-        // Each container has changed by as much as the whole buffer, including the starts of those inside of it.
-        for &at in ancestors {
-            let (kind, count, next) = encoding::read_head(bytes, at);
-            let body = encoding::read_body(bytes, next);
-            let start = Token::container(kind, count as usize, body.len() + bytes.len() - old_length);
-            let growth = start.bytes().len().saturating_sub(body.start - at);
-            if bytes.len() + growth > bytes.capacity() {
-                bytes.reserve_exact(spare_bytes(bytes.len() + growth, growth));
-            }
-            encoding::replace_range(bytes, at..body.start, start.bytes());
-        }
-        Ok(())
+        edit(&mut Node::new(&mut self.bytes, &mut { target.at }, ancestors, target.depth), target)
     }
 
     /// Chooses the key table again if the size has changed severalfold, and gives back spare capacity.
@@ -293,12 +195,19 @@ impl Copier<'_, '_> {
         let end = value.end();
         let mut copied = value.at;
         let mut children = value.children().iter();
+        let is_paged = value.children().count >= PAGED_MIN;
+        let mut changes = Vec::new();
         while self.has_target_before(end)
             && let Some((_, child)) = children.next()
         {
             if self.has_target_before(child.end()) {
                 self.out.extend_from_slice(&self.source[copied..child.at]);
+                let child_at = self.out.len();
                 self.copy(child)?;
+                let growth = (self.out.len() - child_at).cast_signed() - child.encoded_bytes().cast_signed();
+                if is_paged && growth != 0 {
+                    changes.push((child.at - value.body().start, growth));
+                }
                 copied = child.end();
             }
         }
@@ -308,11 +217,14 @@ impl Copier<'_, '_> {
             let start = Token::container(value.kind(), value.children().count, self.out.len() - body_at);
             encoding::replace_range(&mut self.out, at..body_at, start.bytes());
         }
+        if !changes.is_empty() {
+            Directory::of(&self.out, Value::new(&self.out, at).body()).follow(&mut self.out, &changes);
+        }
         for (repetition, target) in own.iter().enumerate() {
             let bytes = self.out.len() - at;
             // An edit moves the bytes of its value, and may scan them. The first scans add up to one pass.
             self.meter.spend(2 * VISIT + if repetition > 0 { bytes.saturating_mul(COMPARISON) } else { bytes / 8 })?;
-            (self.edit)(&mut Node { bytes: &mut self.out, at, depth: target.depth }, target)?;
+            (self.edit)(&mut Node::new(&mut self.out, &mut { at }, &mut [], target.depth), target)?;
         }
         Ok(())
     }

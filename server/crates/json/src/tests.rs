@@ -223,3 +223,51 @@ fn cbor_is_decoded_and_checked() {
         assert!(matches!(Document::from_cbor(bytes), Err(Error::Cbor { .. })));
     }
 }
+
+#[test]
+fn wide_vectors_find_the_same_escapes_as_narrow_ones() {
+    for length in [63, 64, 65, 200] {
+        for (at, byte) in (0..length).zip([b'"', b'\\', 0x1f, 0x20, 0xff].into_iter().cycle()) {
+            let mut text = vec![b'a'; length];
+            text[at] = byte;
+            let expected = if matches!(byte, 0x20 | 0xff) { length } else { at };
+            assert_eq!(
+                [crate::format::plain_prefix(&text), crate::format::plain_prefix_by::<16>(&text)],
+                [expected; 2]
+            );
+        }
+    }
+}
+
+/// A byte that stays where it is was not moved, and an edit that moves few bytes takes a constant time.
+#[test]
+fn edits_of_a_large_container_rarely_move_what_follows_it() {
+    const EDITS: usize = 4000;
+    let members = joined(20_000, |number| format!(r#""k{number}":{number}"#));
+    let mut stored =
+        document(&format!(r#"{{"map":{{{members}}},"list":[{}],"end":0}}"#, joined(20_000, |_| "1000".into())));
+    let long = [document(r#""a longer value""#)];
+    type Edit<'a> = &'a dyn Fn(&mut Document, usize);
+    let edits: [Edit<'_>; 6] = [
+        &|stored, number| {
+            _ = stored.set(&path(&format!("$.map.k{}", number * 7919 % 20_000)), &long[0], Condition::Always).unwrap()
+        },
+        &|stored, number| _ = stored.set(&path(&format!("$.map.new{number}")), &long[0], Condition::Always).unwrap(),
+        &|stored, number| {
+            _ = stored.merge(&path("$"), &document(&format!(r#"{{"map":{{"k{number}":null}}}}"#))).unwrap()
+        },
+        &|stored, _| _ = stored.append_to_arrays(&path("$.list"), &long).unwrap(),
+        &|stored, _| _ = stored.insert_into_arrays(&path("$.list"), 0, &long).unwrap(),
+        &|stored, _| _ = stored.pop_from_arrays(&path("$.list"), 0).unwrap(),
+    ];
+    let end = |stored: &Document| stored.root().select(&path("$.end")).unwrap()[0].at;
+    for (kind, edit) in edits.into_iter().enumerate() {
+        let moves = (0..EDITS).filter(|&number| {
+            let before = end(&stored);
+            edit(&mut stored, number);
+            end(&stored) != before
+        });
+        let moves = moves.count();
+        assert!(moves < EDITS / 40, "edit {kind} has moved the rest {moves} times");
+    }
+}

@@ -4,6 +4,8 @@ use crate::budget::{COMPARISON, Meter, SKIP};
 use crate::encoding::{self, ARRAY, DECIMAL, FALSE, NEGATIVE, NULL, OBJECT, POSITIVE, STRING, TABLE_AT, TRUE};
 use crate::error::Error;
 use crate::number::Number;
+use crate::pages::{Directory, PAGE_CHILDREN, PAGED_MIN};
+use larder_base::hash;
 use std::cmp::Ordering;
 use std::ops::Range;
 
@@ -43,6 +45,7 @@ pub struct Object<'a>(Children<'a>);
 pub(crate) struct Children<'a> {
     bytes: &'a [u8],
     at: usize,
+    end: usize,
     pub(crate) count: usize,
     has_keys: bool,
 }
@@ -50,13 +53,75 @@ pub(crate) struct Children<'a> {
 impl<'a> Children<'a> {
     #[inline]
     pub(crate) fn iter(self) -> impl Iterator<Item = (&'a [u8], Value<'a>)> {
-        let Children { bytes, mut at, count, has_keys } = self;
-        (0..count).map(move |_| {
-            let (key, value_at) =
-                if has_keys { encoding::read_key(&bytes[TABLE_AT..], bytes, at) } else { (&bytes[..0], at) };
-            at = encoding::skip(bytes, value_at);
-            (key, Value { bytes, at: value_at })
+        self.iter_from(0)
+    }
+
+    #[inline]
+    pub(crate) fn iter_from(self, index: usize) -> impl Iterator<Item = (&'a [u8], Value<'a>)> {
+        self.walk(index).map(|(_, key, value)| (key, value))
+    }
+
+    /// The bytes of each child from an index on, with those of its key.
+    pub(crate) fn encoded_from(self, index: usize) -> impl Iterator<Item = &'a [u8]> {
+        self.walk(index).map(move |(span, _, _)| &self.bytes[span])
+    }
+
+    /// The child at `index`, which must exist.
+    #[inline]
+    pub(crate) fn get(self, index: usize) -> (&'a [u8], Value<'a>) {
+        self.read(self.seek(index).0)
+    }
+
+    /// About how many children are passed over to reach one.
+    pub(crate) fn distance(self, index: usize) -> usize {
+        if self.count < PAGED_MIN { index } else { PAGE_CHILDREN }
+    }
+
+    #[inline]
+    fn walk(self, start: usize) -> impl Iterator<Item = (Range<usize>, &'a [u8], Value<'a>)> {
+        let mut at = self.at;
+        let mut run_end = if start == 0 && self.count < PAGED_MIN { self.count } else { start };
+        (start..self.count).map(move |index| {
+            if index == run_end {
+                (at, run_end) = self.seek(index);
+            }
+            let (key, value) = self.read(at);
+            let span = at..value.end();
+            at = span.end;
+            (span, key, value)
         })
+    }
+
+    /// Where a child starts, and the index up to which the next ones follow it without slack.
+    #[inline]
+    pub(crate) fn seek(self, index: usize) -> (usize, usize) {
+        if self.count < PAGED_MIN { (self.advance(self.at, index), self.count) } else { self.seek_in_pages(index) }
+    }
+
+    #[inline(never)]
+    fn seek_in_pages(self, index: usize) -> (usize, usize) {
+        let directory = self.directory();
+        let page = directory.page_of(self.bytes, index);
+        let own = directory.children(self.bytes, page);
+        (self.advance(directory.span(self.bytes, page).start, index - own.start), own.end)
+    }
+
+    /// The position after some children in a row.
+    #[inline]
+    pub(crate) fn advance(self, at: usize, children: usize) -> usize {
+        (0..children).fold(at, |at, _| self.read(at).1.end())
+    }
+
+    #[inline]
+    fn read(self, at: usize) -> (&'a [u8], Value<'a>) {
+        let bytes = self.bytes;
+        let (key, at) =
+            if self.has_keys { encoding::read_key(&bytes[TABLE_AT..], bytes, at) } else { (&bytes[..0], at) };
+        (key, Value { bytes, at })
+    }
+
+    fn directory(self) -> Directory {
+        Directory::of(self.bytes, self.at..self.end)
     }
 }
 
@@ -150,15 +215,17 @@ impl<'a> Value<'a> {
     pub(crate) fn children(self) -> Children<'a> {
         let bytes = self.bytes;
         if !self.is_container() {
-            return Children { bytes, at: self.at, count: 0, has_keys: false };
+            return Children { bytes, at: self.at, end: self.at, count: 0, has_keys: false };
         }
         let (kind, count, next) = encoding::read_head(bytes, self.at);
-        Children { bytes, at: encoding::read_body(bytes, next).start, count: count as usize, has_keys: kind == OBJECT }
+        let body = encoding::read_body(bytes, next);
+        Children { bytes, at: body.start, end: body.end, count: count as usize, has_keys: kind == OBJECT }
     }
 
     /// Where the children of a container are.
     pub(crate) fn body(self) -> Range<usize> {
-        self.children().at..self.end()
+        let children = self.children();
+        children.at..children.end
     }
 }
 
@@ -181,25 +248,6 @@ impl<'a> Array<'a> {
         self.0.iter().map(|(_, element)| element)
     }
 
-    /// The element at `index`, which must exist.
-    #[inline]
-    pub(crate) fn element(self, index: usize) -> Value<'a> {
-        let Children { bytes, at, .. } = self.0;
-        Value { bytes, at: (0..index).fold(at, |at, _| encoding::skip(bytes, at)) }
-    }
-
-    /// The elements at ascending indexes, which must exist, in one pass.
-    pub(crate) fn elements(self, indexes: &[usize]) -> Vec<Value<'a>> {
-        let Children { bytes, mut at, .. } = self.0;
-        let mut reached = 0;
-        let advance = |&index: &usize| {
-            at = (reached..index).fold(at, |at, _| encoding::skip(bytes, at));
-            reached = index;
-            Value { bytes, at }
-        };
-        indexes.iter().map(advance).collect()
-    }
-
     /// The index of the first element that equals `wanted`, from `start` to before `stop`, as JSON.ARRINDEX finds it.
     ///
     /// Negative indexes count from the end, and a `stop` of 0 is the end. A `start` beyond the end is the last element.
@@ -209,8 +257,8 @@ impl<'a> Array<'a> {
         let start = clamp_index(start, length).min(length.saturating_sub(1));
         let stop = if stop == 0 { length } else { clamp_index(stop, length) };
         let wanted = wanted.view();
-        meter.spend(start * SKIP)?;
-        for (index, element) in self.iter().enumerate().take(stop).skip(start) {
+        meter.spend(self.0.distance(start) * SKIP)?;
+        for (index, (_, element)) in (start..stop).zip(self.0.iter_from(start)) {
             let mut equality = Equality { is_strict: true, visits: 0 };
             let is_equal = equality.holds(element.view(), wanted);
             meter.spend(equality.visits * COMPARISON)?;
@@ -249,9 +297,20 @@ impl<'a> Object<'a> {
     /// The position and the value of a key.
     #[inline]
     pub(crate) fn find(self, key: &[u8]) -> Option<(usize, Value<'a>)> {
+        if self.0.count >= PAGED_MIN {
+            return self.find_in_pages(key);
+        }
         // Keys of one length mostly differ at their ends, which saves the call that compares them.
         let is_wanted = |other: &[u8]| other.len() == key.len() && other.last() == key.last() && other == key;
         self.iter().enumerate().find_map(|(index, (other, value))| is_wanted(other).then_some((index, value)))
+    }
+
+    #[inline(never)]
+    fn find_in_pages(self, key: &[u8]) -> Option<(usize, Value<'a>)> {
+        self.0.directory().candidates(self.0.bytes, hash::of(key)).find_map(|index| {
+            let (other, value) = self.0.get(index);
+            (other == key).then_some((index, value))
+        })
     }
 }
 

@@ -217,15 +217,16 @@ impl<'a> Search<'_, '_, 'a> {
         let mut enter = |index: usize, child: Value<'a>| {
             self.walk(rest, child, Some(&Trail { parent_at: value.at, index, depth, up: trail }))
         };
+        let all = value.children();
         let mut enter_member = |key: &[u8]| {
             let View::Object(object) = value.view() else { return evaluator.spend(COMPARISON).map(|()| false) };
             let found = object.find(key);
-            let compared = found.map_or(object.len(), |(index, _)| index);
+            let compared = all.distance(found.map_or(object.len(), |(index, _)| index));
             let bytes = (1 + compared).saturating_mul(key.len()).min(value.encoded_bytes());
             evaluator.spend((1 + compared + bytes / BYTES_PER_VISIT) * COMPARISON)?;
             found.map_or(Ok(false), |(index, member)| enter(index, member))
         };
-        let children = value.children().iter().map(|(_, child)| child).enumerate();
+        let children = all.iter().map(|(_, child)| child).enumerate();
         match (step, value.view()) {
             (Step::Key(key), _) => enter_member(key),
             (Step::Keys(keys), _) => any(keys, |key| enter_member(key)),
@@ -235,24 +236,21 @@ impl<'a> Search<'_, '_, 'a> {
             }
             (Step::Index(index), View::Array(array)) => {
                 let Some(index) = existing_index(*index, array) else { return Ok(false) };
-                evaluator.spend(index * SKIP)?;
-                enter(index, array.element(index))
+                evaluator.spend(all.distance(index) * SKIP)?;
+                enter(index, all.get(index).1)
             }
             (Step::Indexes(indexes), View::Array(array)) => {
-                let indexes_in_array = || indexes.iter().filter_map(|&index| existing_index(index, array));
-                let mut ascending: Vec<usize> = indexes_in_array().collect();
-                ascending.sort_unstable();
-                evaluator.spend((1 + indexes.len()) * VISIT + ascending.last().map_or(0, |last| last * SKIP))?;
-                let elements = array.elements(&ascending);
-                any(indexes_in_array(), |index| {
-                    enter(index, elements[ascending.partition_point(|&other| other < index)])
+                evaluator.spend((1 + indexes.len()) * VISIT)?;
+                any(indexes.iter().filter_map(|&index| existing_index(index, array)), |index| {
+                    evaluator.spend(all.distance(index) * SKIP)?;
+                    enter(index, all.get(index).1)
                 })
             }
             (Step::Slice { start, end, stride }, View::Array(array)) => {
-                let end = clamp_index(*end, array.len());
-                evaluator.spend(end * SKIP)?;
-                let selected = children.take(end).skip(clamp_index(*start, array.len())).step_by(*stride);
-                any(selected, |(index, child)| enter(index, child))
+                let indexes = clamp_index(*start, array.len())..clamp_index(*end, array.len());
+                evaluator.spend((all.distance(indexes.start) + indexes.len()) * SKIP)?;
+                let selected = indexes.clone().zip(all.iter_from(indexes.start)).step_by(*stride);
+                any(selected, |(index, (_, child))| enter(index, child))
             }
             _ => Ok(false),
         }

@@ -1,9 +1,11 @@
 //! Compares documents with a plain tree, on random paths and edits.
 
 use super::{document, path};
+use crate::pages::PAGED_MIN;
 use crate::{Arithmetic, Condition, Document};
 use larder_testing::Random;
 use std::cmp::Reverse;
+use std::sync::LazyLock;
 
 const KEYS: [&str; 5] = ["a", "id", "name", "tags", "a_key_that_is_too_long_for_the_table_of_shared_keys"];
 
@@ -158,6 +160,16 @@ fn each_array<T: Clone>(
     results
 }
 
+fn append_yz(tree: &mut Tree, routes: &[Route]) {
+    for route in routes {
+        if let Tree::Scalar(text) = tree.at_mut(route)
+            && text.starts_with('"')
+        {
+            text.insert_str(text.len() - 1, "yz");
+        }
+    }
+}
+
 fn edit(random: &mut Random, tree: &mut Tree, actual: &mut Document, text: &str, routes: &[Route]) {
     let path = path(text);
     let value = Tree::random(random, 2);
@@ -227,13 +239,7 @@ fn edit(random: &mut Random, tree: &mut Tree, actual: &mut Document, text: &str,
         }
         7 => {
             actual.append_to_strings(&path, b"\"yz\"").unwrap();
-            for route in routes {
-                if let Tree::Scalar(text) = tree.at_mut(route)
-                    && text.starts_with('"')
-                {
-                    text.insert_str(text.len() - 1, "yz");
-                }
-            }
+            append_yz(tree, routes);
         }
         _ if routes.iter().all(|route| !matches!(tree.at(route), Tree::Scalar(text) if text.contains('.'))) => {
             actual.calculate(&path, Arithmetic::Add, b"250").unwrap();
@@ -265,6 +271,139 @@ fn random_edits_agree_with_a_tree() {
             assert_eq!(found, routes.iter().map(|route| tree.at(route).text()).collect::<Vec<_>>(), "in {before}");
             edit(&mut random, &mut tree, &mut actual, &text, &routes);
             assert_eq!(actual.to_string(), tree.text(), "from {before}");
+        }
+    }
+}
+
+/// The keys of large objects.
+fn key(number: usize) -> &'static str {
+    static ALL: LazyLock<Vec<String>> = LazyLock::new(|| (0..2000).map(|number| format!("k{number}")).collect());
+    &ALL[number % ALL.len()]
+}
+
+/// Containers around the size at which they get pages, nested in one another `depth` times.
+fn large(random: &mut Random, depth: usize) -> Tree {
+    let count = PAGED_MIN - 10 + random.below(300);
+    let mut children: Vec<_> = (0..count).map(|number| (key(number), Tree::random(random, 0))).collect();
+    for _ in 0..2 * depth.min(1) {
+        children[random.below(count)].1 =
+            Tree::Array(vec![("", large(random, depth - 1)), ("", Tree::random(random, 1))]);
+    }
+    if random.once_in(2) {
+        Tree::Object(children)
+    } else {
+        Tree::Array(children.into_iter().map(|(_, tree)| ("", tree)).collect())
+    }
+}
+
+fn path_of(tree: &Tree, route: &[usize]) -> String {
+    let step = |depth: usize| match tree.at(&route[..depth]) {
+        Tree::Object(members) => format!("['{}']", members[route[depth]].0),
+        _ => format!("[{}]", route[depth]),
+    };
+    "$".to_owned() + &(0..route.len()).map(step).collect::<String>()
+}
+
+/// Adds or removes children of a container, mostly at one end or at `hot`.
+fn reshape(random: &mut Random, container: &mut Tree, actual: &mut Document, text: &str, hot: usize) {
+    let length = container.children().len();
+    let index = [0, length, hot.min(length), random.below(length + 1)][random.below(4)];
+    let count = if random.once_in(10) { 1 + random.below(100) } else { 1 };
+    let values: Vec<Tree> = (0..count).map(|_| Tree::random(random, 1)).collect();
+    let names: Vec<&str> = (random.below(2000)..).take(count).map(key).collect();
+    match (container, random.below(4)) {
+        (Tree::Array(all), 0 | 1) => {
+            let documents: Vec<Document> = values.iter().map(|value| document(&value.text())).collect();
+            assert_eq!(
+                actual.insert_into_arrays(&path(text), index as i64, &documents),
+                Ok(vec![Some(length + count)])
+            );
+            all.splice(index..index, values.into_iter().map(|value| ("", value)));
+        }
+        (Tree::Array(all), 2) => {
+            let popped = document(&all.remove(index.min(length - 1)).1.text());
+            assert_eq!(actual.pop_from_arrays(&path(text), index as i64), Ok(vec![Some(Some(popped))]));
+        }
+        (Tree::Array(all), _) if random.once_in(2) => {
+            let removed = index.min(length - 1)..(index + count).min(length);
+            assert_eq!(actual.delete(&path(&format!("{text}[{}:{}]", removed.start, removed.end))), Ok(removed.len()));
+            all.drain(removed);
+        }
+        (Tree::Array(all), _) => {
+            assert_eq!(actual.trim_arrays(&path(text), count as i64 - 1, -2), Ok(vec![Some(length - count)]));
+            *all = all[count - 1..length - 1].to_vec();
+        }
+        (Tree::Object(all), 0) => {
+            let (name, _) = all.swap_remove(index.min(length - 1));
+            assert_eq!(actual.delete(&path(&format!("{text}.{name}"))), Ok(1));
+            assert!(actual.root().select(&path(&format!("{text}.{name}"))).unwrap().is_empty());
+        }
+        (Tree::Object(all), 1) => {
+            let member = format!("{text}.{}", names[0]);
+            assert_eq!(actual.set(&path(&member), &document(&values[0].text()), Condition::Always), Ok(true));
+            match all.iter_mut().find(|(name, _)| *name == names[0]) {
+                Some((_, old)) => *old = values[0].clone(),
+                None => all.push((names[0], values[0].clone())),
+            }
+        }
+        (object, _) => {
+            let patch = Tree::Object(names.into_iter().zip(values).collect());
+            assert_eq!(actual.merge(&path(text), &document(&patch.text())), Ok(true));
+            object.merge(&patch);
+        }
+    }
+}
+
+/// The routes of the containers with more than a hundred children.
+fn large_containers(tree: &Tree, route: &[usize], found: &mut Vec<Route>) {
+    if tree.children().len() > 100 {
+        found.push(route.to_vec());
+    }
+    for (index, (_, inner)) in tree.children().iter().enumerate().filter(|(_, (_, inner))| !inner.children().is_empty())
+    {
+        large_containers(inner, &child(route, index), found);
+    }
+}
+
+#[test]
+fn edits_of_large_containers_agree_with_a_tree() {
+    for seed in larder_testing::seeds(6) {
+        println!("seed {seed}");
+        let mut random = Random::new(seed);
+        let mut tree = large(&mut random, 2);
+        let mut actual = document(&tree.text());
+        for _ in 0..30 {
+            let mut routes = Vec::new();
+            large_containers(&tree, &[], &mut routes);
+            let Some(route) = routes.get(random.below(routes.len().max(1))) else { break };
+            let text = path_of(&tree, route);
+            let hot = random.below(PAGED_MIN);
+            for _ in 0..random.below(200) {
+                let length = tree.at(route).children().len();
+                let one =
+                    child(route, if random.once_in(2) { hot % length.max(1) } else { random.below(length.max(1)) });
+                match random.below(100) {
+                    _ if length <= 100 => break,
+                    0 => {
+                        let all: Vec<Route> = (0..length).map(|index| child(route, index)).collect();
+                        actual.append_to_strings(&path(&format!("{text}[*]")), b"\"yz\"").unwrap();
+                        append_yz(&mut tree, &all);
+                    }
+                    1..40 => {
+                        let text = path_of(&tree, &one);
+                        edit(&mut random, &mut tree, &mut actual, &text, &[one]);
+                    }
+                    _ => reshape(&mut random, tree.at_mut(route), &mut actual, &text, hot),
+                }
+            }
+            let expected = tree.text();
+            assert_eq!(actual.to_string(), expected);
+            for (index, (_, inner)) in tree.at(route).children().iter().enumerate() {
+                let found = actual.root().select(&path(&path_of(&tree, &child(route, index)))).unwrap()[0].to_string();
+                assert_eq!(found, inner.text());
+            }
+            let fresh_bytes = document(&expected).heap_bytes();
+            assert!(actual.heap_bytes() < 2 * fresh_bytes, "{} bytes instead of {fresh_bytes}", actual.heap_bytes());
         }
     }
 }
