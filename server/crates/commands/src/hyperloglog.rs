@@ -150,11 +150,15 @@ fn pfmerge(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     while !args.is_empty() {
         add_key(cx, &mut union, args.key()?)?;
     }
-    let (mut counter, expiry) = match peek(&mut cx.store, dest)? {
-        Some(entry) => (value_bytes(entry.value(), &mut ValueBuffer::default()).to_vec(), entry.expiry()),
-        None => (hll::new(), None),
+    let sparse_bytes_max = cx.engine.limits.hll_sparse_max();
+    let (merged, expiry) = match peek(&mut cx.store, dest)? {
+        Some(entry) => (
+            hll::merge(value_bytes(entry.value(), &mut ValueBuffer::default()), union, sparse_bytes_max),
+            entry.expiry(),
+        ),
+        None => (hll::merge(&hll::new(), union, sparse_bytes_max), None),
     };
-    hll::merge(&mut counter, &union, cx.engine.limits.hll_sparse_max())?;
+    let mut counter = merged?;
     write(cx, dest, NewValue::built(&mut counter), expiry, "pfadd");
     cx.reply.ok();
     REPLIED

@@ -5,7 +5,7 @@
 mod field;
 
 pub use field::{BitfieldType, Overflow, get, increment, set};
-use larder_base::number;
+use larder_base::{number, vectors};
 use std::ops::Range;
 
 /// The unit of a range's bounds.
@@ -96,7 +96,11 @@ fn count_in(bytes: &[u8], bits: &Range<u64>) -> u64 {
     let (first, last) = (bits.start as usize / 8, (bits.end - 1) as usize / 8);
     let before = bytes[first] & !after_start(bits.start);
     let after = bytes[last] & !before_end(bits.end);
-    count_ones(&bytes[first..=last]) - u64::from(before.count_ones()) - u64::from(after.count_ones())
+    vectors::widest(
+        #[inline(always)]
+        || count_ones(&bytes[first..=last]),
+    ) - u64::from(before.count_ones())
+        - u64::from(after.count_ones())
 }
 
 /// The first bit that equals `bit` in a range that is not empty.
@@ -145,10 +149,29 @@ fn before_end(end: u64) -> u8 {
     u8::MAX << ((8 - end % 8) % 8)
 }
 
+#[inline(always)]
 fn count_ones(bytes: &[u8]) -> u64 {
-    let (words, rest) = bytes.as_chunks();
-    let words: u64 = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
-    words + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
+    /// What one round of the vectorized loop takes.
+    const BLOCK: usize = 128;
+    const MASKS: [[u8; BLOCK]; 2] = [[0; BLOCK], [u8::MAX; BLOCK]];
+    let Some(last) = bytes.last_chunk::<BLOCK>() else {
+        let (words, rest) = bytes.as_chunks();
+        return count_in_words(words) + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>();
+    };
+    // A string in pieces has a rest for each, so that takes vectors too: the last block, without what was counted.
+    let (blocks, rest) = bytes.split_at(bytes.len() / BLOCK * BLOCK);
+    let mask = &MASKS.as_flattened()[rest.len()..][..BLOCK];
+    let rest: [u8; BLOCK] = std::array::from_fn(|at| last[at] & mask[at]);
+    count_in_words(blocks.as_chunks().0) + count_in_words(rest.as_chunks().0)
+}
+
+#[inline(always)]
+fn count_in_words(words: &[[u8; 8]]) -> u64 {
+    let mut ones = 0;
+    for word in words {
+        ones += u64::from(u64::from_ne_bytes(*word).count_ones());
+    }
+    ones
 }
 
 /// The operations of BITOP that combine strings.
@@ -179,6 +202,7 @@ impl BitOp {
 /// Strings are added one after the other, and each may consist of several parts.
 pub struct BitOpResult {
     operation: BitOp,
+    length: usize,
     result: Vec<u8>,
     /// The first string, if the operation compares it with the others. For [`BitOp::One`], the bits that several
     /// strings have. Otherwise empty.
@@ -190,15 +214,20 @@ pub struct BitOpResult {
 impl BitOpResult {
     /// An empty combination. `length` is the length of the longest string, in bytes.
     pub fn new(operation: BitOp, length: usize) -> BitOpResult {
-        let needs_other = operation == BitOp::One || operation.compares_first();
-        let other = vec![0; if needs_other { length } else { 0 }];
-        BitOpResult { operation, result: vec![0; length], other, is_new: true }
+        let other = vec![0; if operation == BitOp::One { length } else { 0 }];
+        BitOpResult { operation, length, result: Vec::with_capacity(length), other, is_new: true }
     }
 
     /// Adds a string.
     pub fn add<'a>(&mut self, parts: impl IntoIterator<Item = &'a [u8]>) {
-        let is_first = std::mem::replace(&mut self.is_new, false);
-        let operation = if is_first { BitOp::Or } else { self.operation };
+        let operation = self.operation;
+        if std::mem::replace(&mut self.is_new, false) {
+            let first = if operation.compares_first() { &mut self.other } else { &mut self.result };
+            first.reserve_exact(self.length);
+            parts.into_iter().for_each(|part| first.extend_from_slice(part));
+            first.resize(self.length, 0);
+            return self.result.resize(self.length, 0);
+        }
         let mut at = 0;
         for part in parts {
             let range = at..at + part.len();
@@ -206,8 +235,11 @@ impl BitOpResult {
                 let bytes = self.other[range.clone()].iter_mut().zip(&self.result[range.clone()]).zip(part);
                 bytes.for_each(|((repeated, byte), other)| *repeated |= byte & other);
             }
-            let result = if is_first && self.operation.compares_first() { &mut self.other } else { &mut self.result };
-            fold(operation, &mut result[range], part);
+            let result = &mut self.result[range];
+            vectors::widest(
+                #[inline(always)]
+                || fold(operation, result, part),
+            );
             at += part.len();
         }
         if operation == BitOp::And {
@@ -227,6 +259,7 @@ impl BitOpResult {
     }
 }
 
+#[inline(always)]
 fn fold(operation: BitOp, result: &mut [u8], other: &[u8]) {
     let pairs = result.iter_mut().zip(other);
     match operation {
@@ -240,7 +273,10 @@ fn fold(operation: BitOp, result: &mut [u8], other: &[u8]) {
 
 /// Inverts all bits of a string.
 pub fn invert(bytes: &mut [u8]) {
-    bytes.iter_mut().for_each(|byte| *byte = !*byte);
+    vectors::widest(
+        #[inline(always)]
+        || bytes.iter_mut().for_each(|byte| *byte = !*byte),
+    );
 }
 
 /// Reads one bit.
@@ -412,6 +448,23 @@ mod tests {
                 let first = part.clone().find(|&at| get_bit(&bytes, at) == bit).or(beyond);
                 let parts = bytes.chunks(part_length);
                 prop_assert_eq!(position(parts, bytes.len(), bit, &span, is_open), first);
+            }
+        }
+    }
+
+    #[test]
+    fn vectors_agree_with_the_portable_code() {
+        let mut random = larder_testing::Random::new(1);
+        for length in (1..200).chain([1012, 4099]) {
+            let [one, other] = [0, 1].map(|_| (0..length).map(|_| random.next() as u8).collect::<Vec<u8>>());
+            assert_eq!(count([&one[..]], length, &BitRange::ALL), count_ones(&one));
+            assert_eq!(count_ones(&one), one.iter().map(|byte| u64::from(byte.count_ones())).sum());
+            for operation in [BitOp::And, BitOp::Or, BitOp::Xor] {
+                let mut combined = BitOpResult::new(operation, length);
+                [&one, &other].into_iter().for_each(|bytes| combined.add([&bytes[..]]));
+                let mut expected = one.clone();
+                fold(operation, &mut expected, &other);
+                assert_eq!(combined.into_bytes(), expected);
             }
         }
     }

@@ -19,8 +19,6 @@ mod estimate;
 mod hash;
 mod sparse;
 
-use estimate::RegisterHistogram;
-
 /// The number of registers.
 pub const REGISTERS: usize = 1 << INDEX_BITS;
 
@@ -181,15 +179,11 @@ pub fn count(counter: &mut [u8]) -> Result<(u64, bool), Error> {
 }
 
 /// The union of several counters.
+#[derive(Default)]
 pub struct HllUnion {
-    registers: Vec<u8>,
+    /// A dense counter. Empty before the first one is added.
+    counter: Vec<u8>,
     has_dense: bool,
-}
-
-impl Default for HllUnion {
-    fn default() -> HllUnion {
-        HllUnion { registers: vec![0; REGISTERS], has_dense: false }
-    }
 }
 
 impl HllUnion {
@@ -199,42 +193,55 @@ impl HllUnion {
     ///
     /// Either error. Then the union is unusable.
     pub fn add(&mut self, counter: &[u8]) -> Result<(), Error> {
-        match encoding(counter)? {
-            Encoding::Dense => {
-                self.has_dense = true;
-                dense::max_into(&counter[HEADER..], &mut self.registers);
-                Ok(())
-            }
-            Encoding::Sparse => sparse::max_into(&counter[HEADER..], &mut self.registers),
+        let is_dense = encoding(counter)? == Encoding::Dense;
+        self.has_dense |= is_dense;
+        if is_dense && self.counter.is_empty() {
+            self.counter = counter.to_vec();
+            return Ok(());
         }
+        self.counter.resize(DENSE_BYTES, 0);
+        if !is_dense {
+            return sparse::max_into(&counter[HEADER..], &mut self.counter[HEADER..]);
+        }
+        dense::max_into(&counter[HEADER..], &mut self.counter[HEADER..]);
+        Ok(())
     }
 
     /// The estimated number of distinct elements in all counters.
     pub fn estimate(&self) -> u64 {
-        let mut histogram = RegisterHistogram::default();
-        for &count in &self.registers {
-            histogram.add(count, 1);
-        }
-        estimate::of(&histogram)
+        estimate::of(&dense::histogram(self.registers()))
+    }
+
+    fn registers(&self) -> &[u8] {
+        self.counter.get(HEADER..).unwrap_or_default()
+    }
+
+    /// The union as a dense counter, with the rest of the header from another. It must not be empty.
+    fn into_dense(mut self, other: &[u8]) -> Vec<u8> {
+        self.counter[..HEADER].copy_from_slice(&other[..HEADER]);
+        self.counter[ENCODING_AT] = DENSE;
+        self.counter
     }
 }
 
-/// Merges a union, which must include this counter, into it. The result is dense if any of the counters is, or if it
-/// must be.
+/// A counter merged with a union that includes it. The result is dense if any of the counters is, or if it must be.
 ///
 /// # Errors
 ///
 /// Either error.
-pub fn merge(counter: &mut Vec<u8>, union: &HllUnion, sparse_bytes_max: usize) -> Result<(), Error> {
+pub fn merge(counter: &[u8], union: HllUnion, sparse_bytes_max: usize) -> Result<Vec<u8>, Error> {
     encoding(counter)?;
-    if union.has_dense {
-        make_dense(counter)?;
-    }
-    for (register, &count) in union.registers.iter().enumerate().filter(|(_, count)| **count > 0) {
-        raise(counter, register, count, sparse_bytes_max)?;
-    }
-    invalidate(counter);
-    Ok(())
+    let mut merged = if union.has_dense {
+        union.into_dense(counter)
+    } else {
+        let mut merged = counter.to_vec();
+        for (register, count) in dense::raised(union.registers()) {
+            raise(&mut merged, register, count, sparse_bytes_max)?;
+        }
+        merged
+    };
+    invalidate(&mut merged);
+    Ok(merged)
 }
 
 /// The registers of a counter: the reply of PFDEBUG GETREG.
@@ -245,7 +252,7 @@ pub fn merge(counter: &mut Vec<u8>, union: &HllUnion, sparse_bytes_max: usize) -
 pub fn registers(counter: &[u8]) -> Result<Vec<u8>, Error> {
     let mut union = HllUnion::default();
     union.add(counter)?;
-    Ok(union.registers)
+    Ok((0..REGISTERS).map(|register| dense::get(union.registers(), register)).collect())
 }
 
 /// Converts a counter to the dense encoding and returns whether it was sparse. Keeps the cached estimate.
@@ -257,15 +264,9 @@ pub fn make_dense(counter: &mut Vec<u8>) -> Result<bool, Error> {
     if encoding(counter)? == Encoding::Dense {
         return Ok(false);
     }
-    let registers = registers(counter)?;
-    let mut made = Vec::with_capacity(DENSE_BYTES);
-    made.extend_from_slice(&counter[..HEADER]);
-    made[ENCODING_AT] = DENSE;
-    made.resize(DENSE_BYTES, 0);
-    for (register, &count) in registers.iter().enumerate() {
-        dense::raise(&mut made[HEADER..], register, count);
-    }
-    *counter = made;
+    let mut union = HllUnion::default();
+    union.add(counter)?;
+    *counter = union.into_dense(counter);
     Ok(true)
 }
 
@@ -454,7 +455,7 @@ mod tests {
             let mut union = HllUnion::default();
             [&a, &b, &c].into_iter().for_each(|counter| union.add(counter).expect("all are counters"));
             assert_eq!(union.estimate(), estimate);
-            merge(&mut a, &union, 3000).expect("it is a counter");
+            a = merge(&a, union, 3000).expect("it is a counter");
             assert_eq!((a.len(), crc32(&a)), (length, sum), "{elements:?}");
             assert_eq!(count(&mut a), Ok((estimate, true)));
         }
@@ -481,7 +482,7 @@ mod tests {
             let before = text.clone();
             assert_eq!(add(&mut text, b"a", 3000), Err(Error::NotACounter));
             assert_eq!(count(&mut text), Err(Error::NotACounter));
-            assert_eq!(merge(&mut text, &HllUnion::default(), 3000), Err(Error::NotACounter));
+            assert_eq!(merge(&text, HllUnion::default(), 3000), Err(Error::NotACounter));
             assert_eq!(HllUnion::default().add(&text), Err(Error::NotACounter));
             assert_eq!(would_change(&text, b"a"), Err(Error::NotACounter));
             assert_eq!(text, before);

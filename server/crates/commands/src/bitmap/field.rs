@@ -201,21 +201,13 @@ fn get_all(cx: &mut Ctx<'_>, key: Key<'_>, operations: BitfieldParser<'_>, plan:
 
 /// The integer at an offset. Bits beyond the end are 0.
 fn integer_at(value: ValueRef<'_>, offset: u64, kind: BitfieldType) -> i64 {
-    if let ValueRef::Bytes(bytes) = value {
-        return bits::get(bytes, offset, kind);
-    }
+    let ValueRef::Pieces(pieces) = value else {
+        return bits::get(value_bytes(value, &mut ValueBuffer::default()), offset, kind);
+    };
     // 64 bits at any offset span at most nine bytes.
-    let mut window = [0; 9];
-    let first = (offset / 8) as usize;
-    let mut start = 0;
-    for part in value_slices(value, &mut ValueBuffer::default()) {
-        let end = start + part.len();
-        let (from, to) = (first.max(start), (first + window.len()).min(end));
-        if from < to {
-            window[from - first..to - first].copy_from_slice(&part[from - start..to - start]);
-        }
-        start = end;
-    }
+    let first = pieces.len().min((offset / 8) as usize);
+    let mut window = Vec::new();
+    pieces.append_range(first..pieces.len().min(first + 9), &mut window);
     bits::get(&window, offset % 8, kind)
 }
 

@@ -19,12 +19,6 @@ impl RegisterHistogram {
     pub(super) fn add(&mut self, count: u8, registers: usize) {
         self.0[usize::from(count)] += registers as u32;
     }
-
-    pub(super) fn add_all(&mut self, other: &RegisterHistogram) {
-        for (own, other) in self.0.iter_mut().zip(other.0) {
-            *own += other;
-        }
-    }
 }
 
 /// The estimated number of distinct elements.

@@ -214,20 +214,25 @@ pub(super) fn histogram(bytes: &[u8]) -> Result<RegisterHistogram, Error> {
     if registers == REGISTERS && read == bytes.len() { Ok(histogram) } else { Err(Error::Corrupt) }
 }
 
-/// Raises each of `registers` to its value in this counter.
+/// Raises each of the dense registers `union` to its value in this counter.
 ///
 /// # Errors
 ///
 /// [`Error::Corrupt`] as in [`histogram`].
-pub(super) fn max_into(bytes: &[u8], registers: &mut [u8]) -> Result<(), Error> {
-    let (mut rest, mut read) = (registers, 0);
+pub(super) fn max_into(bytes: &[u8], union: &mut [u8]) -> Result<(), Error> {
+    let (mut registers, mut read) = (0, 0);
     for run in runs(bytes) {
         read += run.bytes();
-        let (own, others) = rest.split_at_mut_checked(run.registers).ok_or(Error::Corrupt)?;
-        own.iter_mut().for_each(|register| *register = (*register).max(run.count()));
-        rest = others;
+        let own = registers..registers + run.registers;
+        registers = own.end;
+        if registers > REGISTERS {
+            return Err(Error::Corrupt);
+        }
+        if let RegisterRunKind::Value(count) = run.kind {
+            own.for_each(|register| _ = super::dense::raise(union, register, count));
+        }
     }
-    if rest.is_empty() && read == bytes.len() { Ok(()) } else { Err(Error::Corrupt) }
+    if registers == REGISTERS && read == bytes.len() { Ok(()) } else { Err(Error::Corrupt) }
 }
 
 pub(super) fn decode(bytes: &[u8]) -> String {
