@@ -134,6 +134,7 @@ impl<'a> EncodedElement<'a> {
         EncodedElement::new(Element::of(text), IntWidths::All)
     }
 
+    #[inline]
     fn int(value: i64, widths: IntWidths) -> EncodedElement<'a> {
         let mut head = [0; 9];
         let head_len = match value {
@@ -149,8 +150,7 @@ impl<'a> EncodedElement<'a> {
             _ => {
                 let width = width_of(value, widths);
                 head[0] = 0xF0 | width;
-                head[1..].copy_from_slice(&value.to_le_bytes());
-                head[1 + width as usize..].fill(0);
+                head[1..].copy_from_slice(&(value as u64 & (u64::MAX >> (64 - 8 * width))).to_le_bytes());
                 1 + width
             }
         };
@@ -205,7 +205,10 @@ impl<'a> EncodedElement<'a> {
     #[inline]
     pub fn write(&self, out: &mut [u8]) {
         let head = self.head_len as usize;
-        out[..head].copy_from_slice(&self.head[..head]);
+        match head {
+            1 => out[0] = self.head[0],
+            _ => out[..head].copy_from_slice(&self.head[..head]),
+        }
         out[head..head + self.text.len()].copy_from_slice(self.text);
     }
 
@@ -238,7 +241,7 @@ impl<'a> EncodedElement<'a> {
     }
 
     /// Whether `bytes` begin with this encoded element.
-    #[inline]
+    #[inline(always)]
     pub fn is_prefix_of(&self, bytes: &[u8]) -> bool {
         // Most elements differ in their first byte, which is a length or an integer.
         if bytes.first() != Some(&self.head[0]) {
@@ -246,7 +249,7 @@ impl<'a> EncodedElement<'a> {
         }
         let head = self.head_len as usize;
         match bytes.get(head..self.size()) {
-            Some(text) => bytes_equal(text, self.text) && (head == 1 || bytes[1..head] == self.head[1..head]),
+            Some(text) => bytes_equal(text, self.text) && (1..head).all(|at| bytes[at] == self.head[at]),
             None => false,
         }
     }
@@ -293,12 +296,19 @@ fn width_of(value: i64, widths: IntWidths) -> u8 {
 }
 
 /// The size of the encoded element at the start of `bytes`, including its timestamp.
-#[inline]
+#[inline(always)]
 pub fn size(bytes: &[u8]) -> usize {
     match bytes[0] {
         0x00..=0x7F => 1,
         first @ 0x80..=0xBF => 1 + (first & 0x3F) as usize,
         0xC0..=0xDF => 2,
+        _ => rare_size(bytes),
+    }
+}
+
+/// The recursion would keep [`size`] from being inlined.
+fn rare_size(bytes: &[u8]) -> usize {
+    match bytes[0] {
         first @ 0xE0..=0xEF => 2 + medium_len(first, bytes[1]),
         LONG => 5 + long_len(bytes),
         HEAP_REFERENCE => 3,
@@ -312,12 +322,18 @@ fn long_len(bytes: &[u8]) -> usize {
 }
 
 /// Decodes the element at the start of `bytes` and skips its timestamp. It must not be a text that is stored elsewhere.
-#[inline]
+#[inline(always)]
 pub fn read(bytes: &[u8]) -> Element<'_> {
     match bytes[0] {
         first @ 0x00..=0x7F => Element::Int(i64::from(first)),
         first @ 0x80..=0xBF => Element::Text(&bytes[1..1 + (first & 0x3F) as usize]),
         first @ 0xC0..=0xDF => Element::Int((i64::from(first) << 59 >> 51) | i64::from(bytes[1])),
+        _ => read_rare(bytes),
+    }
+}
+
+fn read_rare(bytes: &[u8]) -> Element<'_> {
+    match bytes[0] {
         first @ 0xE0..=0xEF => Element::Text(&bytes[2..2 + medium_len(first, bytes[1])]),
         LONG => Element::Text(&bytes[5..5 + long_len(bytes)]),
         STAMPED => read(&bytes[STAMP_BYTES..]),
@@ -330,11 +346,10 @@ fn medium_len(first: u8, second: u8) -> usize {
 }
 
 /// A signed little-endian integer of 2 to 8 bytes.
+#[inline]
 fn wide_int(bytes: &[u8]) -> i64 {
-    let mut wide = [0; 8];
-    wide[..bytes.len()].copy_from_slice(bytes);
-    let unused = 64 - 8 * bytes.len() as u32;
-    i64::from_le_bytes(wide) << unused >> unused
+    let sign = i64::from(bytes[bytes.len() - 1] as i8) >> 7;
+    bytes.iter().rev().fold(sign, |value, &byte| value << 8 | i64::from(byte))
 }
 
 /// The index of a text that is stored elsewhere, if `bytes` begin with such a reference. Skips a timestamp.

@@ -12,6 +12,7 @@ use super::expiry_index::{ExpiryIndex, FieldExpiry};
 pub use super::hash_fields::FieldEntry;
 use super::hash_fields::{FieldPosition, HashFields};
 use super::oversized::fits_one_block;
+use super::packed::PackedList;
 use super::relocation::Relocation;
 use super::sampling;
 
@@ -68,6 +69,22 @@ impl Hash {
     /// An empty hash. It does not allocate.
     pub fn new() -> Hash {
         Hash::default()
+    }
+
+    /// An empty hash with the encoding for this many fields.
+    pub fn with_size_hint(fields: usize, limits: &HashLimits) -> Hash {
+        let mut hash = Hash::new();
+        if fields > limits.entries_max {
+            hash.make_table();
+        }
+        hash
+    }
+
+    /// Builds a small hash at once from `len` alternating fields and values. `None` if they must be set one by one.
+    pub fn of_pairs<'a>(elements: impl Iterator<Item = Element<'a>>, len: usize, limits: &HashLimits) -> Option<Hash> {
+        let fits = len.is_multiple_of(2) && len / 2 <= limits.entries_max;
+        let packed = fits.then(|| PackedList::of_distinct(elements, 2, limits.value_max))??;
+        (packed.bytes() <= PACKED_BYTES_MAX).then_some(Hash(HashEncoding::Plain(HashFields::Packed(packed))))
     }
 
     /// A copy for iteration only: lookups may not work. It is cheap whatever the size.
@@ -325,6 +342,10 @@ impl Hash {
             }
             return;
         }
+        if count == 1 && !self.is_empty() && !self.has_expired_fields(now) {
+            let drawn = fields.places().nth(sampling::random_below(random, self.len()));
+            return drawn.into_iter().for_each(|place| visit(fields.entry(place)));
+        }
         let live: Vec<FieldEntry<'_>> = self.iter(now).collect();
         if !live.is_empty() {
             (0..count).for_each(|_| visit(live[sampling::random_below(random, live.len())]));
@@ -392,7 +413,7 @@ impl ExpiringHash {
         if old.is_some() && old == self.next {
             self.next = match &self.fields {
                 HashFields::Table(_) => self.expiries.first().map(|entry| entry.expiry),
-                fields => fields.iter().filter_map(|entry| entry.expiry).min(),
+                HashFields::Packed(packed) => packed.stamps().min(),
             };
         } else if let Some(new) = new {
             self.next = Some(self.next.map_or(new, |next| next.min(new)));

@@ -2,7 +2,7 @@
 
 use super::dict::{Dict, DictPosition, VacantKey};
 use super::element::{Element, EncodedElement};
-use super::packed::{self, PackedList};
+use super::packed::PackedList;
 use super::relocation::Relocation;
 
 /// Fields and values. The owner decides when a packed list becomes a hash table. There is no conversion back.
@@ -102,7 +102,7 @@ impl HashFields {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn entry(&self, place: FieldPosition) -> FieldEntry<'_> {
         match (self, place) {
             (HashFields::Packed(packed), FieldPosition::Packed(at)) => {
@@ -185,11 +185,8 @@ impl HashFields {
 
 /// The offset of each field.
 fn offsets(packed: &PackedList) -> impl Iterator<Item = usize> + '_ {
-    let mut iter: packed::Iter<'_, false> = packed.iter();
-    std::iter::from_fn(move || {
-        let at = iter.offset();
-        iter.nth(1).map(|_| at)
-    })
+    let exists = |at: &usize| *at < packed.end();
+    std::iter::successors(Some(0).filter(exists), move |&at| Some(packed.next(packed.next(at))).filter(exists))
 }
 
 /// A position was used with fields that have changed their encoding since.

@@ -9,6 +9,7 @@ use super::packed::PackedList;
 pub use super::quicklist::ListIter;
 use super::quicklist::Quicklist;
 use super::relocation::Relocation;
+use larder_base::number::Digits;
 
 /// A list. See the module documentation.
 #[derive(Clone, Debug)]
@@ -97,6 +98,22 @@ impl List {
                 (ListEncoding::Quicklist(quick), ListEnd::Head) => quick.push_front(element, limits),
                 (ListEncoding::Quicklist(quick), ListEnd::Tail) => quick.push_back(element, limits),
             }
+        }
+    }
+
+    /// Appends a chunk of a file as it is. If it exceeds the limits, its elements are pushed one by one.
+    pub fn push_chunk<'a>(&mut self, elements: impl Iterator<Item = Element<'a>>, limits: &ListLimits) {
+        let chunk = PackedList::<true>::collect(elements);
+        if chunk.is_empty() || limits.is_exceeded(chunk.listpack_bytes(), chunk.len()) {
+            let push =
+                |element: Element<'_>| self.push(ListEnd::Tail, [element.text(&mut Digits::new())].into_iter(), limits);
+            return chunk.iter().for_each(push);
+        }
+        self.make_room(chunk.bytes(), chunk.len(), limits);
+        match &mut self.0 {
+            ListEncoding::Packed(packed) if packed.is_empty() => *packed = chunk,
+            ListEncoding::Packed(packed) => packed.append(&chunk),
+            ListEncoding::Quicklist(quick) => quick.push_chunk(chunk),
         }
     }
 

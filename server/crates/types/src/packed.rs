@@ -33,15 +33,19 @@ impl<const BIDIRECTIONAL: bool> PackedList<BIDIRECTIONAL> {
     /// A list of these elements.
     pub fn collect<'a>(elements: impl IntoIterator<Item = Element<'a>>) -> Self {
         let mut bytes = Vec::new();
+        let mut end = 0;
         let mut count = 0;
         for element in elements {
             let item = Self::encode(element);
-            let at = bytes.len();
-            bytes.resize(at + Self::stored_size(item.size()), 0);
+            let at = end;
+            end += Self::stored_size(item.size());
+            if end > bytes.len() {
+                bytes.resize(2 * end.max(128), 0);
+            }
             Self::write(&mut bytes[at..], &item);
             count += 1;
         }
-        Self { bytes: bytes.into_boxed_slice(), count, is_oversized: false }
+        Self { bytes: bytes[..end].into(), count, is_oversized: false }
     }
 
     /// Encodes an element for this kind of list.
@@ -273,6 +277,25 @@ impl PackedList<false> {
         self.is_oversized = true;
     }
 
+    /// A list of these elements, if none is longer than `length_max`, and every `step`-th one is certainly distinct.
+    pub(crate) fn of_distinct<'a>(
+        elements: impl Iterator<Item = Element<'a>>,
+        step: usize,
+        length_max: usize,
+    ) -> Option<Self> {
+        let mut hashes = Vec::with_capacity(64);
+        let mut longest = 0;
+        let packed = Self::collect(elements.zip((0..step).cycle()).map(|(element, place)| {
+            longest = longest.max(element.len());
+            if place == 0 {
+                hashes.push(element.hash());
+            }
+            element
+        }));
+        hashes.sort_unstable();
+        (longest <= length_max && hashes.windows(2).all(|pair| pair[0] != pair[1])).then_some(packed)
+    }
+
     /// Appends two elements, and resizes the block only once.
     pub(crate) fn push_pair(&mut self, first: &EncodedElement<'_>, second: &EncodedElement<'_>) {
         let at = self.bytes.len();
@@ -280,6 +303,12 @@ impl PackedList<false> {
         first.write(&mut self.bytes[at..]);
         second.write(&mut self.bytes[at + first.size()..]);
         self.count += 2;
+    }
+
+    /// The timestamps of all elements that have one.
+    pub(crate) fn stamps(&self) -> impl Iterator<Item = u64> {
+        let mut elements = self.iter();
+        std::iter::from_fn(move || Some((elements.stamp(), elements.next()?).0)).flatten()
     }
 
     /// Sets or removes the timestamp of the element at an offset.

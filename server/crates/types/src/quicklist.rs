@@ -205,6 +205,12 @@ impl Quicklist {
         }
     }
 
+    /// Appends a chunk, which is not empty.
+    pub fn push_chunk(&mut self, packed: PackedList<true>) {
+        let after = |last: ChunkPosition| ChunkPosition { chunk: last.chunk + 1, ..last };
+        self.insert_chunk(self.last().map_or(ChunkPosition { block: 0, chunk: 0 }, after), Chunk::Packed(packed));
+    }
+
     /// Inserts an element into a chunk, at the offset that `at` returns. Returns false if the chunk has no room for it.
     fn add_to(
         &mut self,

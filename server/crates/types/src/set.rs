@@ -66,6 +66,12 @@ impl Set {
         }
     }
 
+    /// Builds a packed list at once from `len` members. `None` if they must be added one by one.
+    pub fn of_members<'a>(members: impl Iterator<Item = Element<'a>>, len: usize, limits: &SetLimits) -> Option<Set> {
+        let packed = (len <= limits.entries_max).then(|| PackedList::of_distinct(members, 1, limits.value_max))??;
+        (packed.bytes() <= PACKED_BYTES_MAX).then_some(Set(SetEncoding::Packed(packed)))
+    }
+
     /// A copy for iteration only: lookups may not work. It is cheap whatever the size.
     pub fn share(&self) -> Set {
         Set(match &self.0 {

@@ -14,6 +14,7 @@ enum HashReplyPart {
 }
 
 impl HashReplyPart {
+    #[inline(always)]
     fn reply(self, reply: &mut Reply, entry: &FieldEntry<'_>) {
         if self != HashReplyPart::Values {
             reply.element(entry.field);
@@ -57,8 +58,8 @@ fn reply_all(cx: &mut Ctx<'_>, args: &mut Args<'_>, part: HashReplyPart) -> Outc
             HashReplyPart::Both => reply.map(len),
             _ => reply.array(len),
         }
-        for entry in hash.into_iter().flat_map(|hash| hash.iter(now)) {
-            part.reply(reply, &entry);
+        if let Some(hash) = hash {
+            hash.iter(now).for_each(|entry| part.reply(reply, &entry));
         }
     })
 }

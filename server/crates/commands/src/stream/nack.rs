@@ -40,7 +40,9 @@ fn xnack(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         cx.store.count_change(key);
         nack.replicate(cx, key, name);
         // Readers that wait with `CLAIM` can take the entries now.
-        mark_ready(key.place.stripe(), cx.store.db(), key.bytes);
+        if cx.engine.key_watchers.key_counts().blocking_groups > 0 {
+            mark_ready(key.place.stripe(), cx.store.db(), key.bytes);
+        }
     }
     cx.reply.count(nack.ids.len());
     REPLIED

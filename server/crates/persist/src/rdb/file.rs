@@ -89,7 +89,7 @@ pub struct FileReader {
     start: usize,
     /// Bytes of the file before the current item.
     offset: u64,
-    /// The CRC-64 of the bytes before the current item.
+    /// The CRC-64 of the bytes before the window. Vector instructions pay only for many items at once.
     sum: u64,
     version: Option<u16>,
     database: u64,
@@ -210,6 +210,7 @@ impl FileReader {
         // Removes the consumed bytes, but only if they are at least as many as the remaining ones. Otherwise many small
         // feeds would move a large item again and again.
         if self.start >= self.window.len() - self.start {
+            self.sum = crc64(self.sum, &self.window[..self.start]);
             self.window.drain(..self.start);
             self.start = 0;
             if self.window.capacity() > WINDOW_KEPT {
@@ -386,7 +387,7 @@ impl FileReader {
     fn end(&mut self, len: usize) -> Result<RdbEvent, FileError> {
         let bytes = &self.window[self.start..][..len];
         let found = bytes[1..].first_chunk().map_or(0, |&sum| u64::from_le_bytes(sum));
-        let computed = crc64(self.sum, &bytes[..1]);
+        let computed = crc64(self.sum, &self.window[..=self.start]);
         let checksum = match found {
             0 => Checksum::Absent,
             sum if sum == computed => Checksum::Valid,
@@ -398,7 +399,6 @@ impl FileReader {
     }
 
     fn pass(&mut self, len: usize) {
-        self.sum = crc64(self.sum, &self.window[self.start..][..len]);
         self.start += len;
         self.offset += len as u64;
     }

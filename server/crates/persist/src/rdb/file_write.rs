@@ -151,6 +151,10 @@ impl EntryMetadata {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.labels.tags.is_empty() && self.labels.flags == 0 && self.date.is_none()
+    }
+
     /// Stores it with the key that was just loaded.
     pub fn apply(&self, keys: &mut LockedKeys<'_>, key: Key<'_>) {
         keys.tag(key, self.labels.tags.iter().map(|tag| &tag[..]));

@@ -24,10 +24,13 @@ pub(super) struct ListpackWriter {
 
 impl ListpackWriter {
     pub(super) fn new() -> ListpackWriter {
-        ListpackWriter { out: vec![0; HEAD], elements: 0 }
+        let mut out = Vec::with_capacity(256);
+        out.resize(HEAD, 0);
+        ListpackWriter { out, elements: 0 }
     }
 
     /// Appends an element.
+    #[inline]
     pub(super) fn push(&mut self, element: Element<'_>) {
         let length = match element {
             Element::Int(value) => listpack_value::encode_integer(&mut self.out, value),
@@ -105,6 +108,7 @@ impl<'a> Listpack<'a> {
 }
 
 /// Splits off the first element and the length after it.
+#[inline(always)]
 fn step(bytes: &[u8]) -> Option<(ListpackValue<'_>, &[u8])> {
     let (text, rest) = listpack_value::split(bytes)?;
     let length = bytes.len() - rest.len();
@@ -113,7 +117,11 @@ fn step(bytes: &[u8]) -> Option<(ListpackValue<'_>, &[u8])> {
 }
 
 /// Whether these bytes encode `length` for reading backwards: only the first has a clear high bit.
+#[inline]
 fn is_back_length(bytes: &[u8], length: usize) -> bool {
+    if let [only] = bytes {
+        return length < 0x80 && usize::from(*only) == length;
+    }
     let value = bytes.iter().fold(0, |value, &byte| value << 7 | usize::from(byte & 0x7f));
     value == length && bytes.iter().enumerate().all(|(at, &byte)| (byte & 0x80 != 0) == (at > 0))
 }

@@ -99,14 +99,12 @@ impl RdbReader<'_> {
             _ => CONTAINER_PACKED,
         };
         let text = self.string()?;
-        let mut push = |element: Element<'_>| {
-            let mut digits = Digits::new();
-            list.push(ListEnd::Tail, std::iter::once(element.text(&mut digits)), &limits.list);
-        };
         match (container, kind) {
-            (CONTAINER_PLAIN, _) => push(Element::of(&text)),
-            (CONTAINER_PACKED, value_type::LIST_QUICKLIST_2) => Listpack::open(&text)?.iter().for_each(push),
-            (CONTAINER_PACKED, _) => Ziplist::open(&text)?.iter().for_each(push),
+            (CONTAINER_PLAIN, _) => list.push(ListEnd::Tail, std::iter::once(&*text), &limits.list),
+            (CONTAINER_PACKED, value_type::LIST_QUICKLIST_2) => {
+                list.push_chunk(Listpack::open(&text)?.iter(), &limits.list)
+            }
+            (CONTAINER_PACKED, _) => list.push_chunk(Ziplist::open(&text)?.iter(), &limits.list),
             _ => return Err(RdbValueError::Corrupt),
         }
         Ok(())
@@ -125,6 +123,9 @@ impl RdbReader<'_> {
             return Ok(set);
         }
         let listpack = Listpack::open(&text)?;
+        if let Some(set) = Set::of_members(listpack.iter(), listpack.len(), &limits.set).filter(|set| !set.is_empty()) {
+            return Ok(set);
+        }
         // A listpack stays a packed list even if all members are integers. An empty text as the first member has this
         // effect.
         let mut set = Set::with_size_hint(b"", listpack.len(), &limits.set);
@@ -177,7 +178,9 @@ impl RdbReader<'_> {
     fn hash(&mut self, kind: u8, limits: &RdbLimits) -> RdbResult<Hash> {
         let mut hash = Hash::new();
         if kind == value_type::HASH {
-            for _ in 0..self.count()? {
+            let count = self.count()?;
+            hash = Hash::with_size_hint(announced(count), &limits.hash);
+            for _ in 0..count {
                 let field = self.string()?;
                 set(&mut hash, &field, &self.string()?, None, limits)?;
             }
@@ -195,7 +198,9 @@ impl RdbReader<'_> {
             }
             _ => {
                 let listpack = Listpack::open(&text)?;
-                if fields(&mut hash, listpack.len(), listpack.iter(), limits).is_err() {
+                if let Some(packed) = Hash::of_pairs(listpack.iter(), listpack.len(), &limits.hash) {
+                    hash = packed;
+                } else if fields(&mut hash, listpack.len(), listpack.iter(), limits).is_err() {
                     hash = first_fields(&listpack, limits)?;
                     self.note(LoadNote::Duplicates);
                 }

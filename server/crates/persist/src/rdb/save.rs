@@ -172,9 +172,13 @@ fn listpack_with_scores(zset: &ZSet) -> Vec<u8> {
     let mut writer = listpack::ListpackWriter::new();
     let mut text = Vec::new();
     for (member, score) in zset.iter() {
+        writer.push(Element::of(&member));
+        if score != 0.0 && score == f64::from(score as i32) {
+            writer.push(Element::Int(score as i64));
+            continue;
+        }
         text.clear();
         push_f64(&mut text, score);
-        writer.push(Element::of(&member));
         writer.push(Element::of(&text));
     }
     writer.finish()

@@ -121,6 +121,7 @@ impl EncodeListpackValue for EncodedValue<'_> {
 }
 
 /// Appends `text` as an element and returns its encoded size.
+#[inline]
 pub fn encode(out: &mut Vec<u8>, text: &[u8]) -> usize {
     const INTEGER_TEXT_MAX: usize = 20;
     if text.len() <= INTEGER_TEXT_MAX
@@ -142,6 +143,7 @@ pub fn encode(out: &mut Vec<u8>, text: &[u8]) -> usize {
 }
 
 /// Appends an integer and returns its encoded size.
+#[inline]
 pub fn encode_integer(out: &mut Vec<u8>, value: i64) -> usize {
     let bytes = value.to_le_bytes();
     let length = integer_length(value);
@@ -172,6 +174,7 @@ pub(super) fn integer_length(value: i64) -> usize {
 }
 
 /// The size of the length after an element of `length` bytes in a listpack. It has seven bits in each byte.
+#[inline]
 pub fn backlen(length: usize) -> usize {
     match length {
         0..=127 => 1,
@@ -186,6 +189,7 @@ pub fn backlen(length: usize) -> usize {
 ///
 /// It has groups of seven bits, the highest first. All bytes but the first have the high bit set, since it is read
 /// backwards.
+#[inline]
 pub fn push_backlen(out: &mut Vec<u8>, length: usize) {
     for group in (0..backlen(length)).rev() {
         let bits = (length >> (7 * group)) as u8 & 0x7f;
@@ -205,6 +209,7 @@ pub(super) fn integer_in_listpack(value: i64) -> usize {
 }
 
 /// Splits off the first element of `bytes`. `None` if it is cut short or its first byte is invalid.
+#[inline]
 pub fn split(bytes: &[u8]) -> Option<(ListpackValue<'_>, &[u8])> {
     let (&head, rest) = bytes.split_first()?;
     match head {
@@ -231,10 +236,12 @@ pub fn split(bytes: &[u8]) -> Option<(ListpackValue<'_>, &[u8])> {
     }
 }
 
+#[inline]
 fn split_bytes(bytes: &[u8], length: usize) -> Option<(ListpackValue<'_>, &[u8])> {
     bytes.split_at_checked(length).map(|(text, rest)| (ListpackValue::Bytes(text), rest))
 }
 
+#[inline]
 fn split_integer<const WIDTH: usize>(bytes: &[u8]) -> Option<(ListpackValue<'_>, &[u8])> {
     let (low, rest) = bytes.split_first_chunk::<WIDTH>()?;
     let is_negative = low[WIDTH - 1] & 0x80 != 0;

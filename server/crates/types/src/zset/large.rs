@@ -81,10 +81,7 @@ impl LargeZSet {
         let hash = hash::of(member);
         let Some(element) = self.table.get_mut(hash, member) else {
             let Some(score) = decide(None) else { return InsertOutcome::Skipped };
-            let element = OwnedMember::new(score, member);
-            self.tree.insert(RankTreeEntry { score, member: element.member_ref() });
-            self.table.insert(hash, element);
-            self.len += 1;
+            self.add(hash, member, score);
             return InsertOutcome::Added;
         };
         let old = element.score();
@@ -99,6 +96,14 @@ impl LargeZSet {
                 InsertOutcome::Updated
             }
         }
+    }
+
+    /// Adds a member that is not in the set.
+    fn add(&mut self, hash: u64, member: &[u8], score: f64) {
+        let element = OwnedMember::new(score, member);
+        self.tree.insert(RankTreeEntry { score, member: element.member_ref() });
+        self.table.insert(hash, element);
+        self.len += 1;
     }
 
     pub(super) fn remove(&mut self, member: &[u8]) -> Option<f64> {
@@ -186,7 +191,7 @@ impl Clone for LargeZSet {
     fn clone(&self) -> LargeZSet {
         let mut copy = LargeZSet::new();
         for (member, score) in self.range(0..self.len) {
-            copy.upsert(member, |_| Some(score));
+            copy.add(hash::of(member), member, score);
         }
         copy
     }
