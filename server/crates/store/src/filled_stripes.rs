@@ -1,8 +1,9 @@
 //! The stripes that have records, readable without their locks.
 //!
-//! Eviction chooses among these. They are few on a node of a large cluster, or if most keys share hash tags.
+//! Eviction chooses among these, and scans skip the others. They are few on a node of a large cluster, or if most keys share hash tags.
 
 use super::hash::STRIPES;
+use super::lock::ones;
 use super::policy::lfu::random;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,6 +20,11 @@ impl FilledStripes {
     /// Adds or removes a stripe. The caller holds its lock.
     pub fn toggle(&self, number: usize) {
         self.0[number / 64].fetch_xor(1 << (number % 64), Relaxed);
+    }
+
+    /// Their numbers, ascending.
+    pub fn iter(&self) -> impl Iterator<Item = usize> + use<> {
+        ones(self.0.each_ref().map(|word| word.load(Relaxed)))
     }
 
     /// One of them, each with the same chance. Any stripe if all are empty.

@@ -2,7 +2,6 @@
 
 use super::hash::{SLOTS_PER_STRIPE, STRIPES};
 use super::key_tags::{ExpiryPlan, TagList, TagSearch};
-use super::lock::LockedStripes;
 use super::locked_keys::LockedKeys;
 use super::store::Store;
 use super::stripe::{AccessContext, Key};
@@ -174,20 +173,6 @@ impl Store {
         let has_more =
             self.with_stripe(number, |stripe| stripe.sweep_invalidated(context, SWEEP_MAX) | stripe.count_next());
         self.enforce_quotas_of(number, context) | self.remove_completed_prefixes() | has_more
-    }
-
-    /// Like [`Store::keys`], but `None` if [`Store::sweep`] has anything to do, which may change the number.
-    pub fn keys_if_swept(&self, db: usize) -> Option<usize> {
-        if self.pending_prefixes.has_completed() {
-            return None;
-        }
-        let physical = self.database(db);
-        let keys_of = |number: usize| {
-            let mut held = LockedStripes::one(self.cells(), number);
-            let stripe = held.stripe_mut(number);
-            (!stripe.needs_sweep()).then(|| stripe.visible_keys(physical))
-        };
-        (0..STRIPES).map(keys_of).sum()
     }
 
     /// Continues to delete all keys that were invalidated before the first call, for up to `steps_max` steps of

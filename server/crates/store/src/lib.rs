@@ -24,6 +24,7 @@ mod invalidation;
 mod invalidation_tests;
 mod key_activity;
 mod key_changes;
+mod key_count;
 mod key_labels;
 mod key_tags;
 pub mod line_allocator;

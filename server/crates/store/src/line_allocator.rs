@@ -26,6 +26,8 @@ pub struct LineAllocator {
     taken: usize,
     /// The sum of `pages` over all segments.
     pages: usize,
+    /// Up to this many lines a table grows in large steps, since its keys are known to come.
+    pub expected_lines: u32,
 }
 
 struct LineSegment {
@@ -38,7 +40,7 @@ struct LineSegment {
 
 impl LineAllocator {
     pub fn new(pool: Arc<Pool>) -> LineAllocator {
-        LineAllocator { pool, segments: Vec::new(), taken: 0, pages: 0 }
+        LineAllocator { pool, segments: Vec::new(), taken: 0, pages: 0, expected_lines: 0 }
     }
 
     /// Bytes of used lines.

@@ -7,9 +7,10 @@ use super::evict::load_cost::LoadCost;
 use super::hash::KeyPlace;
 use super::policy::PolicyFamily;
 use super::policy::lfu::random;
-use super::prefetch_hints::{address_of, prefetch_bytes};
+use super::prefetch_hints::{address_of, prefetch_for_write};
 use super::store::Store;
 use super::stripe::AccessContext;
+use larder_base::cache_line::SpreadCounter;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
@@ -57,7 +58,7 @@ impl RecentMisses {
     #[inline]
     pub fn prefetch(&self, db: usize, place: KeyPlace) {
         let (set, _) = position(db, place);
-        prefetch_bytes(address_of(&self.0[set]), size_of::<[Miss; WAYS]>());
+        [0, WAYS - 1].into_iter().for_each(|way| prefetch_for_write(address_of(&self.0[set][way])));
     }
 
     /// Like [`RecentMisses::load_ms`]. Removes the miss.
@@ -85,8 +86,8 @@ fn position(db: usize, place: KeyPlace) -> (usize, u32) {
 pub struct LoadTimes {
     /// Whether all loads count as average, so that eviction ignores load times.
     is_ignored: AtomicBool,
-    loads: AtomicU64,
-    total_ms: AtomicU64,
+    loads: SpreadCounter,
+    total_ms: SpreadCounter,
     saved_ms: AtomicU64,
     /// The mean of the binary logarithms, on which single long loads have little influence.
     mean_log2: MovingMean,
@@ -108,8 +109,8 @@ pub struct LoadTotals {
 impl LoadTimes {
     /// Counts a load. Returns its cost.
     pub fn record(&self, took_ms: u32) -> LoadCost {
-        self.loads.fetch_add(1, Relaxed);
-        self.total_ms.fetch_add(took_ms.into(), Relaxed);
+        self.loads.add(1);
+        self.total_ms.add(took_ms.into());
         let log2 = (took_ms.max(1) as f32).log2();
         let mean_log2 = self.mean_log2.add(log2);
         let cost = LoadCost::new(if self.is_ignored.load(Relaxed) { mean_log2 } else { log2 }, mean_log2);
@@ -118,16 +119,14 @@ impl LoadTimes {
     }
 
     pub fn totals(&self) -> LoadTotals {
-        LoadTotals {
-            loads: self.loads.load(Relaxed),
-            total_ms: self.total_ms.load(Relaxed),
-            saved_ms: self.saved_ms.load(Relaxed),
-        }
+        LoadTotals { loads: self.loads.get(), total_ms: self.total_ms.get(), saved_ms: self.saved_ms.load(Relaxed) }
     }
 
     /// Resets the totals, but not the means.
     pub fn reset_totals(&self) {
-        [&self.loads, &self.total_ms, &self.saved_ms].into_iter().for_each(|total| total.store(0, Relaxed));
+        self.loads.reset();
+        self.total_ms.reset();
+        self.saved_ms.store(0, Relaxed);
     }
 }
 

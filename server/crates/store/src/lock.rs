@@ -7,7 +7,7 @@
 //! ([`while_blocked`]). A client's command that had no effect yet gives up in the end.
 
 use super::hash::STRIPES;
-use super::prefetch_hints::{address_of, prefetch_bytes, prefetch_each};
+use super::prefetch_hints::{address_of, prefetch_bytes, prefetch_each, prefetch_for_write};
 use super::stripe::{self, Stripe};
 use larder_base::while_blocked::{self, LOCK_WAIT};
 use parking_lot::RawMutex;
@@ -16,7 +16,6 @@ use std::cell::UnsafeCell;
 use std::mem::offset_of;
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::AtomicU64;
-use std::time::Duration;
 
 /// A stripe behind its lock, on cache lines of its own.
 ///
@@ -43,6 +42,12 @@ unsafe impl Sync for StripeCell {}
 impl StripeCell {
     pub fn new(stripe: Stripe) -> StripeCell {
         StripeCell { lock: RawMutex::INIT, stripe: UnsafeCell::new(stripe), replication_offset: AtomicU64::new(0) }
+    }
+
+    /// Prefetches the line with the lock, which any worker may have written last.
+    #[inline(always)]
+    pub(super) fn prefetch_lock(&self) {
+        prefetch_for_write(address_of(&self.lock));
     }
 
     /// Prefetches the fields that only an eviction touches. Needs no lock.
@@ -105,7 +110,7 @@ impl StripeCell {
     /// The stripe, unless another thread holds it.
     #[inline(always)]
     pub fn try_lock(&self) -> Option<StripeGuard<'_>> {
-        self.lock.try_lock_for(Duration::ZERO).then(|| StripeGuard(self))
+        self.lock.try_lock().then(|| StripeGuard(self))
     }
 }
 
@@ -148,6 +153,7 @@ impl StripeSet {
     /// Every stripe.
     pub const ALL: StripeSet = StripeSet([u64::MAX; STRIPES / 64]);
 
+    #[inline]
     pub fn add(&mut self, number: usize) {
         self.0[number / 64] |= 1 << (number % 64);
     }
@@ -157,13 +163,26 @@ impl StripeSet {
     }
 
     /// The numbers in ascending order.
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = usize> + use<> {
-        self.0.into_iter().enumerate().flat_map(|(word, bits)| {
-            std::iter::successors(Some(bits), |bits| (*bits != 0).then(|| bits & (bits - 1)))
-                .take_while(|bits| *bits != 0)
-                .map(move |bits| word * 64 + bits.trailing_zeros() as usize)
-        })
+        ones(self.0)
     }
+}
+
+/// The positions of the bits that are set, ascending.
+#[inline]
+pub(super) fn ones<const WORDS: usize>(words: [u64; WORDS]) -> impl Iterator<Item = usize> + Clone {
+    let mut word = 0;
+    let mut bits = words[0];
+    std::iter::from_fn(move || {
+        while bits == 0 {
+            word += 1;
+            bits = *words.get(word)?;
+        }
+        let position = word * 64 + bits.trailing_zeros() as usize;
+        bits &= bits - 1;
+        Some(position)
+    })
 }
 
 /// Locks on one or several stripes, held until this is dropped.
@@ -204,6 +223,12 @@ impl<'a> LockedStripes<'a> {
             only: number,
             is_borrowed: false,
         })
+    }
+
+    /// Locks nothing.
+    #[inline]
+    pub fn none(cells: &'a [StripeCell; STRIPES]) -> LockedStripes<'a> {
+        LockedStripes { cells, held: &StripeSet::NONE, only: SEVERAL, is_borrowed: true }
     }
 
     /// Locks several stripes in ascending order.
@@ -255,8 +280,11 @@ impl<'a> LockedStripes<'a> {
     }
 
     /// The locked stripes in ascending order.
+    #[inline]
     pub fn numbers(&self) -> impl Iterator<Item = usize> + use<> {
-        self.only().into_iter().chain(self.held.iter())
+        let mut all = *self.held;
+        self.only().into_iter().for_each(|number| all.add(number));
+        all.iter()
     }
 
     /// A locked stripe, for reading.
@@ -286,10 +314,8 @@ impl<'a> LockedStripes<'a> {
 impl LockedStripes<'_> {
     #[inline(never)]
     fn unlock_several(&mut self) {
-        if !self.is_borrowed {
-            // SAFETY: the constructor took these locks.
-            self.held.iter().for_each(|number| unsafe { self.cells[number].lock.unlock() });
-        }
+        // SAFETY: the constructor took these locks.
+        self.held.iter().for_each(|number| unsafe { self.cells[number].lock.unlock() });
     }
 }
 
@@ -300,7 +326,9 @@ impl Drop for LockedStripes<'_> {
             // SAFETY: the constructor took this lock.
             return unsafe { self.cells[self.only].lock.unlock() };
         }
-        self.unlock_several();
+        if !self.is_borrowed {
+            self.unlock_several();
+        }
     }
 }
 

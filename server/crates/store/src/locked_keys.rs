@@ -26,6 +26,7 @@ pub struct LockedKeys<'a> {
 }
 
 impl<'a> LockedKeys<'a> {
+    #[inline]
     pub(super) fn new(store: &'a Store, held: LockedStripes<'a>, db: usize, context: AccessContext) -> LockedKeys<'a> {
         LockedKeys { store, held, db: store.database(db), context, wrote: false }
     }
@@ -151,13 +152,13 @@ impl<'a> LockedKeys<'a> {
     pub fn peek_counted(&mut self, key: Key<'_>) -> Option<CacheEntry<'_>> {
         let (db, context) = (self.db, self.context);
         let stripe = self.held.stripe_mut(key.place.stripe());
-        let found = stripe.peek(db, key, context).is_some();
-        stripe.counters.hits += u64::from(found);
-        stripe.counters.misses += u64::from(!found);
+        let found = stripe.find_live(db, key, context);
+        stripe.counters.hits += u64::from(found.is_some());
+        stripe.counters.misses += u64::from(found.is_none());
         if context.sample_weight > 0 {
-            stripe.activity.count_read(key.bytes, found, context.sample_weight);
+            stripe.activity.count_read(key.bytes, found.is_some(), context.sample_weight);
         }
-        stripe.peek(db, key, context)
+        found.map(|(_, block)| stripe.entry(block))
     }
 
     /// Counts a read of a key as a hit or a miss, and as an access. The caller has decided which it is.
@@ -231,7 +232,8 @@ impl<'a> LockedKeys<'a> {
             self.held.stripe(number).prefetch_ghost(key.place);
             self.store.update_accounting(self.held.stripe_mut(number));
             self.store.catch_up_age(self.held.stripe_mut(number), number);
-            self.store.memory_limit.watch_write(key.place.hash, key.bytes.len() + placed.len + placed.external_bytes());
+            let bytes = key.bytes.len() + placed.len + placed.external_bytes();
+            self.store.memory_limit.watch_write(key.place.hash, bytes, context.eviction.family());
         }
         if placed.shape == BlockKind::Pieces {
             self.write_pieces(key, placed.pieces(), is_near_limit);
@@ -452,6 +454,11 @@ impl<'a> LockedKeys<'a> {
 }
 
 impl LockedKeys<'_> {
+    #[inline(never)]
+    fn leave_several(&mut self) {
+        self.held.numbers().for_each(|number| self.leave(number));
+    }
+
     /// Settles quotas, accounting and reports before the lock of a stripe is released.
     #[inline]
     fn leave(&mut self, number: usize) {
@@ -472,7 +479,7 @@ impl Drop for LockedKeys<'_> {
         // Most commands have one key and need no iteration over the set.
         match self.held.only() {
             Some(number) => self.leave(number),
-            None => self.held.numbers().for_each(|number| self.leave(number)),
+            None => self.leave_several(),
         }
     }
 }

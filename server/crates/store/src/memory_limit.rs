@@ -25,7 +25,8 @@ use super::resident::{self, MemorySample, ResidentWatch, SampleCause};
 use super::sampled_eviction::worst_of;
 use super::store::Store;
 use super::stripe::{AccessContext, CacheEntry, Key, Stripe};
-use larder_base::allocator;
+use larder_base::cache_line::OwnLine;
+use larder_base::{allocator, store_if_changed};
 use parking_lot::Mutex;
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
@@ -49,16 +50,16 @@ const OVERDRAFT_PART: u64 = 8;
 const EVICTIONS_MAX: usize = 4096;
 
 pub(super) struct MemoryLimit {
-    used: AtomicI64,
+    used: OwnLine<AtomicI64>,
     /// Bytes that the ghosts of all stripes will take once evictions begin. They count towards the limit; without them
     /// the store would exceed it by four per cent.
-    reserved: AtomicI64,
+    reserved: OwnLine<AtomicI64>,
     limit: AtomicU64,
     samples: AtomicU32,
     /// The age of each stripe's queues, as bits of an `f64`. It is infinite if there is nothing to evict.
     ages: Box<[AtomicU64]>,
     /// The highest age of any stripe so far.
-    age: AtomicU64,
+    age: OwnLine<AtomicU64>,
     pub filled: FilledStripes,
     pub resident: ResidentWatch,
     pub turn: CompressionTurn,
@@ -67,7 +68,7 @@ pub(super) struct MemoryLimit {
     /// Measures the resident memory of the process.
     resident_bytes: OnceLock<fn() -> u64>,
     /// Bytes by which stripes have grown since the last measurement that growth has caused.
-    grown: AtomicU64,
+    grown: OwnLine<AtomicU64>,
     /// The smallest memory limit of a tenant; 0 for none.
     quota_min: Mutex<u64>,
     /// See [`Store::checked_bytes_min`].
@@ -75,7 +76,7 @@ pub(super) struct MemoryLimit {
     /// The weight of a single use in the eviction policy, as bits of an `f32`.
     single_use_weight: AtomicU32,
     /// Two shadow caches that determine this weight while the store is near its limit.
-    duel: Mutex<Duel>,
+    duel: OwnLine<Mutex<Duel>>,
     watching: AtomicBool,
     /// Keys whose hash has none of these bits are in the duel's sample.
     sample_mask: AtomicU64,
@@ -85,23 +86,23 @@ impl MemoryLimit {
     pub fn new(limit: u64, samples: u32) -> MemoryLimit {
         let duel = Duel::new(limit);
         MemoryLimit {
-            used: AtomicI64::new(0),
-            reserved: AtomicI64::new(0),
+            used: OwnLine::default(),
+            reserved: OwnLine::default(),
             limit: AtomicU64::new(limit),
             samples: AtomicU32::new(samples),
             ages: (0..STRIPES).map(|_| AtomicU64::new(f64::INFINITY.to_bits())).collect(),
-            age: AtomicU64::new(0f64.to_bits()),
+            age: OwnLine(AtomicU64::new(0f64.to_bits())),
             filled: FilledStripes::default(),
             resident: ResidentWatch::default(),
             turn: CompressionTurn::default(),
             excess_min: AtomicU64::new(0),
             resident_bytes: OnceLock::new(),
-            grown: AtomicU64::new(0),
+            grown: OwnLine::default(),
             quota_min: Mutex::new(0),
             checked_bytes_min: AtomicU64::new(checked_bytes_min(limit, 0)),
             single_use_weight: AtomicU32::new(0.5f32.to_bits()),
             sample_mask: AtomicU64::new(duel.mask()),
-            duel: Mutex::new(duel),
+            duel: OwnLine(Mutex::new(duel)),
             watching: AtomicBool::new(false),
         }
     }
@@ -176,18 +177,24 @@ impl MemoryLimit {
 
     #[inline(never)]
     fn show_read(&self, hash: u64, found: Option<CacheEntry<'_>>) {
-        let mut duel = self.duel.lock();
-        duel.read(hash, found.map(CacheEntry::footprint));
-        self.single_use_weight.store(duel.single_use_weight().to_bits(), Relaxed);
-        self.sample_mask.store(duel.mask(), Relaxed);
+        self.show(|duel| duel.read(hash, found.map(CacheEntry::footprint)));
     }
 
-    /// Reports a write to the duel, and activates it. Only called near the limit.
-    pub fn watch_write(&self, hash: u64, bytes: usize) {
-        self.watching.store(true, Relaxed);
-        if duel::sampled(self.sample_mask.load(Relaxed), hash) {
-            self.duel.lock().write(hash, bytes.min(u32::MAX as usize) as u32);
+    /// Reports a write to the duel, and activates it if the policy uses its result. Only called near the limit.
+    pub fn watch_write(&self, hash: u64, bytes: usize, family: PolicyFamily) {
+        let is_used = family == PolicyFamily::Larder;
+        store_if_changed!(self.watching, is_used);
+        if is_used && duel::sampled(self.sample_mask.load(Relaxed), hash) {
+            self.show(|duel| duel.write(hash, bytes.min(u32::MAX as usize) as u32));
         }
+    }
+
+    /// No worker waits for the duel. Both of its caches miss the event then, so neither gains by that.
+    fn show(&self, event: impl FnOnce(&mut Duel)) {
+        let Some(mut duel) = self.duel.try_lock() else { return };
+        event(&mut duel);
+        store_if_changed!(self.single_use_weight, duel.single_use_weight().to_bits());
+        store_if_changed!(self.sample_mask, duel.mask());
     }
 
     /// Whether a record might exceed the limit.
@@ -254,7 +261,7 @@ impl MemoryLimit {
     }
 
     fn set_age(&self, number: usize, age: f64) {
-        self.ages[number].store(age.to_bits(), Relaxed);
+        store_if_changed!(self.ages[number], age.to_bits());
         if age.is_finite() && age > f64::from_bits(self.age.load(Relaxed)) {
             self.age.store(age.to_bits(), Relaxed);
         }
@@ -397,7 +404,7 @@ impl Store {
     pub fn evict_excess(&self, context: AccessContext, keys_max: usize) -> bool {
         for evicted in 0..keys_max {
             if self.memory_limit.excess(0) == 0 {
-                self.memory_limit.excess_min.store(0, Relaxed);
+                store_if_changed!(self.memory_limit.excess_min, 0);
                 return true;
             }
             let number = self.lowest_age_stripe(self.memory_limit.filled.random());

@@ -27,6 +27,9 @@ const WARM_BYTES_MIN: usize = 32 * SEGMENT_BYTES;
 /// Until the next trim, free spans stay resident up to this part of all slabs, as 1/n.
 const WARM_PART: usize = 16;
 
+/// The same in bytes, if that is more: a segment for each stripe. On a node with few keys, most deletions empty their stripe.
+const WARM_BYTES: usize = super::hash::STRIPES * SEGMENT_BYTES;
+
 /// Spans that are returned to the system in one go, under the pool's lock.
 const TRIM_BATCH: usize = 32;
 
@@ -186,7 +189,7 @@ impl Pool {
         let Some(span) = self.freed_span(&mut inner, segment) else { return };
         inner.free.push(span);
         inner.warm += 1;
-        let warm_max = WARM_BYTES_MIN.max(inner.slabs.len() * SLAB_BYTES / WARM_PART) / self.span_bytes;
+        let warm_max = WARM_BYTES.max(inner.slabs.len() * SLAB_BYTES / WARM_PART) / self.span_bytes;
         if inner.warm > warm_max {
             inner.discard_oldest(self.span_bytes);
         }

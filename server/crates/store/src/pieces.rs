@@ -239,8 +239,14 @@ impl<'a> Pieces<'a> {
     pub fn append_range(self, range: Range<usize>, to: &mut Vec<u8>) {
         assert!(range.start <= range.end && range.end <= self.len(), "{range:?} of a value of {} bytes", self.len());
         to.reserve(range.len());
-        let mut start = 0;
-        for slice in self.slices() {
+        // The pieces before the range are passed without fetching their bytes.
+        let skipped = range.start / PIECE_LEN;
+        let mut start = skipped * PIECE_LEN;
+        let piece = (0..skipped).fold(first(self.record), |piece, _| next(self.arena.at(piece)));
+        if piece != NIL && range.end <= start + PIECE_LEN {
+            return to.extend_from_slice(&bytes_of(self.arena.at(piece))[range.start - start..range.end - start]);
+        }
+        for slice in (Slices { of: Some(self), next: piece }) {
             let end = start + slice.len();
             if end > range.start {
                 to.extend_from_slice(&slice[range.start.max(start) - start..range.end.min(end) - start]);

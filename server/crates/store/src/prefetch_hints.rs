@@ -77,6 +77,19 @@ pub struct PrefetchHints {
     tables: [AtomicPtr<u8>; STRIPES],
 }
 
+/// Prefetches a line that is about to be written. If another core has it, a plain prefetch would leave the write to wait
+/// until that core has given up its copy.
+#[inline(always)]
+pub fn prefetch_for_write(address: usize) {
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    // SAFETY: a prefetch of any address has no effect but on the cache. CPUs without this one ignore it.
+    unsafe {
+        std::arch::asm!("prefetchw [{}]", in(reg) address, options(nostack, preserves_flags, readonly));
+    }
+    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
+    let _ = address;
+}
+
 impl Default for PrefetchHints {
     fn default() -> PrefetchHints {
         let lines = (0..SLOTS).map(|_| AtomicU64::new(LineHint::NONE.0)).collect();

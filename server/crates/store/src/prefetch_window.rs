@@ -8,6 +8,7 @@
 
 use super::arena::RecordHint;
 use super::hash::KeyPlace;
+use super::lock::ones;
 use super::{Store, record};
 
 /// Records that are prefetched together, so that their page-table walks overlap. A CPU tracks about two dozen
@@ -133,6 +134,7 @@ impl<'a> PrefetchWindow<'a> {
     }
 
     /// Like [`PrefetchWindow::advance`], for all keys between two positions.
+    #[inline]
     pub fn advance_range(&mut self, from: usize, to: usize) {
         let to = to.min(from + KEYS_MAX);
         if self.progress.records < self.places.len().min(to + WIDTH) {
@@ -190,7 +192,7 @@ impl<'a> PrefetchWindow<'a> {
             {
                 self.progress.missing &= !bit_of(previous);
                 if let Some(mut stripe) = self.store.cells[place.stripe()].try_lock() {
-                    stripe.prefetch_insert(self.store.database(self.db), place);
+                    stripe.prefetch_insert(self.store.database(self.db));
                     if evicts {
                         stripe.expect_eviction();
                     }
@@ -225,6 +227,7 @@ impl Store {
     /// Prefetches the table line of a key.
     #[inline(always)]
     pub fn prefetch_line(&self, db: usize, place: KeyPlace) {
+        self.cells[place.stripe()].prefetch_lock();
         if self.prefetch_hints.prefetch_line(place)
             && let Some(stripe) = self.cells[place.stripe()].try_lock()
         {
@@ -242,16 +245,30 @@ impl Store {
         if notes {
             self.prefetch_hints.update(place, stripe.line_hint(db, place), stripe.tables(db));
         }
-        stripe.likely_record(db, place).map_or((RecordHint::NONE, std::ptr::null()), |(hint, at)| (hint, at.as_ptr()))
+        let Some((hint, at)) = stripe.likely_record(db, place) else {
+            stripe.prefetch_miss(db, place);
+            return (RecordHint::NONE, std::ptr::null());
+        };
+        (hint, at.as_ptr())
     }
 
     /// Prefetches lines, records, collections and their first elements. Returns a bit for each of the first 128 keys
     /// that seems to be missing.
     pub fn prefetch_deep(&self, db: usize, places: &[KeyPlace]) -> u128 {
         let places = &places[..places.len().min(KEYS_MAX)];
-        places.iter().for_each(|&place| self.prefetch_line(db, place));
+        // A pipeline that fills or reads a collection repeats its key.
+        let mut firsts = [0_u64; KEYS_MAX / 64];
+        let mut recent = [0; 3];
+        for (key, place) in places.iter().enumerate() {
+            if !recent.contains(&place.hash) {
+                recent = [place.hash, recent[0], recent[1]];
+                firsts[key / 64] |= 1 << (key % 64);
+                self.prefetch_line(db, *place);
+            }
+        }
+        let wanted = || ones(firsts).map(|key| (key, &places[key]));
         let mut missing = 0;
-        for (key, &place) in places.iter().enumerate() {
+        for (key, &place) in wanted() {
             let (_, at) = self.likely_record(db, place, true);
             if !at.is_null() {
                 record::prefetch(at);
@@ -260,7 +277,7 @@ impl Store {
             }
         }
         let db = self.database(db);
-        let found = || places.iter().enumerate().filter(|&(key, _)| key >= MISSING_BITS || missing & bit_of(key) == 0);
+        let found = || wanted().filter(|&(key, _)| key >= MISSING_BITS || missing & bit_of(key) == 0);
         let stripes = || found().filter_map(|(_, place)| Some((place, self.cells[place.stripe()].try_lock()?)));
         stripes().for_each(|(place, stripe)| stripe.prefetch_object(db, *place));
         stripes().for_each(|(place, stripe)| stripe.prefetch_elements(db, *place));

@@ -56,6 +56,11 @@ impl Store {
         let mut walk = StoreWalk::<Option<WalkCursor>>::over(slot / SLOTS_PER_STRIPE, 1);
         walk.progress = Some(start);
         while !walk.is_over() {
+            if !self.memory_limit.filled.contains(walk.stripe) {
+                let next = self.memory_limit.filled.iter().find(|&number| number > walk.stripe);
+                walk = StoreWalk::over(next.unwrap_or(STRIPES), 1);
+                continue;
+            }
             walk.advance(self, |stripe, cursor| {
                 let cursor = cursor.get_or_insert_with(|| WalkCursor::over(db, 0..SLOTS_PER_STRIPE));
                 scan_stripe(stripe, cursor, context, &mut budget, &mut visit)
@@ -70,7 +75,10 @@ impl Store {
     /// Visits every key of a database that has not expired.
     pub fn each_entry(&self, db: usize, context: AccessContext, mut visit: impl FnMut(CacheEntry<'_>)) {
         let db = self.database(db);
-        self.each_stripe(|stripe| stripe.each(db, context, &mut visit));
+        self.memory_limit
+            .filled
+            .iter()
+            .for_each(|number| self.read_stripe(number, |stripe| stripe.each(db, context, &mut visit)));
     }
 
     /// The number of keys in a slot of all databases, including expired ones that are not deleted yet.
@@ -169,21 +177,19 @@ impl Store {
     /// A random stripe, weighted by its number of keys.
     ///
     /// With many keys, a few stripes are representative, because all have about as many. If one of them is empty, all
-    /// stripes are weighed.
+    /// stripes with records are weighed.
     fn random_stripe(&self, db: usize) -> Option<usize> {
-        let (drawn, all_filled) = self.weigh(db, (0..STRIPES_WEIGHED).map(|_| random() as usize % STRIPES));
-        if all_filled { drawn } else { self.weigh(db, 0..STRIPES).0 }
-    }
-
-    /// One of these stripes, weighted by their numbers of keys, and whether all of them have keys.
-    fn weigh(&self, db: usize, numbers: impl Iterator<Item = usize>) -> (Option<usize>, bool) {
-        let mut all_filled = true;
-        let weighed = numbers.map(|number| {
-            let keys = self.with_stripe(number, |stripe| stripe.visible_keys(db));
-            all_filled &= keys > 0;
-            (number, keys)
-        });
-        (draw_by_weight(weighed), all_filled)
+        let filled = &self.memory_limit.filled;
+        let weigh = |number| (number, self.read_stripe(number, |stripe| stripe.visible_keys(db)));
+        let drawn =
+            (0..STRIPES_WEIGHED).map(|_| random() as usize % STRIPES).take_while(|&number| filled.contains(number));
+        let mut weighed = Vec::with_capacity(STRIPES_WEIGHED);
+        weighed.extend(drawn.map(weigh).take_while(|&(_, keys)| keys > 0));
+        if weighed.len() < STRIPES_WEIGHED {
+            weighed.clear();
+            weighed.extend(filled.iter().map(weigh));
+        }
+        draw_by_weight(weighed.iter().copied())
     }
 
     fn first_key(&self, db: usize, mut cursor: u64, context: AccessContext) -> Option<Vec<u8>> {
@@ -234,8 +240,7 @@ fn scan_stripe(
 
 /// A random key of a stripe. `None` if there is none, or if the chosen key had expired. Then it is deleted.
 fn draw(stripe: &mut Stripe, db: usize, context: AccessContext) -> Option<Vec<u8>> {
-    let slots = (0..SLOTS_PER_STRIPE).map(|local| (local, stripe.keys_in_slot(db, local)));
-    let local = draw_by_weight(slots)?;
+    let local = draw_by_weight(stripe.filled_slots(db))?;
     let found = stripe.sample_slot(db, local, random)?;
     if stripe.remove_if_expired(found, context) || stripe.entry(found).cache_meta().is_uncounted() {
         return None;
@@ -243,17 +248,11 @@ fn draw(stripe: &mut Stripe, db: usize, context: AccessContext) -> Option<Vec<u8
     Some(stripe.entry(found).key().to_vec())
 }
 
-/// A random choice with weights in one pass (Chao 1982).
-fn draw_by_weight(weighed: impl Iterator<Item = (usize, usize)>) -> Option<usize> {
-    let mut total = 0;
-    let mut drawn = None;
-    for (number, weight) in weighed {
-        total += weight as u64;
-        if weight > 0 && random() % total < weight as u64 {
-            drawn = Some(number);
-        }
-    }
-    drawn
+/// A random choice among numbers with weights.
+fn draw_by_weight(mut weighed: impl Iterator<Item = (usize, usize)> + Clone) -> Option<usize> {
+    let mut left = (random() as usize).checked_rem(weighed.clone().map(|(_, weight)| weight).sum())?;
+    let is_drawn = |&(_, weight): &(usize, usize)| left.checked_sub(weight).map(|rest| left = rest).is_none();
+    weighed.find(is_drawn).map(|(number, _)| number)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use super::arena::RecordHint;
 use super::hash::{KeyHasher, KeyPlace, SLOTS_PER_STRIPE, STRIPES};
 use super::key_activity::KeyActivity;
 use super::key_changes::{KeyChangeListener, ReportedChanges};
+use super::key_count::KeyCount;
 use super::load_times::LoadTimes;
 use super::lock::{LockedStripes, StripeCell, StripeGuard, StripeSet};
 use super::locked_keys::LockedKeys;
@@ -19,6 +20,7 @@ use super::snapshot::UncollectedBytes;
 use super::stripe::{
     self, AccessContext, CacheEntry, DATABASES_MAX, DATABASES_USUAL, ExpiryMode, Key, Stripe, StripeCounters,
 };
+use super::table;
 use super::tenants::Tenants;
 use parking_lot::Mutex;
 use std::ops::Range;
@@ -90,6 +92,7 @@ pub struct Store {
     eviction: AtomicU8,
     lfu: [AtomicU32; 2],
     pub(super) memory_limit: MemoryLimit,
+    pub(super) key_count: KeyCount,
     pub(super) load_times: Arc<LoadTimes>,
     reaper: SyncSender<ReaperJob>,
     listener: OnceLock<Box<dyn KeyChangeListener>>,
@@ -168,6 +171,7 @@ impl Store {
             eviction: AtomicU8::new(options.eviction as u8),
             lfu: [AtomicU32::new(options.lfu_log_factor), AtomicU32::new(options.lfu_decay_minutes)],
             memory_limit: MemoryLimit::new(options.memory_max, options.samples),
+            key_count: KeyCount::default(),
             load_times,
             reaper,
             listener: OnceLock::new(),
@@ -334,8 +338,9 @@ impl Store {
     }
 
     /// Locks nothing, for commands without keys.
+    #[inline]
     pub fn lock_none(&self, db: usize, context: AccessContext) -> LockedKeys<'_> {
-        self.lock(&StripeSet::NONE, db, context)
+        LockedKeys::new(self, LockedStripes::none(&self.cells), db, context)
     }
 
     /// The numbers of all stripes.
@@ -355,6 +360,12 @@ impl Store {
         self.update_accounting(held.stripe_mut(number));
         self.notify_listener(held.stripe_mut(number), number, 0);
         result
+    }
+
+    /// Reads one stripe under its lock.
+    #[inline]
+    pub(super) fn read_stripe<R>(&self, number: usize, read: impl FnOnce(&Stripe) -> R) -> R {
+        read(LockedStripes::one(&self.cells, number).stripe(number))
     }
 
     /// Deletes the value of a key if it is past its TTL. The caller does not hold its stripe.
@@ -533,14 +544,28 @@ impl Store {
     /// The number of keys in a database, including expired ones that are not deleted yet.
     pub fn keys(&self, db: usize) -> usize {
         let physical = self.database(db);
-        (0..STRIPES)
-            .map(|number| LockedStripes::one(&self.cells, number).stripe_mut(number).visible_keys(physical))
-            .sum()
+        (0..STRIPES).map(|number| self.read_stripe(number, |stripe| stripe.visible_keys(physical))).sum()
+    }
+
+    /// Says how many keys a database is about to get, so that its tables grow in fewer steps. 0 ends that. If fewer keys come,
+    /// a table is at most four times as large as it need be.
+    pub fn expect_keys(&self, keys: u64) {
+        let lines = table::expected_lines((keys / (STRIPES * SLOTS_PER_STRIPE) as u64).min(u32::MAX.into()) as u32);
+        self.each_stripe(|stripe| stripe.lines.expected_lines = lines);
+    }
+
+    /// Whether any database but this one has keys.
+    pub fn has_keys_beside(&self, db: Option<usize>) -> bool {
+        let physical = db.map(|db| self.database(db));
+        let has_keys = |stripe: &Stripe| {
+            stripe.filled_databases().any(|other| Some(other) != physical && stripe.visible_keys(other) > 0)
+        };
+        self.memory_limit.filled.iter().any(|number| self.read_stripe(number, has_keys))
     }
 
     /// Whether any database has a value that is not a string.
     pub fn has_collections(&self) -> bool {
-        (0..STRIPES).any(|number| LockedStripes::one(&self.cells, number).stripe_mut(number).collections > 0)
+        (0..STRIPES).any(|number| self.read_stripe(number, |stripe| stripe.collections > 0))
     }
 
     /// Deletes every key of a database. The caller holds the barrier.
@@ -650,6 +675,7 @@ impl Store {
     pub(super) fn update_accounting(&self, stripe: &mut Stripe) {
         stripe.has_shrunk = false;
         self.memory_limit.update_filled(stripe);
+        self.key_count.check(stripe);
         let now = stripe.used_bytes() as i64;
         if now != stripe.accounted_bytes {
             self.memory_limit.add_used(now - stripe.accounted_bytes);

@@ -11,6 +11,7 @@ use super::hash::{KeyHasher, KeyPlace, SLOTS_PER_STRIPE};
 use super::header::{BlockKind, CLOCK_STEP_MS, Header, SHORT_DB_MAX};
 use super::key_activity::KeyActivity;
 use super::key_changes::{ChangeKind, KeyChange, ReportedChanges};
+use super::key_count::CountedKeys;
 use super::line_allocator::LineAllocator;
 use super::load_times::{LoadTimes, RecentMisses};
 use super::long_string::LongString;
@@ -22,7 +23,7 @@ use super::record::{self, ValueRef};
 use super::table::{self, SlotTable, TablePosition};
 use super::wheel::Wheel;
 use compression::CompressionSchedule;
-use databases::Databases;
+use databases::{Databases, Db};
 use hidden_records::NegativeEntries;
 use invalidation::InvalidationState;
 use larder_base::number::parse_i64;
@@ -115,11 +116,12 @@ pub struct Stripe {
     pub(super) ghost: Ghost,
     /// A bit for each slot whose queue entries may have short hashes of both lengths.
     split: u64,
-    lines: LineAllocator,
+    pub(super) lines: LineAllocator,
     /// The bytes that the node's accounting has for this stripe.
     pub(super) accounted_bytes: i64,
     /// The bytes that the accounting reserves for the ghost of this stripe.
     pub(super) accounted_reserve: i64,
+    pub(super) counted: Option<CountedKeys>,
     /// Values that would take too long to free under the lock.
     pub(super) discarded: Vec<DiscardedValue>,
     negatives: NegativeEntries,
@@ -154,7 +156,7 @@ pub(super) const HEAD_BYTES: usize = offset_of!(Stripe, counters) + offset_of!(S
 /// The fields that lead a look-up to its record: the end of the arena, and the first database.
 pub(super) const LOOKUP_FIELDS: Range<usize> = {
     let databases = offset_of!(Stripe, dbs);
-    offset_of!(Stripe, arena) + Arena::LOOKUP_FIELDS..databases + size_of::<Option<Box<Db>>>()
+    offset_of!(Stripe, arena) + Arena::LOOKUP_FIELDS..databases + size_of::<usize>()
 };
 
 /// The ranges of fields that an insert touches, besides those of a look-up.
@@ -165,20 +167,6 @@ pub(super) const INSERT_FIELDS: [Range<usize>; 2] = [
 
 /// The fields that an eviction touches, besides those of an insert.
 pub(super) const EVICTION_FIELDS: Range<usize> = offset_of!(Stripe, eviction_hints)..size_of::<Stripe>();
-
-struct Db {
-    tables: [SlotTable; SLOTS_PER_STRIPE],
-    /// A bit for each slot with keys.
-    filled: u64,
-    keys: usize,
-    expiring: usize,
-    /// Hashes in which a field has an expiry.
-    with_expiring_fields: usize,
-    /// Records that do not count as keys: stale values, negative entries and filters of guards.
-    hidden: usize,
-    /// The filters of guards among them.
-    guard_filters: usize,
-}
 
 /// Buffers of at least this size are freed by the reaper, since unmapping their pages may take a millisecond. For
 /// smaller ones, waking the reaper would cost more than it saves.
@@ -301,6 +289,7 @@ impl Stripe {
             evicted_imports: BTreeSet::new(),
             accounted_bytes: 0,
             accounted_reserve: 0,
+            counted: None,
             has_shrunk: false,
             family,
             discarded: Vec::new(),
@@ -362,7 +351,7 @@ impl Stripe {
 
     /// The number of keys in a database, including expired ones that are not deleted yet.
     pub fn keys(&self, db: usize) -> usize {
-        self.dbs[db].as_ref().map_or(0, |db| db.keys)
+        self.dbs.get(db).map_or(0, |db| db.keys)
     }
 
     /// The databases with keys, in ascending order.
@@ -372,17 +361,22 @@ impl Stripe {
 
     /// Like [`Stripe::keys`], for all databases.
     pub fn all_keys(&self) -> usize {
-        self.dbs.iter().flatten().map(|db| db.keys).sum()
+        self.dbs.iter().map(|db| db.keys).sum()
     }
 
     /// The number of keys with an expiry in a database.
     pub fn expiring(&self, db: usize) -> usize {
-        self.dbs[db].as_ref().map_or(0, |db| db.expiring)
+        self.dbs.get(db).map_or(0, |db| db.expiring)
     }
 
     /// The number of keys of a database in one slot.
     pub fn keys_in_slot(&self, db: usize, local: usize) -> usize {
-        self.dbs[db].as_ref().map_or(0, |db| db.tables[local].len())
+        self.dbs.get(db).map_or(0, |db| db.table(local).len())
+    }
+
+    /// The slots in which a database has keys, with their numbers of keys.
+    pub(super) fn filled_slots(&self, db: usize) -> impl Iterator<Item = (usize, usize)> + Clone {
+        self.dbs.get(db).into_iter().flat_map(Db::filled_tables).map(|(local, table)| (local, table.len()))
     }
 
     // --- reading
@@ -491,7 +485,7 @@ impl Stripe {
         {
             return Some(at);
         }
-        let table = &self.dbs[db].as_ref()?.tables[key.place.local()];
+        let table = self.dbs.get(db)?.table(key.place.local());
         table.pick(key.place.hash, |found| {
             let at = self.arena.at(found);
             record::has_key(at, key.bytes).then_some(at)
@@ -506,7 +500,7 @@ impl Stripe {
 
     #[inline]
     fn find(&self, db: usize, key: Key<'_>) -> Option<(TablePosition, BlockRef)> {
-        let table = &self.dbs[db].as_ref()?.tables[key.place.local()];
+        let table = self.dbs.get(db)?.table(key.place.local());
         table.find(key.place.hash, |found| record::has_key(self.arena.at(found), key.bytes))
     }
 
@@ -645,7 +639,7 @@ impl Stripe {
             return;
         }
         let mut all = Vec::with_capacity(keys);
-        self.dbs[db].iter().flat_map(|db| &db.tables).for_each(|table| table.each(|found| all.push(found)));
+        self.dbs.get(db).into_iter().flat_map(|db| &db.tables).for_each(|table| table.each(|found| all.push(found)));
         for found in all {
             self.capture_before_removal(found);
             self.remove_ref(found);
@@ -674,6 +668,7 @@ impl Stripe {
         empty.counters = StripeCounters { changes: self.counters.changes + keys as u64, ..self.counters };
         empty.accounted_bytes = self.accounted_bytes;
         empty.accounted_reserve = self.accounted_reserve;
+        empty.counted = self.counted;
         empty.reported = self.reported;
         empty.era = self.era;
         empty.importing = self.importing;
@@ -686,8 +681,11 @@ impl Stripe {
     }
 
     fn discard_heaps(&mut self, db: usize) {
+        if self.heap_bytes == 0 && self.collections == 0 {
+            return;
+        }
         let mut heaps = Vec::new();
-        for table in self.dbs[db].iter().flat_map(|db| &db.tables) {
+        for table in self.dbs.get(db).into_iter().flat_map(|db| &db.tables) {
             table.each(|found| {
                 if matches!(record::header(self.arena.at(found)).kind(), BlockKind::Heap | BlockKind::Object) {
                     heaps.push(found);
@@ -704,7 +702,7 @@ impl Stripe {
 
     /// Packs the lines of all tables together.
     fn repack(&mut self) {
-        let mut tables: Vec<&mut SlotTable> = self.dbs.iter_mut().flatten().flat_map(|db| &mut db.tables).collect();
+        let mut tables: Vec<&mut SlotTable> = self.dbs.iter_mut().flat_map(|db| &mut db.tables).collect();
         let mut runs: Vec<_> = tables.iter_mut().flat_map(|table| table.runs()).collect();
         self.lines.repack(&mut runs);
         tables.iter_mut().for_each(|table| table.moved(&self.lines));
@@ -728,7 +726,7 @@ impl Stripe {
         self.family = context.eviction.family();
         self.clear_queues();
         let mut all = Vec::new();
-        for db in self.dbs.iter().flatten() {
+        for db in self.dbs.iter() {
             db.tables.iter().for_each(|table| table.each(|found| all.push(found)));
         }
         for found in all {
@@ -763,17 +761,10 @@ fn follow(dbs: &mut Databases, hasher: &KeyHasher, chain: &mut BlockRef, arena: 
         _ => {}
     }
     let place = hasher.place(record::key(at));
-    let db = dbs[record::db(at)].as_mut().expect("a record belongs to a database");
-    let table = &mut db.tables[place.local()];
+    let db = dbs.get_mut(record::db(at)).expect("a record belongs to a database");
+    let table = db.table_mut(place.local());
     let (found, _) = table.find(place.hash, |other| other == from).expect("a record is in its table");
     table.set(found, to);
-}
-
-impl Db {
-    fn new() -> Db {
-        let tables = std::array::from_fn(|_| SlotTable::default());
-        Db { tables, filled: 0, keys: 0, expiring: 0, with_expiring_fields: 0, hidden: 0, guard_filters: 0 }
-    }
 }
 
 impl Drop for Stripe {

@@ -125,6 +125,8 @@ const _: () = assert!(RUN_MAX <= u8::MAX as u32);
 unsafe impl Send for Leaf {}
 
 impl SlotTable {
+    pub const EMPTY: &SlotTable = &SlotTable { root: Root::Inline(InlineRefs::EMPTY) };
+
     /// The number of keys.
     pub fn len(&self) -> usize {
         match &self.root {
@@ -220,7 +222,7 @@ impl SlotTable {
             if u32::from(leaf.keys) < capacity(leaf.lines()) {
                 return self.leaf_mut(number).insert(hash, new);
             }
-            let next = larger(leaf.lines());
+            let next = grown(leaf.lines(), lines);
             if next <= LINES_MAX || self.depth_of(number) >= DEPTH_MAX {
                 self.leaf_mut(number).resize(next, lines, hash_of);
             } else {
@@ -232,9 +234,9 @@ impl SlotTable {
     /// The number of lines that the table must allocate before it can take another key with this hash; `None` if it has
     /// room.
     #[inline]
-    pub fn wants(&self, hash: u64) -> Option<u32> {
+    pub fn wants(&self, hash: u64, lines: &LineAllocator) -> Option<u32> {
         let Some((_, leaf)) = self.leaf_of(hash) else { return (self.len() == INLINE_MAX).then_some(1) };
-        (u32::from(leaf.keys) >= capacity(leaf.lines())).then(|| larger(leaf.lines()).min(RUN_MAX))
+        (u32::from(leaf.keys) >= capacity(leaf.lines())).then(|| grown(leaf.lines(), lines).min(RUN_MAX))
     }
 
     /// Removes the key at a position.
@@ -663,6 +665,16 @@ fn capacity(lines: u32) -> u32 {
 /// The next larger size: one line more, later an eighth to a quarter more.
 fn larger(lines: u32) -> u32 {
     if lines < 8 { lines + 1 } else { lines + (1 << (lines.ilog2() - 2)) }
+}
+
+/// The size after a full one. Each step hashes all keys again, so it is large while the table is known to fill it.
+fn grown(lines: u32, allocator: &LineAllocator) -> u32 {
+    larger(lines).max(allocator.expected_lines.min(4 * lines))
+}
+
+/// A size that nearly all tables will reach, if they get this many keys on average.
+pub fn expected_lines(keys: u32) -> u32 {
+    fitting(keys.saturating_sub(2 * keys.isqrt()).min(capacity(LINES_MAX)))
 }
 
 /// The smallest size that holds this many keys.

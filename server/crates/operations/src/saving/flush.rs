@@ -43,7 +43,7 @@ pub fn update_files(engine: &Engine, client: &Client, strings_of: Option<usize>)
     let mut result = list::remove_after_flush(engine, Path::new(warm::FILE));
     // Flushed strings count as keys until the sweep has deleted them.
     let emptied = strings_of.filter(|_| !engine.store.has_collections());
-    if engine.store.totals().filled_databases().into_iter().all(|db| Some(db) == emptied) {
+    if !engine.store.has_keys_beside(emptied) {
         result = result.and(empty_snapshot(engine)).and(aof::flush_inactive_files(engine));
     }
     match result {

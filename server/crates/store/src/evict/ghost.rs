@@ -144,6 +144,7 @@ impl Ghost {
     }
 
     /// Heap bytes, without `size_of::<Ghost>()`.
+    #[inline]
     pub fn bytes_used(&self) -> usize {
         self.tables().map(|table| size_of::<GhostTable>() + size_of_val(&*table.sets)).sum()
     }

@@ -43,7 +43,7 @@ impl Stripe {
         assert_eq!(self.arena.live_bytes(), all.record_bytes + building, "live bytes of the arena");
         assert_eq!(self.heap_bytes, all.heap_bytes, "bytes of buffers");
         assert_eq!(self.collections, all.collections, "records with collections");
-        assert_eq!(self.db_bytes, self.dbs.iter().flatten().count() * size_of::<Db>(), "bytes of databases");
+        assert_eq!(self.db_bytes, self.dbs.iter().map(size_of_val).sum::<usize>(), "bytes of databases");
         let queued = if self.family == PolicyFamily::Larder { all.keys } else { 0 };
         assert_eq!(self.queues.len(), queued, "records in queues");
     }
@@ -51,7 +51,7 @@ impl Stripe {
     /// The usage of each tenant is the sum of its counted records.
     fn check_shares(&self) {
         let mut counted = std::collections::BTreeMap::new();
-        for table in self.dbs.iter().flatten().flat_map(|db| &db.tables) {
+        for table in self.dbs.iter().flat_map(|db| &db.tables) {
             table.each(|found| {
                 if let Some((tenant, bytes)) = self.counted_for(found) {
                     let (keys, sum) = counted.entry(tenant).or_insert((0, 0));
@@ -67,7 +67,7 @@ impl Stripe {
     /// The counts of each dictionary are the sums of its values.
     fn check_dictionaries(&self) {
         let mut counted = std::collections::BTreeMap::<usize, CompressionUsage>::new();
-        for table in self.dbs.iter().flatten().flat_map(|db| &db.tables) {
+        for table in self.dbs.iter().flat_map(|db| &db.tables) {
             table.each(|found| {
                 if let Some(value) = CompressedValue::of(self.arena.at(found), &self.arena) {
                     let sum = counted.entry(value.dictionary()).or_default();
@@ -81,7 +81,8 @@ impl Stripe {
 
     fn check_db(&self, number: usize, db: &Db) -> Sums {
         let mut sums = Sums::default();
-        for (local, table) in db.tables.iter().enumerate() {
+        assert_eq!(db.tables.iter().map(SlotTable::len).sum::<usize>(), db.keys, "keys in tables");
+        for (local, table) in (0..SLOTS_PER_STRIPE).map(|local| (local, db.table(local))) {
             assert_eq!(table.is_empty(), db.filled >> local & 1 == 0, "the bit of slot {local}");
             let before = sums.keys;
             table.each(|found| {

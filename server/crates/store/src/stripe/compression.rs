@@ -373,7 +373,7 @@ impl Stripe {
         self.attach_chain(block);
         self.chain = abandoned;
 
-        self.dbs[db].as_mut().expect("the database has the key").tables[key.place.local()].set(position, block);
+        self.dbs.get_mut(db).expect("the database has the key").table_mut(key.place.local()).set(position, block);
         self.requeue(db, key.place, block);
         self.update_tenant_bytes(key.place, block, weight);
         block

@@ -38,7 +38,7 @@ impl Stripe {
     }
 
     pub(super) fn is_wide(&self, db: usize, place: KeyPlace) -> bool {
-        self.dbs[db].as_ref().is_some_and(|db| db.tables[place.local()].is_wide())
+        self.dbs.get(db).is_some_and(|db| db.table(place.local()).is_wide())
     }
 
     /// Adds a record at the end of its queue. `size` is [scaled](LoadCost::scale) by its load time.
@@ -270,7 +270,7 @@ fn find_queued(
 ) -> Option<QueuedRecord> {
     let mut seen = None;
     let has_split = split >> entry.slot & 1 == 1;
-    for table in dbs.iter().flatten().map(|db| &db.tables[entry.slot as usize]) {
+    for table in dbs.iter().map(|db| db.table(entry.slot as usize)) {
         table.each_with_short_hash(entry.prefix, entry.bits, |candidate| {
             let at = arena.at(candidate);
             let policy = record::header(at).policy();

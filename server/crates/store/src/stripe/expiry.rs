@@ -159,9 +159,7 @@ impl Stripe {
         }
         let db = record::db(self.arena.at(found));
         // A database is released before the value of its last key is dropped.
-        if self.dbs[db].is_some()
-            && let Some(keyspace) = &mut self.dbs[db]
-        {
+        if let Some(keyspace) = self.dbs.get_mut(db) {
             keyspace.with_expiring_fields = keyspace.with_expiring_fields + usize::from(has) - usize::from(had);
         }
     }
@@ -406,8 +404,8 @@ impl Stripe {
     }
 
     fn prefetch_short_hash(&self, slot: u8, prefix: u32, bits: u8) {
-        for db in self.dbs.iter().flatten() {
-            db.tables[slot as usize].prefetch_short_hash(prefix, bits);
+        for db in self.dbs.iter() {
+            db.table(slot as usize).prefetch_short_hash(prefix, bits);
         }
     }
 
@@ -421,8 +419,8 @@ impl Stripe {
     /// Finds the records with an expiry that match an entry of the wheel.
     fn expiring_with_short_hash(&self, slot: u8, prefix: u32, bits: u8, found: &mut Vec<ExpiryCandidate>) {
         found.clear();
-        for db in self.dbs.iter().flatten() {
-            db.tables[slot as usize].each_with_short_hash(prefix, bits, |candidate| {
+        for db in self.dbs.iter() {
+            db.table(slot as usize).each_with_short_hash(prefix, bits, |candidate| {
                 let at = self.arena.at(candidate);
                 let (expiry, fields) = (record::deletable_at(at), next_field_expiry(at));
                 if expiry.or(fields).is_some()

@@ -37,7 +37,7 @@ impl CacheEntry<'_> {
 impl Stripe {
     /// The record of a key by its slot and hash.
     pub(super) fn record_at(&self, db: usize, place: KeyPlace) -> Option<BlockRef> {
-        let table = &self.dbs[db].as_ref()?.tables[place.local()];
+        let table = self.dbs.get(db)?.table(place.local());
         let is_it = |found| self.hasher.hash(record::key(self.arena.at(found))) == place.hash;
         Some(table.find(place.hash, is_it)?.1)
     }

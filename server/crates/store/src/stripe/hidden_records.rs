@@ -43,7 +43,7 @@ pub(crate) struct KeyCounts {
 impl Stripe {
     /// The number of keys in a database, as clients see it.
     pub fn visible_keys(&self, db: usize) -> usize {
-        self.dbs[db].as_ref().map_or(0, |db| db.keys - db.hidden)
+        self.dbs.get(db).map_or(0, |db| db.keys - db.hidden)
     }
 
     /// Adds the keys of each database to sums, by its physical number.
@@ -64,21 +64,21 @@ impl Stripe {
 
     /// Whether a database may have hidden values that are kept to be served stale.
     pub(super) fn may_have_stale_values(&self, db: usize) -> bool {
-        let with_expiry = self.dbs[db].as_ref().map_or(0, |db| db.hidden - db.guard_filters);
+        let with_expiry = self.dbs.get(db).map_or(0, |db| db.hidden - db.guard_filters);
         // Negative entries are counted for all databases together.
         with_expiry > 0 && (with_expiry != self.negatives.count || !self.holds_only(db))
     }
 
     /// The number of keys in a slot, as clients see it.
     pub(crate) fn visible_keys_in_slot(&self, db: usize, local: usize) -> usize {
-        let Some(db) = &self.dbs[db] else { return 0 };
+        let Some(db) = self.dbs.get(db) else { return 0 };
         let mut hidden = 0;
         if db.hidden > 0 {
-            db.tables[local].each(|found| {
+            db.table(local).each(|found| {
                 hidden += usize::from(record::cache_meta(self.arena.at(found)).is_outside_keyspace());
             });
         }
-        db.tables[local].len() - hidden
+        db.table(local).len() - hidden
     }
 
     /// Hides a filter that belongs to a guard.
@@ -107,7 +107,7 @@ impl Stripe {
             return;
         }
         let db = record::db(at);
-        if let Some(db) = &mut self.dbs[db] {
+        if let Some(db) = self.dbs.get_mut(db) {
             db.hidden += 1;
             db.guard_filters += usize::from(meta.is_guard_filter());
         }
@@ -141,7 +141,7 @@ impl Stripe {
     #[cold]
     fn unhide_as(&mut self, meta: CacheMeta, found: BlockRef) {
         let at = self.arena.at(found);
-        if let Some(db) = &mut self.dbs[record::db(at)] {
+        if let Some(db) = self.dbs.get_mut(record::db(at)) {
             db.hidden -= 1;
             db.guard_filters -= usize::from(meta.is_guard_filter());
         }

@@ -417,7 +417,7 @@ impl Stripe {
     /// The record of a key that is known by its hash.
     pub(super) fn find_by_id(&self, id: KeyId) -> Option<(TablePosition, BlockRef)> {
         let of_key = |found: BlockRef| self.hasher.hash(record::key(self.arena.at(found))) == id.hash;
-        self.dbs[usize::from(id.db)].as_ref()?.tables[usize::from(id.local)].find(id.hash, of_key)
+        self.dbs.get(usize::from(id.db))?.table(usize::from(id.local)).find(id.hash, of_key)
     }
 
     fn sweep_key(&mut self, id: KeyId, context: AccessContext) {

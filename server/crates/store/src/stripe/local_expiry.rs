@@ -132,7 +132,7 @@ impl Stripe {
 
     fn record_with(&self, id: ExpiryId) -> Option<BlockRef> {
         let place = KeyPlace { slot: id.slot, hash: id.hash };
-        let table = &self.dbs[id.db].as_ref()?.tables[place.local()];
+        let table = self.dbs.get(id.db)?.table(place.local());
         table.find(place.hash, |found| self.key_place_of(found) == place).map(|(_, found)| found)
     }
 }

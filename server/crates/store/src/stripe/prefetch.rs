@@ -58,28 +58,35 @@ impl Stripe {
     /// Prefetches the table line of a key.
     #[inline]
     pub fn prefetch_line(&self, db: usize, place: KeyPlace) {
-        if let Some(db) = &self.dbs[db] {
-            db.tables[place.local()].prefetch_line(place.hash);
+        if let Some(db) = self.dbs.get(db) {
+            db.table(place.local()).prefetch_line(place.hash);
         }
     }
 
     /// The address of a database's tables.
     #[inline]
     pub fn tables(&self, db: usize) -> *const u8 {
-        self.dbs[db].as_ref().map_or(std::ptr::null(), |db| db.tables.as_ptr().cast())
+        self.dbs.get(db).map_or(std::ptr::null(), |db| db.tables.as_ptr().cast())
     }
 
     /// The prefetch hint for the table of a slot.
     #[inline]
     pub fn line_hint(&self, db: usize, place: KeyPlace) -> LineHint {
-        self.dbs[db].as_ref().map_or(LineHint::NONE, |db| db.tables[place.local()].line_hint())
+        self.dbs.get(db).map_or(LineHint::NONE, |db| db.table(place.local()).line_hint())
     }
 
     /// The record that probably belongs to a key: a hint and its address.
     #[inline(always)]
     pub fn likely_record(&self, db: usize, place: KeyPlace) -> Option<(RecordHint, NonNull<u8>)> {
-        let found = self.dbs[db].as_ref()?.tables[place.local()].likely(place.hash)?;
+        let found = self.dbs.get(db)?.table(place.local()).likely(place.hash)?;
         Some((self.arena.hint_for(found, place.slot), self.arena.at(found)))
+    }
+
+    /// Prefetches what a miss writes.
+    #[inline]
+    pub(crate) fn prefetch_miss(&self, db: usize, place: KeyPlace) {
+        crate::prefetch_hints::prefetch_for_write(address_of(&self.counters.misses));
+        self.recent_misses.prefetch(db, place);
     }
 
     /// Prefetches the collection that probably belongs to a key. Its record should be in the cache.
@@ -103,9 +110,9 @@ impl Stripe {
 
     /// Prefetches the records in the leaf of a key. A leaf that grows hashes all their keys again.
     pub(super) fn prefetch_leaf_records(&self, db: usize, place: KeyPlace) {
-        if let Some(db) = &self.dbs[db] {
+        if let Some(db) = self.dbs.get(db) {
             let prefetch = |found| record::prefetch(self.arena.at(found).as_ptr());
-            db.tables[place.local()].each_in_leaf(table::SlotScanPosition::of_leaf(place.hash), prefetch);
+            db.table(place.local()).each_in_leaf(table::SlotScanPosition::of_leaf(place.hash), prefetch);
         }
     }
 
@@ -131,19 +138,18 @@ impl Stripe {
     /// Prefetches what the insert of a key touches outside the [fields](super::INSERT_FIELDS) that all inserts do.
     /// These should be in the cache.
     #[inline]
-    pub(crate) fn prefetch_insert(&self, db: usize, place: KeyPlace) {
+    pub(crate) fn prefetch_insert(&self, db: usize) {
         prefetch_each(self.insert_hints.queue);
         prefetch_each(self.insert_hints.wheel);
         self.insert_hints.block.prefetch();
         self.prefetch_counts(db);
         self.ghost.prefetch_tables();
-        self.recent_misses.prefetch(db, place);
     }
 
     /// Prefetches the counts of a database's keys.
     #[inline]
     fn prefetch_counts(&self, db: usize) {
-        if let Some(db) = &self.dbs[db] {
+        if let Some(db) = self.dbs.get(db) {
             prefetch_each([address_of(&db.filled), address_of(&db.expiring)]);
         }
     }
@@ -203,7 +209,7 @@ impl Stripe {
     #[inline]
     pub(super) fn hint_queued_table(&mut self, db: usize) -> Option<QueueEntry> {
         let (entry, queue) = self.queues.next_entry()?;
-        let table = address_of(&self.dbs[db].as_ref()?.tables[usize::from(entry.slot)]);
+        let table = address_of(self.dbs.get(db)?.table(usize::from(entry.slot)));
         prefetch_each([table]);
         self.eviction_hints.db = db;
         self.eviction_hints.queue = queue;
@@ -214,8 +220,8 @@ impl Stripe {
     /// Adds the table line that a queue entry leads to, and prefetches it. The table should be in the cache.
     #[inline]
     pub(super) fn hint_queued_line(&mut self, db: usize, entry: Option<QueueEntry>) {
-        if let (Some(db), Some(entry)) = (&self.dbs[db], entry) {
-            let line = db.tables[usize::from(entry.slot)].short_hash_address(entry.prefix, entry.bits);
+        if let (Some(db), Some(entry)) = (self.dbs.get(db), entry) {
+            let line = db.table(usize::from(entry.slot)).short_hash_address(entry.prefix, entry.bits);
             prefetch_each([line]);
             self.eviction_hints.table[1] = line;
         }
@@ -226,8 +232,8 @@ impl Stripe {
     #[inline]
     pub(super) fn hint_queued_records(&mut self, db: usize, entry: Option<QueueEntry>, units: usize) {
         let mut blocks = [BlockHints::default(); 2];
-        if let (Some(db), Some(entry)) = (&self.dbs[db], entry) {
-            db.tables[usize::from(entry.slot)].each_with_short_hash(entry.prefix, entry.bits, |found| {
+        if let (Some(db), Some(entry)) = (self.dbs.get(db), entry) {
+            db.table(usize::from(entry.slot)).each_with_short_hash(entry.prefix, entry.bits, |found| {
                 let block = self.block_hints(found, units);
                 // From main memory, the record would take too long when its turn comes.
                 prefetch_bytes(block.start, block.len);

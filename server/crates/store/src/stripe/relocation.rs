@@ -51,7 +51,7 @@ impl Stripe {
 
     /// The record with this slot and hash, even if it has expired.
     fn find_place(&self, db: usize, place: KeyPlace) -> Option<BlockRef> {
-        let table = &self.dbs[db].as_ref()?.tables[place.local()];
+        let table = self.dbs.get(db)?.table(place.local());
         table.find(place.hash, |found| self.key_place_of(found) == place).map(|(_, found)| found)
     }
 

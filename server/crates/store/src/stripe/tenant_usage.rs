@@ -291,9 +291,9 @@ impl Stripe {
     /// The record of a member by its id.
     fn member(&self, id: u64) -> Option<BlockRef> {
         let spare = (id & SPARE_MASK) >> SPARE_SHIFT;
-        let tables = &self.dbs[spare as usize % DATABASES_MAX].as_ref()?.tables;
+        let table = self.dbs.get(spare as usize % DATABASES_MAX)?.table(spare as usize / DATABASES_MAX);
         let is_it = |found: BlockRef| (self.key_place_of(found).hash ^ id) & !SPARE_MASK == 0;
-        tables[spare as usize / DATABASES_MAX].find(id, is_it).map(|(_, found)| found)
+        table.find(id, is_it).map(|(_, found)| found)
     }
 
     /// Evicts a record to keep its tenant within the quota.

@@ -28,7 +28,7 @@ impl Stripe {
 
     /// Visits all entries of a database that have not expired.
     pub fn each(&self, db: usize, context: AccessContext, mut each: impl FnMut(CacheEntry<'_>)) {
-        for table in self.dbs[db].iter().flat_map(|db| &db.tables) {
+        for (_, table) in self.dbs.get(db).into_iter().flat_map(super::Db::filled_tables) {
             table.each(|found| {
                 let at = self.arena.at(found);
                 if !self.is_unlisted(at, context) {
@@ -40,9 +40,9 @@ impl Stripe {
 
     /// The first slot from `local` on that has keys in a database, with its table.
     pub(crate) fn next_filled(&self, db: usize, local: usize) -> Option<(usize, &SlotTable)> {
-        let db = self.dbs[db].as_ref()?;
+        let db = self.dbs.get(db)?;
         let local = local + (db.filled >> local).trailing_zeros() as usize;
-        Some((local, db.tables.get(local)?))
+        (local < SLOTS_PER_STRIPE).then(|| (local, db.table(local)))
     }
 
     /// The next database that may have keys, or `DATABASES_MAX`.
@@ -62,14 +62,14 @@ impl Stripe {
     /// The table of the first slot with keys at or after a random one.
     #[inline]
     pub(crate) fn random_table(&self, db: usize, random: u64) -> Option<&SlotTable> {
-        let db = self.dbs[db].as_ref().filter(|db| db.keys > 0)?;
+        let db = self.dbs.get(db).filter(|db| db.keys > 0)?;
         let start = (random % SLOTS_PER_STRIPE as u64) as u32;
-        Some(&db.tables[(start + db.filled.rotate_right(start).trailing_zeros()) as usize % SLOTS_PER_STRIPE])
+        Some(db.table((start + db.filled.rotate_right(start).trailing_zeros()) as usize % SLOTS_PER_STRIPE))
     }
 
     /// A random record of a slot, `None` if it has no keys.
     pub(crate) fn sample_slot(&self, db: usize, local: usize, mut random: impl FnMut() -> u64) -> Option<BlockRef> {
-        let table = self.dbs[db].as_ref().map(|db| &db.tables[local]).filter(|table| !table.is_empty())?;
+        let table = self.dbs.get(db).map(|db| db.table(local)).filter(|table| !table.is_empty())?;
         loop {
             if let Some(found) = table.sample(random()) {
                 return Some(found);

@@ -10,7 +10,7 @@ use super::super::pieces;
 use super::super::policy::PolicyFamily;
 use super::super::record::{self, NewValue, PlacedValue, ValueRef, WriteTime};
 use super::{
-    AccessContext, BlockRef, DISCARD_MIN, DISCARD_OBJECT_MIN, Db, DiscardedValue, Key, KeyPlace, Stripe, TablePosition,
+    AccessContext, BlockRef, DISCARD_MIN, DISCARD_OBJECT_MIN, DiscardedValue, Key, KeyPlace, Stripe, TablePosition,
 };
 use larder_types::object::Object;
 
@@ -100,11 +100,11 @@ impl Stripe {
         record::write(to, header, db, expiry, key.bytes, placed);
         self.attach_chain(block);
         if block != found {
-            let db = self.dbs[db].as_mut().expect("the database has the key");
-            db.tables[key.place.local()].set(at, block);
+            let db = self.dbs.get_mut(db).expect("the database has the key");
+            db.table_mut(key.place.local()).set(at, block);
             self.arena.free(found, old_units);
         }
-        let keyspace = self.dbs[db].as_mut().expect("the database has the key");
+        let keyspace = self.dbs.get_mut(db).expect("the database has the key");
         keyspace.expiring = keyspace.expiring + usize::from(expiry.is_some()) - usize::from(old_expiry.is_some());
         self.schedule_expiry(db, key.place, old_expiry, expiry, context);
         self.add_field_expiry(db, key.place, block, context);
@@ -133,24 +133,20 @@ impl Stripe {
             .with_prev_free(record::header(at).prev_free());
         record::write(at, header, db, expiry, key.bytes, placed);
         self.attach_chain(block);
-        let table = self.dbs[db].as_ref().map(|db| &db.tables[key.place.local()]);
-        if let Some(lines) = table.and_then(|table| table.wants(key.place.hash)) {
+        let table = self.dbs.get(db).map(|db| db.table(key.place.local()));
+        if let Some(lines) = table.and_then(|table| table.wants(key.place.hash, &self.lines)) {
             self.prefetch_leaf_records(db, key.place);
             if self.lines.wants_repack_for(lines) {
                 self.repack();
             }
         }
         let (arena, hasher) = (&self.arena, &self.hasher);
-        let keyspace = self.dbs.get_or_insert_with(db, || {
-            self.db_bytes += size_of::<Db>();
-            Box::new(Db::new())
-        });
+        let keyspace = self.dbs.occupy(db, key.place.local(), &mut self.db_bytes);
         let hash_of = |found: BlockRef| hasher.hash(record::key(arena.at(found)));
-        let table = &mut keyspace.tables[key.place.local()];
+        let table = keyspace.table_mut(key.place.local());
         let was_wide = table.is_wide();
         table.insert(key.place.hash, block, &mut self.lines, &hash_of);
         let has_split = table.is_wide() && !was_wide;
-        keyspace.filled |= 1 << key.place.local();
         keyspace.keys += 1;
         keyspace.expiring += usize::from(expiry.is_some());
         if has_split {
@@ -186,7 +182,7 @@ impl Stripe {
     #[cold]
     fn index_with_long_hashes(&mut self, db: usize, local: usize, but: BlockRef) {
         let mut all = Vec::new();
-        self.dbs[db].as_ref().expect("the table is there").tables[local].each(|found| all.push(found));
+        self.dbs.get(db).expect("the table is there").table(local).each(|found| all.push(found));
         for found in all.into_iter().filter(|&found| found != but) {
             if self.family == PolicyFamily::Larder {
                 self.requeue_at_end(db, self.key_place_of(found), found);
@@ -223,12 +219,12 @@ impl Stripe {
         let units = record::units(self.arena.at(found));
         let expires = record::expiry(self.arena.at(found)).is_some();
         let (arena, hasher) = (&self.arena, &self.hasher);
-        let keyspace = self.dbs[db].as_mut().expect("the database has the key");
+        let keyspace = self.dbs.get_mut(db).expect("the database has the key");
         let hash_of = |found: BlockRef| hasher.hash(record::key(arena.at(found)));
-        let table = &mut keyspace.tables[place.local()];
+        let table = keyspace.table_mut(place.local());
         table.remove(at, place.hash, &mut self.lines, &hash_of);
         if table.is_empty() {
-            keyspace.filled &= !(1 << place.local());
+            keyspace.vacate(place.local());
         }
         keyspace.keys -= 1;
         keyspace.expiring -= usize::from(expires);
@@ -257,7 +253,7 @@ impl Stripe {
 
     /// The table position of a record.
     pub(super) fn position_of(&self, db: usize, place: KeyPlace, found: BlockRef) -> TablePosition {
-        let table = &self.dbs[db].as_ref().expect("a record belongs to a database").tables[place.local()];
+        let table = self.dbs.get(db).expect("a record belongs to a database").table(place.local());
         table.find(place.hash, |other| other == found).expect("a record is in its table").0
     }
 
@@ -303,7 +299,7 @@ impl Stripe {
         } else {
             self.reshape(db, key, at, found, expiry, date);
         }
-        let keyspace = self.dbs[db].as_mut().expect("the database has the key");
+        let keyspace = self.dbs.get_mut(db).expect("the database has the key");
         keyspace.expiring = keyspace.expiring + usize::from(expiry.is_some()) - usize::from(old.is_some());
     }
 
@@ -331,8 +327,8 @@ impl Stripe {
         if header.kind() == BlockKind::Pieces {
             pieces::relink_record(&self.arena, block);
         }
-        let keyspace = self.dbs[db].as_mut().expect("the database has the key");
-        keyspace.tables[key.place.local()].set(at, block);
+        let keyspace = self.dbs.get_mut(db).expect("the database has the key");
+        keyspace.table_mut(key.place.local()).set(at, block);
         self.arena.free(found, old_units);
         self.update_tenant_bytes(key.place, block, weight);
     }
@@ -501,7 +497,11 @@ impl Stripe {
             BlockKind::Object => {
                 self.collections -= 1;
                 self.count_field_expiry(found, self.next_field_expiry(found).is_some(), false);
-                self.discard(DiscardedValue::Object(record::take_object(at)), bytes >= DISCARD_OBJECT_MIN)
+                let object = record::take_object(at);
+                // The chunks of a list take 8 KiB each, so it has few blocks for its size.
+                let bytes_min =
+                    if matches!(*object, Object::List(_)) { 32 * DISCARD_OBJECT_MIN } else { DISCARD_OBJECT_MIN };
+                self.discard(DiscardedValue::Object(object), bytes >= bytes_min)
             }
             _ => {}
         }

@@ -20,6 +20,8 @@ pub struct InlineRefs {
 const _: () = assert!(size_of::<InlineRefs>() == 15 && align_of::<InlineRefs>() == 1);
 
 impl InlineRefs {
+    pub const EMPTY: InlineRefs = InlineRefs { fingerprints: [0; INLINE_MAX], refs: [[0; 4]; INLINE_MAX] };
+
     pub fn len(&self) -> usize {
         self.fingerprints.iter().filter(|&&fingerprint| fingerprint != 0).count()
     }
