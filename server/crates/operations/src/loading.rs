@@ -1,17 +1,17 @@
 //! Loading a snapshot from disk, while clients get the error `LOADING`.
 
-use crate::room;
+mod batch;
+
+use batch::{EntryBatch, Inserters};
 use larder_base::files;
 use larder_engine::Engine;
 use larder_engine::databases::{self, MissingDatabase};
-use larder_engine::feature::NodeEvent;
 use larder_engine::replication::StreamPosition;
-use larder_engine::session::WriteCause;
-use larder_persist::rdb::file::{FileError, FileReader, RdbEntry, RdbEvent, SkippedItem};
+use larder_persist::rdb::file::{FileError, FileReader, RdbEvent, SkippedItem};
 use larder_persist::rdb::file_write::{AUX_HIDDEN_GUARDS, EntryMetadata};
 use larder_persist::rdb::{LoadFindings, RdbValue, is_version_known};
 use larder_store::pieces::PIECES_MAX;
-use larder_store::{AccessContext, ExpiryMode, Key, LockedKeys, NewValue};
+use larder_store::{Key, LockedKeys, NewValue};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -124,10 +124,10 @@ fn take_file(
     engine.loading.expect_bytes(total);
     let mut buffer = vec![0; READ_BYTES];
     let mut last_report = Instant::now();
-    while !loader.load_available(engine)? {
+    let read_more = |loader: &mut SnapshotLoader| {
         let read = file.read(&mut buffer).map_err(SnapshotLoadError::Unreadable)?;
         if read == 0 {
-            return loader.reader.end_of_input().map(drop).map_err(SnapshotLoadError::Corrupt);
+            return loader.reader.end_of_input().map(|_| false).map_err(SnapshotLoadError::Corrupt);
         }
         loader.reader.feed(&buffer[..read]);
         let progress = engine.loading.add_bytes(read as u64, loader.keys);
@@ -136,8 +136,23 @@ fn take_file(
             last_report = Instant::now();
             report_progress(progress, loader.keys);
         }
-    }
-    Ok(())
+        Ok(true)
+    };
+    // A key takes a few bytes at least, and under a memory limit not all may stay.
+    loader.expected_keys_max =
+        if engine.store.memory_max() == 0 { total / 8 } else { total.min(engine.store.memory_max()) / 64 };
+    let result = std::thread::scope(|scope| loader.load_with(engine, Inserters::spawn(engine, scope), read_more));
+    engine.store.expect_keys(0);
+    result.map(drop)
+}
+
+/// Why [`SnapshotLoader::parse`] has returned.
+enum ParseStop {
+    BatchFull,
+    /// A record of a feature, which may refer to the keys before it.
+    Record(Vec<u8>),
+    NeedMore,
+    End,
 }
 
 /// Loads the keys of a snapshot while its bytes arrive.
@@ -163,6 +178,8 @@ pub struct SnapshotLoader {
     /// Whether the filters of guards are ordinary keys in the file, as an earlier version wrote it. They stay visible
     /// until the next start, for scripts that copy them by their names.
     lists_guards: bool,
+    /// Up to which number the file's first hint on its keys is believed.
+    expected_keys_max: u64,
 }
 
 impl SnapshotLoader {
@@ -184,6 +201,7 @@ impl SnapshotLoader {
             metadata,
             findings,
             lists_guards: true,
+            expected_keys_max: 0,
         }
     }
 
@@ -222,28 +240,76 @@ impl SnapshotLoader {
     ///
     /// [`SnapshotLoadError`]. Keys before the error stay in the store.
     pub fn load_available(&mut self, engine: &Engine) -> Result<bool, SnapshotLoadError> {
+        self.load_with(engine, Inserters::default(), |_| Ok(false))
+    }
+
+    /// Like [`SnapshotLoader::load_available`]. `read_more` feeds bytes, and returns whether it had any.
+    fn load_with(
+        &mut self,
+        engine: &Engine,
+        mut inserters: Inserters,
+        mut read_more: impl FnMut(&mut SnapshotLoader) -> Result<bool, SnapshotLoadError>,
+    ) -> Result<bool, SnapshotLoadError> {
+        let mut batch = EntryBatch::new(self.keeps_expired);
+        loop {
+            let stop = match self.parse(engine, &mut batch) {
+                Ok(ParseStop::NeedMore) => match read_more(self) {
+                    Ok(true) => continue,
+                    result => result.map(|_| ParseStop::NeedMore),
+                },
+                Ok(ParseStop::Record(record)) if inserters.is_idle() && batch.is_empty() => {
+                    engine.import_record(&record, false);
+                    continue;
+                }
+                stop => stop,
+            };
+            let mut spare = inserters.finish(engine, &mut self.keys, &mut self.expired)?;
+            inserters.start(batch);
+            if !matches!(stop, Ok(ParseStop::BatchFull)) {
+                spare = inserters.finish(engine, &mut self.keys, &mut self.expired)?;
+            }
+            match stop? {
+                ParseStop::BatchFull => {}
+                ParseStop::Record(record) => engine.import_record(&record, false),
+                ParseStop::NeedMore => return Ok(false),
+                ParseStop::End => {
+                    self.log_findings();
+                    return self.check_end(true);
+                }
+            }
+            batch = spare.unwrap_or_else(|| EntryBatch::new(self.keeps_expired));
+        }
+    }
+
+    /// Adds the next entries to a batch.
+    fn parse(&mut self, engine: &Engine, batch: &mut EntryBatch) -> Result<ParseStop, SnapshotLoadError> {
         loop {
             let event = self.reader.next().map_err(SnapshotLoadError::Corrupt)?;
             self.findings.take(&event);
             match event {
                 RdbEvent::Entry(entry) => {
-                    self.insert_entry(engine, entry)?;
-                    room::make_after_inflow(engine);
+                    let metadata = std::mem::take(&mut self.metadata);
+                    let Some(db) = self.database(entry.database) else { continue };
+                    let offset = self.reader.offset();
+                    if batch.add(engine, entry, metadata, db, offset, self.lists_guards) {
+                        return Ok(ParseStop::BatchFull);
+                    }
+                }
+                // The store does not tell databases apart, so a second hint ends the first.
+                RdbEvent::Resize { keys, .. } => {
+                    engine.store.expect_keys(keys.min(std::mem::take(&mut self.expected_keys_max)))
                 }
                 RdbEvent::Library(source) => engine.functions.keep(&source),
                 RdbEvent::Aux { name, value }
                     if value.strip_prefix(&name[..]).is_some_and(|rest| rest.starts_with(b":")) =>
                 {
-                    engine.import_record(&value, false)
+                    return Ok(ParseStop::Record(value));
                 }
-                step => {
-                    if let Some(is_over) = self.handle_metadata(step) {
-                        if is_over {
-                            self.log_findings();
-                        }
-                        return self.check_end(is_over);
-                    }
-                }
+                step => match self.handle_metadata(step) {
+                    Some(true) => return Ok(ParseStop::End),
+                    Some(false) => return Ok(ParseStop::NeedMore),
+                    None => {}
+                },
             }
         }
     }
@@ -326,41 +392,6 @@ impl SnapshotLoader {
             _ if name == AUX_HIDDEN_GUARDS.as_bytes() => self.lists_guards = false,
             _ => self.metadata.note(name, value),
         }
-    }
-
-    fn insert_entry(&mut self, engine: &Engine, entry: RdbEntry) -> Result<(), SnapshotLoadError> {
-        let is_key = self.lists_guards || entry.guard().is_none();
-        let RdbEntry { database, key, value, expiry_ms, idle_s, frequency, .. } = entry;
-        let metadata = std::mem::take(&mut self.metadata);
-        let Some(number) = self.database(database) else { return Ok(()) };
-        let now_ms = engine.clock.now_ms();
-        let place = engine.store.key(&key);
-        let version = metadata.date.and_then(|date| date.version());
-        if !self.keeps_expired && expiry_ms.is_some_and(|expiry| expiry <= now_ms) {
-            self.expired += 1;
-            version
-                .into_iter()
-                .for_each(|version| crate::writes::removed(engine, number, place, WriteCause::Expiry, version));
-            return Ok(());
-        }
-        // Loading neither hides nor removes expired keys.
-        let context = AccessContext { expiry_mode: ExpiryMode::PrimaryStream, ..engine.store.context(now_ms) };
-        let mut keys = engine.store.lock_one(place.place.stripe(), number, context);
-        if keys.peek(place).is_some() {
-            drop(keys);
-            return Err(SnapshotLoadError::DuplicateKey { offset: self.reader.offset(), key });
-        }
-        insert_value(&mut keys, place, value, expiry_ms);
-        metadata.apply(&mut keys, place);
-        if let Some(version) = version {
-            engine.announce(NodeEvent::VersionSeen(place.place.slot, version));
-        }
-        if self.lists_guards {
-            keys.show_guard_filter(place);
-        }
-        restore_usage(&mut keys, place, idle_s, frequency);
-        self.keys += u64::from(is_key);
-        Ok(())
     }
 }
 

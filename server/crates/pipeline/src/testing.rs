@@ -328,6 +328,7 @@ fn node(
     cluster_id: Option<Id>,
     features: Features,
 ) -> (Arc<Engine>, Arc<TestClock>) {
+    let workers = settings.iter().find(|(name, _)| *name == "workers").map_or(1, |(_, n)| n.parse().expect("a number"));
     let clock = Arc::new(TestClock::default());
     let store = Store::with_hasher(options, KeyHasher::seeded(1));
     let live = Arc::new(live(options, settings));
@@ -339,7 +340,7 @@ fn node(
         store,
         live,
         port: 6379,
-        workers: 1,
+        workers,
         cluster_id,
         stop: Box::new(|| ()),
         room: Box::new(|clients| clients),
