@@ -150,7 +150,8 @@ pub fn find(name: &[u8]) -> Option<&'static CommandInfo> {
     let mut at = hash(name) as usize & (table.places.len() - 1);
     loop {
         let info = table.all.get(table.places[at] as usize)?;
-        if info.row.name.as_bytes().eq_ignore_ascii_case(name) {
+        // Most clients send capitals, and that comparison is the cheaper one.
+        if info.row.name.as_bytes() == name || info.row.name.as_bytes().eq_ignore_ascii_case(name) {
             return Some(info);
         }
         at = (at + 1) & (table.places.len() - 1);
@@ -199,10 +200,10 @@ pub fn full_name(row: &Command) -> String {
         .map_or_else(|| row.name.to_ascii_lowercase(), |f| f.name.clone())
 }
 
-/// FNV-1a of the name in upper case.
+/// FNV-1a of the name, without the bit that tells the case of a letter.
 #[inline]
 fn hash(name: &[u8]) -> u32 {
-    name.iter().fold(0x811C_9DC5, |hash, byte| (hash ^ u32::from(byte.to_ascii_uppercase())).wrapping_mul(0x0100_0193))
+    name.iter().fold(0x811C_9DC5, |hash, byte| (hash ^ u32::from(byte & !0x20)).wrapping_mul(0x0100_0193))
 }
 
 #[cfg(test)]

@@ -235,10 +235,11 @@ impl Batch {
         session.follow_users(engine);
         let mut gates = GateState::new(slot_access(&mut self.seen, engine, session), engine, session, pass);
         for (at, run) in runs.iter().enumerate() {
+            let has_fast_path = run.info.is_some_and(|info| info.row.fast_path.is_some());
             let mut number = 0;
             while number < run.len {
                 let unsampled = event_sampler::requests_to_skip();
-                if gates.are_open && unsampled > 0 {
+                if has_fast_path && gates.are_open && unsampled > 0 {
                     let end = run.len.min(number + unsampled);
                     let GateState { slot_access, has_rules, .. } = gates;
                     let fast_run =
@@ -250,10 +251,10 @@ impl Batch {
                         continue;
                     }
                 }
-                let start = requests.start_of(range, run, number);
+                let start = || requests.start_of(range, run, number);
                 if reply.size() >= output_max || pass.defers() && !busy::passes_long_run(run.info, session) {
                     timer.account(engine, session);
-                    return BatchEnd::Paused { from: start };
+                    return BatchEnd::Paused { from: start() };
                 }
                 let words = RequestWords { buffer, spans: requests.words_of(run, number) };
                 timer.continues = words.byte_len() <= BRIEF_MAX && is_repeated(runs, at, number);
@@ -285,12 +286,12 @@ impl Batch {
 impl BatchEnd {
     /// How the batch ends after the request at this buffer offset, if it does.
     #[inline]
-    fn after(done: Done, from: usize) -> Option<BatchEnd> {
+    fn after(done: Done, from: impl FnOnce() -> usize) -> Option<BatchEnd> {
         match done {
             Done::Replied => None,
             Done::Close => Some(BatchEnd::Close),
             Done::AttachReplica => Some(BatchEnd::AttachReplica),
-            Done::Wait(wait) => Some(BatchEnd::Wait { from, wait }),
+            Done::Wait(wait) => Some(BatchEnd::Wait { from: from(), wait }),
         }
     }
 }
@@ -650,7 +651,7 @@ impl Call<'_> {
     }
 
     /// Runs a command on locked keys.
-    #[inline]
+    #[inline(always)]
     pub fn run_locked(
         &self,
         info: &'static CommandInfo,
@@ -725,7 +726,7 @@ impl Call<'_> {
     }
 
     /// Locks the stripes of a command that has changed nothing yet. Returns `None` if a long script holds them.
-    #[inline]
+    #[inline(always)]
     fn lock<'a>(
         &'a self,
         stripes: &'a mut StripeSet,

@@ -104,7 +104,12 @@ impl Reply {
     }
 
     pub fn int(&mut self, n: i64) {
-        if self.make_room(FRAME_MAX) {
+        if !self.make_room(FRAME_MAX) {
+            return;
+        }
+        if (0..10).contains(&n) {
+            self.out.extend_from_slice(&[b':', b'0' + n as u8, b'\r', b'\n']);
+        } else {
             self.out.push(b':');
             push_integer(&mut self.out, n);
             self.out.extend_from_slice(b"\r\n");

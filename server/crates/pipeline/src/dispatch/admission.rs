@@ -71,6 +71,7 @@ pub enum Readmission {
 
 impl Caller<'_> {
     /// The gates to pass. Their order is that of Redis's checks, and decides which error a client gets.
+    #[inline(always)]
     fn gates(self) -> &'static [Gate] {
         use Gate::{Cluster, Disk, Loading, Memory, Pause, Permissions, Replication};
         match self {
@@ -119,6 +120,7 @@ impl Call<'_> {
     /// # Errors
     ///
     /// Why it must not run, in the words that Redis has for this caller.
+    #[inline(always)]
     pub fn admit(
         &self,
         caller: Caller<'_>,
@@ -135,14 +137,29 @@ impl Call<'_> {
             _ => (false, engine.store.is_over()),
         };
         // In a cluster, any key may be on another node, and the memory can run out at any command.
-        let closed = ClosedGates::of(engine, session, None)
+        let closed = ClosedGates::among(caller.gates(), engine, session, None)
             .with(Gate::Cluster, engine.cluster.is_on())
             .with(Gate::Memory, lacks_memory)
             .with(Gate::Permissions, is_read_only)
             .with(Gate::Replication, caller.is_loader());
+        if closed.is_empty() { Ok(CommandRoute::Local) } else { self.pass_closed(closed, caller, info, session) }
+    }
+
+    fn pass_closed(
+        &self,
+        mut closed: ClosedGates,
+        caller: Caller<'_>,
+        info: &'static CommandInfo,
+        session: &mut Session,
+    ) -> Result<CommandRoute, ErrorReply> {
         let flags = flags_for(caller, info, session);
-        for gate in caller.gates().iter().filter(|gate| closed.has(**gate)) {
-            let route = self.pass_gate(*gate, caller, info, flags, session)?;
+        let next = |closed: ClosedGates| match caller {
+            Caller::Request { .. } => closed.first(),
+            _ => caller.gates().iter().copied().find(|gate| closed.has(*gate)),
+        };
+        while let Some(gate) = next(closed) {
+            closed = closed.without(gate);
+            let route = self.pass_gate(gate, caller, info, flags, session)?;
             if !matches!(route, CommandRoute::Local) {
                 return Ok(route);
             }

@@ -39,10 +39,16 @@ macro_rules! gates {
         }
 
         impl ClosedGates {
-            /// The gates that are closed for a connection.
-            #[inline]
-            pub fn of($engine: &Engine, $session: &Session, $slot_access: Option<SlotAccess<'_>>) -> ClosedGates {
-                ClosedGates(0 $(| u32::from($is_closed) << Gate::$gate as u32)*)
+            /// Those of the `wanted` gates that are closed for a connection. The conditions of the others are not evaluated.
+            #[inline(always)]
+            pub(super) fn among(
+                wanted: &[Gate],
+                $engine: &Engine,
+                $session: &Session,
+                $slot_access: Option<SlotAccess<'_>>,
+            ) -> ClosedGates {
+                let wanted = ClosedGates(wanted.iter().fold(0, |bits, gate| bits | 1 << *gate as u32));
+                ClosedGates(0 $(| u32::from(wanted.has(Gate::$gate) && $is_closed) << Gate::$gate as u32)*)
             }
         }
     };
@@ -104,6 +110,16 @@ fn waits_here(session: &Session) -> bool {
 pub struct ClosedGates(u32);
 
 impl ClosedGates {
+    /// The gates that are closed for a connection.
+    pub fn of(engine: &Engine, session: &Session, slot_access: Option<SlotAccess<'_>>) -> ClosedGates {
+        ClosedGates::among(Gate::ALL, engine, session, slot_access)
+    }
+
+    /// The first of them, in the order of the table.
+    pub(super) fn first(self) -> Option<Gate> {
+        Gate::ALL.get(self.0.trailing_zeros() as usize).copied()
+    }
+
     #[inline]
     pub fn is_empty(self) -> bool {
         self.0 == 0
@@ -113,7 +129,7 @@ impl ClosedGates {
         self.0 >> gate as u32 & 1 == 1
     }
 
-    fn without(self, gate: Gate) -> ClosedGates {
+    pub(super) fn without(self, gate: Gate) -> ClosedGates {
         ClosedGates(self.0 & !(1 << gate as u32))
     }
 

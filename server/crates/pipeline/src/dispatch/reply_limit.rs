@@ -20,7 +20,9 @@ fn limits(engine: &Engine, session: &Session) -> [u64; 3] {
 /// The most bytes of one reply.
 #[inline]
 pub fn bytes_max(engine: &Engine, session: &Session) -> u64 {
-    limits(engine, session).into_iter().filter(|limit| *limit > 0).min().unwrap_or(u64::MAX)
+    // The subtraction makes 0 the largest.
+    let [of_user, of_connection, of_all] = limits(engine, session).map(|limit| limit.wrapping_sub(1));
+    of_user.min(of_connection).min(of_all).saturating_add(1)
 }
 
 /// The error that replaces a reply which has exceeded its limit. As in Redis, the connection closes, unless it has the
