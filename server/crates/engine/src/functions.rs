@@ -4,6 +4,7 @@
 //! at a time.
 
 use larder_base::hash;
+use larder_base::hash::ProcessHasher;
 use larder_persist::rdb::{self, RestoreError};
 use larder_request::error_reply::ErrorReply;
 use larder_script::library::Library;
@@ -33,7 +34,7 @@ pub struct FunctionRegistry {
 pub struct Libraries {
     by_name: BTreeMap<Box<[u8]>, Arc<Library>>,
     /// The libraries of all functions with their indexes. The names are in lower case.
-    functions: HashMap<Vec<u8>, (Arc<Library>, usize)>,
+    functions: HashMap<Vec<u8>, (Arc<Library>, usize), ProcessHasher>,
 }
 
 /// What `FUNCTION RESTORE` does with existing libraries.

@@ -11,6 +11,8 @@ mod leases;
 
 use super::blocking::{BlockedCommand, BlockedOn};
 use super::clients::Client;
+use larder_base::cache_line::OwnLine;
+use larder_base::hash::ProcessHasher;
 use larder_base::while_blocked;
 use larder_rules::LoadLease;
 use larder_rules::load_times::LoadTimes;
@@ -21,7 +23,7 @@ use std::collections::hash_map::{Entry, HashMap};
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 /// A key with the physical number of its database, which `SWAPDB` does not change.
 type PhysicalKey = (usize, Box<[u8]>);
@@ -31,7 +33,7 @@ pub type UntrackedKey = (Box<[u8]>, Readers);
 
 /// The clients that watch or wait for keys, for all stripes.
 pub struct KeyWatchers {
-    parts: Box<[Mutex<StripeWatchers>]>,
+    parts: Box<[OwnLine<Mutex<StripeWatchers>>]>,
     /// The number of blocking commands so far. It defines the order in which they are served.
     arrivals: AtomicU64,
     /// The number of tracked keys, and the number of pairs of a tracked key and a client.
@@ -43,6 +45,8 @@ pub struct KeyWatchers {
     blocking_group_keys: AtomicUsize,
     /// Stripes with leases that have ended or may time out, and stripes that could not be checked when a client left.
     ended: AtomicStripeSet,
+    /// Whether there ever was a lease.
+    has_leases: AtomicBool,
     pub load_times: LoadTimes,
 }
 
@@ -62,7 +66,10 @@ struct AtomicStripeSet(Box<[AtomicU64]>);
 
 impl AtomicStripeSet {
     fn note(&self, stripe: usize) {
-        self.0[stripe / 64].fetch_or(1 << (stripe % 64), Relaxed);
+        let bit = 1 << (stripe % 64);
+        if self.0[stripe / 64].load(Relaxed) & bit == 0 {
+            self.0[stripe / 64].fetch_or(bit, Relaxed);
+        }
     }
 
     /// Removes and returns all stripes.
@@ -79,12 +86,12 @@ impl AtomicStripeSet {
 #[derive(Default)]
 struct StripeWatchers {
     /// Clients by id.
-    watchers: HashMap<PhysicalKey, BTreeMap<u64, KeyWatch>>,
-    waiting: HashMap<PhysicalKey, WaitQueues>,
+    watchers: HashMap<PhysicalKey, BTreeMap<u64, KeyWatch>, ProcessHasher>,
+    waiting: HashMap<PhysicalKey, WaitQueues, ProcessHasher>,
     /// The clients that have read a key, in any database.
-    readers: HashMap<Box<[u8]>, Readers>,
+    readers: HashMap<Box<[u8]>, Readers, ProcessHasher>,
     /// The leases of keys that are missing or stale.
-    leases: HashMap<PhysicalKey, Box<LoadLease>>,
+    leases: HashMap<PhysicalKey, Box<LoadLease>, ProcessHasher>,
     /// How many leases were left when some were last dropped for room.
     leases_kept: usize,
 }
@@ -173,7 +180,7 @@ pub struct ReadyKey {
 #[derive(Default)]
 struct ReadyKeys {
     queue: VecDeque<ReadyKey>,
-    known: HashSet<ReadyKey>,
+    known: HashSet<ReadyKey, ProcessHasher>,
 }
 
 thread_local! {
@@ -232,8 +239,9 @@ impl StripeWatchers {
 impl KeyWatchers {
     pub fn new(stripes: usize) -> KeyWatchers {
         KeyWatchers {
-            parts: (0..stripes).map(|_| Mutex::default()).collect(),
+            parts: (0..stripes).map(|_| OwnLine::default()).collect(),
             arrivals: AtomicU64::new(0),
+            has_leases: AtomicBool::new(false),
             load_times: LoadTimes::default(),
             tracked_keys: AtomicUsize::new(0),
             tracked_items: AtomicUsize::new(0),
@@ -242,6 +250,13 @@ impl KeyWatchers {
             blocking_group_keys: AtomicUsize::new(0),
             ended: AtomicStripeSet((0..stripes.div_ceil(64)).map(|_| AtomicU64::new(0)).collect()),
         }
+    }
+
+    /// The parts to visit for a change of whole databases: none if no key is watched, awaited or leased. The caller holds
+    /// the barrier.
+    fn used_parts(&self) -> &[OwnLine<Mutex<StripeWatchers>>] {
+        let counts = self.key_counts();
+        if counts.watched + counts.blocking > 0 || self.has_leases.load(Relaxed) { &self.parts } else { &[] }
     }
 
     /// The arrival number of the next blocking command.
@@ -476,7 +491,7 @@ impl KeyWatchers {
     ///
     /// `changed` returns whether a key of a database may have changed.
     pub fn mark_changed(&self, changed: impl Fn(usize, &[u8]) -> bool) {
-        for (stripe, part) in self.parts.iter().enumerate() {
+        for (stripe, part) in self.used_parts().iter().enumerate() {
             // `changed` may lock the stripe, and stripes are locked before their watchers.
             let names: Vec<PhysicalKey> = {
                 let part = part.lock();
@@ -538,7 +553,7 @@ impl KeyWatchers {
             db if db == other => one,
             db => db,
         };
-        for part in &self.parts {
+        for part in self.used_parts() {
             let mut part = part.lock();
             part.watchers = part.watchers.drain().map(|((db, key), clients)| ((swapped(db), key), clients)).collect();
             part.leases = part.leases.drain().map(|((db, key), lease)| ((swapped(db), key), lease)).collect();

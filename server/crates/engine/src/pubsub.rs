@@ -130,7 +130,7 @@ impl Channels {
     /// The names of all channels that pass a filter, in no particular order.
     pub fn names(&self, passes: impl Fn(&[u8]) -> bool) -> Vec<Arc<[u8]>> {
         let mut names = Vec::new();
-        for partition in &self.partitions {
+        for partition in self.partitions.iter().filter(|_| !self.is_empty()) {
             names.extend(partition.0.read().keys().filter(|name| passes(name)).cloned());
         }
         names

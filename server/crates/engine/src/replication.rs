@@ -30,6 +30,8 @@ use failover::Failover;
 pub use failover::{FailoverOptions, FailoverStep};
 pub use handshake::{ReplicaHandshake, SyncRequest};
 pub use info::{fill_info, role};
+use larder_base::cache_line::OwnLine;
+use larder_base::hash::ProcessHasher;
 use larder_cluster::id::Id;
 use larder_config::LiveSettings;
 use larder_replication::buffer::ReplicationBuffer;
@@ -65,6 +67,9 @@ const HOLD_REPLIES: u8 = 2;
 /// The append-only file cannot be written.
 const AOF_FAILED: u8 = 4;
 
+/// How often a write tries the lock of the stream before it sleeps: for a few microseconds.
+const APPEND_SPINS: usize = 100;
+
 /// Wakes a thread of `net`.
 type WakeHook = OnceLock<Box<dyn Fn() + Send + Sync>>;
 
@@ -86,7 +91,7 @@ pub struct Replication {
     /// The offset up to which the stream is synced in the append-only file.
     aof_synced: AtomicU64,
     /// Connections whose replies wait for the append-only file, by client id, and the offset that each needs.
-    disk_waiters: Mutex<HashMap<u64, (u64, Arc<Client>)>>,
+    disk_waiters: Mutex<HashMap<u64, (u64, Arc<Client>), ProcessHasher>>,
     /// Whether the next sync waits for [`Replication::request_sync`].
     is_sync_deferred: AtomicBool,
     /// The thread that writes the append-only file.
@@ -110,7 +115,7 @@ pub struct Replication {
     pub counts: ResyncCounts,
     pub read_misses: ReadMisses,
     losses: Mutex<LossStats>,
-    state: Mutex<ReplicationState>,
+    state: OwnLine<Mutex<ReplicationState>>,
     feed_wake_hook: WakeHook,
     follow_wake_hook: WakeHook,
 }
@@ -123,14 +128,16 @@ pub struct ResyncCounts {
     pub partial_refused: AtomicU64,
 }
 
+/// All workers take its lock for each write. The fields for that come first, so that they share the lock's cache line.
+#[repr(C)]
 struct ReplicationState {
-    history: ReplicationHistory,
-    /// Its offsets continue even without a backlog.
-    buffer: ReplicationBuffer,
-    /// Whether there is a backlog.
-    is_active: bool,
     /// The database selected in the stream; `None` if the next write must select one.
     selected_db: Option<usize>,
+    /// Its offsets continue even without a backlog.
+    buffer: ReplicationBuffer,
+    history: ReplicationHistory,
+    /// Whether there is a backlog.
+    is_active: bool,
     upstream: Option<Upstream>,
     failover: Option<Failover>,
     /// Changes with the upstream, so that work for an earlier one can be recognized and dropped.
@@ -186,7 +193,7 @@ impl Default for Replication {
             counts: ResyncCounts::default(),
             read_misses: ReadMisses::default(),
             losses: Mutex::default(),
-            state: Mutex::new(ReplicationState {
+            state: OwnLine(Mutex::new(ReplicationState {
                 history: ReplicationHistory::new(random_id()),
                 buffer: ReplicationBuffer::default(),
                 is_active: false,
@@ -210,7 +217,7 @@ impl Default for Replication {
                 former_primary: None,
                 no_replicas_since: None,
                 backlog_bytes: 1 << 20,
-            }),
+            })),
             feed_wake_hook: OnceLock::new(),
             follow_wake_hook: OnceLock::new(),
         }
@@ -242,7 +249,16 @@ impl Replication {
     ///
     /// Empties `bytes`, and returns the offset after them. The caller holds the stripes of their keys.
     fn append(&self, (first, last): (usize, usize), bytes: &mut Vec<u8>) -> u64 {
-        let mut state = self.state.lock();
+        // The holder is done in a moment. `lock` would soon yield the core, while this thread holds a stripe.
+        let spin = |_| {
+            let state = if self.state.is_locked() { None } else { self.state.try_lock() };
+            state.or_else(|| {
+                std::hint::spin_loop();
+                None
+            })
+        };
+        let mut state =
+            self.state.try_lock().or_else(|| (0..APPEND_SPINS).find_map(spin)).unwrap_or_else(|| self.state.lock());
         if state.selected_db != Some(first) {
             let mut select = Vec::with_capacity(24);
             command_encoding::push_select(&mut select, first);

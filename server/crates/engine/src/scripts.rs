@@ -3,6 +3,7 @@
 //! One lock protects the texts. Each thread keeps compiled copies of the scripts that it has run, so that it looks up
 //! each one only once.
 
+use larder_base::hash::ProcessHasher;
 use larder_script::Script;
 use larder_script::digest::ScriptDigest;
 use parking_lot::Mutex;
@@ -34,7 +35,7 @@ pub struct ScriptRegistry {
 
 #[derive(Default)]
 struct ScriptTexts {
-    all: HashMap<ScriptDigest, Arc<Script>>,
+    all: HashMap<ScriptDigest, Arc<Script>, ProcessHasher>,
     /// The scripts that only `EVAL` has added, each with the time at which it was queued. The oldest comes first.
     temporary: VecDeque<(ScriptDigest, u64)>,
     bytes: usize,

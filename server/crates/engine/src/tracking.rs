@@ -2,8 +2,8 @@
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU8, AtomicU64};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 
 /// The options of `CLIENT TRACKING`.
 #[derive(Clone, Debug, Default)]
@@ -87,24 +87,32 @@ impl TrackingState {
 
 /// The prefixes of all connections in broadcasting mode.
 #[derive(Default)]
-pub struct BroadcastPrefixes(RwLock<Vec<(Box<[u8]>, u64)>>);
+pub struct BroadcastPrefixes {
+    all: RwLock<Vec<(Box<[u8]>, u64)>>,
+    /// Spares each write the lock, which all workers would share. It changes under that lock.
+    has_any: AtomicBool,
+}
 
 impl BroadcastPrefixes {
     pub fn add(&self, prefix: &[u8], client: u64) {
-        self.0.write().push((prefix.into(), client));
+        let mut all = self.all.write();
+        all.push((prefix.into(), client));
+        self.has_any.store(true, SeqCst);
     }
 
     pub fn remove(&self, client: u64) {
-        self.0.write().retain(|(_, other)| *other != client);
+        let mut all = self.all.write();
+        all.retain(|(_, other)| *other != client);
+        self.has_any.store(!all.is_empty(), SeqCst);
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.read().is_empty()
+        !self.has_any.load(SeqCst)
     }
 
     /// The number of different prefixes.
     pub fn len(&self) -> usize {
-        let mut prefixes: Vec<Box<[u8]>> = self.0.read().iter().map(|(prefix, _)| prefix.clone()).collect();
+        let mut prefixes: Vec<Box<[u8]>> = self.all.read().iter().map(|(prefix, _)| prefix.clone()).collect();
         prefixes.sort_unstable();
         prefixes.dedup();
         prefixes.len()
@@ -112,11 +120,11 @@ impl BroadcastPrefixes {
 
     /// Each prefix with the id of its connection.
     pub fn all(&self) -> RwLockReadGuard<'_, Vec<(Box<[u8]>, u64)>> {
-        self.0.read()
+        self.all.read()
     }
 
     pub fn matches(&self, key: &[u8]) -> bool {
-        self.0.read().iter().any(|(prefix, _)| key.starts_with(prefix))
+        !self.is_empty() && self.all.read().iter().any(|(prefix, _)| key.starts_with(prefix))
     }
 }
 

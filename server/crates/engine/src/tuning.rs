@@ -98,6 +98,7 @@ impl Tuning {
     }
 
     /// The output limit for all other connections.
+    #[inline]
     pub fn normal_output(&self) -> OutputBytesMax {
         self.settings.client_output_buffer_limit().normal.into()
     }

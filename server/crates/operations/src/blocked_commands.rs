@@ -135,7 +135,7 @@ pub fn record_wait(engine: &Engine, blocked: &BlockedCommand) {
     if blocked.blocked_on == BlockedOn::Value {
         let waited = engine.clock.steady_ms().saturating_sub(blocked.since_ms);
         blocked.keys().for_each(|key| {
-            engine.rules.with_rule(key, |rule| rule.counts.wait_ms.fetch_add(waited, Relaxed));
+            engine.rules.with_rule(key, |rule| rule.counts.wait_ms.add(waited));
         });
     }
 }

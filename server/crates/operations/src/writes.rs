@@ -229,24 +229,29 @@ struct StoreListener(Weak<Engine>);
 
 impl KeyChangeListener for StoreListener {
     fn keys_changed(&self, stripe: usize, by: u64, changes: &mut Vec<KeyChange>) {
-        let Some(engine) = self.0.upgrade() else { return };
+        if self.0.strong_count() == 0 {
+            return;
+        }
+        // SAFETY: the engine has not been moved out of its `Arc` or dropped. It stays, as the caller borrows its store.
+        // An upgrade would write one cache line for all workers at each eviction.
+        let engine = unsafe { &*self.0.as_ptr() };
         for mut change in changes.drain(..) {
             let physical = change.db;
             engine.warm.record_change(&engine.store, by, physical, &change.key);
             change.db = engine.store.logical(physical);
             if let Some(version) = change.version {
                 let cause = if change.kind == ChangeKind::Evicted { WriteCause::Eviction } else { WriteCause::Expiry };
-                removed(&engine, change.db, engine.store.key(&change.key), cause, version);
+                removed(engine, change.db, engine.store.key(&change.key), cause, version);
             }
             engine.replication.record_removal(&engine.store, stripe, change.db, &change);
             let KeyChange { ref key, kind, .. } = change;
             let (readers, loaded) = engine.key_watchers.changed(stripe, physical, key, kind);
-            loaded.iter().for_each(|token| loads::end(&engine, key, *token));
-            readers.iter().for_each(|id| tracking::invalidate_read(&engine, *id, key, by));
+            loaded.iter().for_each(|token| loads::end(engine, key, *token));
+            readers.iter().for_each(|id| tracking::invalidate_read(engine, *id, key, by));
             if !matches!(kind, ChangeKind::GroupDestroyed | ChangeKind::RemovedMissing) {
-                tracking_broadcast::invalidate(&engine, change.db, key, by);
+                tracking_broadcast::invalidate(engine, change.db, key, by);
             }
-            key_events::emit_for_change(&engine, change.db, &change);
+            key_events::emit_for_change(engine, change.db, &change);
         }
     }
 }

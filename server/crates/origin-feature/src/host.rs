@@ -144,6 +144,7 @@ impl OriginHost {
                 engine.accounts().end_reload(load.token, has_lease);
             }
         });
+        load.wake_readers();
     }
 
     /// Makes the value stale that a load has not replaced. Returns whether that is done, or up to another node.

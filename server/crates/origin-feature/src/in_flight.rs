@@ -4,6 +4,7 @@
 //! further read joins it. A result that cannot be read from the store, such as an error, stays here for a short time.
 
 use crate::HasOrigins;
+use larder_base::hash::ProcessHasher;
 use larder_engine::Engine;
 use larder_engine::clients::Client;
 use larder_engine::session::Awaited;
@@ -35,12 +36,20 @@ pub struct OriginLoad {
     pub is_reload: AtomicBool,
     /// The result, and until when reads that have not waited for it may get it.
     pub end: OnceLock<(Result<Loaded, LoadError>, u64)>,
-    pub waiters: Mutex<HashMap<u64, Arc<Client>>>,
+    pub waiters: Mutex<HashMap<u64, Arc<Client>, ProcessHasher>>,
 }
 
 impl OriginLoad {
     pub fn result(&self) -> Option<&Result<Loaded, LoadError>> {
         self.end.get().map(|(result, _)| result)
+    }
+
+    /// Wakes the readers if it has ended. The caller holds no stripe, which they would have to wait for.
+    pub fn wake_readers(&self) {
+        if self.result().is_some() {
+            let waiters = std::mem::take(&mut *self.waiters.lock());
+            waiters.values().for_each(|client| client.wake());
+        }
     }
 
     pub fn tags(&self) -> Vec<&[u8]> {
@@ -60,7 +69,7 @@ impl Awaited for OriginLoad {
 
 /// The loads by their tokens.
 #[derive(Default)]
-pub struct OriginLoads(Mutex<HashMap<u64, Arc<OriginLoad>>>);
+pub struct OriginLoads(Mutex<HashMap<u64, Arc<OriginLoad>, ProcessHasher>>);
 
 impl OriginLoads {
     pub fn add(&self, load: Arc<OriginLoad>) {
@@ -78,7 +87,7 @@ pub fn is_current(engine: &Engine, load: &OriginLoad) -> bool {
         && !engine.recent_invalidations.may_be_invalid(load.token, &load.key, &load.tags())
 }
 
-/// Ends a load, and wakes its readers. Others may get the result for `keep_ms`.
+/// Ends a load. The caller then calls [`OriginLoad::wake_readers`]. Others may get the result for `keep_ms`.
 pub fn end_origin_load(engine: &Engine, load: &OriginLoad, result: Result<Loaded, LoadError>, keep_ms: u64) {
     load.end.get_or_init(|| (result, engine.clock.steady_ms() + keep_ms));
     let loads = &engine.loads().0;
@@ -86,7 +95,6 @@ pub fn end_origin_load(engine: &Engine, load: &OriginLoad, result: Result<Loaded
         loads.lock().remove(&load.token);
         remove_lease_of(engine, load);
     }
-    std::mem::take(&mut *load.waiters.lock()).values().for_each(|client| client.wake());
 }
 
 /// Removes the results whose time is over.

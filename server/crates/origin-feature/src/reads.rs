@@ -241,7 +241,7 @@ fn answer_by_state(
         EntryState::Fresh { is_due } => {
             let before = requests.len();
             if is_due && !is_replica && lookup::join(cx, key, source, requests).is_ok() && requests.len() > before {
-                rule.counts.early_refreshes.fetch_add(1, Relaxed);
+                rule.counts.early_refreshes.add(1);
             }
             return Ok(Answer::Fresh);
         }
@@ -350,8 +350,8 @@ fn count_miss(cx: &mut Ctx<'_>, key: Key<'_>, waited_ms: u64) {
     cx.store.count_read(key, false);
     source_of(cx, key).iter().for_each(|source| source.count_reads(1));
     cx.engine.rules.with_rule(key.bytes, |rule| {
-        rule.counts.misses.fetch_add(1, Relaxed);
-        rule.counts.wait_ms.fetch_add(waited_ms, Relaxed);
+        rule.counts.misses.add(1);
+        rule.counts.wait_ms.add(waited_ms);
     });
 }
 
@@ -364,8 +364,8 @@ fn note_reply(cx: &mut Ctx<'_>, key: Key<'_>, answer: &Answer) {
             cx.store.count_read(key, waited_ms.is_none());
             source_of(cx, key).iter().for_each(|source| source.count_reads(1));
             engine.rules.with_rule(key.bytes, |rule| {
-                rule.counts.stale.fetch_add(1, Relaxed);
-                rule.counts.wait_ms.fetch_add(waited_ms.unwrap_or(0), Relaxed);
+                rule.counts.stale.add(1);
+                rule.counts.wait_ms.add(waited_ms.unwrap_or(0));
             });
         }
         (Answer::Fresh | Answer::Absent, None) => {

@@ -8,6 +8,7 @@ mod tests;
 
 use hyper::HeaderMap;
 use hyper::header::{self, HeaderName, HeaderValue};
+use larder_base::hash::ProcessHasher;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -302,7 +303,7 @@ pub(crate) struct ResponseNote {
 #[derive(Default)]
 pub(crate) struct ResponseNotes {
     hasher: RandomState,
-    generations: Mutex<[HashMap<u64, ResponseNote>; 2]>,
+    generations: Mutex<[HashMap<u64, ResponseNote, ProcessHasher>; 2]>,
 }
 
 impl ResponseNotes {

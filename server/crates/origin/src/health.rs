@@ -15,6 +15,7 @@
 
 use crate::error::FailureKind;
 use crate::source::SourceId;
+use larder_base::hash::ProcessHasher;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -142,7 +143,7 @@ impl Streak {
 struct SourceHealth {
     answers: u64,
     streak: Streak,
-    failed_keys: HashMap<u64, FailedKey>,
+    failed_keys: HashMap<u64, FailedKey, ProcessHasher>,
     held_until: Option<Instant>,
 }
 
@@ -207,7 +208,7 @@ impl SourceHealth {
 /// What is known about the failures of an origin, its sources and their keys.
 #[derive(Default)]
 pub(crate) struct Health {
-    sources: HashMap<SourceId, SourceHealth>,
+    sources: HashMap<SourceId, SourceHealth, ProcessHasher>,
     /// The failures to connect since a connection last worked.
     connection_failures: u32,
     /// The sources of which a new key has failed since the origin's last answer.

@@ -4,6 +4,7 @@
 //! have none. Keys that have failed lately get half of what their source may use.
 
 use crate::source::SourceId;
+use larder_base::hash::ProcessHasher;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
@@ -31,9 +32,9 @@ pub(crate) struct Scheduler<W> {
     connections: usize,
     active: usize,
     /// These three have no entries for what is idle.
-    lanes: HashMap<Lane, LaneState<W>>,
-    active_by_source: HashMap<SourceId, usize>,
-    active_by_rule: HashMap<Arc<[u8]>, usize>,
+    lanes: HashMap<Lane, LaneState<W>, ProcessHasher>,
+    active_by_source: HashMap<SourceId, usize, ProcessHasher>,
+    active_by_rule: HashMap<Arc<[u8]>, usize, ProcessHasher>,
     last_ticket: u64,
 }
 
@@ -42,9 +43,9 @@ impl<W> Scheduler<W> {
         Scheduler {
             connections,
             active: 0,
-            lanes: HashMap::new(),
-            active_by_source: HashMap::new(),
-            active_by_rule: HashMap::new(),
+            lanes: HashMap::default(),
+            active_by_source: HashMap::default(),
+            active_by_rule: HashMap::default(),
             last_ticket: 0,
         }
     }
@@ -111,7 +112,7 @@ impl<W> Scheduler<W> {
     }
 }
 
-fn count_down<K: Eq + Hash>(counts: &mut HashMap<K, usize>, key: &K) {
+fn count_down<K: Eq + Hash>(counts: &mut HashMap<K, usize, ProcessHasher>, key: &K) {
     match counts.get_mut(key) {
         Some(count) if *count > 1 => *count -= 1,
         _ => _ = counts.remove(key),

@@ -5,7 +5,6 @@ use larder_engine::session::{Pending, Session};
 use larder_engine::{Engine, key_watchers};
 use larder_operations::{blocked_commands, loads, tracking, transactions};
 use larder_store::{AccessContext, ExpiryMode};
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 /// Releases the leases of a closed connection, so that other clients can load these keys. The caller holds no
@@ -13,7 +12,7 @@ use std::time::Instant;
 fn release_leases(engine: &Engine, session: &Session) {
     for (stripe, db, key) in session.client.take_leases() {
         if let Some(token) = engine.key_watchers.release_lease(stripe, db, &key, session.client.id) {
-            engine.rules.with_rule(&key, |rule| rule.counts.handed_over.fetch_add(1, Relaxed));
+            engine.rules.with_rule(&key, |rule| rule.counts.handed_over.add(1));
             loads::end(engine, &key, token);
         }
     }

@@ -14,16 +14,19 @@ const BLOCK_BYTES: usize = 16 * 1024;
 pub const WRITE_BYTES: usize = 256 * 1024;
 
 /// The bytes of a replication stream from one offset to another.
+///
+/// The fields that each append writes come first.
 #[derive(Debug, Default)]
+#[repr(C)]
 pub struct ReplicationBuffer {
-    /// Full blocks, oldest first, each with the offset after it.
-    full: VecDeque<(Arc<Vec<u8>>, u64)>,
     /// The block that is being filled.
     last: Vec<u8>,
-    /// The offset of the first byte.
-    start: u64,
     /// The offset after the last byte.
     end: u64,
+    /// The offset of the first byte.
+    start: u64,
+    /// Full blocks, oldest first, each with the offset after it.
+    full: VecDeque<(Arc<Vec<u8>>, u64)>,
 }
 
 /// A part of the stream, ready to be sent.

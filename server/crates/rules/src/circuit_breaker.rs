@@ -1,6 +1,7 @@
 //! A circuit breaker: after several failed loads in a row, clients are no longer asked to load from the origin for a
 //! while. (Nygard, "Release It!", 2007.)
 
+use larder_base::store_if_changed;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
@@ -21,8 +22,8 @@ impl CircuitBreaker {
 
     /// Records a successful load, which closes the breaker.
     pub fn record_success(&self) {
-        self.failures.store(0, Relaxed);
-        self.until_ms.store(0, Relaxed);
+        store_if_changed!(self.failures, 0);
+        store_if_changed!(self.until_ms, 0);
     }
 
     /// Whether loads are currently blocked.

@@ -6,6 +6,7 @@ use super::key_uses::KeyUses;
 use super::load_limiter::LoadLimiter;
 use super::policy::RulePolicy;
 use super::rate_limiter::RateLimiter;
+use larder_base::cache_line::SpreadCounter;
 use larder_base::prefix_match::PrefixMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -68,42 +69,42 @@ pub struct Rule {
 #[derive(Debug, Default)]
 pub struct RuleStats {
     /// Keys found by GET and MGET. At high rates this is estimated from a sample.
-    pub hits: AtomicU64,
+    pub hits: SpreadCounter,
     /// The hits among them that were negative entries.
-    pub negative: AtomicU64,
+    pub negative: SpreadCounter,
     /// GETs that got nil and the lease.
-    pub leases_granted: AtomicU64,
+    pub leases_granted: SpreadCounter,
     /// The leases among them that were granted before the value had expired.
-    pub early_refreshes: AtomicU64,
+    pub early_refreshes: SpreadCounter,
     /// Leases whose holder disconnected.
-    pub handed_over: AtomicU64,
+    pub handed_over: SpreadCounter,
     /// Leases that ran out before the key was set. Counted when the next client asks.
-    pub expired: AtomicU64,
+    pub expired: SpreadCounter,
     /// Keys for which GET or MGET returned nil without a lease.
-    pub misses: AtomicU64,
+    pub misses: SpreadCounter,
     /// GETs that got a stale value.
-    pub stale: AtomicU64,
+    pub stale: SpreadCounter,
     /// GETs that waited, and their total waiting time.
-    pub waits: AtomicU64,
-    pub wait_ms: AtomicU64,
+    pub waits: SpreadCounter,
+    pub wait_ms: SpreadCounter,
     /// The waits among them that were due to the limit on concurrent loads.
-    pub waits_for_others: AtomicU64,
+    pub waits_for_others: SpreadCounter,
     /// Keys that were set after a miss, and their total load time.
-    pub loaded: AtomicU64,
-    pub load_ms: AtomicU64,
+    pub loaded: SpreadCounter,
+    pub load_ms: SpreadCounter,
     /// Values that were kept for only a moment, because they may have been read before an invalidation.
-    pub doubtful: AtomicU64,
+    pub doubtful: SpreadCounter,
     /// TTLs that were shortened at random.
-    pub ttls_shortened: AtomicU64,
+    pub ttls_shortened: SpreadCounter,
     /// Keys that were set to the absent value.
-    pub absent_set: AtomicU64,
+    pub absent_set: SpreadCounter,
     /// GETs that the guard rejected.
-    pub guarded: AtomicU64,
+    pub guarded: SpreadCounter,
     /// Reads for other nodes that were answered from copies of hot keys, and by a replica.
-    pub copy_reads: AtomicU64,
-    pub replica_reads: AtomicU64,
+    pub copy_reads: SpreadCounter,
+    pub replica_reads: SpreadCounter,
     /// Commands that a limit rejected.
-    pub refused: AtomicU64,
+    pub refused: SpreadCounter,
     /// Connections that have accessed the keys. Only counted if the rule limits them.
     pub connections: AtomicU64,
     pub rate: RateLimiter,
@@ -119,7 +120,10 @@ impl RuleStats {
     pub fn record_fill(&self, took_ms: u64) {
         self.breaker.record_success();
         let slowest_ms = self.slowest_load_ms.load(Relaxed);
-        self.slowest_load_ms.store((slowest_ms - slowest_ms.div_ceil(512)).max(took_ms).max(1), Relaxed);
+        larder_base::store_if_changed!(
+            self.slowest_load_ms,
+            (slowest_ms - slowest_ms.div_ceil(512)).max(took_ms).max(1)
+        );
     }
 
     /// How long a key may go without a read or a write before its load is taken to have found nothing. The lower limit
@@ -133,37 +137,36 @@ impl RuleStats {
 
     /// Records a GET that waited on this node while another node's key was loading.
     pub fn record_wait(&self, millis: u64) {
-        self.waits.fetch_add(1, Relaxed);
-        self.wait_ms.fetch_add(millis, Relaxed);
+        self.waits.add(1);
+        self.wait_ms.add(millis);
     }
 
     /// All statistics with their names.
     pub fn all(&self) -> Vec<(&'static str, u64)> {
-        let of = |count: &AtomicU64| count.load(Relaxed);
-        let mean_load_ms = of(&self.load_ms) as f64 / of(&self.loaded).max(1) as f64;
+        let mean_load_ms = self.load_ms.get() as f64 / self.loaded.get().max(1) as f64;
         vec![
-            ("hits", of(&self.hits)),
-            ("negative_hits", of(&self.negative)),
-            ("stale_hits", of(&self.stale)),
-            ("misses", of(&self.misses)),
-            ("leases_granted", of(&self.leases_granted)),
-            ("early_refreshes", of(&self.early_refreshes)),
-            ("leases_handed_over", of(&self.handed_over)),
-            ("leases_expired", of(&self.expired)),
-            ("waits", of(&self.waits)),
-            ("wait_ms", of(&self.wait_ms)),
-            ("waits_for_others", of(&self.waits_for_others)),
-            ("loads", of(&self.loaded)),
-            ("load_ms", of(&self.load_ms)),
-            ("saved_ms", (of(&self.hits) as f64 * mean_load_ms) as u64),
-            ("ttls_shortened", of(&self.ttls_shortened)),
-            ("absent_set", of(&self.absent_set)),
-            ("guarded", of(&self.guarded)),
-            ("copy_reads", of(&self.copy_reads)),
-            ("replica_reads", of(&self.replica_reads)),
-            ("refused", of(&self.refused)),
-            ("connections", of(&self.connections)),
-            ("doubtful_writes", of(&self.doubtful)),
+            ("hits", self.hits.get()),
+            ("negative_hits", self.negative.get()),
+            ("stale_hits", self.stale.get()),
+            ("misses", self.misses.get()),
+            ("leases_granted", self.leases_granted.get()),
+            ("early_refreshes", self.early_refreshes.get()),
+            ("leases_handed_over", self.handed_over.get()),
+            ("leases_expired", self.expired.get()),
+            ("waits", self.waits.get()),
+            ("wait_ms", self.wait_ms.get()),
+            ("waits_for_others", self.waits_for_others.get()),
+            ("loads", self.loaded.get()),
+            ("load_ms", self.load_ms.get()),
+            ("saved_ms", (self.hits.get() as f64 * mean_load_ms) as u64),
+            ("ttls_shortened", self.ttls_shortened.get()),
+            ("absent_set", self.absent_set.get()),
+            ("guarded", self.guarded.get()),
+            ("copy_reads", self.copy_reads.get()),
+            ("replica_reads", self.replica_reads.get()),
+            ("refused", self.refused.get()),
+            ("connections", self.connections.load(Relaxed)),
+            ("doubtful_writes", self.doubtful.get()),
         ]
     }
 }

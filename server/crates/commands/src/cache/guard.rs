@@ -31,7 +31,6 @@ use larder_types::bloom::{Bloom, EXPANSION_DEFAULT, HashScheme, ItemHashes};
 use larder_types::element::Element;
 use larder_types::object::{CollectionType, Object};
 use larder_wire::slot::{self, SLOTS};
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// How long a command runs before it yields to others.
@@ -132,7 +131,7 @@ fn is_unknown(cx: &mut Ctx<'_>, key: Key<'_>, guard: &[u8], rule: &Rule) -> bool
     let is_unknown =
         is_unknown && !cx.engine.features.loader.as_ref().is_some_and(|loader| loader.doubts_guard(cx, key));
     if is_unknown {
-        rule.counts.guarded.fetch_add(1, Relaxed);
+        rule.counts.guarded.add(1);
     }
     is_unknown
 }

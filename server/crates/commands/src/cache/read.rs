@@ -75,13 +75,14 @@ pub fn is_plain_hit(rules: &Rules, entry: CacheEntry<'_>, now: u64) -> bool {
 /// Replies for a key that is missing or stale, or that may be refreshed early.
 #[inline(never)]
 fn get_by_rule(cx: &mut Ctx<'_>, key: Key<'_>, view: &impl ValueView) -> Outcome {
-    let rule = cx.engine.rules.find(key.bytes);
-    match rule.as_ref().and_then(|rule| reply_unless_due(cx, key, rule, view).map(|is_fresh| (rule, is_fresh))) {
-        Some((rule, is_fresh)) => return get_or_lease(cx, key, rule, is_fresh, view),
-        None if rule.is_none() => reply_value(cx, key, ValueAge::Fresh, view),
-        None => {}
-    }
-    REPLIED
+    let by_rule = cx.engine.rules.with_rule(key.bytes, |rule| match reply_unless_due(cx, key, rule, view) {
+        Some(is_fresh) => get_or_lease(cx, key, rule, is_fresh, view),
+        None => REPLIED,
+    });
+    by_rule.unwrap_or_else(|| {
+        reply_value(cx, key, ValueAge::Fresh, view);
+        REPLIED
+    })
 }
 
 /// Replies for a key, unless the client should request its lease. Then it returns whether the value is still fresh.
@@ -171,7 +172,7 @@ fn wait_for_many(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Option<Outcome> {
         let terms = lease_terms(cx, key, &rule, LeaseLookup { may_wait: true, ..LeaseLookup::WITHOUT_LEASE });
         let client_id = cx.session.client.id;
         if let Some(Some(retry_ms)) = with_lease(cx, key, |lease, now_ms| lease.wait_ms(client_id, now_ms, &terms)) {
-            rule.counts.waits.fetch_add(u64::from(cx.session.is_of_client()), Relaxed);
+            rule.counts.waits.add(u64::from(cx.session.is_of_client()));
             wait.retry_ms = wait.retry_ms.min(retry_ms);
             wait.timeout_ms = wait.timeout_ms.max(wait_budget_ms(cx, &rule));
             awaited.push(key);
@@ -212,15 +213,16 @@ fn reply_with_lease(cx: &mut Ctx<'_>, key: Key<'_>, view: &impl ValueView) -> bo
 /// loads the key, or with nil.
 pub fn reply_without_lease(cx: &mut Ctx<'_>, key: Key<'_>, view: &impl ValueView) {
     let may_be_stale = !cx.session.is_primary() && !cx.engine.store.is_replica();
-    match cx.engine.rules.find(key.bytes).filter(|rule| rule.policy.lease && may_be_stale) {
-        Some(rule) => match request_lease(cx, key, &rule, LeaseLookup::WITHOUT_LEASE).verdict {
-            LeaseDecision::Stale => reply_value(cx, key, ValueAge::Stale, view),
-            _ => reply_nil(cx, key),
-        },
-        None => {
-            count_miss(cx, key);
-            reply_nil(cx, key);
+    let verdict = cx.engine.rules.with_rule(key.bytes, |rule| {
+        if rule.policy.lease && may_be_stale {
+            return request_lease(cx, key, rule, LeaseLookup::WITHOUT_LEASE).verdict;
         }
+        rule.counts.misses.add(1);
+        LeaseDecision::Nil
+    });
+    match verdict {
+        Some(LeaseDecision::Stale) => reply_value(cx, key, ValueAge::Stale, view),
+        _ => reply_nil(cx, key),
     }
 }
 
@@ -228,12 +230,8 @@ pub fn reply_without_lease(cx: &mut Ctx<'_>, key: Key<'_>, view: &impl ValueView
 pub fn count_hit(cx: &Ctx<'_>, key: Key<'_>, is_negative: bool) {
     larder_engine::cache::count_hit(&cx.engine.rules, &cx.engine.features, cx.session.db, key, cx.now_ms());
     if is_negative {
-        cx.engine.rules.with_rule(key.bytes, |rule| rule.counts.negative.fetch_add(1, Relaxed));
+        cx.engine.rules.with_rule(key.bytes, |rule| rule.counts.negative.add(1));
     }
-}
-
-fn count_miss(cx: &Ctx<'_>, key: Key<'_>) {
-    cx.engine.rules.with_rule(key.bytes, |rule| rule.counts.misses.fetch_add(1, Relaxed));
 }
 
 /// Counts a hit of a command that never grants leases. `found` is the key's cache state.
@@ -312,7 +310,7 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
         cx.session.client.awaited_holder.store(0, Relaxed);
     }
     if has_lapsed {
-        counts.expired.fetch_add(1, Relaxed);
+        counts.expired.add(1);
         record_failed_load(rule, steady);
     }
     if policy.origin_concurrency.is_some() && lookup.may_load && !terms.is_busy && verdict != LeaseDecision::Granted {
@@ -328,7 +326,7 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
                 counts.breaker.record_attempt(limit, terms.back_off_ms, steady);
             }
             if is_fresh {
-                counts.early_refreshes.fetch_add(1, Relaxed);
+                counts.early_refreshes.add(1);
             }
             &counts.leases_granted
         }
@@ -338,12 +336,12 @@ pub(super) fn request_lease(cx: &mut Ctx<'_>, key: Key<'_>, rule: &Rule, lookup:
         LeaseDecision::Wait(_) | LeaseDecision::WaitForOtherLoad(_) if !cx.session.is_of_client() => return outcome,
         LeaseDecision::Wait(_) => &counts.waits,
         LeaseDecision::WaitForOtherLoad(_) => {
-            counts.waits.fetch_add(1, Relaxed);
+            counts.waits.add(1);
             &counts.waits_for_others
         }
         LeaseDecision::Nil => &counts.misses,
     };
-    count.fetch_add(1, Relaxed);
+    count.add(1);
     outcome
 }
 
@@ -440,7 +438,7 @@ pub fn count_nil_of_node(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         cx.store.report_changes(key);
         let count = |lease: &mut LoadLease| lease.count_nil(cx.session.client.id, now_ms, &terms);
         cx.engine.key_watchers.with_lease_or_new(key.place.stripe(), cx.store.db(), key.bytes, now_ms, count);
-        rule.counts.misses.fetch_add(1, Relaxed);
+        rule.counts.misses.add(1);
     }
     cx.reply.ok();
     REPLIED

@@ -7,7 +7,6 @@ use larder_engine::session::WriteCause;
 use larder_engine::write::Write;
 use larder_operations::recording::{self, Replicate};
 use larder_store::{Key, NewValue, WriteTime};
-use std::sync::atomic::Ordering::Relaxed;
 
 fn only_adds_version(policy: &RulePolicy) -> bool {
     policy.has_versions()
@@ -37,8 +36,8 @@ pub fn set_versioned(call: &FastCall<'_>, value: &[u8], expiry_ms: Option<u64>) 
         let (version, is_new) = subscriber.admit_set(keys, &write, value, expiry_ms, winner);
         if is_new && let Some(took_ms) = keys.load_ms(key) {
             engine.rules.with_rule(key.bytes, |rule| {
-                rule.counts.loaded.fetch_add(1, Relaxed);
-                rule.counts.load_ms.fetch_add(took_ms.into(), Relaxed);
+                rule.counts.loaded.add(1);
+                rule.counts.load_ms.add(took_ms.into());
             });
         }
         keys.set(key, NewValue::SetAt(value, WriteTime::of(version)), expiry_ms);

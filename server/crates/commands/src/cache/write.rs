@@ -9,7 +9,6 @@ use larder_rules::key_uses::KeyUse;
 use larder_rules::lease::{DOUBTFUL_TTL_MS, ShortenedTtl};
 use larder_rules::{LeasedWrite, LoadLease, Rule, RulePolicy};
 use larder_store::{CacheEntry, Key, NewValue, WriteTime};
-use std::sync::atomic::Ordering::Relaxed;
 
 /// How a value that is about to be written is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,8 +163,8 @@ fn apply_rule(
     if value.is_some()
         && let Some(took) = took_ms.or_else(|| cx.store.load_ms(key).map(u64::from))
     {
-        rule.counts.loaded.fetch_add(1, Relaxed);
-        rule.counts.load_ms.fetch_add(took, Relaxed);
+        rule.counts.loaded.add(1);
+        rule.counts.load_ms.add(took);
     }
     let keeps_ttl = || spec == ExpirySpec::Absolute && cx.store.entry(key).is_some_and(|entry| entry.expiry() == until);
     let is_doubtful = policy.shorten_doubtful && leased.is_some_and(|leased| leased.is_doubtful) && !keeps_ttl();
@@ -183,7 +182,7 @@ fn apply_rule(
     }
     let negative_until = policy.negative_ttl.filter(|_| is_marker).map(|ttl| now + millis(ttl));
     if is_doubtful && let Some(requested_ms) = until.into_iter().chain(negative_until).min() {
-        rule.counts.doubtful.fetch_add(1, Relaxed);
+        rule.counts.doubtful.add(1);
         let expiry_ms = requested_ms.min(now + DOUBTFUL_TTL_MS);
         with_lease(cx, key, |lease, _| lease.set_shortened(ShortenedTtl { expiry_ms, requested_ms }));
         // With a load time as long as its TTL, no read of the value is a plain hit. So each one asks the lease.
@@ -193,10 +192,10 @@ fn apply_rule(
     let is_relative = spec == ExpirySpec::Relative;
     let expiry_ms = until.map(|until| if is_relative { add_jitter(until, now, policy) } else { until });
     if expiry_ms != until {
-        rule.counts.ttls_shortened.fetch_add(1, Relaxed);
+        rule.counts.ttls_shortened.add(1);
     }
     if let Some(until) = negative_until {
-        rule.counts.absent_set.fetch_add(u64::from(value.is_some()), Relaxed);
+        rule.counts.absent_set.add(u64::from(value.is_some()));
         // A negative entry has nothing to serve stale.
         return Retention {
             expiry_ms: Some(expiry_ms.map_or(until, |expiry_ms| expiry_ms.min(until))),

@@ -1,6 +1,7 @@
 //! Each thread's Lua interpreter and its compiled scripts.
 
 use super::access;
+use larder_base::hash::ProcessHasher;
 use larder_engine::Engine;
 use larder_engine::command_info::CommandInfo;
 use larder_engine::row::Flags;
@@ -30,12 +31,12 @@ pub struct ScriptBuffers {
 pub struct ScriptRunner {
     pub interpreter: Option<Interpreter>,
     /// The scripts that this thread has run. They are dropped when the registry's generation changes.
-    pub scripts: HashMap<ScriptDigest, Rc<Script>>,
+    pub scripts: HashMap<ScriptDigest, Rc<Script>, ProcessHasher>,
     /// The last script that was called by its text. Comparing texts takes a tenth of the time of a digest.
     pub last: Option<Rc<Script>>,
     pub generation: u64,
     /// The functions that this thread has run, by their names as clients write them.
-    functions: HashMap<Vec<u8>, Rc<Script>>,
+    functions: HashMap<Vec<u8>, Rc<Script>, ProcessHasher>,
     /// The version of the libraries that they are from.
     functions_version: u64,
     pub buffers: ScriptBuffers,

@@ -401,13 +401,29 @@ impl Rules {
     /// Calls `look` with the rule that applies to a key, if there is one.
     #[inline]
     pub fn with_rule<R>(&self, key: &[u8], look: impl FnOnce(&Arc<Rule>) -> R) -> Option<R> {
-        CACHED.with_borrow_mut(|(seen, set)| {
-            let number = self.number.load(Acquire);
-            if *seen != number {
-                (*seen, *set) = (number, self.all());
-            }
+        CACHED.with(|cached| {
+            let current = Some(cached.borrow()).filter(|cached| cached.0 == self.number.load(Acquire));
+            let fresh;
+            let set = match &current {
+                Some(current) => &current.1,
+                None => {
+                    fresh = self.refresh(cached);
+                    &fresh
+                }
+            };
             set.find(key).map(look)
         })
+    }
+
+    /// Returns the present rules. They replace this thread's copy, unless a caller further up is using that.
+    #[cold]
+    fn refresh(&self, cached: &RefCell<(u64, Arc<RuleSet>)>) -> Arc<RuleSet> {
+        let number = self.number.load(Acquire);
+        let set = self.all();
+        if let Ok(mut cached) = cached.try_borrow_mut() {
+            *cached = (number, set.clone());
+        }
+        set
     }
 
     /// All rules.

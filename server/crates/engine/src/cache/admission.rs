@@ -51,6 +51,6 @@ pub fn admit_connection(rule: &Rule, guest_of: &mut Vec<ConnectionPermit>) -> Re
 }
 
 fn refused(rule: &Rule, message: impl FnOnce(&str) -> String) -> ErrorReply {
-    rule.counts.refused.fetch_add(1, Relaxed);
+    rule.counts.refused.add(1);
     ErrorReply::owned(message(&String::from_utf8_lossy(&rule.prefix)))
 }

@@ -8,7 +8,6 @@ use super::Rules;
 use crate::feature::Features;
 use larder_store::Key;
 use std::cell::Cell;
-use std::sync::atomic::Ordering::Relaxed;
 
 /// Hits that are counted exactly in each window.
 const EXACT_HITS_MAX: u32 = 1_000;
@@ -83,7 +82,7 @@ fn count_sampled(rules: &Rules, features: &Features, db: usize, key: Key<'_>, no
     let (weight, skip) = window.sample(now_ms, larder_store::random);
     WINDOW.set(window);
     SKIP.set(skip);
-    rules.with_rule(key.bytes, |rule| rule.counts.hits.fetch_add(weight.into(), Relaxed));
+    rules.with_rule(key.bytes, |rule| rule.counts.hits.add(weight.into()));
     match window.sample_read(weight, larder_store::random) {
         0 => {}
         weight => features.loader.iter().for_each(|loader| loader.count_hits(db, key.bytes, weight.into())),

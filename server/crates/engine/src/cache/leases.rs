@@ -1,11 +1,12 @@
 //! Lease tokens, and the recent invalidations that make the result of a load out of date.
 
+use larder_base::cache_line::OwnLine;
 use larder_base::key_shape;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 /// What an invalidation covers. Each prefix may be a [shape](key_shape).
 pub enum InvalidationTarget {
@@ -29,7 +30,9 @@ pub const TOKEN_BEFORE_START: u64 = 1;
 /// Recent invalidations. They reject values whose load started before the invalidation, as these may be out of date.
 /// The order of lease tokens says which is older.
 pub struct RecentInvalidations {
-    last_token: AtomicU64,
+    last_token: OwnLine<AtomicU64>,
+    /// The token of the newest invalidation. Later leases are valid without a look at the log.
+    newest_token: AtomicU64,
     hasher: RandomState,
     log: Mutex<InvalidationLog>,
 }
@@ -58,7 +61,8 @@ impl RecentInvalidations {
     /// stay below 2^53 until the year 2109, so that clients can keep them in a float.
     pub fn new(now_ms: u64) -> RecentInvalidations {
         RecentInvalidations {
-            last_token: AtomicU64::new(now_ms << 11),
+            last_token: OwnLine(AtomicU64::new(now_ms << 11)),
+            newest_token: AtomicU64::new(0),
             hasher: RandomState::new(),
             log: Mutex::default(),
         }
@@ -79,7 +83,14 @@ impl RecentInvalidations {
         {
             log.forgotten_prefix_token = token;
         }
-        log.prefixes.push_back((self.last_token.load(Relaxed), target));
+        log.prefixes.push_back((self.mark_newest(), target));
+    }
+
+    /// The token of an invalidation that is being recorded. The caller holds the log.
+    fn mark_newest(&self) -> u64 {
+        let token = self.last_token.load(Relaxed);
+        self.newest_token.store(token, SeqCst);
+        token
     }
 
     /// Like [`RecentInvalidations::record`], for several tags.
@@ -93,13 +104,16 @@ impl RecentInvalidations {
                 std::mem::swap(&mut log.tags, &mut log.older_tags);
                 log.tags.tokens.clear();
             }
-            log.tags.newest_token = self.last_token.load(Relaxed);
+            log.tags.newest_token = self.mark_newest();
             log.tags.tokens.insert(hash, log.tags.newest_token);
         }
     }
 
     /// Whether an invalidation since this lease was granted covers the key or one of the tags.
     pub fn may_be_invalid(&self, token: u64, key: &[u8], tags: &[&[u8]]) -> bool {
+        if token > self.newest_token.load(SeqCst) {
+            return false;
+        }
         let log = self.log.lock();
         let concerns = |target: &InvalidationTarget| match target {
             InvalidationTarget::Tag(tag) => tags.contains(&&**tag),

@@ -46,7 +46,7 @@ impl KeyWatchers {
         if part.leases.len() >= LEASES_MAX.max(part.leases_kept + DROPPED_LEASES) {
             part.make_room_for_leases(now_ms);
         }
-        self.ended.note(stripe);
+        self.note_lease(stripe);
         run(part.leases.entry((db, key.into())).or_default())
     }
 
@@ -70,6 +70,11 @@ impl KeyWatchers {
     /// changes.
     pub fn take_lease(&self, stripe: usize, db: usize, key: &[u8], token: u64, now_ms: u64, lease_ms: u64) {
         self.parts[stripe].lock().leases.entry((db, key.into())).or_default().grant_to_node(token, now_ms, lease_ms);
+        self.note_lease(stripe);
+    }
+
+    fn note_lease(&self, stripe: usize) {
+        larder_base::store_if_changed!(self.has_leases, true);
         self.ended.note(stripe);
     }
 
@@ -138,7 +143,7 @@ impl KeyWatchers {
     /// Revokes the leases of all keys for which `concerns` returns true. Their data has been replaced, so the values
     /// that clients are loading may be wrong. Waiting clients ask again. The caller holds the barrier.
     pub fn revoke_leases(&self, concerns: impl Fn(usize, &[u8]) -> bool) {
-        for (stripe, part) in self.parts.iter().enumerate() {
+        for (stripe, part) in self.used_parts().iter().enumerate() {
             let mut part = part.lock();
             for (_, lease) in part.leases.iter_mut().filter(|((db, key), _)| concerns(*db, key)) {
                 lease.end(true);

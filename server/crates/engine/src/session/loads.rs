@@ -1,6 +1,7 @@
 //! The loads that the requests of a connection wait for, on a node with a loader.
 
 use super::Awaited;
+use larder_base::hash::ProcessHasher;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ const POLLED_MAX: usize = 20_000;
 /// The loads that the received requests of a connection have joined.
 #[derive(Default)]
 pub struct JoinedLoads {
-    pub by_key: HashMap<Box<[u8]>, Arc<dyn Awaited>>,
+    pub by_key: HashMap<Box<[u8]>, Arc<dyn Awaited>, ProcessHasher>,
     /// The one that the next request waits for.
     pub awaited: Option<Arc<dyn Awaited>>,
     /// Whether a request has waited. The connection then decides how long the loads apply.

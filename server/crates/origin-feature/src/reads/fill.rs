@@ -75,7 +75,7 @@ fn store(cx: &mut Ctx<'_>, key: Key<'_>, load: &OriginLoad, Loaded { value, life
             remove(cx, key);
             if !lifetime.no_store && ttl_ms > 0 {
                 cx.store.set_absent(key, ttl_ms, &load.tags());
-                rule.counts.absent_set.fetch_add(1, Relaxed);
+                rule.counts.absent_set.add(1);
             }
             return cx.store.is_absent(key) && ttl_ms > POLLED_KEEP_MS;
         }

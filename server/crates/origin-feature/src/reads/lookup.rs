@@ -140,7 +140,7 @@ pub(super) fn expect_result(cx: &mut Ctx<'_>, load: &Arc<OriginLoad>, rule: &Rul
         let joined =
             cx.session.joined_loads.get_or_insert_with(|| Box::new(JoinedLoads { since_ms, ..JoinedLoads::default() }));
         let is_new = joined.by_key.insert(load.key.clone(), load.clone()).is_none();
-        rule.counts.waits.fetch_add(is_new.into(), Relaxed);
+        rule.counts.waits.add(is_new.into());
     }
 }
 

@@ -61,7 +61,7 @@ impl Call<'_> {
         match read {
             HotRead::Forward => None,
             HotRead::Copy(copy) => {
-                rules.with_rule(key, |rule| rule.counts.copy_reads.fetch_add(1, Relaxed));
+                rules.with_rule(key, |rule| rule.counts.copy_reads.add(1));
                 Some(CommandRoute::Copy(copy))
             }
             HotRead::Await(fetch) => {
@@ -111,7 +111,7 @@ impl Call<'_> {
     }
 
     fn count_replica_read(&self, key: &[u8]) {
-        self.engine.rules.with_rule(key, |rule| rule.counts.replica_reads.fetch_add(1, Relaxed));
+        self.engine.rules.with_rule(key, |rule| rule.counts.replica_reads.add(1));
     }
 
     /// Notes a write that is forwarded, so that no read after it gets older data.
