@@ -406,7 +406,7 @@ impl Snapshot<'_> {
             let stripe = flushed.last_mut()?;
             match stripe.next_snapshot_step() {
                 Some(step) => return Some(step),
-                None => self.store.discard(flushed.pop()),
+                None => self.store.discard(flushed.pop().map(Box::new)),
             }
         }
     }

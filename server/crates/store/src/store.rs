@@ -578,7 +578,7 @@ impl Store {
                     return None;
                 }
                 // A stripe whose keys were deleted one by one still holds their tables.
-                (stripe.used_bytes() > 0).then(|| stripe.replace())
+                (stripe.used_bytes() > 0).then(|| Box::new(stripe.replace()))
             });
             self.discard(old);
         }
@@ -588,7 +588,7 @@ impl Store {
     /// frees the memory.
     pub fn flush_all(&self) {
         for number in 0..STRIPES {
-            let old = self.with_stripe(number, |stripe| (stripe.used_bytes() > 0).then(|| stripe.replace()));
+            let old = self.with_stripe(number, |stripe| (stripe.used_bytes() > 0).then(|| Box::new(stripe.replace())));
             self.discard(old);
         }
     }
@@ -609,14 +609,16 @@ impl Store {
         stripe.pending_changes.clear();
     }
 
-    pub(super) fn discard(&self, stripe: Option<Stripe>) {
+    pub(super) fn discard(&self, stripe: Option<Box<Stripe>>) {
         if let Some(stripe) = stripe {
             self.lazily_freed.fetch_add(stripe.all_keys() as u64, Relaxed);
             if stripe.has_snapshot() {
-                return self.flushed.lock().push(stripe);
+                return self.flushed.lock().push(*stripe);
             }
-            // If the queue is full, the stripe is dropped here.
-            let _ = self.reaper.try_send(ReaperJob::Stripe(Box::new(stripe)));
+            // If that is cheaper than waking the reaper, or if its queue is full, the stripe is dropped here.
+            if !stripe.is_cheap_to_drop() {
+                let _ = self.reaper.try_send(ReaperJob::Stripe(stripe));
+            }
         }
     }
 

@@ -680,6 +680,11 @@ impl Stripe {
         std::mem::replace(self, empty)
     }
 
+    /// Whether it has only a few blocks of memory.
+    pub(super) fn is_cheap_to_drop(&self) -> bool {
+        self.heap_bytes == 0 && self.collections == 0 && self.used_bytes() <= 2 * DISCARD_OBJECT_MIN
+    }
+
     fn discard_heaps(&mut self, db: usize) {
         if self.heap_bytes == 0 && self.collections == 0 {
             return;
