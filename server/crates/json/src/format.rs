@@ -91,32 +91,52 @@ pub(crate) fn compact_text(value: Value<'_>) -> Vec<u8> {
 /// The number of bytes before the first one that a JSON string must escape.
 #[inline]
 pub(crate) fn plain_prefix(bytes: &[u8]) -> usize {
-    // Most strings end before wider vectors would pay for the call.
+    // Most strings end before vectors would pay for the call.
     const SHORT_BYTES: usize = 64;
-    let (short, long) = bytes.split_at(bytes.len().min(SHORT_BYTES));
-    match plain_prefix_by::<16>(short) {
-        SHORT_BYTES => {
-            SHORT_BYTES
-                + vectors::widest(
-                    #[inline(always)]
-                    || plain_prefix_by::<32>(long),
-                )
-        }
+    match plain_prefix_by_words(&bytes[..bytes.len().min(SHORT_BYTES)]) {
+        SHORT_BYTES => SHORT_BYTES + long_plain_prefix(&bytes[SHORT_BYTES..]),
         length => length,
     }
 }
 
+#[inline(never)]
+fn long_plain_prefix(bytes: &[u8]) -> usize {
+    let start = vectors::widest(
+        #[inline(always)]
+        || {
+            let mut start = 0;
+            // Without a branch inside, a block is checked with vector instructions.
+            while let Some(block) = bytes[start..].first_chunk::<32>()
+                && block.iter().fold(0_u8, |found, &byte| found | u8::from(needs_escape(byte))) == 0
+            {
+                start += block.len();
+            }
+            start
+        },
+    );
+    start + plain_prefix_by_words(&bytes[start..])
+}
+
+/// Checks eight bytes at once. A subtraction sets the high bit of the first byte that is below its subtrahend.
 #[inline(always)]
-pub(crate) fn plain_prefix_by<const BLOCK: usize>(bytes: &[u8]) -> usize {
-    let needs_escape = |byte: u8| (byte < 0x20) | (byte == b'"') | (byte == b'\\');
+pub(crate) fn plain_prefix_by_words(bytes: &[u8]) -> usize {
+    const ONES: u64 = u64::MAX / 255;
     let mut start = 0;
-    // Without a branch inside, a block is checked with vector instructions.
-    while let Some(block) = bytes[start..].first_chunk::<BLOCK>()
-        && block.iter().fold(0_u8, |found, &byte| found | u8::from(needs_escape(byte))) == 0
-    {
-        start += BLOCK;
+    while let Some(&word) = bytes[start..].first_chunk() {
+        let word = u64::from_le_bytes(word);
+        let equal = |byte: u8| (word ^ (ONES * u64::from(byte))).wrapping_sub(ONES);
+        let found = (word.wrapping_sub(ONES * 0x20) | equal(b'"') | equal(b'\\')) & !word & (ONES * 0x80);
+        if found != 0 {
+            return start + found.trailing_zeros() as usize / 8;
+        }
+        start += 8;
     }
     bytes[start..].iter().position(|&byte| needs_escape(byte)).map_or(bytes.len(), |offset| start + offset)
+}
+
+#[inline(always)]
+fn needs_escape(byte: u8) -> bool {
+    (byte < 0x20) | (byte == b'"') | (byte == b'\\')
 }
 
 struct Writer<'a> {

@@ -225,16 +225,14 @@ fn cbor_is_decoded_and_checked() {
 }
 
 #[test]
-fn wide_vectors_find_the_same_escapes_as_narrow_ones() {
-    for length in [63, 64, 65, 200] {
-        for (at, byte) in (0..length).zip([b'"', b'\\', 0x1f, 0x20, 0xff].into_iter().cycle()) {
-            let mut text = vec![b'a'; length];
+fn vectors_and_words_find_the_first_byte_to_escape() {
+    use crate::format::{plain_prefix, plain_prefix_by_words};
+    for (length, filler) in [(7, b'a'), (63, 0x20), (64, b'#'), (65, 0xff), (130, 0xa2)] {
+        for (at, byte) in (0..length).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+            let mut text = vec![filler; length];
             text[at] = byte;
-            let expected = if matches!(byte, 0x20 | 0xff) { length } else { at };
-            assert_eq!(
-                [crate::format::plain_prefix(&text), crate::format::plain_prefix_by::<16>(&text)],
-                [expected; 2]
-            );
+            let expected = if matches!(byte, 0..0x20 | b'"' | b'\\') { at } else { length };
+            assert_eq!([plain_prefix(&text), plain_prefix_by_words(&text)], [expected; 2], "{text:?}");
         }
     }
 }

@@ -51,6 +51,12 @@ pub(crate) struct Children<'a> {
 }
 
 impl<'a> Children<'a> {
+    /// Their container.
+    #[inline]
+    pub(crate) fn view(self) -> View<'a> {
+        if self.has_keys { View::Object(Object(self)) } else { View::Array(Array(self)) }
+    }
+
     #[inline]
     pub(crate) fn iter(self) -> impl Iterator<Item = (&'a [u8], Value<'a>)> {
         self.iter_from(0)
@@ -79,11 +85,11 @@ impl<'a> Children<'a> {
 
     #[inline]
     fn walk(self, start: usize) -> impl Iterator<Item = (Range<usize>, &'a [u8], Value<'a>)> {
-        let mut at = self.at;
-        let mut run_end = if start == 0 && self.count < PAGED_MIN { self.count } else { start };
+        let is_paged = self.count >= PAGED_MIN;
+        let (mut at, mut run_end) = if is_paged { (self.at, start) } else { self.seek(start.min(self.count)) };
         (start..self.count).map(move |index| {
             if index == run_end {
-                (at, run_end) = self.seek(index);
+                (at, run_end) = self.seek_in_pages(index);
             }
             let (key, value) = self.read(at);
             let span = at..value.end();
@@ -99,7 +105,7 @@ impl<'a> Children<'a> {
     }
 
     #[inline(never)]
-    fn seek_in_pages(self, index: usize) -> (usize, usize) {
+    fn seek_in_pages(&self, index: usize) -> (usize, usize) {
         let directory = self.directory();
         let page = directory.page_of(self.bytes, index);
         let own = directory.children(self.bytes, page);
@@ -112,7 +118,7 @@ impl<'a> Children<'a> {
         (0..children).fold(at, |at, _| self.read(at).1.end())
     }
 
-    #[inline]
+    #[inline(always)]
     fn read(self, at: usize) -> (&'a [u8], Value<'a>) {
         let bytes = self.bytes;
         let (key, at) =

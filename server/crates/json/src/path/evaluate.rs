@@ -218,21 +218,22 @@ impl<'a> Search<'_, '_, 'a> {
             self.walk(rest, child, Some(&Trail { parent_at: value.at, index, depth, up: trail }))
         };
         let all = value.children();
+        let view = all.view();
         let mut enter_member = |key: &[u8]| {
-            let View::Object(object) = value.view() else { return evaluator.spend(COMPARISON).map(|()| false) };
+            let View::Object(object) = view else { return evaluator.spend(COMPARISON).map(|()| false) };
             let found = object.find(key);
             let compared = all.distance(found.map_or(object.len(), |(index, _)| index));
             let bytes = (1 + compared).saturating_mul(key.len()).min(value.encoded_bytes());
             evaluator.spend((1 + compared + bytes / BYTES_PER_VISIT) * COMPARISON)?;
             found.map_or(Ok(false), |(index, member)| enter(index, member))
         };
-        let children = all.iter().map(|(_, child)| child).enumerate();
-        match (step, value.view()) {
+        let children = || all.iter().map(|(_, child)| child).enumerate();
+        match (step, view) {
             (Step::Key(key), _) => enter_member(key),
             (Step::Keys(keys), _) => any(keys, |key| enter_member(key)),
-            (Step::Wildcard | Step::Descent, _) => any(children, |(index, child)| enter(index, child)),
+            (Step::Wildcard | Step::Descent, _) => any(children(), |(index, child)| enter(index, child)),
             (Step::Filter(filter), _) => {
-                any(children, |(index, child)| Ok(evaluator.holds(filter, root, child)? && enter(index, child)?))
+                any(children(), |(index, child)| Ok(evaluator.holds(filter, root, child)? && enter(index, child)?))
             }
             (Step::Index(index), View::Array(array)) => {
                 let Some(index) = existing_index(*index, array) else { return Ok(false) };
