@@ -63,7 +63,9 @@ class Nginx:
 
 def microseconds(server: Nginx | Server, request: str, callers: int, first: int) -> float:
     with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_connection(("127.0.0.1", server.port), 10)) for _ in range(callers)]
+        sockets = [
+            stack.enter_context(socket.create_connection(("127.0.0.1", server.port), 10)) for _ in range(callers)
+        ]
         before = server.cpu_seconds()
         for start in range(first, first + MISSES, callers):
             for number, caller in enumerate(sockets, start):
@@ -78,7 +80,9 @@ def microseconds(server: Nginx | Server, request: str, callers: int, first: int)
 def write_origins(folder: Path, http_port: int) -> Path:
     with closing(sqlite3.connect(folder / "rows.db")) as database, database:
         database.execute("CREATE TABLE rows (id INTEGER PRIMARY KEY, body TEXT)")
-        database.executemany("INSERT INTO rows VALUES (?, ?)", ((number, BODY) for number in range(len(CALLERS) * ROUNDS * MISSES)))
+        database.executemany(
+            "INSERT INTO rows VALUES (?, ?)", ((number, BODY) for number in range(len(CALLERS) * ROUNDS * MISSES))
+        )
     file = folder / "origins.toml"
     file.write_text(
         f"[[rule]]\npattern = 'HTTP:{{id:int}}'\norigin = 'http://127.0.0.1:{http_port}/{{id}}'\nttl = '1h'\n"
@@ -98,7 +102,9 @@ def compare(stack: ExitStack, builds: list[str]) -> None:
     }
     for build in builds:
         node = Server(stack, [build, "--workers", "1", "--origins", str(origins)])
-        loads |= {f"{build}, {kind}": partial(microseconds, node, f"GET {kind}:{{}}\r\n") for kind in ("HTTP", "SQLite")}
+        loads |= {
+            f"{build}, {kind}": partial(microseconds, node, f"GET {kind}:{{}}\r\n") for kind in ("HTTP", "SQLite")
+        }
     os.sched_setaffinity(0, CORES[-1:])
     table("Server", "Callers", "CPU for a miss", "Ratio to nginx")
     for turn, callers in enumerate(CALLERS):

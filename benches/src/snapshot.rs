@@ -57,7 +57,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Runs the rounds and prints the report.
 pub fn run(options: &SnapshotArgs) -> Result<(), BenchError> {
     let program = larder_program(options.larder.as_deref())?;
-    let specs = [ServerSpec::larder("larder", &program, 1), ServerSpec::redis()];
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let workers = if options.server_core.is_some() { 1 } else { cores };
+    let specs = [ServerSpec::larder("larder", &program, workers), ServerSpec::redis()];
     if let Some(absent) = specs.iter().find(|spec| !spec.is_installed()) {
         return Err(BenchError::Usage(format!("{} is not on the PATH", absent.command[0])));
     }
