@@ -3,7 +3,7 @@
 
 use larder::config::table::{ChangePolicy, SETTINGS};
 use larder_tests::database::TempFolder;
-use larder_tests::{Launch, Node, free_address, programs, wait_long};
+use larder_tests::{Launch, Node, free_address, programs, wait_long, wait_until};
 use std::fs;
 use std::process::Stdio;
 use std::time::Duration;
@@ -83,6 +83,7 @@ fn every_setting_is_written_so_that_both_servers_start() {
 fn redis_starts_from_the_file_of_a_promoted_replica() {
     let primary = Node::start();
     let mut node = start(&format!("replicaof 127.0.0.1 {}\nmaxmemory-policy noeviction\n", primary.address().port()));
+    wait_until("the replica has loaded its data", || node.info("master_link_status").as_deref() == Some("up"));
     node.check("REPLICAOF NO ONE", "OK");
     node.check("CONFIG SET maxmemory-policy allkeys-larder repl-diskless-load flush-before-load", "OK");
     node.check("CONFIG SET client-output-buffer-limit 'normal 1gb 1gb 4294967295' timeout 600 maxclients 50", "OK");

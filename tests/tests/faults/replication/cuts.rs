@@ -95,7 +95,8 @@ fn an_interrupted_full_resync_restarts() {
                 pair.link.connections() > connections + 1 || !pair.link.is_waiting() || is_linked(&mut pair)
             });
             pair.link.heal();
-            pair.replica.check("REPLICAOF NO ONE", "OK");
+            // A replica refuses this while it loads a snapshot.
+            wait_until("the replica is promoted", || pair.replica.text("REPLICAOF NO ONE") == "OK");
             pair.replica.check("SET own value", "OK");
         }
         follow(&mut pair.replica, pair.link.address());
