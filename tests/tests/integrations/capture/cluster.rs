@@ -194,6 +194,7 @@ fn a_replica_reads_only_after_its_promotion() {
     let mut replica = start_node(&file);
     replica.check(&format!("REPLICAOF {} {}", primary.address().ip(), primary.address().port()), "OK");
     wait_for_stat(&mut replica, "capture_reader", 0);
+    wait_for_reply(&mut replica, "INFO replication", "*master_link_status:up*");
     replica.check_matches("CACHE.SYNC shop", "ERR a replica outside a cluster *send CACHE.SYNC to its primary*");
     check_rename(&shop, &mut primary, "replicated");
     wait_for_reply(&mut replica, "GET p:1", "replicated");
