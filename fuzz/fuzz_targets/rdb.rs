@@ -84,7 +84,7 @@ fn push_item(file: &mut Vec<u8>, input: &mut Unstructured<'_>) -> Result<()> {
 
 /// Reads a file in pieces of these sizes, repeated as needed. Returns a description of all items.
 fn read(file: &[u8], pieces: &[usize]) -> (Vec<String>, std::result::Result<Checksum, FileError>) {
-    let mut reader = FileReader::new(RdbLimits { reads_newer: true, ..RdbLimits::default() });
+    let mut reader = FileReader::new(RdbLimits::default());
     let (mut seen, mut rest) = (Vec::new(), file);
     for &piece in pieces.iter().cycle() {
         let (now, later) = rest.split_at(piece.min(rest.len()));

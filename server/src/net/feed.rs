@@ -287,10 +287,15 @@ impl ReplicaSender<'_> {
         if handshake.is_larder && !ancestry.is_empty() { format!(" {ancestry}") } else { String::new() }
     }
 
+    fn count_sent(&self, bytes: usize) {
+        self.engine.stats.worker(self.engine.feed_thread_index()).output_bytes.add(bytes as u64);
+        self.engine.stats.replication_output.fetch_add(bytes as u64, Relaxed);
+    }
+
     async fn send(&mut self, bytes: &[u8]) -> Result<(), ReplicaError> {
         let sending = tokio::time::timeout(self.timeout, self.write.write_all(bytes)).await;
         let sent = sending.map_err(|_| ReplicaError::Stalled(self.timeout))?;
-        self.engine.stats.worker(self.engine.feed_thread_index()).output_bytes.add(bytes.len() as u64);
+        self.count_sent(bytes.len());
         sent.map_err(ReplicaError::Write)
     }
 
@@ -457,7 +462,7 @@ impl ReplicaSender<'_> {
             if sent == 0 {
                 return Err(ReplicaError::Closed);
             }
-            self.engine.stats.worker(self.engine.feed_thread_index()).output_bytes.add(sent as u64);
+            self.count_sent(sent);
             IoSlice::advance_slices(&mut unsent, sent);
             total += sent;
         }

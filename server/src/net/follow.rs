@@ -36,6 +36,7 @@ use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Runtime;
@@ -269,6 +270,7 @@ async fn run_link(
         }
     }
     let next = next?;
+    engine.replication.follows_valkey.store(handshake.is_valkey(), Relaxed);
     let (db, rest) = match next {
         HandshakeAction::FullResync { id, offset, ancestry, snapshot } => {
             let span = tracing::info_span!(
@@ -341,7 +343,10 @@ impl PrimaryLink<'_> {
         let read = reading.map_err(|_| self.silent_for(within))?;
         match read.map_err(FollowError::Read)? {
             0 => Err(FollowError::Closed),
-            read => Ok(read),
+            read => {
+                self.engine.stats.replication_input.fetch_add(read as u64, Relaxed);
+                Ok(read)
+            }
         }
     }
 
@@ -468,6 +473,7 @@ impl PrimaryLink<'_> {
                     read => {
                         (last_received, silent_checks) = (Instant::now(), 0);
                         probing = None;
+                        self.engine.stats.replication_input.fetch_add(read as u64, Relaxed);
                         offset = applier.apply(&self.buffer[..read])?;
                         if applier.take_ack_request() {
                             self.acknowledge(offset).await?;
@@ -555,7 +561,7 @@ impl<'a> StreamApplier<'a> {
     ) -> StreamApplier<'a> {
         let thread = engine.follow_thread_index();
         let mut session = Session::internal(engine, SessionKind::Primary, thread, Some((peer, local)));
-        session.client.is_primary.store(true, std::sync::atomic::Ordering::Relaxed);
+        session.client.is_primary.store(true, Relaxed);
         engine.clients.add(session.client.clone());
         session.select(db);
         let (connection, scratch) = (Connection::new(session), WorkerScratch::default());
@@ -608,7 +614,7 @@ impl<'a> StreamApplier<'a> {
         connection.clear_empty_lines();
         drop(pass);
         engine.replication.wake_feed_if_needed();
-        connection.session.client.active_ms.store(engine.clock.now_ms(), std::sync::atomic::Ordering::Relaxed);
+        connection.session.client.active_ms.store(engine.clock.now_ms(), Relaxed);
         Ok(offset)
     }
 

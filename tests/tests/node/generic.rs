@@ -614,6 +614,8 @@ fn dumps_of_other_servers_can_be_restored() {
         assert_eq!(node.call("GET k").as_bytes(), Some(value.as_bytes()));
     }
     let from_the_future = b"\x00\xc3\x09@d\x01aa\xe0W\x00\x01aa<\x00\xadE\x0dw:\x5c/\x22";
+    // Redis lacks the setting, and is always strict.
+    node.call("CONFIG SET rdb-version-check strict");
     assert_eq!(restore(&mut node, "new", from_the_future, &[]), "ERR DUMP payload version or checksum are wrong");
 }
 

@@ -348,13 +348,68 @@ fn unsupported_redis_8_types_do_not_affect_other_keys() {
 }
 
 #[test]
-fn an_unknown_format_is_named_with_a_way_around_it() {
+fn a_newer_format_loads_and_its_unknown_parts_are_named() {
     let file = b"REDIS0079\x00\x01k\x01v\xff\0\0\0\0\0\0\0\0";
-    let ended = Launch::new().file("dump.rdb", file).args("--dir .").run();
+    let ended = Launch::new().file("dump.rdb", file).args("--dir . --rdb-version-check strict").run();
     has(&ended.stderr, &["cannot be loaded: format version 79 of Redis is unknown", "`rdb-version-check relaxed`"]);
     assert!(!ended.stderr.contains("damaged"), "{}", ended.stderr);
     let launch = Launch::new().file("dump.rdb", file);
     let port = launch.port();
-    let mut larder = launch.args(&format!("--port {port} --dir . --rdb-version-check relaxed")).node();
+    let mut larder = launch.args(&format!("--port {port} --dir .")).node();
     larder.check("GET k", "v");
+    // A checksum of 0 means that there is none.
+    larder.check(r#"RESTORE known 0 "\x00\x01v\x4f\x00\x00\x00\x00\x00\x00\x00\x00\x00""#, "OK");
+    let unknown = r#"RESTORE unknown 0 "\x63\x01v\x4f\x00\x00\x00\x00\x00\x00\x00\x00\x00""#;
+    larder.check(unknown, "ERR Bad data format: a value of the unknown type 99");
+    let ended = Launch::new().file("dump.rdb", b"REDIS0079\x63\x01k\x01v\xff\0\0\0\0\0\0\0\0").args("--dir .").run();
+    has(&ended.stderr, &["a value of the unknown type 99 (key \"k\")"]);
+}
+
+/// The file follows the layouts in Redis's librdb. No release that writes them was at hand.
+#[test]
+fn the_parts_of_redis_8_12_load_or_are_named() {
+    let file = [
+        &b"REDIS0017\xf1\x00\x06exempt\x01v"[..],
+        b"\x21\x04bits\x0d\x22\x01\0\0\0\0\0\0\0\0\0\0\0\x3a\x30\0\0\x01\0\0\0\0\0\x02\0\x10\0\0\0\x01\0\x07\0\x64\0",
+        b"\x23\x03set\0\xd8\xc3\x2c\xbb\x03\0\0\x02\x01\x01a\0\x01b\xff\0\0\0\0\0\0\0\0",
+    ];
+    let launch = Launch::new().file("dump.rdb", file.concat());
+    let port = launch.port();
+    let mut larder = launch.args(&format!("--port {port} --dir .")).node();
+    larder.check("GET exempt", "v");
+    larder.check("BITFIELD_RO bits GET u8 0 GET u8 96", "[65, 8]");
+    larder.check("STRLEN bits", "13");
+    has(&larder.log(), &["1 of the type set with expiring members, such as \"set\"", "exempt from eviction"]);
+}
+
+#[test]
+fn a_file_that_valkey_has_compressed_loads_everywhere() {
+    // A frame of zstd with one block, which is stored as it is.
+    let plain = b"VALKEY080\x00\x01k\x01v\xff\0\0\0\0\0\0\0\0";
+    let file = [&b"VCS\x01\x02\0\x01\x28\xb5\x2f\xfd\x20\x17\xb9\0\0"[..], plain].concat();
+    has(&printed("check", &file), &["80 of Valkey", "keys        1\n"]);
+    let launch = Launch::new().file("dump.rdb", &file);
+    let port = launch.port();
+    let mut larder = launch.args(&format!("--port {port} --dir .")).node();
+    larder.check("GETDEL k", "v");
+    let restored =
+        Launch::new().file("old.rdb", &file).args(&format!("restore old.rdb --at {}", larder.address())).run();
+    assert!(restored.status.success(), "{restored:?}");
+    larder.check("GET k", "v");
+}
+
+#[test]
+#[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
+fn elements_whose_length_redis_8_8_writes_shorter_are_read() {
+    let (mut redis, mut larder) = (Node::redis_8(&[("--hash-max-listpack-value", "3000000")]), Node::start());
+    for length in (16_377..=16_379).chain([2_097_146]) {
+        let value = "x".repeat(length);
+        for write in [&["XADD", "stream", "*", "field", &value][..], &["HSET", "hash", &length.to_string(), &value]] {
+            assert!(!redis.call_words(write).is_error());
+            let payload = redis.call_words(&["DUMP", write[1]]);
+            let restore = [b"RESTORE", write[1].as_bytes(), b"0", payload.as_bytes().expect("a payload"), b"REPLACE"];
+            assert!(!larder.call_words(&restore).is_error(), "{} with {length} bytes", write[0]);
+        }
+    }
+    assert_eq!(check_same_data(&[&redis, &larder]), 2);
 }

@@ -34,6 +34,8 @@ pub enum BackupError {
     S3(#[from] S3Error),
     #[error("the data cannot be read: {0}")]
     Damaged(#[from] FileError),
+    #[error("the file is damaged: {0}")]
+    Compressed(std::io::Error),
     /// The item at this offset is longer than a request may be.
     #[error("the value at byte {0} is too long for a request; start a single node from the file: larder FILE")]
     ItemTooLong(u64),

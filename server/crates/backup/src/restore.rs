@@ -5,13 +5,15 @@ use crate::location::BackupSource;
 use crate::nodes::{NodeConnection, RETRY_MAX, RETRY_PAUSE, SlotOwners};
 use crate::timestamp::now_ms;
 use crate::{BackupError, Location, Nodes, Progress, Summary};
-use larder_persist::rdb::GuardSet;
 use larder_persist::rdb::file::RdbEntry;
 use larder_persist::rdb::file_write::EntryMetadata;
+use larder_persist::rdb::{self, GuardSet};
 use larder_wire::connection::Connection;
 use larder_wire::resp::{Reply, encode_request};
 use larder_wire::slot;
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::io::{self, BufRead, Read};
 use std::time::Instant;
 
 /// Bytes of requests to collect before they are sent.
@@ -107,22 +109,44 @@ fn each_item(
     source: &mut dyn BackupSource,
     visit: &mut dyn FnMut(Item, u64) -> Result<(), BackupError>,
 ) -> Result<Vec<String>, BackupError> {
-    let (mut reader, mut offset) = (ItemReader::new(), 0);
+    let failure = Cell::new(None);
+    let failed = |error| failure.take().unwrap_or(BackupError::Compressed(error));
+    let bytes = SourceBytes { source, offset: 0, piece: io::Cursor::default(), failure: &failure };
+    let (mut file, _) = rdb::decompressed(bytes).map_err(failed)?;
+    let (mut reader, mut buffer) = (ItemReader::new(), vec![0; BATCH_BYTES]);
     while !reader.has_ended() {
         if reader.file.unread().len() > ITEM_BYTES_MAX {
             return Err(BackupError::ItemTooLong(reader.file.offset()));
         }
-        let bytes = source.read_at(offset)?;
-        if bytes.is_empty() {
-            reader.file.end_of_input()?;
+        match file.read(&mut buffer).map_err(failed)? {
+            0 => _ = reader.file.end_of_input()?,
+            len => reader.file.feed(&buffer[..len]),
         }
-        offset += bytes.len() as u64;
-        reader.file.feed(&bytes);
         while let Some(item) = reader.next_item()? {
             visit(item, reader.file.offset())?;
         }
     }
     Ok(reader.findings.lines())
+}
+
+/// A file from its start.
+struct SourceBytes<'a> {
+    source: &'a mut dyn BackupSource,
+    offset: u64,
+    piece: io::Cursor<Vec<u8>>,
+    /// Why a read has failed.
+    failure: &'a Cell<Option<BackupError>>,
+}
+
+impl Read for SourceBytes<'_> {
+    fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+        if self.piece.fill_buf()?.is_empty() {
+            let piece = self.source.read_at(self.offset).map_err(|error| self.failure.set(Some(error)));
+            self.piece = io::Cursor::new(piece.map_err(|()| io::ErrorKind::Other)?);
+            self.offset += self.piece.get_ref().len() as u64;
+        }
+        self.piece.read(room)
+    }
 }
 
 /// What the requests for a key are for, which tells what their last reply means.

@@ -279,6 +279,10 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             b"capa" if value.eq_ignore_ascii_case(b"rdb-channel-repl") => replica.is_redis_8 = true,
             // Other capabilities are not needed.
             b"capa" => {}
+            b"version" if replica.is_larder && cx.engine.replication.follows_valkey.load(Relaxed) => {
+                cx.reply.simple(larder_engine::replication::RELAYS_VALKEY);
+                return REPLIED;
+            }
             b"version" => replica.set_version(value),
             b"node-id" => replica.node = std::str::from_utf8(value).ok().and_then(|id| id.parse().ok()),
             b"memory" => {

@@ -227,9 +227,9 @@ settings! {
     load: Option<PathBuf> = persistence("load", text("")).restart(),
     /// If the snapshot is damaged, load the part before the damage. The damaged file is kept under another name.
     salvage: bool = persistence("salvage", switch(false)).restart(),
-    /// Which snapshots and DUMP payloads are read: those in known versions of the format, or with `relaxed` also newer
-    /// ones, if all their parts are known.
-    rdb_version_check: RdbVersionCheck = persistence("rdb-version-check", choice("strict", RdbVersionCheck::NAMES)),
+    /// Which snapshots and DUMP payloads are read: all whose parts are known, or with `strict` only those in known
+    /// versions of the format.
+    rdb_version_check: RdbVersionCheck = persistence("rdb-version-check", choice("relaxed", RdbVersionCheck::NAMES)),
     /// Compress long strings in snapshots and DUMP, which takes CPU time.
     rdbcompression: bool = persistence("rdbcompression", switch(true)),
     /// End snapshots with a checksum.

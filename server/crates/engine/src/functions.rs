@@ -169,7 +169,7 @@ impl FunctionRegistry {
 fn read_dump(payload: &[u8]) -> Result<Vec<Vec<u8>>, ErrorReply> {
     rdb::restore_libraries(payload).map_err(|error| match error {
         RestoreError::Footer => ErrorReply::text("ERR DUMP payload version or checksum are wrong"),
-        RestoreError::Format => ErrorReply::text("ERR given type is not a function"),
+        RestoreError::Format | RestoreError::Type(_) => ErrorReply::text("ERR given type is not a function"),
     })
 }
 

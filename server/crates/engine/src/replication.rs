@@ -29,13 +29,14 @@ pub use aof_feed::{AofPosition, PendingWrites};
 use failover::Failover;
 pub use failover::{FailoverOptions, FailoverStep};
 pub use handshake::{ReplicaHandshake, SyncRequest};
-pub use info::{fill_info, role};
+pub use info::{buffered_bytes, fill_info, role};
 use larder_base::cache_line::OwnLine;
 use larder_base::hash::ProcessHasher;
 use larder_cluster::id::Id;
 use larder_config::LiveSettings;
 use larder_replication::buffer::ReplicationBuffer;
 use larder_replication::command_encoding;
+pub use larder_replication::handshake::RELAYS_VALKEY;
 use larder_replication::history::ReplicationHistory;
 use larder_store::Store;
 use lost_writes::LossStats;
@@ -75,6 +76,10 @@ type WakeHook = OnceLock<Box<dyn Fn() + Send + Sync>>;
 
 /// The node's role and its replication stream.
 pub struct Replication {
+    /// Whether the stream that the node applies comes from Valkey, whose JSON commands have their own dialect.
+    pub follows_valkey: AtomicBool,
+    /// What the base of the append-only file says about that. If it differs, a new base is due.
+    pub has_valkey_base: AtomicBool,
     /// Whether writes are recorded: the node is a primary, and the stream has been needed.
     records_writes: AtomicBool,
     /// Why commands may be refused or have to wait, as bits: `READ_ONLY`, `LINK_DOWN`, `TOO_FEW_REPLICAS`, `AOF_BEHIND`.
@@ -169,6 +174,8 @@ struct ReplicationState {
 impl Default for Replication {
     fn default() -> Replication {
         Replication {
+            follows_valkey: AtomicBool::new(false),
+            has_valkey_base: AtomicBool::new(false),
             records_writes: AtomicBool::new(false),
             refusals: AtomicU8::new(0),
             serves_stale: AtomicBool::new(true),

@@ -2,6 +2,7 @@
 //!
 //! Each worker has its own block of counters, which only it writes. Readers add up the blocks.
 
+use larder_base::user_data::UserData;
 use larder_observe::histogram::{Distribution, Histogram};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -103,6 +104,11 @@ pub struct Stats {
     /// Commands forwarded to other nodes.
     pub forwarded: AtomicU64,
     pub killed_for_input: AtomicU64,
+    /// Commands of the primary or of an append-only file that have not had their whole effect.
+    pub unexpected_errors: AtomicU64,
+    /// Bytes from the primary, and to replicas.
+    pub replication_input: AtomicU64,
+    pub replication_output: AtomicU64,
     pub memory_peak: AtomicU64,
     errors: Mutex<BTreeMap<String, u64>>,
     rates: Mutex<Rates>,
@@ -118,6 +124,8 @@ struct Rates {
     input_bytes: u64,
     output_bytes: u64,
     per_second: (u64, u64, u64),
+    replication_bytes: [u64; 2],
+    replication_per_second: [u64; 2],
 }
 
 /// Totals of all workers.
@@ -149,6 +157,9 @@ impl Stats {
             evicted_clients: AtomicU64::new(0),
             forwarded: AtomicU64::new(0),
             killed_for_input: AtomicU64::new(0),
+            unexpected_errors: AtomicU64::new(0),
+            replication_input: AtomicU64::new(0),
+            replication_output: AtomicU64::new(0),
             memory_peak: AtomicU64::new(0),
             errors: Mutex::default(),
             rates: Mutex::default(),
@@ -215,6 +226,23 @@ impl Stats {
         self.errors.lock().iter().map(|(code, count)| (code.clone(), *count)).collect()
     }
 
+    /// Counts and logs a command of the primary or of an append-only file that has not had its whole effect.
+    #[cold]
+    pub fn failed_on_replica(&self, command: &str, error: impl std::fmt::Display) {
+        self.unexpected_errors.fetch_add(1, Relaxed);
+        tracing::warn!(command, "a replicated or recorded command failed: {}", UserData(error));
+    }
+
+    /// Bytes from the primary, and bytes to replicas.
+    pub fn replication_bytes(&self) -> [u64; 2] {
+        [&self.replication_input, &self.replication_output].map(|bytes| bytes.load(Relaxed))
+    }
+
+    /// The same per second, at the last tick.
+    pub fn replication_per_second(&self) -> [u64; 2] {
+        self.rates.lock().replication_per_second
+    }
+
     /// Updates the rates. Called about once a second, with the time on both clocks.
     pub fn tick(&self, now_ms: u64, steady_ms: u64) {
         self.last_tick_ms.store(steady_ms, Relaxed);
@@ -227,7 +255,10 @@ impl Stats {
             rate(traffic.input_bytes, rates.input_bytes),
             rate(traffic.output_bytes, rates.output_bytes),
         );
+        let replication_bytes = self.replication_bytes();
         *rates = Rates {
+            replication_bytes,
+            replication_per_second: [0, 1].map(|way| rate(replication_bytes[way], rates.replication_bytes[way])),
             at_ms: now_ms,
             commands: traffic.commands,
             input_bytes: traffic.input_bytes,
@@ -268,6 +299,9 @@ impl Stats {
             &self.evicted_clients,
             &self.forwarded,
             &self.killed_for_input,
+            &self.unexpected_errors,
+            &self.replication_input,
+            &self.replication_output,
             &self.memory_peak,
         ] {
             counter.store(0, Relaxed);

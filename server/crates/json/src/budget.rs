@@ -79,6 +79,8 @@ enum Credited {
 /// The limits of one command. Every [`Path`](crate::Path) belongs to a budget, which pays for all that is done with it.
 pub struct Budget<'a> {
     is_limited: Cell<bool>,
+    is_of_valkey: bool,
+    is_inexact: Cell<bool>,
     is_killed: &'a dyn Fn() -> bool,
     work_until_poll: Cell<usize>,
     work: Account,
@@ -105,6 +107,8 @@ impl<'a> Budget<'a> {
         let work_left = RESERVE_WORK.saturating_sub(work_spent);
         Budget {
             is_limited: Cell::new(true),
+            is_of_valkey: false,
+            is_inexact: Cell::new(false),
             is_killed,
             work_until_poll: Cell::new(POLL_WORK),
             work: Account::new(work_left + COMMAND_WORK),
@@ -116,6 +120,25 @@ impl<'a> Budget<'a> {
             memory_max,
             patterns: RefCell::default(),
         }
+    }
+
+    /// Says whether the command is in the dialect of valkey-json.
+    pub fn of_valkey(self, is_of_valkey: bool) -> Budget<'a> {
+        Budget { is_of_valkey, ..self }
+    }
+
+    /// See [`Budget::of_valkey`].
+    pub fn is_of_valkey(&self) -> bool {
+        self.is_of_valkey
+    }
+
+    pub(crate) fn mark_inexact(&self) {
+        self.is_inexact.set(true);
+    }
+
+    /// Whether Valkey may have another result than the edits so far.
+    pub fn is_inexact(&self) -> bool {
+        self.is_inexact.get()
     }
 
     /// How much of the reserve of work is gone.

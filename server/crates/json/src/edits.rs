@@ -5,12 +5,13 @@
 
 use crate::builder::Builder;
 use crate::document::{Document, STORED_BYTES_MAX};
-use crate::encoding::{self, ARRAY, FALSE, OBJECT, TRUE, Token};
+use crate::encoding::{self, ARRAY, FALSE, TRUE, Token};
 use crate::error::Error;
 use crate::node::Node;
 use crate::number::{Arithmetic, Number};
 use crate::path::{Path, Step};
 use crate::splice::{Target, Targets};
+use crate::valkey;
 use crate::value::{Value, View, clamp_index};
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -37,6 +38,9 @@ impl Document {
     /// whether it did either.
     pub fn set(&mut self, path: &Path<'_>, value: &Document, condition: Condition) -> Result<bool, Error> {
         let steps = path.steps()?;
+        if path.budget().is_of_valkey() && condition != Condition::IfPresent && !steps.is_empty() {
+            return self.set_as_valkey(path, value);
+        }
         if condition == Condition::IfMissing {
             return self.add_member(path, value);
         }
@@ -66,10 +70,13 @@ impl Document {
         Ok(())
     }
 
-    /// The object that lacks the last key of a path, and that key.
+    /// The objects that lack the last key of a path, and that key.
     fn new_member<'p>(&self, path: &'p Path<'p>) -> Result<Option<(Targets<'p>, &'p [u8])>, Error> {
         let steps = path.steps()?;
-        if !path.is_static() {
+        if path.budget().is_of_valkey() && (path.has_descent() || !matches!(steps.last(), Some(Step::Key(_)))) {
+            return Ok(None);
+        }
+        if !path.is_static() && !path.budget().is_of_valkey() {
             return Err(Error::NotStatic);
         }
         if let Some((Step::Key(key), parent)) = steps.split_last() {
@@ -88,7 +95,7 @@ impl Document {
     pub(crate) fn add_member(&mut self, path: &Path<'_>, value: &Document) -> Result<bool, Error> {
         let Some((targets, key)) = self.new_member(path)? else { return Ok(false) };
         let insertion = self.insertion(Some(key), std::slice::from_ref(value))?;
-        self.edit(&targets, insertion.encoded.len(), |node, _| {
+        self.edit(&targets, targets.times(insertion.encoded.len()), |node, _| {
             insertion.check_depth_in(node)?;
             let end = child_count(node);
             node.splice(end..end, &insertion.encoded, 1)
@@ -140,7 +147,8 @@ impl Document {
         let parents = Targets { budget, list: parents.collect(), match_count: families.len(), ancestors };
         self.edit(&parents, 0, |node, parent| {
             let indexes: Vec<usize> = families[parent.rank].iter().map(|child| child.index).collect();
-            if node.value().kind() == ARRAY { remove_elements(node, &indexes) } else { remove_members(node, indexes) }
+            let keeps_order = node.value().kind() == ARRAY || budget.is_of_valkey();
+            if keeps_order { remove_in_order(node, &indexes) } else { remove_members(node, indexes) }
         })?;
         Ok(children.len())
     }
@@ -148,15 +156,24 @@ impl Document {
     /// JSON.CLEAR: empties containers and sets numbers to 0. Returns how many were not so already, without those inside
     /// of others.
     pub fn clear(&mut self, path: &Path<'_>) -> Result<usize, Error> {
+        let is_of_valkey = path.budget().is_of_valkey();
         let mut targets = Targets::find(self.root(), path, |view| match view {
+            View::String(text) => is_of_valkey && !text.is_empty(),
+            View::Bool(is_true) => is_of_valkey && is_true,
             View::Array(array) => !array.is_empty(),
             View::Object(object) => !object.is_empty(),
             View::Number(number) => number.to_f64() != 0.0,
             _ => false,
         })?;
         targets.remove_nested(self);
-        self.edit(&targets, 0, |node, _| match node.value().kind() {
-            kind @ (ARRAY | OBJECT) => node.replace(Token::container(kind, 0, 0).bytes()),
+        let empty_string = Document::parse(b"\"\"")?;
+        self.edit(&targets, 0, |node, _| match node.value().view() {
+            View::Array(_) | View::Object(_) => node.replace(Token::container(node.value().kind(), 0, 0).bytes()),
+            View::String(_) => node.replace(empty_string.root().encoded()),
+            View::Bool(_) => node.replace(&[FALSE]),
+            View::Number(Number::Float(_) | Number::Unsigned(_)) if is_of_valkey => {
+                node.replace(Token::number(Number::Float(0.0)).bytes())
+            }
             _ => node.replace(Token::number(Number::Integer(0)).bytes()),
         })?;
         Ok(targets.list.len())
@@ -185,6 +202,9 @@ impl Document {
         }
         let operand = Document::parse_operand(operand)?;
         let result_for = |value: Value<'_>| match (value.view(), operand.root().view()) {
+            (View::Number(left), View::Number(right)) if path.budget().is_of_valkey() => {
+                valkey::calculate(operation, left, right)
+            }
             (View::Number(left), View::Number(right)) => operation.apply(left, right),
             _ => Err(Error::BadNumber),
         };
@@ -250,7 +270,10 @@ impl Document {
     pub fn trim_arrays(&mut self, path: &Path<'_>, start: i64, stop: i64) -> Result<Vec<Option<usize>>, Error> {
         self.reshape_arrays(path, 0, |node| {
             let length = child_count(node);
-            let end = (clamp_index(stop, length) + 1).min(length);
+            // Valkey does not count from the end.
+            let is_of_valkey = path.budget().is_of_valkey();
+            let start = if is_of_valkey { start.max(0) } else { start };
+            let end = if is_of_valkey && stop < 0 { 0 } else { (clamp_index(stop, length) + 1).min(length) };
             let start = clamp_index(start, length).min(end);
             node.splice(end..length, &[], 0)?;
             node.splice(0..start, &[], 0).map(|()| end - start)
@@ -340,8 +363,8 @@ fn changed_last<'a>(mut value: Value<'a>, targets: &[Target]) -> Option<usize> {
     }
 }
 
-/// Removes the elements at `indexes`, which ascend, in one pass.
-fn remove_elements(node: &mut Node<'_>, indexes: &[usize]) -> Result<(), Error> {
+/// Removes the children at `indexes`, which ascend, in one pass.
+fn remove_in_order(node: &mut Node<'_>, indexes: &[usize]) -> Result<(), Error> {
     let span = indexes[0]..indexes[indexes.len() - 1] + 1;
     let mut removed = indexes.iter().peekable();
     let mut kept = Vec::new();

@@ -10,6 +10,7 @@
 //! | `path` | both dialects of paths: their syntax and their evaluation |
 //! | `budget` | the work and the memory that a command may use |
 //! | `edits`, `merge` | what the commands change |
+//! | `valkey` | how the writes of a Valkey primary differ |
 //! | `splice`, `node` | how a change gets into the buffer |
 
 mod budget;
@@ -27,6 +28,7 @@ mod pages;
 mod parser;
 mod path;
 mod splice;
+mod valkey;
 mod value;
 
 #[cfg(test)]
@@ -39,6 +41,7 @@ pub use error::{Error, Expected, SyntaxError};
 pub use format::Format;
 pub use number::{Arithmetic, Number};
 pub use path::Path;
+pub use valkey::has_long_number;
 pub use value::{Array, Object, Value, View};
 
 /// Text and edits must nest fewer arrays and objects than this.

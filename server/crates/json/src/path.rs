@@ -58,6 +58,10 @@ impl<'a> Path<'a> {
         self.is_static
     }
 
+    pub(crate) fn has_descent(&self) -> bool {
+        self.steps().is_ok_and(|steps| steps.iter().any(|step| matches!(step, Step::Descent)))
+    }
+
     /// Whether it is static, and a value at its end stays within [`DEPTH_MAX`].
     pub fn is_static_place_for(&self, value: Value<'_>) -> bool {
         self.is_static() && self.steps().is_ok_and(|steps| steps.len() + value.levels() < DEPTH_MAX)

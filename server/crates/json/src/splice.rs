@@ -77,6 +77,9 @@ impl<'p> Targets<'p> {
             Ok(())
         })?;
         targets.list.sort_by_key(|target| target.at);
+        if budget.is_of_valkey() {
+            targets.list.dedup_by_key(|target| target.at);
+        }
         Ok(targets)
     }
 

@@ -15,11 +15,13 @@ use larder_base::files::FileIoError;
 use larder_config::AppendSync;
 use larder_engine::Engine;
 use larder_engine::aof::{AofError, AofFolder, AofSizes, AofState, StartedFile, marks};
+use larder_engine::replication::Replication;
 use larder_engine::saving::DiskProblem;
 use larder_persist::aof::manifest::Manifest;
 use larder_replication::command_encoding::push_command;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// How often to try again after the disk has refused data.
@@ -253,7 +255,9 @@ pub fn rewrite_if_due(engine: &Engine) {
     // If the disk has been full since the start, the writer continues the loaded files once it can. That takes less room.
     let awaits_writer = state.current.is_none() && state.next.as_ref().is_some_and(|next| next.is_continuous);
     drop(state);
-    if !awaits_writer && (has_grown || !is_complete) || engine.replication.is_aof_replaced() {
+    let Replication { follows_valkey, has_valkey_base, .. } = &engine.replication;
+    let has_other_dialect = follows_valkey.load(Relaxed) != has_valkey_base.load(Relaxed);
+    if !awaits_writer && (has_grown || !is_complete || has_other_dialect) || engine.replication.is_aof_replaced() {
         rewrite::start(engine);
     }
 }

@@ -9,7 +9,7 @@ use larder_engine::databases::{self, MissingDatabase};
 use larder_engine::replication::StreamPosition;
 use larder_persist::rdb::file::{FileError, FileReader, RdbEvent, SkippedItem};
 use larder_persist::rdb::file_write::{AUX_HIDDEN_GUARDS, EntryMetadata};
-use larder_persist::rdb::{LoadFindings, RdbValue, is_version_known};
+use larder_persist::rdb::{LoadFindings, RdbValue, decompressed, is_version_known};
 use larder_store::pieces::PIECES_MAX;
 use larder_store::{Key, LockedKeys, NewValue};
 use std::fs::{self, File};
@@ -122,6 +122,7 @@ fn take_file(
 ) -> Result<(), SnapshotLoadError> {
     let total = file.metadata().map_err(SnapshotLoadError::Unreadable)?.len();
     engine.loading.expect_bytes(total);
+    let (mut file, _) = decompressed(file).map_err(SnapshotLoadError::Unreadable)?;
     let mut buffer = vec![0; READ_BYTES];
     let mut last_report = Instant::now();
     let read_more = |loader: &mut SnapshotLoader| {
@@ -178,6 +179,8 @@ pub struct SnapshotLoader {
     /// Whether the filters of guards are ordinary keys in the file, as an earlier version wrote it. They stay visible
     /// until the next start, for scripts that copy them by their names.
     lists_guards: bool,
+    /// Whether the commands after it are those of a Valkey primary.
+    pub precedes_valkey_stream: bool,
     /// Up to which number the file's first hint on its keys is believed.
     expected_keys_max: u64,
 }
@@ -201,6 +204,7 @@ impl SnapshotLoader {
             metadata,
             findings,
             lists_guards: true,
+            precedes_valkey_stream: false,
             expected_keys_max: 0,
         }
     }
@@ -389,6 +393,7 @@ impl SnapshotLoader {
             b"repl-id" => self.id = Some(text.into_owned()).filter(|id| id.len() == 40),
             b"repl-offset" => self.offset = text.parse().ok(),
             b"repl-stream-db" => self.db = text.parse().ok(),
+            _ if name == crate::snapshot::AUX_VALKEY_STREAM.as_bytes() => self.precedes_valkey_stream = true,
             _ if name == AUX_HIDDEN_GUARDS.as_bytes() => self.lists_guards = false,
             _ => self.metadata.note(name, value),
         }

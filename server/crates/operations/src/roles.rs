@@ -4,6 +4,7 @@ use larder_engine::Engine;
 use larder_engine::clients::UnblockReason;
 use larder_engine::feature::NodeEvent;
 use larder_engine::replication::{AcksNeeded, Provenance};
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Makes the node a replica of `target`, or a primary if it is `None`. Returns whether anything changed. The caller
 /// holds the barrier.
@@ -22,7 +23,9 @@ pub(crate) fn switch_role(engine: &Engine, target: Option<(String, u16)>) -> boo
     let Some(waiting) = replication.switch_upstream(target.clone(), cluster.is_on(), clients, settings, store) else {
         return false;
     };
-    if target.is_some() {
+    if target.is_none() {
+        replication.follows_valkey.store(false, Relaxed);
+    } else {
         engine.announce(NodeEvent::UpstreamChanged);
         // Only the primary can write these keys now. Commands that wait for other nodes of the cluster are not
         // affected.

@@ -9,6 +9,7 @@ use larder_persist::rdb::file_write::{self, AUX_HIDDEN_GUARDS, EntryEncoder, Fil
 use larder_store::hot_keys::HotKey;
 use larder_store::snapshot::Snapshot;
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// Bytes to collect before each write.
@@ -229,6 +230,9 @@ pub(super) fn start_snapshot<'a>(
     Some(StartedSnapshot { snapshot, form, changes: engine.change_count() })
 }
 
+/// The header field of a base that is followed by the commands of a Valkey primary.
+pub(crate) const AUX_VALKEY_STREAM: &str = "larder-valkey-stream";
+
 /// The header fields that describe the origin of a file.
 pub(super) fn file_metadata(engine: &Engine, version: RdbVersion) -> Vec<(&'static str, String)> {
     let mut fields = vec![
@@ -242,6 +246,11 @@ pub(super) fn file_metadata(engine: &Engine, version: RdbVersion) -> Vec<(&'stat
     ];
     if engine.cluster.is_on() && (version == RdbVersion::AofBase || engine.settings.appendonly()) {
         fields.push(("larder-cluster", "1".to_owned()));
+    }
+    if version == RdbVersion::AofBase {
+        let follows_valkey = engine.replication.follows_valkey.load(Relaxed);
+        engine.replication.has_valkey_base.store(follows_valkey, Relaxed);
+        fields.extend(follows_valkey.then(|| (AUX_VALKEY_STREAM, "1".to_owned())));
     }
     fields
 }

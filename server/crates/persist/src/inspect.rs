@@ -9,6 +9,7 @@ mod stats;
 mod text;
 
 use super::rdb::RdbLimits;
+use super::rdb::decompressed;
 use super::rdb::file::{Checksum, FileError, FileReader, RdbEvent};
 use serde_json::json;
 use std::fs::File;
@@ -132,9 +133,11 @@ fn read_items(
     mut each: impl FnMut(&RdbEvent),
 ) -> Result<FileSummary, ReadFailure> {
     let started = Instant::now();
-    let (mut file, bytes_all) = open(path).map_err(ReadFailure::new)?;
-    // Read newer versions too, so that the report can tell whether all their parts are known.
-    let mut reader = FileReader::new(RdbLimits { reads_newer: true, ..RdbLimits::default() });
+    let (file, file_bytes) = open(path).map_err(ReadFailure::new)?;
+    let (mut file, is_compressed) =
+        decompressed(file).map_err(|error| ReadFailure::new(FailureCause::System(error)))?;
+    let bytes_all = if is_compressed { 0 } else { file_bytes };
+    let mut reader = FileReader::new(RdbLimits::default());
     let (mut piece, mut bytes_read) = (vec![0; PIECE], 0);
     let (mut keys, mut key_last) = (0, None);
     loop {
@@ -182,7 +185,7 @@ fn open(path: &Path) -> Result<(File, u64), FailureCause> {
     if about.is_dir() { Err(FailureCause::Folder) } else { Ok((file, about.len())) }
 }
 
-fn read_some(file: &mut File, piece: &mut [u8]) -> io::Result<usize> {
+fn read_some(file: &mut impl Read, piece: &mut [u8]) -> io::Result<usize> {
     loop {
         match file.read(piece) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -11,7 +11,7 @@
 //! Redis 7.4, since Redis 7.2 does not support them. Replicas that run Valkey 9 receive them in Valkey's own encoding.
 //! Likewise, streams with idempotent producers or released entries are written as in Redis 8.8, except for older replicas.
 //!
-//! All encodings of Redis's versions up to 15 (Redis 8.10) and of Valkey's 80 and 81 (Valkey 9.2) can be read. A file is
+//! All encodings of Redis's versions up to 17 (Redis 8.12) and of Valkey's 80 and 81 (Valkey 9.2) can be read. A file is
 //! loaded without the keys whose types Larder does not have ([`UnsupportedType`]). A new type needs a row in
 //! `value_type`, its parts in `item_scanner`, an arm in `load` and one in `save`.
 //!
@@ -20,7 +20,9 @@
 pub mod file;
 pub mod value_type;
 
+mod bitmap;
 mod bloom;
+mod compressed_file;
 pub mod file_write;
 mod findings;
 mod guards;
@@ -42,6 +44,7 @@ mod ziplist;
 mod zipmap;
 
 pub use bloom::{from_scandump_header, scandump_header};
+pub use compressed_file::decompressed;
 pub use findings::LoadFindings;
 pub use guards::GuardSet;
 use larder_base::crc64::crc64;
@@ -102,8 +105,8 @@ impl RdbVersion {
     }
 }
 
-/// The newest version of Redis whose parts are all known: that of Redis 8.10.
-pub const VERSION_MAX: u16 = 15;
+/// The newest version of Redis whose parts are all known: that of Redis 8.12.
+pub const VERSION_MAX: u16 = 17;
 
 /// The version of Valkey 9.0. The numbers from here on belong to Valkey, all lower ones to Redis.
 pub const VERSION_VALKEY: u16 = 80;
@@ -135,7 +138,7 @@ pub struct RdbLimits {
 impl Default for RdbLimits {
     fn default() -> RdbLimits {
         RdbLimits {
-            reads_newer: false,
+            reads_newer: true,
             hash: hash::HashLimits { entries_max: 512, value_max: 64 },
             list: list::ListLimits::new(-2),
             set: set::SetLimits { ints_max: 512, entries_max: 128, value_max: 64 },
@@ -154,6 +157,9 @@ pub enum RestoreError {
     /// The checksum is correct, but there is no valid value of a supported type.
     #[error("Bad data format")]
     Format,
+    /// The value is of a type that Larder does not have. Redis has no text for this.
+    #[error("Bad data format: {0}")]
+    Type(RdbValueError),
 }
 
 /// Appends the DUMP payload of a string, which Redis reads from 7.0 on. `compress` is the setting `rdbcompression`.
@@ -209,7 +215,18 @@ pub fn restore(payload: &[u8], limits: &RdbLimits) -> Result<RdbValue, RestoreEr
     let (body, version) = check_footer(payload, limits.reads_newer).ok_or(RestoreError::Footer)?;
     let metadata = item_scanner::metadata_len(body, version).map_err(|_| RestoreError::Format)?;
     let mut reader = RdbReader::new(&body[metadata..], version);
-    reader.byte().and_then(|kind| reader.value(kind, limits)).map_err(|_| RestoreError::Format)
+    reader.byte().and_then(|kind| reader.value(kind, limits)).map_err(|error| match error {
+        RdbValueError::Unsupported(_) => RestoreError::Type(error),
+        RdbValueError::UnknownType(_) if version >= VERSION_MAX => RestoreError::Type(error),
+        _ => RestoreError::Format,
+    })
+}
+
+/// How the value that [`restore`] makes of a payload differs from it.
+pub fn notes_of(payload: &[u8]) -> Vec<LoadNote> {
+    let Some(([kind, body @ ..], version)) = check_footer(payload, true) else { return Vec::new() };
+    let mut reader = RdbReader::new(body, version);
+    reader.value(*kind, &RdbLimits::default()).map_or(Vec::new(), |_| reader.into_notes())
 }
 
 /// The payload of FUNCTION DUMP, which Redis reads from 7.0 on.

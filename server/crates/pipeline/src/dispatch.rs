@@ -470,9 +470,7 @@ impl Call<'_> {
         }
         if let Ok(Err(error)) | Err(error) = &passed {
             if session.is_primary() {
-                let command = info.map_or("unknown", |info| &info.name);
-                let error = larder_base::user_data::UserData(error);
-                tracing::warn!(command, "a replicated or recorded command failed: {error}");
+                self.engine.stats.failed_on_replica(info.map_or("unknown", |info| &info.name), error);
             }
             reply.discard_reply();
             reply.error(&self.engine.barrier.explain_busy(error.clone()));

@@ -295,6 +295,9 @@ impl TransactionRun<'_> {
         of_command.calls.add(1);
         of_command.nanos.add(nanos);
         if let Err(error) = outcome {
+            if session.is_primary() {
+                engine.stats.failed_on_replica(&info.name, &error);
+            }
             reply.truncate(start);
             reply.error(&error);
             engine.stats.error(error.code());

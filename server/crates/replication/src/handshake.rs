@@ -19,6 +19,9 @@ const LINE_MAX: usize = 4096;
 /// The length of the mark that ends a snapshot of unknown length.
 pub const EOF_MARK_LEN: usize = 40;
 
+/// The reply to `REPLCONF version` of a node that passes on the stream of a Valkey.
+pub const RELAYS_VALKEY: &str = "VALKEY";
+
 /// The newest version of Valkey whose snapshots this node can read. Without it a Valkey primary sends an older
 /// format, and refuses to send hashes with expiring fields.
 const VALKEY: &str = "9.0.0";
@@ -77,6 +80,8 @@ enum SyncHandshakeStep {
     Larder,
     Node,
     Valkey,
+    /// Tells Valkey from Larder, which both accept the previous step.
+    Vendor,
     Ask,
     /// Read the header of the snapshot after `+FULLRESYNC`.
     Snapshot,
@@ -92,6 +97,7 @@ pub struct SyncHandshake {
     input: Vec<u8>,
     full: Option<(String, u64, Ancestry)>,
     psync_error: Option<String>,
+    is_valkey: bool,
 }
 
 impl SyncHandshake {
@@ -103,6 +109,7 @@ impl SyncHandshake {
             input: Vec::new(),
             full: None,
             psync_error: None,
+            is_valkey: false,
         }
     }
 
@@ -119,6 +126,11 @@ impl SyncHandshake {
     /// The error with which the primary has answered `PSYNC`.
     pub fn psync_error(&self) -> Option<&str> {
         self.psync_error.as_deref()
+    }
+
+    /// Whether the stream comes from Valkey, directly or through other replicas.
+    pub fn is_valkey(&self) -> bool {
+        self.is_valkey
     }
 
     /// Returns the bytes that were received after the handshake.
@@ -179,6 +191,7 @@ impl SyncHandshake {
                 return Some(["REPLCONF", "node-id", id, "memory", &data_epoch].map(str::to_owned).to_vec());
             }
             SyncHandshakeStep::Valkey => vec!["REPLCONF", "version", VALKEY],
+            SyncHandshakeStep::Vendor => vec!["REPLCONF", "node-id", "none"],
             SyncHandshakeStep::Ask => {
                 // `PSYNC` takes the offset of the next byte, counted from 1.
                 let (id, next) = match position {
@@ -204,7 +217,7 @@ impl SyncHandshake {
             SyncHandshakeStep::Capabilities => SyncHandshakeStep::Larder,
             SyncHandshakeStep::Larder => SyncHandshakeStep::Node,
             SyncHandshakeStep::Node => SyncHandshakeStep::Valkey,
-            SyncHandshakeStep::Valkey => SyncHandshakeStep::Ask,
+            SyncHandshakeStep::Valkey | SyncHandshakeStep::Vendor => SyncHandshakeStep::Ask,
             SyncHandshakeStep::Ask | SyncHandshakeStep::Snapshot => SyncHandshakeStep::Snapshot,
         };
         self.is_sent = false;
@@ -248,10 +261,15 @@ impl SyncHandshake {
             SyncHandshakeStep::Ping | SyncHandshakeStep::Auth | SyncHandshakeStep::Port | SyncHandshakeStep::Ip => {
                 self.next_step()
             }
-            SyncHandshakeStep::Capabilities
-            | SyncHandshakeStep::Larder
-            | SyncHandshakeStep::Node
-            | SyncHandshakeStep::Valkey => self.next_step(),
+            SyncHandshakeStep::Capabilities | SyncHandshakeStep::Larder | SyncHandshakeStep::Node => self.next_step(),
+            SyncHandshakeStep::Valkey if line == "+OK" && self.options.node.is_none() => {
+                (self.step, self.is_sent) = (SyncHandshakeStep::Vendor, false);
+            }
+            SyncHandshakeStep::Valkey | SyncHandshakeStep::Vendor => {
+                let is_relayed = line.strip_prefix('+') == Some(RELAYS_VALKEY);
+                self.is_valkey = is_relayed || refused && self.step == SyncHandshakeStep::Vendor;
+                self.next_step();
+            }
             SyncHandshakeStep::Ask => return self.handle_psync_reply(line),
             SyncHandshakeStep::Snapshot => {
                 let (id, offset, ancestry) = self.full.clone().expect("set by the previous step");
@@ -347,7 +365,7 @@ mod tests {
         let options = HandshakeOptions { listening_port: 7001, ..HandshakeOptions::default() };
         let full = format!("+FULLRESYNC {ID} 17");
         let mark = format!("$EOF:{ID}");
-        let (sent, end) = run_handshake(options.clone(), &["+PONG", "+OK", "+OK", "+OK", "+OK", &full, &mark]);
+        let (sent, end) = run_handshake(options.clone(), &["+PONG", "+OK", "+OK", "+OK", "-ERR no", &full, &mark]);
         assert_eq!(
             sent,
             [
@@ -414,7 +432,7 @@ mod tests {
         let options = HandshakeOptions { position: Some((ID.into(), 99)), ..HandshakeOptions::default() };
         let result = |words: &str| {
             let full = format!("+FULLRESYNC {ID} {words}");
-            run_handshake(options.clone(), &["+PONG", "+OK", "+OK", "+OK", "+OK", &full, "$5"]).1
+            run_handshake(options.clone(), &["+PONG", "+OK", "+OK", "+OK", "-ERR no", &full, "$5"]).1
         };
         let shared = |end: Result<HandshakeAction, HandshakeError>| match end {
             Ok(HandshakeAction::FullResync { offset: 900, ancestry, .. }) => ancestry.shared_until(ID),
@@ -439,7 +457,7 @@ mod tests {
             Err(HandshakeError(format!("answered PSYNC with \"{more}\"")))
         );
         let on = format!("+CONTINUE {other} {ID}:70");
-        let end = run_handshake(options, &["+PONG", "+OK", "+OK", "+OK", "+OK", &on]).1;
+        let end = run_handshake(options, &["+PONG", "+OK", "+OK", "+OK", "-ERR no", &on]).1;
         assert_eq!(
             end,
             Ok(HandshakeAction::Continue {
@@ -457,7 +475,7 @@ mod tests {
             ..HandshakeOptions::default()
         };
         let mut handshake = SyncHandshake::new(options.clone());
-        for _ in 0..5 {
+        for _ in 0..6 {
             while handshake.advance() != Ok(HandshakeAction::Read) {}
             assert!(!handshake.has_sent_psync());
             handshake.feed(b"+OK\r\n");
@@ -475,7 +493,7 @@ mod tests {
         let known = || HandshakeOptions { position: Some((ID.into(), 99)), ..HandshakeOptions::default() };
         let result = |options, answers: &[&str]| run_handshake(options, answers).1.unwrap_err().0;
         assert_eq!(result(known(), &["-ERR go away"]), "answered PING with \"ERR go away\"");
-        let with = |answer| ["+PONG", "+OK", "+OK", "+OK", "+OK", answer];
+        let with = |answer| ["+PONG", "+OK", "+OK", "+OK", "-ERR no", answer];
         assert_eq!(result(known(), &with("+CONTINUE xyz")), "continues with \"xyz\", which is not a replication id");
         assert_eq!(
             result(HandshakeOptions::default(), &with("+CONTINUE")),
@@ -493,5 +511,17 @@ mod tests {
         handshake.advance().unwrap();
         handshake.feed(long.as_bytes());
         assert_eq!(handshake.advance(), Err(HandshakeError("sent 5000 bytes without a line ending".into())));
+    }
+
+    #[test]
+    fn valkey_is_told_from_redis_and_larder() {
+        for (answers, is_valkey) in
+            [(&["-ERR no"][..], false), (&["+OK", "-ERR no"], true), (&["+OK", "+OK"], false), (&["+VALKEY"], true)]
+        {
+            let mut handshake = SyncHandshake::new(HandshakeOptions::default());
+            handshake.feed(([&["+PONG", "+OK", "+OK", "+OK"], answers].concat().join("\r\n") + "\r\n").as_bytes());
+            while handshake.advance() != Ok(HandshakeAction::Read) {}
+            assert_eq!((handshake.has_sent_psync(), handshake.is_valkey()), (true, is_valkey), "{answers:?}");
+        }
     }
 }

@@ -10,6 +10,7 @@ use larder_engine::access_args::DatabaseArgs;
 use larder_engine::aof::marks::StreamTracker;
 use larder_engine::command_info::CommandInfo;
 use larder_engine::databases::{self, MissingDatabase};
+use larder_engine::replication::Replication;
 use larder_engine::replication::RestoredStream;
 use larder_engine::row::Flags;
 use larder_operations::aof::AofStart;
@@ -22,6 +23,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// Bytes to read at a time.
@@ -162,6 +164,8 @@ pub fn load(engine: &Arc<Engine>, files: &AofFiles, config: &Config) -> Result<A
     // The files contain every deletion, so nothing may expire or be evicted until the node records its own.
     engine.barrier.run_exclusive(|| engine.replication.begin_replay(&engine.store));
     let loaded = AofLoader::new(engine, files, config).load_all(files, config);
+    let Replication { follows_valkey, has_valkey_base, .. } = &engine.replication;
+    has_valkey_base.store(follows_valkey.swap(false, Relaxed), Relaxed);
     let restart = |keeps_replaced| AofStart::Restart { replaced: files.manifest.clone(), keeps_replaced };
     let start = match loaded {
         Err(error) if config.salvage && error.problem.can_be_salvaged() => {
@@ -288,6 +292,7 @@ impl<'a> AofLoader<'a> {
                     read => loader.reader.feed(read),
                 }
             }
+            self.engine.replication.follows_valkey.store(loader.precedes_valkey_stream, Relaxed);
             self.unsupported += loader.unsupported_keys();
             reader = CommandReader::at(len - loader.reader.unread().len() as u64);
             head = loader.reader.unread().to_vec();

@@ -4,8 +4,8 @@ use super::RestoreError;
 use larder_config::Config;
 use larder_engine::aof::AofFolder;
 use larder_persist::aof::manifest::Manifest;
-use larder_persist::rdb::RdbLimits;
 use larder_persist::rdb::file::{FileReader, RdbEvent};
+use larder_persist::rdb::{RdbLimits, decompressed};
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -141,10 +141,14 @@ impl SnapshotOrigin {
     fn read(path: &Path) -> SnapshotOrigin {
         let mut origin = SnapshotOrigin { is_larder: false, is_of_cluster: false, made: Duration::ZERO };
         let mut head = Vec::new();
-        if File::open(path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head)).is_err() {
+        if File::open(path)
+            .and_then(decompressed)
+            .and_then(|(file, _)| file.take(HEAD_BYTES).read_to_end(&mut head))
+            .is_err()
+        {
             return origin;
         }
-        let mut reader = FileReader::new(RdbLimits { reads_newer: true, ..RdbLimits::default() });
+        let mut reader = FileReader::new(RdbLimits::default());
         reader.feed(&head);
         while let Ok(RdbEvent::Aux { name, value }) = reader.next() {
             match name.as_slice() {

@@ -1,6 +1,8 @@
 //! Connects the budget of a JSON command to the node: to its script or transaction, to kills, and to the memory limit.
 
 use super::*;
+use larder_json::has_long_number;
+use std::sync::atomic::Ordering::Relaxed;
 
 type JsonHandler = fn(&mut Ctx<'_>, &mut Args<'_>, &Budget<'_>) -> Outcome;
 
@@ -18,11 +20,16 @@ pub(super) fn budgeted(cx: &mut Ctx<'_>, args: &mut Args<'_>, handler: JsonHandl
         ends_with_client && client.is_killed() || in_script && engine.scripts.is_killed(worker)
     };
     let work_spent = cx.session.atomic.map_or(0, |run| run.work_spent);
-    let budget = Budget::new(work_spent, engine.store.value_bytes_max(), &is_killed);
+    let is_of_valkey = cx.session.is_primary() && engine.replication.follows_valkey.load(Relaxed);
+    let budget = Budget::new(work_spent, engine.store.value_bytes_max(), &is_killed).of_valkey(is_of_valkey);
     if !cx.may_refuse_values() {
         budget.lift();
     }
     let outcome = handler(cx, args, &budget);
+    if is_of_valkey && outcome.is_ok() && (budget.is_inexact() || cx.words.iter().skip(3).any(has_long_number)) {
+        let key = String::from_utf8_lossy(cx.words.get(1));
+        engine.stats.failed_on_replica(&cx.info.name, format_args!("the document {key:?} may differ from Valkey's"));
+    }
     if let Some(run) = &mut cx.session.atomic {
         run.work_spent = work_spent.max(budget.work_spent());
     }

@@ -73,6 +73,9 @@ impl<'a> Assignment<'a> {
             }
             return false;
         }
+        if self.path.budget().is_of_valkey() && self.content == KeyContent::Document {
+            cx.store.set_expiry(self.key, None);
+        }
         if cx.engine.rules.has_any() {
             self.fill(cx, if is_fill { ExpirySpec::Absolute } else { ExpirySpec::Conditional }, event);
         } else {
@@ -332,7 +335,10 @@ fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>, budget: &Budget<'_>) -> Outcome {
         _ => edit_document(cx, key, budget, "json.del", |document| document.delete(&path), |count| *count > 0)?
             .unwrap_or(0),
     };
-    if deleted > 0 && matches!(cx.store.peek_collection::<Json>(key), Ok(Some(json)) if json.root().is_empty()) {
+    if deleted > 0
+        && !budget.is_of_valkey()
+        && matches!(cx.store.peek_collection::<Json>(key), Ok(Some(json)) if json.root().is_empty())
+    {
         cx.store.remove(key);
     }
     cx.reply.count(deleted);

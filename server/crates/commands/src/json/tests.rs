@@ -3,6 +3,7 @@
 use larder_pipeline::dispatch::BatchEnd;
 use larder_pipeline::testing::TestClient;
 use larder_store::StoreOptions;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The first line of the file explains its format.
 const REPLIES: &str = include_str!("tests/replies.txt");
@@ -191,4 +192,43 @@ fn a_replica_without_the_rule_follows_when_a_document_replaces_a_string() {
     let mut reader = replica.connect();
     reader.check("JSON.MGET hot:1 cold .", "*2 $3 [2] $3 [3]");
     reader.check("PEXPIRETIME hot:1", ":4000000000000");
+}
+
+fn replica_of_valkey() -> TestClient {
+    let client = TestClient::replica();
+    client.node.replication.follows_valkey.store(true, Relaxed);
+    client
+}
+
+#[test]
+fn the_writes_of_valkey_have_the_effect_that_they_have_there() {
+    for line in include_str!("tests/valkey.txt").lines().filter(|line| !line.starts_with('#')) {
+        let [before, write, after] = line.split(" | ").collect::<Vec<_>>()[..] else { panic!("{line}") };
+        let (name, rest) = write.split_once(' ').unwrap();
+        let mut client = replica_of_valkey();
+        for command in [format!("JSON.SET k $ {before}"), format!("JSON.{name} k {rest}")] {
+            client.run(&command.split(' ').map(|word| format!("{word:?}")).collect::<Vec<_>>().join(" "));
+        }
+        assert_eq!(client.run("JSON.GET k").split("\r\n").nth(1), Some(after), "{line}");
+        assert_eq!(client.node.stats.unexpected_errors.load(Relaxed), 0, "{line}");
+    }
+}
+
+#[test]
+fn a_write_of_valkey_that_fails_or_may_differ_is_counted() {
+    let mut client = replica_of_valkey();
+    client.run(r#"JSON.SET k $ '{"l":[{"p":0},{}]}'"#);
+    for (count, write) in [
+        "JSON.SET k $.big 45232446983204764922041",
+        "JSON.SET k $.l[*].p 9",
+        "JSON.SET k $.a/b 9",
+        "JSON.DEL k $.l[1:0:-1]",
+        "MULTI; JSON.ARRINSERT k $.l 7 1; EXEC",
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        write.split("; ").for_each(|command| _ = client.run(command));
+        assert_eq!(client.node.stats.unexpected_errors.load(Relaxed), count as u64 + 1, "{write}");
+    }
 }

@@ -8,6 +8,7 @@ use super::memory_usage::MemoryUsage;
 use super::{info_counters, *};
 use crate::field_value::TwoDecimals;
 use larder_base::version::REDIS_VERSION;
+use larder_config::Supervisor;
 use larder_engine::clients::ClientTotals;
 use larder_engine::replication;
 use larder_observe::process::{self, CpuScope};
@@ -131,7 +132,11 @@ fn server(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.put("multiplexing_api", if cfg!(target_os = "linux") { "epoll" } else { "kqueue" });
     fields.put_all(&[("atomicvar_api", "rust-std"), ("gcc_version", "0.0.0")]);
     fields.put("process_id", std::process::id());
-    fields.put("process_supervised", "no");
+    let is_supervised = matches!(engine.settings.supervised(), Supervisor::Systemd | Supervisor::Auto);
+    fields.put(
+        "process_supervised",
+        if is_supervised && std::env::var_os("NOTIFY_SOCKET").is_some() { "systemd" } else { "no" },
+    );
     fields.put("run_id", &engine.run_id);
     fields.put("tcp_port", engine.ports.announced());
     fields.put("server_time_usec", source.now_ms * 1000);
@@ -235,16 +240,16 @@ fn memory(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.put_bytes("maxmemory", memory_max);
     fields.put("maxmemory_policy", source.engine.store.eviction().name());
     memory_ratios(&usage, fields);
-    fields.put_all(&[
-        ("mem_not_counted_for_evict", "0"),
-        ("mem_replication_backlog", "0"),
-        ("mem_total_replication_buffers", "0"),
-        ("mem_clients_slaves", "0"),
-    ]);
+    let stream = replication::buffered_bytes(&source.engine.replication);
+    let backlog_max = source.engine.settings.repl_backlog_size().0;
+    fields.put("mem_not_counted_for_evict", 0);
+    fields.put("mem_replication_backlog", stream.min(backlog_max));
+    fields.put("mem_total_replication_buffers", stream);
+    fields.put("mem_clients_slaves", stream.saturating_sub(backlog_max));
     fields.put("mem_clients_normal", usage.clients);
+    fields.put("mem_cluster_links", 0);
+    fields.put("mem_aof_buffer", larder_operations::aof::unwritten_bytes(source.engine));
     fields.put_all(&[
-        ("mem_cluster_links", "0"),
-        ("mem_aof_buffer", "0"),
         ("mem_allocator", "mimalloc"),
         ("active_defrag_running", if source.engine.store.is_defragmenting() { "1" } else { "0" }),
         ("lazyfree_pending_objects", "0"),

@@ -81,7 +81,7 @@ pub fn stats(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.put("tracking_total_keys", source.engine.key_watchers.tracked_keys());
     fields.put("tracking_total_items", source.engine.key_watchers.tracked_items());
     fields.put("tracking_total_prefixes", source.engine.tracking_prefixes.len());
-    fields.put("unexpected_error_replies", 0);
+    fields.put("unexpected_error_replies", source.engine.stats.unexpected_errors.load(Relaxed));
     fields.put("total_error_replies", source.engine.stats.errors().iter().map(|(_, count)| count).sum::<u64>());
     fields.put("dump_payload_sanitizations", 0);
     loops(source, fields);
@@ -102,10 +102,12 @@ fn traffic(source: &InfoSource<'_>, fields: &mut InfoText) {
     fields.put("instantaneous_ops_per_sec", commands);
     fields.put("total_net_input_bytes", traffic.input_bytes);
     fields.put("total_net_output_bytes", traffic.output_bytes);
-    fields.put_all(&[("total_net_repl_input_bytes", "0"), ("total_net_repl_output_bytes", "0")]);
+    fields.put("total_net_repl_input_bytes", stats.replication_bytes()[0]);
+    fields.put("total_net_repl_output_bytes", stats.replication_bytes()[1]);
     fields.put("instantaneous_input_kbps", kibi(input));
     fields.put("instantaneous_output_kbps", kibi(output));
-    fields.put_all(&[("instantaneous_input_repl_kbps", "0.00"), ("instantaneous_output_repl_kbps", "0.00")]);
+    fields.put("instantaneous_input_repl_kbps", kibi(stats.replication_per_second()[0]));
+    fields.put("instantaneous_output_repl_kbps", kibi(stats.replication_per_second()[1]));
     fields.put("rejected_connections", stats.connections_rejected.load(Relaxed));
     let synced = &source.engine.replication.counts;
     fields.put("sync_full", synced.full.load(Relaxed));

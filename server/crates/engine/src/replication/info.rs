@@ -7,6 +7,12 @@ use larder_replication::history::NO_ID;
 use larder_request::reply::Reply;
 use std::time::Duration;
 
+/// The bytes of the stream that the node keeps, for the backlog and for replicas that are behind.
+pub fn buffered_bytes(replication: &Replication) -> u64 {
+    let state = replication.state.lock();
+    state.buffer.end() - state.buffer.start()
+}
+
 /// Writes all fields of `INFO replication`.
 pub fn fill_info(replication: &Replication, settings: &LiveSettings, put: &mut dyn FnMut(&str, String)) {
     let state = replication.state.lock();

@@ -2,6 +2,7 @@
 
 use super::syntax::{Filter, Operator, Step, Term, Test};
 use crate::budget::{COMPARISON, Meter, SKIP, VISIT};
+use crate::encoding::ARRAY;
 use crate::error::Error;
 use crate::value::{Array, BYTES_PER_VISIT, Equality, Value, View, clamp_index};
 use crate::{MATCHES_MAX, STORED_DEPTH_MAX};
@@ -97,6 +98,12 @@ impl<'m> Evaluator<'m> {
         self.meter.spend(work)
     }
 
+    /// As in Redis, a negative index before the start of an array means its first element. In Valkey it means none.
+    fn existing_index(&self, index: i64, array: Array<'_>) -> Option<usize> {
+        let is_outside = self.meter.budget.is_of_valkey() && index.unsigned_abs() > array.len() as u64;
+        Some(clamp_index(index, array.len())).filter(|&index| index < array.len() && !is_outside)
+    }
+
     /// Runs one level of recursion, which counts as a visit.
     #[inline]
     fn recurse(&self, level: impl FnOnce() -> Result<bool, Error>) -> Result<bool, Error> {
@@ -126,6 +133,20 @@ impl<'m> Evaluator<'m> {
         match test {
             Test::Group(filter) => self.holds(filter, root, current),
             Test::Exists(term) => self.any_value(term, root, current, &mut |_| Ok(true)),
+            Test::Compare(left, operator, right) if self.meter.budget.is_of_valkey() => {
+                // Only scalars of one type are compared, and null only by `==`.
+                self.any_value(left, root, current, &mut |left| {
+                    self.any_value(right, root, current, &mut |right| match (left, right) {
+                        (View::Null, View::Null) => Ok(*operator == Operator::Equal),
+                        (View::Bool(_), View::Bool(_))
+                        | (View::Number(_), View::Number(_))
+                        | (View::String(_), View::String(_)) => {
+                            Ok(self.compare(left, *operator, right)? != (*operator == Operator::NotEqual))
+                        }
+                        _ => Ok(false),
+                    })
+                })
+            }
             Test::Compare(left, operator, right) => {
                 let found = self.any_value(left, root, current, &mut |left| {
                     self.any_value(right, root, current, &mut |right| self.compare(left, *operator, right))
@@ -196,6 +217,10 @@ impl<'a> Search<'_, '_, 'a> {
         let evaluator = self.evaluator;
         evaluator.recurse(|| match steps {
             [] => (self.sink)(value, trail),
+            // In Valkey, a filter tests the elements of an array, and any other value itself.
+            [Step::Filter(filter), rest @ ..] if evaluator.meter.budget.is_of_valkey() && value.kind() != ARRAY => {
+                Ok(evaluator.holds(filter, self.root, value)? && self.walk(rest, value, trail)?)
+            }
             _ if !value.is_container() => Ok(false),
             _ => self.step(steps, value, trail),
         })
@@ -236,13 +261,13 @@ impl<'a> Search<'_, '_, 'a> {
                 any(children(), |(index, child)| Ok(evaluator.holds(filter, root, child)? && enter(index, child)?))
             }
             (Step::Index(index), View::Array(array)) => {
-                let Some(index) = existing_index(*index, array) else { return Ok(false) };
+                let Some(index) = evaluator.existing_index(*index, array) else { return Ok(false) };
                 evaluator.spend(all.distance(index) * SKIP)?;
                 enter(index, all.get(index).1)
             }
             (Step::Indexes(indexes), View::Array(array)) => {
                 evaluator.spend((1 + indexes.len()) * VISIT)?;
-                any(indexes.iter().filter_map(|&index| existing_index(index, array)), |index| {
+                any(indexes.iter().filter_map(|&index| evaluator.existing_index(index, array)), |index| {
                     evaluator.spend(all.distance(index) * SKIP)?;
                     enter(index, all.get(index).1)
                 })
@@ -256,11 +281,6 @@ impl<'a> Search<'_, '_, 'a> {
             _ => Ok(false),
         }
     }
-}
-
-/// As in Redis, a negative index before the start of an array means its first element.
-fn existing_index(index: i64, array: Array<'_>) -> Option<usize> {
-    Some(clamp_index(index, array.len())).filter(|&index| index < array.len())
 }
 
 /// `Iterator::any` for a test that may fail.

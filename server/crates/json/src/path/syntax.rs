@@ -15,7 +15,7 @@
 use crate::budget::Budget;
 use crate::error::{Error, Expected};
 use crate::number::Number;
-use crate::{PATH_BYTES_MAX, PATH_DEPTH_MAX};
+use crate::{PATH_BYTES_MAX, PATH_DEPTH_MAX, valkey};
 use std::borrow::Cow;
 
 /// Leads from one value to any number of others.
@@ -109,14 +109,17 @@ pub(super) fn parse<'a>(text: &'a [u8], budget: &Budget<'_>) -> Result<Vec<Step<
         return Err(Error::PathTooLarge);
     }
     budget.allocate(excess_bytes(text))?;
+    let is_of_valkey = budget.is_of_valkey();
+    let is_legacy = if is_of_valkey { !text.starts_with(b"$") } else { is_legacy(text) };
     let mut parser = Parser {
+        is_of_valkey,
         text: str::from_utf8(text).map_err(|_| Error::NotUtf8)?,
-        at: usize::from(!is_legacy(text)),
+        at: usize::from(!is_legacy),
         depth: 0,
         furthest: 0,
         expected: Expected::default(),
     };
-    let lacks_dot = is_legacy(text) && !text.starts_with(b".");
+    let lacks_dot = is_legacy && !text.starts_with(b".");
     let steps = if lacks_dot { parser.steps_after_dot() } else { Some(parser.steps()) };
     if parser.depth > PATH_DEPTH_MAX {
         return Err(Error::PathTooLarge);
@@ -127,12 +130,13 @@ pub(super) fn parse<'a>(text: &'a [u8], budget: &Budget<'_>) -> Result<Vec<Step<
         }
         parser.note(Expected::END);
     }
-    let position = parser.furthest + usize::from(is_legacy(text)) + usize::from(lacks_dot);
+    let position = parser.furthest + usize::from(is_legacy) + usize::from(lacks_dot);
     Err(Error::Path { position, expected: parser.expected })
 }
 
 struct Parser<'a> {
     text: &'a str,
+    is_of_valkey: bool,
     at: usize,
     /// The open filters. It stays above the limit once it has exceeded it.
     depth: usize,
@@ -223,7 +227,13 @@ impl<'a> Parser<'a> {
                 steps.extend([Step::Descent, parser.after_dot()?]);
             } else {
                 parser.note(Expected::DESCENT);
-                steps.push(if parser.eat(".") { parser.after_dot()? } else { parser.brackets()? });
+                let has_dot = parser.eat(".");
+                let step = if has_dot { parser.after_dot()? } else { parser.brackets()? };
+                // Valkey ignores a wildcard right before a filter.
+                if parser.is_of_valkey && !has_dot && matches!(step, Step::Filter(_)) {
+                    steps.pop_if(|last| matches!(last, Step::Wildcard));
+                }
+                steps.push(step);
             }
             Some(())
         });
@@ -240,8 +250,11 @@ impl<'a> Parser<'a> {
 
     fn name(&mut self) -> Option<Step<'a>> {
         let rest = self.rest();
-        let length =
-            rest.iter().take_while(|&byte| byte.is_ascii_alphanumeric() || b"_-:$/#%+^`~".contains(byte)).count();
+        let length = if self.is_of_valkey && !rest.starts_with(b"*") {
+            rest.iter().take_while(|&&byte| valkey::is_in_name(byte)).count()
+        } else {
+            rest.iter().take_while(|&byte| byte.is_ascii_alphanumeric() || b"_-:$/#%+^`~".contains(byte)).count()
+        };
         self.at += length;
         (length > 0).then_some(Step::Key(Cow::Borrowed(&rest[..length])))
     }
@@ -257,7 +270,9 @@ impl<'a> Parser<'a> {
         let step = self
             .choice(Expected::SLICE, Parser::slice)
             .or_else(|| self.union(Parser::index, Step::Index, Step::Indexes))
-            .or_else(|| self.choice(Expected::KEYS, |parser| parser.union(Parser::string, Step::Key, Step::Keys)))
+            .or_else(|| {
+                self.choice(Expected::KEYS, |parser| parser.union(|parser| parser.string(true), Step::Key, Step::Keys))
+            })
             .or_else(|| self.wildcard())
             .or_else(|| if self.eat("?") { self.filter().map(Step::Filter) } else { None })?;
         self.eat("]").then_some(step)
@@ -323,9 +338,14 @@ impl<'a> Parser<'a> {
     }
 
     /// A string in single or double quotes. A backslash escapes only that quote and itself.
-    fn string(&mut self) -> Option<Cow<'a, [u8]>> {
+    fn string(&mut self, is_name: bool) -> Option<Cow<'a, [u8]>> {
         let quote = self.peek().filter(|byte| matches!(byte, b'\'' | b'"'))?;
         let rest = &self.rest()[1..];
+        if self.is_of_valkey {
+            let length = self.rest().windows(2).position(|pair| pair[0] != b'\\' && pair[1] == quote)?;
+            self.at += length + 2;
+            return valkey::unescape(&rest[..length], quote, is_name).map(Cow::Owned);
+        }
         let mut length = rest.iter().position(|&byte| byte == quote || byte == b'\\')?;
         let mut string = Cow::Borrowed(&rest[..length]);
         while *rest.get(length)? != quote {
@@ -383,7 +403,7 @@ impl<'a> Parser<'a> {
 
     fn term(&mut self) -> Option<Term<'a>> {
         match self.peek()? {
-            b'\'' | b'"' => self.string().map(Term::String),
+            b'\'' | b'"' => self.string(false).map(Term::String),
             b'-' | b'0'..=b'9' => self.number().map(Term::Number),
             _ if self.eat("@") => Some(Term::Current(self.steps())),
             _ if self.eat("$") => Some(Term::Root(self.steps())),

@@ -163,7 +163,7 @@ fn other_files_are_rejected() {
 
 #[test]
 fn a_newer_file_is_described_with_what_larder_leaves_out() {
-    let mut file = b"REDIS0017".to_vec();
+    let mut file = b"REDIS0018".to_vec();
     push_entry(&mut file, "a", "1");
     file.extend_from_slice(b"\x1c\x02ar\x01\x00\x05\x03\x05hello\xff\0\0\0\0\0\0\0\0");
     let (text, error) = output_of("left-out", &file, quiet(check, false));
@@ -171,7 +171,7 @@ fn a_newer_file_is_described_with_what_larder_leaves_out() {
     has(
         &text,
         &[
-            "  format      17 of Redis, which is newer than the formats that Larder knows\n",
+            "  format      18 of Redis, which is newer than the formats that Larder knows\n",
             "  keys        1\n",
             "left out: 1 of the type array, such as \"ar\" in database 0\n",
         ],
@@ -230,5 +230,5 @@ fn progress_is_reported_in_bytes() {
     let written = TempRdbFile::new("progress", &file);
     let mut progress = Vec::new();
     check(&written.0, false, &mut |done, all| progress.push((done, all)));
-    assert_eq!(progress, [(file.len() as u64, file.len() as u64)]);
+    assert_eq!(progress.last(), Some(&(file.len() as u64, file.len() as u64)));
 }

@@ -357,7 +357,7 @@ mod tests {
         push_length(&mut other, series.0);
         push_length(&mut other, END);
         assert_eq!(loaded(&other).err(), Some(RdbValueError::Unsupported(UnsupportedType::Module(series))));
-        assert_eq!(restore(&payload(&other), &RdbLimits::default()).err(), Some(RestoreError::Format));
+        assert!(matches!(restore(&payload(&other), &RdbLimits::default()), Err(RestoreError::Type(_))));
         let summary =
             |options, growth| of_options(options, growth).map(|bloom| (bloom.expansion(), bloom.hash_scheme()));
         for (options, growth, expected) in [

@@ -16,6 +16,7 @@ mod error;
 #[cfg(test)]
 mod tests;
 
+use super::compressed_file::MAGIC as COMPRESSED;
 use super::hash_template::HashTemplates;
 use super::item_scanner::{self, ItemPart, ItemScanner};
 use super::{
@@ -31,8 +32,6 @@ const HEAD: usize = 9;
 
 const REDIS: &[u8] = b"REDIS";
 const VALKEY: &[u8] = b"VALKEY";
-/// The start of a file that Valkey 9.2 compresses as a whole.
-const COMPRESSED: &[u8] = b"VCS";
 
 /// The first version with a checksum.
 const VERSION_WITH_SUM: u16 = 5;
@@ -40,10 +39,15 @@ const VERSION_WITH_SUM: u16 = 5;
 /// The first version with templates of hashes.
 const VERSION_WITH_TEMPLATES: u16 = 15;
 
+/// The first version with keys that are exempt from eviction.
+const VERSION_WITH_NO_EVICT: u16 = 17;
+
 /// The first bytes of items. Lower ones are types of values.
 mod opcode {
     /// All types of values will stay below this.
     pub(super) const FIRST: u8 = 240;
+    /// Redis 8.12: the next key is exempt from eviction.
+    pub(super) const NO_EVICT: u8 = 241;
     /// Valkey 9.2: a command that a client sent while the file was written for a replica.
     pub(super) const COMMAND: u8 = 242;
     /// The same byte in Redis 8.10: the field names that several hashes share.
@@ -113,6 +117,7 @@ struct KeyAttributes {
     expiry_ms: Option<u64>,
     idle_s: Option<u64>,
     frequency: Option<u8>,
+    is_exempt: bool,
     /// Bytes of the attributes in the file.
     bytes: u64,
 }
@@ -320,6 +325,7 @@ impl FileReader {
             opcode::HASH_TEMPLATE if (VERSION_WITH_TEMPLATES..VERSION_VALKEY).contains(&version) => {
                 ItemScanner::of(&[Length, Times(&[Text])])
             }
+            opcode::NO_EVICT if (VERSION_WITH_NO_EVICT..VERSION_VALKEY).contains(&version) => ItemScanner::of(&[]),
             opcode::COMMAND if version > VERSION_VALKEY => return Err(FileProblem::Command),
             opcode::END if version >= VERSION_WITH_SUM => ItemScanner::of(&[Bytes(8)]),
             opcode::END => ItemScanner::of(&[]),
@@ -368,8 +374,9 @@ impl FileReader {
             Ok((key.into_owned(), value))
         });
         let (key, value) = read.map_err(|error| self.error(FileProblem::Value(error)))?;
-        let notes = reader.into_notes();
-        let KeyAttributes { expiry_ms, idle_s, frequency, bytes } = std::mem::take(&mut self.attributes);
+        let mut notes = reader.into_notes();
+        let KeyAttributes { expiry_ms, idle_s, frequency, is_exempt, bytes } = std::mem::take(&mut self.attributes);
+        notes.extend(is_exempt.then_some(LoadNote::Evictable));
         let database = self.database;
         Ok(match value {
             Err(RdbValueError::Unsupported(value)) => {
@@ -446,6 +453,7 @@ fn read_opcode(opcode: u8, reader: &mut RdbReader<'_>, attributes: &mut KeyAttri
         attribute => {
             match attribute {
                 opcode::IDLE => attributes.idle_s = Some(reader.length()?),
+                opcode::NO_EVICT => attributes.is_exempt = true,
                 opcode::FREQUENCY => attributes.frequency = Some(reader.byte()?),
                 opcode::EXPIRY_S => {
                     let seconds = i64::from(i32::from_le_bytes(reader.chunk()?));

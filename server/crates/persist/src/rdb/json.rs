@@ -11,7 +11,7 @@
 use super::bloom::{END, STRING, part, unsigned};
 use super::read::{RdbReader, RdbResult, RdbValueError};
 use super::write::{push_length, push_string};
-use super::{ModuleType, UnsupportedType};
+use super::{LoadNote, ModuleType, UnsupportedType};
 use larder_json::Document;
 use larder_types::json::Json;
 
@@ -47,6 +47,9 @@ pub(super) fn load(reader: &mut RdbReader<'_>) -> RdbResult<Json> {
     }
     part(reader, END)?;
     let document = if encoding == 4 { Document::from_cbor(&bytes) } else { Document::parse_stored(&bytes) };
+    if encoding == 3 && larder_json::has_long_number(&bytes) {
+        reader.note(LoadNote::RoundedNumbers);
+    }
     // The writer may have had other limits. One such document must not keep all other keys from loading.
     document.map(Json::from).map_err(|_| unsupported)
 }

@@ -112,7 +112,7 @@ impl<'a> Listpack<'a> {
 fn step(bytes: &[u8]) -> Option<(ListpackValue<'_>, &[u8])> {
     let (text, rest) = listpack_value::split(bytes)?;
     let length = bytes.len() - rest.len();
-    let (back, rest) = rest.split_at_checked(listpack_value::backlen(length))?;
+    let (back, rest) = rest.split_at_checked(listpack_value::stored_backlen(length, rest))?;
     is_back_length(back, length).then_some((text, rest))
 }
 

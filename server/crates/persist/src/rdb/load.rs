@@ -12,7 +12,9 @@ use super::read::{RdbReader, RdbResult, RdbValueError};
 use super::save::{CONTAINER_PACKED, CONTAINER_PLAIN};
 use super::ziplist::Ziplist;
 use super::zipmap::Zipmap;
-use super::{LoadNote, RdbLimits, RdbValue, UnsupportedType, VERSION_VALKEY, bloom, intset, json, stream, value_type};
+use super::{
+    LoadNote, RdbLimits, RdbValue, UnsupportedType, VERSION_VALKEY, bitmap, bloom, intset, json, stream, value_type,
+};
 use larder_base::number::{Digits, parse_f64};
 use larder_types::element::{Element, STAMP_MAX};
 use larder_types::hash::{ExpiryUpdate, Hash};
@@ -30,6 +32,9 @@ impl RdbReader<'_> {
     pub fn value(&mut self, kind: u8, limits: &RdbLimits) -> RdbResult<RdbValue> {
         if kind == value_type::STRING {
             return Ok(RdbValue::String(self.string()?.into_owned()));
+        }
+        if kind == value_type::BITMAP && self.version() < VERSION_VALKEY {
+            return bitmap::load(self).map(RdbValue::String);
         }
         self.object(kind, limits).map(RdbValue::Object)
     }
@@ -72,6 +77,9 @@ impl RdbReader<'_> {
                 stream::load(self, kind, limits.producers).map(CollectionType::into_object)
             }
             value_type::ARRAY => Err(RdbValueError::Unsupported(UnsupportedType::Array)),
+            value_type::SET_LISTPACK_EX | value_type::SET_METADATA => {
+                Err(RdbValueError::Unsupported(UnsupportedType::ExpiringSet))
+            }
             value_type::MODULE_2 if json::is_next(self) => json::load(self).map(CollectionType::into_object),
             value_type::MODULE_2 => bloom::load(self).map(CollectionType::into_object),
             unknown => Err(RdbValueError::UnknownType(unknown)),

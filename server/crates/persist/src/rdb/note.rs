@@ -13,6 +13,10 @@ pub enum LoadNote {
     NoConsumer { entries: u64 },
     /// Fields or members occurred several times. The first of each is kept.
     Duplicates,
+    /// Redis had exempted the key from eviction.
+    Evictable,
+    /// A JSON document of Valkey has numbers with more digits than a double.
+    RoundedNumbers,
 }
 
 impl fmt::Display for LoadNote {
@@ -25,6 +29,8 @@ impl fmt::Display for LoadNote {
             LoadNote::NoConsumer { entries } => {
                 write!(f, "pending entries without a consumer now belong to the consumer \"\": {entries}")
             }
+            LoadNote::Evictable => f.write_str("it was exempt from eviction, which now needs a rule with `evict off`"),
+            LoadNote::RoundedNumbers => f.write_str("numbers with more than 17 digits are rounded"),
             LoadNote::Duplicates => f.write_str("some elements occurred several times; the first of each is kept"),
         }
     }

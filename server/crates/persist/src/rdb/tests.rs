@@ -198,15 +198,12 @@ fn a_wrong_footer_is_rejected() {
 }
 
 #[test]
-fn newer_versions_are_read_only_on_request() {
-    for version in [0, 5, 11, 15, 80, 81] {
+fn newer_versions_are_read_unless_the_check_is_strict() {
+    let strict = RdbLimits { reads_newer: false, ..RdbLimits::default() };
+    for version in [0, 5, 11, 17, 18, 79, 80, 81, 82, u16::MAX] {
         assert_eq!(load(b"\x00\x05hello", version).as_deref(), Ok("string hello"), "{version}");
-    }
-    let limits = RdbLimits { reads_newer: true, ..RdbLimits::default() };
-    for version in [16, 79, 82, u16::MAX] {
-        assert_eq!(load(b"\x00\x05hello", version), Err(RestoreError::Footer), "{version}");
-        let restored = restore(&seal(b"\x00\x05hello", version), &limits).map(|value| describe(&value));
-        assert_eq!(restored.as_deref(), Ok("string hello"), "{version}");
+        let is_newer = [18, 79, 82, u16::MAX].contains(&version);
+        assert_eq!(restore(&seal(b"\x00\x05hello", version), &strict).err(), is_newer.then_some(RestoreError::Footer));
     }
 }
 
@@ -247,8 +244,8 @@ fn strings_are_accepted_and_rejected_as_in_redis() {
 
 #[test]
 fn unknown_types_are_named_in_errors() {
-    // 6 is from a release candidate of Redis 4.0, 8 does not exist, and 33 is newer.
-    for kind in [6, 8, 33, 99, 255] {
+    // 6 is from a release candidate of Redis 4.0, 8 does not exist, and 36 is newer.
+    for kind in [6, 8, 36, 99, 255] {
         refuse_for(&[kind, 1, b'a'], RdbValueError::UnknownType(kind));
     }
     assert_eq!(RdbValueError::UnknownType(7).to_string(), "a value of the unknown type 7");

@@ -9,6 +9,10 @@ pub enum UnsupportedType {
     Array,
     /// Hashes by path, since Valkey 9.2.
     PathHash,
+    /// A set whose members expire, since Redis 8.12. Without their expiries, they would be served for too long.
+    ExpiringSet,
+    /// A compressed bitmap that no string can hold, since Redis 8.12.
+    LongBitmap,
     /// A value of a module. Redis also stores vector sets like this.
     Module(ModuleType),
 }
@@ -18,6 +22,8 @@ impl fmt::Display for UnsupportedType {
         match self {
             UnsupportedType::Array => f.write_str("type array"),
             UnsupportedType::PathHash => f.write_str("type path hash"),
+            UnsupportedType::ExpiringSet => f.write_str("type set with expiring members"),
+            UnsupportedType::LongBitmap => f.write_str("type bitmap beyond 512 MiB"),
             UnsupportedType::Module(module) => write!(f, "module type {module}"),
         }
     }

@@ -69,12 +69,19 @@ pub const HASH_TEMPLATE_LISTPACK_REF: u8 = 30;
 pub const HASH_TEMPLATE_ARRAY: u8 = 31;
 /// The ID of a template, then values as strings, since RDB 15.
 pub const HASH_TEMPLATE_ARRAY_REF: u8 = 32;
+/// A string as a compressed bitmap, since RDB 16.
+pub const BITMAP: u8 = 33;
+/// The earliest expiry, then a listpack of members and expiries. Since RDB 17.
+pub const SET_LISTPACK_EX: u8 = 34;
+/// The earliest expiry, then for each member its expiry relative to that, and the member. Since RDB 17.
+pub const SET_METADATA: u8 = 35;
 
 /// The type as in the reply of `TYPE`, and the name of the encoding. Only the value tells the types of modules apart.
 pub fn names(kind: u8, value: &RdbValue) -> (&'static str, &'static str) {
     match kind {
         MODULE_2 if matches!(value, RdbValue::Object(Object::Json(_))) => ("ReJSON-RL", "document"),
         STRING => ("string", "string"),
+        BITMAP => ("string", "compressed bitmap"),
         LIST => ("list", "strings"),
         LIST_ZIPLIST => ("list", "ziplist"),
         LIST_QUICKLIST => ("list", "ziplists"),

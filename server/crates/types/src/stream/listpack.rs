@@ -233,7 +233,7 @@ impl<'a> NodeReader<'a> {
 
     fn element(&mut self) -> Result<EncodedValue<'a>, Corrupt> {
         let (encoded, rest) = EncodedValue::split(self.rest).ok_or(Corrupt)?;
-        let back = listpack_value::backlen(encoded.as_bytes().len());
+        let back = listpack_value::stored_backlen(encoded.as_bytes().len(), rest);
         self.rest = rest.get(back..).ok_or(Corrupt)?;
         self.elements += 1;
         Ok(encoded)

@@ -185,6 +185,16 @@ pub fn backlen(length: usize) -> usize {
     }
 }
 
+/// Like [`backlen`], for the length at the start of `rest` in a listpack of another server.
+///
+/// Three lengths fill their last group of bits exactly. Redis 8.8 and Valkey 9.1 write these without the leading zero
+/// that other versions have.
+#[inline]
+pub fn stored_backlen(length: usize, rest: &[u8]) -> usize {
+    let is_short = matches!(length, 16_383 | 2_097_151 | 268_435_455) && rest.first() != Some(&0);
+    backlen(length) - usize::from(is_short)
+}
+
 /// Appends the length that follows an element of `length` bytes in a listpack.
 ///
 /// It has groups of seven bits, the highest first. All bytes but the first have the high bit set, since it is read

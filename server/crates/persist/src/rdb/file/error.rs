@@ -27,7 +27,7 @@ pub enum FileProblem {
     BadMagic,
     /// The format version is unknown.
     UnknownVersion { version: u16, is_valkey: bool },
-    /// The file is compressed as a whole.
+    /// The file is compressed as a whole, and [`decompressed`](super::super::decompressed) does not know how.
     Compressed,
     /// The item is a command. Valkey writes these for a replica during a full resync.
     Command,
@@ -100,7 +100,9 @@ impl fmt::Display for FileProblem {
                      {VERSION_VALKEY} to {VERSION_VALKEY_MAX} of Valkey"
                 )
             }
-            FileProblem::Compressed => f.write_str("the file is compressed as a whole (Valkey's rdbcompression lz4)"),
+            FileProblem::Compressed => {
+                f.write_str("the file is compressed as a whole, in a way that Larder does not know")
+            }
             FileProblem::Command => f.write_str("a command, as Valkey writes them during a full resync of its replica"),
             FileProblem::UnknownOpcode(opcode) => write!(f, "an item with the unknown opcode {opcode}"),
             FileProblem::Value(RdbValueError::UnknownType(MODULE)) => {

@@ -234,21 +234,19 @@ fn a_file_of_an_old_version_has_no_checksum() {
 
 #[test]
 fn supported_versions_match_those_of_payloads() {
-    for version in 1..=14 {
+    for version in 1..=18 {
         let file = seal(format!("REDIS{version:04}").into_bytes());
         let expected = if version < 5 { Checksum::Absent } else { Checksum::Valid };
         assert_eq!(read(&file), (vec![], Ok(expected)), "{version}");
     }
-    for magic in ["VALKEY080", "VALKEY081"] {
+    for magic in ["VALKEY080", "VALKEY081", "VALKEY082"] {
         assert_eq!(read(&seal(start(magic))), (vec![], Ok(Checksum::Valid)));
     }
-    let newer = "format version 16 of Redis is unknown; Larder knows 1 to 15 of Redis, and 80 to 81 of Valkey";
+    let newer = "format version 80 of Redis is unknown; Larder knows 1 to 17 of Redis, and 80 to 81 of Valkey";
     for (magic, expected) in [
-        ("REDIS0016", newer),
-        ("REDIS0080", "format version 80 of Redis is unknown"),
+        ("REDIS0080", newer),
         ("REDIS0000", "format version 0 of Redis is unknown"),
         ("VALKEY011", "format version 11 of Valkey is unknown"),
-        ("VALKEY082", "format version 82 of Valkey is unknown"),
         ("VCS\x01\x01\0\x01", "the file is compressed as a whole"),
         ("REDIS+011", "this is not an RDB file"),
         ("VALKEYxxx", "this is not an RDB file"),
@@ -285,7 +283,7 @@ fn unknown_items_are_named_in_errors() {
 #[test]
 fn newer_versions_are_read_as_far_as_they_are_known() {
     let read = |magic: &str, items: &[u8]| {
-        let mut reader = FileReader::new(RdbLimits { reads_newer: true, ..RdbLimits::default() });
+        let mut reader = FileReader::new(RdbLimits::default());
         reader.feed(&seal([magic.as_bytes(), items].concat()));
         std::iter::from_fn(|| match reader.next() {
             Ok(RdbEvent::End(_)) => None,

@@ -90,7 +90,7 @@ fn other_types_and_metadata_of_modules_are_recognized() {
         ),
     ] {
         let payload = from_hex(digits);
-        assert_eq!(restore(&payload, &RdbLimits::default()).err(), Some(RestoreError::Format));
+        assert!(matches!(restore(&payload, &RdbLimits::default()), Err(RestoreError::Type(_))));
         let Err(RdbValueError::Unsupported(found)) =
             RdbReader::new(&payload[1..], 14).value(payload[0], &RdbLimits::default())
         else {
