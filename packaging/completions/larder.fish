@@ -112,7 +112,7 @@ complete -c larder -n "__fish_larder_needs_command" -l snapshot-keep -d 'How man
 complete -c larder -n "__fish_larder_needs_command" -l load -d 'A snapshot from Larder, Redis or Valkey to load instead of the one in `dir`' -r -F
 complete -c larder -n "__fish_larder_needs_command" -l salvage -d 'If the snapshot is damaged, load the part before the damage' -r -f -a "yes\t''
 no\t''"
-complete -c larder -n "__fish_larder_needs_command" -l rdb-version-check -d 'Which snapshots and DUMP payloads are read: those in known versions of the format, or with `relaxed` also newer ones, if all their parts are known' -r -f -a "strict\t''
+complete -c larder -n "__fish_larder_needs_command" -l rdb-version-check -d 'Which snapshots and DUMP payloads are read: all whose parts are known, or with `strict` only those in known versions of the format' -r -f -a "strict\t''
 relaxed\t''"
 complete -c larder -n "__fish_larder_needs_command" -l rdbcompression -d 'Compress long strings in snapshots and DUMP, which takes CPU time' -r -f -a "yes\t''
 no\t''"
@@ -295,6 +295,7 @@ complete -c larder -n "__fish_larder_needs_command" -a "top" -d 'Show which pref
 complete -c larder -n "__fish_larder_needs_command" -a "health" -d 'Check whether a node has its data and serves clients; exits with 1 if not'
 complete -c larder -n "__fish_larder_needs_command" -a "backup" -d 'Copy all keys, functions and rules of a node or cluster to one file'
 complete -c larder -n "__fish_larder_needs_command" -a "restore" -d 'Load a backup into a running node, or a cluster of any size'
+complete -c larder -n "__fish_larder_needs_command" -a "import" -d 'Copy all keys of a running Redis, Valkey, Larder or memcached to another server or cluster'
 complete -c larder -n "__fish_larder_needs_command" -a "origins" -d 'Work with the origins file of read-through'
 complete -c larder -n "__fish_larder_needs_command" -a "up" -d 'Run all nodes of a directory as child processes with a common log, and stop them together'
 complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood penetration avalanche cold-start scale-out failover" -l port -d 'The TCP port to listen on' -r -f
@@ -582,6 +583,18 @@ complete -c larder -n "__fish_larder_using_subcommand restore" -l json -d 'Print
 complete -c larder -n "__fish_larder_using_subcommand restore" -l force -d 'Accept nodes that have keys, and overwrite those that are also in the backup'
 complete -c larder -n "__fish_larder_using_subcommand restore" -l as-new -d 'In a site: restore keys as new writes, which undo later writes and deletions'
 complete -c larder -n "__fish_larder_using_subcommand restore" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c larder -n "__fish_larder_using_subcommand import" -l source-load -d 'The share of its time that the source may spend on the import' -r
+complete -c larder -n "__fish_larder_using_subcommand import" -l pause-max -d 'Give up a cutover that pauses writes for longer [default: 10s]' -r
+complete -c larder -n "__fish_larder_using_subcommand import" -l ttl-max -d 'The longest TTL of a key from memcached [default: 1h]' -r
+complete -c larder -n "__fish_larder_using_subcommand import" -l port -d 'The TCP port to listen on' -r -f
+complete -c larder -n "__fish_larder_using_subcommand import" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand import" -l check -d 'Only read, and name what would not work'
+complete -c larder -n "__fish_larder_using_subcommand import" -l follow -d 'After the copy, keep up with the source until Ctrl-C'
+complete -c larder -n "__fish_larder_using_subcommand import" -l verify -d 'Only compare contents and TTLs; with --follow, compare while copying'
+complete -c larder -n "__fish_larder_using_subcommand import" -l cutover -d 'Copy, follow and compare; then pause the source\'s writes, so that clients can switch'
+complete -c larder -n "__fish_larder_using_subcommand import" -l replace -d 'Accept a target with keys: overwrite them, and delete those that the source lacks'
+complete -c larder -n "__fish_larder_using_subcommand import" -l json -d 'Print a line of JSON for each event'
+complete -c larder -n "__fish_larder_using_subcommand import" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand origins; and not __fish_seen_subcommand_from check trigger" -l port -d 'The TCP port to listen on' -r -f
 complete -c larder -n "__fish_larder_using_subcommand origins; and not __fish_seen_subcommand_from check trigger" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
 complete -c larder -n "__fish_larder_using_subcommand origins; and not __fish_seen_subcommand_from check trigger" -s h -l help -d 'Print help (see more with \'--help\')'

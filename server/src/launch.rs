@@ -23,7 +23,7 @@ use larder_base::allocator;
 use larder_base::files::FileIoError;
 use larder_base::memory;
 use larder_cli::signals::Signals;
-use larder_cli::{backup, cluster, health, rdb, top, up};
+use larder_cli::{backup, cluster, health, import, rdb, top, up};
 use larder_config::{Config, Invocation, NamedVariants, NodeConfig};
 use larder_engine::Engine;
 use larder_engine::cache::RULES_FILE;
@@ -59,6 +59,7 @@ pub fn run(args: impl Iterator<Item = OsString>, env: impl Iterator<Item = (OsSt
             ExitCode::SUCCESS
         }
         Ok(Invocation::Rdb(job)) => exit_code(rdb::run(&job)),
+        Ok(Invocation::Import(job)) => exit_code(import::run(&job)),
         Ok(Invocation::Demo(job)) => exit_code(demo::run(job)),
         Ok(Invocation::Up(folder)) => exit_code(up::run(Path::new(&folder))),
         Ok(Invocation::Cluster(job, config)) => exit_code(cluster::run(&job, &config)),

@@ -18,15 +18,12 @@ from larder_cluster import Cluster, Node, free_ports
 
 # The name of a program may be a link to another one, which decides what it does by that name.
 LARDER, OTHER = (Path(argument).absolute() for argument in sys.argv[1:])
-COPY_KEYS = Path(__file__).resolve().parents[2] / "examples" / "copy-keys.py"
 VERSION = subprocess.run([OTHER, "--version"], capture_output=True, text=True, check=True).stdout
 IS_VALKEY = "Valkey" in VERSION
 # Redis 7.0 reads only copies that are made with redis-cli.
 READS_SNAPSHOTS = " v=7.0." not in VERSION
 # In the year 2096, in milliseconds.
 EXPIRY_MS = 4_000_000_005_000
-# RESTORE takes the remaining time, so copied keys expire a little later.
-EXPIRY_TOLERANCE_MS = 10_000
 
 LIBRARY = "#!lua name=shop\nredis.register_function('price', function(keys) return redis.call('GET', keys[1]) end)"
 VALUES = """
@@ -100,11 +97,11 @@ class Server(Node):
                 kind = client.type(key)
                 value = READERS[kind](client, key)
                 digest = sha256(repr(value).encode()).hexdigest()
-                data[database, key] = (kind, client.pexpiretime(key) // EXPIRY_TOLERANCE_MS, digest)
+                data[database, key] = (kind, client.pexpiretime(key), digest)
         for database in DATABASES:
             (group,) = self.client(database).xinfo_groups("stream")
             data[database, "group"] = [group[field] for field in ("name", "pending", "last-delivered-id")]
-            data[database, "fields"] = [time // EXPIRY_TOLERANCE_MS for time in self.field_expiry(database) or (-1, -1)]
+            data[database, "fields"] = list(self.field_expiry(database) or (-1, -1))
         return data
 
     def field_expiry(self, database):
@@ -192,15 +189,14 @@ def by_replication(move):
     check(old, data)
 
 
-def by_copy(move):
+def by_import(move):
     old, data = move.start_filled()
     node = move.start(LARDER, "node")
-    run(sys.executable, COPY_KEYS, old.url, node.url)
+    run(LARDER, "import", old.url, node.url)
     check(node, data)
-    data = move.prepare_return(node)
-    new = move.start(OTHER, "new")
-    run(sys.executable, COPY_KEYS, node.url, new.url)
-    check(new, data)
+    node.client().set("written by", "larder")
+    run(LARDER, "import", node.url, old.url, "--replace")
+    check(old, node.data())
 
 
 def between_clusters(move):
@@ -217,19 +213,19 @@ def between_clusters(move):
         nodes.wait_until("all shards", lambda: nodes.is_healthy(3))
         urls = [f"redis://127.0.0.1:{port}" for port in (ports[0], nodes.nodes[0].port)]
         larder = redis.RedisCluster.from_url(urls[1])
-        run(sys.executable, COPY_KEYS, *urls)
+        run(LARDER, "import", *urls)
         assert texts_of(larder) == texts
         texts["written by"] = "larder"
         larder.set("written by", "larder")
         other.flushall()
-        run(sys.executable, COPY_KEYS, *reversed(urls))
+        run(LARDER, "import", *reversed(urls))
         assert texts_of(other) == texts
         # A single server has several databases, and so does a cluster of Larder.
         larder.flushall()
         old, data = move.start_filled()
         node = move.start(LARDER, "node")
-        run(sys.executable, COPY_KEYS, old.url, urls[1])
-        run(sys.executable, COPY_KEYS, urls[1], node.url)
+        run(LARDER, "import", old.url, urls[1])
+        run(LARDER, "import", urls[1], node.url)
         check(node, data)
 
 
@@ -247,7 +243,7 @@ def check(server, expected):
     assert not different, f"{server.name} has other data: {different}"
 
 
-WAYS = {"file": by_file, "append-only": by_append_only_file, "replication": by_replication, "copy": by_copy, "cluster": between_clusters}
+WAYS = {"file": by_file, "append-only": by_append_only_file, "replication": by_replication, "import": by_import, "cluster": between_clusters}
 
 
 def main():

@@ -43,19 +43,32 @@ impl Digest {
     /// Reads all data of a server. It must not change meanwhile, neither by writes nor by expiry.
     #[track_caller]
     pub fn of(client: &mut TestClient) -> Self {
-        let mut keys = HashMap::new();
+        let mut digest = Self { keys: HashMap::new() };
         for database in 0..DATABASES {
             client.check(&format!("SELECT {database}"), "OK");
-            scan(client, |client, found| {
-                for (key, content) in found.iter().zip(contents(client, found)) {
-                    if let Some(content) = content {
-                        keys.insert((database, key.as_slice().into()), hash(&content));
-                    }
-                }
-            });
+            digest.add(client, database);
         }
         client.check("SELECT 0", "OK");
-        Self { keys }
+        digest
+    }
+
+    /// Likewise for database 0 of a cluster, from a connection to each primary.
+    #[track_caller]
+    pub fn of_shards(primaries: &mut [TestClient]) -> Self {
+        let mut digest = Self { keys: HashMap::new() };
+        primaries.iter_mut().for_each(|client| digest.add(client, 0));
+        digest
+    }
+
+    #[track_caller]
+    fn add(&mut self, client: &mut TestClient, database: u8) {
+        scan(client, |client, found| {
+            for (key, content) in found.iter().zip(contents(client, found)) {
+                if let Some(content) = content {
+                    self.keys.insert((database, key.as_slice().into()), hash(&content));
+                }
+            }
+        });
     }
 
     /// The number of keys in all databases.

@@ -312,7 +312,7 @@ fn probe(address: SocketAddr) -> Result<(), StartError> {
 
 /// Makes the system kill the server if the thread that started it ends without running destructors.
 #[cfg(target_os = "linux")]
-pub(crate) fn kill_with_test(command: &mut Command) {
+pub fn kill_with_test(command: &mut Command) {
     use std::os::unix::process::CommandExt;
     let ask = || {
         // SAFETY: the system call takes only numbers. It accesses no memory and takes no lock, as required
@@ -327,4 +327,4 @@ pub(crate) fn kill_with_test(command: &mut Command) {
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn kill_with_test(_: &mut Command) {}
+pub fn kill_with_test(_: &mut Command) {}

@@ -29,7 +29,10 @@
 //! | sites are partitioned | `sites::replication` | `a_tombstone_rejects` |
 //! | a site crashes | `sites::files` | `append_only_files_keep` |
 //! | a site is paused or has a wrong clock | `sites::links` | `a_silent_site`, `a_wrong_clock` |
+//! | the source of an import fails over, or its importer is killed | `import::clusters` | `three_shards_move` |
+//! | a side of an import is unreachable | `import::outages` | `changes_during_an_outage` |
 
 mod cluster;
+mod import;
 mod replication;
 mod sites;

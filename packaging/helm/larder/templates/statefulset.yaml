@@ -47,7 +47,7 @@
 {{- end }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- if ne $isCluster (gt (int .spec.replicas) 1) }}
-{{- fail "a single node cannot become a cluster or the reverse, as its keys would be lost: install another release, and copy the keys with examples/copy-keys.py" }}
+{{- fail "a single node cannot become a cluster or the reverse, as its keys would be lost: install another release, and copy the keys with larder import" }}
 {{- end }}
 {{- end }}
 apiVersion: apps/v1

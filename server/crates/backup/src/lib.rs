@@ -15,7 +15,7 @@ mod timestamp;
 pub use backup::backup;
 pub use error::BackupError;
 pub use location::Location;
-pub use nodes::{Connect, Nodes};
+pub use nodes::{Connect, Nodes, SlotOwners};
 pub use restore::restore;
 pub use s3::S3Error;
 

@@ -72,8 +72,7 @@ impl<'a> Nodes<'a> {
 
     pub(crate) fn slot_map_of(&mut self, address: &str) -> Result<SlotOwners, BackupError> {
         if !self.is_cluster {
-            let owners = vec![Some(0); SLOTS.into()];
-            return Ok(SlotOwners { primaries: vec![address.to_owned()], owners, own: Some(0) });
+            return Ok(SlotOwners::single(address));
         }
         let node = self.at(address)?;
         SlotOwners::parse(&node.text(&["CLUSTER", "NODES"])?, address).ok_or_else(|| node.unexpected("CLUSTER NODES"))
@@ -138,9 +137,13 @@ impl NodeConnection {
 }
 
 /// The owners of all slots, as one node sees them.
+#[derive(Default)]
 pub struct SlotOwners {
     /// The addresses of the nodes that are up and have slots.
     pub primaries: Vec<String>,
+    /// Those of the primaries without slots, and of the replicas, that are up.
+    pub empty_primaries: Vec<String>,
+    replicas: Vec<String>,
     /// For each slot, an index into `primaries`.
     owners: Vec<Option<usize>>,
     /// The index of the node that was asked.
@@ -148,16 +151,34 @@ pub struct SlotOwners {
 }
 
 impl SlotOwners {
+    /// The map of a server without a cluster.
+    pub fn single(address: &str) -> SlotOwners {
+        let owners = vec![Some(0); SLOTS.into()];
+        SlotOwners { primaries: vec![address.to_owned()], owners, own: Some(0), ..SlotOwners::default() }
+    }
+
     /// Parses the reply to `CLUSTER NODES` of the node at `asked`.
-    fn parse(text: &str, asked: &str) -> Option<SlotOwners> {
-        let mut map = SlotOwners { primaries: Vec::new(), owners: vec![None; SLOTS.into()], own: None };
+    pub fn parse(text: &str, asked: &str) -> Option<SlotOwners> {
+        let mut map = SlotOwners { owners: vec![None; SLOTS.into()], ..SlotOwners::default() };
         for line in text.lines() {
             let words: Vec<&str> = line.split_whitespace().collect();
-            let ([_, address, flags, ..], ranges) = words.split_first_chunk::<8>()?;
+            let ([_, address, flags, .., link], ranges) = words.split_first_chunk::<8>()?;
             let has = |flag| flags.split(',').any(|found| found == flag);
             // Slots that are moving are listed once more, in brackets.
             let ranges: Vec<&str> = ranges.iter().copied().filter(|range| !range.starts_with('[')).collect();
-            if ranges.is_empty() || has("fail") {
+            let is_unsure = *link == "disconnected" || ["fail?", "handshake", "noaddr"].into_iter().any(has);
+            if has("fail") || ranges.is_empty() && is_unsure {
+                continue;
+            }
+            let (host, port) = address.split('@').next()?.rsplit_once(':')?;
+            let address = match host {
+                // A Redis that has met no other node does not know its address.
+                "" => asked.to_owned(),
+                _ if host.contains(':') && !host.starts_with('[') => format!("[{host}]:{port}"),
+                _ => format!("{host}:{port}"),
+            };
+            if ranges.is_empty() {
+                if has("master") { &mut map.empty_primaries } else { &mut map.replicas }.push(address);
                 continue;
             }
             let index = Some(map.primaries.len());
@@ -165,18 +186,17 @@ impl SlotOwners {
                 let (first, last) = range.split_once('-').unwrap_or((range, range));
                 map.owners.get_mut(first.parse::<usize>().ok()?..=last.parse().ok()?)?.fill(index);
             }
-            let (host, port) = address.split('@').next()?.rsplit_once(':')?;
-            map.primaries.push(match host {
-                // A Redis that has met no other node does not know its address.
-                "" => asked.to_owned(),
-                _ if host.contains(':') && !host.starts_with('[') => format!("[{host}]:{port}"),
-                _ => format!("{host}:{port}"),
-            });
+            map.primaries.push(address);
             if has("myself") {
                 map.own = index;
             }
         }
         Some(map)
+    }
+
+    /// The addresses of all nodes that are up.
+    pub fn nodes(&self) -> impl Iterator<Item = &String> + Clone {
+        self.primaries.iter().chain(&self.empty_primaries).chain(&self.replicas)
     }
 
     pub fn owner(&self, slot: usize) -> Result<&str, BackupError> {

@@ -8,6 +8,7 @@ use super::backup_flags::{self, BackupCommand};
 use super::connect_flags::{self, ConnectOptions};
 use super::demo_flags::{self, DemoCommand};
 use super::explain::StyledText;
+use super::import_flags::{self, ImportCommand};
 use super::kind::SettingKind;
 use super::origins_flags::{self, OriginsCommand};
 use super::raw::{ConfigError, ErrorSubject, ParsedSource, RawSetting, SettingSource, split_args};
@@ -42,6 +43,8 @@ pub enum CliAction {
     Health(HealthCommand),
     /// Write or restore a backup.
     Backup(BackupCommand),
+    /// Copy the keys of a running server to another one.
+    Import(ImportCommand),
     /// Check an origins file, or print its triggers.
     Origins(OriginsCommand),
     /// Demonstrate a protection on temporary nodes.
@@ -190,6 +193,9 @@ fn action_of(matches: &ArgMatches) -> CliAction {
     if let Some(command) = BackupCommand::of(matches) {
         return CliAction::Backup(command);
     }
+    if let Some(command) = ImportCommand::of(matches) {
+        return CliAction::Import(command);
+    }
     if let Some(command) = OriginsCommand::of(matches) {
         return CliAction::Origins(command);
     }
@@ -315,6 +321,7 @@ fn join_flag_args(args: impl Iterator<Item = OsString>, parsed: &mut ParsedSourc
             }
         } else if OTHER_FLAGS.contains(&name)
             || origins_flags::NAMES.contains(&name) && out.iter().any(|word| word == "origins")
+            || import_flags::NAMES.contains(&name) && out.iter().any(|word| word == "import")
         {
             out.push(arg);
         } else {
@@ -363,7 +370,7 @@ fn values_after(
 
 /// The first words of all commands, except `help`.
 const COMMANDS: &[&str] =
-    &["config", "rdb", "cluster", "sites", "top", "health", "backup", "restore", "origins", "up", "demo"];
+    &["config", "rdb", "cluster", "sites", "top", "health", "backup", "restore", "import", "origins", "up", "demo"];
 
 /// The commands that have [`connect_flags::args`].
 const CONNECTING_COMMANDS: &[&str] = &["cluster", "sites", "top", "health", "backup", "restore"];
@@ -466,6 +473,7 @@ pub(crate) fn command() -> Command {
         .subcommand(top())
         .subcommand(health())
         .subcommands(backup_flags::commands())
+        .subcommand(import_flags::command())
         .subcommand(origins_flags::command())
         .subcommand(up())
         .after_long_help(after_help())

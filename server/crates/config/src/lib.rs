@@ -13,7 +13,8 @@ mod embedded;
 mod empty_secrets;
 pub mod explain;
 mod flags;
-pub mod kind;
+pub mod import_flags;
+mod kind;
 pub mod live;
 pub mod machine;
 #[cfg(test)]
@@ -49,6 +50,7 @@ pub use demo_flags::{DemoCommand, DemoScenario};
 pub use explain::StyledText;
 use flags::CliAction;
 pub use flags::{ClusterAction, ClusterCommand, HealthCommand, RdbAction, RdbCommand, SitesCommand, TopCommand};
+pub use import_flags::{ImportCommand, ImportMode};
 pub use larder_base::memory::{self, Bytes};
 use larder_base::text_file;
 #[doc(hidden)]
@@ -89,6 +91,8 @@ pub enum Invocation {
     Backup(BackupCommand, Box<Config>),
     /// Check an origins file, or print its triggers. The configuration names the default file.
     Origins(OriginsCommand, Box<Config>),
+    /// Copy the keys of a running server to another one.
+    Import(ImportCommand),
     /// Demonstrate a protection on temporary nodes.
     Demo(DemoCommand),
     /// Run all nodes of a directory.
@@ -148,10 +152,12 @@ pub fn read(
     read_on_host(HostResources::detect(), args, env)
 }
 
-/// The values of secret settings among the arguments of a process.
+/// The values of secret settings among the arguments of a process, and addresses with a login.
 pub fn secrets(args: impl Iterator<Item = OsString>) -> Vec<String> {
-    let entries = flags::read(args).settings.entries.into_iter();
-    entries.filter(|entry| entry.id.row().secret).flat_map(|entry| entry.args).filter(|word| !word.is_empty()).collect()
+    let flags::CommandLine { action, settings, .. } = flags::read(args);
+    let urls = if let CliAction::Import(job) = action { vec![job.source, job.target] } else { Vec::new() };
+    let values = settings.entries.into_iter().filter(|entry| entry.id.row().secret).flat_map(|entry| entry.args);
+    values.filter(|word| !word.is_empty()).chain(urls.into_iter().filter(|url| url.contains('@'))).collect()
 }
 
 /// Like [`read`], with a description of the machine.
@@ -167,6 +173,12 @@ pub fn read_on_host(
     if let CliAction::Demo(command) = command_line.action {
         let errors = command_line.settings.errors;
         return if errors.is_empty() { Ok(Invocation::Demo(command)) } else { Err(ConfigErrors { errors }) };
+    }
+    if let CliAction::Import(command) = command_line.action {
+        let mut errors = command_line.settings.errors;
+        let problem = "larder import has no settings; write the login and TLS in each address";
+        errors.extend(command_line.settings.entries.iter().map(|entry| ConfigError::new(&entry.source, problem)));
+        return if errors.is_empty() { Ok(Invocation::Import(command)) } else { Err(ConfigErrors { errors }) };
     }
     if let CliAction::Up(folder) = command_line.action {
         let errors = command_line.settings.errors;
@@ -429,7 +441,7 @@ mod tests {
 
     #[test]
     fn unknown_commands_are_reported() {
-        let commands = "the commands are config, rdb, cluster, sites, top, health, backup, restore, origins, up, demo and help; without one, larder runs a node";
+        let commands = "the commands are config, rdb, cluster, sites, top, health, backup, restore, import, origins, up, demo and help; without one, larder runs a node";
         assert_eq!(refused(&["inspect"]), format!("larder inspect: there is no such command or file; {commands}"));
         assert_eq!(
             refused(&["clsuter", "status"]),

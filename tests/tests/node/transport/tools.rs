@@ -68,3 +68,23 @@ fn the_settings_of_a_node_suffice_for_its_health_check() {
     let lines = format!("dir {folder}\n{}", lines.replace(&format!("{folder}/"), ""));
     succeeds(Launch::new().file("node.conf", lines + "port 0").env("LARDER_CONFIG", "node.conf").args("health"));
 }
+
+#[test]
+fn an_import_has_tls_and_a_login_for_each_side() {
+    let (certificates, port) = (Certificates::new("import"), free_port());
+    let mut source = Node::start_with(&certificates.flags(&port, &[]));
+    source.check_all(&["SET page:1 a", "ACL SETUSER ops on >h/sh@ +@all ~*", "CONFIG SET requirepass other"], "OK");
+    let mut target = Node::start();
+    let own = certificates.authority.issue("client", 2);
+    let trust = format!("cacert={}", text(&certificates.authority.certificate));
+    let identity = format!("cert={}&key={}", text(&own.certificate), text(&own.key));
+    let import = |options: &str| format!("import rediss://ops:h/sh@@127.0.0.1:{port}?{options} {}", target.address());
+    fails(&import(&identity), "is not signed by a trusted CA");
+    fails(
+        &import(&format!("{trust}&{identity}&verify-host&sni=other.invalid")),
+        "not valid for the host other.invalid",
+    );
+    fails(&import(&trust), "certificate");
+    succeeds(Launch::new().args(&import(&format!("{trust}&{identity}&verify-host"))));
+    target.check("GET page:1", "a");
+}

@@ -1,0 +1,389 @@
+//! The source or the target: a server or a cluster, and requests that follow their keys.
+
+use crate::endpoint::host_of;
+use crate::link::{self, Link, optional};
+use crate::{Endpoint, ImportError};
+use larder_backup::SlotOwners;
+use larder_wire::connection::Connection;
+use larder_wire::resp::{Reply, encode_request};
+use larder_wire::slot::{self, SLOTS};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// How often requests are repeated without any progress, and the pause in between.
+const ATTEMPTS_MAX: u32 = 20;
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(10);
+
+/// A set of hash slots.
+pub type Slots = BTreeSet<u16>;
+
+pub fn all_slots() -> Slots {
+    (0..SLOTS).collect()
+}
+
+/// Commands for the keys of one slot, which run in order.
+pub struct Request {
+    slot: usize,
+    commands: Vec<Vec<u8>>,
+}
+
+impl Request {
+    pub fn new(key: &[u8], words: &[&[u8]]) -> Request {
+        Request { slot: slot::of(key).index(), commands: Vec::new() }.and(words)
+    }
+
+    pub fn and(mut self, words: &[&[u8]]) -> Request {
+        let mut encoded = Vec::with_capacity(words.iter().map(|word| word.len() + 16).sum());
+        encode_request(words, &mut encoded);
+        self.commands.push(encoded);
+        self
+    }
+}
+
+/// The text of `INFO`.
+#[derive(Default)]
+pub struct Info(String);
+
+impl Info {
+    pub fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.lines().filter_map(|line| line.split_once(':'))
+    }
+
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.fields().find(|(found, _)| *found == name).map(|(_, value)| value)
+    }
+
+    pub fn number(&self, name: &str) -> u64 {
+        self.get(name).and_then(|value| value.parse().ok()).unwrap_or(0)
+    }
+
+    /// The commands that were called, and how often. A subcommand is written like `xgroup|create`.
+    pub fn calls(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.counts("cmdstat_", "calls=")
+    }
+
+    /// The databases with keys, and the number of these.
+    fn databases(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.counts("db", "keys=").filter_map(|(number, keys)| Some((number.parse().ok()?, keys)))
+    }
+
+    fn counts(&self, prefix: &'static str, first: &'static str) -> impl Iterator<Item = (&str, u64)> {
+        self.fields().filter_map(move |(name, value)| {
+            Some((name.strip_prefix(prefix)?, value.strip_prefix(first)?.split(',').next()?.parse().ok()?))
+        })
+    }
+}
+
+/// A side as it was at the last [`Side::refresh`].
+pub struct Side {
+    pub endpoint: Endpoint,
+    pub is_larder: bool,
+    is_cluster: bool,
+    /// The major and minor version of Redis that it claims.
+    pub version: (u32, u32),
+    pub map: SlotOwners,
+    /// The node that is asked for the map.
+    guide: String,
+    links: BTreeMap<String, Link>,
+    /// All primaries, also those that are only about to get slots.
+    pub primaries: BTreeMap<String, Info>,
+    /// The databases that were ever seen with keys.
+    pub databases: BTreeSet<u64>,
+    /// Keys that were evicted since the side was opened.
+    pub evicted: u64,
+    /// Slots whose keys may have changed unseen: by a new owner, or on a node whose connection was lost.
+    pub doubtful: Slots,
+    /// The time spent waiting for the nodes, without that of the network.
+    pub busy: Duration,
+}
+
+impl Side {
+    pub fn open(url: &str, name: &'static str) -> Result<Side, ImportError> {
+        let endpoint = Endpoint::parse(url, name)?;
+        let guide = endpoint.address.clone();
+        let mut link = Link::open(&endpoint, &guide)?;
+        let info = read_info(&mut link)?;
+        let mut version =
+            info.get("redis_version").unwrap_or_default().split('.').map(|part| part.parse().unwrap_or(0));
+        let mut side = Side {
+            is_larder: info.get("larder_version").is_some(),
+            is_cluster: info.get("cluster_enabled") == Some("1"),
+            version: (version.next().unwrap_or(0), version.next().unwrap_or(0)),
+            map: SlotOwners::single(&guide),
+            links: BTreeMap::from([(guide.clone(), link)]),
+            endpoint,
+            guide,
+            primaries: BTreeMap::new(),
+            databases: BTreeSet::new(),
+            evicted: 0,
+            doubtful: Slots::new(),
+            busy: Duration::ZERO,
+        };
+        side.refresh()?;
+        side.doubtful.clear();
+        Ok(side)
+    }
+
+    /// Reads the map of the slots, and the state of all primaries.
+    pub fn refresh(&mut self) -> Result<(), ImportError> {
+        let refreshed = self.refresh_map().and_then(|()| self.refresh_primaries());
+        if refreshed.is_err() {
+            // The guide may be down, or cut off from the others.
+            let mut nodes: Vec<&String> = self.map.nodes().chain([&self.endpoint.address]).collect();
+            nodes.sort_by_key(|address| (**address <= self.guide, *address));
+            self.guide = nodes[0].clone();
+        }
+        refreshed
+    }
+
+    fn refresh_map(&mut self) -> Result<(), ImportError> {
+        if !self.is_cluster {
+            return Ok(());
+        }
+        let address = self.guide.clone();
+        let reply = self.call(&address, &["CLUSTER", "NODES"])?;
+        let Some(map) = SlotOwners::parse(&String::from_utf8_lossy(reply.as_bytes().unwrap_or_default()), &address)
+        else {
+            return Err(ImportError::UnexpectedReply { address, request: "CLUSTER NODES" });
+        };
+        map.check_complete().map_err(|error| ImportError::Unavailable { address, reason: error.to_string() })?;
+        self.doubtful
+            .extend((0..SLOTS).filter(|&slot| map.owner(slot.into()).ok() != self.map.owner(slot.into()).ok()));
+        self.links.retain(|address, _| map.nodes().any(|node| node == address));
+        self.map = map;
+        Ok(())
+    }
+
+    fn refresh_primaries(&mut self) -> Result<(), ImportError> {
+        let addresses: Vec<String> = self.map.primaries.iter().chain(&self.map.empty_primaries).cloned().collect();
+        self.primaries.retain(|address, _| addresses.contains(address));
+        for address in addresses {
+            let info = self.with_link(&address, read_info)?;
+            let is_owner = self.map.primaries.contains(&address);
+            if self.is_cluster && is_owner && info.get("role") == Some("slave") {
+                return Err(ImportError::Unavailable { address, reason: "it has become a replica".to_owned() });
+            }
+            self.databases.extend(info.databases().map(|(number, _)| number));
+            if let Some(before) = self.primaries.get(&address) {
+                self.evicted += info.number("evicted_keys").saturating_sub(before.number("evicted_keys"));
+                // Tracking does not report SWAPDB.
+                let swaps = |info: &Info| info.calls().find(|(name, _)| *name == "swapdb").map(|(_, calls)| calls);
+                if swaps(&info) != swaps(before) {
+                    self.doubt(&address);
+                }
+            }
+            self.primaries.insert(address, info);
+        }
+        Ok(())
+    }
+
+    /// Marks the slots of a node as [`Side::doubtful`].
+    pub fn doubt(&mut self, address: &str) {
+        self.doubtful
+            .extend((0..SLOTS).filter(|&slot| self.map.owner(slot.into()).is_ok_and(|owner| owner == address)));
+    }
+
+    /// The address of a single server that is a replica.
+    pub fn replica(&self) -> Option<String> {
+        let mut replicas =
+            self.primaries.iter().filter(|(_, info)| !self.is_cluster && info.get("role") == Some("slave"));
+        replicas.next().map(|(address, _)| address.clone())
+    }
+
+    pub fn key_count(&self) -> u64 {
+        self.primaries.values().flat_map(Info::databases).map(|(_, keys)| keys).sum()
+    }
+
+    /// The sum of a field of `INFO` over the primaries with slots.
+    pub fn sum(&self, field: &str) -> u64 {
+        self.map.primaries.iter().filter_map(|address| self.primaries.get(address)).map(|info| info.number(field)).sum()
+    }
+
+    /// [`Link::clock_offset_ms`] of the node with a key, and its possible error.
+    pub fn clock_of(&self, key: &[u8]) -> (i64, i64) {
+        let link = self.map.owner(slot::of(key).index()).ok().and_then(|address| self.links.get(address));
+        link.map_or((0, 0), |link| (link.clock_offset_ms, link.round_trip.as_millis() as i64 / 2 + 1))
+    }
+
+    /// Works with the connection to a node, and closes it if it fails.
+    pub fn with_link<T>(
+        &mut self,
+        address: &str,
+        work: impl FnOnce(&mut Link) -> Result<T, ImportError>,
+    ) -> Result<T, ImportError> {
+        let mut link = self.links.remove(address).map_or_else(|| Link::open(&self.endpoint, address), Ok)?;
+        let result = work(&mut link);
+        if matches!(result, Err(ImportError::Connection { .. })) {
+            // The node may have restarted, or may still run writes of this connection.
+            self.doubt(address);
+        } else {
+            self.links.insert(address.to_owned(), link);
+        }
+        result
+    }
+
+    /// Sends a command without keys to a node. An error reply is an error.
+    pub fn call(&mut self, address: &str, words: &[impl AsRef<[u8]>]) -> Result<Reply, ImportError> {
+        self.with_link(address, |link| link.call(words))
+    }
+
+    /// Like [`Side::call`], to any primary. `None` if it refuses the command.
+    pub fn ask(&mut self, words: &[impl AsRef<[u8]>]) -> Result<Option<Reply>, ImportError> {
+        optional(self.call(&self.map.primaries[0].clone(), words))
+    }
+
+    /// Sends a command to the node with a key. An error reply is an error.
+    pub fn call_for(&mut self, database: u64, key: &[u8], words: &[&[u8]]) -> Result<Reply, ImportError> {
+        match self.run(database, &[Request::new(key, words)])?.remove(0).remove(0) {
+            Reply::Error(reply) => Err(link::refusal(&self.endpoint.address, words, &reply)),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Runs requests on all nodes at once, and follows redirections. Returns a reply for each command.
+    pub fn run(&mut self, database: u64, requests: &[Request]) -> Result<Vec<Vec<Reply>>, ImportError> {
+        let mut replies = vec![Vec::new(); requests.len()];
+        let mut routes: BTreeMap<&str, Vec<Route>> = BTreeMap::new();
+        for (index, request) in requests.iter().enumerate() {
+            let owner = self.map.owner(request.slot).unwrap_or(&self.guide);
+            routes.entry(owner).or_default().push(Route { index, is_asking: false });
+        }
+        let mut routes: Routes = routes.into_iter().map(|(address, routes)| (address.to_owned(), routes)).collect();
+        let mut attempts = 0;
+        while !routes.is_empty() {
+            let open = |routes: &Routes| routes.values().map(Vec::len).sum::<usize>();
+            let mut exchange = Exchange { requests, replies: &mut replies, next: Routes::new(), obstacle: None };
+            self.exchange(database, &routes, &mut exchange)?;
+            attempts = if open(&exchange.next) < open(&routes) { 0 } else { attempts + 1 };
+            routes = exchange.next;
+            match exchange.obstacle {
+                Some(error) if attempts == ATTEMPTS_MAX => return Err(error),
+                _ => std::thread::sleep(ATTEMPT_PAUSE * attempts.min(1)),
+            }
+        }
+        Ok(replies)
+    }
+
+    /// Sends to all nodes before it reads from any. The failure of one leaves the other connections in order.
+    fn exchange(&mut self, database: u64, routes: &Routes, exchange: &mut Exchange<'_>) -> Result<(), ImportError> {
+        let (started, mut network, mut failure) = (Instant::now(), Duration::ZERO, None);
+        let mut sent = Vec::new();
+        for (address, routes) in routes {
+            match self.with_link(address, |link| link.select(database).and_then(|()| exchange.send(link, routes))) {
+                Ok(()) => sent.push((address, routes)),
+                Err(error) => failure = Some(error),
+            }
+        }
+        for (address, routes) in sent {
+            match self.with_link(address, |link| exchange.receive(link, routes).map(|()| link.round_trip)) {
+                Ok(round_trip) => network = network.max(round_trip),
+                Err(error) => failure = Some(error),
+            }
+        }
+        self.busy += started.elapsed().saturating_sub(network);
+        failure.map_or(Ok(()), Err)
+    }
+}
+
+/// With `commandstats`, if the node has them.
+fn read_info(link: &mut Link) -> Result<Info, ImportError> {
+    let replies = link.io(|connection| connection.pipeline(&[&["INFO"][..], &["INFO", "commandstats"]]))?;
+    if let Reply::Error(reply) = &replies[0] {
+        return Err(link::refusal(&link.address, &["INFO"], reply));
+    }
+    let texts = replies.iter().filter(|reply| !reply.is_error()).filter_map(Reply::as_bytes);
+    let info = Info(texts.map(String::from_utf8_lossy).collect());
+    // Its databases are not all listed yet.
+    if info.get("loading") == Some("1") {
+        return Err(link::refusal(&link.address, &["INFO"], b"LOADING it is loading its data"));
+    }
+    Ok(info)
+}
+
+/// The requests for each node.
+type Routes = BTreeMap<String, Vec<Route>>;
+
+struct Route {
+    index: usize,
+    /// Whether the request follows an `ASK`.
+    is_asking: bool,
+}
+
+/// One round trip. A request goes on with its first command that has no reply.
+struct Exchange<'a> {
+    requests: &'a [Request],
+    replies: &'a mut [Vec<Reply>],
+    next: Routes,
+    /// Why a request is not finished.
+    obstacle: Option<ImportError>,
+}
+
+impl Exchange<'_> {
+    fn send(&self, link: &mut Link, routes: &[Route]) -> Result<(), ImportError> {
+        let mut bytes = Vec::new();
+        for Route { index, is_asking } in routes {
+            for command in &self.requests[*index].commands[self.replies[*index].len()..] {
+                if *is_asking {
+                    encode_request(&["ASKING"], &mut bytes);
+                }
+                bytes.extend_from_slice(command);
+            }
+        }
+        link.io(|connection| connection.send_raw(&bytes))
+    }
+
+    fn receive(&mut self, link: &mut Link, routes: &[Route]) -> Result<(), ImportError> {
+        for &Route { index, is_asking } in routes {
+            let mut is_repeated = false;
+            for _ in self.replies[index].len()..self.requests[index].commands.len() {
+                if is_asking {
+                    link.io(Connection::receive)?;
+                }
+                let reply = link.io(Connection::receive)?;
+                if is_repeated {
+                    continue;
+                }
+                if let Reply::Error(error) = &reply
+                    && let Some((address, is_asking)) = next_node(error, &link.address)
+                {
+                    self.next.entry(address).or_default().push(Route { index, is_asking });
+                    let (address, reason) = (link.address.clone(), link::text(error));
+                    self.obstacle = Some(ImportError::Unavailable { address, reason });
+                    is_repeated = true;
+                } else {
+                    self.replies[index].push(reply);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Where to repeat a command after an error reply, and whether it needs `ASKING` there.
+fn next_node(error: &[u8], from: &str) -> Option<(String, bool)> {
+    if link::is_temporary(error) {
+        return Some((from.to_owned(), false));
+    }
+    let [code @ ("MOVED" | "ASK"), _, address] = str::from_utf8(error).ok()?.split(' ').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let port = address.rsplit_once(':')?.1;
+    let host = Some(host_of(address)).filter(|host| !host.is_empty()).unwrap_or(host_of(from));
+    let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+    Some((address, code == "ASK"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn redirections_name_the_next_node() {
+        let next = |error: &str| next_node(error.as_bytes(), "old:1");
+        assert_eq!(next("MOVED 7 10.0.0.2:2"), Some(("10.0.0.2:2".to_owned(), false)));
+        assert_eq!(next("ASK 7 ::1:2"), Some(("[::1]:2".to_owned(), true)));
+        assert_eq!(next("MOVED 7 :2"), Some(("old:2".to_owned(), false)));
+        assert_eq!(next("TRYAGAIN later"), Some(("old:1".to_owned(), false)));
+        assert_eq!(next("BUSYKEY it exists"), None);
+    }
+}
