@@ -193,7 +193,12 @@ impl Site {
     }
 
     pub(crate) fn each_watermark(&self, slots: &[u16], mut visit: impl FnMut(Metadata<'_>)) {
-        for (site, watermarks) in self.watermarks.lock().by_site.iter().enumerate() {
+        let all = self.watermarks.lock();
+        for (site, watermarks) in all.by_site.iter().enumerate() {
+            if all.active & 1 << site != 0 {
+                // Assumed invalidations may have replaced all stamps that tell this. This one concerns no slot.
+                visit(self.watermark(site, 0..0, Stamp::NONE.next(0, Stamp::NO_SITE).with_parity(true)));
+            }
             let watermarks = slots.iter().map(|slot| (*slot, watermarks[usize::from(*slot)]));
             for (slots, stamp) in runs(watermarks.filter(|(_, watermark)| *watermark != Stamp::NONE)) {
                 visit(self.watermark(site, slots, stamp));

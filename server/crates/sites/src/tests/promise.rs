@@ -28,7 +28,7 @@ pub struct Promise {
     pub invalidated: BTreeMap<usize, Stamp>,
     /// What sites have ended or invalidated in a round in which they failed. A file or another shard may yet bring it up.
     maybe_gone: BTreeSet<u64>,
-    maybe_invalidated: Stamp,
+    pub maybe_invalidated: Stamp,
     held: BTreeMap<Place, Entry>,
     /// The highest version that each site has had, even if it no longer does.
     latest: BTreeMap<Place, Entry>,

@@ -7,7 +7,7 @@ use super::node::{GROUPS, Node, Record, SLOTS, deletion_wins, is_in, slot_of};
 use super::promise::{Place, Promise};
 use super::world::{Shard, Start, World};
 use crate::{GroupTarget, KeyName, Keyspace};
-use larder_base::stamp::Version;
+use larder_base::stamp::{Stamp, Version};
 use larder_testing::{Random, seeds_after};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,8 @@ const REGRESSIONS: &[u64] = &[
     992_195_200_713,
     128_321_874_661,
     259_767_212_909,
+    55_264_706_412,
+    991_973_869_464,
 ];
 
 fn name(prefix: &str, number: usize) -> Vec<u8> {
@@ -58,8 +60,8 @@ struct Simulation {
     changing: u64,
     /// The highest write of each key in this round; `None` if the key was also deleted.
     winners: BTreeMap<usize, Option<(Version, u64)>>,
-    /// Each with the keys whose tombstones it may have.
-    files: BTreeMap<Shard, (Vec<Record>, BTreeSet<Place>)>,
+    /// Each with the keys whose tombstones it may have, and the stamp of the tag's.
+    files: BTreeMap<Shard, (Vec<Record>, BTreeSet<Place>, Stamp)>,
 }
 
 impl Simulation {
@@ -259,7 +261,10 @@ impl Simulation {
             5 => self.world.advance(self.random.below_u64(30_000)),
             6 => self.world.move_slot(self.random.below(SLOTS.into()) as u16, shard),
             7 => self.world.restart(shard, Start::Saved),
-            8 => _ = self.files.insert(shard, (self.world.snapshot(shard), self.promise.changed.clone())),
+            8 => {
+                let invalidated = self.promise.invalidated.values().copied().max().unwrap_or_default();
+                self.files.insert(shard, (self.world.snapshot(shard), self.promise.changed.clone(), invalidated));
+            }
             15 | 16 => {
                 for _ in 0..self.random.below(8) {
                     self.world.advance(2000);
@@ -277,7 +282,8 @@ impl Simulation {
                 let start = match kind {
                     10 => Start::Empty,
                     11 | 12 => {
-                        let (records, changed) = self.files.get(&shard).cloned().unwrap_or_default();
+                        let (records, changed, invalidated) = self.files.get(&shard).cloned().unwrap_or_default();
+                        self.promise.maybe_invalidated = self.promise.maybe_invalidated.max(invalidated);
                         self.promise.changed.extend(
                             changed.into_iter().filter(|_| self.promise.may_forget || self.world.skews_ms[site] > 3000),
                         );
