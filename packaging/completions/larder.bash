@@ -16,6 +16,9 @@ _larder() {
             ",$1")
                 cmd="larder"
                 ;;
+            larder,advise)
+                cmd="larder__subcmd__advise"
+                ;;
             larder,backup)
                 cmd="larder__subcmd__backup"
                 ;;
@@ -122,7 +125,7 @@ _larder() {
 
     case "${cmd}" in
         larder)
-            opts="-v -h --version --bind --bind-source-addr --port --memcached-port --admin-port --tcp-backlog --socket-mark-id --tcp-keepalive --timeout --unixsocket --unixsocketperm --unixsocketgroup --tls-port --tls-cert-file --tls-key-file --tls-key-file-pass --tls-client-cert-file --tls-client-key-file --tls-client-key-file-pass --tls-ca-cert-file --tls-ca-cert-dir --tls-auth-clients --tls-auth-clients-user --tls-protocols --tls-ciphers --tls-ciphersuites --tls-prefer-server-ciphers --tls-session-caching --tls-session-cache-size --tls-session-cache-timeout --tls-replication --tls-cluster --tls-sites --protected-mode --requirepass --metrics-without-password --user --aclfile --acl-pubsub-default --acllog-max-len --enable-debug-command --enable-protected-configs --rename-command --daemonize --pidfile --supervised --workers --io-uring --server_cpulist --oom-score-adj --oom-score-adj-values --databases --cluster-databases --dir --shutdown-timeout --rule --origins --save --dbfilename --snapshot-every --snapshot-keep --load --salvage --rdb-version-check --rdbcompression --rdbchecksum --stop-writes-on-bgsave-error --shutdown-on-sigint --shutdown-on-sigterm --appendonly --appendfsync --appendfilename --appenddirname --auto-aof-rewrite-percentage --auto-aof-rewrite-min-size --aof-load-truncated --aof-load-corrupt-tail-max-size --warm --serve-while-warming --warm-every --warm-keys --warm-memory --warm-values --warm-age-max --maxclients --client-output-buffer-limit --client-query-buffer-limit --proto-max-bulk-len --maxmemory-clients --maxmemory --maxmemory-policy --evict-by-load-time --compress-values --maxmemory-samples --lfu-log-factor --lfu-decay-time --tracking-table-max-keys --loglevel --logfile --log-format --hide-user-data-from-log --syslog-enabled --syslog-ident --syslog-facility --otlp-endpoint --slowlog-log-slower-than --busy-reply-threshold --slowlog-max-len --commandlog-request-larger-than --commandlog-reply-larger-than --commandlog-large-request-max-len --commandlog-large-reply-max-len --hotkeys-top-k --latency-monitor-threshold --latency-tracking --latency-tracking-info-percentiles --notify-keyspace-events --hash-max-listpack-entries --hash-max-listpack-value --list-max-listpack-size --set-max-intset-entries --set-max-listpack-entries --set-max-listpack-value --zset-max-listpack-entries --zset-max-listpack-value --hll-sparse-max-bytes --stream-node-max-bytes --stream-node-max-entries --stream-idmp-duration --stream-idmp-maxsize --replicaof --masterauth --masteruser --replica-read-only --replica-serve-stale-data --replica-priority --replica-announced --replica-announce-ip --replica-announce-port --repl-backlog-size --repl-backlog-ttl --repl-timeout --repl-ping-replica-period --min-replicas-to-write --min-replicas-max-lag --durability --durability-timeout --cluster-enabled --cluster-nodes --join --bus-port --cluster-secret --cluster-replicas --cluster-announce-ip --cluster-announce-port --cluster-announce-tls-port --cluster-announce-bus-port --cluster-weight --cluster-zone --cluster-node-timeout --cluster-abandon-after --cluster-allow-reads-when-down --routing --forward-port --forward-timeout --cluster-witness --site --site-peer --site-user --site-password --site-memory --site-sync-rate --site-clock-difference-max --site-flushes-cross --site-catch-up-timeout --help demo config rdb cluster sites top health backup restore import origins up"
+            opts="-v -h --version --bind --bind-source-addr --port --memcached-port --admin-port --tcp-backlog --socket-mark-id --tcp-keepalive --timeout --unixsocket --unixsocketperm --unixsocketgroup --tls-port --tls-cert-file --tls-key-file --tls-key-file-pass --tls-client-cert-file --tls-client-key-file --tls-client-key-file-pass --tls-ca-cert-file --tls-ca-cert-dir --tls-auth-clients --tls-auth-clients-user --tls-protocols --tls-ciphers --tls-ciphersuites --tls-prefer-server-ciphers --tls-session-caching --tls-session-cache-size --tls-session-cache-timeout --tls-replication --tls-cluster --tls-sites --protected-mode --requirepass --metrics-without-password --user --aclfile --acl-pubsub-default --acllog-max-len --enable-debug-command --enable-protected-configs --rename-command --daemonize --pidfile --supervised --workers --io-uring --server_cpulist --oom-score-adj --oom-score-adj-values --databases --cluster-databases --dir --shutdown-timeout --rule --origins --save --dbfilename --snapshot-every --snapshot-keep --load --salvage --rdb-version-check --rdbcompression --rdbchecksum --stop-writes-on-bgsave-error --shutdown-on-sigint --shutdown-on-sigterm --appendonly --appendfsync --appendfilename --appenddirname --auto-aof-rewrite-percentage --auto-aof-rewrite-min-size --aof-load-truncated --aof-load-corrupt-tail-max-size --warm --serve-while-warming --warm-every --warm-keys --warm-memory --warm-values --warm-age-max --maxclients --client-output-buffer-limit --client-query-buffer-limit --proto-max-bulk-len --maxmemory-clients --maxmemory --maxmemory-policy --evict-by-load-time --compress-values --maxmemory-samples --lfu-log-factor --lfu-decay-time --tracking-table-max-keys --loglevel --logfile --log-format --hide-user-data-from-log --syslog-enabled --syslog-ident --syslog-facility --otlp-endpoint --slowlog-log-slower-than --busy-reply-threshold --slowlog-max-len --commandlog-request-larger-than --commandlog-reply-larger-than --commandlog-large-request-max-len --commandlog-large-reply-max-len --hotkeys-top-k --latency-monitor-threshold --latency-tracking --latency-tracking-info-percentiles --notify-keyspace-events --hash-max-listpack-entries --hash-max-listpack-value --list-max-listpack-size --set-max-intset-entries --set-max-listpack-entries --set-max-listpack-value --zset-max-listpack-entries --zset-max-listpack-value --hll-sparse-max-bytes --stream-node-max-bytes --stream-node-max-entries --stream-idmp-duration --stream-idmp-maxsize --replicaof --masterauth --masteruser --replica-read-only --replica-serve-stale-data --replica-priority --replica-announced --replica-announce-ip --replica-announce-port --repl-backlog-size --repl-backlog-ttl --repl-timeout --repl-ping-replica-period --min-replicas-to-write --min-replicas-max-lag --durability --durability-timeout --cluster-enabled --cluster-nodes --join --bus-port --cluster-secret --cluster-replicas --cluster-announce-ip --cluster-announce-port --cluster-announce-tls-port --cluster-announce-bus-port --cluster-weight --cluster-zone --cluster-node-timeout --cluster-abandon-after --cluster-allow-reads-when-down --routing --forward-port --forward-timeout --cluster-witness --site --site-peer --site-user --site-password --site-memory --site-sync-rate --site-clock-difference-max --site-flushes-cross --site-catch-up-timeout --help demo config rdb cluster sites top advise health backup restore import origins up"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1230,6 +1233,102 @@ _larder() {
                     return 0
                     ;;
                 --site-catch-up-timeout)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                *)
+                    COMPREPLY=()
+                    ;;
+            esac
+            COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+            return 0
+            ;;
+        larder__subcmd__advise)
+            opts="-h --tls --cacert --cacertdir --cert --key --sni --verify-host --insecure --user --pass --json --at --port --requirepass --help"
+            if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
+                COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
+                return 0
+            fi
+            case "${prev}" in
+                --cacert)
+                    local oldifs
+                    if [ -n "${IFS+x}" ]; then
+                        oldifs="$IFS"
+                    fi
+                    IFS=$'\n'
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    if [ -n "${oldifs+x}" ]; then
+                        IFS="$oldifs"
+                    fi
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o filenames
+                    fi
+                    return 0
+                    ;;
+                --cacertdir)
+                    COMPREPLY=()
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o plusdirs
+                    fi
+                    return 0
+                    ;;
+                --cert)
+                    local oldifs
+                    if [ -n "${IFS+x}" ]; then
+                        oldifs="$IFS"
+                    fi
+                    IFS=$'\n'
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    if [ -n "${oldifs+x}" ]; then
+                        IFS="$oldifs"
+                    fi
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o filenames
+                    fi
+                    return 0
+                    ;;
+                --key)
+                    local oldifs
+                    if [ -n "${IFS+x}" ]; then
+                        oldifs="$IFS"
+                    fi
+                    IFS=$'\n'
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    if [ -n "${oldifs+x}" ]; then
+                        IFS="$oldifs"
+                    fi
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o filenames
+                    fi
+                    return 0
+                    ;;
+                --sni)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --user)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --pass)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --at)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --port)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --requirepass)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace

@@ -292,10 +292,11 @@ complete -c larder -n "__fish_larder_needs_command" -a "rdb" -d 'Inspect RDB fil
 complete -c larder -n "__fish_larder_needs_command" -a "cluster" -d 'Inspect or change a cluster through any of its nodes'
 complete -c larder -n "__fish_larder_needs_command" -a "sites" -d 'Inspect the links of a site to the other sites'
 complete -c larder -n "__fish_larder_needs_command" -a "top" -d 'Show which prefixes and keys account for the memory and requests of a node or cluster'
+complete -c larder -n "__fish_larder_needs_command" -a "advise" -d 'Show what hurts the database behind a node or cluster, and rules that would help'
 complete -c larder -n "__fish_larder_needs_command" -a "health" -d 'Check whether a node has its data and serves clients; exits with 1 if not'
 complete -c larder -n "__fish_larder_needs_command" -a "backup" -d 'Copy all keys, functions and rules of a node or cluster to one file'
 complete -c larder -n "__fish_larder_needs_command" -a "restore" -d 'Load a backup into a running node, or a cluster of any size'
-complete -c larder -n "__fish_larder_needs_command" -a "import" -d 'Copy all keys of a running Redis, Valkey, Larder or memcached to another server or cluster'
+complete -c larder -n "__fish_larder_needs_command" -a "import" -d 'Copy a running Redis, Valkey, Larder or memcached to another server or cluster'
 complete -c larder -n "__fish_larder_needs_command" -a "origins" -d 'Work with the origins file of read-through'
 complete -c larder -n "__fish_larder_needs_command" -a "up" -d 'Run all nodes of a directory as child processes with a common log, and stop them together'
 complete -c larder -n "__fish_larder_using_subcommand demo; and not __fish_seen_subcommand_from flood penetration avalanche cold-start scale-out failover" -l port -d 'The TCP port to listen on' -r -f
@@ -537,6 +538,21 @@ complete -c larder -n "__fish_larder_using_subcommand top" -l verify-host -d 'Al
 complete -c larder -n "__fish_larder_using_subcommand top" -l insecure -d 'Accept any certificate of the node'
 complete -c larder -n "__fish_larder_using_subcommand top" -l json -d 'Print JSON'
 complete -c larder -n "__fish_larder_using_subcommand top" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c larder -n "__fish_larder_using_subcommand advise" -l cacert -d 'The CA certificate to verify the node with [default: the tls-ca-cert-file setting]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand advise" -l cacertdir -d 'A folder of CA certificates to verify the node with' -r -f -a "(__fish_complete_directories)"
+complete -c larder -n "__fish_larder_using_subcommand advise" -l cert -d 'The client certificate to present to the node [default: the configured one]' -r -F
+complete -c larder -n "__fish_larder_using_subcommand advise" -l key -d 'The private key of --cert' -r -F
+complete -c larder -n "__fish_larder_using_subcommand advise" -l sni -d 'The host name to ask the server for [default: that of its address]' -r
+complete -c larder -n "__fish_larder_using_subcommand advise" -l user -d 'The user to log in as' -r
+complete -c larder -n "__fish_larder_using_subcommand advise" -l pass -d 'The password [default: the requirepass setting, for example from LARDER_REQUIREPASS]' -r
+complete -c larder -n "__fish_larder_using_subcommand advise" -l at -d 'A node, or any node of a cluster [default: this machine, at the configured port]' -r
+complete -c larder -n "__fish_larder_using_subcommand advise" -l port -d 'The TCP port to listen on' -r -f
+complete -c larder -n "__fish_larder_using_subcommand advise" -l requirepass -d 'The password that clients must send with AUTH or HELLO; empty means none' -r -f
+complete -c larder -n "__fish_larder_using_subcommand advise" -l tls -d 'Connect with TLS [default: on if the port setting is 0]'
+complete -c larder -n "__fish_larder_using_subcommand advise" -l verify-host -d 'Also check that the node\'s certificate is for that host'
+complete -c larder -n "__fish_larder_using_subcommand advise" -l insecure -d 'Accept any certificate of the node'
+complete -c larder -n "__fish_larder_using_subcommand advise" -l json -d 'Print JSON'
+complete -c larder -n "__fish_larder_using_subcommand advise" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c larder -n "__fish_larder_using_subcommand health" -l at -d 'The node [default: this machine, at the configured port]' -r
 complete -c larder -n "__fish_larder_using_subcommand health" -l cacert -d 'The CA certificate to verify the node with [default: the tls-ca-cert-file setting]' -r -F
 complete -c larder -n "__fish_larder_using_subcommand health" -l cacertdir -d 'A folder of CA certificates to verify the node with' -r -f -a "(__fish_complete_directories)"

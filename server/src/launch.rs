@@ -68,6 +68,7 @@ pub fn run(args: impl Iterator<Item = OsString>, env: impl Iterator<Item = (OsSt
         #[cfg(not(larder_without = "sites"))]
         Ok(Invocation::Sites(job, config)) => exit_code(larder_sites_feature::cli::run(&job, &config)),
         Ok(Invocation::Top(job, config)) => exit_code(top::run(&job, &config)),
+        Ok(Invocation::Advise(job, config)) => exit_code(larder_advisor::cli::run(&job, &config)),
         Ok(Invocation::Health(job, config)) => exit_code(health::run(&job, &config)),
         Ok(Invocation::Backup(job, config)) => exit_code(backup::run(&job, &config)),
         #[cfg(larder_without = "origins")]

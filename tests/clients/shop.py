@@ -39,6 +39,7 @@ import random
 import sys
 import time
 from collections import Counter, defaultdict
+from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
 
@@ -163,6 +164,10 @@ async def play(apps: list[list[Process]], seed: int, rate: int) -> list[Run]:
     await asyncio.gather(*(store(app, workload.SESSIONS, workload.LONG_TTL) for app in apps))
     # This comes first, while the rule has seen no slow load.
     await asyncio.gather(*map(stampede, apps, runs))
+    return await serve_all(apps, runs, seed, rate)
+
+
+async def serve_all(apps: list[list[Process]], runs: list[Run], seed: int, rate: int) -> list[Run]:
     start = time.monotonic()
     await asyncio.gather(*(store(app, workload.PRODUCTS, workload.MASS_EXPIRY.start) for app in apps))
     shops = [Shop(app, run, start) for app, run in zip(apps, runs)]
@@ -177,7 +182,9 @@ async def play(apps: list[list[Process]], seed: int, rate: int) -> list[Run]:
     return runs
 
 
-async def run_apps(name: str, arguments: list[tuple[str, int]], seed: int, rate: int) -> list[Run]:
+async def run_apps(
+    name: str, arguments: list[tuple[str, int]], seed: int, rate: int, play: Callable = play
+) -> list[Run]:
     language = framework_of(name).language
     command = [INTERPRETERS[language], Path(__file__).parent / "shop" / f"app.{language}"]
     async with contextlib.AsyncExitStack() as stack:

@@ -98,6 +98,27 @@ def show_warning(browser, client, admin_port):
     page.close()
 
 
+def review_advice(browser, client, admin_port):
+    """A stampede becomes a finding, whose proposal goes through the form."""
+    for _ in range(3):
+        client.delete("<i>:1")
+        for _ in range(10):
+            client.get("<i>:1")
+        time.sleep(0.05)
+        for _ in range(10):
+            client.set("<i>:1", "x")
+    page = open_page(browser, admin_port, "-phone")
+    expect(page.locator("#advice")).to_contain_text("30 loads")
+    page.get_by_role("button", name="Review").click()
+    expect(page.get_by_label("Prefix of the keys")).to_have_value("<i>:")
+    page.get_by_label("User").fill("editor")
+    page.get_by_label("Password").fill("hush")
+    page.keyboard.press("Enter")
+    expect(page.locator("#advice")).to_contain_text("Nothing was found")
+    assert client.execute_command("CACHE.RULE", "GET", "<i>:")[:2] == ["lease", "on"]
+    page.close()
+
+
 def show_trouble(browser, client, admin_port):
     """Failing requests turn the first line red, and odd keys leave the page as it is."""
     page = open_page(browser, admin_port, "-phone")
@@ -213,6 +234,7 @@ def main(children, playwright):
     for screen in SCREENS:
         edit_rule(open_page(browser, admin_port, screen), client)
     show_warning(browser, client, admin_port)
+    review_advice(browser, client, admin_port)
     show_trouble(browser, client, admin_port)
     if FOLDER:
         photograph_node(browser, children)

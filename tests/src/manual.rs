@@ -77,7 +77,7 @@ fn run(examples: &[Example], root: &Path, folder: &Path) -> String {
         "mkdir examples/shop-postgres; cp '{}'/examples/shop-postgres/*.{{sh,sql,toml}} examples/shop-postgres\n",
         root.display()
     );
-    script += &format!("cp -r '{}'/cluster-configs .\n", root.display());
+    script += &format!("cp -r '{0}'/cluster-configs .; cp '{0}'/examples/crowd.sh examples\n", root.display());
     for Example { command, .. } in examples {
         script += &format!("{command}\n{}printf '{SEPARATOR}'\n", wait_for_node(command).unwrap_or_default());
     }

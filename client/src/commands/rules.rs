@@ -10,6 +10,9 @@ commands! {
         /// Sets a key to its rule's absent-value, which marks it as having no value.
         fn cache_absent(key: key) -> () = "CACHE.ABSENT";
 
+        /// Returns what hurts the database, with rules that would help, and the misses by cause.
+        fn cache_advise<T = HashMap<String, Reply>>() -> T = "CACHE.ADVISE";
+
         /// Invalidates all keys with a prefix. They are removed, or with SOFT become stale.
         fn cache_clear(prefix: arg) -> () = "CACHE.CLEAR";
 

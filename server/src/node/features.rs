@@ -4,10 +4,12 @@ use super::error::StartError;
 use super::threads::FeatureThread;
 use larder_config::Config;
 use larder_engine::feature::Features;
+use std::sync::Arc;
 
 /// Adds the commands of all features. They exist even where a feature is off, so that users' rules may name them.
 pub fn add_commands() {
     larder_commands::table::extend(&[
+        larder_advisor::COMMANDS,
         #[cfg(not(larder_without = "origins"))]
         larder_origin_feature::COMMANDS,
         #[cfg(not(larder_without = "sites"))]
@@ -25,6 +27,7 @@ pub(super) fn configured(config: &Config) -> Result<(Features, Vec<FeatureThread
     if !config.site.is_empty() {
         threads.push(add_sites(&mut features, config)?);
     }
+    features.all.push(Arc::new(larder_advisor::Advisor::default()));
     Ok((features, threads))
 }
 

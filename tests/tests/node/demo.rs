@@ -37,6 +37,17 @@ fn count(round: &Value, field: &str) -> u64 {
     round[field].as_u64().unwrap_or_else(|| panic!("{round} has no {field}"))
 }
 
+/// The advisor's only findings are these proposals. Returns the most loads that it predicts with each.
+#[track_caller]
+fn predictions<const N: usize>(round: &Value, proposals: [&str; N]) -> [u64; N] {
+    let findings = round["findings"].as_array().unwrap();
+    assert_eq!(findings.len(), N, "{round}");
+    proposals.map(|fields| {
+        let finding = findings.iter().find(|it| it["command"] == format!("CACHE.RULE SET product: {fields}"));
+        count(finding.unwrap_or_else(|| panic!("{round} lacks {fields}")), "predicted_max")
+    })
+}
+
 #[test]
 fn the_scenarios_are_listed() {
     let help = Launch::new().args("demo").run().stdout;
@@ -71,7 +82,9 @@ fn leases_stop_a_flood() {
     assert_eq!([count(&stale, "connections"), count(&multiplexed, "connections")], [200, 1]);
     assert!(count(&without, "queries") > 300);
     assert!(count(&leased, "longest_get_ms") > 20, "readers wait for the load");
+    assert!(count(&leased, "queries") <= predictions(&without, ["lease on"])[0]);
     for round in [leased, stale, multiplexed] {
+        predictions(&round, []);
         assert!((2..60).contains(&count(&round, "queries")), "{round}");
     }
 }
@@ -79,7 +92,14 @@ fn leases_stop_a_flood() {
 #[test]
 #[ignore = "timed; tests/long runs it"]
 fn negative_entries_and_guards_stop_penetration() {
-    let [without, negative, guarded] = rounds::<3>("penetration").map(|round| count(&round, "queries"));
+    let rounds = rounds::<3>("penetration");
+    let [without, negative, guarded] = rounds.each_ref().map(|round| count(round, "queries"));
+    let marker = "absent-marker json negative-ttl 1m";
+    // All rows are stored at once, with the same TTL.
+    let jitter = "ttl-jitter 10%";
+    let [with_marker, with_guard, _] = predictions(&rounds[0], [marker, &format!("{marker} guard product"), jitter]);
+    assert!(negative <= with_marker && guarded <= with_guard);
+    predictions(&rounds[2], [jitter]);
     assert!(without > 1000);
     assert!((200..without * 2 / 3).contains(&negative), "only the repeated ids are spared");
     assert!(guarded < 20);
@@ -91,6 +111,8 @@ fn jitter_flattens_an_avalanche() {
     let [without, with] = rounds::<2>("avalanche");
     assert!(count(&without, "queries") > 500 && count(&with, "queries") > 500);
     assert!(count(&with, "queries_per_second_max") < count(&without, "queries_per_second_max") * 2 / 3);
+    assert!(count(&with, "queries_per_second_max") <= predictions(&without, ["ttl-jitter 50%"])[0]);
+    predictions(&with, []);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 mod accepting;
 mod admin_access;
+mod advisor;
 mod append_only;
 mod backup;
 mod blocking;

@@ -33,6 +33,18 @@ pages! {
     cache_commands: "docs/reference/cache-commands.md",
 }
 
+const REDIS_PAGE: &str = "docs/start/import.md";
+
+#[test]
+#[cfg_attr(
+    any(missing = "namespaces", missing = "ip", missing = "redis-cli", missing = "redis-server"),
+    ignore = "needs namespaces, ip, redis-cli and redis-server"
+)]
+fn import_advise_and_apply() {
+    let _permit = TestPermit::acquire(TestLoad::Waiting);
+    check_page(REDIS_PAGE);
+}
+
 /// The pages that start PostgreSQL.
 const POSTGRES_PAGES: &[&str] = &["docs/start/capture.md", "examples/README.md"];
 
@@ -53,7 +65,8 @@ fn every_session_is_run() {
     for file in folders.filter_map(|folder| std::fs::read_dir(folder.path()).ok()).flatten().flatten() {
         let has_session = std::fs::read_to_string(file.path()).is_ok_and(|text| text.contains("```console"));
         assert!(
-            !has_session || PAGES.iter().chain(POSTGRES_PAGES).any(|page| file.path().ends_with(page)),
+            !has_session
+                || PAGES.iter().chain(POSTGRES_PAGES).chain([&REDIS_PAGE]).any(|page| file.path().ends_with(page)),
             "{file:?} has no test"
         );
     }

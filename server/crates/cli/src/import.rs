@@ -16,6 +16,9 @@ use std::time::{Duration, Instant};
 /// The keys that are listed for people. JSON has more.
 const SHOWN_KEYS_MAX: usize = 20;
 
+/// The lines of input that are read ahead.
+const LINES_MAX: usize = 100;
+
 /// Why the command exits with 1.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportFailure {
@@ -146,7 +149,7 @@ impl Operator for Terminal<'_> {
 
     fn take_input(&mut self) -> OperatorInput {
         let input = self.input.get_or_insert_with(|| {
-            let (lines, input) = mpsc::sync_channel(100);
+            let (lines, input) = mpsc::sync_channel(LINES_MAX);
             std::thread::spawn(move || {
                 io::stdin().lock().split(b'\n').map_while(Result::ok).all(|_| lines.send(()).is_ok())
             });
@@ -154,10 +157,13 @@ impl Operator for Terminal<'_> {
             std::thread::sleep(Duration::from_millis(100));
             input
         });
-        match input.try_iter().count() {
-            0 if input.try_recv() == Err(mpsc::TryRecvError::Disconnected) => OperatorInput::Closed,
-            0 => OperatorInput::None,
-            _ => OperatorInput::Line,
+        match input.try_recv() {
+            Ok(()) => {
+                input.try_iter().take(LINES_MAX).for_each(drop);
+                OperatorInput::Line
+            }
+            Err(mpsc::TryRecvError::Empty) => OperatorInput::None,
+            Err(mpsc::TryRecvError::Disconnected) => OperatorInput::Closed,
         }
     }
 }

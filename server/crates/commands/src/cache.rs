@@ -35,7 +35,7 @@ pub use read::{
     reply_without_lease, request_load,
 };
 use std::sync::Arc;
-pub use top::top_report;
+pub use top::{survey, top_report};
 pub use versions::set_versioned;
 pub use write::{
     ExpirySpec, WrittenValue, answers_lease, delete_missing, exempt_counter, note_refused_fill, remove_stale,

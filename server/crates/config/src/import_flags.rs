@@ -50,7 +50,7 @@ pub(crate) fn command() -> Command {
     let percent =
         |text: &str| text.trim_end_matches('%').parse().ok().filter(|percent: &u8| (1..=100).contains(percent));
     Command::new("import")
-        .about("Copy all keys of a running Redis, Valkey, Larder or memcached to another server or cluster")
+        .about("Copy a running Redis, Valkey, Larder or memcached to another server or cluster")
         .disable_version_flag(true)
         .arg(Arg::new("source").value_name("SOURCE").required(true).help("The server to read, or any node of its cluster"))
         .arg(Arg::new("target").value_name("TARGET").required(true).help("The server to write, or any node of its cluster"))

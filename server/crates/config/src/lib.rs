@@ -85,6 +85,8 @@ pub enum Invocation {
     Sites(SitesCommand, Box<Config>),
     /// Show what fills and uses a node. The configuration tells how to connect to it.
     Top(TopCommand, Box<Config>),
+    /// Show what hurts the database, and rules that would help. The configuration tells how to connect to the nodes.
+    Advise(TopCommand, Box<Config>),
     /// Check whether a node can serve clients. The configuration tells how to connect to it.
     Health(HealthCommand, Box<Config>),
     /// Write or restore a backup. The configuration tells how to connect to the nodes.
@@ -226,6 +228,9 @@ pub fn read_on_host(
     }
     if let CliAction::Top(command) = command_line.action {
         return Ok(Invocation::Top(command, Box::new(Config::new(values))));
+    }
+    if let CliAction::Advise(command) = command_line.action {
+        return Ok(Invocation::Advise(command, Box::new(Config::new(values))));
     }
     if let CliAction::Health(command) = command_line.action {
         return Ok(Invocation::Health(command, Box::new(Config::new(values))));
@@ -441,7 +446,7 @@ mod tests {
 
     #[test]
     fn unknown_commands_are_reported() {
-        let commands = "the commands are config, rdb, cluster, sites, top, health, backup, restore, import, origins, up, demo and help; without one, larder runs a node";
+        let commands = "the commands are config, rdb, cluster, sites, top, advise, health, backup, restore, import, origins, up, demo and help; without one, larder runs a node";
         assert_eq!(refused(&["inspect"]), format!("larder inspect: there is no such command or file; {commands}"));
         assert_eq!(
             refused(&["clsuter", "status"]),

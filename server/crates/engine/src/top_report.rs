@@ -230,7 +230,7 @@ impl TopReport {
 }
 
 /// Merges the encoded reports of several nodes. `None` if one of them is no report.
-pub fn merge_replies<'a>(replies: impl Iterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
+pub fn merge_replies(replies: &[&[u8]]) -> Option<Vec<u8>> {
     let mut merged: Option<TopReport> = None;
     let mut out = Reply::default();
     for encoded in replies {
@@ -362,7 +362,7 @@ mod tests {
         for protocol in [2, 3] {
             let reports = [one.clone(), other.clone()]
                 .map(|rows| encoded(&report(TopRows::Prefixes(rows), TopView::Prefixes), protocol));
-            let merged = merge_replies(reports.iter().map(Vec::as_slice)).unwrap();
+            let merged = merge_replies(&reports.iter().map(Vec::as_slice).collect::<Vec<_>>()).unwrap();
             assert_eq!(merged[0], if protocol == 3 { b'%' } else { b'*' });
             let merged = decoded(&merged);
             let totals = NodeTotals { nodes: 2, hits: 10, memory: 2000, age_ms: 7, ..NodeTotals::default() };
@@ -385,7 +385,7 @@ mod tests {
             let rows = vec![key("none", 1, 0.5), key("large", 500, 1.0), key("hot", 9, 70.5), key("x", 2, 0.7)];
             let other = encoded(&report(TopRows::Keys(Vec::new()), view), 2);
             let one = encoded(&report(TopRows::Keys(rows), view), 2);
-            let merged = decoded(&merge_replies([&one[..], &other].into_iter()).unwrap());
+            let merged = decoded(&merge_replies(&[&one, &other]).unwrap());
             let TopRows::Keys(rows) = merged.rows else { panic!("{merged:?}") };
             assert_eq!((&*rows[0].key, rows.len()), (first.as_bytes(), 3));
         }
@@ -402,7 +402,7 @@ mod tests {
     #[test]
     fn other_replies_are_no_reports() {
         for reply in [&b"+OK\r\n"[..], b"*2\r\n$1\r\na\r\n:1\r\n", b"*1\r\n:1\r\n", b"$-1\r\n", b""] {
-            assert_eq!(merge_replies([reply].into_iter()), None);
+            assert_eq!(merge_replies(&[reply]), None);
         }
     }
 }

@@ -45,7 +45,7 @@ impl LockedKeys<'_> {
     /// If the key holds another type.
     #[inline]
     pub fn read<K: CollectionType>(&mut self, key: Key<'_>) -> Result<Option<&K>, WrongType> {
-        self.get(key).map(CacheEntry::collection).transpose()
+        self.get_as(key, false).map(CacheEntry::collection).transpose()
     }
 
     /// Like [`LockedKeys::read`], without counting anything. As it takes `&self`, several collections can be read

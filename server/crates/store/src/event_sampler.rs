@@ -36,7 +36,18 @@ pub struct EventSampler {
 
 thread_local! {
     static REQUESTS: EventSampler = const { EventSampler::new() };
-    static REMOVALS: EventSampler = const { EventSampler::new() };
+    static EVENTS: [EventSampler; 4] = const { [const { EventSampler::new() }; 4] };
+}
+
+/// The events that are sampled beside requests, each by itself.
+#[derive(Clone, Copy)]
+pub(crate) enum SampledEvent {
+    /// An expiry or an eviction.
+    Removal,
+    Miss,
+    Load,
+    /// An increment, a refused `NX` or a renewed TTL.
+    Use,
 }
 
 impl EventSampler {
@@ -103,14 +114,17 @@ pub fn sample_request() -> u16 {
     REQUESTS.with(EventSampler::sample)
 }
 
-/// Decides whether an expiry or eviction is sampled. Returns how many it stands for, 0 if it is not.
+/// Decides whether an event is sampled. Returns how many it stands for, 0 if it is not.
 #[inline]
-pub(crate) fn removal_weight() -> u16 {
-    REMOVALS.with(|sampler| match sampler.skip.get() {
-        0 => sampler.sample(),
-        skip => {
-            sampler.skip.set(skip - 1);
-            0
+pub(crate) fn weight(event: SampledEvent) -> u16 {
+    EVENTS.with(|samplers| {
+        let sampler = &samplers[event as usize];
+        match sampler.skip.get() {
+            0 => sampler.sample(),
+            skip => {
+                sampler.skip.set(skip - 1);
+                0
+            }
         }
     })
 }
@@ -118,7 +132,7 @@ pub(crate) fn removal_weight() -> u16 {
 /// Lets this thread count more events exactly. Called about 20 times a second.
 pub fn refill() {
     REQUESTS.with(EventSampler::refill);
-    REMOVALS.with(EventSampler::refill);
+    EVENTS.with(|samplers| samplers.iter().for_each(EventSampler::refill));
 }
 
 #[cfg(test)]

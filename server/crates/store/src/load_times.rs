@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
 /// Longer times are not loads: the client that missed the key went away, and another one wrote it later.
-const LOAD_MS_MAX: u32 = 60_000;
+pub(crate) const LOAD_MS_MAX: u32 = 60_000;
 
 const SETS: usize = 8;
 const WAYS: usize = 8;
@@ -34,16 +34,18 @@ struct Miss {
 
 impl RecentMisses {
     /// Records a miss. Of several misses of a key, the first one counts, since its client usually writes the key.
-    pub fn record(&mut self, db: usize, place: KeyPlace, now_ms: u64) {
+    /// Returns the time since that one, if this is another.
+    pub fn record(&mut self, db: usize, place: KeyPlace, now_ms: u64) -> Option<u32> {
         let (set, key) = position(db, place);
         let (set, now) = (&mut self.0[set], now_ms as u32);
         let age = |miss: &Miss| if miss.key == 0 { u32::MAX } else { now.wrapping_sub(miss.at_ms) };
         let known = set.iter().position(|miss| miss.key == key);
-        if known.is_some_and(|way| age(&set[way]) <= LOAD_MS_MAX) {
-            return;
+        if let Some(waited_ms @ ..=LOAD_MS_MAX) = known.map(|way| age(&set[way])) {
+            return Some(waited_ms);
         }
         let way = known.or_else(|| (0..WAYS).max_by_key(|&way| age(&set[way])));
         set[way.unwrap_or(0)] = Miss { key, at_ms: now };
+        None
     }
 
     /// The time since the miss of a key that is written now, in milliseconds, if that was a load.
@@ -78,7 +80,13 @@ impl Miss {
 
 /// The number of the set for a key, and [`Miss::key`].
 fn position(db: usize, place: KeyPlace) -> (usize, u32) {
-    ((place.hash >> 32) as usize % SETS, (place.hash as u32).wrapping_add(db as u32).max(1))
+    ((place.hash >> 32) as usize % SETS, fingerprint(db, place))
+}
+
+/// Bits of a key's hash that are never all 0.
+#[inline(always)]
+pub(crate) fn fingerprint(db: usize, place: KeyPlace) -> u32 {
+    (place.hash as u32).wrapping_add(db as u32).max(1)
 }
 
 /// The load times of a node. Workers update them without a lock; a lost update of a mean does not matter.
@@ -239,7 +247,7 @@ mod tests {
     #[test]
     fn the_oldest_misses_are_forgotten_first() {
         let mut misses = RecentMisses::default();
-        (0..10_000).for_each(|number| misses.record(0, place(number), NOW + number));
+        (0..10_000).for_each(|number| _ = misses.record(0, place(number), NOW + number));
         let kept = |misses: &mut RecentMisses, range: std::ops::Range<u64>| {
             range.filter(|&number| misses.take(0, place(number), NOW + 10_000).is_some()).count()
         };

@@ -132,10 +132,16 @@ impl<'a> LockedKeys<'a> {
     /// The entry of a key, if it exists. Counts a hit or a miss, and an access.
     #[inline]
     pub fn get(&mut self, key: Key<'_>) -> Option<CacheEntry<'_>> {
+        self.get_as(key, true)
+    }
+
+    /// Like [`LockedKeys::get`]. A missing collection may just be empty, while a missing string usually needs a load.
+    #[inline(always)]
+    pub(super) fn get_as(&mut self, key: Key<'_>, is_string: bool) -> Option<CacheEntry<'_>> {
         let (store, db, context) = (self.store, self.db, self.context);
         let stripe = self.held.stripe_mut(key.place.stripe());
-        let found =
-            stripe.get(db, key, context, move |stripe, found| store.read_compressed(stripe, key, found, context));
+        let found = stripe
+            .get(db, key, is_string, context, move |stripe, found| store.read_compressed(stripe, key, found, context));
         if !context.no_touch {
             self.store.memory_limit.watch_read(key.place.hash, found);
         }
@@ -156,7 +162,7 @@ impl<'a> LockedKeys<'a> {
         stripe.counters.hits += u64::from(found.is_some());
         stripe.counters.misses += u64::from(found.is_none());
         if context.sample_weight > 0 {
-            stripe.activity.count_read(key.bytes, found.is_some(), context.sample_weight);
+            stripe.activity.count_read(db, key.bytes, found.is_some(), context);
         }
         found.map(|(_, block)| stripe.entry(block))
     }
@@ -175,14 +181,35 @@ impl<'a> LockedKeys<'a> {
         stripe.counters.hits += u64::from(is_hit);
         stripe.counters.misses += u64::from(!is_hit);
         if context.sample_weight > 0 {
-            stripe.activity.count_read(key.bytes, is_hit, context.sample_weight);
+            stripe.activity.count_read(db, key.bytes, is_hit, context);
         }
     }
 
-    /// How long a client took to load the value that is about to be written, in milliseconds. Only known with the
-    /// policy `allkeys-larder`.
+    /// How long a client took to load the value that is about to be written, in milliseconds.
     pub fn load_ms(&self, key: Key<'_>) -> Option<u32> {
         self.held.stripe(key.place.stripe()).load_ms(self.db, key.place, self.context)
+    }
+
+    /// Tells the statistics of loads that `NX` has refused a write: a load that came late, or an attempt to get a lock.
+    pub fn note_refused_write(&mut self, key: Key<'_>) {
+        let (db, context) = (self.db, self.context);
+        let stripe = self.held.stripe_mut(key.place.stripe());
+        if !(stripe.may_watch(db, key.place) && stripe.watch_further_write(db, key, true, context)) {
+            self.note_other_use(key);
+        }
+    }
+
+    /// Tells them that a key is a counter or a lock.
+    #[inline]
+    pub fn note_other_use(&self, key: Key<'_>) {
+        let stripe = self.held.stripe(key.place.stripe());
+        stripe.watch_use(self.db, key.bytes, self.context.now_ms, |group| &mut group.counts.other_uses);
+    }
+
+    /// Tells them that it was `MGET` that has just missed a key.
+    pub fn note_mget_miss(&mut self, key: Key<'_>) {
+        let (db, now_ms) = (self.db, self.context.now_ms);
+        self.held.stripe_mut(key.place.stripe()).watch_mget(db, key.place, now_ms);
     }
 
     /// Sets a key to a value and replaces whatever it held. `None` removes the expiry.
@@ -194,6 +221,9 @@ impl<'a> LockedKeys<'a> {
         let stripe = self.held.stripe_mut(key.place.stripe());
         stripe.clear_invalidation(db, key, context);
         stripe.remove_labels(db, key);
+        if stripe.may_watch(db, key.place) {
+            stripe.watch_further_write(db, key, false, context);
+        }
         self.write(key, value.place(), expiry);
         self.held.stripe_mut(key.place.stripe()).changed(db, key.bytes, ChangeKind::Written);
     }

@@ -104,6 +104,11 @@ impl PrefixStats {
         }
     }
 
+    /// The sums over all keys.
+    pub fn total(&self) -> KeyStats {
+        self.total
+    }
+
     /// Adds the statistics of other keys, or other statistics of the same keys.
     pub fn merge(&mut self, other: &PrefixStats) {
         self.total += other.total;

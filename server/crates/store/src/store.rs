@@ -453,6 +453,7 @@ impl Store {
             stripe.counters = StripeCounters { changes, ..StripeCounters::default() };
             stripe.expired_fields = 0;
             stripe.take_new_hits();
+            stripe.forget_open_misses(&|_| true);
         });
         self.load_times.reset_totals();
         self.activity.reset();

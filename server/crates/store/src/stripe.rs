@@ -4,6 +4,7 @@ pub use super::access_context::{AccessContext, ExpiryMode};
 use super::arena::{Arena, BlockRef, NIL, RecordHint};
 use super::compressed_value::is_compressed;
 use super::event_sampler;
+use super::event_sampler::SampledEvent;
 use super::evict::ghost::Ghost;
 use super::evict::load_cost::LoadCost;
 use super::evict::queues::Queues;
@@ -31,6 +32,8 @@ use larder_types::object::Object;
 use larder_types::shared_vec::SharedBox;
 use larder_types::stream::ConsumerGroup;
 use local_expiry::LocalExpiries;
+pub use miss_watch::MissCause;
+use miss_watch::MissWatch;
 use prefetch::{EvictionHints, InsertHints};
 use snapshot::StripeSnapshot;
 use std::collections::BTreeSet;
@@ -50,6 +53,7 @@ mod heat;
 mod hidden_records;
 mod invalidation;
 mod local_expiry;
+mod miss_watch;
 mod prefetch;
 mod rekey;
 pub(super) mod relocation;
@@ -144,6 +148,7 @@ pub struct Stripe {
     /// The keys that were evicted from these slots, with their databases.
     evicted_imports: BTreeSet<(usize, Box<[u8]>)>,
     insert_hints: InsertHints,
+    miss_watch: MissWatch,
     recent_misses: RecentMisses,
     eviction_hints: EvictionHints,
 }
@@ -304,6 +309,7 @@ impl Stripe {
             number,
             snapshot: None,
             insert_hints: InsertHints::default(),
+            miss_watch: MissWatch::default(),
             recent_misses: RecentMisses::default(),
             eviction_hints: EvictionHints::default(),
             load_times,
@@ -389,12 +395,13 @@ impl Stripe {
         &mut self,
         db: usize,
         key: Key<'_>,
+        is_string: bool,
         context: AccessContext,
         on_compressed: impl FnOnce(&mut Stripe, BlockRef) -> BlockRef,
     ) -> Option<CacheEntry<'_>> {
         let found = self.find_live(db, key, context);
         if context.sample_weight > 0 {
-            self.activity.count_read(key.bytes, found.is_some(), context.sample_weight);
+            self.activity.count_read(db, key.bytes, found.is_some(), context);
         }
         match found {
             Some((_, found)) => {
@@ -411,7 +418,7 @@ impl Stripe {
             }
             None => {
                 self.counters.misses += 1;
-                self.record_miss(db, key.place, context);
+                self.record_miss(db, key, is_string, context);
                 None
             }
         }
@@ -431,7 +438,7 @@ impl Stripe {
         let Some(at) = self.record_of(db, key, hint) else {
             return is_wanted(None).then(|| {
                 self.counters.misses += 1;
-                self.record_miss(db, key.place, context);
+                self.record_miss(db, key, true, context);
                 None
             });
         };
@@ -466,7 +473,7 @@ impl Stripe {
         let is_alike =
             header.is_kind(BlockKind::Bytes) && header.value_len() == value.len() && !header.has_expiry_word();
         let is_reported = self.reported.includes_writes() || self.invalidation.is_any() || header.era() != self.era;
-        if !is_alike || is_reported || parse_i64(value).is_some() {
+        if !is_alike || is_reported || self.may_watch(db, key.place) || parse_i64(value).is_some() {
             return false;
         }
         self.counters.changes += 1;
@@ -562,32 +569,36 @@ impl Stripe {
     }
 
     /// Counts and reports a record that is about to be deleted because it expired.
-    pub(super) fn expired(&mut self, found: BlockRef) {
+    pub(super) fn expired(&mut self, found: BlockRef, now_ms: u64) {
         self.counters.expired += 1;
-        self.sample_removal(found, |expired| KeyStats { expired, ..KeyStats::default() });
+        self.watch_removal(record::db(self.arena.at(found)), self.key_place_of(found), MissCause::Expired);
+        self.sample_removal(found, now_ms, |expired| KeyStats { expired, ..KeyStats::default() });
         self.report_record(found, ChangeKind::Expired);
     }
 
     /// Counts and reports a record that is about to be evicted.
     pub(super) fn evicted(&mut self, found: BlockRef) {
         self.counters.evicted += 1;
+        let db = record::db(self.arena.at(found));
+        self.watch_removal(db, self.key_place_of(found), MissCause::Evicted);
         if self.importing != 0 && self.is_importing(self.key_place_of(found).local()) {
-            let key = (record::db(self.arena.at(found)), self.entry(found).key().into());
+            let key = (db, self.entry(found).key().into());
             self.evicted_imports.insert(key);
         }
         if matches!(self.lasting_object(found), Some(Object::List(_) | Object::Stream(_))) {
-            self.activity.note_evicted_queue(self.entry(found).key());
+            self.activity.note_evicted_queue(db, self.entry(found).key());
         }
-        self.sample_removal(found, |evicted| KeyStats { evicted, ..KeyStats::default() });
+        self.sample_removal(found, 0, |evicted| KeyStats { evicted, ..KeyStats::default() });
         self.count_for_tenant(found, false);
         self.report_record(found, ChangeKind::Evicted);
     }
 
-    /// Counts a removal for the prefixes of the key, if it is sampled.
-    fn sample_removal(&self, found: BlockRef, stats: impl FnOnce(u64) -> KeyStats) {
-        let weight = event_sampler::removal_weight();
+    /// Counts a removal for the prefixes of the key, if it is sampled. Only an expiry needs the time.
+    fn sample_removal(&self, found: BlockRef, now_ms: u64, stats: impl FnOnce(u64) -> KeyStats) {
+        let weight = event_sampler::weight(SampledEvent::Removal);
         if weight > 0 {
-            self.activity.count(record::key(self.arena.at(found)), stats(weight.into()));
+            let at = self.arena.at(found);
+            self.activity.count(record::db(at), record::key(at), stats(weight.into()), now_ms);
         }
     }
 

@@ -4,6 +4,7 @@
 //! the work, and do other work in between.
 
 use super::hash::KeyPlace;
+use super::load_stats::ExpiryTimes;
 use super::prefix_stats::{KeyStats, PrefixStats};
 use super::store::Store;
 use super::stripe::{AccessContext, CacheEntry};
@@ -29,6 +30,7 @@ pub struct LargeKey {
 #[derive(Default, Debug)]
 pub struct KeyspaceUsage {
     pub prefixes: PrefixStats,
+    pub expiries: ExpiryTimes,
     largest: BinaryHeap<Reverse<LargeKey>>,
 }
 
@@ -37,6 +39,9 @@ impl KeyspaceUsage {
         let (key, bytes) = (entry.key(), entry.memory() as u64);
         let compression_saved = entry.saved_bytes() as u64;
         self.prefixes.add(key, KeyStats { entries: 1, bytes, compression_saved, ..KeyStats::default() });
+        if let Some(expiry_ms) = entry.expiry().filter(|_| entry.object().is_none()) {
+            self.expiries.add(key, expiry_ms);
+        }
         if self.largest.len() < LARGEST_MAX || self.largest.peek().is_some_and(|Reverse(least)| bytes > least.bytes) {
             let KeyPlace { slot, hash } = store.place(key);
             self.offer(LargeKey { bytes, db: entry.db() as u16, slot, hash });
@@ -53,6 +58,7 @@ impl KeyspaceUsage {
     /// Adds the result for other stripes.
     pub fn merge(&mut self, other: KeyspaceUsage) {
         self.prefixes.merge(&other.prefixes);
+        self.expiries.merge(other.expiries);
         other.largest.into_iter().for_each(|Reverse(key)| self.offer(key));
     }
 

@@ -5,7 +5,7 @@ use super::harness::{DemoError, Harness, in_parallel};
 use super::nodes::DemoNode;
 use super::report::{Report, Round};
 use larder_base::digest;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -46,7 +46,8 @@ pub fn flood(harness: &Harness) -> Result<Report, DemoError> {
         } else {
             workload.run(harness, &|_| node.address, || Ok(()))?
         };
-        rounds.push(Round { name, measured, details: json!({ "rule": rule, "connections": connections }) });
+        let details = json!({ "rule": rule, "connections": connections, "findings": findings(&node)? });
+        rounds.push(Round { name, measured, details });
     }
     Ok(Report {
         summary: format!("Stampede: {clients} clients read one key with a TTL of {ttl:?}. A query takes {query:?}."),
@@ -81,7 +82,7 @@ pub fn penetration(harness: &Harness) -> Result<Report, DemoError> {
         let workload = Workload { choose_id, absent_marker: (rule == RULE).then_some("none"), ..SHOP };
         workload.fill(harness, &|_| node.address)?;
         let measured = workload.run(harness, &|_| node.address, || Ok(()))?;
-        Ok(Round { name: name_of(rule), measured, details: json!({ "rule": rule }) })
+        Ok(Round { name: name_of(rule), measured, details: json!({ "rule": rule, "findings": findings(&node)? }) })
     })?;
     Ok(Report {
         summary: format!(
@@ -105,7 +106,7 @@ pub fn avalanche(harness: &Harness) -> Result<Report, DemoError> {
         workload.fill(harness, &|_| node.address)?;
         let measured = workload.run(harness, &|_| node.address, || Ok(()))?;
         let name = format!("{}: at most {} queries in a second", name_of(rule), measured.peak_per_second());
-        Ok(Round { name, measured, details: json!({ "rule": rule }) })
+        Ok(Round { name, measured, details: json!({ "rule": rule, "findings": findings(&node)? }) })
     })?;
     Ok(Report {
         summary: format!("Avalanche: {ROWS} keys are stored together, each with a TTL of {TTL:?}."),
@@ -225,6 +226,11 @@ fn start_with_rule<'a>(harness: &'a Harness, rule: &str) -> Result<DemoNode<'a>,
         return DemoNode::start(harness, &[]);
     }
     DemoNode::start(harness, &["--rule", format!("{PREFIX} {rule}").as_str()])
+}
+
+/// What `larder advise --json` finds after a round.
+fn findings(node: &DemoNode<'_>) -> Result<Value, DemoError> {
+    larder_advisor::cli::findings_json(&node.call("CACHE.ADVISE COUNTS")?).ok_or(DemoError::Pending("no advice"))
 }
 
 fn name_of(rule: &str) -> String {

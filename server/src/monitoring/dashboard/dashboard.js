@@ -433,6 +433,28 @@ function showRules({ rules }) {
     ' lets one client load a missing key while the others wait.'));
 }
 
+function reviewButton({ prefix, kind, form }, rules) {
+  if (form == null) return null;
+  const button = element('button', { type: 'button', 'aria-label': `Review the rule for ${prefix} (${kind})` }, 'Review');
+  const existing = rules.find((rule) => rule.exact_prefix === form.exact_prefix);
+  // A proposal without fields deletes the rule.
+  button.addEventListener('click', () => openRuleForm(existing, form.fields.length > 0 ? form : existing));
+  return button;
+}
+
+function showAdvice({ advice: { misses, findings }, rules, shows_keys: showsKeys }) {
+  if ($('#rule-dialog').open) return;
+  const all = Object.values(misses).reduce((sum, part) => sum + part, 0);
+  const causes = Object.entries(misses).map(([cause, part]) => `${Math.round((100 * part) / all)}\u00a0%\u00a0${cause}`);
+  $('#advice h2 small').textContent = all === 0 ? '' : `this node's misses: ${causes.join(', ')}`;
+  fillTable('#advice', [
+    { title: 'Prefix', of: (row) => [cut(row.prefix), element('small', {}, row.kind)], class: 'name' },
+    { title: 'Finding', of: (row) => [row.text, row.command && element('code', {}, row.command)], class: 'finding' },
+    number('Saves', (row) => (row.saved_ms > 0 ? `≈ ${millis(row.saved_ms)}` : '–'), true),
+    number('', (row) => reviewButton(row, rules)),
+  ], findings, showsKeys ? 'Nothing was found that hurts the database.' : KEYS_HIDDEN);
+}
+
 /** A command without the ends of long arguments. */
 const shortened = (command) => command.replace(/\S{60,}/g, (word) => `${word.slice(0, 40)}…`);
 
@@ -578,7 +600,7 @@ async function readHistory() {
 
 async function readDetails() {
   const details = await request('/data/details');
-  for (const show of [showNode, showOrigins, showCapture, showSites, showNodes, showPrefixes, showKeys, showRules, showSlow]) show(details);
+  for (const show of [showNode, showAdvice, showOrigins, showCapture, showSites, showNodes, showPrefixes, showKeys, showRules, showSlow]) show(details);
 }
 
 /** Calls a function again and again while the page is visible. */

@@ -23,8 +23,8 @@ function formContent() {
   return { prefix: $('#rule-prefix').value, fields: filled.flatMap((input) => [input.name, input.value]) };
 }
 
-/** Opens the form for a row of the table, or for a new rule. */
-async function openRuleForm(rule) {
+/** Opens the form for a row of the table, or for a new rule. `content` may propose another prefix and other fields. */
+async function openRuleForm(rule, content = rule) {
   try {
     fieldDocs ??= new Map((await request('/data/rule-fields')).map(({ name, doc }) => [name, doc]));
   } catch (error) {
@@ -32,10 +32,10 @@ async function openRuleForm(rule) {
   }
   isReadThrough = rule?.policy.startsWith('read-through') ?? false;
   $('#rule-title').textContent = rule ? 'Change the rule' : 'Add a rule';
-  $('#rule-prefix').value = rule?.exact_prefix ?? '';
+  $('#rule-prefix').value = content?.exact_prefix ?? '';
   $('#rule-prefix').readOnly = Boolean(rule);
   $('#rule-delete').hidden = !rule;
-  $('#rule-fields').replaceChildren(...(rule?.fields ?? [['lease', 'on']]).map(fieldRow));
+  $('#rule-fields').replaceChildren(...(content?.fields ?? [['lease', 'on']]).map(fieldRow));
   $('#rule-preview').replaceChildren();
   $('#rule-dialog').showModal();
   formEdited();

@@ -96,15 +96,19 @@ fn the_source_resumes_after_the_importer_is_killed() {
 #[test]
 #[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
 fn a_service_that_blocks_commands_moves_once_its_writers_stop() {
-    // Those of a managed service, and of a serverless one.
-    for blocked in ["-psync -sync -config -replicaof -debug", "-@admin -client -memory -function -time -hello"] {
+    // Those of a managed service, of a serverless one, and the least that the manual names.
+    for rules in [
+        "+@all -psync -sync -config -replicaof -debug",
+        "+@all -@admin -client -memory -function -time -hello",
+        "+@read +@connection +info +time +cluster|nodes +function|dump",
+    ] {
         let (mut source, mut target) = (Node::redis_8(&[]), Node::start());
         fill(&mut source, 3000);
-        run(&mut source, &[&format!("ACL SETUSER mover on >hush ~* +@all {blocked}")]);
+        run(&mut source, &[&format!("ACL SETUSER mover on >hush ~* {rules}")]);
         let url = format!("redis://mover:hush@{}", source.address());
         let mut importer = Importer::start(url, target.address(), "--cutover --pause-max 1m");
         let can_pause = importer.expect("ready")["can_pause"] == true;
-        assert_eq!(can_pause, !blocked.contains("client"));
+        assert_eq!(can_pause, !rules.contains("-client"));
         let arguments = std::fs::read(format!("/proc/{}/cmdline", importer.child.id())).unwrap_or_default();
         assert!(!String::from_utf8_lossy(&arguments).contains("hush"));
         run(&mut source, &["DEL key:1", "SET key:2 changed"]);

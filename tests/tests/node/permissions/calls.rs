@@ -33,7 +33,8 @@ const MORE_FORMS: &[&str] = &[
 ];
 
 /// Administrative commands that neither stop nor reconfigure a node. The others run only where they are denied.
-const HARMLESS: &[&str] = &["cache.guard|del", "cache.guard|load", "cache.top", "hotkeys|get", "pfdebug"];
+const HARMLESS: &[&str] =
+    &["cache.advise", "cache.guard|del", "cache.guard|load", "cache.top", "hotkeys|get", "pfdebug"];
 
 /// Other commands that run only where they are denied, since the next route needs the connection and the function.
 const DISRUPTIVE: &[&str] = &["function|flush", "quit", "script|debug"];

@@ -34,7 +34,7 @@ const USE_DATABASE: &[&str] = &[
     "cluster|getkeysinslot",
 ];
 
-const USE_ALL_DATABASES: &[&str] = &["cache.top", "flushall", "hotkeys|get"];
+const USE_ALL_DATABASES: &[&str] = &["cache.advise", "cache.top", "flushall", "hotkeys|get"];
 
 /// Calls that Larder denies although Valkey does not, by their start and another part.
 const STRICTER_THAN_VALKEY: &[(&str, &str)] = &[

@@ -3,9 +3,9 @@
 use super::*;
 use crate::key_type::type_name;
 use larder_engine::context::{Done, Wait};
-use larder_engine::row::{FanOut, ReplyMerge};
+use larder_engine::row::{FanOut, MergeReplies, ReplyMerge};
 use larder_engine::session::{AwaitedSurvey, Pending};
-use larder_engine::top_report::{KeyRow, NodeTotals, PrefixRow, ROWS_MAX, TopReport, TopRows, TopView};
+use larder_engine::top_report::{KeyRow, NodeTotals, PrefixRow, ROWS_MAX, TopReport, TopRows, TopView, merge_replies};
 use larder_engine::usage_survey::FinishedSurvey;
 use larder_store::CacheEntry;
 
@@ -20,7 +20,7 @@ pub const TOP: Command = Command {
     ],
     flags: Flags::ADMIN.union(Flags::BLOCKING).union(Flags::NO_MULTI).union(Flags::NOSCRIPT),
     databases: DatabaseArgs::All,
-    fan_out: Some(FanOut::AllShards(ReplyMerge::Top)),
+    fan_out: Some(FanOut::AllShards(ReplyMerge::By(MergeReplies(merge_replies)))),
     ..CACHE
 };
 
@@ -77,7 +77,7 @@ fn row_count(args: &mut Args<'_>) -> Result<u64, ErrorReply> {
 }
 
 /// A survey that started after the request, or the last one if a new one takes long or would cost too much.
-fn survey(cx: &mut Ctx<'_>) -> Result<Arc<FinishedSurvey>, Wait> {
+pub fn survey(cx: &mut Ctx<'_>) -> Result<Arc<FinishedSurvey>, Wait> {
     let (surveys, now_ms) = (&cx.engine.usage_survey, cx.engine.clock.steady_ms());
     let request = || AwaitedSurvey { number: surveys.request(cx.engine.workers), until_ms: now_ms + WAIT_MAX_MS };
     let awaited = cx.session.pending.take_survey().unwrap_or_else(request);

@@ -230,6 +230,7 @@ fn warn_of(rule: &Rule, seen: KeyUse) {
 /// the caller replicates.
 #[inline]
 pub fn exempt_counter(cx: &mut Ctx<'_>, key: Key<'_>) -> Option<u64> {
+    cx.store.note_other_use(key);
     if cx.engine.rules.has_any() { exempt_counter_from_rule(cx, key) } else { None }
 }
 
@@ -263,6 +264,7 @@ pub(super) fn with_lease<R>(cx: &Ctx<'_>, key: Key<'_>, run: impl FnOnce(&mut Lo
 /// Tells the lease of a key that a write with `NX` has found a value. If its client was asked to replace that value, it has
 /// no way to, so the value stays fresh until its TTL ends.
 pub fn note_refused_fill(cx: &mut Ctx<'_>, key: Key<'_>) {
+    cx.store.note_refused_write(key);
     if !cx.store.reports_changes(key) {
         return;
     }

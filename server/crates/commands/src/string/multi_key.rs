@@ -41,11 +41,15 @@ fn reply_one_of_many(cx: &mut Ctx<'_>, key: Key<'_>) {
             cx.reply.value(entry.value());
             cache::count_read(cx, key, keep);
         }
-        // Clients use it to look at keys that they may not load, so it takes no lease by default.
-        Ok(None) if cx.engine.rules.has_any() => cache::reply_without_lease(cx, key, &cache::WholeString),
         Ok(None) => {
-            cx.event_miss(key);
-            cx.reply.null();
+            cx.store.note_mget_miss(key);
+            if cx.engine.rules.has_any() {
+                // Clients use it to look at keys that they may not load, so it takes no lease by default.
+                cache::reply_without_lease(cx, key, &cache::WholeString);
+            } else {
+                cx.event_miss(key);
+                cx.reply.null();
+            }
         }
         // Redis also replies null for keys of another type.
         Err(_) => cx.reply.null(),

@@ -187,6 +187,16 @@ impl Selector {
         self.permits_all_keys || self.permits_key(key, needed)
     }
 
+    /// Whether it lets all keys with a prefix be read: by a pattern that matches it, and goes on matching.
+    pub fn reads_prefix(&self, prefix: &[u8]) -> bool {
+        let is_open = |text: &[u8]| text.ends_with(b"*") && !text.ends_with(b"\\*");
+        let covers = |known: &KeyPattern| {
+            is_open(known.pattern.text()) && (known.pattern.text() == b"*" || known.pattern.matches(prefix))
+        };
+        self.permits_all_keys
+            || self.keys.iter().any(|known| known.permissions.include(KeyPermissions::READ) && covers(known))
+    }
+
     /// Whether the selector lets some key be read.
     pub fn covers_any_read(&self) -> bool {
         self.permits_all_keys || self.keys.iter().any(|known| known.permissions.include(KeyPermissions::READ))

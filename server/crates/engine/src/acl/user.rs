@@ -254,6 +254,13 @@ impl User {
         self.selectors.iter().any(|selector| selector.reads_all_keys(info, words, db))
     }
 
+    /// Whether a call may read every key with a prefix, in all databases.
+    pub fn reads_prefix(&self, info: &CommandInfo, words: RequestWords<'_>, prefix: &[u8]) -> bool {
+        self.selectors
+            .iter()
+            .any(|it| it.databases_text().is_none() && it.check(info, words, 0).is_ok() && it.reads_prefix(prefix))
+    }
+
     pub fn permits_all_channels(&self) -> bool {
         self.selectors.iter().any(Selector::permits_all_channels)
     }

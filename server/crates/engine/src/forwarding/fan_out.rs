@@ -1,7 +1,6 @@
 //! Merges the replies of a command that runs on several nodes, as a cluster-aware client would.
 
 use crate::row::ReplyMerge;
-use crate::top_report;
 use larder_base::number::{parse_i64, push_integer};
 use larder_wire::resp::{Limits, Scan};
 
@@ -31,7 +30,7 @@ impl ReplyMerge {
             ReplyMerge::Sum => numbers(replies, |a, b| a.saturating_add(b)),
             ReplyMerge::Min => numbers(replies, i64::min).or_else(|| columns(replies, i64::min)),
             ReplyMerge::AllOk => replies.first().map(|reply| reply.reply.to_vec()),
-            ReplyMerge::Top => top_report::merge_replies(replies.iter().map(|reply| reply.reply)),
+            ReplyMerge::By(merge) => merge.0(&replies.iter().map(|reply| reply.reply).collect::<Vec<_>>()),
             ReplyMerge::FirstNonNull => {
                 let is_null = |reply: &&NodeReply<'_>| reply.reply == b"_\r\n" || reply.reply == b"$-1\r\n";
                 replies.iter().find(|reply| !is_null(reply)).or(replies.first()).map(|reply| reply.reply.to_vec())

@@ -63,9 +63,22 @@ pub enum ReplyMerge {
     Concat,
     /// The first reply that is not null.
     FirstNonNull,
-    /// The reports of `CACHE.TOP`.
-    Top,
+    /// Reports, which the command's own function merges.
+    By(MergeReplies),
 }
+
+/// Merges encoded replies, or returns `None` for an unexpected one.
+#[derive(Clone, Copy, Debug)]
+pub struct MergeReplies(pub fn(&[&[u8]]) -> Option<Vec<u8>>);
+
+/// The addresses of functions cannot be compared reliably, and nothing needs to tell these apart.
+impl PartialEq for MergeReplies {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for MergeReplies {}
 
 impl FanOut {
     /// Derives the value from a row.

@@ -56,11 +56,24 @@ impl Stripe {
     }
 
     /// The cost of a value that is written now, if a client loaded it after a miss.
-    pub(super) fn measure_load(&mut self, db: usize, place: KeyPlace, context: AccessContext) -> LoadCost {
-        if self.family != PolicyFamily::Larder || !context.is_authoritative() {
+    #[inline]
+    pub(super) fn measure_load(
+        &mut self,
+        db: usize,
+        place: KeyPlace,
+        block: BlockRef,
+        expiry: Option<u64>,
+        context: AccessContext,
+    ) -> LoadCost {
+        if !context.is_authoritative() {
             return LoadCost::UNKNOWN;
         }
         let took_ms = self.recent_misses.take(db, place, context.now_ms);
+        if took_ms.is_some() || self.may_watch(db, place) {
+            let key = Key { bytes: record::key(self.arena.at(block)), place };
+            self.watch_fill(db, key, took_ms, expiry, context);
+        }
+        let took_ms = took_ms.filter(|_| self.family == PolicyFamily::Larder);
         took_ms.map_or(LoadCost::UNKNOWN, |took_ms| self.load_times.record(took_ms))
     }
 
@@ -70,10 +83,10 @@ impl Stripe {
     }
 
     /// Records a read that found no key, so that the load of its value can be measured.
-    #[inline(never)]
-    pub(super) fn record_miss(&mut self, db: usize, place: KeyPlace, context: AccessContext) {
-        if self.family == PolicyFamily::Larder && context.is_authoritative() {
-            self.recent_misses.record(db, place, context.now_ms);
+    #[inline(always)]
+    pub(super) fn record_miss(&mut self, db: usize, key: Key<'_>, is_string: bool, context: AccessContext) {
+        if context.is_authoritative() {
+            self.watch_miss(db, key.bytes, key.place, is_string, (context.client_id, context.now_ms));
         }
     }
 

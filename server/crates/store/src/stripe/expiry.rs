@@ -127,7 +127,7 @@ impl Stripe {
             return;
         }
         if record::has_expired(self.arena.at(found), now_ms) {
-            self.expired(found);
+            self.expired(found, now_ms);
         } else {
             if let Some(Object::Hash(hash)) = self.entry(found).object() {
                 self.expired_fields += hash.len() as u64;
@@ -366,7 +366,7 @@ impl Stripe {
             return true;
         }
         if is_due(expiry) {
-            self.expired(found);
+            self.expired(found, context.now_ms);
             self.remove_ref(found);
             return true;
         }

@@ -11,7 +11,7 @@ use super::super::key_tags::{CountStep, ExpiryPlan, KeyId, KeyTags, TagList, Tag
 use super::super::prefix_invalidation::{PrefixInvalidations, PrefixTicket};
 use super::super::record;
 use super::super::walk::{Stride, WalkCursor};
-use super::{AccessContext, BlockRef, Key, KeyPlace, NonNull, Stripe, TablePosition, expiry};
+use super::{AccessContext, BlockRef, Key, KeyPlace, MissCause, NonNull, Stripe, TablePosition, expiry};
 use larder_base::cache_meta::CacheMeta;
 use std::sync::Arc;
 use string_flush::StringFlushes;
@@ -349,6 +349,7 @@ impl Stripe {
             return true;
         }
         self.report_record(found, ChangeKind::Invalidated);
+        self.watch_removal(db, place, MissCause::Deleted);
         self.counters.invalidated += 1;
         self.count_for_tenant(found, true);
         self.remove_at(db, place, at, found);

@@ -101,7 +101,7 @@ impl Stripe {
         if !is_past_grace(at, context.now_ms) {
             return record::deletable_at(at);
         }
-        self.expired(found);
+        self.expired(found, context.now_ms);
         self.remove_ref(found);
         None
     }

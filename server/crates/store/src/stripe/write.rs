@@ -10,7 +10,8 @@ use super::super::pieces;
 use super::super::policy::PolicyFamily;
 use super::super::record::{self, NewValue, PlacedValue, ValueRef, WriteTime};
 use super::{
-    AccessContext, BlockRef, DISCARD_MIN, DISCARD_OBJECT_MIN, DiscardedValue, Key, KeyPlace, Stripe, TablePosition,
+    AccessContext, BlockRef, DISCARD_MIN, DISCARD_OBJECT_MIN, DiscardedValue, Key, KeyPlace, MissCause, Stripe,
+    TablePosition,
 };
 use larder_types::object::Object;
 
@@ -80,10 +81,12 @@ impl Stripe {
             && !self.is_importing(key.place.local())
         {
             // The old value may still be served stale. It ends here.
-            self.expired(found);
+            self.expired(found, context.now_ms);
             self.forget_labels(db, key.place);
-            let cost = self.measure_load(db, key.place, context);
+            let cost = self.measure_load(db, key.place, found, expiry, context);
             policy = if cost == LoadCost::UNKNOWN { policy } else { policy.with_cost(cost) };
+        } else if old_expiry.is_some() && expiry > old_expiry {
+            self.watch_use(db, key.bytes, context.now_ms, |group| &mut group.counts.renewals);
         }
         self.capture_before_removal(found);
         self.unhide(found);
@@ -170,7 +173,7 @@ impl Stripe {
         expiry: Option<u64>,
         context: AccessContext,
     ) {
-        let cost = self.measure_load(db, place, context);
+        let cost = self.measure_load(db, place, block, expiry, context);
         self.enqueue_new(db, place, block, cost, context);
         self.prepare_next_insert(block, units, expiry);
     }
@@ -195,12 +198,14 @@ impl Stripe {
     pub fn remove(&mut self, db: usize, key: Key<'_>, context: AccessContext) -> bool {
         let Some((at, found)) = self.find_live(db, key, context) else {
             self.remove_stale(db, key, context);
+            self.watch_early_deletion(db, key.place, context);
             if self.reported.includes_writes() {
                 self.report(db, key.bytes, ChangeKind::RemovedMissing);
             }
             return false;
         };
         self.changed(db, key.bytes, ChangeKind::Removed);
+        self.watch_removal(db, key.place, MissCause::Deleted);
         self.capture_before_removal(found);
         self.remove_at(db, key.place, at, found);
         true
@@ -268,6 +273,9 @@ impl Stripe {
         let (old, meta) = (record::expiry(from), record::cache_meta(from));
         if old.is_none() && expiry.is_none() {
             return true;
+        }
+        if old.is_some() && expiry > old {
+            self.watch_use(db, key.bytes, context.now_ms, |group| &mut group.counts.renewals);
         }
         self.unhide(found);
         if matches!(self.lasting_object(found), Some(Object::Bloom(_))) {

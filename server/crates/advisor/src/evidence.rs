@@ -1,0 +1,112 @@
+//! What nodes have counted, and how it travels between them.
+
+use larder_rules::RulePolicy;
+use larder_store::{LoadCounts, MissCause};
+use serde_json::{Map, Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The counts of a node, or their sums over several.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Evidence {
+    /// The run ids of the nodes.
+    pub nodes: BTreeSet<String>,
+    /// In the order of [`MissCause::ALL`].
+    pub misses: [u64; MissCause::ALL.len()],
+    pub groups: BTreeMap<Vec<u8>, GroupEvidence>,
+    pub rules: BTreeMap<Vec<u8>, RuleEvidence>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct GroupEvidence {
+    pub counts: LoadCounts,
+    /// The prefix of the rule that applies to the group.
+    pub rule: Option<Vec<u8>>,
+}
+
+/// A rule, and what has happened since it last changed.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RuleEvidence {
+    /// Names and values, in turn.
+    pub fields: Vec<String>,
+    /// Those of `CACHE.STATS`, and [`NODE_READS`].
+    pub counts: BTreeMap<String, u64>,
+    pub warnings: BTreeSet<String>,
+}
+
+/// The name of the count of all reads, also of other keys.
+pub const NODE_READS: &str = "node_reads";
+
+impl RuleEvidence {
+    pub fn count(&self, name: &str) -> u64 {
+        self.counts.get(name).copied().unwrap_or(0)
+    }
+
+    pub fn policy(&self) -> Option<RulePolicy> {
+        RulePolicy::parse(self.fields.iter().map(String::as_str)).ok()
+    }
+
+    pub fn field(&self, name: &str) -> Option<&str> {
+        self.fields.chunks_exact(2).find(|field| field[0] == name).map(|field| field[1].as_str())
+    }
+}
+
+impl Evidence {
+    /// Adds the counts of other nodes, unless they are included already.
+    pub fn add(&mut self, other: Evidence) {
+        if !self.nodes.is_disjoint(&other.nodes) {
+            return;
+        }
+        self.nodes.extend(other.nodes);
+        self.misses.iter_mut().zip(other.misses).for_each(|(own, theirs)| *own = own.saturating_add(theirs));
+        for (prefix, theirs) in other.groups {
+            let own = self.groups.entry(prefix).or_default();
+            own.counts.add(&theirs.counts);
+            own.rule = theirs.rule;
+        }
+        for (prefix, theirs) in other.rules {
+            let own = self.rules.entry(prefix).or_default();
+            own.fields = theirs.fields;
+            own.warnings.extend(theirs.warnings);
+            for (name, count) in theirs.counts {
+                own.counts.insert(name.clone(), own.count(&name).saturating_add(count));
+            }
+        }
+    }
+
+    /// JSON, with prefixes as arrays of bytes. Readers ignore counts that they do not know.
+    pub fn encode(&self) -> String {
+        let group = |(prefix, GroupEvidence { counts, rule }): (&Vec<u8>, &GroupEvidence)| {
+            let mut counts = *counts;
+            let counts = counts.fields().into_iter().filter(|(_, count)| **count > 0);
+            let counts: Map<String, Value> = counts.map(|(name, count)| (name.to_owned(), json!(*count))).collect();
+            json!({"prefix": prefix, "rule": rule, "counts": counts})
+        };
+        let rule = |(prefix, rule): (&Vec<u8>, &RuleEvidence)| json!({"prefix": prefix, "fields": rule.fields, "counts": rule.counts, "warnings": rule.warnings});
+        let groups: Vec<Value> = self.groups.iter().map(group).collect();
+        let rules: Vec<Value> = self.rules.iter().map(rule).collect();
+        json!({"nodes": self.nodes, "misses": self.misses, "groups": groups, "rules": rules}).to_string()
+    }
+
+    pub fn decode(text: &[u8]) -> Option<Evidence> {
+        macro_rules! take {
+            ($value:expr) => {
+                serde_json::from_value($value.take()).ok()?
+            };
+        }
+        let mut all: Map<String, Value> = serde_json::from_slice(text).ok()?;
+        let (nodes, misses) = (take!(all.get_mut("nodes")?), take!(all.get_mut("misses")?));
+        let mut evidence = Evidence { nodes, misses, ..Evidence::default() };
+        for group in all.get_mut("groups")?.as_array_mut()? {
+            let mut counts = LoadCounts::default();
+            counts.fields().into_iter().for_each(|(name, count)| *count = group["counts"][name].as_u64().unwrap_or(0));
+            let rule = take!(group.get_mut("rule")?);
+            evidence.groups.insert(take!(group.get_mut("prefix")?), GroupEvidence { counts, rule });
+        }
+        for rule in all.get_mut("rules")?.as_array_mut()? {
+            let (fields, counts) = (take!(rule.get_mut("fields")?), take!(rule.get_mut("counts")?));
+            let warnings = take!(rule.get_mut("warnings")?);
+            evidence.rules.insert(take!(rule.get_mut("prefix")?), RuleEvidence { fields, counts, warnings });
+        }
+        Some(evidence)
+    }
+}

@@ -1,0 +1,328 @@
+//! The detectors. They judge counts, and know neither a node nor the time.
+
+use crate::evidence::{Evidence, NODE_READS, RuleEvidence};
+use crate::proposal::Proposal;
+use larder_base::duration;
+use larder_rules::key_uses::KeyUse;
+use larder_rules::lease_wait;
+use larder_store::LoadCounts;
+use std::cmp::Reverse;
+use std::time::Duration;
+
+const FINDINGS_MAX: usize = 20;
+
+/// The time of a load, where none was measured.
+const ASSUMED_LOAD_MS: u64 = 5;
+
+/// An avalanche has this many times the usual loads of a second, after or before this many times the usual expiries.
+const PEAK_FACTOR: u64 = 5;
+const EXPIRY_FACTOR: u64 = 20;
+
+/// The longest wait that is proposed. Common clients give up after 5 s.
+const WAIT_MAX: Duration = Duration::from_secs(4);
+
+/// Words in the prefixes of keys that miss by design, or whose TTLs must stay.
+const UNCACHED_NAMES: [&str; 16] = [
+    "blacklist",
+    "blocklist",
+    "bull",
+    "celery",
+    "denylist",
+    "limiter",
+    "lock",
+    "locks",
+    "mutex",
+    "ratelimit",
+    "redlock",
+    "revoked",
+    "rq",
+    "semaphore",
+    "sidekiq",
+    "throttle",
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    pub kind: &'static str,
+    pub prefix: Vec<u8>,
+    /// Sentences for people, without the prefix.
+    pub text: String,
+    /// The database's time that the proposal saves, or moves out of a peak.
+    pub saved_ms: u64,
+    /// The loads now, and the least and most with the proposal. For an avalanche they are those of its worst second.
+    pub loads: Option<[u64; 3]>,
+    pub proposal: Option<Proposal>,
+}
+
+const EVICTED_QUEUE: &str = "evicted queue";
+
+/// All findings. Lost data comes first, then what saves most.
+pub fn find(evidence: &Evidence) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (prefix, group) in &evidence.groups {
+        let rule = group.rule.as_ref().and_then(|rule| evidence.rules.get_key_value(rule));
+        let group = Group { prefix, counts: &group.counts, rule: rule.map(|(prefix, rule)| (&prefix[..], rule)) };
+        findings.extend(group.evicted_queues());
+        if group.is_cached_data() {
+            findings.extend(
+                [group.stampede(), group.repeated_misses(), group.new_misses(), group.stale_writes()]
+                    .into_iter()
+                    .flatten(),
+            );
+            findings.extend(group.past_avalanche().or_else(|| group.coming_avalanche()));
+        }
+    }
+    evidence.rules.iter().for_each(|(prefix, rule)| findings.extend(of_rule(prefix, rule)));
+    findings.sort_by_key(|finding| (finding.kind != EVICTED_QUEUE, Reverse(finding.saved_ms)));
+    findings.truncate(FINDINGS_MAX);
+    findings
+}
+
+struct Group<'a> {
+    prefix: &'a [u8],
+    counts: &'a LoadCounts,
+    rule: Option<(&'a [u8], &'a RuleEvidence)>,
+}
+
+impl Group<'_> {
+    fn is_cached_data(&self) -> bool {
+        let LoadCounts { other_uses, loads, unfilled_new, unfilled_repeated, .. } = *self.counts;
+        let has_other_use =
+            other_uses > 0 && other_uses >= loads / 2 && other_uses >= (unfilled_new + unfilled_repeated) / 20;
+        let is_uncached = |word: &[u8]| UNCACHED_NAMES.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
+        let has_name = self.prefix.split(|byte| !byte.is_ascii_alphabetic()).any(is_uncached);
+        !has_other_use && !has_name && !KeyUse::is_session_name(self.prefix)
+    }
+
+    fn field(&self, name: &str) -> Option<&str> {
+        self.rule?.1.field(name)
+    }
+
+    /// `loads` is as in [`Finding::loads`].
+    fn finding(&self, kind: &'static str, text: String, loads: Option<[u64; 3]>, changes: &[&str]) -> Option<Finding> {
+        let saved = loads.map_or(0, |[now, _, most]| now.saturating_sub(most));
+        let saved_ms = saved.saturating_mul(self.counts.load_ms().unwrap_or(ASSUMED_LOAD_MS));
+        let proposal = Proposal::set(self.prefix, self.rule, changes);
+        Some(Finding { kind, prefix: self.prefix.to_vec(), text, saved_ms, loads, proposal })
+    }
+
+    fn span(&self) -> String {
+        time_text(self.counts.span_ms.max(1000))
+    }
+
+    fn evicted_queues(&self) -> Option<Finding> {
+        let count = Some(self.counts.evicted_queues).filter(|count| *count > 0)?;
+        let text = format!("lists or streams without a TTL were evicted: {count}. If they held jobs, those are lost.");
+        self.finding(EVICTED_QUEUE, text, None, &["evict", "off"])
+    }
+
+    fn stampede(&self) -> Option<Finding> {
+        let counts = self.counts;
+        let (loads, load_ms) = (counts.loads + counts.duplicates, counts.load_ms()?);
+        let policy = self.rule.and_then(|(_, rule)| rule.policy()).unwrap_or_default();
+        // An empty cache has stampedes for a moment, and never again.
+        let recurs = counts.stampedes >= 2 && counts.warm_stampedes >= 1 || counts.stampede_seconds >= 30;
+        let wasted = counts.duplicates.saturating_sub(if policy.lease { counts.released_duplicates } else { 0 });
+        if !recurs || wasted < (loads / 20).max(5) || wasted.saturating_mul(load_ms) < 250 {
+            return None;
+        }
+        let slowest = Duration::from_millis(counts.slowest_ms);
+        let patience = Duration::from_secs(counts.slowest_ms.div_ceil(500));
+        let (wait, lease_time) = (duration::format(patience.min(WAIT_MAX)), duration::format(patience));
+        let lacks_mget = !policy.lease_mget && 2 * counts.mget_stampedes >= counts.stampedes;
+        let mut changes = Vec::new();
+        changes.extend((!policy.lease).then_some(["lease", "on"]));
+        changes.extend(lacks_mget.then_some(["lease-mget", "on"]));
+        changes.extend((patience > policy.lease_time).then_some(["lease-time", lease_time.as_str()]));
+        let (mut spared, mut remark) = (counts.duplicates.saturating_sub(counts.released_duplicates), "");
+        if counts.shared_connections > 0 || slowest > WAIT_MAX {
+            // Stale values help only until a key is deleted, so this promises little.
+            spared = counts.expired_duplicates / 4;
+            remark = " Its readers cannot wait for that. With stale-while-revalidate, they get the expired value.";
+            changes.extend(self.field("stale-while-revalidate").is_none().then_some(["stale-while-revalidate", "1m"]));
+        } else if slowest > lease_wait(&policy) {
+            // A fixed wait would hold all readers of a missing row for its whole length.
+            let is_always_filled = counts.unfilled_new + counts.unfilled_repeated == 0;
+            spared = if is_always_filled { counts.duplicates.saturating_sub(counts.duplicated_loads) } else { spared };
+            remark = " Readers would wait for it, so check their timeouts.";
+            changes.push([if is_always_filled { "lease-wait" } else { "lease-wait-max" }, wait.as_str()]);
+        }
+        if changes.is_empty() {
+            spared = 0;
+            remark = " The lease does not hold these readers. An adapter or read-through would.";
+        }
+        let (least, most, span, load) = (counts.loads, loads.saturating_sub(spared), self.span(), time_text(load_ms));
+        let text = format!("{loads} loads in {span}, where {least} to {most} would do. A load takes {load}.{remark}");
+        self.finding("stampede", text, Some([loads, least, most]), changes.as_flattened())
+    }
+
+    /// Whether this many misses without a write matter, among keys that are otherwise there.
+    fn is_penetrated(&self, unfilled: u64) -> bool {
+        let LoadCounts { hits, loads, unfilled_new, unfilled_repeated, .. } = *self.counts;
+        let misses = loads + unfilled_new + unfilled_repeated;
+        let is_filled = loads >= 3 && loads >= misses / 100 && unfilled >= misses / 10;
+        let is_warm = hits >= (hits + misses) / 5 && unfilled >= (hits + misses) / 25;
+        unfilled >= 50 && (is_filled || is_warm) && self.field("guard").is_none()
+    }
+
+    /// The marker that the group's clients would store, unless its rule has one.
+    fn marker(&self) -> Vec<&'static str> {
+        let marker = if self.prefix.starts_with(b":1:") { "django" } else { "json" };
+        if self.field("negative-ttl").is_some() {
+            Vec::new()
+        } else {
+            vec!["absent-marker", marker, "negative-ttl", "1m"]
+        }
+    }
+
+    fn repeated_misses(&self) -> Option<Finding> {
+        let LoadCounts { unfilled_new: new, unfilled_repeated: repeated, .. } = *self.counts;
+        let marker = Some(self.marker()).filter(|_| self.is_penetrated(repeated))?;
+        let remedy = match marker.get(1) {
+            Some(&"django") => "If their rows do not exist, let the application store None for them.",
+            Some(_) => "If their rows do not exist, let the application store null for them.",
+            None => "The rule has a marker for missing rows, which the application does not store.",
+        };
+        let text = format!("{repeated} repeated misses in {} for keys that nobody writes. {remedy}", self.span());
+        self.finding("possible penetration", text, Some([new + repeated, new / 2, 2 * new + repeated / 20]), &marker)
+    }
+
+    fn new_misses(&self) -> Option<Finding> {
+        let LoadCounts { unfilled_new: new, unfilled_repeated: repeated, .. } = *self.counts;
+        let name: String = self
+            .prefix
+            .iter()
+            .filter(|byte| byte.is_ascii_alphabetic())
+            .take(32)
+            .map(|byte| char::from(*byte))
+            .collect();
+        let name = if name.is_empty() { "keys" } else { &name };
+        let changes = [self.marker(), vec!["guard", name]].concat();
+        let text = format!(
+            "{new} misses in {} for ever new keys that nobody writes. If their rows do not exist, fill the guard {name} with the \
+             keys that do, by CACHE.GUARD.",
+            self.span()
+        );
+        let all = new + repeated;
+        self.finding("possible penetration", text, Some([all, 0, all / 100]), &changes)
+            .filter(|_| self.is_penetrated(new))
+    }
+
+    fn stale_writes(&self) -> Option<Finding> {
+        let count = Some(self.counts.stale_writes).filter(|count| *count >= 3 && self.field("lease").is_none())?;
+        let text = format!(
+            "{count} values were written after a deletion during their load. They may be outdated until their TTL ends."
+        );
+        self.finding("stale write", text, None, &["lease", "on"])
+    }
+
+    fn past_avalanche(&self) -> Option<Finding> {
+        let LoadCounts { peak_loads: peak, peak_expired: expired, usual_loads: usual, ttl_ms, .. } = *self.counts;
+        if peak < PEAK_FACTOR * usual.max(5) || expired < EXPIRY_FACTOR * usual.max(5) {
+            return None;
+        }
+        let text = format!("{expired} keys expired together, and the loads rose from {usual} to {peak} a second.");
+        self.avalanche("avalanche", text, (peak, expired), ttl_ms)
+    }
+
+    fn coming_avalanche(&self) -> Option<Finding> {
+        let counts = self.counts;
+        let (keys, in_ms) = (counts.expiring_together, counts.together_in_ms);
+        let usual = counts.expiring / (counts.last_expiry_ms / 1000 + 1);
+        // The database has delivered them this quickly before, or their TTLs slide.
+        let is_harmless = keys <= 2 * counts.loads_max || counts.renewals >= keys / 2;
+        let is_all = 2 * keys >= counts.expiring;
+        if keys < 100 || keys < EXPIRY_FACTOR * usual && !is_all || is_harmless || counts.hits == 0 {
+            return None;
+        }
+        let text = format!(
+            "{keys} keys expire in the same second, {} from now. A rule spreads those that are written after it.",
+            time_text(in_ms)
+        );
+        self.avalanche("coming avalanche", text, (keys, counts.expiring.min(2 * keys)), counts.ttl_ms.max(in_ms))
+    }
+
+    /// `keys` expire together, and `peak` of them are loaded within a second.
+    fn avalanche(
+        &self,
+        kind: &'static str,
+        mut text: String,
+        (peak, keys): (u64, u64),
+        ttl_ms: u64,
+    ) -> Option<Finding> {
+        /// The time over which expiries should be spread, if the TTL allows that.
+        const SPREAD_MS: u64 = 60_000;
+        let percent = (100 * SPREAD_MS / ttl_ms.max(1)).clamp(10, 50) / 10 * 10;
+        if let Some(jitter) = self.field("ttl-jitter") {
+            // Either the keys are older than the rule, or `of_rule` says that it does nothing.
+            let is_wider = jitter.trim_end_matches('%').parse().is_ok_and(|jitter: u64| jitter < percent);
+            if !is_wider || self.rule?.1.count("ttls_shortened") == 0 {
+                return None;
+            }
+        }
+        let seconds = (ttl_ms * percent / 100_000).max(1);
+        let most = (2 * keys / seconds + 2 * self.counts.usual_loads + 5).min(peak);
+        let least = (peak / seconds / 2).min(most);
+        if most < peak {
+            text += &format!(" With jitter, at most {most} are loaded in a second.");
+        }
+        self.finding(kind, text, Some([peak, least, most]), &["ttl-jitter", &format!("{percent}%")])
+    }
+}
+
+/// What a rule does wrong, or fails to do.
+fn of_rule(prefix: &[u8], rule: &RuleEvidence) -> Vec<Finding> {
+    let finding = |kind, text: String, proposal| Finding {
+        kind,
+        prefix: prefix.to_vec(),
+        text,
+        saved_ms: 0,
+        loads: None,
+        proposal,
+    };
+    let mut findings: Vec<Finding> =
+        rule.warnings.iter().map(|text| finding("harmful rule", text.clone(), None)).collect();
+    // Other fields do their work without these counts.
+    let is_only_protection = rule.fields.iter().step_by(2).all(|name| {
+        ["lease", "stale", "ttl-jitter", "absent", "negative-ttl"].iter().any(|start| name.starts_with(start))
+    }) && rule.fields != ["lease", "off"];
+    let uses = ["hits", "misses", "stale_hits", "leases_granted", "ttls_shortened", "absent_set", "loads"];
+    let (waits, loads) = (rule.count("waits"), rule.count("loads"));
+    if waits >= 10 && loads == 0 && rule.count("leases_granted") >= 2 {
+        let text = format!(
+            "{waits} reads have waited for {} in all, for keys that nobody writes.",
+            time_text(rule.count("wait_ms"))
+        );
+        let proposal = if is_only_protection {
+            Some(Proposal::delete(prefix))
+        } else {
+            Proposal::set(prefix, Some((prefix, rule)), &["lease", "off"])
+        };
+        findings.push(finding("harmful rule", text, proposal));
+    } else if is_only_protection && rule.count(NODE_READS) >= 1000 && uses.iter().all(|name| rule.count(name) == 0) {
+        let text = format!(
+            "none of {} reads was a GET of its keys. Does the prefix lack a part that the client adds?",
+            rule.count(NODE_READS)
+        );
+        findings.push(finding("idle rule", text, Some(Proposal::delete(prefix))));
+    } else if rule.field("ttl-jitter").is_some()
+        && loads >= 20
+        && rule.count("ttls_shortened") == 0
+        && findings.is_empty()
+    {
+        let text = format!(
+            "ttl-jitter has changed the TTL of none of {loads} loads. It leaves out absolute times such as EXAT."
+        );
+        findings.push(finding("idle rule", text, None));
+    }
+    findings
+}
+
+fn time_text(ms: u64) -> String {
+    match ms {
+        ..1000 => format!("{ms} ms"),
+        1000..120_000 => format!("{} s", (ms + 500) / 1000),
+        120_000..7_200_000 => format!("{} min", (ms + 30_000) / 60_000),
+        _ => format!("{} h", ms / 3_600_000),
+    }
+}
