@@ -8,7 +8,7 @@ use larder_rules::{RuleError, RulePolicy};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// A validated value. The [`SettingKind`](super::kind::SettingKind) of a setting determines the variant.
+/// A validated value. The kind of a setting determines the variant.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SettingValue {
     /// `yes` or `no`.
