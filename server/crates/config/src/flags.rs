@@ -1,25 +1,23 @@
 //! The command line, parsed with `clap`.
-//!
-//! Every setting is a flag under each of its names. Command lines of redis-server work, too: a flag may take several
-//! arguments (`--save 900 1`, `--bind A B`, `--save ""`), its name may be in upper case, and the first argument may be
-//! a configuration file.
 
 use super::backup_flags::{self, BackupCommand};
-use super::connect_flags::{self, ConnectOptions};
+use super::cluster_flags::{self, ClusterCommand};
 use super::demo_flags::{self, DemoCommand};
 use super::explain::StyledText;
 use super::import_flags::{self, ImportCommand};
+use super::inspect_flags::{self, HealthCommand, SitesCommand, TopCommand};
 use super::kind::SettingKind;
 use super::origins_flags::{self, OriginsCommand};
 use super::raw::{ConfigError, ErrorSubject, ParsedSource, RawSetting, SettingSource, split_args};
-use super::table::{self, Effect, SETTINGS, Setting, SettingId};
-use super::{no_effect, quoting, suggest};
+use super::rdb_flags::{self, RdbCommand};
+use super::setting_flags::join_flag_args;
+use super::suggest;
+use super::table::{Effect, SETTINGS, Setting, SettingId};
 use clap::builder::styling::{AnsiColor, Styles};
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 use larder_base::version::{LARDER_VERSION, REDIS_VERSION};
-use std::ffi::{OsStr, OsString};
-use std::iter::Peekable;
+use std::ffi::OsString;
 use std::path::Path;
 
 /// What the command line asks for.
@@ -53,86 +51,6 @@ pub enum CliAction {
     Demo(DemoCommand),
     /// Run all nodes of a directory.
     Up(OsString),
-}
-
-/// The command `larder top` or `larder advise`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TopCommand {
-    /// `HOST:PORT` of the node. The default is this machine and the setting `port`.
-    pub at: Option<String>,
-    pub connect: ConnectOptions,
-    /// Whether to print JSON.
-    pub json: bool,
-}
-
-/// The command `larder sites status`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SitesCommand {
-    /// `HOST:PORT` of a node. The default is this machine and the setting `port`.
-    pub at: Option<String>,
-    pub connect: ConnectOptions,
-    /// Whether to print JSON.
-    pub json: bool,
-}
-
-/// The command `larder health`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HealthCommand {
-    /// `HOST:PORT` of the node. The default is this machine and the setting `port`.
-    pub at: Option<String>,
-    pub connect: ConnectOptions,
-}
-
-/// A subcommand of `larder cluster`. It is sent to any node of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClusterCommand {
-    pub action: ClusterAction,
-    /// `HOST:PORT` of a node. The default is this machine and the setting `port`.
-    pub at: Option<String>,
-    pub connect: ConnectOptions,
-    /// Whether to print JSON.
-    pub json: bool,
-}
-
-/// An operation on a cluster. A node is given by its id, a prefix of its id, `HOST:PORT`, or just its port.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClusterAction {
-    /// Show the nodes.
-    Status,
-    /// Show which node has which slots.
-    Slots,
-    /// Show how to add a node.
-    Add,
-    /// Move all data off a node.
-    Drain { node: String, cancel: bool },
-    /// Remove a node permanently. `force` also discards data that no other node has.
-    Remove { node: String, force: bool },
-    /// Wait until the data is balanced among the shards.
-    Rebalance,
-    /// Promote a replica. `force` does so even if the replica lacks writes.
-    Failover { node: String, force: bool },
-    /// Set the number of replicas per shard.
-    Replicas { count: u8 },
-    /// Rebuild the control plane after most voters are lost. `yes` skips the question.
-    Recover { yes: bool },
-}
-
-/// A subcommand of `larder rdb`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RdbCommand {
-    pub action: RdbAction,
-    pub file: OsString,
-    /// Whether to print JSON.
-    pub json: bool,
-}
-
-/// An operation on an RDB file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RdbAction {
-    /// Read the whole file and report whether it is intact.
-    Check,
-    /// Report what takes how much space.
-    Stats,
 }
 
 /// A parsed command line.
@@ -204,69 +122,24 @@ fn action_of(matches: &ArgMatches) -> CliAction {
     if let Some(("up", options)) = matches.subcommand() {
         return CliAction::Up(options.get_one("folder").cloned().unwrap_or_default());
     }
-    if let Some((name @ ("top" | "advise"), options)) = matches.subcommand() {
-        let action = if name == "top" { CliAction::Top } else { CliAction::Advise };
-        return action(TopCommand {
-            at: options.get_one("at").cloned(),
-            connect: ConnectOptions::of(options),
-            json: options.get_flag("json"),
-        });
+    if let Some(action) = inspect_flags::action_of(matches) {
+        return action;
     }
-    if let Some((_, options)) = matches.subcommand_matches("sites").and_then(ArgMatches::subcommand) {
-        return CliAction::Sites(SitesCommand {
-            at: options.get_one("at").cloned(),
-            connect: ConnectOptions::of(options),
-            json: options.get_flag("json"),
-        });
+    if let Some(command) = ClusterCommand::of(matches) {
+        return CliAction::Cluster(command);
     }
-    if let Some(("health", options)) = matches.subcommand() {
-        return CliAction::Health(HealthCommand {
-            at: options.get_one("at").cloned(),
-            connect: ConnectOptions::of(options),
-        });
+    if let Some(command) = RdbCommand::of(matches) {
+        return CliAction::Rdb(command);
     }
     if let Some(command) = DemoCommand::of(matches) {
         return CliAction::Demo(command);
     }
-    if let Some(("cluster", group)) = matches.subcommand() {
-        return group
-            .subcommand()
-            .map_or(CliAction::Run, |(name, options)| CliAction::Cluster(cluster_command(name, options)));
-    }
     match matches.subcommand().and_then(|(_, group)| group.subcommand()) {
-        Some(("check", options)) => CliAction::Rdb(rdb_command(RdbAction::Check, options)),
-        Some(("stats", options)) => CliAction::Rdb(rdb_command(RdbAction::Stats, options)),
         Some((_, explain)) => {
             CliAction::Explain { name: explain.get_one("name").cloned(), json: explain.get_flag("json") }
         }
         None => CliAction::Run,
     }
-}
-
-fn cluster_command(name: &str, matches: &ArgMatches) -> ClusterCommand {
-    let node = || matches.get_one::<String>("node").cloned().unwrap_or_default();
-    let action = match name {
-        "slots" => ClusterAction::Slots,
-        "add" => ClusterAction::Add,
-        "drain" => ClusterAction::Drain { node: node(), cancel: matches.get_flag("cancel") },
-        "remove" => ClusterAction::Remove { node: node(), force: matches.get_flag("force") },
-        "rebalance" => ClusterAction::Rebalance,
-        "failover" => ClusterAction::Failover { node: node(), force: matches.get_flag("force") },
-        "replicas" => ClusterAction::Replicas { count: matches.get_one("count").copied().unwrap_or(0) },
-        "recover" => ClusterAction::Recover { yes: matches.get_flag("yes") },
-        _ => ClusterAction::Status,
-    };
-    ClusterCommand {
-        action,
-        at: matches.get_one("at").cloned(),
-        connect: ConnectOptions::of(matches),
-        json: matches.get_flag("json"),
-    }
-}
-
-fn rdb_command(action: RdbAction, matches: &ArgMatches) -> RdbCommand {
-    let file = matches.get_one("rdb").cloned().unwrap_or_default();
-    RdbCommand { action, file, json: matches.get_flag("json") }
 }
 
 /// The format of `redis-server -v`. Scripts parse `v=` and compare it with the version of Redis that they need.
@@ -297,88 +170,11 @@ fn deepest(matches: &ArgMatches) -> &ArgMatches {
     }
 }
 
-/// Turns the flag of each setting into one argument `--name=value`, where the value contains all arguments of the flag.
-/// Removes flags that are not settings, and reports them.
-fn join_flag_args(args: impl Iterator<Item = OsString>, parsed: &mut ParsedSource) -> Vec<OsString> {
-    let mut args = args.peekable();
-    let mut out: Vec<OsString> = args.next().into_iter().collect();
-    args.next_if(is_redis_server);
-    while let Some(arg) = args.next() {
-        let Some(flag) = arg.to_str().and_then(|arg| arg.strip_prefix("--")).filter(|flag| !flag.is_empty()) else {
-            out.push(arg);
-            continue;
-        };
-        // As in Redis, `"--port 7000"` is a flag and its value in one argument.
-        let end = flag.find(|letter: char| letter == '=' || letter.is_ascii_whitespace()).unwrap_or(flag.len());
-        let (name, rest) = flag.split_at(end);
-        let connects = out.iter().any(|word| CONNECTING_COMMANDS.iter().any(|command| word == command));
-        let id = table::find(if connects && name == connect_flags::PASSWORD { "requirepass" } else { name });
-        if connects && connect_flags::NAMES.contains(&name) {
-            out.push(arg);
-        } else if let (Some(id), Some(value)) = (id, rest.strip_prefix('=')) {
-            out.push(flag_of(id, value.as_ref()));
-        } else if let Some(id) = id {
-            match values_after(id, rest, &mut args).and_then(|values| value_of(id, values)) {
-                Ok(value) => out.push(flag_of(id, &value)),
-                Err(error) => parsed.errors.push(error),
-            }
-        } else if OTHER_FLAGS.contains(&name)
-            || origins_flags::NAMES.contains(&name) && out.iter().any(|word| word == "origins")
-            || import_flags::NAMES.contains(&name) && out.iter().any(|word| word == "import")
-        {
-            out.push(arg);
-        } else {
-            while args.next_if(is_value).is_some() {}
-            match no_effect::notice_of_other_server(name) {
-                Some(notice) => parsed.notices.push(format!("--{name}: {notice}")),
-                None => parsed.errors.push(unknown(name)),
-            }
-        }
-    }
-    out
-}
-
-/// Whether an argument is the name of another server's program. Container settings repeat it in front of the flags.
-fn is_redis_server(arg: &OsString) -> bool {
-    let name = Path::new(arg).file_name().and_then(OsStr::to_str);
-    name.is_some_and(|name| ["redis-server", "valkey-server", "keydb-server"].contains(&name))
-}
-
-/// Takes the values of a flag: those in the same argument, and then the following arguments.
-fn values_after(
-    id: SettingId,
-    same_arg: &str,
-    args: &mut Peekable<impl Iterator<Item = OsString>>,
-) -> Result<Vec<OsString>, ConfigError> {
-    let kind = &id.row().kind;
-    let error = |problem| ConfigError::new(format_args!("--{}", id.row().name), problem);
-    let words = quoting::split(same_arg).ok_or_else(|| error("unbalanced quotes"))?;
-    let mut values: Vec<OsString> = words.into_iter().map(OsString::from).collect();
-    if kind.takes_many_args() {
-        values.extend(std::iter::from_fn(|| args.next_if(is_value)));
-    } else if values.is_empty() {
-        // A password may start with dashes.
-        let is_text = matches!(kind, SettingKind::Text { .. });
-        values.extend(args.next_if(|arg| is_value(arg) || is_text && !is_known_flag(arg)));
-    } else if values.len() > 1 {
-        let hint = Some(format!("allowed: {}", id.row().kind.allowed()));
-        return Err(ConfigError { hint, ..error("wrong number of arguments") });
-    }
-    if values.is_empty() && matches!(kind, SettingKind::SavePoints) {
-        // As in Redis, `--save` without a value disables snapshots. Scripts write that for an empty list.
-        values.push(OsString::new());
-    }
-    Ok(values)
-}
-
 /// The first words of all commands, except `help`.
 const COMMANDS: &[&str] = &[
     "config", "rdb", "cluster", "sites", "top", "advise", "health", "backup", "restore", "import", "origins", "up",
     "demo",
 ];
-
-/// The commands that have [`connect_flags::args`].
-const CONNECTING_COMMANDS: &[&str] = &["cluster", "sites", "top", "advise", "health", "backup", "restore"];
 
 /// The error for a first argument that looks like a command, but is neither one nor a file.
 fn unknown_command(args: &[OsString]) -> Option<ConfigError> {
@@ -406,51 +202,6 @@ fn help_as_flag(args: &mut Vec<OsString>) {
     }
 }
 
-/// Flags that are not settings.
-const OTHER_FLAGS: &[&str] = &["help", "version", "json", "force", "yes", "cancel", "at", "as-new"];
-
-fn is_value(arg: &OsString) -> bool {
-    !arg.as_encoded_bytes().starts_with(b"--")
-}
-
-fn is_known_flag(arg: &OsString) -> bool {
-    let flag = arg.to_str().and_then(|arg| arg.strip_prefix("--"));
-    let name = flag.and_then(|flag| flag.split(['=', ' ']).next());
-    name.is_none_or(|name| table::find(name).is_some() || OTHER_FLAGS.contains(&name))
-}
-
-fn flag_of(id: SettingId, value: &OsStr) -> OsString {
-    let mut arg = OsString::from(format!("--{}=", id.row().name));
-    arg.push(value);
-    arg
-}
-
-/// Joins the arguments of a flag to one value. A single argument is taken as a whole line, so that `--save "900 1"`
-/// works. Several arguments are quoted if needed.
-fn value_of(id: SettingId, values: Vec<OsString>) -> Result<OsString, ConfigError> {
-    let location = format!("--{}", id.row().name);
-    match values.as_slice() {
-        [] => {
-            let hint = Some(format!("allowed: {}", id.row().kind.allowed()));
-            Err(ConfigError { hint, ..ConfigError::new(location, "a value is missing") })
-        }
-        [value] => Ok(value.clone()),
-        values => {
-            let quoted = values.iter().map(|value| value.to_str().map(quoting::quote));
-            let quoted: Option<Vec<String>> = quoted.collect();
-            Ok(quoted.ok_or_else(|| ConfigError::new(location, "its value is not UTF-8"))?.join(" ").into())
-        }
-    }
-}
-
-fn unknown(name: &str) -> ConfigError {
-    let location = format!("--{name}");
-    match no_effect::DIRECTIVES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
-        Some((_, why)) => ConfigError::new(location, *why),
-        None => ConfigError::unknown_setting(location, name, "--"),
-    }
-}
-
 pub(crate) fn command() -> Command {
     let file = Arg::new("file")
         .value_name("FILE")
@@ -472,12 +223,9 @@ pub(crate) fn command() -> Command {
         .args(SETTINGS.iter().map(setting))
         .subcommand(demo_flags::command())
         .subcommand(config())
-        .subcommand(rdb())
-        .subcommand(cluster())
-        .subcommand(sites())
-        .subcommand(top())
-        .subcommand(advise())
-        .subcommand(health())
+        .subcommand(rdb_flags::command())
+        .subcommand(cluster_flags::command())
+        .subcommands(inspect_flags::commands())
         .subcommands(backup_flags::commands())
         .subcommand(import_flags::command())
         .subcommand(origins_flags::command())
@@ -502,69 +250,6 @@ fn config() -> Command {
         .subcommand(explain)
 }
 
-fn rdb() -> Command {
-    let subcommand = |name: &'static str, about: &'static str| {
-        let file = Arg::new("rdb").value_name("FILE").required(true).value_parser(clap::value_parser!(OsString));
-        let json = Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON");
-        let file = file.value_hint(ValueHint::FilePath).help("An RDB file from Larder, Redis or Valkey");
-        Command::new(name).about(about).disable_version_flag(true).arg(file).arg(json)
-    };
-    Command::new("rdb")
-        .about("Inspect RDB files")
-        .disable_help_subcommand(true)
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .subcommand(subcommand("check", "Read the whole file and report whether it is intact; exits with 1 if not"))
-        .subcommand(subcommand("stats", "Report what takes up space: types, largest keys, prefixes, TTLs"))
-}
-
-fn sites() -> Command {
-    let at = Arg::new("at").long("at").value_name("HOST:PORT");
-    let json = Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON");
-    let status = Command::new("status")
-        .about("Show the state, lag and queue of each link; exits with 1 if one does not work")
-        .disable_version_flag(true)
-        .arg(at.help("Any node of the site [default: this machine, at the configured port]"))
-        .args(connect_flags::args())
-        .arg(json);
-    Command::new("sites")
-        .about("Inspect the links of a site to the other sites")
-        .disable_help_subcommand(true)
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .subcommand(status)
-}
-
-fn top() -> Command {
-    let at = Arg::new("at").long("at").value_name("HOST:PORT");
-    let json = Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON");
-    Command::new("top")
-        .about("Show which prefixes and keys account for the memory and requests of a node or cluster")
-        .disable_version_flag(true)
-        .arg(at.help(
-            "A node, or its forward-port to cover the whole cluster [default: this machine, at the configured port]",
-        ))
-        .args(connect_flags::args())
-        .arg(json)
-}
-
-fn advise() -> Command {
-    let help = "A node, or any node of a cluster [default: this machine, at the configured port]";
-    top()
-        .name("advise")
-        .about("Show what hurts the database behind a node or cluster, and rules that would help")
-        .mut_arg("at", |at| at.help(help))
-}
-
-fn health() -> Command {
-    let at = Arg::new("at").long("at").value_name("HOST:PORT");
-    Command::new("health")
-        .about("Check whether a node has its data and serves clients; exits with 1 if not")
-        .disable_version_flag(true)
-        .arg(at.help("The node [default: this machine, at the configured port]"))
-        .args(connect_flags::args())
-}
-
 fn up() -> Command {
     let folder = Arg::new("folder").value_name("FOLDER").required(true).value_parser(clap::value_parser!(OsString));
     let folder = folder.value_hint(ValueHint::DirPath);
@@ -572,63 +257,6 @@ fn up() -> Command {
         .about("Run all nodes of a directory as child processes with a common log, and stop them together")
         .disable_version_flag(true)
         .arg(folder.help("A directory with a configuration file per node, such as cluster-configs/six"))
-}
-
-fn cluster() -> Command {
-    let at = || {
-        Arg::new("at")
-            .long("at")
-            .value_name("HOST:PORT")
-            .help("Any node of the cluster [default: this machine, at the configured port]")
-    };
-    let flag = |name: &'static str, help: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help);
-    let subcommand = |name: &'static str, about: &'static str| {
-        Command::new(name)
-            .about(about)
-            .disable_version_flag(true)
-            .arg(at())
-            .args(connect_flags::args())
-            .arg(flag("json", "Print JSON"))
-    };
-    let node = || {
-        Arg::new("node")
-            .value_name("NODE")
-            .required(true)
-            .help("A node: its id or a prefix of it, HOST:PORT, or its port")
-    };
-    let count = Arg::new("count").value_name("N").required(true).value_parser(clap::value_parser!(u8).range(0..=5));
-    Command::new("cluster")
-        .about("Inspect or change a cluster through any of its nodes")
-        .disable_help_subcommand(true)
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .subcommand(subcommand("status", "Show the nodes and their states; exits with 1 if some slots are not served"))
-        .subcommand(subcommand("slots", "Show which node has which slots, and which slots are moving"))
-        .subcommand(subcommand("add", "Show how to add a node"))
-        .subcommand(
-            subcommand("drain", "Move all data off a node, and wait until that is done")
-                .arg(node())
-                .arg(flag("cancel", "Cancel the drain")),
-        )
-        .subcommand(
-            subcommand("remove", "Remove a node permanently, after it was drained or lost")
-                .arg(node())
-                .arg(flag("force", "Discard data that no other node has")),
-        )
-        .subcommand(subcommand(
-            "rebalance",
-            "Wait until the data is balanced among the shards; slots move automatically",
-        ))
-        .subcommand(subcommand("failover", "Promote a replica without losing a write").arg(node()).arg(flag(
-            "force",
-            "Promote it even if the primary does not respond, and discard writes that the \
-                                    replica lacks",
-        )))
-        .subcommand(subcommand("replicas", "Set the number of replicas per shard").arg(count))
-        .subcommand(
-            subcommand("recover", "Rebuild the cluster from its survivors after most voters are lost for good")
-                .arg(flag("yes", "Do not ask for confirmation")),
-        )
 }
 
 /// Settings without effect are accepted but hidden. `--help` lists their names at the end.
@@ -695,6 +323,7 @@ fn styles() -> Styles {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{ClusterAction, ConnectOptions, RdbAction};
 
     fn ask(words: &[&str]) -> CommandLine {
         read(std::iter::once("larder").chain(words.iter().copied()).map(OsString::from))

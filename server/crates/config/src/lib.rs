@@ -7,6 +7,7 @@
 mod backup_flags;
 pub mod checked;
 pub mod choices;
+mod cluster_flags;
 mod connect_flags;
 mod demo_flags;
 mod embedded;
@@ -14,6 +15,7 @@ mod empty_secrets;
 pub mod explain;
 mod flags;
 pub mod import_flags;
+mod inspect_flags;
 mod kind;
 pub mod live;
 pub mod machine;
@@ -25,11 +27,13 @@ mod origins_flags;
 pub mod policies;
 mod quoting;
 pub mod raw;
+mod rdb_flags;
 mod redis_conf;
 mod redis_lines;
 pub mod rewrite;
 mod row;
 mod rows_macro;
+mod setting_flags;
 pub mod site_peers;
 mod spelling;
 mod suggest;
@@ -45,12 +49,13 @@ pub use choices::{
     Access, AppendSync, ChannelDefault, Durability, EvictionPolicy, LogFormat, LogLevel, NamedVariants,
     RdbVersionCheck, Routing, Supervisor,
 };
+pub use cluster_flags::{ClusterAction, ClusterCommand};
 pub use connect_flags::ConnectOptions;
 pub use demo_flags::{DemoCommand, DemoScenario};
 pub use explain::StyledText;
 use flags::CliAction;
-pub use flags::{ClusterAction, ClusterCommand, HealthCommand, RdbAction, RdbCommand, SitesCommand, TopCommand};
 pub use import_flags::{ImportCommand, ImportMode};
+pub use inspect_flags::{HealthCommand, SitesCommand, TopCommand};
 pub use larder_base::memory::{self, Bytes};
 use larder_base::text_file;
 #[doc(hidden)]
@@ -60,6 +65,7 @@ pub use machine::HostResources;
 pub use origins_flags::{OriginsAction, OriginsCommand};
 use raw::{ConfigError, ErrorSubject, ParsedSource, RawSetting, SettingSource};
 pub use raw::{ConfigFile, ConfigFormat, RawConfig};
+pub use rdb_flags::{RdbAction, RdbCommand};
 pub use site_peers::SitePeer;
 use std::ffi::{OsStr, OsString};
 use std::fmt;

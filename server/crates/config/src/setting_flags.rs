@@ -1,0 +1,135 @@
+//! Prepares the flags of settings for `clap`.
+//!
+//! Every setting is a flag under each of its names. Command lines of redis-server work, too: a flag may take several
+//! arguments (`--save 900 1`, `--bind A B`, `--save ""`), its name may be in upper case, and the first argument may be
+//! a configuration file.
+
+use super::kind::SettingKind;
+use super::raw::{ConfigError, ParsedSource};
+use super::table::{self, SettingId};
+use super::{connect_flags, import_flags, no_effect, origins_flags, quoting};
+use std::ffi::{OsStr, OsString};
+use std::iter::Peekable;
+use std::path::Path;
+
+/// The commands that have [`connect_flags::args`].
+const CONNECTING_COMMANDS: &[&str] = &["cluster", "sites", "top", "advise", "health", "backup", "restore"];
+
+/// Flags that are not settings.
+const OTHER_FLAGS: &[&str] = &["help", "version", "json", "force", "yes", "cancel", "at", "as-new"];
+
+/// Turns the flag of each setting into one argument `--name=value`, where the value contains all arguments of the flag.
+/// Removes flags that are not settings, and reports them.
+pub(crate) fn join_flag_args(args: impl Iterator<Item = OsString>, parsed: &mut ParsedSource) -> Vec<OsString> {
+    let mut args = args.peekable();
+    let mut out: Vec<OsString> = args.next().into_iter().collect();
+    args.next_if(is_redis_server);
+    while let Some(arg) = args.next() {
+        let Some(flag) = arg.to_str().and_then(|arg| arg.strip_prefix("--")).filter(|flag| !flag.is_empty()) else {
+            out.push(arg);
+            continue;
+        };
+        // As in Redis, `"--port 7000"` is a flag and its value in one argument.
+        let end = flag.find(|letter: char| letter == '=' || letter.is_ascii_whitespace()).unwrap_or(flag.len());
+        let (name, rest) = flag.split_at(end);
+        let connects = out.iter().any(|word| CONNECTING_COMMANDS.iter().any(|command| word == command));
+        let id = table::find(if connects && name == connect_flags::PASSWORD { "requirepass" } else { name });
+        if connects && connect_flags::NAMES.contains(&name) {
+            out.push(arg);
+        } else if let (Some(id), Some(value)) = (id, rest.strip_prefix('=')) {
+            out.push(flag_of(id, value.as_ref()));
+        } else if let Some(id) = id {
+            match values_after(id, rest, &mut args).and_then(|values| value_of(id, values)) {
+                Ok(value) => out.push(flag_of(id, &value)),
+                Err(error) => parsed.errors.push(error),
+            }
+        } else if OTHER_FLAGS.contains(&name)
+            || origins_flags::NAMES.contains(&name) && out.iter().any(|word| word == "origins")
+            || import_flags::NAMES.contains(&name) && out.iter().any(|word| word == "import")
+        {
+            out.push(arg);
+        } else {
+            while args.next_if(is_value).is_some() {}
+            match no_effect::notice_of_other_server(name) {
+                Some(notice) => parsed.notices.push(format!("--{name}: {notice}")),
+                None => parsed.errors.push(unknown(name)),
+            }
+        }
+    }
+    out
+}
+
+/// Whether an argument is the name of another server's program. Container settings repeat it in front of the flags.
+fn is_redis_server(arg: &OsString) -> bool {
+    let name = Path::new(arg).file_name().and_then(OsStr::to_str);
+    name.is_some_and(|name| ["redis-server", "valkey-server", "keydb-server"].contains(&name))
+}
+
+/// Takes the values of a flag: those in the same argument, and then the following arguments.
+fn values_after(
+    id: SettingId,
+    same_arg: &str,
+    args: &mut Peekable<impl Iterator<Item = OsString>>,
+) -> Result<Vec<OsString>, ConfigError> {
+    let kind = &id.row().kind;
+    let error = |problem| ConfigError::new(format_args!("--{}", id.row().name), problem);
+    let words = quoting::split(same_arg).ok_or_else(|| error("unbalanced quotes"))?;
+    let mut values: Vec<OsString> = words.into_iter().map(OsString::from).collect();
+    if kind.takes_many_args() {
+        values.extend(std::iter::from_fn(|| args.next_if(is_value)));
+    } else if values.is_empty() {
+        // A password may start with dashes.
+        let is_text = matches!(kind, SettingKind::Text { .. });
+        values.extend(args.next_if(|arg| is_value(arg) || is_text && !is_known_flag(arg)));
+    } else if values.len() > 1 {
+        let hint = Some(format!("allowed: {}", id.row().kind.allowed()));
+        return Err(ConfigError { hint, ..error("wrong number of arguments") });
+    }
+    if values.is_empty() && matches!(kind, SettingKind::SavePoints) {
+        // As in Redis, `--save` without a value disables snapshots. Scripts write that for an empty list.
+        values.push(OsString::new());
+    }
+    Ok(values)
+}
+
+fn is_value(arg: &OsString) -> bool {
+    !arg.as_encoded_bytes().starts_with(b"--")
+}
+
+fn is_known_flag(arg: &OsString) -> bool {
+    let flag = arg.to_str().and_then(|arg| arg.strip_prefix("--"));
+    let name = flag.and_then(|flag| flag.split(['=', ' ']).next());
+    name.is_none_or(|name| table::find(name).is_some() || OTHER_FLAGS.contains(&name))
+}
+
+fn flag_of(id: SettingId, value: &OsStr) -> OsString {
+    let mut arg = OsString::from(format!("--{}=", id.row().name));
+    arg.push(value);
+    arg
+}
+
+/// Joins the arguments of a flag to one value. A single argument is taken as a whole line, so that `--save "900 1"`
+/// works. Several arguments are quoted if needed.
+fn value_of(id: SettingId, values: Vec<OsString>) -> Result<OsString, ConfigError> {
+    let location = format!("--{}", id.row().name);
+    match values.as_slice() {
+        [] => {
+            let hint = Some(format!("allowed: {}", id.row().kind.allowed()));
+            Err(ConfigError { hint, ..ConfigError::new(location, "a value is missing") })
+        }
+        [value] => Ok(value.clone()),
+        values => {
+            let quoted = values.iter().map(|value| value.to_str().map(quoting::quote));
+            let quoted: Option<Vec<String>> = quoted.collect();
+            Ok(quoted.ok_or_else(|| ConfigError::new(location, "its value is not UTF-8"))?.join(" ").into())
+        }
+    }
+}
+
+fn unknown(name: &str) -> ConfigError {
+    let location = format!("--{name}");
+    match no_effect::DIRECTIVES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
+        Some((_, why)) => ConfigError::new(location, *why),
+        None => ConfigError::unknown_setting(location, name, "--"),
+    }
+}
