@@ -3,7 +3,8 @@
 use larder_tests::cluster::Cluster;
 use larder_tests::{Launch, Node, TestClient, free_address, wait_until};
 use serde_json::Value;
-use std::net::SocketAddr;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::Duration;
 
@@ -47,6 +48,56 @@ fn a_user_sees_only_its_prefixes_and_can_run_the_proposal() {
     node.check_matches(r#"CACHE.RULE GET "a b\"\n\xff$:""#, r#"["lease", "on"*"#);
     assert_eq!(commands(&advice(node.address(), "")), [""; 0]);
     assert_eq!(node.info_number("larder_misses_repeated"), 81);
+}
+
+#[test]
+fn memcached_clients_and_other_databases_get_advice() {
+    let memcached = free_address();
+    let mut node = Node::start_with(&[("--memcached-port", &memcached.port().to_string())]);
+    let mut clients: Vec<TestClient> = (0..10).map(|_| node.connect()).collect();
+    clients.iter_mut().for_each(|client| client.check("SELECT 5", "OK"));
+    stampede(&mut clients, "page:1");
+    let mut clients: Vec<_> = (0..10).map(|_| BufReader::new(TcpStream::connect(memcached).unwrap())).collect();
+    let mut ask_all = |request: &str, expected: &str| {
+        for client in &mut clients {
+            client.get_mut().write_all(request.as_bytes()).unwrap();
+            assert_eq!(client.lines().next().unwrap().unwrap(), expected);
+        }
+    };
+    for _ in 0..3 {
+        ask_all("get row:1\r\n", "END");
+        thread::sleep(Duration::from_millis(20));
+        ask_all("set row:1 0 0 1\r\nv\r\n", "STORED");
+        node.check("DEL row:1", "1");
+    }
+    let advice = advice(node.address(), "");
+    let starts = commands(&advice).into_iter().map(|command| command.split(" lease on").next().unwrap());
+    assert_eq!(Vec::from_iter(starts), ["CACHE.RULE SET page:", "CACHE.RULE SET row:"], "{advice}");
+}
+
+#[test]
+fn advice_follows_a_failover_and_moved_slots() {
+    let mut cluster = Cluster::start(2, &[("--cluster-replicas", "1"), ("--routing", "forward")]);
+    let old = cluster.primary_of("page:1");
+    let new = 1 - old;
+    let mut clients: Vec<TestClient> = (0..10).map(|_| cluster.client(new)).collect();
+    let loads = |cluster: &Cluster| advice(cluster.address(new), "")["findings"][0]["loads"].clone();
+    stampede(&mut clients, "page:1");
+    assert_eq!(loads(&cluster), 30);
+    cluster.stop(old);
+    cluster.run(old);
+    cluster.wait_until_healthy();
+    assert_eq!((cluster.primary_of("page:1"), loads(&cluster)), (new, Value::Null));
+    let keys: Vec<String> = (0..8).map(|number| format!("page:{number}")).collect();
+    keys.iter().for_each(|key| stampede(&mut clients, key));
+    let added = [cluster.add(), cluster.add()];
+    added.iter().for_each(|node| cluster.run(*node));
+    let moved = |cluster: &Cluster| keys.iter().find(|key| cluster.primary_of(key) != new);
+    cluster.wait_until("a key has moved", |cluster| moved(cluster).is_some());
+    cluster.wait_until_healthy();
+    assert_eq!(loads(&cluster), 240);
+    stampede(&mut clients, moved(&cluster).unwrap());
+    assert_eq!(loads(&cluster), 270);
 }
 
 #[test]

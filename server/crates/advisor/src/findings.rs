@@ -147,7 +147,10 @@ impl Group<'_> {
             remark = " Readers would wait for it, so check their timeouts.";
             changes.push([if is_always_filled { "lease-wait" } else { "lease-wait-max" }, wait.as_str()]);
         }
-        if changes.is_empty() {
+        if 2 * counts.unheld_stampedes > counts.stampedes {
+            (changes, spared) = (Vec::new(), 0);
+            remark = " A lease holds only readers that use GET or MGET outside of transactions and scripts.";
+        } else if changes.is_empty() {
             spared = 0;
             remark = " The lease does not hold these readers. An adapter or read-through would.";
         }

@@ -108,6 +108,33 @@ fn the_proposal_fits_the_readers_the_loads_and_the_rule_that_it_hides() {
 }
 
 #[test]
+fn a_lease_is_proposed_only_for_readers_that_it_holds() {
+    let script = r#"EVAL "return redis.call('GET', KEYS[1])" 1 a:1"#;
+    for (reads, is_held) in [
+        (&["GETEX a:1 PX 1000"][..], true),
+        (&["GET a:1", "STRLEN a:1"], true),
+        (&["STRLEN a:1"], false),
+        (&["MULTI", "GET a:1", "EXEC"], false),
+        (&["MULTI", "MGET a:1", "EXEC"], false),
+        (&[script], false),
+    ] {
+        for rule in ["PING", "CACHE.RULE SET other: lease on"] {
+            let mut shop = Application::new();
+            shop.run(0, rule);
+            for _ in 0..6 {
+                (0..20).for_each(|client| reads.iter().for_each(|read| _ = shop.run(client, read)));
+                shop.pass(100);
+                (0..20).for_each(|client| _ = shop.run(client, "SET a:1 v PX 1000"));
+                shop.pass(1100);
+            }
+            let expected = if is_held { "stampede: CACHE.RULE SET a: lease on" } else { "stampede: " };
+            assert_eq!(shop.advice(), [expected], "{reads:?} after {rule}");
+            assert_eq!(findings::find(&shop.evidence())[0].saved_ms > 0, is_held);
+        }
+    }
+}
+
+#[test]
 fn no_proposal_makes_readers_wait_until_they_time_out() {
     for (load_ms, other, expected) in [
         (1500, "PING", "lease on lease-wait 3s"),

@@ -31,7 +31,7 @@ use larder_rules::rule_set::{RULES_MAX, check_prefix};
 use larder_rules::{AbsentMarker, Rule, RuleError, RulePolicy};
 use larder_store::TenantUsages;
 pub use read::{
-    count_hit, count_nil_of_node, count_read, get, get_many, get_view, is_plain_hit, may_fill, read_hash,
+    count_hit, count_nil_of_node, count_read, get, get_many, get_view, is_plain_hit, may_fill, note_reader, read_hash,
     reply_without_lease, request_load,
 };
 use std::sync::Arc;

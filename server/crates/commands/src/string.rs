@@ -20,7 +20,7 @@ use larder_operations::key_events;
 use larder_operations::key_events::EmitEvents;
 use larder_operations::recording::Replicate;
 use larder_store::header::BlockKind;
-use larder_store::{CacheEntry, Key, LockedKeys, NewValue, StringView, ValueRef};
+use larder_store::{CacheEntry, Key, LockedKeys, MissReader, NewValue, StringView, ValueRef};
 pub use set::{ExpiryOption, SetMode, set_with_rule};
 pub use substring::append_to;
 
@@ -110,7 +110,9 @@ fn get(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if cx.engine.rules.has_any() {
         return cache::get(cx, key);
     }
-    reply_value(cx, key)?;
+    if reply_value(cx, key)?.is_none() {
+        cache::note_reader(cx, key, MissReader::Get);
+    }
     REPLIED
 }
 

@@ -92,6 +92,6 @@ pub use prefix_stats::{KeyStats, PrefixStats, each_prefix};
 pub use record::{NewValue, ValueRef, WriteTime};
 pub use request_rates::RequestedKey;
 pub use store::{Store, StoreOptions, StringView, Totals};
-pub use stripe::{CacheEntry, DATABASES_MAX, DATABASES_USUAL, Key, MissCause};
+pub use stripe::{CacheEntry, DATABASES_MAX, DATABASES_USUAL, Key, MissCause, MissReader};
 pub use tenants::{TenantLimits, TenantUsage, TenantUsages};
 pub use usage_walk::{KeyspaceUsage, LARGEST_MAX, LargeKey, UsageWalk};

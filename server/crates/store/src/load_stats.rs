@@ -77,10 +77,12 @@ load_counts! {
     expired_duplicates: saturating_add,
     /// Not 0 if the last duplicate came from a client library that shares one connection among its callers.
     shared_connections: max,
-    /// The loads with at least two duplicates: all, those of a key that was cached before, and those read by `MGET`.
+    /// The loads with at least two duplicates: all, those of a key that was cached before, those read by `MGET`, and
+    /// those whose readers no lease would hold.
     stampedes: saturating_add,
     warm_stampedes: saturating_add,
     mget_stampedes: saturating_add,
+    unheld_stampedes: saturating_add,
     /// The seconds in which one has happened.
     stampede_seconds: max,
     /// The longest time of one.

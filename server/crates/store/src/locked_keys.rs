@@ -12,7 +12,7 @@ use super::pieces::PIECE_LEN;
 use super::policy::Eviction;
 use super::record::{self, NewValue, PlacedValue, WriteTime};
 use super::store::Store;
-use super::stripe::{AccessContext, CacheEntry, Key};
+use super::stripe::{AccessContext, CacheEntry, Key, MissReader};
 use larder_base::cache_meta::CacheMeta;
 
 /// The stripes that a command has locked, with its database and context. Commands reach all keys through it.
@@ -206,10 +206,10 @@ impl<'a> LockedKeys<'a> {
         stripe.watch_use(self.db, key.bytes, self.context.now_ms, |group| &mut group.counts.other_uses);
     }
 
-    /// Tells them that it was `MGET` that has just missed a key.
-    pub fn note_mget_miss(&mut self, key: Key<'_>) {
+    /// Tells them which command has just missed a key.
+    pub fn note_reader(&mut self, key: Key<'_>, reader: MissReader) {
         let (db, now_ms) = (self.db, self.context.now_ms);
-        self.held.stripe_mut(key.place.stripe()).watch_mget(db, key.place, now_ms);
+        self.held.stripe_mut(key.place.stripe()).watch_reader(db, key.place, reader, now_ms);
     }
 
     /// Sets a key to a value and replaces whatever it held. `None` removes the expiry.

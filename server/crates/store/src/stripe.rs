@@ -32,8 +32,8 @@ use larder_types::object::Object;
 use larder_types::shared_vec::SharedBox;
 use larder_types::stream::ConsumerGroup;
 use local_expiry::LocalExpiries;
-pub use miss_watch::MissCause;
 use miss_watch::MissWatch;
+pub use miss_watch::{MissCause, MissReader};
 use prefetch::{EvictionHints, InsertHints};
 use snapshot::StripeSnapshot;
 use std::collections::BTreeSet;
@@ -418,7 +418,7 @@ impl Stripe {
             }
             None => {
                 self.counters.misses += 1;
-                self.record_miss(db, key, is_string, context);
+                self.record_miss(db, key, is_string.then_some(MissReader::Other), context);
                 None
             }
         }
@@ -438,7 +438,7 @@ impl Stripe {
         let Some(at) = self.record_of(db, key, hint) else {
             return is_wanted(None).then(|| {
                 self.counters.misses += 1;
-                self.record_miss(db, key, true, context);
+                self.record_miss(db, key, Some(MissReader::Get), context);
                 None
             });
         };

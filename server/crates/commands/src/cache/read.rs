@@ -15,7 +15,7 @@ use larder_rules::lease::Sharing;
 use larder_rules::{
     EntryState, LeaseDecision, LeaseRequest, LoadLease, Rule, RulePolicy, StaleUse, StatedTimes, lease_wait,
 };
-use larder_store::{CacheEntry, Key};
+use larder_store::{CacheEntry, Key, MissReader};
 use larder_types::hash::Hash;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -75,6 +75,7 @@ pub fn is_plain_hit(rules: &Rules, entry: CacheEntry<'_>, now: u64) -> bool {
 /// Replies for a key that is missing or stale, or that may be refreshed early.
 #[inline(never)]
 fn get_by_rule(cx: &mut Ctx<'_>, key: Key<'_>, view: &impl ValueView) -> Outcome {
+    note_reader(cx, key, MissReader::Get);
     let by_rule = cx.engine.rules.with_rule(key.bytes, |rule| match reply_unless_due(cx, key, rule, view) {
         Some(is_fresh) => get_or_lease(cx, key, rule, is_fresh, view),
         None => REPLIED,
@@ -197,6 +198,7 @@ fn reply_with_lease(cx: &mut Ctx<'_>, key: Key<'_>, view: &impl ValueView) -> bo
     if cx.store.get(key).is_some_and(|entry| !view.accepts(entry)) {
         cx.reply.null();
     } else if let Some(is_refresh) = reply_unless_due(cx, key, &rule, view) {
+        note_reader(cx, key, MissReader::Mget);
         let lookup = LeaseLookup { is_refresh, may_load: true, ..LeaseLookup::WITHOUT_LEASE };
         match request_lease(cx, key, &rule, lookup).verdict {
             LeaseDecision::Stale => reply_value(cx, key, ValueAge::Stale, view),
@@ -247,6 +249,13 @@ pub fn count_read(cx: &Ctx<'_>, key: Key<'_>, found: CacheMeta) {
 pub(super) fn may_take_lease(cx: &Ctx<'_>) -> bool {
     let session = &cx.session;
     !session.in_transaction() && !session.is_primary() && !session.is_subscriber() && !cx.engine.store.is_replica()
+}
+
+/// Tells the advisor that a lease could hold the command that has just missed a key, if the connection allows that.
+pub fn note_reader(cx: &mut Ctx<'_>, key: Key<'_>, reader: MissReader) {
+    if may_take_lease(cx) {
+        cx.store.note_reader(key, reader);
+    }
 }
 
 /// How a client requests the lease of a key.

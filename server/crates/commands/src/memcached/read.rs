@@ -4,7 +4,7 @@ use super::meta_flags::{MetaFlags, push_number, push_ttl};
 use super::*;
 use crate::string;
 use larder_operations::key_events;
-use larder_store::ValueRef;
+use larder_store::{MissReader, ValueRef};
 
 pub const GET: Command = Command {
     name: "MEMCACHED.GET",
@@ -109,6 +109,7 @@ fn get_value(cx: &mut Ctx<'_>, key: Key<'_>, with_cas: bool) -> Outcome {
     if string::read(&mut cx.store, key)?.is_some() {
         reply_value(cx, key, with_cas);
     } else {
+        cache::note_reader(cx, key, MissReader::Get);
         cx.event_miss(key);
         cx.reply.bulk(b"");
     }

@@ -42,7 +42,7 @@ fn reply_one_of_many(cx: &mut Ctx<'_>, key: Key<'_>) {
             cache::count_read(cx, key, keep);
         }
         Ok(None) => {
-            cx.store.note_mget_miss(key);
+            cache::note_reader(cx, key, MissReader::Mget);
             if cx.engine.rules.has_any() {
                 // Clients use it to look at keys that they may not load, so it takes no lease by default.
                 cache::reply_without_lease(cx, key, &cache::WholeString);

@@ -441,7 +441,10 @@ fn getex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return cache::get(cx, key);
     }
     // Redis checks the time only if the key exists.
-    let Some(old) = reply_value(cx, key)? else { return REPLIED };
+    let Some(old) = reply_value(cx, key)? else {
+        cache::note_reader(cx, key, MissReader::Get);
+        return REPLIED;
+    };
     let event = match (expiry.deadline(cx.now_ms(), cx.command)?, expiry) {
         (Some(until), _) if has_passed(until, cx.due_ms()) => {
             cx.store.remove(key);

@@ -84,9 +84,9 @@ impl Stripe {
 
     /// Records a read that found no key, so that the load of its value can be measured.
     #[inline(always)]
-    pub(super) fn record_miss(&mut self, db: usize, key: Key<'_>, is_string: bool, context: AccessContext) {
+    pub(super) fn record_miss(&mut self, db: usize, key: Key<'_>, reader: Option<MissReader>, context: AccessContext) {
         if context.is_authoritative() {
-            self.watch_miss(db, key.bytes, key.place, is_string, (context.client_id, context.now_ms));
+            self.watch_miss(db, key.bytes, key.place, reader, (context.client_id, context.now_ms));
         }
     }
 

@@ -53,6 +53,16 @@ impl MissCause {
     }
 }
 
+/// How a client has read a missing string, which decides whether a lease would hold it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MissReader {
+    /// Any other command, and all in transactions and scripts.
+    #[default]
+    Other,
+    Get,
+    Mget,
+}
+
 #[derive(Default)]
 pub(super) struct MissWatch {
     /// The [`filter_bit`] of each crowd and sample, so that other writes pass quickly.
@@ -79,7 +89,8 @@ struct Crowd {
     /// The clients of the first repeated misses that have not written yet. 0 is none.
     clients: [u32; CLIENTS_MAX],
     is_proven: bool,
-    is_of_mget: bool,
+    /// The highest of its readers.
+    reader: MissReader,
     deleted_by: Option<u64>,
 }
 
@@ -193,14 +204,14 @@ impl Stripe {
         watch.removals[bucket] = watch.removals[bucket] << 16 | print << 2 | cause as u64;
     }
 
-    /// Takes a miss. With a key or a context as arguments, hits would pay for copying them.
+    /// Takes a miss, which has a reader if it is that of a string. With a key or a context as arguments, hits would pay for copying them.
     #[inline(never)]
     pub(super) fn watch_miss(
         &mut self,
         db: usize,
         bytes: &[u8],
         place: KeyPlace,
-        is_string: bool,
+        reader: Option<MissReader>,
         (client_id, now_ms): (u64, u64),
     ) {
         let (key, print) = (Key { bytes, place }, fingerprint(db, place));
@@ -212,10 +223,13 @@ impl Stripe {
                 *client = client_id as u32;
             }
             crowd.misses += 1;
+            crowd.reader = crowd.reader.max(reader.unwrap_or_default());
         } else if let Some(cause) = self.miss_watch.cause(db, key.place) {
             self.activity.count_miss(cause, 1 << self.miss_watch.removal_shift);
         }
-        if is_string && let weight @ 1.. = event_sampler::weight(SampledEvent::Miss) {
+        if reader.is_some()
+            && let weight @ 1.. = event_sampler::weight(SampledEvent::Miss)
+        {
             self.sample_miss(db, key, usize::from(waited_ms.is_some()), weight.into(), now_ms);
         }
     }
@@ -307,7 +321,8 @@ impl Stripe {
                 if counted < 3 && crowd.writes >= 3 {
                     group.count_stampede();
                     group.counts.warm_stampedes += u64::from(cause != Some(MissCause::Unknown));
-                    group.counts.mget_stampedes += u64::from(crowd.is_of_mget);
+                    group.counts.mget_stampedes += u64::from(crowd.reader == MissReader::Mget);
+                    group.counts.unheld_stampedes += u64::from(crowd.reader == MissReader::Other);
                     group.counts.slowest_ms = group.counts.slowest_ms.max(crowd.took_ms);
                 }
             });
@@ -329,8 +344,10 @@ impl Stripe {
         }
     }
 
-    pub(crate) fn watch_mget(&mut self, db: usize, place: KeyPlace, now_ms: u64) {
-        self.miss_watch.crowd(fingerprint(db, place), now_ms).into_iter().for_each(|crowd| crowd.is_of_mget = true);
+    pub(crate) fn watch_reader(&mut self, db: usize, place: KeyPlace, reader: MissReader, now_ms: u64) {
+        if let Some(crowd) = self.miss_watch.crowd(fingerprint(db, place), now_ms) {
+            crowd.reader = crowd.reader.max(reader);
+        }
     }
 
     /// Counts a sampled use of a key, by adding its weight to the count that `select` returns.
