@@ -96,8 +96,9 @@ def check_node(children):
         expect(reader, "k", "new", "a transaction")
 
     for reader, of in readers:
-        server.ask("SET", "k", "old")
-        expect_cached(reader, [of], "k", "old")
+        # A value of its own, as the replica may still show that of the round before.
+        server.ask("SET", "k", f"old-{of.port}")
+        expect_cached(reader, [of], "k", f"old-{of.port}")
         of.ask("CLIENT", "KILL", "TYPE", "normal")
         server.ask("SET", "k", "new")
         expect(reader, "k", "new", "a lost connection")
