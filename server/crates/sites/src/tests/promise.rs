@@ -104,15 +104,22 @@ impl Promise {
             std::mem::take(&mut self.invalidated).into_iter().filter(|(site, _)| self.failed.contains(site));
         self.maybe_invalidated = invalidated.map(|(_, stamp)| stamp).fold(self.maybe_invalidated, Stamp::max);
         let mut by_name = BTreeMap::new();
-        for ((site, name), entry) in &self.held {
-            assert_eq!(*by_name.entry(name).or_insert(entry), entry, "site {site} differs in {}", name.escape_ascii());
+        for (place @ (site, name), entry) in &self.held {
+            let (first_place, first): (&Place, &Entry) = *by_name.entry(name).or_insert((place, entry));
+            // A late message may bring an evicted value back with the TTL that it had before it was extended.
+            let earlier = if first.state < entry.state { first_place } else { place };
+            let mut expected = *first;
+            if self.lost.contains(&(earlier.clone(), entry.state.version)) {
+                expected.state.expiry_ms = entry.state.expiry_ms;
+            }
+            assert_eq!(expected, *entry, "site {site} differs in {}", name.escape_ascii());
             assert!(
                 name[0] != b's' || !self.gone.contains(&entry.value),
                 "site {site} has an old {}: {entry:?}",
                 name.escape_ascii()
             );
         }
-        self.members = by_name.into_iter().map(|(name, entry)| (name.clone(), entry.members)).collect();
+        self.members = by_name.into_iter().map(|(name, (_, entry))| (name.clone(), entry.members)).collect();
         self.latest.retain(|(site, _), _| !self.failed.contains(site));
         self.failed.clear();
         self.changed.clear();
