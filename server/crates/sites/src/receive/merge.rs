@@ -52,10 +52,12 @@ impl Site {
     }
 
     /// The version of a value to which a fragment is added.
-    fn merged_version(&self, base: Version, fragment: Version, now_ms: u64) -> Version {
+    fn merged_version(&self, slot: u16, base: Version, fragment: Version, now_ms: u64) -> Version {
         // Two fragments may both lack what a third site has. The revision is ahead of those that are on their way.
         let stays_fragment = self.names.len() > 2 && base.is_fragment() && !self.is_settled(base.stamp);
         let ahead_ms = now_ms + self.clock.difference_max_ms.load(Relaxed);
+        // A base from before a crash may lack members, so the merges of other sites win.
+        let ahead_ms = if self.precedes_crash(slot, base) { 0 } else { ahead_ms };
         fragment.revised(ahead_ms, self.number).filter(|_| stays_fragment).unwrap_or(fragment.completed(self.number))
     }
 
@@ -132,8 +134,10 @@ impl<K: Keyspace> Receiver<'_, K> {
                     && !site.may_be_outdated(locked.slot(), base.version, context.settled)
         };
         if let Some(base) = base.filter(is_current) {
-            let completed =
-                KeyState { version: site.merged_version(base.version, version, self.keys.now_ms()), ..base };
+            let completed = KeyState {
+                version: site.merged_version(locked.slot(), base.version, version, self.keys.now_ms()),
+                ..base
+            };
             let expiry_ms = if theirs.expiry_ms == u64::MAX { base.expiry_ms } else { theirs.expiry_ms };
             if !(is_live && locked.extend(KeyState { expiry_ms, ..completed }, &value, false)) {
                 locked.set_state(completed);

@@ -31,6 +31,7 @@ const REGRESSIONS: &[u64] = &[
     991_973_869_464,
     755_862_181_280,
     628_266_969_111,
+    20_134_634_650,
 ];
 
 fn name(prefix: &str, number: usize) -> Vec<u8> {
