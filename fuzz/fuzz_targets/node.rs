@@ -1,8 +1,10 @@
 //! Creates a new node for each input, so that the input alone reproduces a crash.
 
 use larder::internals::{Client, Engine, EngineParts, Session, SystemClock};
+use larder_advisor::Advisor;
 use larder_config::checked::SettingValues;
 use larder_config::{Config, HostResources, LiveSettings, RawConfig, table};
+use larder_engine::feature::{Features, NodeEvent};
 use larder_store::hash::KeyHasher;
 use larder_store::{Store, StoreOptions};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -27,7 +29,7 @@ pub fn start() -> Engine {
         tls: Default::default(),
         clock: Arc::new(SystemClock::default()),
         commands: larder::internals::table::CATALOG,
-        features: Default::default(),
+        features: Features { all: vec![Arc::new(Advisor::default())], ..Features::default() },
         store,
         live,
         port: 6379,
@@ -38,6 +40,7 @@ pub fn start() -> Engine {
         pause_slot_moves: Box::new(|_| Ok(())),
     });
     larder::internals::settings::apply(&node);
+    node.announce(NodeEvent::Created);
     node
 }
 
