@@ -593,9 +593,13 @@ impl Call<'_> {
             let channels = info.keys.positions(self.words.len());
             return KeySlots::of(channels.map(|at| slot::of(self.words.get(at)).number()));
         }
-        // Any node can refuse a wrong number of keys.
-        let has_valid_counts = info.row.specs.iter().all(|spec| spec.has_valid_count(self.words.iter()));
-        KeySlots::of(self.places.iter().map(|place| place.slot)).filter(|_| has_valid_counts)
+        KeySlots::of(self.places.iter().map(|place| place.slot)).filter(|_| Call::needs_slots(info, self.words))
+    }
+
+    /// Any node can refuse a wrong number of keys.
+    #[inline]
+    pub fn needs_slots(info: &CommandInfo, words: RequestWords<'_>) -> bool {
+        info.row.specs.iter().all(|spec| spec.has_valid_count(words.iter()))
     }
 
     /// Locks what a command needs and runs it. For an exclusive command, the caller holds the barrier.

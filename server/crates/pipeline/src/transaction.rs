@@ -30,7 +30,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// The slot of each key of a transaction's commands.
 pub fn slots_of(queue: &TransactionQueue, engine: &Engine) -> Vec<u16> {
-    let each = queue.requests.iter().flat_map(|request| Call::places(request.info, queue.words(request), engine));
+    let routed = queue.requests.iter().filter(|request| Call::needs_slots(request.info, queue.words(request)));
+    let each = routed.flat_map(|request| Call::places(request.info, queue.words(request), engine));
     each.map(|place| place.slot).collect()
 }
 

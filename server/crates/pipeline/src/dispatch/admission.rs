@@ -374,7 +374,12 @@ impl Call<'_> {
                 {
                     return Ok(self.retry_soon());
                 }
-                let each = queue.map_or_else(|| slots().collect(), |queue| transaction::slots_of(queue, self.engine));
+                // Only slots that have routed it count, or it would arrive here again and again.
+                let each = match queue {
+                    Some(queue) if !session.client.is_watch_broken() => transaction::slots_of(queue, self.engine),
+                    None if Call::needs_slots(info, self.words) => slots().collect(),
+                    _ => Vec::new(),
+                };
                 if slot_access.admit_each(each, session.access_needed(flags, false)).is_err() {
                     // It runs again from the start, and is then forwarded or redirected.
                     return Ok(self.retry_soon());

@@ -733,3 +733,12 @@ fn nodes_wait_for_data_without_removing_it() {
     client.check("CLUSTER AWAIT HASH 0 j", "-ERR syntax error");
     client.check("CLUSTER AWAIT LIST 0 foo", "-MOVED 12182 10.0.0.3:7003");
 }
+
+#[test]
+fn keys_that_have_not_routed_a_transaction_do_not_hold_it_at_the_barrier() {
+    let mut client = client();
+    client.call_all(&["MULTI", "ZINTERSTORE foo 99 h", "WAIT 0 0"]);
+    client.check("EXEC", "*2 -ERR syntax error :0");
+    client.call_all(&["WATCH b", "SET b 1", "MULTI", "SET foo 1", "WAIT 0 0"]);
+    client.check("EXEC", "*-1");
+}
