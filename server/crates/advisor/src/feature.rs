@@ -8,11 +8,11 @@ use larder_engine::feature::{Feature, NodeEvent, RecordPlace};
 use larder_engine::usage_survey::FinishedSurvey;
 use larder_observe::exposition::{Exposition, MetricType};
 use larder_observe::trouble::Trouble;
-use larder_rules::{Rule, RuleSet};
+use larder_rules::Rule;
 use larder_store::{KeyActivity, MissCause};
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 
@@ -22,14 +22,8 @@ const SHARING_LIBRARIES: [&str; 5] = ["ioredis", "iovalkey", "node-redis", "Lett
 #[derive(Default)]
 pub struct Advisor {
     activity: OnceLock<Arc<KeyActivity>>,
-    rules: Mutex<KnownRules>,
-}
-
-/// The rules as they were last seen, and the counts of each when it last changed.
-#[derive(Default)]
-struct KnownRules {
-    set: Arc<RuleSet>,
-    baselines: BTreeMap<Box<[u8]>, Vec<u64>>,
+    /// The counts of each rule when it last changed.
+    baselines: Mutex<BTreeMap<Box<[u8]>, Vec<u64>>>,
 }
 
 fn counts_of(rule: &Rule, node_reads: u64) -> impl Iterator<Item = (&'static str, u64)> {
@@ -42,18 +36,23 @@ fn node_reads(engine: &Engine) -> u64 {
 
 impl Advisor {
     /// What was counted under another rule says nothing about the present one.
-    fn note_rules(&self, engine: &Engine) {
-        let (set, reads) = (engine.rules.all(), node_reads(engine));
-        let is_same =
-            |one: Option<&Arc<Rule>>, other: Option<&Arc<Rule>>| one.map(|it| &it.policy) == other.map(|it| &it.policy);
-        let mut known = self.rules.lock();
-        let before = std::mem::replace(&mut known.set, set.clone());
-        known.baselines.retain(|prefix, _| set.get(prefix).is_some());
-        for rule in set.iter().filter(|rule| !is_same(before.get(&rule.prefix), Some(rule))) {
-            known.baselines.insert(rule.prefix.clone(), counts_of(rule, reads).map(|(_, count)| count).collect());
+    fn note_rules(&self, engine: &Engine, changed: &BTreeSet<Box<[u8]>>) {
+        let (rules, reads) = (engine.rules.all(), node_reads(engine));
+        let mut baselines = self.baselines.lock();
+        for prefix in changed {
+            match rules.get(prefix) {
+                Some(rule) => {
+                    baselines.insert(prefix.clone(), counts_of(rule, reads).map(|(_, count)| count).collect())
+                }
+                None => baselines.remove(prefix),
+            };
         }
-        drop(known);
-        engine.store.forget_loads(&|key| !is_same(before.find(key), set.find(key)));
+        drop(baselines);
+        // A key's rule has changed, or a longer one has gone.
+        engine.store.forget_loads(&|key| {
+            let shortest = rules.find(key).map_or(0, |rule| rule.prefix.len());
+            (shortest..=key.len()).any(|len| changed.contains(&key[..len]))
+        });
     }
 
     /// The evidence of this node, for the prefixes that `may_read` allows. Keys that the node loads itself need no advice.
@@ -77,13 +76,13 @@ impl Advisor {
                 evidence.groups.insert(prefix.into(), GroupEvidence { counts: group.counts, rule });
             }
         }
-        let known = self.rules.lock();
+        let baselines = self.baselines.lock();
         for rule in rules.iter().filter(|rule| !engine.rules.is_of_loader(&rule.prefix)) {
             let fields =
                 rule.policy.written_fields().into_iter().flat_map(|(name, value)| [name.to_owned(), value]).collect();
             let mut seen = RuleEvidence { fields, ..RuleEvidence::default() };
             if may_read(&rule.prefix) {
-                let baseline = known.baselines.get(&rule.prefix).into_iter().flatten().chain(std::iter::repeat(&0));
+                let baseline = baselines.get(&rule.prefix).into_iter().flatten().chain(std::iter::repeat(&0));
                 let counts = counts_of(rule, reads).zip(baseline);
                 seen.counts =
                     counts.map(|((name, count), before)| (name.to_owned(), count.saturating_sub(*before))).collect();
@@ -108,11 +107,8 @@ impl Feature for Advisor {
 
     fn handle(&self, engine: &Engine, event: NodeEvent<'_>) {
         match event {
-            NodeEvent::Created => {
-                self.activity.get_or_init(|| engine.store.activity.clone());
-                self.note_rules(engine);
-            }
-            NodeEvent::RulesChanged => self.note_rules(engine),
+            NodeEvent::Created => _ = self.activity.get_or_init(|| engine.store.activity.clone()),
+            NodeEvent::RulesChanged(prefixes) if !prefixes.is_empty() => self.note_rules(engine, prefixes),
             NodeEvent::FilesDue => engine.store.activity.advance(engine.clock.now_ms()),
             _ => {}
         }

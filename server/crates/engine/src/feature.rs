@@ -15,6 +15,7 @@ use larder_observe::trouble::Trouble;
 use larder_request::error_reply::ErrorReply;
 pub use loader::{Loader, LookAhead, NamedCounts};
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -24,8 +25,8 @@ pub enum NodeEvent<'a> {
     /// The engine exists, and no other thread uses it yet.
     Created,
     SettingsChanged,
-    /// The thread may be inside the barrier without holding it.
-    RulesChanged,
+    /// With the prefixes of these rules. The thread may be inside the barrier without holding it.
+    RulesChanged(&'a BTreeSet<Box<[u8]>>),
     /// The thread is inside the barrier.
     GuardCreated,
     TopologyInstalled {

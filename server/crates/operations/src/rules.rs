@@ -7,10 +7,10 @@ use std::path::Path;
 
 /// Passes changed rules to the store, which counts and limits the memory of their keys.
 pub fn apply(engine: &Engine) {
-    engine.rules.update_tenants(&engine.store);
+    let prefixes = engine.rules.update_tenants(&engine.store);
     engine.hot_reads.forget_all();
     engine.compression.request_rescan();
-    engine.announce(NodeEvent::RulesChanged);
+    engine.announce(NodeEvent::RulesChanged(&prefixes));
     if engine.rules.has_shared() && engine.settings.site().is_empty() {
         tracing::warn!(
             "a rule has the field `sites`, but its keys stay local: start this node with --site and --site-peer"

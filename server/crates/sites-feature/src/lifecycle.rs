@@ -20,7 +20,7 @@ pub fn handle(sites: &Sites, engine: &Engine, event: NodeEvent<'_>) {
     let site = &sites.site;
     match event {
         NodeEvent::Created | NodeEvent::SettingsChanged => sites.apply_settings(&engine.settings),
-        NodeEvent::RulesChanged | NodeEvent::RoleSettled => serve(sites, engine, true),
+        NodeEvent::RulesChanged(_) | NodeEvent::RoleSettled => serve(sites, engine, true),
         NodeEvent::Started { .. } => loaded(sites, engine),
         NodeEvent::Stopped if !engine.store.is_replica() || engine.cluster.is_on() => stopped(site),
         NodeEvent::VersionSeen(slot, version) => site.observe(slot, version.stamp),

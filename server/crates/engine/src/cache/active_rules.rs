@@ -375,8 +375,8 @@ impl Rules {
         self.all().iter().map(|rule| (rule.prefix.clone(), tenant_limits(&rule.policy))).collect()
     }
 
-    /// Passes the prefixes and limits of changed rules to the store. The caller holds no stripe.
-    pub fn update_tenants(&self, store: &Store) {
+    /// Passes the prefixes and limits of changed rules to the store, and returns these prefixes. The caller holds no stripe.
+    pub fn update_tenants(&self, store: &Store) -> BTreeSet<Box<[u8]>> {
         let _order = self.store_order.lock();
         let prefixes = std::mem::take(&mut self.state.lock().unapplied);
         let rules = self.all();
@@ -384,7 +384,8 @@ impl Rules {
             let limits = rules.get(&prefix).map(|rule| tenant_limits(&rule.policy));
             (prefix, limits)
         };
-        store.change_tenants(&prefixes.into_iter().map(change).collect::<Vec<_>>());
+        store.change_tenants(&prefixes.iter().cloned().map(change).collect::<Vec<_>>());
+        prefixes
     }
 
     /// The rule that applies to a key.
