@@ -39,15 +39,16 @@ impl Site {
     pub(crate) fn apply_tombstone(&self, locked: &mut impl LockedKey, theirs: Tombstone<'_>, from: usize) {
         let removed = locked.state().filter(|ours| theirs.bound.covers(ours.version));
         let removes = removed.is_some();
-        // The tombstone takes the place of a change that a third site may lack.
-        let is_binding = self.names.len() > 2 && removed.is_some_and(|ours| self.is_owed(ours.version));
+        let is_of_filter = theirs.bound == theirs.bound.end();
+        // The tombstone takes the place of a change that a third site may lack, or this node may have passed the value on.
+        let is_binding = self.names.len() > 2 && removed.is_some_and(|ours| is_of_filter || self.is_owed(ours.version));
         let tombstone = Tombstone { slot: locked.slot(), kind: TombstoneKind { is_binding, ..theirs.kind }, ..theirs };
         // Sites that have forgotten a tombstone must not pass it round forever.
         let metadata = self.bury(tombstone, if removes || theirs.kind.is_binding { !(1 << from) } else { 0 });
         if removes || locked.state().is_none() && metadata.is_some() {
             locked.remove();
         }
-        self.dropped.fetch_add(u64::from(removes && theirs.bound == theirs.bound.end()), Relaxed);
+        self.dropped.fetch_add(u64::from(removes && is_of_filter), Relaxed);
         metadata.iter().for_each(|metadata| locked.record(metadata));
     }
 

@@ -22,6 +22,8 @@ pub struct Promise {
     pub changed: BTreeSet<Place>,
     /// The values that each site has deleted or overwritten in this round.
     pub ended: BTreeSet<(usize, u64)>,
+    /// Those of them that were overwritten.
+    pub overwritten: BTreeSet<(Place, u64)>,
     /// Those of earlier rounds.
     gone: BTreeSet<u64>,
     /// The last invalidation of the tag in each site, in this round.
@@ -60,6 +62,15 @@ impl Promise {
     /// Checks what the links have done since: a site that did not fail has lost nothing, and has not gone back.
     pub fn check_step(&mut self, world: &World) {
         let held = replicated(world);
+        // Beyond the budget, a third site may get neither a site's write nor the one from nothing that has replaced it.
+        let is_replaced_from_nothing = |place: &Place| {
+            let [old, new] = [&self.held, &held].map(|held| held.get(place).map(|it| it.state.version.stamp));
+            self.may_forget && world.sites() > 2 && old.zip(new).is_some_and(|(old, new)| new > old && !new.is_odd())
+        };
+        for ((site, _), value) in self.overwritten.extract_if(.., |(place, _)| is_replaced_from_nothing(place)) {
+            self.ended.remove(&(site, value));
+            self.maybe_gone.insert(value);
+        }
         let is_changed = |name: &[u8]| self.changed.iter().any(|(_, changed)| changed == name);
         for (place @ (site, name), old) in self.held.iter().filter(|((site, _), _)| !self.failed.contains(site)) {
             let is_live = old.state.expiry_ms > world.owner(*site, name).now_ms();
@@ -123,5 +134,6 @@ impl Promise {
         self.latest.retain(|(site, _), _| !self.failed.contains(site));
         self.failed.clear();
         self.changed.clear();
+        self.overwritten.clear();
     }
 }

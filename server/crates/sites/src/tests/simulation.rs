@@ -32,6 +32,8 @@ const REGRESSIONS: &[u64] = &[
     755_862_181_280,
     628_266_969_111,
     20_134_634_650,
+    733_555_584_826,
+    167_336_246_424,
 ];
 
 fn name(prefix: &str, number: usize) -> Vec<u8> {
@@ -150,7 +152,10 @@ impl Simulation {
                     .iter_mut()
                     .for_each(|best| *best = written.max(*best));
                 // There, a concurrent change of the TTL counts as a write of the old value.
-                self.promise.ended.extend(old.filter(|_| !deletion_wins(&session)).map(|old| (site, old.value)));
+                if let Some(old) = old.filter(|_| !deletion_wins(&session)) {
+                    self.promise.ended.insert((site, old.value));
+                    self.promise.overwritten.insert(((site, session.clone()), old.value));
+                }
                 self.promise.changed.insert((site, session));
             }
             18..26 if may_change => {
