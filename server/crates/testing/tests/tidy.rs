@@ -279,8 +279,8 @@ fn a_release_is_optimized() {
 
 #[test]
 fn recommended_subcommands_exist() {
-    let flags = read("server/crates/config/src/flags.rs");
-    let (_, group) = flags.split_once("fn cluster() -> Command").expect("the subcommands of `larder cluster`");
+    let flags = read("server/crates/config/src/cluster_flags.rs");
+    let (_, group) = flags.split_once("fn command() -> Command").expect("the subcommands of `larder cluster`");
     let known: Vec<&str> = group.split("subcommand(").filter_map(|rest| rest.trim().split('"').nth(1)).collect();
     let mut found = Findings::default();
     for source in sources() {
