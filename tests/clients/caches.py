@@ -54,6 +54,8 @@ def gets(servers):
 
 def expect_cached(reader, servers, key, value):
     """Waits until the client reads this value, and checks that it then sends no request."""
+    # redis-rs caches a reply after it has handled an invalidation that follows at once, so no read may race with the write.
+    wait_until("the write has arrived", lambda: all(server.ask("GET", key) == value for server in servers))
     expect(reader, key, value, "a write")
     before = gets(servers)
     assert [reader.get(key) for _ in range(5)] == [value] * 5
