@@ -544,10 +544,12 @@ impl Store {
 
     /// Releases a segment if the stripe is sparse enough.
     fn release_sparse_segment(&self, stripe: &mut Stripe) -> bool {
-        let released = stripe.arena.is_sparse() && stripe.release_segment();
-        if released {
-            self.update_accounting(stripe);
+        if !stripe.arena.is_sparse() {
+            return false;
         }
+        // Even a failed attempt may have moved records to untouched pages.
+        let released = stripe.release_segment();
+        self.update_accounting(stripe);
         released
     }
 
