@@ -39,6 +39,13 @@ impl Application {
         self.clients[client].run(command)
     }
 
+    /// Runs a command on a worker that read the clock a millisecond ago, and has let others pass.
+    fn run_delayed(&mut self, client: usize, command: &str) {
+        self.clients[0].clock.stop_at(self.now_ms - 1);
+        self.run(client, command);
+        self.pass(0);
+    }
+
     /// The clients read a key, and those that miss it write it after a while.
     fn load(&mut self, clients: impl Iterator<Item = usize>, read: &str, load_ms: u64, write: &str) {
         let loaders: Vec<usize> = clients.filter(|client| self.run(*client, read).contains("$-1")).collect();
@@ -87,6 +94,31 @@ fn a_stampede_is_counted_exactly_and_forgotten_when_its_rule_changes() {
     );
     shop.run(0, "CACHE.RULE SET product: lease on");
     assert_eq!(shop.advice(), ["stampede: CACHE.RULE SET list: lease on"]);
+}
+
+#[test]
+fn a_miss_may_arrive_with_an_earlier_time_than_the_one_before() {
+    let mut shop = Application::new();
+    for delayed in [1, 2, 19] {
+        shop.run(0, "DEL product:42");
+        (0..delayed).for_each(|client| _ = shop.run(client, "GET product:42"));
+        shop.run_delayed(delayed, "GET product:42");
+        (delayed + 1..20).for_each(|client| _ = shop.run(client, "GET product:42"));
+        shop.pass(100);
+        (0..20).for_each(|client| _ = shop.run(client, "SET product:42 v"));
+    }
+    let evidence = shop.evidence();
+    assert_eq!(evidence.misses, [0, 0, 2, 1, 57]);
+    assert!(findings::find(&evidence)[0].text.starts_with("60 loads in 1 s, where 3 to 6 would do."));
+}
+
+#[test]
+fn the_span_of_misses_ends_with_the_latest_in_any_order() {
+    let mut shop = Application::new();
+    shop.run(0, "GET flag:1");
+    shop.run_delayed(1, "GET flag:1");
+    shop.pass(2000);
+    assert_eq!(shop.evidence().groups[&b"flag:"[..]].counts.span_ms, 1);
 }
 
 #[test]

@@ -35,15 +35,20 @@ struct Miss {
 impl RecentMisses {
     /// Records a miss. Of several misses of a key, the first one counts, since its client usually writes the key.
     /// Returns the time since that one, if this is another.
+    ///
+    /// Workers read the clock before they lock the stripe, so a miss may be earlier than those that are recorded.
     pub fn record(&mut self, db: usize, place: KeyPlace, now_ms: u64) -> Option<u32> {
         let (set, key) = position(db, place);
         let (set, now) = (&mut self.0[set], now_ms as u32);
-        let age = |miss: &Miss| if miss.key == 0 { u32::MAX } else { now.wrapping_sub(miss.at_ms) };
+        let age = |miss: &Miss| now.wrapping_sub(miss.at_ms) as i32;
+        let distance = |miss: &Miss| if miss.key == 0 { u32::MAX } else { age(miss).unsigned_abs() };
         let known = set.iter().position(|miss| miss.key == key);
-        if let Some(waited_ms @ ..=LOAD_MS_MAX) = known.map(|way| age(&set[way])) {
+        if let Some(way) = known.filter(|&way| distance(&set[way]) <= LOAD_MS_MAX) {
+            let waited_ms = age(&set[way]).max(0) as u32;
+            set[way].at_ms = now.wrapping_sub(waited_ms);
             return Some(waited_ms);
         }
-        let way = known.or_else(|| (0..WAYS).max_by_key(|&way| age(&set[way])));
+        let way = known.or_else(|| (0..WAYS).max_by_key(|&way| distance(&set[way])));
         set[way.unwrap_or(0)] = Miss { key, at_ms: now };
         None
     }
@@ -253,6 +258,19 @@ mod tests {
         };
         assert!(kept(&mut misses, 9_970..10_000) >= 28);
         assert!(kept(&mut misses, 0..9_800) == 0);
+    }
+
+    #[test]
+    fn a_delayed_worker_neither_repeats_nor_displaces_the_newest_miss() {
+        let in_one_set = |number| KeyPlace { slot: 0, hash: number };
+        let mut misses = RecentMisses::default();
+        (1..WAYS as u64).for_each(|number| _ = misses.record(0, in_one_set(number), NOW - 1000));
+        misses.record(0, in_one_set(100), NOW);
+        misses.record(0, in_one_set(101), NOW - 1);
+        assert_eq!(misses.record(0, in_one_set(100), NOW - 2), Some(0));
+        assert_eq!(misses.take(0, in_one_set(100), NOW + 10), Some(12));
+        misses.record(0, place(1), NOW);
+        assert_eq!(misses.record(0, place(1), NOW - 3_600_000), None, "the clock was set back");
     }
 
     /// Reads a key, and writes it `load_ms` later if it is missing. Returns whether it was there.

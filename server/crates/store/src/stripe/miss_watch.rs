@@ -246,8 +246,9 @@ impl Stripe {
             watch.samples.push(MissSample { key: print, db, name, span_ms: (now_ms, now_ms), weights: [0; 2] });
             watch.samples.len() - 1
         });
-        watch.samples[at].weights[class] += weight;
-        watch.samples[at].span_ms.1 = now_ms;
+        let sample = &mut watch.samples[at];
+        sample.weights[class] += weight;
+        sample.span_ms = (sample.span_ms.0.min(now_ms), sample.span_ms.1.max(now_ms));
         watch.update_filter();
     }
 
