@@ -1,6 +1,6 @@
 //! Parsing and formatting numbers exactly as Redis does.
 //!
-//! Every function accepts a whole text or rejects it: no surrounding spaces, nothing after the number. The caller
+//! Most functions accept a whole text or reject it: no surrounding spaces, nothing after the number. The caller
 //! chooses the error, because Redis words it differently from command to command.
 
 use std::fmt::Write as _;
@@ -36,7 +36,7 @@ pub fn parse_count(text: &[u8], count_max: usize) -> Option<usize> {
     (count <= count_max).then_some(count)
 }
 
-/// Parses SCAN's cursor like C's `strtoul`, which is laxer than any other number in Redis.
+/// Parses SCAN's cursor like C's `strtoul`, which is laxer than any other argument in Redis.
 ///
 /// Leading spaces and zeros and a sign are accepted, and the text ends at its first NUL byte. A negative number wraps
 /// around, unless [`parse_i64`] accepts it. Trailing text and numbers over 64 bits are rejected.
@@ -45,15 +45,27 @@ pub fn parse_cursor(text: &[u8]) -> Option<u64> {
     if let Some(number) = parse_i64(text) {
         return u64::try_from(number).ok();
     }
-    let spaces = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
-    let text = &text[spaces..];
-    let (negative, digits) = match text {
-        [b'-', digits @ ..] => (true, digits),
-        [b'+', digits @ ..] => (false, digits),
-        digits => (false, digits),
-    };
+    let (negative, digits) = split_sign(text);
     let magnitude = parse_digits(digits)?;
     Some(if negative { magnitude.wrapping_neg() } else { magnitude })
+}
+
+/// The number that a text begins with, like C's `atoi`: its low 32 bits. `None` without digits, or beyond 64 bits.
+pub fn parse_leading_i32(text: &[u8]) -> Option<i32> {
+    let (negative, rest) = split_sign(text);
+    let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let magnitude = i64::try_from(parse_digits(&rest[..digits])?).ok()?;
+    Some(if negative { -magnitude } else { magnitude } as i32)
+}
+
+/// Skips leading spaces and a sign. Returns whether it is a minus, and the rest.
+fn split_sign(text: &[u8]) -> (bool, &[u8]) {
+    let spaces = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
+    match &text[spaces..] {
+        [b'-', rest @ ..] => (true, rest),
+        [b'+', rest @ ..] => (false, rest),
+        rest => (false, rest),
+    }
 }
 
 /// Digits without a leading zero, except for `0` itself.

@@ -4,7 +4,7 @@
 
 use super::words::RequestWords;
 use crate::key_range::KeyRange;
-use larder_base::number::parse_i64;
+use larder_base::number::{parse_i64, parse_leading_i32};
 
 /// Where to find keys that a command uses in the same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,8 +106,7 @@ impl KeySpec {
     /// fixed position, as in scripts; otherwise it returns `None`.
     pub fn counted_positions(&self, words: RequestWords<'_>) -> Option<impl Iterator<Item = usize> + use<>> {
         let (BeginSearch::Index(begin), FindKeys::Count { step }) = (self.begin, self.find) else { return None };
-        let count = if begin < words.len() { parse_i64(words.get(begin)) } else { None };
-        let count = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
+        let count = if begin < words.len() { key_count(words.get(begin), step) } else { 0 };
         Some((begin + 1..words.len()).step_by(step).take(count))
     }
 
@@ -115,8 +114,7 @@ impl KeySpec {
     pub fn has_valid_count<'w>(&self, mut words: impl Iterator<Item = &'w [u8]>) -> bool {
         let (BeginSearch::Index(begin), FindKeys::Count { step }) = (self.begin, self.find) else { return true };
         let Some(count) = words.nth(begin) else { return true };
-        let left = words.count().div_ceil(step);
-        parse_i64(count).and_then(|count| usize::try_from(count).ok()).is_some_and(|count| (1..=left).contains(&count))
+        (1..=words.count().div_ceil(step)).contains(&key_count(count, step))
     }
 
     /// The positions of the keys in a call, as far as they exist.
@@ -127,8 +125,7 @@ impl KeySpec {
         match self.find {
             FindKeys::Unknown => vec![begin],
             FindKeys::Count { step } => {
-                let count = parse_i64(words[begin]).and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
-                (begin + 1..words.len()).step_by(step).take(count).collect()
+                (begin + 1..words.len()).step_by(step).take(key_count(words[begin], step)).collect()
             }
             FindKeys::Range { last, step, limit } => {
                 let left = words.len() - begin;
@@ -165,6 +162,13 @@ impl BeginSearch {
             }
         }
     }
+}
+
+/// The number of keys that a word announces. Redis routes and checks permissions by the number that the word begins
+/// with, before the command refuses `02` or `2.5`. Only for the pairs of `MSETEX` is it strict from the start.
+fn key_count(word: &[u8], step: usize) -> usize {
+    let count = if step == 1 { parse_leading_i32(word).map(i64::from) } else { parse_i64(word) };
+    count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0)
 }
 
 /// The position after a token at `at` or later, skipping the arguments of other options.
@@ -205,6 +209,18 @@ mod tests {
         );
         let pairs = KeySpec::counted_pairs_at(1, &["OW", "update"]);
         assert_eq!(at(pairs, "msetex 2 a 1 b 2 keepttl"), [2, 4]);
+    }
+
+    #[test]
+    fn a_malformed_count_names_the_keys_that_redis_routes_by() {
+        let spec = KeySpec::counted_at(1, ALL);
+        for count in ["02", "+2", "2x", "2.5", "\t2", "4294967298", "-4294967294"] {
+            assert_eq!(at(spec, &format!("zunion {count} a b c")), [2, 3], "{count}");
+        }
+        for count in ["0x2", "-0", "+-2", "", "9223372036854775807", "18446744073709551618"] {
+            assert_eq!(at(spec, &format!("zunion {count} a b c")), [0usize; 0], "{count}");
+        }
+        assert_eq!(at(KeySpec::counted_pairs_at(1, ALL), "msetex 02 a 1 b 2"), [0usize; 0]);
     }
 
     #[test]

@@ -165,6 +165,10 @@ fn the_error_of_a_malformed_request_comes_before_that_of_its_slots() {
         client.check_matches("EXEC", error);
     }
     client.check("EVAL return 3 a b", "ERR Number of keys can't be greater than number of args");
+    // A count that begins like a valid one does name keys.
+    client.check("MULTI", "OK");
+    client.check_matches("ZDIFFSTORE a 1.5 b", "CROSSSLOT*");
+    client.check_matches("EXEC", "EXECABORT*");
     client.check_matches("SORT a GET STORE b", "ERR GET option of SORT denied*");
     client.check("SORT a STORE {a}sorted BY STORE ALPHA", "0");
     ["WATCH a", "SET a changed", "MULTI"].into_iter().for_each(|command| client.check(command, "OK"));

@@ -43,9 +43,6 @@ const INTENDED: &[IntendedDifference] = &[
     },
 ];
 
-/// See [`is_malformed_count`].
-const MALFORMED_COUNT: &str = "the reference routes by a number of keys such as 01, which it would then refuse";
-
 /// SORT's error if `errno` is already set when it starts.
 const STALE_ERRNO: &str = "ERR One or more scores can't be converted into double*";
 const STALE_ERRNO_IN_EXEC: &str = "[*ERR One or more scores can't be converted into double*";
@@ -108,29 +105,11 @@ pub fn is_intended(words: &Words, ours: &Reply, theirs: &Reply) -> bool {
         // Each cluster has its own ports.
         return ours.split(':').next() == theirs.split(':').next();
     }
-    if is_malformed_count(&call, &ours) && (theirs.starts_with("MOVED ") || theirs.starts_with("CROSSSLOT ")) {
-        return count(Some(MALFORMED_COUNT));
-    }
     if call.starts_with("object encoding ") {
         let row = ENCODINGS.iter().find(|(_, names, _)| has_both(names, &ours, &theirs));
         return count(row.map(|(_, _, reason)| *reason));
     }
     count(reason(INTENDED, &call, &ours, &theirs))
-}
-
-/// Whether Larder has refused a call that has, where numbers of keys stand, a word that only begins like one.
-fn is_malformed_count(call: &str, ours: &str) -> bool {
-    let is_malformed = |word: &str| {
-        let is_plain = word.parse::<i32>().is_ok_and(|number| number.to_string() == word);
-        !is_plain && word.chars().next().is_none_or(|first| first == '+' || first.is_ascii_digit())
-    };
-    let position = match call.split(' ').next().unwrap_or_default() {
-        "lmpop" | "msetex" | "sintercard" | "zdiff" | "zinter" | "zintercard" | "zmpop" | "zunion" => 1,
-        "blmpop" | "bzmpop" | "zdiffstore" | "zinterstore" | "zunionstore" => 2,
-        name if name.starts_with("eval") || name.starts_with("fcall") => 2,
-        _ => return false,
-    };
-    ours.starts_with("ERR ") && call.split(' ').nth(position).is_some_and(is_malformed)
 }
 
 /// Whether these rendered replies are an intended divergence. If so, they are counted.
