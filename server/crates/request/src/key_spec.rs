@@ -26,7 +26,7 @@ pub enum BeginSearch {
     /// backwards.
     Keyword { token: &'static str, from: isize },
     /// Like `Keyword`, but arguments of earlier options may look like the token. `options` lists how many arguments
-    /// each option takes.
+    /// each option takes. A call whose options are malformed is searched like `Keyword`, to route it as Redis does.
     Options { token: &'static str, from: usize, options: &'static [(&'static str, usize)] },
     /// Redis's notation cannot express it. If there is a key, it follows the last option `last_after`.
     Unknown { last_after: Option<&'static str>, options: &'static [(&'static str, usize)] },
@@ -155,7 +155,9 @@ impl BeginSearch {
                 let last = words.len().checked_sub(from.unsigned_abs())?;
                 (1..=last).rev().find(|&at| is(token, at)).map(|at| at + 1)
             }
-            BeginSearch::Options { token, options, .. } => behind_options(words, 1, token, options),
+            BeginSearch::Options { token, from, options } => behind_options(words, 1, token, options)
+                .filter(|&first| first > from)
+                .or_else(|| BeginSearch::Keyword { token, from: from as isize }.position(words)),
             BeginSearch::Unknown { last_after, options } => {
                 let next = |key: &usize| behind_options(words, key + 1, last_after?, options);
                 std::iter::successors(next(&1), next).take_while(|key| *key < words.len()).last()
@@ -267,7 +269,10 @@ mod tests {
         assert_eq!(at(spec, "xreadgroup group g c count 1 streams a b 0 0"), [7, 8]);
         assert_eq!(at(spec, "xreadgroup noack group streams streams streams k >"), [6]);
         assert_eq!(at(spec, "xreadgroup group group streams streams k >"), [5]);
-        assert_eq!(at(spec, "xreadgroup group g c count streams k >"), [0usize; 0]);
+        // These are malformed.
+        assert_eq!(at(spec, "xreadgroup group g c count streams k >"), [6]);
+        assert_eq!(at(spec, "xreadgroup g group c streams k >"), [5]);
+        assert_eq!(at(spec, "xreadgroup g c streams k >"), [0usize; 0]);
         assert_eq!(at(spec, "xreadgroup group g"), [0usize; 0]);
     }
 
