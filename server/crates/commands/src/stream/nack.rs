@@ -64,8 +64,8 @@ impl XnackArgs {
         let mut is_forced = false;
         while !args.is_empty() {
             if args.len() > 1 && args.take("IDS") {
-                let len = parse_i64(args.word()?).and_then(|len| usize::try_from(len).ok()).filter(|len| *len > 0);
-                let len = len.ok_or(ErrorReply::text("ERR numids must be a positive integer"))?;
+                let len = parse_i64(args.word()?).and_then(|len| i32::try_from(len).ok()).filter(|len| *len > 0);
+                let len = len.ok_or(ErrorReply::text("ERR numids must be a positive integer"))? as usize;
                 if len > args.len() {
                     return Err(ErrorReply::text("ERR number of IDs doesn't match numids"));
                 }

@@ -72,6 +72,7 @@ fn wrong_arguments_get_the_errors_of_redis() {
         ("XNACK s x x IDS 1 1-1", "-NOGROUP No such key 's' or consumer group 'x'"),
         ("XNACK s g x IDS 1 1-1", "-ERR mode must be SILENT, FAIL, or FATAL"),
         ("XNACK s g FAIL IDS 0 1-1", "-ERR numids must be a positive integer"),
+        ("XNACK s g FAIL IDS 2147483648 1-1", "-ERR numids must be a positive integer"),
         ("XNACK s g FAIL IDS 2 1-1", "-ERR number of IDs doesn't match numids"),
         ("XNACK s g FAIL IDS 1 x RETRYCOUNT", "-ERR Unrecognized XNACK option 'RETRYCOUNT'"),
         ("XNACK s g FAIL IDS 1 1-1 RETRYCOUNT -1", "-ERR Invalid RETRYCOUNT value, must be >= 0"),
