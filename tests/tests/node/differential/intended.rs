@@ -18,18 +18,6 @@ struct IntendedDifference {
 
 const INTENDED: &[IntendedDifference] = &[
     IntendedDifference {
-        call: "command getkeys* xread*",
-        ours: "ERR Invalid arguments specified for command",
-        theirs: "[*",
-        reason: "Larder finds STREAMS as the command does, past what options take; the reference takes the first such word",
-    },
-    IntendedDifference {
-        call: "xread* count streams *",
-        ours: "ERR value is not an integer*",
-        theirs: "MOVED *",
-        reason: "the reference routes by a STREAMS that is the argument of an option, which it would then refuse",
-    },
-    IntendedDifference {
         call: "command getkeysandflags set * if*",
         ours: "*access*",
         theirs: "*update*",
@@ -51,7 +39,14 @@ const TAKES_STALE_ERRNO: &str = "the reference's SORT takes a failure left by an
 /// Differences after which the servers' data diverges, which ends the script.
 const DIVERGENCES: &[IntendedDifference] = &[
     IntendedDifference { call: "sort*", ours: "*", theirs: STALE_ERRNO, reason: TAKES_STALE_ERRNO },
+    IntendedDifference { call: "exec sort*", ours: "*", theirs: STALE_ERRNO, reason: TAKES_STALE_ERRNO },
     IntendedDifference { call: "exec", ours: "[*", theirs: STALE_ERRNO_IN_EXEC, reason: TAKES_STALE_ERRNO },
+    IntendedDifference {
+        call: "exec eval* \\#!lua*",
+        ours: "*",
+        theirs: "ERR Script attempted to access keys that do not hash to the same slot*",
+        reason: "a script stays in the slot of the first key that it uses; the reference takes the transaction's slot",
+    },
 ];
 
 /// Encodings that count as equal: the type, their names, and the reason. The encoding depends on a value's history, so

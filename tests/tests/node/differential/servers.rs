@@ -161,7 +161,8 @@ impl Servers {
     }
 
     fn step(&mut self, step: &ScriptStep) -> Option<Mismatch> {
-        if !self.peers.is_empty() && (cluster::needs_databases(step) || cluster::describes_nodes(step)) {
+        let is_wide = || cluster::queues_wide_change(step, |client| self.queues[client].is_some());
+        if !self.peers.is_empty() && (cluster::needs_databases(step) || cluster::describes_nodes(step) || is_wide()) {
             return None;
         }
         if self.compresses {
@@ -337,7 +338,7 @@ impl Servers {
             let mut parts = queue.iter().zip(all.iter().zip(others));
             let mismatch = parts.find(|(words, (ours, theirs))| !is_same(words, ours, theirs));
             return match mismatch {
-                Some((words, (ours, theirs))) => Some(Mismatch::new(words, ours, theirs)),
+                Some((queued, (ours, theirs))) => Some(Mismatch::new(&[&words[..], queued].concat(), ours, theirs)),
                 None => (all.len() != others.len()).then(|| Mismatch::new(words, ours, theirs)),
             };
         }

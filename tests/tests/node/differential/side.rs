@@ -45,6 +45,7 @@ impl ComparedServer {
     pub fn clear(&mut self, listens: bool) {
         self.sessions.clear();
         self.node.check("FLUSHALL", "OK");
+        self.node.check("FUNCTION FLUSH", "OK");
         self.sessions = (0..=LISTENER).map(|_| ScriptConnection::new(self.node.connect())).collect();
         if listens {
             let all = split("PSUBSCRIBE __key*__:*");

@@ -34,7 +34,8 @@ pub const GROUP: Group = Group {
         (2, "ZRANGESTORE QZSET ZKEY 0 3"),
         (2, "SET QSTREAM VALUE"),
         (2, "SORT nl1 STORE QLIST"),
-        (2, "RESTORE QLIST|QZSET 0 PAYLOAD REPLACE"),
+        // No other type stays there: the reference leaves a client blocked when a store replaces such a value.
+        (2, "RESTORE QLIST|QZSET 0 PAYLOAD REPLACE ; DEL q1 q2 qz1 qz2"),
         // If several keys become ready at once, 7.2 serves the first in the command and 7.0 the first written. So each
         // of these writes one key.
         (3, "MULTI ; RPUSH q1 MEMBER+ ; LPUSH q1 MEMBER ; EXEC"),
