@@ -13,8 +13,9 @@ use std::time::{Duration, Instant};
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// Appends, and renews a TTL in its last millisecond. A node that replays this by its own clock loses the list.
+/// The new TTL of a year outlasts any jump of a clock in the tests.
 const APPEND_AND_RENEW: &str = "redis.call('RPUSH', KEYS[1], ARGV[1]) redis.call('PEXPIRE', KEYS[1], 1) \
-                                return redis.call('EXPIRE', KEYS[1], 86400)";
+                                return redis.call('EXPIRE', KEYS[1], 31536000)";
 
 /// The results of all writes to one key. A single writer makes them one after the other.
 #[derive(Debug)]
