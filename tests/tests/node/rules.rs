@@ -157,7 +157,7 @@ fn flood_with_misses(node: &Node, random_keys: usize) -> MissFlood {
             let (mut client, outside, hits, gets) = (node.connect(), &outside, &hits, &gets);
             scope.spawn(move || {
                 let mut random = Random::new(seed + number as u64);
-                let value = "v".repeat(1000);
+                let value = "v".repeat(4000);
                 let (mut reads, mut random_reads) = (READS / CLIENTS, random_keys / CLIENTS);
                 let all = reads + random_reads;
                 while reads + random_reads > 0 {
@@ -202,7 +202,8 @@ fn flood_with_misses(node: &Node, random_keys: usize) -> MissFlood {
 #[ignore = "a variation; tests/long runs it"]
 fn random_keys_never_reach_a_guarded_database() {
     const RATE: f64 = 1e-9;
-    const MEMORY: &str = "20mb";
+    // Any flood fills the stripes' tables of misses, about 1 MB. That must be a small part of the node.
+    const MEMORY_MB: usize = 64;
     let keys = std::env::var("LARDER_RANDOM_KEYS").map_or(20_000, |keys| keys.parse().expect("it is a number"));
     let rule = "absent-value (none) negative-ttl 10m";
     let show = |what: &str, flooded: &MissFlood| {
@@ -212,7 +213,7 @@ fn random_keys_never_reach_a_guarded_database() {
         );
     };
     let guarded = || {
-        let mut node = Node::start_with(&[("--maxmemory", MEMORY), ("--compress-values", "no")]);
+        let mut node = Node::start_with(&[("--maxmemory", &format!("{MEMORY_MB}mb")), ("--compress-values", "no")]);
         node.check(&format!("CACHE.GUARD RESERVE items {RATE} {REAL}"), "OK");
         for from in (0..REAL).step_by(1000) {
             let names: String = (from..from + 1000).map(|number| format!(" item:{number}")).collect();
@@ -236,7 +237,7 @@ fn random_keys_never_reach_a_guarded_database() {
     assert!(node.info_number("evicted_keys") > 0);
     assert!(node.text("CACHE.GUARD INFO items").contains("16384"));
     // Negative entries have a share of the memory: here there is room for one of each key.
-    let mut node = Node::start_with(&[("--maxmemory", &format!("{}mb", (keys / 1000).max(20)))]);
+    let mut node = Node::start_with(&[("--maxmemory", &format!("{}mb", (keys / 1000).max(MEMORY_MB)))]);
     node.check(&format!("CACHE.RULE SET item: {rule}"), "OK");
     let without = flood_with_misses(&node, keys);
     show("no guard", &without);
