@@ -27,6 +27,9 @@ const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
 /// Time without any move after which `rebalance` fails. The cluster waits 10 s for nodes that may come back.
 const STALLED_AFTER: Duration = Duration::from_secs(20);
 
+/// The most attempts to read the nodes and the topology without a change between the two.
+const READS_MAX: usize = 4;
+
 /// A node, from a line of `CLUSTER NODES`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct NodeStatus {
@@ -134,8 +137,9 @@ pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
     match &job.action {
         ClusterAction::Status => status::show(&mut cluster, job, config)?,
         ClusterAction::Slots => {
-            let topology = cluster.topology().unwrap_or_default();
-            print(&slots(&cluster.nodes_with_moves(&topology)?));
+            // Not every user may read the topology.
+            let nodes = cluster.nodes_and_topology().map(|(nodes, _)| nodes).or_else(|_| cluster.nodes())?;
+            print(&slots(&nodes));
         }
         ClusterAction::Add => {}
         ClusterAction::Drain { node, cancel: true } => {
@@ -233,16 +237,26 @@ impl AdminConnection {
         nodes.ok_or(AdminError::UnknownFormat)
     }
 
-    /// Like `nodes`, with the moves of all primaries. `CLUSTER NODES` has only those of the queried node.
-    fn nodes_with_moves(&mut self, topology: &Value) -> Result<Vec<NodeStatus>, AdminError> {
-        let mut nodes = self.nodes()?;
-        for shard in items(&topology["shards"]) {
-            let Some(primary) = nodes.iter_mut().find(|node| shard["primary"] == node.id.as_str()) else { continue };
-            let moves = items(&topology["moves"]).filter(|slot_move| slot_move["from"] == shard["number"]);
-            let count: u64 = moves.map(slot_count).sum();
-            primary.leaving = primary.leaving.max(count as usize);
+    /// The nodes with the moves of all primaries, and the topology, which has those. `CLUSTER NODES` has only the moves
+    /// of the queried node. Both are read again if slots have changed their owner in between.
+    fn nodes_and_topology(&mut self) -> Result<(Vec<NodeStatus>, Value), AdminError> {
+        let mut reads = 0;
+        loop {
+            let (mut nodes, topology) = (self.nodes()?, self.topology()?);
+            let mut has_changed = false;
+            for shard in items(&topology["shards"]) {
+                let primary = nodes.iter_mut().find(|node| shard["primary"] == node.id.as_str());
+                has_changed |= primary.as_deref().map_or(0, NodeStatus::slot_count) != slot_count(shard);
+                let Some(primary) = primary else { continue };
+                let moves = items(&topology["moves"]).filter(|slot_move| slot_move["from"] == shard["number"]);
+                let count: u64 = moves.map(slot_count).sum();
+                primary.leaving = primary.leaving.max(count as usize);
+            }
+            reads += 1;
+            if !has_changed || reads == READS_MAX {
+                return Ok((nodes, topology));
+            }
         }
-        Ok(nodes)
     }
 
     /// The sorted addresses of the primaries that have slots. There are none outside a cluster.
@@ -489,6 +503,34 @@ dddddddd  127.0.0.1:7004  no slots        -       -  up
         let firsts: Vec<&str> = text.lines().map(|line| line.split_whitespace().next().unwrap()).collect();
         assert_eq!(firsts, ["0", "8191", "8192", "1"], "{text}");
         assert!(text.ends_with("1 slots are moving away from 127.0.0.1:7001\n"));
+    }
+
+    /// The slots and moves that are shown if a node answers each read with these numbers of the first node's slots, in
+    /// `CLUSTER NODES` and in `CLUSTER TOPOLOGY`. Those beyond 8192 are moving.
+    fn shown_after(reads: &[(u16, u16)]) -> (u64, usize) {
+        let texts = reads.iter().flat_map(|&(in_nodes, in_topology)| {
+            let moves = if in_topology > 8192 { vec![[8192, in_topology - 1]] } else { Vec::new() };
+            let topology = serde_json::json!({
+                "shards": [{"number": 1, "primary": "a", "slots": [[0, in_topology - 1]]}],
+                "moves": [{"from": 1, "slots": moves}],
+            });
+            [format!("a 127.0.0.1:7001@17001 master - 0 0 2 connected 0-{}", in_nodes - 1), topology.to_string()]
+        });
+        let replies: String = texts.map(|text| format!("${}\r\n{text}\r\n", text.len())).collect();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut cluster = AdminConnection(Connection::open(listener.local_addr().unwrap()).unwrap());
+        let (mut node, _) = listener.accept().unwrap();
+        node.write_all(replies.as_bytes()).unwrap();
+        node.shutdown(std::net::Shutdown::Write).unwrap();
+        let (nodes, _) = cluster.nodes_and_topology().unwrap();
+        (nodes[0].slot_count(), nodes[0].leaving)
+    }
+
+    #[test]
+    fn slots_and_moves_are_those_of_one_moment() {
+        assert_eq!(shown_after(&[(8960, 8960)]), (8960, 768));
+        assert_eq!(shown_after(&[(8960, 8192), (8192, 8192)]), (8192, 0));
+        assert_eq!(shown_after(&[(9000, 8960); READS_MAX]), (9000, 768), "a cluster that never rests is shown too");
     }
 
     #[test]

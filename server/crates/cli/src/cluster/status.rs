@@ -66,9 +66,8 @@ struct StatusReport {
 pub fn show(cluster: &mut AdminConnection, job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
     let info = cluster.call(&["CLUSTER", "INFO"])?;
     let queried = cluster.call(&["CLUSTER", "MYID"])?;
-    let topology = cluster.topology()?;
-    let mut report =
-        StatusReport { nodes: cluster.nodes_with_moves(&topology)?, details: TopologyDetails::of(&topology), info };
+    let (nodes, topology) = cluster.nodes_and_topology()?;
+    let mut report = StatusReport { nodes, details: TopologyDetails::of(&topology), info };
     // The queried node is known to run, so it shows whether announced addresses work from here.
     let asked: Vec<&NodeStatus> =
         report.nodes.iter().filter(|node| !node.slots.is_empty() || node.id == queried).collect();
