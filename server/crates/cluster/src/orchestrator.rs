@@ -271,6 +271,11 @@ impl Orchestrator {
         ReportReply { lease: Some((shard_id, shard.epoch)), hand_over_to }
     }
 
+    /// When this node became the leader.
+    pub fn leader_since(&self) -> Duration {
+        self.leader_since
+    }
+
     /// Requests a failover to this replica. The primary hands over first. A `forced` failover only waits until the
     /// lease of the primary has expired, and accepts that the replica may lack writes.
     ///

@@ -144,6 +144,6 @@ fn a_restarted_replica_is_offered_in_place_of_a_primary_that_stays_away() {
     [replica, 2].into_iter().for_each(|node| cluster.run(node));
     let advice = format!("failover {} --force", cluster.address(replica));
     cluster.wait_until("it is offered", |cluster| run_cluster_command(cluster, replica, "status").contains(&advice));
-    run_cluster_command(&cluster, replica, &advice);
+    assert_eq!(run_cluster_command(&cluster, replica, &advice), "The node is now the primary of its shard.\n");
     cluster.wait_until("it serves", |cluster| cluster.client(replica).call("LLEN key").as_int() == Some(1));
 }

@@ -8,7 +8,8 @@ use crate::consensus::limits::CHANGES_MAX;
 use crate::consensus::{MemberChange, MemberId, Term, Ticket};
 use crate::id::Id;
 use crate::orchestrator::{
-    self, NodeReport, Orchestrator, OrchestratorSettings, ProposedChange, ReportReply, StopImpact, VoterChange,
+    self, FailoverError, NodeReport, Orchestrator, OrchestratorSettings, ProposedChange, ReportReply, StopImpact,
+    VoterChange,
 };
 use crate::shard_lease::QuietShards;
 use crate::topology::Topology;
@@ -29,6 +30,9 @@ const CONFIRMATIONS_MAX: usize = 16;
 
 /// The maximum number of changes in one round.
 const CHANGES_PER_ROUND: usize = 256;
+
+/// How long a requested failover waits for a report of the replica, which may have just started or got a new leader.
+const FIRST_REPORT_WAIT: Duration = Duration::from_secs(1);
 
 /// The state of a leader.
 #[derive(Debug)]
@@ -109,11 +113,19 @@ impl<D: Disk> ControlPlane<D> {
         Some(orchestrator.handle_report(now, &self.topology, report))
     }
 
-    /// Starts a failover to this replica. `None` if this node is not a confirmed leader.
-    pub(super) fn fail_over(&mut self, now: Duration, node: Id, forced: bool) -> Option<ChangeOutcome> {
+    /// Starts a failover to this replica. `None` if this node is not a confirmed leader, or still awaits a report.
+    pub(super) fn fail_over(
+        &mut self,
+        now: Duration,
+        asked_at: Duration,
+        node: Id,
+        forced: bool,
+    ) -> Option<ChangeOutcome> {
         let orchestrator = self.leader_state.as_mut()?.orchestrator.as_mut()?;
+        let may_wait = now < asked_at.max(orchestrator.leader_since()) + FIRST_REPORT_WAIT;
         Some(match orchestrator.fail_over(now, &self.topology, node, forced) {
             Ok(()) => ChangeOutcome::Applied(self.topology.epoch()),
+            Err(FailoverError::Silent(_)) if may_wait => return None,
             Err(error) => ChangeOutcome::Refused(error.to_string()),
         })
     }

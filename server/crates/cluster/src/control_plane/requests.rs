@@ -215,7 +215,8 @@ impl<D: Disk> ControlPlane<D> {
                 self.propose(ticket, &change);
             }
             ControlRequest::FailOver { node, forced } => {
-                if let Some(outcome) = self.fail_over(now, node, forced) {
+                let asked_at = pending.since;
+                if let Some(outcome) = self.fail_over(now, asked_at, node, forced) {
                     self.finish(ticket, outcome);
                 }
             }

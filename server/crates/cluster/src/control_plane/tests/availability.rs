@@ -2,6 +2,7 @@
 
 use super::cluster::{Node, SimulatedCluster, id, node_of};
 use super::{ms, secs};
+use crate::bus::ChangeOutcome;
 use crate::control_plane::ControlRequest;
 use crate::id::ShardId;
 use crate::topology::TopologyChange;
@@ -59,6 +60,29 @@ fn isolate_shards(world: &mut SimulatedCluster) {
     let shards = world.topology().shards().values();
     let groups: Vec<Vec<Node>> = shards.map(|shard| shard.members().map(node_of).collect()).collect();
     groups.iter().for_each(|group| world.isolate(group));
+}
+
+#[test]
+fn a_new_leader_accepts_a_failover_to_a_replica_that_runs() {
+    for (seed, is_running) in with_seeds([true, false]) {
+        let mut world = six_nodes(seed);
+        let (leader, (_, _, replica)) = (world.leader().expect("there is one"), shard_without_leader(&world));
+        world.kill(leader);
+        world.restart(leader);
+        if !is_running {
+            world.kill(replica);
+        }
+        world.run_until("there is a new leader", |world| world.leader().is_some());
+        let request = world.submit(ControlRequest::FailOver { node: id(replica), forced: true });
+        world.run_until("it has an outcome", |world| world.outcomes.contains_key(&request));
+        match &world.outcomes[&request] {
+            ChangeOutcome::Applied(_) if is_running => {
+                world.run_until("it serves", |world| world.writers().values().any(|node| *node == replica));
+            }
+            ChangeOutcome::Refused(why) if !is_running => assert!(why.ends_with("has not reported recently"), "{why}"),
+            other => panic!("seed {seed}: {other:?}"),
+        }
+    }
 }
 
 #[test]
