@@ -7,6 +7,9 @@ use larder_engine::row::{CommandGroup, Reach};
 use std::fmt::Write as _;
 use std::path::Path;
 
+/// What writes the page anew.
+const UPDATE: &str = "UPDATE_DOCS=1 cargo test --workspace --test node command_reference";
+
 const GROUPS: &[(CommandGroup, &str)] = &[
     (CommandGroup::Generic, "Keys of any type"),
     (CommandGroup::String, "Strings"),
@@ -38,7 +41,7 @@ fn page() -> String {
          Words in capitals are literal and not case-sensitive. `[]` marks optional parts, `|` separates alternatives, \
          and what comes before `...` may be repeated.\n\
          *Covers* is what a command without keys applies to on a cluster's [`forward-port`](../guides/cluster-clients.md#use-a-plain-client).\n\n\
-         This page is generated from the rows in `server/crates/` by `UPDATE_DOCS=1 cargo test`.\n"
+         This page is generated from the rows in `server/crates/` by `{UPDATE}`.\n"
     );
     assert!(
         table::all_with_subcommands().all(|info| GROUPS.iter().any(|(group, _)| *group == info.row.group)),
@@ -100,7 +103,7 @@ fn the_command_reference_is_up_to_date() {
         return;
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == page, "docs/reference/commands.md is out of date; run `UPDATE_DOCS=1 cargo test`");
+    assert!(written == page, "docs/reference/commands.md is out of date; run `{UPDATE}`");
 }
 
 #[test]
