@@ -52,6 +52,7 @@ check_released_data() {
     tests/released/c93947d/check-three.sh "$1"
     python3 -B tests/released/1c803b1/check.py "$1"
     python3 -B tests/released/b2b459c/check.py "$1"
+    python3 -B tests/released/3ac0d07/check.py "$1"
 }
 
 # What the tests call. The clients' own packages are installed by tests/clients/run.

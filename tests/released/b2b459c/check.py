@@ -48,7 +48,7 @@ def solo(nodes, binary, folder, expected):
     return compare("append-only files", expected, lines)
 
 
-def four(nodes, binary, folder, expected):
+def start_four(nodes, binary, folder):
     ports = range(FIRST + 4, FIRST + 8)
     addresses = " ".join(f"127.0.0.1:{port}@{port + 10}" for port in ports)
     cluster = ("--cluster-nodes", addresses, "--cluster-replicas", 1, "--routing", "forward")
@@ -57,13 +57,18 @@ def four(nodes, binary, folder, expected):
         nodes.start(binary, *COMMON, *APPEND_ONLY, *cluster, *flags)
     for port in ports:
         until_serving(nodes, port, is_cluster=True)
+    return ports
+
+
+def four(nodes, binary, folder, expected):
+    ports = start_four(nodes, binary, folder)
     return all(compare(f"cluster, port {port}", expected, describe(port, (0, 3))) for port in ports)
 
 
-def sites(nodes, binary, folder, expected):
+def sites(nodes, binary, folder, expected, rule="session: sites replicate"):
     east, west = FIRST + 1, FIRST + 2
     for name, port, peer in (("east", east, f"west 127.0.0.1:{west}"), ("west", west, f"east 127.0.0.1:{east}")):
-        site = ("--site", name, "--site-peer", peer, "--rule", "session: sites replicate")
+        site = ("--site", name, "--site-peer", peer, "--rule", rule)
         nodes.start(binary, *COMMON, "--port", port, "--dir", folder / name, *site)
         until_serving(nodes, port)
     until(nodes, "the sync", lambda: describe(west) == describe(east))
