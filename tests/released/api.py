@@ -1,11 +1,16 @@
 #!/usr/bin/env python3
-"""Checks that `larder` and `larder-client` still have a recorded public API. Run it in the root of a checkout.
+"""Checks that the Rust libraries and the adapters still have a recorded public API. Run it in the root of a checkout.
 
     tests/released/api.py RECORD...    fails if a line of a record no longer holds
     tests/released/api.py              prints the record of this checkout
 
-A record has a line for each declaration, method and trait implementation in rustdoc's pages. Unlike rustdoc's JSON, these
-need no nightly compiler and include what is re-exported from other crates, so an item may move between crates.
+With --adapters as the first argument, it covers only the Python and Node packages, and needs no Rust compiler.
+
+For Rust, a record has a line for each declaration, method and trait implementation in rustdoc's pages. Unlike rustdoc's JSON,
+these need no nightly compiler and include what is re-exported from other crates, so an item may move between crates.
+
+For the adapters, each line states one fact about an item, such as a parameter's position, type or default. An addition
+therefore changes no line. Lines of the form `ITEM: requires X` work in reverse: a recorded item may lose one, but not gain one.
 """
 
 import html
@@ -16,6 +21,11 @@ import sys
 import tempfile
 from pathlib import Path
 
+sys.dont_write_bytecode = True
+
+from api_python import python_api
+
+ADAPTERS = ("python ", "node ")
 LIBRARIES = ["larder", "larder_client"]
 SIGNATURE = re.compile(
     r'<(pre) class="rust item-decl">(.*?)</pre>|<(h[34]) class="code-header">(.*?)</h[34]>', re.DOTALL
@@ -68,7 +78,7 @@ def lines_of(page):
             yield f"{block} {{ {text} }}" if "<" in block else text
 
 
-def current_api():
+def rust_api():
     with tempfile.TemporaryDirectory() as folder:
         root = document(Path(folder))
         return {
@@ -80,14 +90,32 @@ def current_api():
         }
 
 
-def main():
-    api = current_api()
-    if not sys.argv[1:]:
+def node_api() -> set[str]:
+    return set(subprocess.check_output(["node", Path(__file__).with_name("api_node.cjs")], text=True).splitlines())
+
+
+def incompatibilities(recorded: list[str], api: set[str]) -> list[str]:
+    items = {line.split(": ")[0] for line in recorded}
+    missing = [line for line in recorded if line not in api and ": requires " not in line]
+    added = [line for line in sorted(api - set(recorded)) if ": requires " in line and line.split(": ")[0] in items]
+    return [f"- {line}" for line in missing] + [f"+ {line}" for line in added]
+
+
+def main() -> None:
+    only_adapters = sys.argv[1:2] == ["--adapters"]
+    records = sys.argv[2:] if only_adapters else sys.argv[1:]
+    api = python_api() | node_api()
+    if not only_adapters:
+        api |= rust_api()
+    if not records:
         print(*sorted(api), sep="\n")
-    for record in sys.argv[1:]:
+    for record in records:
         recorded = Path(record).read_text().splitlines()
-        if broken := [line for line in recorded if line not in api]:
-            sys.exit("\n".join([*broken, f"error: these lines of {record} no longer hold; restore the items"]))
+        if only_adapters:
+            recorded = [line for line in recorded if line.startswith(ADAPTERS)]
+        if broken := incompatibilities(recorded, api):
+            advice = "restore what is missing (-), and make what is new (+) optional"
+            sys.exit("\n".join([*broken, f"error: {record} no longer holds; {advice}"]))
         print(f"{record}: all {len(recorded)} lines hold")
 
 
