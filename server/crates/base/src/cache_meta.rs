@@ -67,6 +67,11 @@ impl CacheMeta {
         self.is_negative() && self.grace_ms() > 0
     }
 
+    /// Whether it is a negative entry with a value.
+    pub fn is_marker(self) -> bool {
+        self == CacheMeta::negative()
+    }
+
     /// Metadata of a filter that belongs to a guard. People see the guard, not its filters.
     pub fn guard_filter() -> CacheMeta {
         CacheMeta(GUARD as u16)

@@ -4,6 +4,7 @@ mod shared_value;
 #[cfg(test)]
 mod tests;
 
+use larder_base::cache_meta::CacheMeta;
 use larder_base::stamp::Version;
 use larder_engine::Engine;
 use larder_store::{AccessContext, AccessHistory, CacheEntry, ExpiryMode, Key, KeyLabels, LockedKeys};
@@ -19,7 +20,9 @@ pub struct KeyCopy {
     /// The value, and when it expires in milliseconds since 1970. `None` if the key does not exist.
     pub value: Option<(SharedValue, Option<u64>)>,
     pub labels: KeyLabels,
-    /// When the value was written, in milliseconds since 1970, if a soft TTL or its version needs it.
+    /// Whether it is a negative entry, and for how long it may be served stale.
+    pub meta: CacheMeta,
+    /// When the value was written, in milliseconds since 1970, if a rule or its version needs it.
     pub written_ms: Option<u64>,
     pub version: Option<Version>,
     /// The option of `RESTORE` for the key's idle time or frequency, and its value.
@@ -46,8 +49,9 @@ fn copy_locked(engine: &Engine, keys: &mut LockedKeys<'_>, key: Key<'_>) -> KeyC
     let labels = keys.labels(key);
     let entry = keys.entry(key).filter(|entry| !entry.cache_meta().is_absent());
     let usage = entry.and_then(|entry| context.access_history(entry.policy())).map(AccessHistory::option);
-    let date =
-        entry.and_then(CacheEntry::write_time).filter(|date| engine.rules.has_soft_ttls() || date.version().is_some());
+    let meta = entry.map(CacheEntry::cache_meta).unwrap_or_default();
+    let is_timed = engine.rules.has_soft_ttls() || meta.grace_ms() > 0;
+    let date = entry.and_then(CacheEntry::write_time).filter(|date| is_timed || date.version().is_some());
     let version = date.and_then(|date| date.version());
     let written_ms = date.map(|date| date.unix_ms(context.now_ms));
     let expiry = entry.and_then(CacheEntry::expiry);
@@ -56,7 +60,7 @@ fn copy_locked(engine: &Engine, keys: &mut LockedKeys<'_>, key: Key<'_>) -> KeyC
     let share_object = || keys.share_object(key).map(|object| SharedValue::Object(object, bytes));
     let value = string.or_else(share_object).map(|value| (value, expiry));
     // Writes are recorded while their stripe is locked, so the offset matches the copy.
-    KeyCopy { offset: engine.replication.offset(), value, labels, written_ms, version, usage }
+    KeyCopy { offset: engine.replication.offset(), value, labels, meta, written_ms, version, usage }
 }
 
 fn share_string(entry: CacheEntry<'_>) -> SharedValue {

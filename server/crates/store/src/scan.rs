@@ -109,12 +109,12 @@ impl Store {
         self.some_in_slot(db, slot, most, context, |entry| Some(entry.key().to_vec()))
     }
 
-    /// All keys of a database that move with a slot, each with its heat. These include the filters of guards, but
-    /// neither negative entries nor stale values. An expired key moves, as a command that began earlier may renew it.
+    /// All keys of a database that move with a slot, each with its heat. These include the filters of guards and
+    /// negative entries with a value, but no stale values. An expired key moves, as a command that began earlier may renew it.
     pub fn heats_in_slot(&self, db: usize, slot: u16, context: AccessContext) -> Vec<(u32, Vec<u8>)> {
         let with_hidden = AccessContext { expiry_mode: ExpiryMode::PrimaryStream, ..context };
         self.some_in_slot(db, slot, usize::MAX, with_hidden, |entry| {
-            let moves = !entry.cache_meta().is_negative() && !entry.cache_meta().is_expired();
+            let moves = !entry.cache_meta().is_absent() && !entry.cache_meta().is_expired();
             moves.then(|| (entry.heat(context), entry.key().to_vec()))
         })
     }

@@ -86,12 +86,23 @@ impl OutgoingMove<'_> {
             return Ok(0);
         };
         let payload = value.payload();
+        let has_expiry = expiry.is_some();
         let expiry = expiry.unwrap_or(0).to_string();
         let usage = copy.usage.map(|(option, value)| (option, value.to_string()));
         let mut words: Vec<&[u8]> = vec![b"RESTORE", &key.name, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"];
         words.extend(usage.iter().flat_map(|(option, value)| [option.as_bytes(), value.as_bytes()]));
         self.connection.send(&words)?;
+        if let SharedValue::String(marker) = value
+            && copy.meta.is_marker()
+            && has_expiry
+        {
+            self.connection.send(&[b"CACHE.SET", &key.name, marker, b"PXAT", expiry.as_bytes(), b"NEGATIVE"])?;
+        }
         self.send_metadata(key, copy)?;
+        if copy.meta.grace_ms() > 0 && has_expiry {
+            // `RESTORE` applies no rule. With the write time in place, this gives the value its stale time back.
+            self.connection.send(&[b"PEXPIREAT", &key.name, expiry.as_bytes()])?;
+        }
         Ok(payload.len())
     }
 

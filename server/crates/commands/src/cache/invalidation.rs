@@ -145,6 +145,13 @@ impl<'a> EntryOptions<'a> {
             && cx.store.entry(key).is_some_and(|entry| entry.cache_meta() == CacheMeta::default())
         {
             cx.store.set_cache_meta(key, meta);
+            // No rule tells replicas what it is.
+            if let Some(expiry) = cx.store.entry(key).and_then(|entry| entry.expiry())
+                && meta.is_marker()
+            {
+                let expiry = expiry.to_string();
+                cx.replicate_to_larder(key, &[b"CACHE.SET", key.bytes, value, b"PXAT", expiry.as_bytes(), b"NEGATIVE"]);
+            }
         }
         add_tags(cx, key, &self.tags);
     }
