@@ -94,7 +94,13 @@ impl ItemWriter {
                     self.out.push(file_write::OPCODE_DATABASE);
                     rdb::push_length(&mut self.out, entry.database);
                 }
-                file_write::push_entry_metadata(&mut self.out, &metadata.labels, metadata.date, now_ms);
+                file_write::push_entry_metadata(
+                    &mut self.out,
+                    &metadata.labels,
+                    metadata.date,
+                    metadata.is_negative,
+                    now_ms,
+                );
                 push_entry(&mut self.out, entry);
             }
             Item::Library(code) => file_write::push_library(&mut self.out, code),

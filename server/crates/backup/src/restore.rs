@@ -7,7 +7,7 @@ use crate::timestamp::now_ms;
 use crate::{BackupError, Location, Nodes, Progress, Summary};
 use larder_persist::rdb::file::RdbEntry;
 use larder_persist::rdb::file_write::EntryMetadata;
-use larder_persist::rdb::{self, GuardSet};
+use larder_persist::rdb::{self, GuardSet, INCOMPLETE_FILTER, RdbValue};
 use larder_wire::connection::Connection;
 use larder_wire::resp::{Reply, encode_request};
 use larder_wire::slot;
@@ -149,6 +149,9 @@ impl Read for SourceBytes<'_> {
     }
 }
 
+/// Makes a restored key a negative entry. For a user without this command, it stays an ordinary key until its TTL ends.
+const SET_NEGATIVE: &str = "CACHE.SET";
+
 /// What the requests for a key are for, which tells what their last reply means.
 enum KeyPurpose {
     Guard,
@@ -186,11 +189,20 @@ impl KeyRequests {
             requests.add_keyless("MULTI");
         }
         requests.add("RESTORE", [expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"].into_iter().chain(usage));
+        if let RdbValue::String(marker) = &entry.value
+            && metadata.is_negative
+            && version.is_none()
+        {
+            requests.add(SET_NEGATIVE, [marker, &b"PXAT"[..], expiry.as_bytes(), b"NEGATIVE"]);
+        }
         if !metadata.labels.tags.is_empty() {
             requests.add("CACHE.TAG", metadata.labels.tags.iter().map(|tag| &tag[..]));
         }
-        if metadata.labels.flags != 0 {
-            requests.add("MEMCACHED.FLAGS", [metadata.labels.flags.to_string().as_bytes()]);
+        // The database has got rows since the backup, so the filter of a guard is incomplete.
+        let flags =
+            if matches!(requests.purpose, KeyPurpose::Guard) { INCOMPLETE_FILTER } else { metadata.labels.flags };
+        if flags != 0 {
+            requests.add("MEMCACHED.FLAGS", [flags.to_string().as_bytes()]);
         }
         if let Some(written) = metadata.date {
             let mut args = vec![written.unix_ms(now_ms).to_string()];
@@ -249,6 +261,9 @@ impl KeyRequests {
             let reply: &Reply = last.insert(node.io(Connection::receive)?);
             let replies = reply.as_slice().unwrap_or(std::slice::from_ref(reply));
             let Some(Reply::Error(reply)) = replies.iter().find(|reply| reply.is_error()) else { continue };
+            if *command == SET_NEGATIVE && reply.starts_with(b"NOPERM") {
+                continue;
+            }
             let is_temporary = may_retry && TEMPORARY_ERRORS.iter().any(|code| reply.starts_with(code.as_bytes()));
             if !is_temporary && !has_failed {
                 return Err(node.refused(&[command.as_bytes(), &self.key], reply));

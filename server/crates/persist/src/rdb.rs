@@ -46,7 +46,7 @@ mod zipmap;
 pub use bloom::{from_scandump_header, scandump_header};
 pub use compressed_file::decompressed;
 pub use findings::LoadFindings;
-pub use guards::GuardSet;
+pub use guards::{GuardSet, INCOMPLETE_FILTER};
 use larder_base::crc64::crc64;
 use larder_types::object::Object;
 use larder_types::stream::ProducerLimits;

@@ -123,8 +123,9 @@ impl Store {
     ) -> u64 {
         let physical = self.database(db);
         self.scan(db, cursor, keys, context, |entry| {
-            let heat = entry.heat(context);
-            if hottest.wants(heat) && is_short(entry) && is_selected(entry.key()) {
+            // A flood of requests for missing keys must not displace values.
+            let heat = if entry.cache_meta().is_negative() { 0 } else { entry.heat(context) };
+            if hottest.wants(heat) && !entry.cache_meta().is_absent() && is_short(entry) && is_selected(entry.key()) {
                 hottest.offer(HotKey::new(physical, self.place(entry.key()), heat, entry.plain_footprint()));
             }
         })
@@ -163,7 +164,8 @@ impl Store {
             let Some(entry) = entry else { return false };
             let labels = &stripe.labels_of(db, hot.place());
             let (key, expiry, date) = (entry.key(), entry.expiry(), entry.write_time());
-            visit(RecordView { db, key, expiry, date, labels, policy: entry.policy(), value: entry.value() });
+            let (is_negative, policy) = (entry.cache_meta().is_marker(), entry.policy());
+            visit(RecordView { db, key, expiry, date, labels, is_negative, policy, value: entry.value() });
             true
         })
     }

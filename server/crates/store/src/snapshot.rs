@@ -53,6 +53,8 @@ pub struct RecordView<'a> {
     /// When the value was written, if that is known.
     pub date: Option<WriteTime>,
     pub labels: &'a KeyLabels,
+    /// Whether the value says that the database has no such key.
+    pub is_negative: bool,
     /// The policy bits for [`AccessContext::access_history`](super::AccessContext::access_history).
     pub policy: PolicyBits,
     pub value: ValueRef<'a>,
@@ -143,8 +145,9 @@ impl LargeRecord {
     /// Calls `visit` with the record as it was when the snapshot began.
     pub fn view<R>(self, visit: impl FnOnce(RecordView<'_>) -> R) -> R {
         let LargeRecord { db, key, expiry, date, labels, policy, value } = self;
-        let visit =
-            |value: ValueRef<'_>| visit(RecordView { db, key: &key, expiry, date, labels: &labels, policy, value });
+        let visit = |value: ValueRef<'_>| {
+            visit(RecordView { db, key: &key, expiry, date, labels: &labels, is_negative: false, policy, value })
+        };
         match value {
             LargeValue::Buffer(bytes) => visit(ValueRef::Bytes(&bytes)),
             LargeValue::Edited(mut bytes, original) => {

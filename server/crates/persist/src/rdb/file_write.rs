@@ -2,6 +2,7 @@
 
 use super::write::{push_length, push_millis, push_string};
 use super::{RdbVersion, push_body, type_byte, value_type};
+use larder_base::cache_meta::CacheMeta;
 use larder_base::crc64::crc64;
 use larder_base::number::{Digits, parse_i64};
 use larder_base::stamp::Version;
@@ -130,11 +131,15 @@ const AUX_VERSION: &str = "larder-version";
 /// The metadata that precedes an entry with flags of a memcached client.
 const AUX_FLAGS: &str = "larder-memcached-flags";
 
+/// The metadata that precedes a negative entry.
+const AUX_NEGATIVE: &str = "larder-negative";
+
 /// The metadata that Larder saves before an entry.
 #[derive(Default)]
 pub struct EntryMetadata {
     pub labels: KeyLabels,
     pub date: Option<WriteTime>,
+    pub is_negative: bool,
 }
 
 impl EntryMetadata {
@@ -148,11 +153,13 @@ impl EntryMetadata {
             self.date = parse_i64(value).and_then(|ms| u64::try_from(ms).ok()).map(WriteTime::at);
         } else if name == AUX_VERSION.as_bytes() {
             self.date = Version::parse(value).map(WriteTime::of);
+        } else if name == AUX_NEGATIVE.as_bytes() {
+            self.is_negative = true;
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.labels.tags.is_empty() && self.labels.flags == 0 && self.date.is_none()
+        self.labels.tags.is_empty() && self.labels.flags == 0 && self.date.is_none() && !self.is_negative
     }
 
     /// Stores it with the key that was just loaded.
@@ -163,6 +170,10 @@ impl EntryMetadata {
         }
         if let Some(date) = self.date {
             keys.set_write_time(key, date);
+        }
+        if self.is_negative && keys.entry(key).is_some_and(|entry| entry.object().is_none() && entry.expiry().is_some())
+        {
+            keys.set_cache_meta(key, CacheMeta::negative());
         }
     }
 }
@@ -192,7 +203,16 @@ fn decode_tags(mut word: &[u8]) -> TagList {
 }
 
 /// Appends the fields that [`EntryMetadata::note`] reads. The entry must follow.
-pub fn push_entry_metadata(out: &mut Vec<u8>, labels: &KeyLabels, date: Option<WriteTime>, now_ms: u64) {
+pub fn push_entry_metadata(
+    out: &mut Vec<u8>,
+    labels: &KeyLabels,
+    date: Option<WriteTime>,
+    is_negative: bool,
+    now_ms: u64,
+) {
+    if is_negative {
+        push_aux(out, AUX_NEGATIVE, "1");
+    }
     if !labels.tags.is_empty() {
         push_aux(out, AUX_TAGS, encode_tags(&labels.tags));
     }
@@ -212,6 +232,7 @@ fn push_entry_header(out: &mut Vec<u8>, item: &RecordView<'_>, form: &SnapshotFo
         out,
         item.labels,
         item.date.filter(|date| form.write_times || date.version().is_some()),
+        item.is_negative,
         form.moment.now_ms,
     );
     if let Some(expiry) = item.expiry {

@@ -6,6 +6,10 @@ use larder_types::bloom::HashScheme;
 use larder_types::object::Object;
 use std::collections::BTreeSet;
 
+/// The flags of a filter that may lack keys, and therefore denies none. They are the flags that memcached clients give to
+/// strings, so files, replicas and slot moves carry them.
+pub const INCOMPLETE_FILTER: u32 = 1;
+
 impl RdbEntry {
     /// The name of the guard, if this is one of its filters. These are named `guard:{tag}`.
     pub fn guard(&self) -> Option<&[u8]> {

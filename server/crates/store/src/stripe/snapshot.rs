@@ -206,6 +206,7 @@ impl Stripe {
                     expiry: original.expiry,
                     date,
                     labels,
+                    is_negative: false,
                     policy,
                     value: ValueRef::Bytes(&bytes),
                 });
@@ -224,7 +225,8 @@ impl Stripe {
                 });
             }
             _ => {
-                snapshot.encoder.encode(RecordView { db, key, expiry: record::expiry(at), date, labels, policy, value })
+                let (expiry, is_negative) = (record::expiry(at), record::cache_meta(at).is_marker());
+                snapshot.encoder.encode(RecordView { db, key, expiry, date, labels, is_negative, policy, value })
             }
         }
         snapshot.add_uncollected(snapshot.encoder.buffered_bytes() - before);

@@ -57,7 +57,7 @@ fn written(version: RdbVersion, drawn: &[RandomEntry]) -> Vec<u8> {
         };
         let (key, expiry) = (key.as_bytes(), *expiry);
         let (date, labels, policy) = (None, KeyLabels::NONE, PolicyBits::default());
-        let item = RecordView { db: 0, key, expiry, date, labels, policy, value };
+        let item = RecordView { db: 0, key, expiry, date, labels, is_negative: false, policy, value };
         match number % 2 {
             0 => entries.encode(item),
             _ => push_item(&mut out, &item, &form),
