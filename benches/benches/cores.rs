@@ -94,7 +94,9 @@ fn start(case: &Case) -> Arc<Engine> {
     }
     if case.replicates {
         let position = StreamPosition { id: "0".repeat(40), offset: 0, db: None };
-        node.replication.resume_stream(&node.barrier, &node.store, &position);
+        node.replication.begin_replay(&node.store);
+        node.replication.resume_stream(&position, false);
+        node.replication.end_replay(&node.store, false);
     }
     node::fill(&node, KEYS);
     drop(worker);

@@ -27,8 +27,10 @@ use larder_engine::tls::NodeTls;
 use larder_engine::{Engine, EngineParts, warm};
 use larder_observe::process;
 use larder_operations::users;
+use larder_operations::warm::marks;
 use larder_operations::{aof, roles, rules, saving, settings, writes};
 use larder_pipeline::preload;
+use larder_store::hash::KeyHasher;
 use larder_store::{Eviction, Store};
 use listeners::{ClientListeners, OpenListenersError};
 use membership::{Membership, MembershipError};
@@ -99,11 +101,12 @@ impl Node {
         let (stopper, breakpoint_setter) = (stop.clone(), breakpoint.clone());
         let admin_stop = Arc::new(Notify::new());
         let admin_stopper = admin_stop.clone();
+        let hash_seeds = marks::hash_seeds(&config, Path::new("."));
         let engine = Arc::new(Engine::new(EngineParts {
             clock: Arc::new(SystemClock::default()),
             commands: table::CATALOG,
             features,
-            store: Store::new(store_options(&config)),
+            store: Store::with_hasher(store_options(&config), KeyHasher::from_seeds(hash_seeds)),
             live: Arc::new(LiveSettings::new(&config, raw, machine)),
             port,
             workers: config.workers as usize,
@@ -116,6 +119,7 @@ impl Node {
             room: Box::new(move |clients| reserve.make_room_for(clients)),
             pause_slot_moves: Box::new(move |step| breakpoint_setter.set(step)),
         }));
+        engine.warm.hash_seeds.get_or_init(|| hash_seeds);
         engine.migrations.set_runner(Arc::new(migrate::run));
         configure_engine(&engine, &config, rules_file);
         users::load(&engine).map_err(StartError::Users)?;
@@ -211,6 +215,7 @@ impl Node {
                 let logged = aof::end(&self.engine);
                 let saved = saving::save_last(&self.engine);
                 larder_operations::warm::write_last_list(&self.engine);
+                marks::close(&self.engine);
                 self.engine.announce(NodeEvent::Stopped);
                 logged.map_err(StopError::Aof).and(saved.map_err(StopError::Save))
             }

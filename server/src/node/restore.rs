@@ -12,12 +12,14 @@ use larder_engine::saving::file_locks::FileInUse;
 use larder_engine::{Engine, saving};
 use larder_observe::spans;
 use larder_operations::aof::{self, AofStart};
-use larder_operations::loading::{self, LoadSummary, SnapshotLoadError};
+use larder_operations::loading::{self, LeftOutKeys, LoadSummary, SnapshotLoadError};
 use larder_operations::shard_role;
+use larder_operations::warm::marks::{self, MarkTrust, MarkedFile};
 use source::DataSource;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tracing::field::Empty;
@@ -85,10 +87,11 @@ pub fn start(engine: &Arc<Engine>, config: &Config, may_load: bool) -> Option<Jo
     let folder = Path::new(&config.appenddirname);
     files::remove_leftovers(folder, saving::writer_of_temporary);
     let in_use = lock_files(engine, config).err();
-    let found = if in_use.is_none() { Some(DataSource::find(config, may_load)) } else { None };
+    let found = in_use.is_none().then(|| find_data(engine, config, may_load));
     let writes_aof = config.appendonly;
     if !writes_aof && matches!(found, Some(Ok(None))) {
         // A node that has never been saved starts empty.
+        engine.store.start_marking();
         if may_load {
             engine.warm.set_restored(None);
         }
@@ -99,11 +102,14 @@ pub fn start(engine: &Arc<Engine>, config: &Config, may_load: bool) -> Option<Jo
     let (engine, config) = (engine.clone(), config.clone());
     let run = move || {
         let found = match in_use {
-            Some(in_use) => wait_for_files(&engine, &config, in_use).and_then(|()| DataSource::find(&config, may_load)),
+            Some(in_use) => {
+                wait_for_files(&engine, &config, in_use).and_then(|()| find_data(&engine, &config, may_load))
+            }
             None => found.unwrap_or(Ok(None)),
         };
         let span = tracing::info_span!("data load", otel.status_description = Empty).entered();
         let result = found.and_then(|source| restore(&engine, &config, source, may_load)).and_then(|start| {
+            engine.store.start_marking();
             shard_role::discard_foreign_data(&engine);
             if writes_aof {
                 return aof::start(&engine, start).map_err(RestoreError::Aof);
@@ -125,6 +131,26 @@ pub fn start(engine: &Arc<Engine>, config: &Config, may_load: bool) -> Option<Jo
         result
     };
     Some(std::thread::Builder::new().name("larder-load".into()).spawn(run).expect("a thread can be started"))
+}
+
+/// Opens the change marks, and chooses what to load. The node has locked its files.
+fn find_data(engine: &Engine, config: &Config, may_load: bool) -> Result<Option<DataSource>, RestoreError> {
+    let folder = Path::new(".");
+    if config.warm {
+        marks::open(engine, folder);
+    } else {
+        marks::remove(folder);
+    }
+    if config.load.is_some() {
+        // The operator has chosen the data, and what happened before says nothing about it.
+        marks::adopt(engine, MarkedFile::Snapshot, Path::new(&config.dbfilename));
+    }
+    if let Some(changes) = marks::changes_since(engine, MarkedFile::List)
+        && !engine.loading.is_preloading()
+    {
+        changes.lane.mark_everything();
+    }
+    DataSource::find(config, may_load)
 }
 
 /// Loads the data. Returns how the node's append-only file starts.
@@ -185,17 +211,32 @@ fn load(engine: &Engine, path: &Path, is_own: bool, is_salvaging: bool) -> Resul
     };
     // Expired keys are not dropped silently, because replicas may still have them. They are deleted later,
     // through the replication stream.
-    let (result, loaded) = loading::load(engine, path, is_own, &mut log_progress);
-    let LoadSummary { keys, expired, skipped, unsupported, seconds, ref place, .. } = loaded;
+    let changes = marks::changes_since(engine, MarkedFile::Snapshot).filter(|_| is_own);
+    let is_exact = changes.as_ref().is_some_and(|changes| changes.trust == MarkTrust::Exact);
+    // The node may turn out to be a replica, whose primary has renewed keys that look expired here.
+    engine.barrier.run_exclusive(|| engine.replication.begin_replay(&engine.store));
+    let (result, loaded) = loading::load_unchanged(engine, path, is_own, changes, &mut log_progress);
+    let LoadSummary { keys, expired, skipped, unsupported, left_out, seconds, .. } = loaded;
     // The first snapshot would lack the keys that were left out, so the file is kept beside it then.
-    if unsupported == 0 {
+    if unsupported == 0 && left_out.unbounded == 0 {
         engine.saves.file_locks.set_known(path);
     }
-    if let (Ok(()), true, Some(place)) = (&result, is_own, place) {
-        tracing::info!(id = place.id, offset = place.offset, "the replication stream continues from the snapshot");
-        engine.replication.resume_stream(&engine.barrier, &engine.store, place);
+    let is_whole = left_out == LeftOutKeys::default();
+    if !is_whole {
+        log_left_out(path, left_out);
+        engine.saves.loaded(0);
+    }
+    if let (Ok(()), true, Some(mut place)) = (&result, is_own, loaded.place) {
+        if is_whole {
+            tracing::info!(id = place.id, offset = place.offset, "the replication stream continues from the snapshot");
+        } else {
+            // The data differs from that of other nodes at this offset.
+            place.id = engine.replication.id();
+        }
+        engine.barrier.run_exclusive(|| engine.replication.resume_stream(&place, engine.cluster.is_on()));
     }
     if result.is_ok() || is_salvaging {
+        engine.warm.has_old_values.store(!is_exact, Relaxed);
         engine.warm.set_restored(loaded.made_s);
     }
     match result {
@@ -225,5 +266,21 @@ fn load(engine: &Engine, path: &Path, is_own: bool, is_salvaging: bool) -> Resul
             Ok(())
         }
         Err(damage) => Err(RestoreError::Damaged { path: path.to_owned(), damage, keys }),
+    }
+}
+
+fn log_left_out(path: &Path, LeftOutKeys { outdated, unbounded, .. }: LeftOutKeys) {
+    let file = path.display();
+    if outdated > 0 {
+        tracing::info!(
+            "{outdated} keys of {file} are not loaded, as they were changed or deleted after it was written (warm); \
+             --load {file} loads all its keys"
+        );
+    }
+    if unbounded > 0 {
+        tracing::warn!(
+            "{unbounded} keys of {file} are not loaded, as they have no TTL and may be out of date: the machine has \
+             crashed, and the marks of later changes are incomplete (warm). The file is kept; --load {file} loads all its keys"
+        );
     }
 }

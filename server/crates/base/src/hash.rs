@@ -19,7 +19,12 @@ pub struct KeyedHasher {
 impl KeyedHasher {
     /// A hasher with random seeds.
     pub fn random() -> KeyedHasher {
-        KeyedHasher { seed: random_seed(), shared: SharedSeed::from_u64(random_seed()) }
+        KeyedHasher::from_seeds(random_seeds())
+    }
+
+    /// A hasher that hashes like an earlier one with these [`random_seeds`].
+    pub fn from_seeds([seed, shared]: [u64; 2]) -> KeyedHasher {
+        KeyedHasher { seed, shared: SharedSeed::from_u64(shared) }
     }
 
     /// A hasher with a fixed seed, for reproducible tests and benchmarks.
@@ -38,6 +43,11 @@ impl KeyedHasher {
     fn build_hasher(&self) -> FoldHasher<'_> {
         FoldHasher::with_seed(self.seed, &self.shared)
     }
+}
+
+/// Secret seeds for [`KeyedHasher::from_seeds`].
+pub fn random_seeds() -> [u64; 2] {
+    [random_seed(), random_seed()]
 }
 
 fn random_seed() -> u64 {

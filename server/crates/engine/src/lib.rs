@@ -297,13 +297,13 @@ impl Engine {
         ConnectionPolicy { is_protected: policy.is_protected && !needs_login, needs_login, ..policy }
     }
 
-    /// Makes the store report all changes while key events, tracking or preloading need them. The caller holds no
+    /// Makes the store report all changes while key events or tracking need them. The caller holds no
     /// stripe.
     pub fn refresh_change_notes(&self) {
         let on_going = [EventClass::Expired, EventClass::Evicted, EventClass::Hash]
             .into_iter()
             .any(|class| self.events.has(class));
-        self.store.report_all_changes(on_going || !self.tracking_prefixes.is_empty() || self.warm.is_preloading());
+        self.store.report_all_changes(on_going || !self.tracking_prefixes.is_empty());
     }
 
     /// The number of changes to keys and functions since the start.

@@ -2,13 +2,20 @@
 
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicU8, AtomicU64};
 use std::time::Duration;
+
+/// Clients get `LOADING`.
+const LOADING: u8 = 1;
+
+/// Clients are served while the list of hot keys is still to be loaded.
+const PRELOADING: u8 = 2;
 
 /// The progress of loading, for `INFO`.
 #[derive(Default)]
 pub struct LoadingProgress {
-    is_on: AtomicBool,
+    /// `LOADING` and `PRELOADING`, in one byte since each batch reads both.
+    phases: AtomicU8,
     started_s: AtomicU64,
     bytes_total: AtomicU64,
     bytes: AtomicU64,
@@ -23,18 +30,37 @@ impl LoadingProgress {
     /// Whether clients have to wait.
     #[inline]
     pub fn is_on(&self) -> bool {
-        self.is_on.load(Relaxed)
+        self.phases.load(Relaxed) & LOADING != 0
+    }
+
+    /// Whether the list of hot keys is being loaded, or will be.
+    pub fn is_preloading(&self) -> bool {
+        self.phases.load(Relaxed) & PRELOADING != 0
+    }
+
+    /// Whether either is the case.
+    #[inline]
+    pub fn lacks_keys(&self) -> bool {
+        self.phases.load(Relaxed) != 0
+    }
+
+    pub fn set_preloading(&self, is_on: bool) {
+        if is_on {
+            self.phases.fetch_or(PRELOADING, Relaxed);
+        } else {
+            self.phases.fetch_and(!PRELOADING, Relaxed);
+        }
     }
 
     /// Starts loading; clients have to wait from now on.
     pub fn begin(&self, now_ms: u64) {
         self.started_s.store(now_ms / 1000, Relaxed);
-        self.is_on.store(true, Relaxed);
+        self.phases.fetch_or(LOADING, Relaxed);
     }
 
     /// Ends loading; clients are served from now on.
     pub fn end(&self) {
-        self.is_on.store(false, Relaxed);
+        self.phases.fetch_and(!LOADING, Relaxed);
         self.end_startup();
     }
 

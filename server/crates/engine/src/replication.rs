@@ -399,26 +399,23 @@ impl Replication {
         }
     }
 
-    /// Continues from the position of the snapshot that was just loaded.
+    /// Continues from the position of the snapshot that was just loaded. The node is dormant, and the caller holds the
+    /// barrier.
     ///
-    /// A primary starts a new history there, as other nodes may have seen more of the old one.
-    pub fn resume_stream(&self, barrier: &Barrier, store: &Store, place: &StreamPosition) {
-        barrier.run_exclusive(|| {
-            let mut state = self.state.lock();
-            state.history = ReplicationHistory::new(place.id.clone());
-            self.restart_buffer(&mut state, place.offset);
-            state.selected_db = place.db;
-            state.is_active = true;
-            if state.upstream.is_none() {
-                state.history.fork(random_id(), place.offset);
-                state.selected_db = None;
-                // Which replicas have this data is unknown until they acknowledge it.
-                self.raise_floor(place.offset);
-                self.records_writes.store(true, Relaxed);
-                drop(state);
-                store.report_expiry_and_eviction(true);
-            }
-        });
+    /// A primary starts a new history there, as other nodes may have seen more of the old one. In a cluster it does so once
+    /// it has that role.
+    pub fn resume_stream(&self, place: &StreamPosition, is_clustered: bool) {
+        let mut state = self.state.lock();
+        state.history = ReplicationHistory::new(place.id.clone());
+        self.restart_buffer(&mut state, place.offset);
+        state.selected_db = place.db;
+        state.is_active = true;
+        if state.upstream.is_none() && !is_clustered {
+            state.history.fork(random_id(), place.offset);
+            state.selected_db = None;
+            // Which replicas have this data is unknown until they acknowledge it.
+            self.raise_floor(place.offset);
+        }
     }
 
     /// Replication's periodic work, done once a second.

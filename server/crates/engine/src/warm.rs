@@ -1,8 +1,7 @@
 //! The state of warm starts. `operations::warm` writes the list of the hottest keys, and `pipeline::preload` loads it.
 
-use larder_store::Store;
-use larder_store::hash::KeyPlace;
-use parking_lot::{Condvar, Mutex, RwLock};
+use parking_lot::{Condvar, Mutex};
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 use std::time::Duration;
@@ -10,14 +9,11 @@ use std::time::Duration;
 /// The name of the list in the data folder.
 pub const FILE: &str = "hot.rdb";
 
+/// The name of the file that marks the keys which have changed since the list and the snapshot were written.
+pub const MARKS_FILE: &str = "hot.marks";
+
 /// Keys that `CACHE.WARM KEYS` can put first.
 pub const PINNED_MAX: usize = 10_000;
-
-/// The client id under which loaded keys are reported as changes. No client has it.
-pub const PRELOAD_CLIENT_ID: u64 = u64::MAX;
-
-/// One mebibyte of bits. After 100,000 changed keys, one in 80 of the others is skipped needlessly.
-const CHANGED_KEYS_BITS: u64 = 1 << 23;
 
 /// What the thread is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,13 +47,15 @@ type PinnedKey = (usize, Box<[u8]>);
 /// The state of warm starts.
 pub struct WarmStart {
     phase: AtomicU8,
-    /// Whether changes are tracked because a list is to be loaded, and whether clients wait for that.
-    pub is_preloading: AtomicBool,
+    /// Whether clients wait until the list is loaded.
     pub holds_clients: AtomicBool,
     /// Whether loading of the snapshot has finished, and when that was made, in seconds since 1970 or 0.
     pub is_restored: AtomicBool,
     pub snapshot_s: AtomicU64,
-    pub changed_keys: RwLock<Option<ChangedKeys>>,
+    /// Whether a snapshot was loaded that may have older values than the list.
+    pub has_old_values: AtomicBool,
+    /// The seeds of the store's hasher, which are saved with the marks.
+    pub hash_seeds: OnceLock<[u64; 2]>,
     pub progress: PreloadProgress,
     /// How often databases were flushed or swapped. Lists from before such a change are not loaded.
     pub flushes: AtomicU64,
@@ -81,11 +79,11 @@ impl WarmStart {
     pub fn new(is_on: bool) -> WarmStart {
         WarmStart {
             phase: AtomicU8::new(if is_on { WarmPhase::On } else { WarmPhase::Off } as u8),
-            is_preloading: AtomicBool::new(false),
             holds_clients: AtomicBool::new(false),
             is_restored: AtomicBool::new(false),
             snapshot_s: AtomicU64::new(0),
-            changed_keys: RwLock::default(),
+            has_old_values: AtomicBool::new(false),
+            hash_seeds: OnceLock::new(),
             progress: PreloadProgress::default(),
             flushes: AtomicU64::new(0),
             replacing: Mutex::new(()),
@@ -110,12 +108,6 @@ impl WarmStart {
         self.phase() != WarmPhase::Off
     }
 
-    /// Whether a list is being loaded, or will be.
-    #[inline]
-    pub fn is_preloading(&self) -> bool {
-        self.is_preloading.load(Relaxed)
-    }
-
     /// Whether clients have to wait until the list is loaded.
     pub fn holds_clients(&self) -> bool {
         self.holds_clients.load(Relaxed)
@@ -125,18 +117,6 @@ impl WarmStart {
     pub fn set_restored(&self, made_s: Option<u64>) {
         self.snapshot_s.store(made_s.unwrap_or(0), Relaxed);
         self.is_restored.store(true, Relaxed);
-    }
-
-    /// Records a change to a key, so that its value in the list is not loaded. `db` is the physical number of its
-    /// database. The caller holds the key's stripe.
-    #[inline]
-    pub fn record_change(&self, store: &Store, by: u64, db: usize, key: &[u8]) {
-        if self.is_preloading()
-            && by != PRELOAD_CLIENT_ID
-            && let Some(changed_keys) = &*self.changed_keys.read()
-        {
-            changed_keys.note(db, store.place(key));
-        }
     }
 
     /// Records that a database was flushed or swapped.
@@ -229,33 +209,6 @@ impl ListSummary {
             ("list-cpu-ms", self.cpu.as_millis().to_string()),
             ("list-status", self.failed.as_ref().map_or("ok", |_| "err").to_owned()),
         ]
-    }
-}
-
-/// The keys that have changed, as a bitmap of their hashes. Other keys may share a bit and are skipped as well.
-pub struct ChangedKeys(Box<[AtomicU64]>);
-
-impl Default for ChangedKeys {
-    fn default() -> ChangedKeys {
-        ChangedKeys((0..CHANGED_KEYS_BITS / 64).map(|_| AtomicU64::new(0)).collect())
-    }
-}
-
-impl ChangedKeys {
-    pub fn note(&self, db: usize, place: KeyPlace) {
-        let (word, bit) = ChangedKeys::at(db, place);
-        self.0[word].fetch_or(bit, Relaxed);
-    }
-
-    pub fn has(&self, db: usize, place: KeyPlace) -> bool {
-        let (word, bit) = ChangedKeys::at(db, place);
-        self.0[word].load(Relaxed) & bit != 0
-    }
-
-    fn at(db: usize, place: KeyPlace) -> (usize, u64) {
-        // An odd factor gives the same key different bits in different databases.
-        let number = place.hash.wrapping_add(0x9E37_79B9_7F4A_7C15_u64.wrapping_mul(db as u64)) % CHANGED_KEYS_BITS;
-        ((number / 64) as usize, 1 << (number % 64))
     }
 }
 

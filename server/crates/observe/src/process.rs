@@ -88,6 +88,11 @@ fn is_filtered_service() -> bool {
     std::env::var_os("INVOCATION_ID").is_some() && !status().lines().any(|line| line == "Seccomp:\t0")
 }
 
+/// A text that changes whenever the machine starts, if the system has one.
+pub fn boot_id() -> Option<String> {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()
+}
+
 /// The name, release and architecture of the system, such as `Linux 6.1.0 x86_64`.
 pub fn os_description() -> &'static str {
     static DESCRIPTION: LazyLock<String> = LazyLock::new(read_os_description);

@@ -50,7 +50,7 @@ pub fn flush_strings(engine: &Engine, db: usize) {
     engine.compression.record_flush(Some(db));
     let physical = engine.store.database(db);
     engine.key_watchers.revoke_leases(|of, _| of == physical);
-    engine.store.each_stripe(|stripe| stripe.flush_strings(physical));
+    engine.store.flush_strings(db);
 }
 
 /// Swaps two databases. Swapping a database with itself does nothing. The caller holds the barrier.

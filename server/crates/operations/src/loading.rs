@@ -2,14 +2,17 @@
 
 mod batch;
 
+use crate::warm::marks::{EntryAge, FileChanges};
+use crate::writes;
 use batch::{EntryBatch, Inserters};
 use larder_base::files;
 use larder_engine::Engine;
 use larder_engine::databases::{self, MissingDatabase};
 use larder_engine::replication::StreamPosition;
-use larder_persist::rdb::file::{FileError, FileReader, RdbEvent, SkippedItem};
+use larder_engine::session::WriteCause;
+use larder_persist::rdb::file::{FileError, FileReader, RdbEntry, RdbEvent, SkippedItem};
 use larder_persist::rdb::file_write::{AUX_HIDDEN_GUARDS, EntryMetadata};
-use larder_persist::rdb::{LoadFindings, RdbValue, decompressed, is_version_known};
+use larder_persist::rdb::{INCOMPLETE_FILTER, LoadFindings, RdbValue, decompressed, is_version_known};
 use larder_store::pieces::PIECES_MAX;
 use larder_store::{Key, LockedKeys, NewValue};
 use std::fs::{self, File};
@@ -39,7 +42,18 @@ pub struct LoadSummary {
     pub skipped: u64,
     /// Those of a type that Larder does not have.
     pub unsupported: u64,
+    pub left_out: LeftOutKeys,
     pub seconds: f64,
+}
+
+/// The keys of a snapshot that were not loaded as they are, because of the changes that it lacks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LeftOutKeys {
+    /// See [`EntryAge`].
+    pub outdated: u64,
+    pub unbounded: u64,
+    /// Filters of guards that may lack keys. They are loaded, and let all keys pass.
+    pub filters: u64,
 }
 
 /// Why a file was not loaded.
@@ -85,9 +99,24 @@ pub fn load(
     keeps_expired: bool,
     report_progress: &mut dyn FnMut(f64, u64),
 ) -> (Result<(), SnapshotLoadError>, LoadSummary) {
+    load_unchanged(engine, path, keeps_expired, None, report_progress)
+}
+
+/// Like [`load`], without the keys that have changed since the file was written.
+///
+/// # Errors
+///
+/// See [`load`].
+pub fn load_unchanged(
+    engine: &Engine,
+    path: &Path,
+    keeps_expired: bool,
+    changes: Option<FileChanges>,
+    report_progress: &mut dyn FnMut(f64, u64),
+) -> (Result<(), SnapshotLoadError>, LoadSummary) {
     let started = Instant::now();
     let mut loaded = LoadSummary { keeps_expired, ..LoadSummary::default() };
-    let result = load_into(engine, path, &mut loaded, report_progress);
+    let result = load_into(engine, path, changes, &mut loaded, report_progress);
     loaded.seconds = started.elapsed().as_secs_f64();
     engine.loading.set_counts(loaded.keys, loaded.expired);
     engine.saves.loaded(engine.change_count());
@@ -101,14 +130,16 @@ pub fn load(
 fn load_into(
     engine: &Engine,
     path: &Path,
+    changes: Option<FileChanges>,
     loaded: &mut LoadSummary,
     report_progress: &mut dyn FnMut(f64, u64),
 ) -> Result<(), SnapshotLoadError> {
     let mut file = File::open(path).map_err(SnapshotLoadError::Unreadable)?;
-    let mut loader = SnapshotLoader::new(engine, loaded.keeps_expired);
+    let mut loader = SnapshotLoader { changes, ..SnapshotLoader::new(engine, loaded.keeps_expired) };
     let result = take_file(engine, &mut file, &mut loader, report_progress);
     (loaded.keys, loaded.expired, loaded.skipped) = (loader.keys, loader.expired, loader.skipped);
     loaded.unsupported = loader.findings.unsupported_keys();
+    loaded.left_out = loader.left_out;
     loaded.place = loader.place();
     loaded.made_s = loader.made_s;
     result
@@ -183,6 +214,8 @@ pub struct SnapshotLoader {
     pub precedes_valkey_stream: bool,
     /// Up to which number the file's first hint on its keys is believed.
     expected_keys_max: u64,
+    changes: Option<FileChanges>,
+    left_out: LeftOutKeys,
 }
 
 impl SnapshotLoader {
@@ -206,6 +239,8 @@ impl SnapshotLoader {
             lists_guards: true,
             precedes_valkey_stream: false,
             expected_keys_max: 0,
+            changes: None,
+            left_out: LeftOutKeys::default(),
         }
     }
 
@@ -292,8 +327,11 @@ impl SnapshotLoader {
             self.findings.take(&event);
             match event {
                 RdbEvent::Entry(entry) => {
-                    let metadata = std::mem::take(&mut self.metadata);
+                    let mut metadata = std::mem::take(&mut self.metadata);
                     let Some(db) = self.database(entry.database) else { continue };
+                    if self.leaves_out(engine, db, &entry, &mut metadata) {
+                        continue;
+                    }
                     let offset = self.reader.offset();
                     if batch.add(engine, entry, metadata, db, offset, self.lists_guards) {
                         return Ok(ParseStop::BatchFull);
@@ -316,6 +354,27 @@ impl SnapshotLoader {
                 },
             }
         }
+    }
+
+    /// Whether an entry must not be loaded, as it may have changed since the file was written.
+    fn leaves_out(&mut self, engine: &Engine, db: usize, entry: &RdbEntry, metadata: &mut EntryMetadata) -> bool {
+        let Some(changes) = &self.changes else { return false };
+        if entry.guard().is_some() && !changes.lane.has_database(db) {
+            if changes.lane.has_key(db, &entry.key) {
+                metadata.labels.flags = INCOMPLETE_FILTER;
+                self.left_out.filters += 1;
+            }
+            return false;
+        }
+        match changes.age_of(db, entry, metadata) {
+            EntryAge::Current => return false,
+            EntryAge::Outdated => self.left_out.outdated += 1,
+            EntryAge::Unbounded => self.left_out.unbounded += 1,
+        }
+        if let Some(version) = metadata.date.and_then(|date| date.version()) {
+            writes::removed(engine, db, engine.store.key(&entry.key), WriteCause::Eviction, version);
+        }
+        true
     }
 
     /// Like [`SnapshotLoader::load_available`], but only checks the format and loads nothing.

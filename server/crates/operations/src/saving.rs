@@ -10,8 +10,9 @@ mod schedule;
 mod tests;
 
 use crate::snapshot::{self, SnapshotTarget, StartSnapshot, StartedSnapshot, write_snapshot};
+use crate::warm::marks::{self, MarkedFile};
 use larder_engine::Engine;
-use larder_engine::saving::{DiskProblem, SaveError, SaveInProgress, file};
+use larder_engine::saving::{DiskProblem, SaveError, SaveInProgress};
 use larder_observe::process;
 use larder_persist::rdb::RdbVersion;
 use larder_request::error_reply::ErrorReply;
@@ -225,7 +226,7 @@ fn write_file<'a>(
     };
     // It stays locked until the new file is known as the node's own.
     let mut replacing = None;
-    let written = file::replace(path, &temporary, sums, write, || {
+    let written = marks::replace_file(engine, MarkedFile::Snapshot, (path, &temporary), sums, write, || {
         replacing = Some(engine.saves.replacing.lock());
         check().and_then(|()| file_locks.back_up_unknown(path, engine.clock.now_ms()))
     });

@@ -1,5 +1,6 @@
 //! Applies changed settings to the parts that have copies of them.
 
+use crate::warm::marks;
 use crate::{rules, users};
 use larder_base::user_data;
 use larder_config::NamedVariants;
@@ -9,6 +10,7 @@ use larder_engine::warm::WarmPhase;
 use larder_engine::{ConnectionPolicy, Engine};
 use larder_store::Eviction;
 use std::convert::Infallible;
+use std::path::Path;
 
 /// Applies changed settings to the parts of the node that have copies of them, such as the store.
 ///
@@ -54,6 +56,8 @@ pub fn inherit(engine: &Engine, policies: &Policies) {
     }
     rules::apply(engine);
     if engine.settings.warm() && !engine.warm.is_on() {
+        marks::open(engine, Path::new("."));
+        engine.store.start_marking();
         engine.warm.set_phase(WarmPhase::On);
     }
 }

@@ -1,14 +1,13 @@
 //! Warm starts: the node periodically writes a list of its hottest keys ([`list`]), and loads it at the next start
 //! (`pipeline::preload`).
 //!
-//! The list is an RDB file with the hottest keys first. Its values may be out of date, so it is loaded only if no
-//! better source exists. That means by a primary without replicas, and only for keys that were not written or deleted
-//! since the start.
+//! The list is an RDB file with the hottest keys first. It is loaded by a primary without replicas, which has no better
+//! source. Keys that have changed since the list or the snapshot was written have [`marks`], and are loaded from neither.
 //!
-//! One thread does both. With `warm no` there is no such thread, and the cost is one flag check where changes are
-//! reported.
+//! One thread writes and loads lists. With `warm no` there is no such thread, and there are no marks.
 
 pub mod list;
+pub mod marks;
 #[cfg(test)]
 mod tests;
 

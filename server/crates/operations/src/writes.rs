@@ -237,7 +237,6 @@ impl KeyChangeListener for StoreListener {
         let engine = unsafe { &*self.0.as_ptr() };
         for mut change in changes.drain(..) {
             let physical = change.db;
-            engine.warm.record_change(&engine.store, by, physical, &change.key);
             change.db = engine.store.logical(physical);
             if let Some(version) = change.version {
                 let cause = if change.kind == ChangeKind::Evicted { WriteCause::Eviction } else { WriteCause::Expiry };

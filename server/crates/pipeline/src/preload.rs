@@ -1,21 +1,24 @@
 //! Loading the list of the hottest keys at the start, the hottest first, while clients are served or wait.
 //!
-//! The list is older than the node's start, so changes by clients take precedence. Stripes report changes until the
-//! list is loaded, and changed keys are skipped. That includes the deletion of a missing key: the client says that its
-//! value in the list is out of date.
+//! Only keys without a change mark are loaded, so a value in the list is the key's present one. That covers the changes
+//! before the stop, and those that clients make meanwhile.
+//!
+//! A key that is not loaded gets a mark. The node does not notice all changes to a key that it lacks, and the list may be
+//! loaded again after the next crash.
 
 use crate::maintenance;
 use larder_config::Config;
 use larder_engine::Engine;
 use larder_engine::cache::TOKEN_BEFORE_START;
 use larder_engine::cluster::SlotState;
-use larder_engine::warm::{ChangedKeys, PRELOAD_CLIENT_ID, WarmPhase};
+use larder_engine::warm::WarmPhase;
 use larder_operations::loading::{self, SnapshotLoadError, rename_damaged};
+use larder_operations::warm::marks::{self, EntryAge, FileChanges, MarkTrust, MarkedFile};
 use larder_operations::warm::{self, list};
 use larder_persist::rdb::file::{FileReader, RdbEntry, RdbEvent};
 use larder_persist::rdb::file_write::EntryMetadata;
 use larder_persist::rdb::{self, RdbValue};
-use larder_store::AccessContext;
+use larder_store::{AccessContext, Key};
 use larder_types::object::Object;
 use std::fs::File;
 use std::io::{Read, Seek};
@@ -58,6 +61,7 @@ fn refused(why: impl Into<String>) -> PreloadError {
 #[derive(Default)]
 struct ListHeader {
     is_list: bool,
+    has_marks: bool,
     made_ms: u64,
     owner: String,
     keys: u64,
@@ -71,6 +75,7 @@ impl ListHeader {
         let Ok(name) = std::str::from_utf8(name) else { return };
         match name {
             list::MARK => self.is_list = text == "1",
+            list::HAS_MARKS => self.has_marks = true,
             list::MADE_MS => self.made_ms = text.parse().unwrap_or(0),
             list::OWNER => self.owner = text.into_owned(),
             name if name.starts_with(list::NAME) => self.names += 1,
@@ -79,8 +84,8 @@ impl ListHeader {
     }
 }
 
-/// Decides whether to load a list, before any client is served. If so, changes are tracked from then on. `loads` says
-/// whether anything in the data folder may be loaded.
+/// Decides whether to load a list, before any client is served. `loads` says whether anything in the data folder may be
+/// loaded.
 pub fn prepare(engine: &Engine, config: &Config, loads: bool, path: &Path) {
     // With an explicit snapshot, only its data is wanted.
     let is_wanted = loads && config.warm && config.load.is_none() && config.primary().is_none();
@@ -88,9 +93,7 @@ pub fn prepare(engine: &Engine, config: &Config, loads: bool, path: &Path) {
         return;
     }
     engine.warm.set_phase(WarmPhase::Waiting);
-    *engine.warm.changed_keys.write() = Some(ChangedKeys::default());
-    engine.warm.is_preloading.store(true, Relaxed);
-    engine.refresh_change_notes();
+    engine.loading.set_preloading(true);
     if !config.serve_while_warming && !engine.cluster.is_on() {
         engine.warm.holds_clients.store(true, Relaxed);
         engine.loading.begin(engine.clock.now_ms());
@@ -99,7 +102,7 @@ pub fn prepare(engine: &Engine, config: &Config, loads: bool, path: &Path) {
 
 /// Loads the list, if [`prepare`] has decided so.
 pub fn run(engine: &Engine, path: &Path) {
-    if !engine.warm.is_preloading() {
+    if !engine.loading.is_preloading() {
         return;
     }
     let started = Instant::now();
@@ -118,6 +121,12 @@ pub fn run(engine: &Engine, path: &Path) {
         Err(PreloadError::Failed(why)) => format!("{} is damaged: {why}", path.display()),
     };
     let seconds = started.elapsed().as_secs_f64();
+    if result.is_err()
+        && !engine.is_stopping()
+        && let Some(changes) = changes_after_restore(engine)
+    {
+        changes.lane.mark_everything();
+    }
     match result {
         Ok(()) => tracing::info!(keys, loaded, expired, skipped, seconds, "warm: loaded the hottest keys"),
         Err(PreloadError::Refused(why)) => {
@@ -133,16 +142,13 @@ pub fn run(engine: &Engine, path: &Path) {
         Err(PreloadError::Failed(_)) => tracing::warn!("the node starts cold: {message}"),
     }
     *progress.end.lock() = message;
-    engine.warm.is_preloading.store(false, Relaxed);
-    // A worker may be about to turn tracking on for another reason.
-    engine.barrier.run_exclusive(|| engine.refresh_change_notes());
-    *engine.warm.changed_keys.write() = None;
     if engine.is_stopping() {
         // Clients keep waiting, as the snapshot may be damaged. The old list stays, as it has more keys than the store.
         return;
     }
+    engine.loading.set_preloading(false);
     if engine.settings.warm_every().is_none() {
-        // No newer list is written before the node stops. After a crash, an empty cache is better than an outdated one.
+        // No newer list is written before the node stops, and the marks for this one would fill up.
         list::remove(path, "it was loaded, and is written again when the node stops (warm-every 0)");
     }
     if engine.warm.holds_clients.swap(false, Relaxed) {
@@ -156,11 +162,12 @@ fn load(engine: &Engine, path: &Path) -> Result<(), PreloadError> {
     let head = verify_list(engine, &mut file)?;
     engine.warm.progress.keys_total.store(head.keys, Relaxed);
     is_fresh(engine, &head)?;
-    while !engine.warm.is_restored.load(Relaxed) {
-        sleep_unless_stopping(engine)?;
+    let mut changes = changes_after_restore(engine).ok_or_else(|| refused("its change marks are not open"))?;
+    if head.has_marks && changes.trust == MarkTrust::Adopted {
+        changes.trust = MarkTrust::Doubtful;
     }
-    if engine.warm.snapshot_s.load(Relaxed) >= head.made_ms / 1000 {
-        return Err(refused("the snapshot is as new as the list, so keys that it lacks were deleted"));
+    if changes.trust != MarkTrust::Exact || engine.warm.has_old_values.load(Relaxed) {
+        is_newer_than_snapshot(engine, &head)?;
     }
     wait_for_role(engine)?;
     if head.owner != warm::list_owner(engine) {
@@ -175,8 +182,14 @@ fn load(engine: &Engine, path: &Path) -> Result<(), PreloadError> {
     }
     engine.warm.set_phase(WarmPhase::Loading);
     tracing::info!(keys = head.keys, "warming: loading the hottest keys");
+    if changes.trust == MarkTrust::Doubtful {
+        tracing::warn!(
+            "only hot keys with a TTL are loaded, and their values may be out of date until it ends: the marks of later \
+             changes are incomplete, as after a crash of the machine"
+        );
+    }
     file.rewind().map_err(SnapshotLoadError::Unreadable)?;
-    let mut batch = PreloadBatch::default();
+    let mut batch = PreloadBatch { changes, entries: Vec::new(), bytes: 0 };
     let mut metadata = EntryMetadata::default();
     let mut message = Instant::now();
     read(engine, &mut file, |step| {
@@ -193,6 +206,21 @@ fn load(engine: &Engine, path: &Path) -> Result<(), PreloadError> {
         }
         Ok(())
     })
+}
+
+/// Waits until the snapshot is loaded, by when the marks are open, and returns those of the list.
+fn changes_after_restore(engine: &Engine) -> Option<FileChanges> {
+    while !engine.warm.is_restored.load(Relaxed) {
+        sleep_unless_stopping(engine).ok()?;
+    }
+    marks::changes_since(engine, MarkedFile::List)
+}
+
+fn is_newer_than_snapshot(engine: &Engine, head: &ListHeader) -> Result<(), PreloadError> {
+    if engine.warm.snapshot_s.load(Relaxed) >= head.made_ms / 1000 {
+        return Err(refused("the snapshot is as new as the list, so keys that it lacks were deleted"));
+    }
+    Ok(())
 }
 
 /// Checks the whole file without inserting anything, so that nothing from a damaged file is served.
@@ -226,13 +254,11 @@ fn wait_for_role(engine: &Engine) -> Result<(), PreloadError> {
     let is_unknown = || {
         let view = engine.cluster.view();
         let is_alone = view.own_shard().is_none_or(|shard| shard.members().count() == 1);
-        engine.cluster.is_on() && is_alone && !engine.cluster.holds_lease(&view)
+        // A node that has loaded files acts like a replica until it has its role.
+        let is_waiting = engine.store.is_replica() || engine.cluster.is_on() && !engine.cluster.holds_lease(&view);
+        is_alone && is_waiting && engine.replication.upstream().is_none()
     };
     while is_unknown() {
-        // A replica learns its role soon.
-        if engine.store.is_replica() {
-            break;
-        }
         sleep_unless_stopping(engine)?;
     }
     warm::check_keeps_list(engine, false).map_err(refused)
@@ -275,8 +301,8 @@ fn read(
 }
 
 /// Keys to insert together.
-#[derive(Default)]
 struct PreloadBatch {
+    changes: FileChanges,
     entries: Vec<(RdbEntry, EntryMetadata)>,
     bytes: u64,
 }
@@ -302,60 +328,75 @@ impl PreloadBatch {
             }
             engine.warm.progress.keys.fetch_add(entries.len() as u64, Relaxed);
             engine.warm.progress.bytes.fetch_add(bytes, Relaxed);
-            entries.into_iter().for_each(|(entry, metadata)| put(engine, entry, &metadata, context));
+            for (entry, metadata) in entries {
+                put(engine, entry, &metadata, &self.changes, context);
+            }
             Ok(())
         })
     }
 }
 
-/// Inserts a key. Skips keys that have expired, changed or been invalidated, and those that another shard serves or a
-/// rule excludes.
-fn put(engine: &Engine, entry: RdbEntry, metadata: &EntryMetadata, context: AccessContext) {
-    let RdbEntry { database, key, value, expiry_ms, idle_s, frequency, .. } = entry;
+/// Inserts a key, and counts the result.
+fn put(engine: &Engine, entry: RdbEntry, metadata: &EntryMetadata, changes: &FileChanges, context: AccessContext) {
     let progress = &engine.warm.progress;
-    let tags: Vec<&[u8]> = metadata.labels.tags.iter().map(|tag| &tag[..]).collect();
-    if expiry_ms.is_some_and(|expiry| expiry <= context.now_ms) {
+    if entry.expiry_ms.is_some_and(|expiry| expiry <= context.now_ms) {
         progress.expired.fetch_add(1, Relaxed);
         return;
     }
-    let is_put = larder_engine::databases::check(&engine.settings, database).is_ok_and(|db| {
-        let key = engine.store.key(&key);
-        let is_served = !engine.cluster.is_on() || engine.cluster.view().slot_state(key.place.slot) == SlotState::Here;
-        let is_listed = is_served && list::may_list_key(engine, key.bytes);
-        if engine.features.loader.as_ref().is_some_and(|loader| loader.replaces_listed(db, key.bytes, &tags, is_listed))
-        {
-            return is_listed;
-        }
-        // Values that not all replicas can read, and keys with labels, would need several commands in the replication
-        // stream. So they are skipped if there is one.
-        let is_portable = match &value {
-            RdbValue::Object(Object::Hash(hash)) => hash.next_expiry().is_none(),
-            RdbValue::Object(Object::Stream(stream)) => !stream.has_newest_features(),
-            _ => true,
-        };
-        let is_plain = is_portable && metadata.labels.is_empty();
-        let is_replicated = engine.replication.records_writes();
-        let is_invalid = engine.recent_invalidations.may_be_invalid(TOKEN_BEFORE_START, key.bytes, &tags);
-        if !is_served || is_invalid || is_replicated && !is_plain || !list::may_list_key(engine, key.bytes) {
-            return false;
-        }
-        let payload = is_replicated.then(|| rdb::dump_for_replicas(&value));
-        let mut keys =
-            engine.store.lock_one(key.place.stripe(), db, AccessContext { client_id: PRELOAD_CLIENT_ID, ..context });
-        let is_changed =
-            engine.warm.changed_keys.read().as_ref().is_none_or(|changed_keys| changed_keys.has(keys.db(), key.place));
-        if is_changed || keys.peek(key).is_some() {
-            return false;
-        }
-        loading::insert_value(&mut keys, key, value, expiry_ms);
-        loading::restore_usage(&mut keys, key, idle_s, frequency);
-        metadata.apply(&mut keys, key);
-        if let Some(payload) = payload {
-            keys.notify_listener();
-            engine.replication.record_restore(&keys, &engine.store, db, key, &payload);
-        }
-        true
-    });
+    let db = larder_engine::databases::check(&engine.settings, entry.database);
+    let is_put = db.is_ok_and(|db| insert(engine, db, entry, metadata, changes, context));
     let counter = if is_put { &progress.loaded } else { &progress.skipped };
     counter.fetch_add(1, Relaxed);
+}
+
+/// Inserts a key, and returns whether it did. Skips keys that have changed or been invalidated, and those that another
+/// shard serves or a rule excludes.
+fn insert(
+    engine: &Engine,
+    db: usize,
+    mut entry: RdbEntry,
+    metadata: &EntryMetadata,
+    changes: &FileChanges,
+    context: AccessContext,
+) -> bool {
+    let tags: Vec<&[u8]> = metadata.labels.tags.iter().map(|tag| &tag[..]).collect();
+    let place = engine.store.place(&entry.key);
+    let is_served = !engine.cluster.is_on() || engine.cluster.view().slot_state(place.slot) == SlotState::Here;
+    let is_listed = is_served && list::may_list_key(engine, &entry.key);
+    let loader = engine.features.loader.as_ref();
+    if loader.is_some_and(|loader| loader.replaces_listed(db, &entry.key, &tags, is_listed)) {
+        return is_listed;
+    }
+    // Values that not all replicas can read would need several commands in the replication stream.
+    let is_portable = match &entry.value {
+        RdbValue::Object(Object::Hash(hash)) => hash.next_expiry().is_none(),
+        RdbValue::Object(Object::Stream(stream)) => !stream.has_newest_features(),
+        _ => true,
+    };
+    let is_replicated = engine.replication.records_writes();
+    let is_invalid = engine.recent_invalidations.may_be_invalid(TOKEN_BEFORE_START, &entry.key, &tags);
+    let is_wanted = is_listed && !is_invalid && (is_portable || !is_replicated);
+    let payload = (is_wanted && is_replicated).then(|| rdb::dump_for_replicas(&entry.value));
+    let mut keys = engine.store.lock_one(place.stripe(), db, context);
+    // Writes mark their keys under this lock.
+    let is_current = is_wanted && changes.age_of(db, &entry, metadata) == EntryAge::Current;
+    let name = std::mem::take(&mut entry.key);
+    let key = Key { bytes: &name, place };
+    let exists = keys.peek(key).is_some();
+    if !exists && !is_current {
+        engine.store.mark_key(db, key.bytes);
+    }
+    if !is_current || exists && !engine.warm.has_old_values.load(Relaxed) {
+        return false;
+    }
+    keys.without_marks(key, |keys| {
+        loading::insert_value(keys, key, entry.value, entry.expiry_ms);
+        loading::restore_usage(keys, key, entry.idle_s, entry.frequency);
+        metadata.apply(keys, key);
+    });
+    if let Some(payload) = payload {
+        keys.notify_listener();
+        engine.replication.record_restore(&keys, &engine.store, db, key, &payload);
+    }
+    true
 }

@@ -156,7 +156,7 @@ impl LockedKeys<'_> {
     /// Reports a missing key as removed, because what listeners know of it may be outdated.
     pub fn report_missing_as_removed(&mut self, key: Key<'_>) {
         let db = self.db;
-        self.held.stripe_mut(key.place.stripe()).changed(db, key.bytes, ChangeKind::Removed);
+        self.held.stripe_mut(key.place.stripe()).changed(db, key, ChangeKind::Removed);
     }
 
     /// Frees a consumer group that was removed from the stream of a key, and reports that. The reaper frees large
@@ -166,7 +166,7 @@ impl LockedKeys<'_> {
         let db = self.db;
         let stripe = self.held.stripe_mut(key.place.stripe());
         stripe.discard_group(group);
-        stripe.changed(db, key.bytes, ChangeKind::GroupDestroyed);
+        stripe.changed(db, key, ChangeKind::GroupDestroyed);
     }
 }
 

@@ -42,6 +42,11 @@ impl KeyHasher {
         KeyHasher(KeyedHasher::random())
     }
 
+    /// See [`KeyedHasher::from_seeds`].
+    pub fn from_seeds(seeds: [u64; 2]) -> KeyHasher {
+        KeyHasher(KeyedHasher::from_seeds(seeds))
+    }
+
     /// A hasher with a fixed seed, for tests and benchmarks.
     pub fn seeded(seed: u64) -> KeyHasher {
         KeyHasher(KeyedHasher::with(seed))

@@ -1,5 +1,6 @@
 //! Tags, and invalidation by tag or prefix, as seen by commands and the node. The work is done in [`super::stripe`].
 
+use super::change_marks::MarkedGroup;
 use super::hash::{SLOTS_PER_STRIPE, STRIPES};
 use super::key_tags::{ExpiryPlan, TagList, TagSearch};
 use super::locked_keys::LockedKeys;
@@ -73,6 +74,7 @@ impl Store {
     pub fn invalidate_tag(&self, db: usize, tag: &[u8], plan: ExpiryPlan) {
         let physical = self.database(db);
         self.each_stripe(|stripe| stripe.invalidate_tag(physical, tag, plan));
+        self.mark_group(physical, MarkedGroup::Tag(tag));
     }
 
     /// The keys of a database with each of some distinct tags, including stale values and negative entries: at most
@@ -152,6 +154,7 @@ impl Store {
         let (ticket, bytes) = self.pending_prefixes.add(physical, prefix, plan);
         self.memory_limit.add_used(bytes as i64);
         self.each_stripe(|stripe| stripe.invalidate_prefix(physical, &ticket));
+        self.mark_group(physical, MarkedGroup::Prefix(prefix));
     }
 
     /// Frees some of the prefixes that no stripe needs. Returns whether more are left.

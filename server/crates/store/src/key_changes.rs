@@ -78,16 +78,22 @@ impl ReportedChanges {
     /// Deletions without a command are of interest: expiry and eviction.
     pub const EXPIRY_AND_EVICTION: ReportedChanges = ReportedChanges(4);
 
+    /// Changed keys get [change marks](super::change_marks). The listener does not need these changes.
+    pub const MARKS: ReportedChanges = ReportedChanges(16);
+
+    /// The reasons for which a write needs more than a mark.
+    pub const WRITE_LISTENERS: ReportedChanges =
+        ReportedChanges(ReportedChanges::ALL_KEYS.0 | ReportedChanges::SOME_KEYS.0 | ReportedChanges::CAS_VALUES.0);
+
     /// Whether the listener needs any changes.
     pub fn is_any(self) -> bool {
-        self.0 & !ReportedChanges::CAS_VALUES.0 != 0
+        self.0 & !(ReportedChanges::CAS_VALUES.0 | ReportedChanges::MARKS.0) != 0
     }
 
     /// Whether changes by commands need attention.
     #[inline]
     pub fn includes_writes(self) -> bool {
-        const WRITES: u8 = ReportedChanges::ALL_KEYS.0 | ReportedChanges::SOME_KEYS.0 | ReportedChanges::CAS_VALUES.0;
-        self.0 & WRITES != 0
+        self.0 & (ReportedChanges::WRITE_LISTENERS.0 | ReportedChanges::MARKS.0) != 0
     }
 
     pub fn has(self, why: ReportedChanges) -> bool {

@@ -3,6 +3,7 @@
 
 mod access_context;
 pub mod arena;
+pub mod change_marks;
 mod compressed_value;
 mod compression;
 mod compression_turn;
@@ -33,6 +34,7 @@ mod load_times;
 pub mod lock;
 mod locked_keys;
 mod long_string;
+mod marking;
 mod memory_limit;
 pub mod pages;
 pub mod pieces;

@@ -70,7 +70,9 @@ impl<'a> LockedKeys<'a> {
 
     /// Counts a change that is not reported, such as one to a consumer group, so that save points notice it.
     pub fn count_change(&mut self, key: Key<'_>) {
-        self.held.stripe_mut(key.place.stripe()).counters.changes += 1;
+        let stripe = self.held.stripe_mut(key.place.stripe());
+        stripe.counters.changes += 1;
+        stripe.mark_is_enough(self.db, key.place.hash);
     }
 
     /// Stores the replication offset of a write to the locked stripes.
@@ -225,7 +227,7 @@ impl<'a> LockedKeys<'a> {
             stripe.watch_further_write(db, key, false, context);
         }
         self.write(key, value.place(), expiry);
-        self.held.stripe_mut(key.place.stripe()).changed(db, key.bytes, ChangeKind::Written);
+        self.held.stripe_mut(key.place.stripe()).changed(db, key, ChangeKind::Written);
     }
 
     /// Like [`Store::set_in_place`], for a caller that needs the lock afterwards.
@@ -241,7 +243,7 @@ impl<'a> LockedKeys<'a> {
         let date = self.entry(key).and_then(CacheEntry::write_time);
         self.write(key, value.place().dated(date), expiry);
         let db = self.db;
-        self.held.stripe_mut(key.place.stripe()).changed(db, key.bytes, ChangeKind::Written);
+        self.held.stripe_mut(key.place.stripe()).changed(db, key, ChangeKind::Written);
     }
 
     /// Sets a key without reporting the change.
@@ -412,7 +414,7 @@ impl<'a> LockedKeys<'a> {
         let mut is_changed = false;
         self.held.stripe_mut(number).edit(db, key, len_min, context, touches, |bytes| is_changed = change(bytes));
         if is_changed {
-            self.held.stripe_mut(number).changed(db, key.bytes, ChangeKind::Written);
+            self.held.stripe_mut(number).changed(db, key, ChangeKind::Written);
         }
         true
     }

@@ -1,6 +1,7 @@
 //! The store of a node: its stripes, its memory limit, and a command's view of the stripes that it has locked.
 
 use super::arena::RecordHint;
+use super::change_marks::{ChangeMarks, MarkedGroup};
 use super::hash::{KeyHasher, KeyPlace, SLOTS_PER_STRIPE, STRIPES};
 use super::key_activity::KeyActivity;
 use super::key_changes::{KeyChangeListener, ReportedChanges};
@@ -96,6 +97,7 @@ pub struct Store {
     pub(super) load_times: Arc<LoadTimes>,
     reaper: SyncSender<ReaperJob>,
     listener: OnceLock<Box<dyn KeyChangeListener>>,
+    pub(super) marks: OnceLock<Arc<ChangeMarks>>,
     is_replica: AtomicBool,
     /// The number of values that were sent to the reaper.
     lazily_freed: AtomicU64,
@@ -144,7 +146,7 @@ impl Store {
         Store::with_hasher(options, KeyHasher::random())
     }
 
-    /// A store with a given hasher, so that tests see the same order of keys in each run.
+    /// A store with a given hasher: that of earlier change marks, or one with which tests see the same order of keys in each run.
     pub fn with_hasher(options: StoreOptions, hasher: KeyHasher) -> Store {
         let pool = Arc::new(Pool::new(options.page_bytes));
         let (reaper, discarded) = sync_channel(REAPER_QUEUE_MAX);
@@ -175,6 +177,7 @@ impl Store {
             load_times,
             reaper,
             listener: OnceLock::new(),
+            marks: OnceLock::new(),
             is_replica: AtomicBool::new(false),
             lazily_freed: AtomicU64::new(0),
             snapshotting: AtomicBool::new(false),
@@ -216,6 +219,10 @@ impl Store {
     #[inline]
     pub fn place(&self, key: &[u8]) -> KeyPlace {
         self.hasher.place(key)
+    }
+
+    pub fn hasher(&self) -> KeyHasher {
+        self.hasher.clone()
     }
 
     /// The key with its slot and hash.
@@ -471,6 +478,12 @@ impl Store {
         self.databases[other].store(a as u16, Relaxed);
         self.logical[b].store(one as u16, Relaxed);
         self.logical[a].store(other as u16, Relaxed);
+        if let Some(marks) = self.marks.get() {
+            for (physical, logical) in [(b, one), (a, other)] {
+                marks.set_logical(physical, logical);
+                marks.mark_group(physical, MarkedGroup::Database);
+            }
+        }
     }
 
     /// Whether a long command holds a stripe. Waits some milliseconds to find out.
@@ -583,6 +596,9 @@ impl Store {
             });
             self.discard(old);
         }
+        if let Some(marks) = self.marks.get() {
+            marks.mark_group(physical, MarkedGroup::Database);
+        }
     }
 
     /// Deletes every key of every database. The caller holds the barrier. Takes constant time, because another thread
@@ -591,6 +607,9 @@ impl Store {
         for number in 0..STRIPES {
             let old = self.with_stripe(number, |stripe| (stripe.used_bytes() > 0).then(|| Box::new(stripe.replace())));
             self.discard(old);
+        }
+        if let Some(marks) = self.marks.get() {
+            marks.mark_everything();
         }
     }
 

@@ -2,16 +2,15 @@
 
 pub use super::access_context::{AccessContext, ExpiryMode};
 use super::arena::{Arena, BlockRef, NIL, RecordHint};
+use super::change_marks::ChangeMarks;
 use super::compressed_value::is_compressed;
-use super::event_sampler;
-use super::event_sampler::SampledEvent;
 use super::evict::ghost::Ghost;
 use super::evict::load_cost::LoadCost;
 use super::evict::queues::Queues;
 use super::hash::{KeyHasher, KeyPlace, SLOTS_PER_STRIPE};
 use super::header::{BlockKind, CLOCK_STEP_MS, Header, SHORT_DB_MAX};
 use super::key_activity::KeyActivity;
-use super::key_changes::{ChangeKind, KeyChange, ReportedChanges};
+use super::key_changes::{KeyChange, ReportedChanges};
 use super::key_count::CountedKeys;
 use super::line_allocator::LineAllocator;
 use super::load_times::{LoadTimes, RecentMisses};
@@ -19,7 +18,6 @@ use super::long_string::LongString;
 use super::pages::Pool;
 use super::pieces;
 use super::policy::{PolicyFamily, lfu, lru, steps_since};
-use super::prefix_stats::KeyStats;
 use super::record::{self, ValueRef};
 use super::table::{self, SlotTable, TablePosition};
 use super::wheel::Wheel;
@@ -57,6 +55,7 @@ mod miss_watch;
 mod prefetch;
 mod rekey;
 pub(super) mod relocation;
+mod reports;
 mod snapshot;
 mod tenant_usage;
 mod visit;
@@ -150,6 +149,7 @@ pub struct Stripe {
     insert_hints: InsertHints,
     miss_watch: MissWatch,
     recent_misses: RecentMisses,
+    pub(super) marks: Option<Arc<ChangeMarks>>,
     eviction_hints: EvictionHints,
 }
 
@@ -311,6 +311,7 @@ impl Stripe {
             insert_hints: InsertHints::default(),
             miss_watch: MissWatch::default(),
             recent_misses: RecentMisses::default(),
+            marks: None,
             eviction_hints: EvictionHints::default(),
             load_times,
             hits_taken: 0,
@@ -472,8 +473,11 @@ impl Stripe {
         let header = record::header(at);
         let is_alike =
             header.is_kind(BlockKind::Bytes) && header.value_len() == value.len() && !header.has_expiry_word();
-        let is_reported = self.reported.includes_writes() || self.invalidation.is_any() || header.era() != self.era;
-        if !is_alike || is_reported || self.may_watch(db, key.place) || parse_i64(value).is_some() {
+        let is_observed = self.invalidation.is_any() || header.era() != self.era;
+        if !is_alike || is_observed || self.may_watch(db, key.place) || parse_i64(value).is_some() {
+            return false;
+        }
+        if self.reported.includes_writes() && !self.mark_is_enough(db, key.place.hash) {
             return false;
         }
         self.counters.changes += 1;
@@ -536,82 +540,6 @@ impl Stripe {
     pub(super) fn entry_of(&self, db: usize, key: Key<'_>, context: AccessContext) -> Option<CacheEntry<'_>> {
         let entry = self.entry(self.find(db, key)?.1);
         (!self.is_expired_or_invalidated(entry.at, context)).then_some(entry)
-    }
-
-    // --- reports of changes
-
-    /// Counts a change of a key, and reports it if that is wanted.
-    #[inline]
-    pub(super) fn changed(&mut self, db: usize, key: &[u8], how: ChangeKind) {
-        self.counters.changes += 1;
-        if self.reported.includes_writes() {
-            self.report(db, key, how);
-        }
-    }
-
-    #[cold]
-    fn report(&mut self, db: usize, key: &[u8], how: ChangeKind) {
-        if self.reported.has(ReportedChanges::CAS_VALUES) {
-            self.forget_cas(db, key);
-            if !self.reported.is_any() {
-                return;
-            }
-        }
-        self.pending_changes.push(KeyChange::new(db, key.into(), how, Vec::new()));
-    }
-
-    /// Reports expired fields of a hash.
-    #[cold]
-    fn report_expired_fields(&mut self, found: BlockRef, is_last: bool, fields: Vec<Box<[u8]>>) {
-        let at = self.arena.at(found);
-        let (db, key) = (record::db(at), record::key(at).into());
-        self.pending_changes.push(KeyChange::new(db, key, ChangeKind::FieldsExpired { is_last }, fields));
-    }
-
-    /// Counts and reports a record that is about to be deleted because it expired.
-    pub(super) fn expired(&mut self, found: BlockRef, now_ms: u64) {
-        self.counters.expired += 1;
-        self.watch_removal(record::db(self.arena.at(found)), self.key_place_of(found), MissCause::Expired);
-        self.sample_removal(found, now_ms, |expired| KeyStats { expired, ..KeyStats::default() });
-        self.report_record(found, ChangeKind::Expired);
-    }
-
-    /// Counts and reports a record that is about to be evicted.
-    pub(super) fn evicted(&mut self, found: BlockRef) {
-        self.counters.evicted += 1;
-        let db = record::db(self.arena.at(found));
-        self.watch_removal(db, self.key_place_of(found), MissCause::Evicted);
-        if self.importing != 0 && self.is_importing(self.key_place_of(found).local()) {
-            let key = (db, self.entry(found).key().into());
-            self.evicted_imports.insert(key);
-        }
-        if matches!(self.lasting_object(found), Some(Object::List(_) | Object::Stream(_))) {
-            self.activity.note_evicted_queue(db, self.entry(found).key());
-        }
-        self.sample_removal(found, 0, |evicted| KeyStats { evicted, ..KeyStats::default() });
-        self.count_for_tenant(found, false);
-        self.report_record(found, ChangeKind::Evicted);
-    }
-
-    /// Counts a removal for the prefixes of the key, if it is sampled. Only an expiry needs the time.
-    fn sample_removal(&self, found: BlockRef, now_ms: u64, stats: impl FnOnce(u64) -> KeyStats) {
-        let weight = event_sampler::weight(SampledEvent::Removal);
-        if weight > 0 {
-            let at = self.arena.at(found);
-            self.activity.count(record::db(at), record::key(at), stats(weight.into()), now_ms);
-        }
-    }
-
-    fn report_record(&mut self, found: BlockRef, how: ChangeKind) {
-        let at = self.arena.at(found);
-        let version = record::date(at).and_then(record::WriteTime::version);
-        if self.reported.is_any() || version.is_some() {
-            if self.reported.has(ReportedChanges::CAS_VALUES) {
-                self.forget_cas(record::db(at), record::key(at));
-            }
-            let change = KeyChange::new(record::db(at), record::key(at).into(), how, Vec::new());
-            self.pending_changes.push(KeyChange { version, ..change });
-        }
     }
 
     /// The slot and hash of a record's key.
@@ -681,6 +609,7 @@ impl Stripe {
         empty.accounted_reserve = self.accounted_reserve;
         empty.counted = self.counted;
         empty.reported = self.reported;
+        empty.marks = self.marks.take();
         empty.era = self.era;
         empty.importing = self.importing;
         empty.queues.catch_up(self.queues.age());

@@ -68,9 +68,9 @@ impl Provenance {
 /// Why a node without a primary does not act as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dormancy {
-    /// It replays append-only files, which contain every deletion.
+    /// It loads a snapshot or append-only files.
     Replaying,
-    /// It has replayed them, and waits for its role in the cluster.
+    /// It has loaded them, and waits for its role in the cluster.
     AwaitsRole,
 }
 
@@ -103,7 +103,7 @@ impl Replication {
         }
     }
 
-    /// Makes the node dormant before it replays append-only files. The caller holds the barrier.
+    /// Makes the node dormant before it loads its files. The caller holds the barrier.
     pub fn begin_replay(&self, store: &Store) {
         self.state.lock().dormancy = Some(Dormancy::Replaying);
         self.records_writes.store(false, Relaxed);

@@ -301,19 +301,31 @@ impl Replication {
         client.iter().for_each(|client| client.last_write_offset.store(offset, Relaxed));
     }
 
-    /// Records the value of a key that was loaded outside any command, as a `RESTORE`. The caller holds its stripe.
+    /// Records a key that was loaded outside any command: a `RESTORE`, and commands for what that does not carry. The caller
+    /// holds its stripe.
     pub fn record_restore(&self, keys: &LockedKeys<'_>, store: &Store, db: usize, key: Key<'_>, payload: &[u8]) {
         let Some(entry) = keys.entry(key) else { return };
-        let mut digits = Digits::new();
-        let expiry = digits.format(entry.expiry().unwrap_or(0)).as_bytes();
         let mut bytes = Vec::with_capacity(key.bytes.len() + payload.len() + 64);
-        command_encoding::push_command(
-            &mut bytes,
-            [&b"RESTORE"[..], key.bytes, expiry, payload, b"ABSTTL"].into_iter(),
-        );
+        let mut push = |command: &str, args: &[&[u8]]| {
+            let words = [&[command.as_bytes(), key.bytes], args].concat();
+            command_encoding::push_command(&mut bytes, words.into_iter());
+        };
+        let expiry = entry.expiry().unwrap_or(0).to_string();
+        push("RESTORE", &[expiry.as_bytes(), payload, b"ABSTTL", b"REPLACE"]);
+        if entry.cache_meta().is_marker() {
+            let mut marker = Vec::new();
+            entry.value().append_to(&mut marker);
+            push("CACHE.SET", &[&marker, b"PXAT", expiry.as_bytes(), b"NEGATIVE"]);
+        }
+        let labels = keys.labels(key);
+        if !labels.tags.is_empty() {
+            push("CACHE.TAG", &Vec::from_iter(labels.tags.iter().map(|tag| &tag[..])));
+        }
+        if labels.flags != 0 {
+            push("MEMCACHED.FLAGS", &[labels.flags.to_string().as_bytes()]);
+        }
         if let Some(date) = entry.write_time() {
-            let date = digits.format(date.unix_ms(keys.context().now_ms)).as_bytes();
-            command_encoding::push_command(&mut bytes, [&b"CACHE.WRITTEN"[..], key.bytes, date].into_iter());
+            push("CACHE.WRITTEN", &[date.unix_ms(keys.context().now_ms).to_string().as_bytes()]);
         }
         store.set_replication_offset(key.place.stripe(), self.append((db, db), &mut bytes));
     }

@@ -2,6 +2,7 @@
 //! that it has not loaded.
 
 use super::super::warm;
+use larder_base::digest;
 use larder_base::files::{self, FileLock, LockError};
 use larder_config::Config;
 use parking_lot::Mutex;
@@ -17,7 +18,7 @@ pub struct FileLocks {
     /// The files that it writes on its own, by absolute path.
     held: Mutex<Vec<(PathBuf, FileLock)>>,
     /// The snapshot that it loaded or wrote last.
-    known: Mutex<Option<SnapshotFingerprint>>,
+    known: Mutex<Option<u64>>,
     is_read_only: AtomicBool,
 }
 
@@ -111,7 +112,7 @@ impl FileLocks {
 
     /// Records that the node has loaded or written this snapshot, so that it may be replaced.
     pub fn set_known(&self, path: &Path) {
-        *self.known.lock() = SnapshotFingerprint::of(path).ok();
+        *self.known.lock() = fingerprint(path).ok();
     }
 
     /// Keeps a copy of the snapshot at `path` under another name, unless the node has loaded or written it.
@@ -120,11 +121,11 @@ impl FileLocks {
     ///
     /// If there can be no copy. Then the snapshot must not be replaced.
     pub fn back_up_unknown(&self, path: &Path, now_ms: u64) -> io::Result<()> {
-        let there = match SnapshotFingerprint::of(path) {
+        let there = match fingerprint(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             there => there?,
         };
-        if self.known.lock().as_ref() == Some(&there) {
+        if *self.known.lock() == Some(there) {
             return Ok(());
         }
         let backup = files::backup_path(path, "kept", now_ms / 1000);
@@ -136,8 +137,13 @@ impl FileLocks {
 }
 
 fn lock(path: &Path) -> Result<FileLock, LockError> {
+    FileLock::acquire(&lock_path(path))
+}
+
+/// The file whose lock stands for another one.
+pub fn lock_path(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    FileLock::acquire(&path.with_file_name(format!(".{name}.lock")))
+    path.with_file_name(format!(".{name}.lock"))
 }
 
 fn is_read_only(error: &io::Error) -> bool {
@@ -158,28 +164,22 @@ fn warn(path: &Path, error: &io::Error) {
 
 /// Identifies a snapshot without reading all of it: by its length, its checksum, and its header with the time and the
 /// replication offset.
-#[derive(Debug, PartialEq, Eq)]
-struct SnapshotFingerprint {
-    len: u64,
-    head: Vec<u8>,
-    end: Vec<u8>,
-}
-
-impl SnapshotFingerprint {
-    const HEAD: u64 = 512;
-    const END: u64 = 8;
-
-    fn of(path: &Path) -> io::Result<SnapshotFingerprint> {
-        let data = fs::metadata(path)?;
-        if !data.is_file() {
-            // Not a regular file: a pipe, for example, can be read only once.
-            return Ok(SnapshotFingerprint { len: 0, head: Vec::new(), end: Vec::new() });
-        }
-        let (mut file, len) = (File::open(path)?, data.len());
-        let (mut head, mut end) = (Vec::new(), Vec::new());
-        file.by_ref().take(SnapshotFingerprint::HEAD).read_to_end(&mut head)?;
-        file.seek(SeekFrom::Start(len.saturating_sub(SnapshotFingerprint::END)))?;
-        file.take(SnapshotFingerprint::END).read_to_end(&mut end)?;
-        Ok(SnapshotFingerprint { len, head, end })
+///
+/// # Errors
+///
+/// If it cannot be read.
+pub fn fingerprint(path: &Path) -> io::Result<u64> {
+    const HEAD_BYTES: u64 = 512;
+    const END_BYTES: u64 = 8;
+    let data = fs::metadata(path)?;
+    let mut bytes = Vec::new();
+    // A pipe, for example, can be read only once.
+    if data.is_file() {
+        let mut file = File::open(path)?;
+        bytes.extend(data.len().to_le_bytes());
+        file.by_ref().take(HEAD_BYTES).read_to_end(&mut bytes)?;
+        file.seek(SeekFrom::Start(data.len().saturating_sub(END_BYTES)))?;
+        file.take(END_BYTES).read_to_end(&mut bytes)?;
     }
+    Ok(digest::of(&bytes))
 }

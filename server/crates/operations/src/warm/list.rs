@@ -1,14 +1,15 @@
 //! Writing the list of the hottest keys: an RDB file, the hottest key first, with fields in its header that mark it as
 //! a list.
 
+use super::marks::{self, MarkedFile};
 use crate::snapshot::file_metadata;
 use larder_base::files::{self, FileIoError};
 use larder_engine::Engine;
-use larder_engine::saving::file;
 use larder_engine::warm::ListSummary;
 use larder_observe::process::{self, CpuScope};
 use larder_persist::rdb::RdbVersion;
 use larder_persist::rdb::file_write::{self, EntryEncoder, SnapshotFormat};
+use larder_store::AccessContext;
 use larder_store::hot_keys::{HotKey, HottestKeys};
 use larder_store::snapshot::SnapshotEncoder;
 use std::path::{Path, PathBuf};
@@ -22,6 +23,9 @@ pub const MARK: &str = "larder-hot";
 pub const MADE_MS: &str = "larder-hot-ms";
 
 pub const OWNER: &str = "larder-hot-of";
+
+/// The field of a list whose writer marked the later changes.
+pub const HAS_MARKS: &str = "larder-hot-marks";
 
 /// The field for a key in a list without values. The number of its database follows.
 pub const NAME: &str = "larder-hot-key-";
@@ -149,7 +153,7 @@ fn choose_and_write(engine: &Engine, path: &Path, mut pace: ListPace) -> Result<
         || flushes == engine.warm.flushes.load(Relaxed) && super::check_keeps_list(engine, !is_background).is_ok();
     let is_changed = || io::Error::other("the data was replaced meanwhile");
     let mut replacing = None;
-    let written = file::replace(path, &temporary, true, write, || {
+    let written = marks::replace_file(engine, MarkedFile::List, (path, &temporary), true, write, || {
         replacing = Some(engine.warm.replacing.lock());
         is_current().then_some(()).ok_or_else(is_changed)
     });
@@ -163,6 +167,11 @@ pub fn may_list_key(engine: &Engine, key: &[u8]) -> bool {
         || engine.rules.with_rule(key, |rule| rule.policy.warm && !rule.policy.is_shared()).unwrap_or(true)
 }
 
+/// Negative entries are listed, too.
+fn list_context(engine: &Engine) -> AccessContext {
+    AccessContext { lists_negatives: true, ..engine.store.context(engine.clock.now_ms()) }
+}
+
 /// Chooses the hottest keys; `None` if the node stops meanwhile.
 fn choose(engine: &Engine, keys_max: usize, bytes_max: u64, pace: &mut ListPace) -> Option<Vec<HotKey>> {
     let mut hottest = HottestKeys::new(keys_max);
@@ -171,7 +180,7 @@ fn choose(engine: &Engine, keys_max: usize, bytes_max: u64, pace: &mut ListPace)
         let mut cursor = 0;
         loop {
             let pass = engine.barrier.enter(engine.warm_thread_index());
-            let context = engine.store.context(engine.clock.now_ms());
+            let context = list_context(engine);
             cursor = engine.store.scan_hot_keys(db, cursor, LOOKED_AT_ONCE, context, &mut hottest, &is_meant);
             drop(pass);
             if cursor == 0 {
@@ -183,7 +192,7 @@ fn choose(engine: &Engine, keys_max: usize, bytes_max: u64, pace: &mut ListPace)
     let pinned = engine.warm.pinned.lock().clone();
     for (db, key) in &pinned {
         let _pass = engine.barrier.enter(engine.warm_thread_index());
-        engine.store.offer_hottest(*db, key, engine.store.context(engine.clock.now_ms()), &mut hottest);
+        engine.store.offer_hottest(*db, key, list_context(engine), &mut hottest);
     }
     Some(hottest.list(bytes_max))
 }
@@ -200,7 +209,8 @@ fn write_list(
     let version = RdbVersion::default();
     let fields =
         [(MARK, "1".to_owned()), (MADE_MS, engine.clock.now_ms().to_string()), (OWNER, super::list_owner(engine))];
-    let fields: Vec<_> = file_metadata(engine, version).into_iter().chain(fields).collect();
+    let has_marks = engine.store.marks().map(|_| (HAS_MARKS, "1".to_owned()));
+    let fields: Vec<_> = file_metadata(engine, version).into_iter().chain(fields).chain(has_marks).collect();
     file_write::push_header(&mut out, version, &fields);
     let numbers = engine.store.logical_numbers();
     let context = engine.store.context(engine.clock.now_ms());
@@ -215,7 +225,7 @@ fn write_list(
     let mut keys = 0;
     for some in chosen.chunks(CAPTURED_AT_ONCE) {
         let pass = engine.barrier.enter(engine.warm_thread_index());
-        let context = engine.store.context(engine.clock.now_ms());
+        let context = list_context(engine);
         for hot in some {
             keys += u64::from(engine.store.visit_hot_key(*hot, context, |item| match with_values {
                 true => entries.encode(item),

@@ -2,10 +2,11 @@
 
 use super::{list, *};
 use crate::{roles, snapshot};
-use larder_engine::warm::ListSummary;
+use larder_engine::warm::{ListSummary, MARKS_FILE};
 use larder_pipeline::preload;
 use larder_pipeline::testing::TestClient;
 use larder_store::StoreOptions;
+use larder_store::change_marks::MarksHeader;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicUsize;
@@ -20,6 +21,10 @@ impl Place {
         let folder = std::env::temp_dir().join(name);
         fs::create_dir_all(&folder).expect("a temporary folder can be made");
         Place(folder.join(FILE))
+    }
+
+    fn folder(&self) -> &Path {
+        self.0.parent().expect("it is in a folder")
     }
 }
 
@@ -51,10 +56,41 @@ fn list_of(lines: &[&str], settings: &[(&str, &str)]) -> (Place, ListSummary) {
 
 /// A node that is about to load a list and already has clients.
 fn waiting(place: &Place, settings: &[(&str, &str)]) -> TestClient {
-    let client = client(settings);
+    start(client(settings), place)
+}
+
+/// Does what a node does with its folder before it serves clients.
+fn start(client: TestClient, place: &Place) -> TestClient {
     preload::prepare(&client.node, &client.node.settings.config(), true, &place.0);
+    marks::open(&client.node, place.folder());
+    client.node.store.start_marking();
     client.node.warm.set_restored(None);
     client
+}
+
+/// The folder of a node that was killed after these lines. It wrote a list between the two groups.
+fn killed_after(before: &[&str], after: &[&str]) -> Place {
+    let place = Place::new();
+    let mut client = waiting(&place, &[WARM]);
+    for line in before {
+        client.run(line);
+    }
+    list::write(&client.node, &place.0, false);
+    for line in after {
+        assert!(!client.run(line).starts_with('-'), "{line}");
+    }
+    place
+}
+
+/// Makes the marks look like those of an earlier boot of the machine.
+fn reboot(place: &Place) {
+    let path = place.folder().join(MARKS_FILE);
+    let mut bytes = fs::read(&path).unwrap();
+    let boot = std::mem::offset_of!(MarksHeader, open_in_boot);
+    if bytes[boot..boot + 8] != [0; 8] {
+        bytes[boot] ^= 1;
+    }
+    fs::write(&path, bytes).unwrap();
 }
 
 fn load(client: &TestClient, place: &Place) -> String {
@@ -83,7 +119,7 @@ fn a_list_can_be_loaded_by_another_node() {
     client.check("GET a", "$1 3");
     client.check("PEXPIRETIME a", ":9000000000000");
     assert_eq!((result(&client, "preload-loaded"), result(&client, "preload-passed-over")), ("4".into(), "0".into()));
-    assert!(!client.node.warm.is_preloading());
+    assert!(!client.node.loading.is_preloading());
 }
 
 #[test]
@@ -115,6 +151,102 @@ fn changes_by_clients_are_not_overwritten() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_kill_brings_back_no_value_that_was_changed_after_the_list() {
+    let before = [
+        "MSET kept old set old deleted old renamed old page:1 old counted 1",
+        "CACHE.SET tagged old TAGS 1 t",
+        "CACHE.SET other old TAGS 1 u",
+        "CACHE.SET none null PX 50000 NEGATIVE",
+        "SADD tokens a b",
+    ];
+    let after = [
+        "SET set new",
+        "DEL deleted",
+        "RENAME renamed elsewhere",
+        "CACHE.CLEAR page:",
+        "INCR counted",
+        "CACHE.INVALIDATE t",
+        "SREM tokens a",
+    ];
+    let place = killed_after(&before, &after);
+    // The second start follows a kill before any new list.
+    for _ in 0..2 {
+        let mut client = waiting(&place, &[WARM]);
+        assert_eq!(load(&client, &place), "done");
+        client.check("EXISTS set deleted renamed page:1 counted tagged tokens", ":0");
+        client.check("MGET kept other none", "*3 $3 old $3 old $4 null");
+        client.check("CACHE.TAGS other", "*1 $1 u");
+        client.check("DBSIZE", ":2");
+    }
+}
+
+#[test]
+fn a_write_that_finds_no_key_keeps_the_list_from_loading_it() {
+    let (place, _) = list_of(&["SADD tokens a", "HSET h f v", "MSET expired old read old"], &[WARM]);
+    let mut client = waiting(&place, &[WARM]);
+    client.check("SREM tokens a", ":0");
+    client.check("EVAL \"return redis.call('HDEL', KEYS[1], 'f')\" 1 h", ":0");
+    client.check("EXPIRE expired 0", ":0");
+    client.check("GET read", "$-1");
+    assert_eq!(load(&client, &place), "done");
+    client.check("KEYS *", "*1 $4 read");
+}
+
+#[test]
+fn a_key_that_was_not_loaded_does_not_return_after_the_next_kill() {
+    let place = killed_after(&["SADD tokens a", "SET b 1"], &[]);
+    let mut client = waiting(&place, &[WARM]);
+    client.check("CACHE.RULE SET tok warm off", "+OK");
+    assert_eq!(load(&client, &place), "done");
+    client.check("SREM tokens a", ":0");
+    let mut client = waiting(&place, &[WARM]);
+    assert_eq!(load(&client, &place), "done");
+    client.check("EXISTS tokens", ":0");
+}
+
+#[test]
+fn without_trusted_marks_only_keys_with_a_ttl_are_loaded() {
+    let lose_marks = |place: &Place| fs::remove_file(place.folder().join(MARKS_FILE)).unwrap();
+    let cut_marks = |place: &Place| fs::write(place.folder().join(MARKS_FILE), b"LRDMARK1").unwrap();
+    for doubt in [reboot, lose_marks, cut_marks] {
+        let place = killed_after(&["SET lasting old", "SET bounded old PX 50000"], &[]);
+        doubt(&place);
+        for _ in 0..2 {
+            let mut client = waiting(&place, &[WARM]);
+            assert_eq!(load(&client, &place), "done");
+            client.check("KEYS *", "*1 $7 bounded");
+        }
+    }
+}
+
+#[test]
+fn marks_that_were_closed_outlast_a_reboot() {
+    let place = Place::new();
+    let mut client = waiting(&place, &[WARM]);
+    client.run("MSET a old b old");
+    list::write(&client.node, &place.0, false);
+    client.run("DEL a");
+    marks::close(&client.node);
+    reboot(&place);
+    let mut client = waiting(&place, &[WARM]);
+    assert_eq!(load(&client, &place), "done");
+    client.check("KEYS *", "*1 $1 b");
+}
+
+#[test]
+fn a_list_replaces_the_values_of_an_older_snapshot() {
+    let (place, _) = list_of(&["SET a new"], &[WARM]);
+    let mut client = client(&[WARM]);
+    client.run("MSET a old b old");
+    let mut client = start(client, &place);
+    client.node.warm.has_old_values.store(true, Relaxed);
+    client.node.warm.set_restored(Some(START / 1000 - 1));
+    assert_eq!(load(&client, &place), "done");
+    client.check("MGET a b", "*2 $3 new $3 old");
+}
+
+#[test]
 fn flushed_databases_and_foreign_slots_stay_empty() {
     let (place, _) = list_of(&["SET a old"], &[WARM]);
     let mut client = waiting(&place, &[WARM]);
@@ -122,6 +254,7 @@ fn flushed_databases_and_foreign_slots_stay_empty() {
     assert!(load(&client, &place).contains("flushed"));
     client.check("DBSIZE", ":0");
 
+    let (place, _) = list_of(&["SET a old"], &[WARM]);
     let mut client = waiting(&place, &[WARM]);
     client.node.barrier.run_exclusive(|| roles::set_upstream(&client.node, Some(("h".into(), 1))));
     assert!(load(&client, &place).contains("a replica keeps no list"));
@@ -145,6 +278,7 @@ fn an_old_list_is_not_loaded() {
     client.clock.stop_at(START + 61_000);
     assert_eq!(load(&client, &place), "the list is 61 s old, but warm-age-max is 60 s");
     client.check("DBSIZE", ":0");
+    let (place, _) = list_of(&["SET a old"], &[WARM]);
     let mut client = waiting(&place, &[WARM, ("warm-age-max", "0")]);
     client.clock.stop_at(START + 61_000);
     assert_eq!(load(&client, &place), "done");
@@ -278,8 +412,7 @@ fn loading_stops_at_the_memory_limit() {
     let (place, _) = list_of(&lines, &[WARM]);
     let client = TestClient::with_settings(StoreOptions { memory_max: 2 << 20, ..StoreOptions::default() }, &[WARM]);
     client.clock.stop_at(START);
-    preload::prepare(&client.node, &client.node.settings.config(), true, &place.0);
-    client.node.warm.set_restored(None);
+    let client = start(client, &place);
     assert_eq!(load(&client, &place), "there is no room for more");
     assert!(client.node.store.keys(0) > 500);
     assert_eq!(client.node.store.totals().counters.evicted, 0);

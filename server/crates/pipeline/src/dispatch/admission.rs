@@ -9,10 +9,12 @@ use super::gates::{ClosedGates, Gate};
 use super::route::CommandRoute;
 use super::{Call, EVICTIONS_MAX, HANDOVER_RETRY_MS};
 use crate::{gate, scripting, transaction};
+use larder_engine::access_args::KeyPermissions;
 use larder_engine::cache::{admit_connection, admit_rate};
 use larder_engine::cluster::{CachedView, SlotAccess};
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::{Done, Wait};
+use larder_engine::key_args::key_args;
 use larder_engine::row::{Flags, LockScope};
 use larder_engine::saving::DiskProblem;
 use larder_engine::session::{Session, SessionKind};
@@ -191,6 +193,20 @@ impl Call<'_> {
         })
     }
 
+    /// Keeps the list of hot keys from bringing back what a command is about to change. The store would not notice a
+    /// command such as `SREM` on a key that is not loaded yet.
+    fn mark_written_keys(&self, info: &'static CommandInfo, session: &Session) {
+        if !self.engine.loading.is_preloading() || !info.has_keys {
+            return;
+        }
+        let words = Vec::from_iter(self.words.iter());
+        for (at, flags) in key_args(info, &words) {
+            if KeyPermissions::needed(flags).include(KeyPermissions::WRITE) {
+                self.engine.store.mark_key(session.db, words[at]);
+            }
+        }
+    }
+
     /// Passes one closed gate. `flags` include those of the commands that this one runs.
     fn pass_gate(
         &self,
@@ -215,7 +231,10 @@ impl Call<'_> {
                 return self.pass_replication_gate(caller, flags);
             }
             Gate::Subscriptions => gate::subscriber(matches!(caller, Caller::Request { protocol: 2, .. }), info)?,
-            Gate::Loading => gate::loading(true, flags)?,
+            Gate::Loading => {
+                gate::loading(engine.loading.is_on(), flags)?;
+                self.mark_written_keys(info, session);
+            }
             Gate::Pause if !caller.is_loader() => return Ok(self.pass_pause(info, session)),
             Gate::Pause if engine.clients.paused().is_some() => return Ok(self.retry_soon()),
             Gate::RateLimits if session.kind != SessionKind::SlotImport => self.check_rate_limits(info)?,

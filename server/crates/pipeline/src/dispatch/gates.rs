@@ -75,8 +75,8 @@ gates! { |engine, session, slot_access|
     Replication: engine.replication.may_refuse(),
     /// The connection has subscriptions, which restrict its commands in RESP2.
     Subscriptions: session.subscriptions.is_some(),
-    /// The node is loading its data.
-    Loading: engine.loading.is_on(),
+    /// The node is loading its data, or its hottest keys.
+    Loading: engine.loading.lacks_keys(),
     /// `CLIENT PAUSE`, or a failover.
     Pause: engine.clients.may_be_paused(),
     /// Rules limit the rate of requests for their keys.

@@ -64,7 +64,7 @@ impl Stripe {
         self.count_field_expiry(opened.found, opened.next_field_expiry.is_some(), has_expiring);
         if is_changed {
             let how = if is_spent { ChangeKind::Removed } else { ChangeKind::Written };
-            self.changed(db, record::key(block), how);
+            self.changed(db, Key { bytes: record::key(block), place }, how);
         }
         if is_spent {
             return self.remove_at(db, place, opened.at, opened.found);

@@ -94,7 +94,7 @@ impl Stripe {
         let new = tags.filter(|tag| self.invalidation.all.tags.add(id, tag)).count();
         self.invalidation.changed();
         if new > 0 {
-            self.changed(db, key.bytes, ChangeKind::Written);
+            self.changed(db, key, ChangeKind::Written);
         }
         Some(new)
     }
@@ -160,7 +160,10 @@ impl Stripe {
 
     /// Makes the value of a key stale. Returns whether the key existed.
     pub(crate) fn invalidate_key(&mut self, db: usize, key: Key<'_>, keep_ms: u64, context: AccessContext) -> bool {
-        let Some((at, found)) = self.find_live(db, key, context) else { return false };
+        let Some((at, found)) = self.find_live(db, key, context) else {
+            self.mark_is_enough(db, key.place.hash);
+            return false;
+        };
         if !self.make_stale(db, key.place, at, found, context.now_ms, keep_ms, context) {
             self.remove(db, key, context);
         }

@@ -26,7 +26,7 @@ impl Stripe {
             _ => DetachedValue::moved_from(entry),
         };
         (taken.date, taken.labels) = (date, self.labels_of(db, key.place));
-        self.changed(db, key.bytes, ChangeKind::Removed);
+        self.changed(db, key, ChangeKind::Removed);
         taken.frequency = if let Some(AccessHistory::Frequency(times)) = past { Some(times) } else { None };
         self.remove_at(db, key.place, at, found);
         Some(taken)

@@ -199,12 +199,10 @@ impl Stripe {
         let Some((at, found)) = self.find_live(db, key, context) else {
             self.remove_stale(db, key, context);
             self.watch_early_deletion(db, key.place, context);
-            if self.reported.includes_writes() {
-                self.report(db, key.bytes, ChangeKind::RemovedMissing);
-            }
+            self.report_if_wanted(db, key, ChangeKind::RemovedMissing);
             return false;
         };
-        self.changed(db, key.bytes, ChangeKind::Removed);
+        self.changed(db, key, ChangeKind::Removed);
         self.watch_removal(db, key.place, MissCause::Deleted);
         self.capture_before_removal(found);
         self.remove_at(db, key.place, at, found);
@@ -267,7 +265,7 @@ impl Stripe {
         let Some((at, found)) = self.find_live(db, key, context) else {
             return false;
         };
-        self.changed(db, key.bytes, ChangeKind::Written);
+        self.changed(db, key, ChangeKind::Written);
         self.capture_before_edit(found, &|_| ());
         let from = self.arena.at(found);
         let (old, meta) = (record::expiry(from), record::cache_meta(from));
@@ -453,7 +451,7 @@ impl Stripe {
         if !record::set_int(at, new) {
             return None;
         }
-        self.changed(db, key.bytes, ChangeKind::Written);
+        self.changed(db, key, ChangeKind::Written);
         self.touch(found, context);
         Some(new)
     }

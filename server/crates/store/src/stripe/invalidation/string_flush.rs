@@ -49,7 +49,7 @@ impl StringFlushes {
 
 impl Stripe {
     /// Invalidates all strings of a database, given by its physical number. That counts as one change.
-    pub fn flush_strings(&mut self, db: usize) {
+    pub(crate) fn flush_strings(&mut self, db: usize) {
         if self.keys(db) > 0 {
             self.counters.changes += 1;
             let flush = StringFlush { written: HashSet::new(), cursor: WalkCursor::over(db, 0..SLOTS_PER_STRIPE) };
