@@ -291,7 +291,7 @@ fn joined(cx: &Ctx<'_>, key: Key<'_>) -> Option<Arc<OriginLoad>> {
 fn refusal_of_replica(cx: &Ctx<'_>, key: Key<'_>) -> ErrorReply {
     let mut view = CachedView::default();
     let access = view.current(&cx.engine.cluster);
-    let needed = AccessNeeded { allows_replica: false, uses_tls: cx.session.client.uses_tls() };
+    let needed = AccessNeeded { allows_replica: false, needs_data: true, uses_tls: cx.session.client.uses_tls() };
     let moved = access.and_then(|it| it.admit_each([key.place.slot], needed).err());
     moved.unwrap_or(ErrorReply::text("ORIGIN replica: the key is not cached, and only the primary loads it"))
 }

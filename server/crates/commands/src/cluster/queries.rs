@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The topology together with the health of its nodes.
 struct ClusterStatus<'a> {
@@ -39,6 +40,17 @@ impl<'a> ClusterStatus<'a> {
         }
     }
 
+    /// Like [`ClusterStatus::health`]. A replica counts as loading until it has the data of its shard.
+    fn health_for_reads(&self, id: Id) -> Health {
+        let topology = &self.view.topology;
+        let shard = topology.node(id).and_then(|node| topology.shard(node.shard?));
+        let lacks_data = shard.is_some_and(|shard| shard.primary != id && !shard.has_complete_copy(id));
+        match self.health(id) {
+            Health::Online | Health::Suspected if lacks_data => Health::Loading,
+            health => health,
+        }
+    }
+
     fn offset(&self, id: Id) -> u64 {
         if id == self.view.me {
             return self.node.replication.offset();
@@ -49,7 +61,7 @@ impl<'a> ClusterStatus<'a> {
     /// The members of a shard that clients can use: the primary, and the replicas that are up to date.
     fn reachable(&self, shard: &Shard) -> impl Iterator<Item = Id> {
         let replicas =
-            shard.replicas.iter().filter(|id| !matches!(self.health(**id), Health::Failed | Health::Loading));
+            shard.replicas.iter().filter(|id| !matches!(self.health_for_reads(**id), Health::Failed | Health::Loading));
         std::iter::once(shard.primary).chain(replicas.copied())
     }
 }
@@ -62,6 +74,9 @@ fn hostname(address: &NodeEndpoint) -> Option<&str> {
 
 /// How often `CLUSTER NODES` checks whether slots have arrived.
 const MOVES_POLL_MS: u64 = 5;
+
+/// For how long `CLUSTER INFO` shows that a shard had no room for slots. The move is tried again within this time.
+const MOVE_REFUSAL_SHOWN: Duration = Duration::from_secs(60);
 
 /// Redis's placeholder for the IP address of a node that is known only by name.
 const UNKNOWN: &str = "";
@@ -168,7 +183,7 @@ fn reply_member(status: &ClusterStatus<'_>, reply: &mut Reply, id: Id, node: &Cl
     texts(reply, "role", if is_primary { "master" } else { "replica" });
     reply.text("replication-offset");
     reply.int(status.offset(id) as i64);
-    let health = match status.health(id) {
+    let health = match status.health_for_reads(id) {
         Health::Online | Health::Suspected => "online",
         Health::Loading => "loading",
         Health::Failed => "fail",
@@ -363,6 +378,9 @@ pub fn cluster_info_text(engine: &Engine, view: Arc<ClusterView>) -> String {
     });
     let leader = availability.control.leader().map_or_else(|| "none".to_owned(), |id| id.to_string());
     let _ = write!(text, "cluster_leader:{leader}\r\ncluster_my_state:{}\r\n", availability.own_state().name());
+    if let Some(refusal) = engine.cluster.move_refusal(MOVE_REFUSAL_SHOWN) {
+        let _ = write!(text, "cluster_move_refused:{refusal}\r\n");
+    }
     text
 }
 

@@ -39,6 +39,8 @@ impl KeySlots {
 pub struct AccessNeeded {
     /// Whether any member may, including a primary without its lease.
     pub allows_replica: bool,
+    /// Whether such a member has to have the shard's data.
+    pub needs_data: bool,
     /// Whether a redirection has to name a port with TLS.
     pub uses_tls: bool,
 }
@@ -46,14 +48,14 @@ pub struct AccessNeeded {
 impl AccessNeeded {
     /// Derives the requirement from a command's flags. `is_of_channels` is set for commands on shard channels.
     ///
-    /// After `READONLY` any member may serve reads. Any member may also serve subscriptions. Messages are published by
+    /// After `READONLY` any member with the data may serve reads. Any member may serve subscriptions. Messages are published by
     /// the primary, whose stream brings them to all members. In Redis the cluster bus does that, from any node.
     pub fn new(flags: Flags, takes_replica: bool, is_of_channels: bool, uses_tls: bool) -> AccessNeeded {
         let allows_replica = match is_of_channels {
             true => !flags.contains(Flags::MAY_REPLICATE),
             false => takes_replica && !flags.contains(Flags::WRITE),
         };
-        AccessNeeded { allows_replica, uses_tls }
+        AccessNeeded { allows_replica, needs_data: !is_of_channels, uses_tls }
     }
 }
 
@@ -106,7 +108,7 @@ impl SlotAccess<'_> {
         }
         let is_here = matches!(state, SlotState::Here | SlotState::Migrating);
         match (is_here, self.view.is_primary) {
-            (true, _) if needed.allows_replica => Ok(()),
+            (true, _) if needed.allows_replica && (!needed.needs_data || self.view.is_promotable()) => Ok(()),
             (true, true) if self.leads => Ok(()),
             (true, true) => Err(ErrorReply::ClusterDown),
             _ => Err(self.moved(slots.first, needed.uses_tls)),

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 /// The error for commands on slots that are not being imported.
 pub const NOT_IMPORTING: &str = "ERR the slot is not being imported, or this node is not the primary of its shard";
@@ -29,6 +30,8 @@ pub struct SlotMoves {
     holds_reads_back: AtomicBool,
     /// The connections over which slots arrive.
     imports: Mutex<Vec<Weak<Client>>>,
+    /// When a shard last had no room for slots of this node, on [`Cluster::now`], and a text for operators.
+    refusal: Mutex<Option<(Duration, String)>>,
 }
 
 struct SlotBits([AtomicU64; SLOTS as usize / 64]);
@@ -53,6 +56,17 @@ impl Cluster {
         for client in imports.iter().filter_map(Weak::upgrade) {
             client.kill();
         }
+    }
+
+    /// Records that a shard has no room for slots of this node.
+    pub fn set_move_refusal(&self, text: String) {
+        *self.slot_moves.refusal.lock() = Some((self.now(), text));
+    }
+
+    /// The last such refusal, if it is at most this old.
+    pub fn move_refusal(&self, age_max: Duration) -> Option<String> {
+        let (at, text) = self.slot_moves.refusal.lock().clone()?;
+        (self.now().saturating_sub(at) <= age_max).then_some(text)
     }
 
     /// Whether writes to a slot are held.

@@ -41,7 +41,7 @@ impl Call<'_> {
         let mut send = |request: Arc<[u8]>, receiver: Arc<dyn NodeRequest>| {
             session.forwarding().send_without_reply(OutgoingRequest::of_node(primary, db, request, receiver));
         };
-        if view.is_in_own_shard(slot) && !self.engine.loading.is_on() {
+        if view.is_in_own_shard(slot) && view.is_promotable() && !self.engine.loading.is_on() {
             let has_reached = |id: &str, offset| self.engine.replication.has_reached(id, offset);
             let (is_current, probe) = self.engine.hot_reads.may_read_replica(slot, age_max, &has_reached);
             if let Some(probe) = probe {

@@ -7,8 +7,8 @@ use larder_cluster::topology::TopologyChange;
 use larder_engine::cluster::{AccessNeeded, ClusterView, KeySlots, SlotAccess};
 use larder_engine::row::Flags;
 
-const READS: AccessNeeded = AccessNeeded { allows_replica: true, uses_tls: false };
-const LEADS: AccessNeeded = AccessNeeded { allows_replica: false, uses_tls: false };
+const READS: AccessNeeded = AccessNeeded { allows_replica: true, needs_data: true, uses_tls: false };
+const LEADS: AccessNeeded = AccessNeeded { allows_replica: false, needs_data: true, uses_tls: false };
 
 fn slots(slots: &[u16]) -> Option<KeySlots> {
     KeySlots::of(slots.iter().copied())
