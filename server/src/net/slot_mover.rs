@@ -59,6 +59,9 @@ const LEARN_MOVE_MAX: Duration = Duration::from_secs(1);
 /// Delay before a failed move is tried again.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// The same if the target had no room. Each attempt fills it, and its clients cannot write meanwhile.
+const FULL_RETRY_DELAY: Duration = Duration::from_secs(30);
+
 /// How long a topology has to remain unchanged before all foreign slots are checked for leftover keys.
 const STABLE_TOPOLOGY_TIME: Duration = Duration::from_secs(1);
 
@@ -142,7 +145,8 @@ enum MoveError {
 /// Moves slots until the node is stopping.
 pub fn run(engine: &Arc<Engine>, after_step: AfterStep<'_>) {
     process::lower_thread_priority();
-    let mut not_before: BTreeMap<ShardId, Instant> = BTreeMap::new();
+    // When the last move to a shard failed, and the delay until the next.
+    let mut failures: BTreeMap<ShardId, (Instant, Duration)> = BTreeMap::new();
     let mut leftover_keys = LeftoverKeys::default();
     while !engine.is_stopping() {
         std::thread::sleep(CHECK_EVERY);
@@ -154,9 +158,16 @@ pub fn run(engine: &Arc<Engine>, after_step: AfterStep<'_>) {
         if !engine.cluster.holds_lease(&view) {
             continue;
         }
-        leftover_keys.delete(engine, &view);
+        let is_stopping = engine.cluster.is_leaving();
+        if !is_stopping {
+            leftover_keys.delete(engine, &view);
+        }
         for (target, slots) in outgoing_slots(&view) {
-            if not_before.get(&target).is_some_and(|at| Instant::now() < *at) {
+            let is_urgent = is_stopping || is_drained(&view);
+            if failures
+                .get(&target)
+                .is_some_and(|(at, delay)| at.elapsed() < if is_urgent { RETRY_DELAY } else { *delay })
+            {
                 continue;
             }
             let count = slots.len();
@@ -168,12 +179,40 @@ pub fn run(engine: &Arc<Engine>, after_step: AfterStep<'_>) {
             spans::record_result(&span, &moved);
             match moved {
                 Ok(keys) => tracing::info!(%target, slots = count, keys, "slots have moved"),
+                Err(MoveError::Target(why @ TargetError::Full { .. })) => {
+                    // The start of a move makes the target delete what it has got of these slots.
+                    let _ = start_move(engine, after_step, &view, target, &slots);
+                    report_full_target(engine, &view, &why);
+                    failures.insert(target, (Instant::now(), FULL_RETRY_DELAY));
+                }
                 Err(why) => {
                     tracing::warn!(%target, slots = count, "moving slots to this shard failed, retrying: {why}");
-                    not_before.insert(target, Instant::now() + RETRY_DELAY);
+                    failures.insert(target, (Instant::now(), RETRY_DELAY));
                 }
             }
         }
+    }
+}
+
+/// Whether an operator drains all members of this node's shard.
+fn is_drained(view: &ClusterView) -> bool {
+    let is_leaving = |id| view.topology.node(id).is_some_and(|node| node.is_leaving);
+    view.own_shard().is_some_and(|shard| shard.members().all(is_leaving))
+}
+
+/// Tells operators that slots do not fit, and cancels a drain. The slots that have moved then return, which frees their
+/// new owners.
+fn report_full_target(engine: &Engine, view: &ClusterView, why: &TargetError) {
+    let text = format!("slots cannot move: {why}. Raise its maxmemory, let it evict, or add a node");
+    engine.cluster.set_move_refusal(text.clone());
+    if !is_drained(view) {
+        return tracing::warn!("{text}");
+    }
+    tracing::warn!("the drain is cancelled, since {text}");
+    let cancel = ClusterRequest::Change(TopologyChange::SetLeaving { node: view.me, is_leaving: false });
+    // If it fails, the next refusal repeats it.
+    if let Some(ticket) = engine.cluster.submit_request(cancel) {
+        engine.cluster.forget_request(ticket);
     }
 }
 
@@ -406,7 +445,10 @@ impl<'a> OutgoingMove<'a> {
                 continue;
             }
             if !self.tracker.is_round_over() {
-                pause(began, PAUSE_MIN);
+                // A node that is stopping has little time.
+                if !self.engine.cluster.is_leaving() {
+                    pause(began, PAUSE_MIN);
+                }
             } else if behind <= REMAINDER_BYTES_MAX {
                 let before = std::mem::replace(&mut missing, self.tracker.start_round());
                 if missing == 0 || 10 * missing >= 9 * before {

@@ -146,15 +146,15 @@ pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
             cluster.change("stay", node, false)?;
             print("The node is no longer being drained.\n");
         }
-        ClusterAction::Drain { node, .. } => cluster.drain(node)?,
+        ClusterAction::Drain { node, .. } => cluster.drain(node, job, config)?,
         ClusterAction::Remove { node, force } => {
             cluster.remove(node, *force)?;
             print(
-                "The node is removed from the cluster. Stop it, and empty its data directory before you use it again.\n",
+                "The node is removed from the cluster. Stop it. If it starts again with its folder, it rejoins without keys.\n",
             );
         }
         ClusterAction::Recover { yes } => recovery::run(&at, job, config, *yes)?,
-        ClusterAction::Rebalance => cluster.rebalance()?,
+        ClusterAction::Rebalance => cluster.rebalance(job, config)?,
         ClusterAction::Failover { node, force } => cluster.fail_over(node, *force)?,
         ClusterAction::Replicas { count } => {
             cluster.call(&["CLUSTER", "CHANGE", "replicas", &count.to_string()])?;
@@ -162,6 +162,14 @@ pub fn run(job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
         }
     }
     Ok(())
+}
+
+/// What a primary says if another one has just had no room for its slots.
+fn move_refusal(nodes: &[NodeStatus], job: &ClusterCommand, config: &Config) -> Option<String> {
+    nodes.iter().filter(|node| node.is_up && !node.slots.is_empty()).find_map(|node| {
+        let info = AdminConnection::open(&node.address, &job.connect, config).ok()?.text(&["CLUSTER", "INFO"]).ok()?;
+        info_field(&info, "cluster_move_refused").map(str::to_owned)
+    })
 }
 
 /// Prints text. The reader may close the pipe early, as `head` does.
@@ -316,7 +324,7 @@ impl AdminConnection {
         Ok(TopologyDetails::of(&self.topology()?))
     }
 
-    fn drain(&mut self, node: &str) -> Result<(), AdminError> {
+    fn drain(&mut self, node: &str, job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
         let id = self.change("leave", node, false)?;
         let mut bar = ProgressBar::on_terminal();
         let (mut most, mut last, mut since, mut last_shown) = (0, 0, Instant::now(), String::new());
@@ -326,6 +334,10 @@ impl AdminConnection {
             let left = node.slot_count() + u64::from(!node.is_primary);
             if left == 0 {
                 break;
+            }
+            if self.details().is_ok_and(|details| !details.leaving.contains(&id)) {
+                let why = move_refusal(&nodes, job, config).map_or(String::new(), |why| format!(", since {why}"));
+                return Err(AdminError::CannotDrain(format!("the drain of {} was cancelled{why}", node.address)));
             }
             most = most.max(left);
             bar.count(most - left, most, "slots");
@@ -353,7 +365,7 @@ impl AdminConnection {
         Ok(())
     }
 
-    fn rebalance(&mut self) -> Result<(), AdminError> {
+    fn rebalance(&mut self, job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
         if self.details()?.has_manual {
             self.call(&["CLUSTER", "CHANGE", "rebalance"])?;
         }
@@ -369,7 +381,11 @@ impl AdminConnection {
                 last = Some(left);
                 since = Instant::now();
             } else if since.elapsed() > EXPLAIN_AFTER {
-                let reason = balance::find_obstacle(&self.nodes()?, &self.details()?);
+                let nodes = self.nodes()?;
+                if let Some(refusal) = move_refusal(&nodes, job, config) {
+                    return Err(AdminError::CannotRebalance(refusal));
+                }
+                let reason = balance::find_obstacle(&nodes, &self.details()?);
                 if !left.is_moving && since.elapsed() > STALLED_AFTER {
                     return Err(AdminError::CannotRebalance(reason));
                 }

@@ -28,6 +28,9 @@ pub enum TargetError {
     /// The target does not know about the move, or is no longer a primary.
     #[error("it replied with an error: {NOT_IMPORTING}")]
     NotImporting,
+    /// The target is at its memory limit, and may evict nothing.
+    #[error("{peer} has no room for their keys ({reply})")]
+    Full { peer: String, reply: String },
     /// The target replied with another error.
     #[error("it replied with an error: {0}")]
     Rejected(String),
@@ -215,6 +218,9 @@ impl TargetConnection {
     fn receive_reply(&mut self) -> Result<(), TargetError> {
         match self.connection.receive().map_err(TargetError::Broken)? {
             Reply::Error(text) if text == NOT_IMPORTING.as_bytes() => Err(TargetError::NotImporting),
+            Reply::Error(text) if text.starts_with(b"OOM ") => {
+                Err(TargetError::Full { peer: self.peer.clone(), reply: String::from_utf8_lossy(&text).into_owned() })
+            }
             Reply::Error(text) => Err(TargetError::Rejected(String::from_utf8_lossy(&text).into_owned())),
             _ => {
                 self.pending -= 1;
