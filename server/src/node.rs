@@ -216,6 +216,9 @@ impl Node {
                 let saved = saving::save_last(&self.engine);
                 larder_operations::warm::write_last_list(&self.engine);
                 marks::close(&self.engine);
+                if logged.is_ok() {
+                    restore::last_stop::record(&self.engine);
+                }
                 self.engine.announce(NodeEvent::Stopped);
                 logged.map_err(StopError::Aof).and(saved.map_err(StopError::Save))
             }

@@ -79,6 +79,10 @@ pub fn run(
                 Some(_) = serving.join_next() => {}
             }
         }
+        if engine.replication.end_stream() {
+            // With an earlier offset in its last snapshot, this node would lose the next election to a replica.
+            engine.saves.has_new_records.store(true, Relaxed);
+        }
         state.is_complete.set(true);
         // All workers have stopped, so the stream is complete. Connected replicas get the rest of it.
         engine.replication.wake_feed();

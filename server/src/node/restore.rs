@@ -1,20 +1,23 @@
 //! Restores the data at startup: which file to load, the progress in the log, and how to handle a damaged file.
 
 mod append_only;
+pub mod last_stop;
 mod source;
 
 use append_only::AofLoadError;
 use larder_base::files::{self, FileIoError};
-use larder_config::Config;
+use larder_config::{AppendSync, Config};
 use larder_engine::aof::AofError;
 use larder_engine::feature::NodeEvent;
+use larder_engine::replication::Completeness;
 use larder_engine::saving::file_locks::FileInUse;
 use larder_engine::{Engine, saving};
 use larder_observe::spans;
 use larder_operations::aof::{self, AofStart};
 use larder_operations::loading::{self, LeftOutKeys, LoadSummary, SnapshotLoadError};
-use larder_operations::shard_role;
 use larder_operations::warm::marks::{self, MarkTrust, MarkedFile};
+use larder_operations::{guards, roles, shard_role};
+use last_stop::LastStop;
 use source::DataSource;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -94,7 +97,11 @@ pub fn start(engine: &Arc<Engine>, config: &Config, may_load: bool) -> Option<Jo
         engine.store.start_marking();
         if may_load {
             engine.warm.set_restored(None);
+            if config.warm {
+                engine.replication.restore_completeness(Completeness::Corrected, None);
+            }
         }
+        engine.barrier.run_exclusive(|| roles::settle_data(engine));
         engine.announce(NodeEvent::Started { has_files: false });
         return None;
     }
@@ -112,9 +119,11 @@ pub fn start(engine: &Arc<Engine>, config: &Config, may_load: bool) -> Option<Jo
             engine.store.start_marking();
             shard_role::discard_foreign_data(&engine);
             if writes_aof {
-                return aof::start(&engine, start).map_err(RestoreError::Aof);
+                aof::start(&engine, start).map_err(RestoreError::Aof)?;
+            } else {
+                engine.barrier.run_exclusive(|| engine.replication.end_replay(&engine.store, engine.cluster.is_on()));
             }
-            engine.barrier.run_exclusive(|| engine.replication.end_replay(&engine.store, engine.cluster.is_on()));
+            engine.barrier.run_exclusive(|| roles::settle_data(&engine));
             Ok(())
         });
         spans::record_result(&span, &result);
@@ -153,8 +162,43 @@ fn find_data(engine: &Engine, config: &Config, may_load: bool) -> Result<Option<
     DataSource::find(config, may_load)
 }
 
-/// Loads the data. Returns how the node's append-only file starts.
+/// Loads the data, and finds out whether it lacks writes. Returns how the node's append-only file starts.
 fn restore(
+    engine: &Arc<Engine>,
+    config: &Config,
+    source: Option<DataSource>,
+    may_load: bool,
+) -> Result<AofStart, RestoreError> {
+    let Some(found) = &source else { return load_source(engine, config, source, may_load) };
+    let last_stop = found.paths().last().map_or(LastStop::Unclean, |newest| last_stop::take(newest));
+    let is_own = config.load.is_none() && !config.salvage;
+    let has_all_writes = match found {
+        DataSource::AppendOnly(_) => is_own && config.appendonly && config.appendfsync == AppendSync::Always,
+        DataSource::Snapshot(_) => false,
+    };
+    let has_exact_marks = matches!(found, DataSource::Snapshot(_))
+        && marks::changes_since(engine, MarkedFile::Snapshot).is_some_and(|changes| changes.trust == MarkTrust::Exact);
+    let is_of_earlier_version = !found.records_stops();
+    let start = load_source(engine, config, source, may_load)?;
+    let has_guards = || !engine.store.databases_with_guards().is_empty();
+    let completeness = match last_stop {
+        LastStop::Primary if !config.salvage => Completeness::Complete,
+        _ if is_own && has_exact_marks => Completeness::Corrected,
+        _ if has_all_writes => Completeness::Assumed,
+        LastStop::Unrecorded if is_of_earlier_version && has_guards() && last_stop::note_running() => {
+            Completeness::Assumed
+        }
+        _ => Completeness::Unknown,
+    };
+    let final_epoch = match last_stop {
+        LastStop::Replica(epoch) if is_own => Some(epoch),
+        _ => None,
+    };
+    engine.replication.restore_completeness(completeness, final_epoch);
+    Ok(start)
+}
+
+fn load_source(
     engine: &Arc<Engine>,
     config: &Config,
     source: Option<DataSource>,
@@ -269,8 +313,11 @@ fn load(engine: &Engine, path: &Path, is_own: bool, is_salvaging: bool) -> Resul
     }
 }
 
-fn log_left_out(path: &Path, LeftOutKeys { outdated, unbounded, .. }: LeftOutKeys) {
+fn log_left_out(path: &Path, LeftOutKeys { outdated, unbounded, filters }: LeftOutKeys) {
     let file = path.display();
+    if filters > 0 {
+        tracing::warn!("{filters} filters of guards have changed after {file} was written. {}", guards::ADVICE);
+    }
     if outdated > 0 {
         tracing::info!(
             "{outdated} keys of {file} are not loaded, as they were changed or deleted after it was written (warm); \

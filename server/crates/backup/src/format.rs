@@ -82,6 +82,7 @@ impl ItemWriter {
             ("ctime", (now_ms / 1000).to_string()),
             ("larder-ver", larder_base::version::LARDER_VERSION.to_owned()),
             (file_write::AUX_HIDDEN_GUARDS, "1".to_owned()),
+            (file_write::AUX_RECORDS_STOPS, "1".to_owned()),
         ];
         file_write::push_header(&mut out, VERSION, &metadata);
         Self { sink, out, sum: FileChecksum::default(), bytes: 0, database: None }

@@ -304,6 +304,10 @@ impl Restore<'_, '_> {
             self.summary.warnings.push(format!("keys deleted after the backup stay deleted: {deleted}. {advice}"));
         }
         self.summary.guards = self.guards.count();
+        if self.summary.guards > 0 {
+            let warning = "the guards lack the rows that were created after the backup, and let all keys pass until CACHE.GUARD LOAD";
+            self.summary.warnings.push(warning.to_owned());
+        }
         let evicted = self.nodes.evicted_keys(&first_map)?.saturating_sub(evicted_before);
         // Rules come last, since their limits would slow the restore down.
         rules.iter().try_for_each(|rule| self.set_rule(rule))?;

@@ -257,6 +257,10 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             b"capa" if cx.session.is_primary() => {
                 cx.engine.import_record(value, false);
                 cx.engine.replication.follow_provenance(value);
+                if cx.engine.replication.follow_stream_end(value) {
+                    // The last snapshots of all members have the same offset then.
+                    cx.engine.saves.has_new_records.store(true, Relaxed);
+                }
                 continue;
             }
             b"capa" if cx.session.kind == SessionKind::SlotImport => {

@@ -10,6 +10,7 @@
 
 mod acks;
 mod aof_feed;
+mod completeness;
 mod failover;
 mod handshake;
 mod info;
@@ -26,6 +27,7 @@ use crate::ids::random_id;
 pub use acks::{AckWaiter, AcksNeeded, AwaitedAcks, HeldReply, QuorumRule, StreamMark};
 use aof_feed::AofReader;
 pub use aof_feed::{AofPosition, PendingWrites};
+pub use completeness::Completeness;
 use failover::Failover;
 pub use failover::{FailoverOptions, FailoverStep};
 pub use handshake::{ReplicaHandshake, SyncRequest};
@@ -153,6 +155,8 @@ struct ReplicationState {
     aof: Option<AofReader>,
     last_aof_epoch: u64,
     provenance: Provenance,
+    completeness: Completeness,
+    final_epoch: Option<u64>,
     /// The epoch in which the node is the valid primary of its shard.
     lead: Option<ShardEpoch>,
     dormancy: Option<Dormancy>,
@@ -214,6 +218,8 @@ impl Default for Replication {
                 aof: None,
                 last_aof_epoch: 0,
                 provenance: Provenance::Unknown,
+                completeness: Completeness::Unknown,
+                final_epoch: None,
                 lead: None,
                 dormancy: None,
                 has_discarded: false,

@@ -34,7 +34,8 @@ pub struct SnapshotSaver {
     pub replacing: Mutex<Option<FileLock>>,
     /// Whether the last `SHUTDOWN` wants a snapshot. It overrides the settings for signals.
     pub saves_at_shutdown: Mutex<Option<bool>>,
-    /// Whether the last snapshot has to be written even if no key has changed, since the records of a feature have.
+    /// Whether the last snapshot has to be written even if no key has changed, since the records of a feature or the offset
+    /// of the stream have.
     pub has_new_records: AtomicBool,
 }
 

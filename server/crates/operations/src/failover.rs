@@ -6,7 +6,7 @@
 
 use crate::roles;
 use larder_engine::Engine;
-use larder_engine::replication::{FailoverOptions, FailoverStep};
+use larder_engine::replication::{Completeness, FailoverOptions, FailoverStep};
 use larder_request::error_reply::ErrorReply;
 use std::time::Duration;
 
@@ -95,6 +95,7 @@ fn cancel(engine: &Engine, why: &str) {
     let was_following = engine.replication.remove_failover();
     tracing::warn!("failover cancelled: {why}");
     if was_following {
+        engine.replication.set_completeness(Completeness::Complete);
         roles::set_upstream(engine, None);
     } else {
         engine.store.set_replica(false);
@@ -111,6 +112,7 @@ pub fn take_over(engine: &Engine, id: &str) -> Result<(), ErrorReply> {
     engine.barrier.run_exclusive(|| {
         engine.replication.may_take_over(id)?;
         tracing::info!("now a primary, at the previous primary's request");
+        engine.replication.set_completeness(Completeness::Complete);
         roles::set_upstream(engine, None);
         Ok(())
     })

@@ -5,10 +5,19 @@ use larder_engine::cache::{SLOT_TAGS, TAG_MAX};
 use larder_engine::session::{Session, WriteCause};
 use larder_engine::value_view::{ValueBuffer, value_bytes};
 use larder_engine::write::{Commit, Write};
+use larder_persist::rdb::INCOMPLETE_FILTER;
 use larder_rules::Rule;
-use larder_store::{CacheEntry, Key, LockedKeys, ValueRef};
+use larder_store::{CacheEntry, Key, LockedKeys, MemcachedMeta, ValueRef};
 use larder_types::bloom::{Bloom, BloomError, ItemHashes};
 use larder_types::object::Object;
+use larder_wire::slot::SLOTS;
+use std::collections::BTreeSet;
+
+/// What the log says about incomplete filters.
+pub const ADVICE: &str = "They may lack keys, and let all keys pass until CACHE.GUARD LOAD has added all names again";
+
+/// The slots in which the names of guards are looked up. One may lack a filter, since filters can be evicted.
+const NAMING_SLOTS: usize = 8;
 
 /// The length of the longest filter name.
 pub const NAME_MAX: usize = larder_rules::GUARD_MAX + 3 + TAG_MAX;
@@ -34,6 +43,71 @@ impl FilterName {
 
 pub fn bloom_of<'k>(keys: &'k LockedKeys<'_>, filter: Key<'_>) -> Option<&'k Bloom> {
     keys.peek_collection::<Bloom>(filter).ok().flatten()
+}
+
+/// The name of the guard that a filter belongs to.
+pub fn guard_of(filter: &[u8]) -> &[u8] {
+    &filter[..filter.windows(2).rposition(|pair| pair == b":{").unwrap_or(filter.len())]
+}
+
+/// Whether a filter may lack keys, so that it must deny none.
+pub fn is_incomplete(keys: &LockedKeys<'_>, filter: Key<'_>) -> bool {
+    keys.memcached_meta(filter).flags == INCOMPLETE_FILTER
+}
+
+/// Sets whether a filter is incomplete, and replicates that. Returns whether it has changed. The caller holds its stripe.
+pub fn set_incomplete(engine: &Engine, keys: &mut LockedKeys<'_>, filter: Key<'_>, is_on: bool) -> bool {
+    if bloom_of(keys, filter).is_none() || is_incomplete(keys, filter) == is_on {
+        return false;
+    }
+    let flags = if is_on { INCOMPLETE_FILTER } else { 0 };
+    keys.set_memcached_meta(filter, MemcachedMeta { flags, cas: 0 });
+    keys.count_change(filter);
+    if engine.replication.records_writes() {
+        let flags = flags.to_string();
+        let words = [b"MEMCACHED.FLAGS", filter.bytes, flags.as_bytes()];
+        engine.replication.record_extra(&engine.store, None, engine.store.logical(keys.db()), filter, &words);
+    }
+    true
+}
+
+/// Marks all filters as incomplete, since the node may have lost writes. The caller holds the barrier.
+pub(crate) fn mark_incomplete(engine: &Engine) {
+    let context = engine.store.context(engine.clock.now_ms());
+    for db in engine.store.databases_with_guards() {
+        for guard in guard_names(engine, db) {
+            let mut name = FilterName::EMPTY;
+            let mut filters = 0;
+            for slot in 0..SLOTS {
+                let filter = engine.store.key(name.write(&guard, slot));
+                let mut keys = engine.store.lock_one(filter.place.stripe(), db, context);
+                filters += u64::from(set_incomplete(engine, &mut keys, filter, true));
+            }
+            if filters > 0 {
+                let guard = guard.escape_ascii();
+                tracing::warn!(
+                    db,
+                    "this node may have lost writes to {filters} filters of the guard {guard}. {ADVICE}"
+                );
+            }
+        }
+    }
+}
+
+/// The guards that a database may have.
+fn guard_names(engine: &Engine, db: usize) -> BTreeSet<Vec<u8>> {
+    let mut names = BTreeSet::new();
+    for rule in engine.rules.all().iter() {
+        names.extend(rule.policy.guard.as_ref().map(|guard| guard.as_bytes().to_vec()));
+    }
+    let context = engine.store.context(engine.clock.now_ms());
+    let view = engine.cluster.view();
+    for slot in (0..SLOTS).filter(|slot| !engine.cluster.is_on() || view.is_in_own_shard(*slot)).take(NAMING_SLOTS) {
+        let filters = engine.store.guard_filters_in_slot(db, slot, context);
+        names.extend(filters.iter().map(|filter| guard_of(filter).to_vec()));
+    }
+    names.retain(|name| name.len() <= larder_rules::GUARD_MAX);
+    names
 }
 
 /// Adds keys to the filter of their slot. Returns how many were new, or `None` if there is no filter. The caller holds

@@ -1,9 +1,10 @@
 //! Changes of the node's role: following another primary, and becoming one.
 
+use crate::guards;
 use larder_engine::Engine;
 use larder_engine::clients::UnblockReason;
 use larder_engine::feature::NodeEvent;
-use larder_engine::replication::{AcksNeeded, Provenance};
+use larder_engine::replication::{AcksNeeded, Completeness, Provenance};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Makes the node a replica of `target`, or a primary if it is `None`. Returns whether anything changed. The caller
@@ -11,6 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 pub fn set_upstream(engine: &Engine, target: Option<(String, u16)>) -> bool {
     let has_changed = switch_role(engine, target);
     if has_changed {
+        settle_data(engine);
         engine.announce(NodeEvent::RoleChanged);
         engine.announce(NodeEvent::RoleSettled);
     }
@@ -43,8 +45,31 @@ pub(crate) fn switch_role(engine: &Engine, target: Option<(String, u16)>) -> boo
     true
 }
 
+/// Makes the data of a new primary the reference, whatever it lacks. No effect on other nodes. The caller holds the barrier.
+pub fn settle_data(engine: &Engine) {
+    if engine.store.is_replica() || engine.cluster.is_on() && !engine.replication.has_lead() {
+        return;
+    }
+    if engine.replication.completeness() == Completeness::Unknown {
+        guards::mark_incomplete(engine);
+    }
+    engine.replication.set_completeness(Completeness::Complete);
+}
+
 /// The offset up to which the node has the stream's data; `None` while it is loading.
 pub fn held_offset(engine: &Engine) -> Option<u64> {
+    /// Ahead of every stream.
+    const LATEST: u64 = 1 << 62;
+    if engine.replication.completeness() == Completeness::Corrected && !engine.loading.is_on() {
+        // Only the marks of the former primary have all changes, so its data beats any that a replica has saved.
+        let view = engine.cluster.view();
+        if view.is_outdated || view.topology.node(view.me).is_none() {
+            return None;
+        }
+        if view.is_primary {
+            return Some(LATEST);
+        }
+    }
     (!engine.loading.is_on()).then(|| match engine.replication.provenance() {
         Provenance::Discarded => 0,
         Provenance::Unknown | Provenance::Shard(_) => engine.replication.offset(),

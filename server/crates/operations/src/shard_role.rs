@@ -4,11 +4,11 @@ use crate::{databases, notifications, roles, saving};
 use larder_cluster::id::{Id, ShardId};
 use larder_cluster::in_sync::InSyncTracker;
 use larder_cluster::topology::TopologyChange;
-use larder_config::AppendSync;
+use larder_config::{AppendSync, Durability};
 use larder_engine::Engine;
-use larder_engine::cluster::ClusterView;
+use larder_engine::cluster::{ClusterView, Health};
 use larder_engine::feature::NodeEvent;
-use larder_engine::replication::{Provenance, QuorumRule, ShardEpoch};
+use larder_engine::replication::{Completeness, Provenance, QuorumRule, ShardEpoch};
 
 /// The role that the node has taken from the topologies so far.
 #[derive(Debug, Default)]
@@ -23,6 +23,9 @@ pub struct ShardRole {
     is_known: bool,
     /// The node's primary.
     primary_id: Option<Id>,
+    /// The epoch of the shard in the last topology, and whether the node was in sync then.
+    epoch: Option<u64>,
+    was_in_sync: bool,
     in_sync_tracker: InSyncTracker,
     /// The epoch in which the node hands its shard over, and whether it has already given up that epoch.
     handing_over: Option<(u64, bool)>,
@@ -53,7 +56,10 @@ impl ShardRole {
                 discard_data(engine);
             }
         }
-        if has_foreign_data(engine, view) {
+        let is_registered = !view.is_outdated && view.topology.node(view.me).is_some();
+        let is_free = is_registered && view.shard.is_none() && !view.topology.shards().is_empty();
+        // A node that returns without a shard has given its slots away, whatever its files say.
+        if is_free && std::mem::take(&mut self.keeps_data) || has_foreign_data(engine, view) {
             discard_data(engine);
         }
         if self.handing_over.is_some_and(|(epoch, _)| view.own_shard().map(|shard| shard.epoch) != Some(epoch)) {
@@ -62,14 +68,19 @@ impl ShardRole {
         let was_known = std::mem::replace(&mut self.is_known, view.topology.node(view.me).is_some());
         if was_known && !self.is_known {
             tracing::warn!(
-                "this node was removed from its cluster: stop it; to let it join again, use CLUSTER MEET, or empty its \
-                 data folder"
+                "this node was removed from its cluster: stop it. If it is started again with this folder, it rejoins \
+                 without keys"
             );
         }
         let primary = view.own_shard().filter(|_| !view.is_primary).map(|shard| shard.primary);
         let target = primary.and_then(|id| view.address_of(id)).map(|(host, port)| (host.to_owned(), port));
         let previous = std::mem::replace(&mut self.primary_id, primary);
         let former_primary = previous.filter(|_| view.is_primary && engine.replication.is_synced_with_upstream());
+        if view.is_primary && previous.is_some() && self.has_all_writes(engine) {
+            engine.replication.set_completeness(Completeness::Complete);
+        }
+        self.epoch = view.own_shard().map(|shard| shard.epoch);
+        self.was_in_sync = view.own_shard().is_some_and(|shard| shard.in_sync.contains(&view.me));
         if roles::switch_role(engine, target.clone()) {
             former_primary.into_iter().for_each(|id| engine.replication.set_former_primary(id));
             engine.announce(NodeEvent::RoleChanged);
@@ -80,6 +91,38 @@ impl ShardRole {
             }
         }
         apply_lead(engine, view);
+        roles::settle_data(engine);
+    }
+
+    /// Whether this replica has all writes that its primary has acknowledged, as that has stopped or handed over.
+    fn has_all_writes(&self, engine: &Engine) -> bool {
+        let Some(epoch) = self.epoch else { return false };
+        let has_waited = engine.cluster.is_released(epoch) || engine.settings.durability() == Durability::Quorum;
+        has_waited && self.was_in_sync || engine.replication.final_epoch() == Some(epoch)
+    }
+
+    /// The change by which a restarted node takes its shard, if it has saved all writes and the members that the cluster
+    /// counts on stay away.
+    pub fn claim_shard(&self, engine: &Engine, view: &ClusterView) -> Option<TopologyChange> {
+        let shard =
+            view.own_shard().filter(|shard| !shard.has_complete_copy(view.me) && !shard.lacks_complete_copy())?;
+        let has_all_writes = if view.is_primary {
+            engine.replication.completeness() == Completeness::Complete
+        } else {
+            engine.replication.final_epoch() == Some(shard.epoch)
+        };
+        let peers = engine.cluster.peers();
+        let is_away = |id: Id| peers.get(&id).is_some_and(|peer| peer.health == Health::Failed);
+        let is_due = has_all_writes
+            && !engine.loading.is_on()
+            && !engine.cluster.is_leaving()
+            && shard.members().filter(|id| shard.has_complete_copy(*id)).all(is_away);
+        is_due.then_some(TopologyChange::Promote {
+            shard: view.shard?,
+            epoch: shard.epoch,
+            node: view.me,
+            forced: true,
+        })
     }
 
     /// Discards the keys of a shard that the cluster has abandoned, in memory and on disk. Returns the change that lets the

@@ -5,7 +5,9 @@ use larder_engine::feature::{NodeEvent, RecordPlace};
 use larder_engine::replication::StreamPosition;
 use larder_engine::saving::SnapshotOutrun;
 use larder_persist::rdb::RdbVersion;
-use larder_persist::rdb::file_write::{self, AUX_HIDDEN_GUARDS, EntryEncoder, FileChecksum, SnapshotFormat};
+use larder_persist::rdb::file_write::{
+    self, AUX_HIDDEN_GUARDS, AUX_RECORDS_STOPS, EntryEncoder, FileChecksum, SnapshotFormat,
+};
 use larder_store::hot_keys::HotKey;
 use larder_store::snapshot::Snapshot;
 use std::io;
@@ -243,6 +245,7 @@ pub(super) fn file_metadata(engine: &Engine, version: RdbVersion) -> Vec<(&'stat
         ("aof-base", u8::from(version == RdbVersion::AofBase).to_string()),
         ("larder-ver", env!("CARGO_PKG_VERSION").to_owned()),
         (AUX_HIDDEN_GUARDS, "1".to_owned()),
+        (AUX_RECORDS_STOPS, "1".to_owned()),
     ];
     if engine.cluster.is_on() && (version == RdbVersion::AofBase || engine.settings.appendonly()) {
         fields.push(("larder-cluster", "1".to_owned()));

@@ -6,6 +6,7 @@ use super::store::Store;
 use super::stripe::{AccessContext, CacheEntry, ExpiryMode, Stripe};
 use super::table::SlotScanPosition;
 use super::walk::{LINES_PER_LOCK, StoreWalk, WalkCursor};
+use std::collections::BTreeSet;
 
 /// Table lines that a call may visit for each requested key. Redis visits ten buckets.
 const LINES_PER_KEY: usize = 10;
@@ -117,6 +118,13 @@ impl Store {
             let moves = !entry.cache_meta().is_absent() && !entry.cache_meta().is_expired();
             moves.then(|| (entry.heat(context), entry.key().to_vec()))
         })
+    }
+
+    /// The databases that have filters of guards, in ascending order.
+    pub fn databases_with_guards(&self) -> Vec<usize> {
+        let mut found = BTreeSet::new();
+        self.each_stripe(|stripe| found.extend(stripe.databases_with_guards().map(|db| self.logical(db))));
+        found.into_iter().collect()
     }
 
     /// The filters of guards in a slot, by name.

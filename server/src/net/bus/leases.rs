@@ -135,6 +135,9 @@ impl LeaseKeeper {
         if state.outboxes.contains_key(&(from, link))
             && let Some(leases) = &mut state.leases
         {
+            if let LeaseMessage::Release { shard, epoch } = message {
+                self.engine.cluster.note_release(shard, epoch);
+            }
             leases.receive(self.engine.cluster.now(), from, message);
             self.carry_out(&mut state);
         }

@@ -5,6 +5,7 @@ use larder_config::Config;
 use larder_engine::aof::AofFolder;
 use larder_persist::aof::manifest::Manifest;
 use larder_persist::rdb::file::{FileReader, RdbEvent};
+use larder_persist::rdb::file_write::AUX_RECORDS_STOPS;
 use larder_persist::rdb::{RdbLimits, decompressed};
 use std::fs::{self, File};
 use std::io::Read;
@@ -87,6 +88,20 @@ impl DataSource {
         }
         Ok(Some(DataSource::AppendOnly(files)))
     }
+
+    /// Its files, in the order in which they are loaded.
+    pub fn paths(&self) -> &[PathBuf] {
+        match self {
+            DataSource::Snapshot(path) => std::slice::from_ref(path),
+            DataSource::AppendOnly(files) => &files.paths,
+        }
+    }
+
+    /// Whether its writer records clean stops.
+    pub fn records_stops(&self) -> bool {
+        // A pipe can be read only once.
+        self.paths().first().is_some_and(|first| first.is_file() && SnapshotOrigin::read(first).records_stops)
+    }
 }
 
 impl AofFiles {
@@ -128,6 +143,7 @@ struct SnapshotOrigin {
     is_larder: bool,
     /// Whether a cluster node wrote it as the base of append-only files, or while it kept such files.
     is_of_cluster: bool,
+    records_stops: bool,
     /// Since 1970.
     made: Duration,
 }
@@ -139,7 +155,8 @@ fn modified(path: &Path) -> Option<Duration> {
 
 impl SnapshotOrigin {
     fn read(path: &Path) -> SnapshotOrigin {
-        let mut origin = SnapshotOrigin { is_larder: false, is_of_cluster: false, made: Duration::ZERO };
+        let mut origin =
+            SnapshotOrigin { is_larder: false, is_of_cluster: false, records_stops: false, made: Duration::ZERO };
         let mut head = Vec::new();
         if File::open(path)
             .and_then(decompressed)
@@ -154,6 +171,7 @@ impl SnapshotOrigin {
             match name.as_slice() {
                 b"larder-ver" => origin.is_larder = true,
                 b"larder-cluster" => origin.is_of_cluster = true,
+                name if name == AUX_RECORDS_STOPS.as_bytes() => origin.records_stops = true,
                 b"ctime" => {
                     let seconds = str::from_utf8(&value).ok().and_then(|text| text.parse().ok()).unwrap_or(0);
                     origin.made = Duration::from_secs(seconds);

@@ -9,6 +9,9 @@
 //! Keys written under the rule are added to the filter. That addition precedes the write in the replication stream and
 //! names the filter, so replicas need not know the rule.
 //!
+//! A filter that may have lost additions, as in a crash, is **incomplete**. It takes new keys and denies none, until `LOAD`
+//! has added all names again.
+//!
 //! Filters are created, counted and deleted stripe by stripe, and lists are loaded name by name. After
 //! [`STEP_TIME_MAX`] the command yields and is run again.
 
@@ -20,7 +23,7 @@ use larder_engine::acl::{Denial, DenialContext};
 use larder_engine::cluster::ClusterView;
 use larder_engine::feature::NodeEvent;
 use larder_engine::session::Pending;
-use larder_operations::guards::{FilterName, add_to_filter, bloom_of};
+use larder_operations::guards::{FilterName, add_to_filter, bloom_of, guard_of, is_incomplete, set_incomplete};
 use larder_operations::key_events::EmitEvents;
 use larder_operations::recording::Replicate;
 use larder_persist::rdb;
@@ -85,18 +88,20 @@ pub const GUARD: Command = Command {
         Command {
             name: "LOAD",
             run: load,
-            summary: "Adds the key names in a list or set to a guard. Returns how many were new.",
+            summary: "Adds the key names in a list or set to a guard, which counts as complete then unless PARTIAL is set. \
+                      Returns how many were new.",
             complexity: "O(N) for N names",
-            args: &[text("guard"), key("key", KeyAccess::Read)],
+            args: &[text("guard"), key("key", KeyAccess::Read), token("partial", "PARTIAL").optional()],
             flags: GUARD_WRITE_FLAGS.union(Flags::DENYOOM),
             ..SUBCOMMAND
         },
         Command {
             name: "RESERVE",
             run: reserve,
-            summary: "Creates a guard with the given capacity and false positive rate.",
+            summary: "Creates a guard with the given capacity and false positive rate. With REPLACE it takes the place of \
+                      an existing one, and denies no key until it is loaded.",
             complexity: "O(N) for N slots of the node",
-            args: &[text("guard"), double("error-rate"), int("capacity")],
+            args: &[text("guard"), double("error-rate"), int("capacity"), token("replace", "REPLACE").optional()],
             flags: GUARD_WRITE_FLAGS.union(Flags::DENYOOM),
             ..SUBCOMMAND
         },
@@ -126,10 +131,11 @@ fn is_unknown(cx: &mut Ctx<'_>, key: Key<'_>, guard: &[u8], rule: &Rule) -> bool
     let mut name = FilterName::EMPTY;
     let filter = cx.engine.store.key(name.write(guard, key.place.slot));
     // The lookup counts as an access, so eviction treats the filter as being as hot as the keys that it denies.
-    let filter = cx.store.access(filter).and_then(CacheEntry::object).and_then(Bloom::of);
-    let is_unknown = filter.is_some_and(|filter| filter.has_room() && !filter.contains(ItemHashes::of(key.bytes)));
-    let is_unknown =
-        is_unknown && !cx.engine.features.loader.as_ref().is_some_and(|loader| loader.doubts_guard(cx, key));
+    let bloom = cx.store.access(filter).and_then(CacheEntry::object).and_then(Bloom::of);
+    let is_unknown = bloom.is_some_and(|bloom| bloom.has_room() && !bloom.contains(ItemHashes::of(key.bytes)));
+    let is_unknown = is_unknown
+        && !is_incomplete(&cx.store, filter)
+        && !cx.engine.features.loader.as_ref().is_some_and(|loader| loader.doubts_guard(cx, key));
     if is_unknown {
         rule.counts.guarded.add(1);
     }
@@ -146,7 +152,7 @@ pub fn exists_for(cx: &Ctx<'_>, key: &[u8], rule: &Rule) -> bool {
     let mut name = FilterName::EMPTY;
     let filter = cx.engine.store.key(name.write(guard.as_bytes(), key.place.slot));
     let keys = cx.engine.store.lock_one(filter.place.stripe(), cx.session.db, cx.store.context());
-    bloom_of(&keys, filter).is_some()
+    bloom_of(&keys, filter).is_some() && !is_incomplete(&keys, filter)
 }
 
 /// Parses the name of a guard.
@@ -160,6 +166,12 @@ fn no_filter(slot: u16) -> ErrorReply {
     ErrorReply::owned(format!("ERR the guard has no filter for slot {slot}: CACHE.GUARD RESERVE creates them"))
 }
 
+/// Whether the rule of a key names a guard.
+fn is_guarded_by(cx: &Ctx<'_>, key: Key<'_>, guard: &[u8]) -> bool {
+    let names_guard = |rule: &Rule| rule.policy.guard.as_ref().is_some_and(|named| named.as_bytes() == guard);
+    cx.engine.rules.with_rule(key.bytes, |rule| names_guard(rule)) == Some(true)
+}
+
 /// A user may add the keys whose rule names the guard, as writing them would add them, too. For other keys it needs the
 /// permission to write the guard's filters.
 fn check_may_add(cx: &Ctx<'_>, guard: &[u8], keys: &[Key<'_>]) -> Result<(), ErrorReply> {
@@ -167,9 +179,8 @@ fn check_may_add(cx: &Ctx<'_>, guard: &[u8], keys: &[Key<'_>]) -> Result<(), Err
     let selectors = user.selectors.iter().filter(|selector| selector.check(cx.info, cx.words, cx.session.db).is_ok());
     let selectors: Vec<_> = selectors.collect();
     let may_add = |key: &Key<'_>| {
-        let names_guard = |rule: &Rule| rule.policy.guard.as_ref().is_some_and(|named| named.as_bytes() == guard);
         let filter = name.write(guard, key.place.slot);
-        cx.engine.rules.with_rule(key.bytes, |rule| names_guard(rule)) == Some(true)
+        is_guarded_by(cx, *key, guard)
             || selectors.iter().any(|selector| selector.covers_key(filter, KeyPermissions::WRITE))
     };
     if keys.iter().all(may_add) {
@@ -194,9 +205,14 @@ fn add(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     keys.sort_by_key(|key| key.place.slot);
     let groups = || keys.chunk_by(|one, other| one.place.slot == other.place.slot);
     let mut name = FilterName::EMPTY;
-    for slot in groups().map(|group| group[0].place.slot) {
+    for group in groups() {
+        let slot = group[0].place.slot;
         let filter = cx.engine.store.key(name.write(guard, slot));
-        cx.store.peek_collection::<Bloom>(filter)?.ok_or_else(|| no_filter(slot))?;
+        // An application must be able to create rows after a crash has taken the filter, which then denies no key.
+        let is_in_use = || group.iter().all(|key| is_guarded_by(cx, *key, guard));
+        if cx.store.peek_collection::<Bloom>(filter)?.is_none() && !is_in_use() {
+            return Err(no_filter(slot));
+        }
     }
     let mut new = 0;
     for group in groups() {
@@ -286,6 +302,8 @@ const ERROR_RATE_MIN: f64 = 1e-12;
 
 fn reserve(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (guard, error_rate, capacity) = (guard_name(args)?, args.word()?, args.word()?);
+    let replaces = args.take("REPLACE");
+    args.expect_end()?;
     let error_rate = parse_f64(error_rate).filter(|rate| (ERROR_RATE_MIN..1.0).contains(rate));
     let error_rate = error_rate.ok_or(ErrorReply::text(
         "ERR the error rate of a guard must be at least 1e-12 and less than 1, such as 0.000001",
@@ -306,17 +324,21 @@ fn reserve(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return pause_scan(scan, cx);
     }
     // Check for existing filters before creating any: an empty filter beside full ones would deny keys that exist.
-    let is_new = visit_filters(&mut scan, cx, guard, STRIPES, |_, keys, filter| match keys.entry(filter) {
-        None => Ok(()),
-        Some(_) => {
-            Err(ErrorReply::text("ERR a guard with this name exists, at least in part; CACHE.GUARD DEL deletes it"))
+    let is_new = visit_filters(&mut scan, cx, guard, STRIPES, |_, keys, filter| {
+        if keys.entry(filter).is_none() || replaces && bloom_of(keys, filter).is_some() {
+            return Ok(());
         }
+        Err(ErrorReply::text("ERR a guard with this name exists, at least in part; CACHE.GUARD DEL deletes it"))
     })?;
     let is_made = is_new
         && visit_filters(&mut scan, cx, guard, 2 * STRIPES, |_, keys, filter| {
+            if replaces && bloom_of(keys, filter).is_some() && keys.remove(filter) {
+                replicate_filter_change(cx, filter, &[b"DEL", filter.bytes]);
+            }
             if keys.entry(filter).is_none() {
                 keys.put_object(filter, empty.clone().into_object(), None);
                 replicate_filter_change(cx, filter, &[b"BF.LOADCHUNK", filter.bytes, b"1", &shape]);
+                set_incomplete(cx.engine, keys, filter, replaces);
             }
             Ok(())
         })?;
@@ -359,6 +381,7 @@ fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let is_done = visit_filters(&mut scan, cx, guard, STRIPES, |scan, keys, filter| {
         if let Some(bloom) = bloom_of(keys, filter) {
             scan.filters += 1;
+            scan.incomplete += u64::from(is_incomplete(keys, filter));
             scan.items += bloom.len();
             scan.capacity += bloom.capacity();
             scan.bytes += keys.entry(filter).map_or(0, |entry| u64::from(entry.footprint()));
@@ -373,13 +396,15 @@ fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return Err(ErrorReply::text("ERR there is no guard with this name: CACHE.GUARD RESERVE creates one"));
     }
     let facts = [("filters", scan.filters), ("items", scan.items), ("capacity", scan.capacity), ("bytes", scan.bytes)];
-    cx.reply.map(facts.len() + 1);
+    cx.reply.map(facts.len() + 2);
     for (name, fact) in facts {
         cx.reply.text(name);
         cx.reply.int(fact as i64);
     }
     cx.reply.text("error-rate");
     cx.reply.double(scan.error_rate);
+    cx.reply.text("incomplete");
+    cx.reply.int(scan.incomplete as i64);
     REPLIED
 }
 
@@ -391,14 +416,15 @@ fn list(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     let filters = filters.unwrap_or_default();
     cx.reply.array(filters.len());
     for filter in filters {
-        let end = filter.windows(2).rposition(|pair| pair == b":{").unwrap_or(filter.len());
-        cx.reply.bulk(&filter[..end]);
+        cx.reply.bulk(guard_of(&filter));
     }
     REPLIED
 }
 
 fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let (guard, key) = (guard_name(args)?, args.key()?);
+    let is_partial = args.take("PARTIAL");
+    args.expect_end()?;
     if cx.session.is_forwarder() {
         return Err(ErrorReply::text(
             "ERR CACHE.GUARD LOAD is too slow to be forwarded: send it to the node that has the list",
@@ -411,21 +437,39 @@ fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             Some(object @ (Object::List(_) | Object::Set(_))) => object.clone(),
             _ => return Err(ErrorReply::WrongType),
         });
+        scan.view = Some(cx.engine.cluster.view());
     }
     // Release the list's stripe, as the filters' stripes are locked one at a time. Nothing is left to replicate for the
     // list.
     cx.store = cx.engine.store.lock_none(cx.session.db, cx.store.context());
     cx.replicate_nothing();
-    let since = Instant::now();
-    let mut is_done = false;
-    while !is_done && since.elapsed() <= STEP_TIME_MAX {
-        is_done = load_batch(cx, guard, &mut scan)?;
+    if scan.view.as_ref().is_some_and(|before| has_other_slots(before, &cx.engine.cluster.view())) {
+        return Err(ErrorReply::text(
+            "TRYAGAIN slots have moved during the load, so their filters lack names. Repeat it on all nodes once \
+             `larder cluster rebalance` has ended",
+        ));
     }
-    if !is_done {
+    // A name that is added now would not reach the next owner of its slot.
+    if cx.engine.cluster.has_frozen_slots() {
+        return pause_scan(scan, cx);
+    }
+    let since = Instant::now();
+    while !scan.is_loaded && since.elapsed() <= STEP_TIME_MAX {
+        scan.is_loaded = load_batch(cx, guard, &mut scan)?;
+    }
+    let complete = |_: &mut GuardScan, keys: &mut LockedKeys<'_>, filter: Key<'_>| {
+        set_incomplete(cx.engine, keys, filter, false);
+        Ok(())
+    };
+    if !scan.is_loaded || !is_partial && !visit_filters(&mut scan, cx, guard, STRIPES, complete)? {
         return pause_scan(scan, cx);
     }
     cx.reply.int(scan.items as i64);
     REPLIED
+}
+
+fn has_other_slots(before: &ClusterView, now: &ClusterView) -> bool {
+    before.version != now.version && (0..SLOTS).any(|slot| before.is_in_own_shard(slot) != now.is_in_own_shard(slot))
 }
 
 /// Loads the next names of a list. Returns whether that was the last of them.

@@ -1,10 +1,11 @@
 //! `DEBUG RELOAD`: saves a snapshot, deletes all data, and loads it again.
 
 use super::*;
+use larder_engine::replication::Completeness;
 use larder_engine::saving::SaveInProgress;
 use larder_operations::loading::{self, SnapshotLoadError, SnapshotLoader};
-use larder_operations::saving;
 use larder_operations::warm::marks::{self, MarkedFile};
+use larder_operations::{roles, saving};
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -41,6 +42,10 @@ pub fn reload(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     engine.store.flush_all();
     // Expired keys are deleted later, through the replication stream.
     let (loaded, _) = loading::load(engine, &path, true, &mut |_, _| {});
+    if !saves {
+        engine.replication.set_completeness(Completeness::Unknown);
+        roles::settle_data(engine);
+    }
     marks::adopt(engine, MarkedFile::Snapshot, &path);
     engine.announce(larder_engine::feature::NodeEvent::KeysReloaded);
     loaded.map_err(|error| ErrorReply::owned(format!("ERR {} was only partly loaded: {error}", path.display())))?;

@@ -1,6 +1,8 @@
 //! The progress of a guard command that runs in steps.
 
+use crate::cluster::ClusterView;
 use larder_types::object::Object;
+use std::sync::Arc;
 
 /// The progress of a command that runs in steps, and what it has counted so far.
 #[derive(Default)]
@@ -15,7 +17,11 @@ pub struct GuardScan {
     pub position: u64,
     /// The list or set being loaded, as it was at the start.
     pub list: Option<Object>,
+    /// The topology when the load began, and whether all names are added.
+    pub view: Option<Arc<ClusterView>>,
+    pub is_loaded: bool,
     pub filters: u64,
+    pub incomplete: u64,
     pub items: u64,
     pub capacity: u64,
     pub bytes: u64,

@@ -46,6 +46,8 @@ pub struct Cluster {
     /// Until when the node may serve as the primary of `lease_epoch`, in microseconds since `started`.
     lease_until_us: AtomicU64,
     lease_epoch: AtomicU64,
+    /// The latest epoch that the primary of this node's shard has given up by itself.
+    released_epoch: AtomicU64,
     peers: RwLock<Arc<PeerStatuses>>,
     control_status: Mutex<ControlStatus>,
     /// The cached replies to `CLUSTER SLOTS` for RESP2 and RESP3, without and with TLS.
@@ -233,6 +235,7 @@ impl Cluster {
             clock,
             lease_until_us: AtomicU64::new(0),
             lease_epoch: AtomicU64::new(0),
+            released_epoch: AtomicU64::new(0),
             peers: RwLock::default(),
             control_status: Mutex::default(),
             cached_slots_reply: Default::default(),
@@ -454,6 +457,18 @@ impl Cluster {
         if until > self.now() {
             self.lease_awaited_until_us.store(0, Relaxed);
         }
+    }
+
+    /// Records that the primary of a shard has given up an epoch, as it does once its successor has all writes.
+    pub fn note_release(&self, shard: ShardId, epoch: u64) {
+        if self.view().shard == Some(shard) {
+            self.released_epoch.fetch_max(epoch, Relaxed);
+        }
+    }
+
+    /// See [`Cluster::note_release`].
+    pub fn is_released(&self, epoch: u64) -> bool {
+        self.released_epoch.load(Relaxed) >= epoch
     }
 
     /// Whether the node may serve as the primary of its shard now.

@@ -166,6 +166,7 @@ impl Replication {
         state.provenance = Provenance::Discarded;
         state.lead = None;
         state.has_discarded = true;
+        state.final_epoch = None;
         state.disconnect_replicas();
         self.restart_aof(&mut state);
         drop(state);

@@ -1,6 +1,6 @@
 //! The primary that the node replicates from, the state of the link, and the stream received over it.
 
-use super::{AckWaiter, Dormancy, Provenance, QuorumRule, Replication, ReplicationState, WAKE_FEED};
+use super::{AckWaiter, Completeness, Dormancy, Provenance, QuorumRule, Replication, ReplicationState, WAKE_FEED};
 use crate::clients::Clients;
 use crate::ids::random_id;
 use crate::row::Flags;
@@ -338,6 +338,9 @@ impl Replication {
         self.generation.store(state.generation, Relaxed);
         self.acked.iter().for_each(|acked| acked.store(0, Relaxed));
         state.former_primary = None;
+        if target.is_some() {
+            state.completeness = Completeness::Unknown;
+        }
         if is_clustered {
             // Count nothing as acknowledged until the replicas have been reviewed in the new role.
             (state.quorum_rule, state.candidates, state.synced) =

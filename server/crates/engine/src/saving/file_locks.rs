@@ -115,6 +115,11 @@ impl FileLocks {
         *self.known.lock() = fingerprint(path).ok();
     }
 
+    /// Whether the node has loaded or written this snapshot last.
+    pub fn is_known(&self, path: &Path) -> bool {
+        fingerprint(path).is_ok_and(|there| *self.known.lock() == Some(there))
+    }
+
     /// Keeps a copy of the snapshot at `path` under another name, unless the node has loaded or written it.
     ///
     /// # Errors

@@ -119,6 +119,9 @@ fn push_database(out: &mut Vec<u8>, number: u16) {
 /// The field of files whose version hides the filters of guards from `KEYS` and other listings.
 pub const AUX_HIDDEN_GUARDS: &str = "larder-hidden-guards";
 
+/// The field of files whose version records clean stops. Without that record, such a file may lack writes.
+pub const AUX_RECORDS_STOPS: &str = "larder-records-stops";
+
 /// The metadata that precedes an entry whose key has tags. Other servers ignore it.
 const AUX_TAGS: &str = "larder-tags";
 

@@ -65,8 +65,8 @@ impl RulePolicy {
         }
         if let Some(guard) = self.guard.as_ref().filter(|_| !has_guard) {
             sentences.push(format!(
-                "There is no guard '{guard}' for it on this node, so it counts as existing. CACHE.GUARD RESERVE creates \
-                 guards."
+                "There is no guard '{guard}' for it on this node, or an incomplete one, so it counts as existing. \
+                 CACHE.GUARD RESERVE creates guards, and CACHE.GUARD LOAD completes them."
             ));
         }
         if let Some(guard) = self.guard.as_ref().filter(|_| has_guard) {

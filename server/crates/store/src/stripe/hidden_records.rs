@@ -81,6 +81,11 @@ impl Stripe {
         db.table(local).len() - hidden
     }
 
+    /// The physical numbers of the databases that have filters of guards.
+    pub(crate) fn databases_with_guards(&self) -> impl Iterator<Item = usize> {
+        self.dbs.numbered().filter(|(_, db)| db.guard_filters > 0).map(|(number, _)| number)
+    }
+
     /// Hides a filter that belongs to a guard.
     pub(crate) fn hide_guard_filter(&mut self, db: usize, key: Key<'_>) {
         if let Some((_, found)) = self.find(db, key) {
