@@ -245,7 +245,7 @@ impl Bus {
             (Some(recovered_log), Some((_, number))) => {
                 let me = LocalNode { node: options.identity.node, number, facts: options.facts.clone() };
                 let control = ControlPlane::new(me, settings.clone(), recovered_log).map_err(BusError::Control)?;
-                MembershipState::Joined(Box::new(control))
+                MembershipState::Joined(Box::new(control.after_restart()))
             }
             _ => MembershipState::Joining(Box::new(JoinAttempt::new(
                 options.identity.node,
@@ -501,7 +501,7 @@ impl Bus {
                     let changes = changes.into_iter().chain(self.engine.cluster.renouncement(&view));
                     changes.for_each(|change| control.submit(now, 0, ControlRequest::Change(change)));
                     // A node that is about to stop hands over its shard without being asked.
-                    let successor = if self.engine.cluster.is_leaving() {
+                    let successor = if self.engine.cluster.departure().is_some_and(|impact| !impact.is_last_copy) {
                         self.shard_role.next_primary(&self.engine, &view)
                     } else {
                         None
@@ -535,10 +535,19 @@ impl Bus {
                 self.serve_operator(now)?;
                 if self.ticks.is_multiple_of(HEALTH_TICKS) {
                     self.publish_health(now);
+                    self.claim_shard(now);
                 }
             }
         }
         Ok(())
+    }
+
+    fn claim_shard(&mut self, now: Duration) {
+        if let MembershipState::Joined(control) = &mut self.membership
+            && let Some(change) = self.shard_role.claim_shard(&self.engine, &self.engine.cluster.view())
+        {
+            control.submit(now, 0, ControlRequest::Change(change));
+        }
     }
 
     fn try_to_join(&mut self, now: Duration) -> Result<(), BusError> {

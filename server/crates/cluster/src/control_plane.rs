@@ -64,6 +64,9 @@ const JOURNAL_RETRY_TICKS: u64 = 5;
 /// shorter gap, with the intervals between reports before and after it, must fit into a lease.
 const SUSPENSION_MIN: Duration = Duration::from_millis(500);
 
+/// Nodes whose stops begin within this time know of each other, and hand nothing to one another.
+const STOP_SETTLE: Duration = Duration::from_millis(250);
+
 /// The log is replaced by a snapshot once it exceeds this many bytes.
 ///
 /// A topology of a thousand nodes takes about 200 KB.
@@ -104,8 +107,12 @@ pub struct ControlPlane<D> {
     hand_over_to: Option<Id>,
     /// The leader's latest answer to what the cluster would lose if this node stopped. Cleared when it is read.
     stop_impact: Option<StopImpact>,
-    /// Whether this node is about to stop.
-    is_stopping: bool,
+    /// Since when this node is about to stop.
+    stopping_since: Option<Duration>,
+    /// Whether a topology has listed this start of the node.
+    was_registered: bool,
+    /// Whether the node had a log when it started.
+    is_restart: bool,
     /// The time of the last tick.
     last_tick: Duration,
     /// The offset of this node in the stream of its shard; `None` while it is loading data.
@@ -193,7 +200,9 @@ impl<D: Disk> ControlPlane<D> {
             health: HealthSummary::default(),
             hand_over_to: None,
             stop_impact: None,
-            is_stopping: false,
+            stopping_since: None,
+            was_registered: false,
+            is_restart: false,
             last_tick: Duration::ZERO,
             offset: None,
             stream_epoch: None,
@@ -204,6 +213,11 @@ impl<D: Disk> ControlPlane<D> {
             contact: PrimaryContact::default(),
             out: ControlOutput::default(),
         })
+    }
+
+    /// Says that the node was a member before its start. If it was removed since, it joins again.
+    pub fn after_restart(self) -> ControlPlane<D> {
+        ControlPlane { is_restart: true, ..self }
     }
 
     // --- events
@@ -332,8 +346,11 @@ impl<D: Disk> ControlPlane<D> {
     /// Tells the leader that this node is about to stop, and asks what the cluster would lose with it. Returns the
     /// answer to an earlier call, if there is a new one.
     pub fn prepare_stop(&mut self, now: Duration) -> Option<StopImpact> {
-        self.is_stopping = true;
+        let since = *self.stopping_since.get_or_insert(now);
         let stop_impact = self.announce_stop(now);
+        if now.saturating_sub(since) < STOP_SETTLE && self.topology.nodes().len() > 1 {
+            return None;
+        }
         if self.is_leader() {
             if stop_impact.is_some_and(|stop_impact| !stop_impact.should_wait()) {
                 // That saves the others the election timeout.
@@ -445,8 +462,10 @@ impl<D: Disk> ControlPlane<D> {
             let (leader, is_due) = (self.leader(), self.ticks % REGISTER_TICKS == 1);
             self.pending.repeat_registration(|sent_to| is_due || leader.is_some_and(|leader| leader != sent_to));
         }
-        // A node that was removed from the cluster does not come back by itself.
-        let may_register = known.is_some() || self.me.number == 1 && self.topology.nodes().is_empty();
+        self.was_registered |= is_known;
+        // A node that was removed from the cluster comes back only with its next start.
+        let is_back = !self.was_registered && self.is_restart && !self.topology.nodes().is_empty();
+        let may_register = known.is_some() || is_back || self.me.number == 1 && self.topology.nodes().is_empty();
         if !is_known
             && may_register
             && self.ticks % REGISTER_TICKS == 1
@@ -461,7 +480,7 @@ impl<D: Disk> ControlPlane<D> {
     /// Sends a report to the leader. Besides the periodic reports, a newly promoted node
     /// calls this to get its lease sooner.
     pub fn report(&mut self, now: Duration) {
-        if self.is_stopping {
+        if self.stopping_since.is_some() {
             // A new leader that only got the report would count on the vote of this node, and let the next one stop.
             self.announce_stop(now);
         }

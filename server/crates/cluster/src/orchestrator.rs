@@ -29,6 +29,7 @@ mod simulation;
 mod stopping;
 #[cfg(test)]
 mod tests;
+mod vacating;
 mod voters;
 
 use super::id::{Id, ShardId};
@@ -54,6 +55,8 @@ pub struct OrchestratorSettings {
     pub silence_max: Duration,
     /// A node that has not reported for this long is considered lost, and is replaced if there is a spare one.
     pub lost_after: Duration,
+    /// A node without a shard that has not reported for this long is removed. It rejoins if it starts again.
+    pub forget_after: Duration,
     /// How long to wait for missing nodes: for the founding nodes before slots are assigned,
     /// and for nodes that may come back.
     pub grace_period: Duration,
@@ -76,6 +79,7 @@ impl Default for OrchestratorSettings {
             confirmation_age_max: Duration::from_millis(250),
             silence_max: Duration::from_secs(3),
             lost_after: Duration::from_secs(60),
+            forget_after: Duration::from_secs(600),
             grace_period: Duration::from_secs(10),
             founding_nodes: 1,
             moves_min: 64,
@@ -148,6 +152,8 @@ pub struct Orchestrator {
     promoted_at: Option<Duration>,
     /// The nodes that are about to stop, with their incarnations.
     stopping: BTreeMap<Id, u64>,
+    /// Those of them that want to hand their slots over.
+    vacating: BTreeSet<Id>,
     /// The target placement of all slots.
     plan: Option<moves::PlacementPlan>,
 }
@@ -178,6 +184,9 @@ pub enum FailoverError {
     /// The primary may be serving without knowing of the replica.
     #[error("node {0} has never heard from its primary, which may still be serving; stop or remove the primary first")]
     UnknownToPrimary(Id),
+    /// A stopping primary has asked for other shards to take its slots.
+    #[error("the slots of node {0} stay where they are: it has a successor, or no other shard can take them")]
+    NoHeir(Id),
 }
 
 #[derive(Clone, Debug)]
@@ -214,6 +223,7 @@ impl Orchestrator {
             hand_overs,
             requests,
             stopping,
+            vacating: BTreeSet::new(),
             gone: BTreeSet::new(),
             quiet: BTreeMap::new(),
             promoted_at: None,
@@ -279,6 +289,8 @@ impl Orchestrator {
     /// Requests a failover to this replica. The primary hands over first. A `forced` failover only waits until the
     /// lease of the primary has expired, and accepts that the replica may lack writes.
     ///
+    /// A primary that is about to stop names itself to ask for [other shards](vacating) in place of a replica.
+    ///
     /// # Errors
     ///
     /// [`FailoverError`], if the failover is impossible.
@@ -292,6 +304,9 @@ impl Orchestrator {
         let shard = topology.node(node).ok_or(FailoverError::UnknownNode(node))?.shard;
         let shard = shard.and_then(|id| Some((id, topology.shard(id)?)));
         let (id, shard) = shard.ok_or(FailoverError::NotInShard(node))?;
+        if shard.primary == node && !forced && self.stopping.contains_key(&node) {
+            return self.vacate(now, topology, shard);
+        }
         if shard.primary == node {
             return Err(FailoverError::AlreadyPrimary(node));
         }
@@ -316,6 +331,7 @@ impl Orchestrator {
         self.track_nodes(now, topology);
         self.stopping
             .retain(|id, incarnation| topology.node(*id).is_some_and(|node| node.facts.incarnation == *incarnation));
+        self.vacating.retain(|id| self.stopping.contains_key(id));
         self.track_primaries(now, topology);
         self.requests.retain(|id, request| {
             let shard = topology.shard(*id).filter(|shard| shard.replicas.contains(&request.node));
@@ -324,6 +340,7 @@ impl Orchestrator {
         let mut plan = self.plan.take();
         let view = OrchestratorView { orchestrator: self, topology, now };
         let mut changes = replacement::decide(&view);
+        changes.extend(vacating::forget_absent_nodes(&view));
         let (mut roles, hand_overs) = roles::decide(&view);
         if voters::is_replacing_removed(&view, members) {
             // A complete shard tells operators that the next node may go, which must not cost the majority.
@@ -478,10 +495,11 @@ impl OrchestratorView<'_> {
         released_at == 0 || self.topology.shards().values().all(|shard| knows(shard.primary))
     }
 
-    /// The shards that should own slots: those with a member that is not being drained.
+    /// The shards that should own slots: those with a member that is not being drained, unless they are vacating.
     /// If there are none, all shards.
     fn staying_shards(&self) -> BTreeSet<ShardId> {
-        let stays = |shard: &super::topology::Shard| shard.members().any(|id| !self.is_leaving(id));
+        let stays =
+            |shard: &super::topology::Shard| shard.members().any(|id| !self.is_leaving(id)) && !self.is_vacating(shard);
         let staying: BTreeSet<_> =
             self.topology.shards().iter().filter(|(_, shard)| stays(shard)).map(|(id, _)| *id).collect();
         if staying.is_empty() { self.topology.shards().keys().copied().collect() } else { staying }

@@ -77,6 +77,16 @@ named_variants! {
 }
 
 named_variants! {
+    /// Whether a node that stops with the last copy of a shard moves its slots away first.
+    pub enum HandOver {
+        /// If `cluster-abandon-after` is set.
+        Auto = "auto",
+        Yes = "yes",
+        No = "no",
+    }
+}
+
+named_variants! {
     /// Which channels a new user may use.
     pub enum ChannelDefault {
         /// None.

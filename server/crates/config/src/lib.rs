@@ -46,7 +46,7 @@ pub mod value;
 pub use backup_flags::{BackupAction, BackupCommand};
 pub use checked::Config;
 pub use choices::{
-    Access, AppendSync, ChannelDefault, Durability, EvictionPolicy, LogFormat, LogLevel, NamedVariants,
+    Access, AppendSync, ChannelDefault, Durability, EvictionPolicy, HandOver, LogFormat, LogLevel, NamedVariants,
     RdbVersionCheck, Routing, Supervisor,
 };
 pub use cluster_flags::{ClusterAction, ClusterCommand};

@@ -10,6 +10,7 @@ const OWN_SETTINGS: &[&str] = &[
     "bus-port",
     "cluster-abandon-after",
     "cluster-databases",
+    "cluster-hand-over",
     "cluster-nodes",
     "cluster-replicas",
     "cluster-secret",

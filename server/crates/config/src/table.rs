@@ -4,8 +4,8 @@
 
 use super::checked::SettingValues;
 use super::choices::{
-    Access, AppendSync, ChannelDefault, Durability, EvictionPolicy, LogFormat, LogLevel, NamedVariants, OomScoreMode,
-    RdbVersionCheck, Routing, Supervisor, SyslogFacility, TlsClientAuth, TlsUserField,
+    Access, AppendSync, ChannelDefault, Durability, EvictionPolicy, HandOver, LogFormat, LogLevel, NamedVariants,
+    OomScoreMode, RdbVersionCheck, Routing, Supervisor, SyslogFacility, TlsClientAuth, TlsUserField,
 };
 use super::kind::{SettingKind, SettingUnit};
 use super::live::LiveSettings;
@@ -495,6 +495,9 @@ settings! {
     /// for that long. Values below 3 seconds count as 3.
     cluster_abandon_after: Option<Duration> =
         cluster("cluster-abandon-after", timed(SettingUnit::Seconds, 0, 0, INT)).inherited(),
+    /// Whether a node that stops with the last copy of a shard first moves its slots to the other shards, within
+    /// `shutdown-timeout`. It gets its share back when it returns. `auto` does so if `cluster-abandon-after` is set.
+    cluster_hand_over: HandOver = row("cluster", "cluster-hand-over", choice("auto", HandOver::NAMES)).inherited(),
     /// Let a primary without its lease answer reads, except at the durability `quorum`. They may be stale, as another node
     /// may have taken over.
     cluster_allow_reads_when_down: bool = row("cluster", "cluster-allow-reads-when-down", switch(false)).inherited(),

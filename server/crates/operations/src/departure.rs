@@ -1,9 +1,13 @@
 //! Stopping a node of a cluster. Other nodes take over first, as far as possible, and the log says what would be lost.
 
+mod slot_hand_over;
+
 use crate::notifications;
 use larder_cluster::orchestrator::StopImpact;
 use larder_engine::Engine;
 use larder_engine::cluster::ANSWER_MAX;
+use larder_engine::replication::LinkState;
+use slot_hand_over::SlotHandOver;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
@@ -11,6 +15,13 @@ use std::time::{Duration, Instant};
 const HAND_OVER_MAX: Duration = Duration::from_secs(2);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long a former primary keeps redirecting: at least, and at most while other nodes may still forward to it.
+const LINGER_MIN: Duration = Duration::from_millis(100);
+const LINGER_MAX: Duration = Duration::from_secs(2);
+
+/// How long a replica waits for the end of the stream if its primary stops, too.
+const STREAM_END_MAX: Duration = Duration::from_secs(3);
 
 /// How long a stopping node waits for these clients to disconnect.
 const MOVING_MAX: Duration = Duration::from_secs(2);
@@ -26,13 +37,38 @@ pub fn leave_cluster(engine: &Engine) {
     let count = notifications::announce_departure(engine);
     let until = Instant::now() + engine.settings.shutdown_timeout();
     let is_delayed = || engine.features.all.iter().any(|feature| feature.delays_stop());
-    engine.saves.has_new_records.store(is_delayed(), Relaxed);
+    engine.saves.has_new_records.fetch_or(is_delayed(), Relaxed);
+    let was_primary = engine.cluster.view().is_primary;
     wait_for_replacement(engine);
+    if was_primary && !engine.cluster.view().is_primary {
+        wait_for_forwarders(engine, until);
+    } else if engine.cluster.departure().is_some_and(|departure| departure.is_last_copy) {
+        wait_for_stream_end(engine, until);
+    }
     while Instant::now() < until && is_delayed() {
         std::thread::sleep(POLL_INTERVAL);
     }
     if count > 0 {
         wait_for_clients_to_leave(engine);
+    }
+}
+
+/// Waits until the other nodes know that this one is no longer a primary, which makes them close their connections. They
+/// could not tell whether a write has run that is cut off by the stop.
+fn wait_for_forwarders(engine: &Engine, until: Instant) {
+    let start = Instant::now();
+    let has_forwarders = || engine.clients.all().iter().any(|client| client.is_forwarder.load(Relaxed));
+    while Instant::now() < until.min(start + LINGER_MAX) && (start.elapsed() < LINGER_MIN || has_forwarders()) {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Lets a replica receive the last writes of a primary that stops with it, so that either can serve after the next start.
+fn wait_for_stream_end(engine: &Engine, until: Instant) {
+    let until = until.min(Instant::now() + STREAM_END_MAX);
+    let is_linked = || engine.replication.upstream().is_some_and(|upstream| upstream.link == LinkState::Connected);
+    while Instant::now() < until && is_linked() {
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -47,7 +83,7 @@ fn wait_for_clients_to_leave(engine: &Engine) {
 }
 
 /// Waits until other nodes can replace this one, within limits. A replica gets [`HAND_OVER_MAX`] to take over. If
-/// another node is about to copy data that only this one has, the limit is `shutdown-timeout`.
+/// other nodes are about to copy data that only this one has, the limit is `shutdown-timeout`.
 fn wait_for_replacement(engine: &Engine) {
     let (cluster, start) = (&engine.cluster, Instant::now());
     cluster.set_leaving();
@@ -56,9 +92,15 @@ fn wait_for_replacement(engine: &Engine) {
     }
     let timeout = engine.settings.shutdown_timeout();
     let (mut hand_over_until, mut is_logged) = (start + HAND_OVER_MAX, false);
+    let mut slot_hand_over = SlotHandOver::new(engine, start);
     loop {
         let departure = cluster.departure();
+        let is_moving_slots = slot_hand_over.step(engine, departure);
+        if departure.is_none() || is_moving_slots {
+            hand_over_until = Instant::now() + HAND_OVER_MAX;
+        }
         let must_wait = match departure {
+            _ if is_moving_slots => true,
             // After an election, the new leader has to find out first which nodes are alive.
             None if cluster.is_departure_expected() => start.elapsed() < timeout.max(ANSWER_MAX),
             None => start.elapsed() < ANSWER_MAX,

@@ -194,6 +194,8 @@ impl RequestPipeline {
         engine: &Engine,
     ) -> PeerConnectionError {
         let mut idle_since = Instant::now();
+        let is_primary = || engine.cluster.view().topology.is_primary(connection.to);
+        let mut was_primary = is_primary();
         loop {
             self.take_requests(connection);
             if let Err(error) = self.flush() {
@@ -221,6 +223,11 @@ impl RequestPipeline {
                     if let Some(why) = self.reason_to_close(connection, engine) {
                         return why;
                     }
+                    // A primary that has handed over stops once these connections are closed.
+                    if was_primary && !is_primary() && self.pending.is_empty() {
+                        return PeerConnectionError::NotPrimary;
+                    }
+                    was_primary |= is_primary();
                     if idle_since.elapsed() > IDLE_TIME_MAX {
                         return PeerConnectionError::Idle;
                     }

@@ -27,8 +27,8 @@ impl Orchestrator {
 pub(super) fn decide(view: &OrchestratorView<'_>, members: &MemberNumbers) -> Vec<TopologyChange> {
     let next_step = |(&id, shard): (&ShardId, &Shard)| {
         let epoch = shard.epoch;
-        // A removal by force can leave a shard in this state, too.
-        if shard.eligible.contains(&shard.primary) && view.is_alive(shard.primary) {
+        // A removal by force can leave a shard in this state, too. A stopping primary has suspended its shard itself.
+        if shard.eligible.contains(&shard.primary) && view.stays_up(shard.primary) {
             return Some(TopologyChange::Promote { shard: id, epoch, node: shard.primary, forced: false });
         }
         let is_due = is_dead(view, shard)

@@ -15,7 +15,16 @@ const PACE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the moves to start or cancel, and the owners for unowned slots.
 pub(super) fn decide(view: &OrchestratorView<'_>, plan: &mut Option<PlacementPlan>) -> Vec<TopologyChange> {
-    let weights = weights(view);
+    let vacating = view.vacating_shards();
+    let mut weights = weights(view);
+    let mut fixed = fixed_slots(view);
+    if !vacating.is_empty() {
+        // A stop cannot wait for other shards, so these neither get slots nor give any.
+        weights.retain(|id, _| view.topology.shard(*id).is_some_and(|shard| view.is_heir(shard)));
+        let is_out_of_reach = |owner: ShardId| !weights.contains_key(&owner) && !vacating.contains(&owner);
+        let resting = view.topology.slots().iter().filter(|(slot, _)| !view.topology.moves().contains_key(slot));
+        fixed = resting.filter(|(_, owner)| owner.is_some_and(is_out_of_reach)).map(|(slot, _)| slot).collect();
+    }
     if weights.is_empty() {
         return Vec::new();
     }
@@ -23,7 +32,7 @@ pub(super) fn decide(view: &OrchestratorView<'_>, plan: &mut Option<PlacementPla
     // Moving slots count as arrived, so the plan remains the same while it is carried out.
     let mut planned = topology.slots().clone();
     topology.moves().iter().for_each(|(slot, slot_move)| planned.set(*slot, Some(slot_move.to)));
-    let plan = PlacementPlan::current_or_new(plan, &planned, weights, fixed_slots(view), view.now);
+    let plan = PlacementPlan::current_or_new(plan, &planned, weights, fixed, view.now);
     plan.pace.update(view, &plan.moves);
     if topology.moves().is_empty() && planned == plan.target {
         // With a shared table, the next comparisons look at no slot.
@@ -45,7 +54,7 @@ pub(super) fn decide(view: &OrchestratorView<'_>, plan: &mut Option<PlacementPla
     let unowned = topology.slots().iter().filter(|(_, owner)| owner.is_none() && may_assign);
     let owners = by_shard(unowned.filter_map(|(slot, _)| Some((target.owner(slot)?, slot))));
     changes.extend(owners.into_iter().map(|(shard, slots)| TopologyChange::Assign { shard, slots }));
-    changes.extend(start_moves(view, &planned, plan));
+    changes.extend(start_moves(view, &planned, plan, &vacating));
     changes
 }
 
@@ -169,8 +178,13 @@ fn automatic_shards(view: &OrchestratorView<'_>, staying: &BTreeSet<ShardId>) ->
     automatic
 }
 
-/// Starts as many moves as the pace permits.
-fn start_moves(view: &OrchestratorView<'_>, planned: &SlotMap, plan: &PlacementPlan) -> Vec<TopologyChange> {
+/// Starts as many moves as the pace permits. Shards that are `vacating` have no time to start slowly.
+fn start_moves(
+    view: &OrchestratorView<'_>,
+    planned: &SlotMap,
+    plan: &PlacementPlan,
+    vacating: &BTreeSet<ShardId>,
+) -> Vec<TopologyChange> {
     let mut busy: BTreeMap<ShardId, usize> = BTreeMap::new();
     for slot_move in view.topology.moves().values() {
         *busy.entry(slot_move.from).or_default() += 1;
@@ -186,7 +200,10 @@ fn start_moves(view: &OrchestratorView<'_>, planned: &SlotMap, plan: &PlacementP
         {
             continue;
         }
-        let is_free = |shard| busy.get(&shard).is_none_or(|moves| *moves < plan.pace.moves_max(view, shard));
+        let moves_max = |shard| {
+            if vacating.contains(&from) { view.settings().moves_max } else { plan.pace.moves_max(view, shard) }
+        };
+        let is_free = |shard| busy.get(&shard).is_none_or(|moves| *moves < moves_max(shard));
         if is_free(from) && is_free(planned_move.to) {
             *busy.entry(from).or_default() += 1;
             *busy.entry(planned_move.to).or_default() += 1;

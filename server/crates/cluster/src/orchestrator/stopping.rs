@@ -44,9 +44,7 @@ impl Orchestrator {
             return None;
         }
         let view = OrchestratorView { orchestrator: self, topology, now };
-        let is_known = |id: &Id| self.reports.contains_key(id);
-        let has_had_time = now.saturating_sub(self.leader_since) > self.settings.silence_max;
-        if !has_had_time && !topology.nodes().keys().all(is_known) {
+        if !view.knows_nodes() {
             return None;
         }
         let (is_last_copy, is_copy_coming) = copies(&view, id, node);
@@ -69,9 +67,28 @@ impl Orchestrator {
 }
 
 impl OrchestratorView<'_> {
+    /// Whether each node has reported to this leader, or has had the time for it.
+    pub(super) fn knows_nodes(&self) -> bool {
+        let Orchestrator { reports, gone, leader_since, settings, .. } = self.orchestrator;
+        self.now.saturating_sub(*leader_since) > settings.silence_max
+            || self
+                .topology
+                .nodes()
+                .keys()
+                .all(|id| reports.contains_key(id) || gone.contains(id) && self.has_failed(*id))
+    }
+
     /// Whether a node is alive and not about to stop.
-    fn stays_up(&self, id: Id) -> bool {
+    pub(super) fn stays_up(&self, id: Id) -> bool {
         self.is_alive(id) && !self.is_stopping(id)
+    }
+
+    /// Whether a free node is about to fill a gap in a shard.
+    pub(super) fn has_new_replica(&self) -> bool {
+        let is_new_node = |(id, node): (&Id, &ClusterNode)| {
+            node.shard.is_none() && !node.facts.is_witness && !node.is_leaving && self.stays_up(*id)
+        };
+        self.topology.replicas_wanted() > 0 && self.topology.nodes().iter().any(is_new_node)
     }
 
     /// Whether a stopped node, or its replacement, may come back soon. It must not have been away for long, and other
@@ -90,12 +107,8 @@ fn copies(view: &OrchestratorView<'_>, id: Id, node: &ClusterNode) -> (bool, boo
     let others = || shard.members().filter(|other| *other != id && view.stays_up(*other));
     let has_slots = view.topology.has_slots(shard_id);
     let is_last = has_slots && shard.has_complete_copy(id) && !others().any(|other| shard.has_complete_copy(other));
-    let is_new_node = |(id, node): (&Id, &ClusterNode)| {
-        node.shard.is_none() && !node.facts.is_witness && !node.is_leaving && view.stays_up(*id)
-    };
-    let takes_replicas = view.topology.replicas_wanted() > 0;
     let is_coming = others().next().is_some()
-        || takes_replicas && view.topology.nodes().iter().any(is_new_node)
+        || view.has_new_replica()
         || shard.members().any(|other| other != id && view.may_return(other));
     (is_last, is_coming)
 }
