@@ -17,35 +17,32 @@
 
 mod copy_tracker;
 mod deferred_writes;
+mod function_sync;
 mod key_copy;
+mod stream_cursor;
 mod target_connection;
 
-use super::parser::{Parsed, Parser, RequestLimits};
 use copy_tracker::{CopyTracker, DbKey, ReplayDecision};
 use deferred_writes::DeferredWrites;
+use function_sync::FunctionSync;
 use key_copy::BatchKind;
-use larder_base::number::parse_i64;
 use larder_cluster::bus::ProofPurpose;
-use larder_cluster::id::ShardId;
+use larder_cluster::id::{Id, ShardId};
 use larder_cluster::topology::TopologyChange;
 use larder_engine::Engine;
 use larder_engine::cluster::{ClusterRequest, ClusterView, SlotState};
-use larder_engine::command_info::CommandInfo;
 use larder_engine::feature::RecordPlace;
-use larder_engine::replication::ReplicaInfo;
 use larder_engine::row::Flags;
-use larder_engine::session::{Session, SessionKind, WriteCause};
 use larder_link::Dialer;
 use larder_observe::process;
 use larder_observe::spans;
 use larder_operations::{slot_keys, users};
-use larder_pipeline::gate;
-use larder_request::words::RequestWords;
 use larder_store::hash::SLOTS_PER_STRIPE;
 use larder_wire::slot::{self, SLOTS, Slot};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use stream_cursor::{StreamCommand, StreamCursor};
 use target_connection::{TargetConnection, TargetError};
 use tracing::field::Empty;
 
@@ -148,15 +145,21 @@ pub fn run(engine: &Arc<Engine>, after_step: AfterStep<'_>) {
     // When the last move to a shard failed, and the delay until the next.
     let mut failures: BTreeMap<ShardId, (Instant, Duration)> = BTreeMap::new();
     let mut leftover_keys = LeftoverKeys::default();
+    let mut functions = FunctionSync::default();
     while !engine.is_stopping() {
         std::thread::sleep(CHECK_EVERY);
         let view = engine.cluster.view();
-        if !view.is_primary || view.topology.moves().is_empty() && leftover_keys.is_done(&view) {
+        let has_work =
+            functions.is_due(engine, &view) || !view.topology.moves().is_empty() || !leftover_keys.is_done(&view);
+        if !view.is_primary || !has_work {
             engine.cluster.park_until_next_view(&view, IDLE_CHECK_EVERY);
             continue;
         }
         if !engine.cluster.holds_lease(&view) {
             continue;
+        }
+        if !engine.loading.is_on() {
+            functions.run(engine, &view);
         }
         let is_stopping = engine.cluster.is_leaving();
         if !is_stopping {
@@ -233,6 +236,19 @@ fn start_move<'a>(
             started => return started,
         }
     }
+}
+
+/// Connects to a primary, and logs in as a node that sends slots.
+fn connect(engine: &Engine, view: &ClusterView, to: Id) -> Result<TargetConnection, MoveError> {
+    let facts = view.topology.node(to).map(|node| &node.facts).ok_or(MoveError::NoPrimary)?;
+    let mut connection = TargetConnection::open(&Dialer::for_cluster(engine), &facts.address.host, facts.address.port)?;
+    if let Some(password) = users::password_for_nodes(engine) {
+        connection.send(&[b"AUTH", password.as_bytes()])?;
+    }
+    let proof = engine.cluster.proof(ProofPurpose::Import, to, facts.incarnation).ok_or(MoveError::NoProof)?;
+    connection.send(&[b"CLUSTER", b"IMPORT", view.me.to_string().as_bytes(), proof.as_bytes()])?;
+    connection.wait_for_replies(CONFIRM_MAX)?;
+    Ok(connection)
 }
 
 /// The slots that leave this node's shard, by target.
@@ -351,15 +367,7 @@ impl<'a> OutgoingMove<'a> {
     ) -> Result<OutgoingMove<'a>, MoveError> {
         let (own, other) = (view.own_shard(), view.topology.shard(target));
         let (Some(own), Some(other)) = (own, other) else { return Err(MoveError::NoShard) };
-        let facts = view.topology.node(other.primary).map(|node| &node.facts).ok_or(MoveError::NoPrimary)?;
-        let dialer = Dialer::for_cluster(engine);
-        let mut connection = TargetConnection::open(&dialer, &facts.address.host, facts.address.port)?;
-        if let Some(password) = users::password_for_nodes(engine) {
-            connection.send(&[b"AUTH", password.as_bytes()])?;
-        }
-        let proof =
-            engine.cluster.proof(ProofPurpose::Import, other.primary, facts.incarnation).ok_or(MoveError::NoProof)?;
-        connection.send(&[b"CLUSTER", b"IMPORT", view.me.to_string().as_bytes(), proof.as_bytes()])?;
+        let mut connection = connect(engine, view, other.primary)?;
         let numbers: Vec<String> = slots.iter().map(|slot| slot.number().to_string()).collect();
         let mut clear: Vec<&[u8]> = vec![b"CLUSTER", b"CLEARSLOTS"];
         clear.extend(numbers.iter().map(|number| number.as_bytes()));
@@ -369,7 +377,7 @@ impl<'a> OutgoingMove<'a> {
         connection.check_database(in_slots.max().unwrap_or(0))?;
         let sends_write_times = connection.has_command("CACHE.WRITTEN")?;
         if connection.has_command("FUNCTION")? {
-            connection.share_functions(engine.functions.libraries().iter().map(|library| &*library.code))?;
+            function_sync::compare(engine, view, &mut connection, view.topology.has_slots(target))?;
         }
         let mut is_moving = Box::new([false; SLOTS as usize]);
         slots.iter().for_each(|slot| is_moving[slot.index()] = true);
@@ -674,119 +682,10 @@ fn affected_keys(command: &StreamCommand<'_>, is_moving: &[bool; SLOTS as usize]
     AffectedKeys::Keys { moving, has_others: is_sort || crosses_slots || !others.is_empty() }
 }
 
-/// Reads the node's own replication stream, command by command.
-struct StreamCursor<'a> {
-    engine: &'a Engine,
-    number: u64,
-    /// The stream offset of the first byte in `buffer`.
-    start: u64,
-    buffer: Vec<u8>,
-    /// Bytes of `buffer` that have been processed.
-    consumed: usize,
-    parser: Parser,
-    bytes_read: usize,
-    /// The database that the stream has selected.
-    db: usize,
-}
-
-/// A command of the stream, with its offset and database.
-struct StreamCommand<'a> {
-    offset: u64,
-    db: usize,
-    info: Option<&'static CommandInfo>,
-    bytes: &'a [u8],
-    words: RequestWords<'a>,
-}
-
-/// Bytes of the stream after which the thread turns to other work.
-const READ_BYTES_MAX: usize = 1 << 20;
-
-impl<'a> StreamCursor<'a> {
-    /// Starts at the current end of the stream.
-    fn new(engine: &'a Arc<Engine>) -> StreamCursor<'a> {
-        let client =
-            Session::internal(engine, SessionKind::Background(WriteCause::Import), engine.move_thread_index(), None)
-                .client;
-        let replica = ReplicaInfo { client, host: String::new(), port: 0, never_acks: true, node: None };
-        let entered =
-            engine.barrier.run_exclusive(|| engine.replication.attach_for_full_resync(&engine.store, replica));
-        StreamCursor {
-            engine,
-            number: entered.number,
-            start: entered.offset,
-            buffer: Vec::new(),
-            consumed: 0,
-            parser: Parser::default(),
-            bytes_read: 0,
-            db: 0,
-        }
-    }
-
-    /// The offset up to which commands have been read.
-    fn position(&self) -> u64 {
-        self.start + self.consumed as u64
-    }
-
-    fn behind(&self) -> u64 {
-        self.engine.replication.offset().saturating_sub(self.position())
-    }
-
-    /// Whether [`READ_BYTES_MAX`] have been read. If so, the count restarts.
-    fn has_read_enough(&mut self) -> bool {
-        let is_enough = self.bytes_read >= READ_BYTES_MAX;
-        if is_enough {
-            self.bytes_read = 0;
-        }
-        is_enough
-    }
-
-    /// Reads the next chunk of the stream. Returns whether there was one.
-    fn read(&mut self) -> Result<bool, MoveError> {
-        self.buffer.drain(..self.consumed);
-        self.start += std::mem::take(&mut self.consumed) as u64;
-        let part = self.engine.replication.next_chunk(self.number, false);
-        let Some(part) = part.map_err(|_| MoveError::StreamTooFast)? else { return Ok(false) };
-        self.buffer.extend_from_slice(part.bytes());
-        self.bytes_read += part.bytes().len();
-        Ok(true)
-    }
-
-    /// The next complete command.
-    fn next(&mut self) -> Result<Option<StreamCommand<'_>>, MoveError> {
-        let limits = RequestLimits { bulk_len_max: usize::MAX >> 1, logged_in: true };
-        let from = self.consumed;
-        self.parser.begin();
-        let parsed = self.parser.parse(&self.buffer, from, limits);
-        match parsed.map_err(|_| MoveError::InvalidStream)? {
-            Parsed::Request { end } => {
-                self.consumed = end;
-                let words = RequestWords { buffer: &self.buffer[from..end], spans: self.parser.words() };
-                let info = gate::find(words).ok();
-                if info.is_some_and(|info| info.row.flags.contains(Flags::SELECTS_DATABASE)) {
-                    let db = words.iter().nth(1).and_then(parse_i64).and_then(|db| usize::try_from(db).ok());
-                    self.db = db.ok_or(MoveError::InvalidStream)?;
-                }
-                let (offset, bytes) = (self.start + from as u64, &self.buffer[from..end]);
-                Ok(Some(StreamCommand { offset, db: self.db, info, bytes, words }))
-            }
-            Parsed::Incomplete { .. } => {
-                self.parser = Parser::default();
-                Ok(None)
-            }
-            Parsed::Inline { .. } | Parsed::Empty { .. } => Err(MoveError::InvalidStream),
-        }
-    }
-}
-
-impl Drop for StreamCursor<'_> {
-    fn drop(&mut self) {
-        self.engine.replication.detach(self.number);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use larder_pipeline::gate;
     use larder_pipeline::testing::TestClient;
     use larder_request::words::OwnedWords;
 

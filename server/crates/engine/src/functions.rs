@@ -2,22 +2,32 @@
 //!
 //! Changes come from commands that hold the barrier, or while the node loads its data. So there is never more than one
 //! at a time.
+//!
+//! In a cluster, the libraries have a **stamp**: the time of their last change. It travels with them in files and in the
+//! stream. When two primaries find that their libraries differ, as after a restart, those with the later stamp win.
 
 use larder_base::hash;
 use larder_base::hash::ProcessHasher;
+use larder_base::number::parse_i64;
 use larder_persist::rdb::{self, RestoreError};
 use larder_request::error_reply::ErrorReply;
 use larder_script::library::Library;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 /// The last version of any registry in the process. In tests, the nodes of a process share threads.
 static LAST_VERSION: AtomicU64 = AtomicU64::new(1);
 
 const RELAYED_MAX: usize = 1024;
+
+/// The start of the record that carries the stamp.
+const STAMP_PREFIX: &str = "larder-functions:";
+
+/// The field of `CLUSTER INFO` that shows the stamp.
+pub const STAMP_FIELD: &str = "cluster_functions_stamp";
 
 /// The libraries, and a version that differs after each change.
 #[derive(Default)]
@@ -28,6 +38,15 @@ pub struct FunctionRegistry {
     changes: AtomicU64,
     /// Hashes of the latest changes that came from another primary, and that no client has asked of this node yet.
     relayed: Mutex<VecDeque<u64>>,
+    /// In milliseconds since 1970; 0 if there is none.
+    stamp: AtomicU64,
+    /// Whether the libraries were compared with those of the other primaries since this node got its slots.
+    is_compared: AtomicBool,
+}
+
+/// The record that carries a stamp.
+pub fn stamp_record(stamp: u64) -> String {
+    format!("{STAMP_PREFIX}{stamp}")
 }
 
 #[derive(Clone, Default)]
@@ -67,6 +86,37 @@ impl FunctionRegistry {
         *self.libraries.write() = Arc::new(libraries);
         self.version.store(LAST_VERSION.fetch_add(1, Relaxed), Relaxed);
         self.changes.fetch_add(1, Relaxed);
+    }
+
+    pub fn stamp(&self) -> u64 {
+        self.stamp.load(Relaxed)
+    }
+
+    pub fn set_compared(&self, is_compared: bool) {
+        self.is_compared.store(is_compared, Relaxed);
+    }
+
+    /// Stamps a change, and returns the stamp. Libraries that may lack earlier changes get none, or they would win.
+    pub fn stamp_change(&self, now_ms: u64) -> Option<u64> {
+        if !self.is_compared.load(Relaxed) {
+            return None;
+        }
+        let stamp = now_ms.max(self.stamp() + 1);
+        self.stamp.store(stamp, Relaxed);
+        Some(stamp)
+    }
+
+    /// Takes a record, and returns whether it is a [`stamp_record`].
+    pub fn import_record(&self, record: &[u8]) -> bool {
+        let Some(stamp) = record.strip_prefix(STAMP_PREFIX.as_bytes()).and_then(parse_i64) else { return false };
+        self.stamp.store(stamp.unsigned_abs(), Relaxed);
+        true
+    }
+
+    /// Drops the libraries with their stamp, to load those of a primary.
+    pub fn discard(&self) {
+        self.clear();
+        self.stamp.store(0, Relaxed);
     }
 
     /// Notes whether the change with this code, name or payload came from another primary. Returns the former note.
@@ -166,7 +216,12 @@ impl FunctionRegistry {
     }
 }
 
-fn read_dump(payload: &[u8]) -> Result<Vec<Vec<u8>>, ErrorReply> {
+/// The code of the libraries in a `FUNCTION DUMP`.
+///
+/// # Errors
+///
+/// Redis's error for an invalid payload.
+pub fn read_dump(payload: &[u8]) -> Result<Vec<Vec<u8>>, ErrorReply> {
     rdb::restore_libraries(payload).map_err(|error| match error {
         RestoreError::Footer => ErrorReply::text("ERR DUMP payload version or checksum are wrong"),
         RestoreError::Format | RestoreError::Type(_) => ErrorReply::text("ERR given type is not a function"),
@@ -205,6 +260,12 @@ impl Libraries {
     /// Whether these include all libraries of a `FUNCTION DUMP`.
     pub fn contain_dump(&self, payload: &[u8]) -> bool {
         read_dump(payload).is_ok_and(|codes| codes.iter().all(|code| self.with_code(code).is_some()))
+    }
+
+    /// Whether a `FUNCTION DUMP` of another Larder has exactly these libraries.
+    pub fn equal_dump(&self, payload: &[u8]) -> bool {
+        read_dump(payload)
+            .is_ok_and(|codes| codes.iter().map(Vec::as_slice).eq(self.iter().map(|library| &*library.code)))
     }
 
     /// The payload of `FUNCTION DUMP`.

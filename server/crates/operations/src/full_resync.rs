@@ -101,7 +101,7 @@ impl SnapshotReceiver {
             false => {
                 engine.loading.begin(engine.clock.now_ms());
                 engine.barrier.run_exclusive(|| databases::discard(engine));
-                engine.functions.clear();
+                engine.functions.discard();
                 None
             }
         };
@@ -184,7 +184,7 @@ impl SnapshotReceiver {
             spool.file.set_len(length).map_err(FileIoError::new("cannot shorten", &spool.path))?;
             engine.loading.begin(engine.clock.now_ms());
             engine.barrier.run_exclusive(|| databases::discard(engine));
-            engine.functions.clear();
+            engine.functions.discard();
             let (result, loaded) = loading::load(engine, &spool.path, true, &mut |_, _| alive());
             result?;
             db = loaded.place.and_then(|place| place.db).or(db);
@@ -198,7 +198,7 @@ impl SnapshotReceiver {
     pub fn abort(self, engine: &Engine) {
         if engine.loading.is_on() {
             engine.barrier.run_exclusive(|| databases::discard(engine));
-            engine.functions.clear();
+            engine.functions.discard();
             engine.replication.forget_position();
             engine.loading.end();
         }

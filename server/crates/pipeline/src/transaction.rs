@@ -5,6 +5,7 @@
 //! beforehand, or it affects the whole keyspace, `EXEC` takes the barrier instead.
 
 use super::dispatch::admission::{Caller, Readmission};
+use super::dispatch::route::changes_functions;
 use super::dispatch::{Call, catch_panic};
 use super::gate::changes_connection;
 use super::scripting;
@@ -16,6 +17,7 @@ use larder_engine::command_info::CommandInfo;
 use larder_engine::context::{Done, Outcome, REPLIED};
 use larder_engine::databases;
 use larder_engine::feature::NodeEvent;
+use larder_engine::peer_reply::encode_request;
 use larder_engine::replication::TransactionRecorder;
 use larder_engine::row::{CommandGroup, Flags, LockScope};
 use larder_engine::session::{AtomicRun, Session};
@@ -26,6 +28,8 @@ use larder_request::reply::Reply;
 use larder_script::static_analysis::ScriptAccess;
 use larder_store::StripeSet;
 use larder_store::hash::KeyPlace;
+use std::cell::RefCell;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The slot of each key of a transaction's commands.
@@ -131,7 +135,8 @@ pub fn exec(
         call.show_to_monitors(info, session);
         Err(ErrorReply::text("EXECABORT Transaction discarded because of previous errors."))
     } else {
-        let run = TransactionRun { call, queue: &queue };
+        let run = TransactionRun { call, queue: &queue, function_changes: RefCell::default() };
+        let output_offset = reply.out.len();
         let ran = catch_panic("exec", || match run.needs_barrier() {
             true => {
                 let done = pass.run_exclusive(|| match call.admit_again(info, Some(&queue), session) {
@@ -150,6 +155,10 @@ pub fn exec(
             }
         });
         session.atomic = None;
+        let function_changes = run.function_changes.into_inner();
+        if !function_changes.is_empty() {
+            call.relay_to_primaries(function_changes, output_offset, session);
+        }
         if let Ok(Done::Wait(_)) = ran {
             session.queue = Some(queue);
             return ran;
@@ -177,6 +186,8 @@ fn finish_recording(recorder: TransactionRecorder<'_>, engine: &Engine, session:
 struct TransactionRun<'a> {
     call: &'a Call<'a>,
     queue: &'a TransactionQueue,
+    /// The requests that have changed functions, which the other primaries of a cluster need too.
+    function_changes: RefCell<Vec<Arc<[u8]>>>,
 }
 
 impl TransactionRun<'_> {
@@ -295,6 +306,9 @@ impl TransactionRun<'_> {
         let of_command = counters.of(info.stats_index);
         of_command.calls.add(1);
         of_command.nanos.add(nanos);
+        if changes_functions(info) && outcome.is_ok() && engine.cluster.is_on() && !session.is_primary() {
+            self.function_changes.borrow_mut().push(encode_request(call.words.iter()));
+        }
         if let Err(error) = outcome {
             if session.is_primary() {
                 engine.stats.failed_on_replica(&info.name, &error);

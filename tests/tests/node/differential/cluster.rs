@@ -24,15 +24,13 @@ pub fn needs_databases(step: &ScriptStep) -> bool {
     })
 }
 
-/// Whether a step may put a command into a transaction, after which the clusters differ for a known reason:
-///
-/// * After a flush, the reference looks for watched keys in the slot of the transaction alone, and misses that they are gone.
-/// * A library changes on this primary alone. Larder's later changes reach the peer too, which may refuse them.
-pub fn queues_wide_change(step: &ScriptStep, has_transaction: impl Fn(usize) -> bool) -> bool {
+/// Whether a step may put a flush into a transaction. After that, the reference looks for watched keys in the slot of the
+/// transaction alone, and misses that they are gone.
+pub fn queues_flush(step: &ScriptStep, has_transaction: impl Fn(usize) -> bool) -> bool {
     let requests = step.requests();
     let begins_one = requests.iter().any(|(_, words)| is(words, "MULTI"));
-    let is_wide = |words| ["FLUSHALL", "FLUSHDB", "FUNCTION"].iter().any(|name| is(words, name));
-    requests.iter().any(|(client, words)| is_wide(words) && (begins_one || has_transaction(*client)))
+    let is_flush = |words| ["FLUSHALL", "FLUSHDB"].iter().any(|name| is(words, name));
+    requests.iter().any(|(client, words)| is_flush(words) && (begins_one || has_transaction(*client)))
 }
 
 /// Whether a step asks for the ids, ports or counters of the cluster, which differ between any two.

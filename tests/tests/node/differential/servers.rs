@@ -161,7 +161,7 @@ impl Servers {
     }
 
     fn step(&mut self, step: &ScriptStep) -> Option<Mismatch> {
-        let is_wide = || cluster::queues_wide_change(step, |client| self.queues[client].is_some());
+        let is_wide = || cluster::queues_flush(step, |client| self.queues[client].is_some());
         if !self.peers.is_empty() && (cluster::needs_databases(step) || cluster::describes_nodes(step) || is_wide()) {
             return None;
         }

@@ -145,3 +145,56 @@ fn slots_that_an_operator_has_placed_stay_until_placement_is_automatic_again() {
     world.run_until_at_rest("an even distribution");
     assert_eq!(world.shares(), [4096, 4096, 4096, 4096]);
 }
+
+#[test]
+fn a_stopping_node_hands_its_slots_over_and_gets_its_share_back() {
+    let mut world = World::new(7, 3, 0);
+    world.run_until_at_rest("three shards");
+    for id in world.ids() {
+        let (before, had) = (world.stats().moved, world.slots_of(id));
+        world.stop(id);
+        world.steps_until(|world| !world.is_running(id));
+        assert_eq!(world.shares(), [8192, 8192]);
+        assert_eq!(world.stats().moved - before, had);
+        world.restart(id);
+        world.run_until_at_rest("three shards again");
+        assert_eq!(world.shares(), [5461, 5461, 5462]);
+    }
+}
+
+#[test]
+fn slots_go_only_to_shards_that_stay_up() {
+    let mut world = World::new(7, 5, 0);
+    world.run_until_at_rest("five shards");
+    let [dead, first, second, ..] = world.ids()[..] else { panic!("there are five nodes") };
+    let had = world.slots_of(dead);
+    world.kill(dead);
+    world.stop(first);
+    world.steps_until(|world| !world.is_running(first));
+    assert_eq!((world.slots_of(first), world.slots_of(dead)), (0, had));
+    assert!(world.slots_of(second) > had);
+}
+
+#[test]
+fn nodes_that_all_stop_at_once_move_nothing() {
+    let mut world = World::new(7, 3, 0);
+    world.run_until_at_rest("three shards");
+    let before = world.stats().moved;
+    for id in world.ids() {
+        world.stop(id);
+    }
+    world.steps_until(|world| world.ids().into_iter().all(|id| !world.is_running(id)));
+    assert_eq!(world.stats().moved, before);
+}
+
+#[test]
+fn a_node_that_has_handed_over_and_stays_away_is_removed() {
+    let mut world = World::new(7, 4, 0);
+    world.run_until_at_rest("four shards");
+    let id = world.ids()[0];
+    world.stop(id);
+    let steps = world.steps_until(|world| world.ids().len() == 3);
+    assert!(steps > 12_000, "{steps} steps of 50 ms");
+    world.run_until_at_rest("three shards");
+    assert_eq!((world.shares(), world.voters()), (vec![5461, 5461, 5462], 3));
+}

@@ -4,12 +4,13 @@ use super::{EVAL, EVAL_RO, SCRIPTING, kill_running};
 use crate::help::HELP;
 use larder_base::glob;
 use larder_engine::context::{Ctx, Outcome, REPLIED};
-use larder_engine::functions::RestorePolicy;
+use larder_engine::functions::{RestorePolicy, stamp_record};
 use larder_engine::row::{
     Command, CommandGroup, Flags, KeyAccess, LockScope, Reach, ReplyMerge, int, key, one_of, pattern, text, token,
 };
 use larder_engine::scripts::ScriptKind;
 use larder_engine::session::{ForwardedClients, SessionKind};
+use larder_operations::recording::Replicate;
 use larder_request::error_reply::ErrorReply;
 use larder_request::words::Args;
 use larder_script::library::{Library, LibraryFunction};
@@ -160,9 +161,21 @@ fn once_per_primary<T>(
     let functions = &cx.engine.functions;
     if result.is_ok() {
         functions.set_relayed(change, is_relayed);
+        stamp_change(cx);
     }
     let may_repeat = || is_relayed || cx.session.is_primary() || functions.set_relayed(change, false);
     result.or_else(|error| in_effect().filter(|_| may_repeat()).ok_or(error))
+}
+
+/// Stamps a client's change of the libraries. Replicas and other primaries bring their stamps along.
+fn stamp_change(cx: &Ctx<'_>) {
+    if cx.session.is_primary() || cx.session.kind == SessionKind::SlotImport {
+        return;
+    }
+    if let Some(stamp) = cx.engine.functions.stamp_change(cx.now_ms()) {
+        cx.replicate_as_is();
+        cx.replicate_addition(&[b"REPLCONF", b"CAPA", stamp_record(stamp).as_bytes()]);
+    }
 }
 
 fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
@@ -202,6 +215,7 @@ fn flush(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return Err(ErrorReply::text("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
     }
     cx.engine.functions.clear();
+    stamp_change(cx);
     cx.reply.ok();
     REPLIED
 }
@@ -229,9 +243,10 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     };
     let functions = &cx.engine.functions;
     let in_effect = || (policy == RestorePolicy::Append && functions.libraries().contain_dump(payload)).then_some(());
-    match cx.session.is_primary() {
-        true => functions.keep_restored(payload, policy)?,
-        false => once_per_primary(cx, payload, functions.restore(payload, policy), in_effect)?,
+    if cx.session.is_primary() || cx.session.kind == SessionKind::SlotImport {
+        functions.keep_restored(payload, policy)?;
+    } else {
+        once_per_primary(cx, payload, functions.restore(payload, policy), in_effect)?;
     }
     cx.reply.ok();
     REPLIED

@@ -6,7 +6,7 @@
 //! refuses none of its later commands.
 
 use super::gates::{ClosedGates, Gate};
-use super::route::CommandRoute;
+use super::route::{CommandRoute, changes_functions};
 use super::{Call, EVICTIONS_MAX, HANDOVER_RETRY_MS};
 use crate::{gate, scripting, transaction};
 use larder_engine::access_args::KeyPermissions;
@@ -223,6 +223,8 @@ impl Call<'_> {
             Gate::Permissions => return self.pass_permissions(caller, info, session),
             Gate::ConnectionLimits => self.admit_connection(info, session)?,
             Gate::Cluster => return self.pass_cluster_gate(caller, info, flags, session),
+            // The first primary has decided for all.
+            Gate::Memory if changes_functions(info) && !session.is_of_client() && session.queue.is_none() => {}
             Gate::Memory => return self.pass_memory_gate(caller, info, flags),
             Gate::Disk => self.pass_disk_gate(caller, self.flags_of_call(caller, info, flags))?,
             Gate::Replication => {

@@ -5,7 +5,7 @@ use crate::{lease_order, maintenance, transaction};
 use larder_cluster::id::Id;
 use larder_config::Durability;
 use larder_engine::clients::RemoteWait;
-use larder_engine::cluster::{AccessNeeded, ClusterView, KeySlots, SlotAccess, SlotState};
+use larder_engine::cluster::{AccessNeeded, ClusterView, Health, KeySlots, SlotAccess, SlotState};
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::Wait;
 use larder_engine::databases;
@@ -20,6 +20,7 @@ use larder_operations::transactions::reset;
 use larder_request::error_reply::ErrorReply;
 use larder_request::reply::Reply;
 use larder_request::words::OwnedWords;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -197,6 +198,9 @@ impl Call<'_> {
             && !session.is_forwarder()
             && session.kind != SessionKind::SlotImport
         {
+            if changes_functions(info) {
+                self.check_all_can_change(info, slot_access.view)?;
+            }
             return self.route_to_all(info, slot_access.view);
         }
         if let Some(plan) = self.plan_for_nodes(info, slot_access.view, session)? {
@@ -261,6 +265,48 @@ impl Call<'_> {
             _ if is_exec => self.route_exec(slot_access, session, needed),
             Some(slots) => self.route_by_keys(info, slot_access, session, slots, error),
             None => Err(error),
+        }
+    }
+
+    /// Refuses a change of the functions before any primary has made it, if one could not.
+    fn check_all_can_change(&self, info: &CommandInfo, view: &ClusterView) -> Result<(), ErrorReply> {
+        if info.row.flags.contains(Flags::DENYOOM) && self.lacks_memory() {
+            return Err(ErrorReply::OutOfMemory);
+        }
+        let peers = self.engine.cluster.peers();
+        let has_failed = |id: Id| peers.get(&id).is_some_and(|peer| peer.health == Health::Failed);
+        let mut shards = view.slot_ranges().iter().filter_map(|range| view.topology.shard(range.shard));
+        if shards.any(|shard| shard.members().all(has_failed)) { Err(ErrorReply::SlotUnserved) } else { Ok(()) }
+    }
+
+    /// Sends the changes that a transaction has made to the functions to the other primaries. Its reply starts at
+    /// `output_offset`, and is held until they have answered.
+    pub fn relay_to_primaries(&self, requests: Vec<Arc<[u8]>>, output_offset: usize, session: &mut Session) {
+        let view = self.engine.cluster.view();
+        let shards = view.slot_ranges().iter().filter_map(|range| view.topology.shard(range.shard));
+        let nodes: BTreeSet<Id> = shards.map(|shard| shard.primary).filter(|id| *id != view.me).collect();
+        if nodes.is_empty() {
+            return;
+        }
+        // Two nodes that relay over their shared connections would wait for each other.
+        let number = session.forwarding().reserve_connections(nodes.len() as u64);
+        let (client, count) = (session.client.clone(), requests.len());
+        for (at, request) in requests.into_iter().enumerate() {
+            let plan =
+                ForwardPlan::Nodes { nodes: nodes.iter().copied().collect(), request, gather: ReplyMerge::AllOk };
+            let options = PeerConnectionOptions {
+                protocol: 2,
+                durability: None,
+                is_quiet: false,
+                user: None,
+                reply_bytes_max: 0,
+            };
+            let (now_ms, timeout_ms) = (self.engine.clock.steady_ms(), self.engine.cluster.forward_timeout_ms());
+            let mut forwarded = ForwardedRequest::new(output_offset, plan, options, now_ms, timeout_ms);
+            forwarded.dedicated = Some(DedicatedConnection { number, is_last: at + 1 == count, reply_if_closed: None });
+            (forwarded.is_silent, forwarded.is_repeatable) = (true, true);
+            // Only plans with slots can fail. A primary that misses the change gets it when it returns.
+            let _ = session.forwarding().send(forwarded, &view, &client, false);
         }
     }
 
@@ -552,6 +598,11 @@ pub fn is_cluster_wide(info: &CommandInfo) -> bool {
 /// on any node.
 fn runs_on_all_shards(info: &CommandInfo) -> bool {
     is_cluster_wide(info) || info.row.group == CommandGroup::Scripting && matches!(info.fan_out, FanOut::AllShards(_))
+}
+
+/// Whether a command changes the function libraries, which all primaries have.
+pub fn changes_functions(info: &CommandInfo) -> bool {
+    info.row.group == CommandGroup::Scripting && info.is_write() && matches!(info.fan_out, FanOut::AllShards(_))
 }
 
 /// Whether the command is `WAIT` or `WAITAOF`, which apply to the connection's writes on all nodes.

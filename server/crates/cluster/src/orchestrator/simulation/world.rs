@@ -102,6 +102,8 @@ struct SimulatedNode {
     /// index at which their moves started.
     fenced: BTreeMap<Slot, u64>,
     reports_at: u64,
+    /// When the node ends at the latest, if it is stopping.
+    stops_at: Option<Duration>,
 }
 
 impl SimulatedNode {
@@ -197,6 +199,7 @@ impl World {
             required_acks: BTreeSet::new(),
             fenced: BTreeMap::new(),
             reports_at: self.random.next() % REPORT_EVERY,
+            stops_at: None,
         };
         self.nodes.insert(id, node);
         id
@@ -264,9 +267,37 @@ impl World {
         for id in ids {
             if self.nodes[&id].is_alive {
                 self.serve(id);
+                self.continue_stop(id);
             }
         }
         self.check_owners();
+    }
+
+    /// Begins a planned stop, which takes ten seconds at most.
+    pub fn stop(&mut self, id: Id) {
+        let until = self.now + Duration::from_secs(10);
+        self.node(id).stops_at.get_or_insert(until);
+    }
+
+    /// A stopping node asks the leader to take its slots, and ends once it has no shard or is out of time.
+    fn continue_stop(&mut self, id: Id) {
+        let node = &self.nodes[&id];
+        let Some(until) = node.stops_at else { return };
+        if self.now >= until || !node.view.is_primary(id) {
+            return self.kill(id);
+        }
+        let incarnation = node.facts.incarnation;
+        if self.leader.as_ref().is_some_and(|(leader, _)| self.reaches(id, *leader))
+            && let Some((_, orchestrator)) = &mut self.leader
+        {
+            orchestrator.prepare_stop(self.now, &self.truth, &self.members, (id, incarnation));
+            // After a refusal it waits for its deadline, which gives other events more time.
+            let _ = orchestrator.fail_over(self.now, &self.truth, id, false);
+        }
+    }
+
+    pub fn is_running(&self, id: Id) -> bool {
+        self.nodes[&id].is_alive
     }
 
     /// Keeps the leader if it has a majority, or elects a new one after a while.
@@ -653,7 +684,7 @@ impl World {
     pub fn random_event(&mut self) {
         let ids: Vec<Id> = self.nodes.keys().copied().collect();
         let id = ids[self.random.below(ids.len())];
-        match self.random.below(26) {
+        match self.random.below(29) {
             0..4 => self.kill(id),
             4..9 => self.restart_some(),
             9..11 => self.kill_leader(),
@@ -673,6 +704,7 @@ impl World {
                 self.replicate(id, primary);
             }
             25 => self.operate(&TopologyChange::PlaceAutomatically),
+            26.. if self.nodes[&id].is_alive => self.stop(id),
             _ => self.forget(id),
         }
     }
@@ -785,6 +817,7 @@ impl World {
         self.leader.iter_mut().for_each(|(_, orchestrator)| orchestrator.note_gone(id));
         let node = self.node(id);
         node.is_alive = false;
+        node.stops_at = None;
         node.writes.clear();
         (node.source, node.is_loading) = (None, false);
         if let Some(shard) = self.truth.node(id).and_then(|node| node.shard) {
@@ -835,6 +868,9 @@ impl World {
         let ids: Vec<Id> = self.nodes.keys().copied().collect();
         for id in ids {
             self.node(id).group = 0;
+            if self.nodes[&id].stops_at.is_some() {
+                self.kill(id);
+            }
             if !self.nodes[&id].is_alive {
                 self.restart(id);
             }
