@@ -121,6 +121,8 @@ fn switch(mut importer: Importer, sides: [Vec<TestClient>; 2]) -> usize {
 #[test]
 #[cfg_attr(missing = "redis-8", ignore = "needs redis-8")]
 fn three_shards_move_to_two_and_back_through_a_failover_a_resharding_and_a_kill() {
+    // On a slow machine, a paced importer never catches up with the writer.
+    const REPLACING: &str = "--cutover --replace --pause-max 1m --source-load 100%";
     let keys = std::env::var("LARDER_TEST_KEYS").map_or(30_000, |keys| keys.parse().unwrap());
     let larder = Cluster::start(2, &[("--cluster-replicas", "0")]);
     let mut redis = redis_cluster(4);
@@ -133,10 +135,10 @@ fn three_shards_move_to_two_and_back_through_a_failover_a_resharding_and_a_kill(
     let copied = || shards()[0].int("DBSIZE") as usize;
 
     let moved = under_writes(addresses.clone(), keys, || {
-        let importer = Importer::start(addresses[0], larder.address(0), "--cutover");
+        let importer = Importer::start(addresses[0], larder.address(0), "--cutover --source-load 100%");
         wait_until("a part is copied", || copied() > keys / 20);
         drop(importer);
-        let mut importer = Importer::start(addresses[0], larder.address(0), "--cutover --replace --pause-max 1m");
+        let mut importer = Importer::start(addresses[0], larder.address(0), REPLACING);
         wait_until("more is copied", || copied() > keys / 5);
         redis.swap(0, 3);
         drop(redis.pop());
@@ -151,7 +153,7 @@ fn three_shards_move_to_two_and_back_through_a_failover_a_resharding_and_a_kill(
     assert!(moved > keys * 4 / 5);
 
     let moved = under_writes(vec![larder.address(0), larder.address(1)], keys, || {
-        let importer = Importer::start(larder.address(1), addresses[1], "--cutover --replace --pause-max 1m");
+        let importer = Importer::start(larder.address(1), addresses[1], REPLACING);
         switch(importer, [shards(), redis.iter().map(Node::connect).collect()])
     });
     assert!(moved > keys * 4 / 5);
