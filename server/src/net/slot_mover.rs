@@ -108,7 +108,7 @@ pub enum SlotMoveStep {
 }
 
 /// The fault-injection point of the moves. It is called after each step with the target's address, and may block.
-pub type AfterStep<'a> = &'a dyn Fn(SlotMoveStep, &str);
+pub type AfterStep<'a> = &'a (dyn Fn(SlotMoveStep, &str) + Sync);
 
 /// Why a move failed. It is retried as long as the topology asks for it.
 #[derive(Debug, thiserror::Error)]
@@ -140,13 +140,28 @@ enum MoveError {
 }
 
 /// Moves slots until the node is stopping.
+///
+/// Moves have a low priority, except in a hand-over, which has a deadline however busy the node is. That takes two threads,
+/// one after the other, because a thread cannot raise its priority again.
 pub fn run(engine: &Arc<Engine>, after_step: AfterStep<'_>) {
-    process::lower_thread_priority();
+    std::thread::scope(|scope| {
+        let started = std::thread::Builder::new().name("larder-move-low".to_owned()).spawn_scoped(scope, || {
+            process::lower_thread_priority();
+            move_slots_until(engine, after_step, || engine.is_stopping() || engine.cluster.is_leaving());
+        });
+        if let Err(why) = started {
+            tracing::warn!("slots move at normal priority, since no thread could be started: {why}");
+        }
+    });
+    move_slots_until(engine, after_step, || engine.is_stopping());
+}
+
+fn move_slots_until(engine: &Arc<Engine>, after_step: AfterStep<'_>, is_over: impl Fn() -> bool) {
     // When the last move to a shard failed, and the delay until the next.
     let mut failures: BTreeMap<ShardId, (Instant, Duration)> = BTreeMap::new();
     let mut leftover_keys = LeftoverKeys::default();
     let mut functions = FunctionSync::default();
-    while !engine.is_stopping() {
+    while !is_over() {
         std::thread::sleep(CHECK_EVERY);
         let view = engine.cluster.view();
         let has_work =
@@ -161,12 +176,9 @@ pub fn run(engine: &Arc<Engine>, after_step: AfterStep<'_>) {
         if !engine.loading.is_on() {
             functions.run(engine, &view);
         }
-        let is_stopping = engine.cluster.is_leaving();
-        if !is_stopping {
-            leftover_keys.delete(engine, &view);
-        }
+        leftover_keys.delete(engine, &view);
         for (target, slots) in outgoing_slots(&view) {
-            let is_urgent = is_stopping || is_drained(&view);
+            let is_urgent = engine.cluster.is_leaving() || is_drained(&view);
             if failures
                 .get(&target)
                 .is_some_and(|(at, delay)| at.elapsed() < if is_urgent { RETRY_DELAY } else { *delay })
@@ -321,15 +333,17 @@ fn delete_foreign_keys(engine: &Engine, view: &ClusterView, of: impl Fn(u16) -> 
                 break;
             }
             drop(pass);
-            pause(began, Duration::ZERO);
+            pause(engine, began, Duration::ZERO);
         }
     }
     true
 }
 
-/// Sleeps after a piece of work, to leave the CPU to others.
-fn pause(began: Instant, least: Duration) {
-    std::thread::sleep(least.max(PAUSE_FACTOR * began.elapsed()));
+/// Sleeps after a piece of work, to leave the CPU to others. A node that is stopping has no time for that.
+fn pause(engine: &Engine, began: Instant, least: Duration) {
+    if !engine.cluster.is_leaving() {
+        std::thread::sleep(least.max(PAUSE_FACTOR * began.elapsed()));
+    }
 }
 
 /// A move of slots from this node to another shard.
@@ -453,10 +467,7 @@ impl<'a> OutgoingMove<'a> {
                 continue;
             }
             if !self.tracker.is_round_over() {
-                // A node that is stopping has little time.
-                if !self.engine.cluster.is_leaving() {
-                    pause(began, PAUSE_MIN);
-                }
+                pause(self.engine, began, PAUSE_MIN);
             } else if behind <= REMAINDER_BYTES_MAX {
                 let before = std::mem::replace(&mut missing, self.tracker.start_round());
                 if missing == 0 || 10 * missing >= 9 * before {

@@ -137,8 +137,8 @@ fn reason_to_wait(engine: &Engine, departure: StopImpact, timeout: Duration) -> 
 /// Logs what is lost or not served once the node has stopped.
 fn warn_of_loss(engine: &Engine, departure: StopImpact) {
     let (keys, view) = (engine.store.totals().keys.iter().sum::<usize>(), engine.cluster.view());
-    if departure.is_last_copy && keys > 0 {
-        let slots = view.shard.map_or(0, |shard| view.topology.slots_of(shard).len());
+    let slots = view.shard.map_or(0, |shard| view.topology.slots_of(shard).len());
+    if departure.is_last_copy && keys > 0 && slots > 0 {
         tracing::warn!(
             "this node is stopping with the only complete copy of {keys} keys in {slots} slots: they are lost unless \
              they are saved and its data folder is kept. Start it again with the same folder. To replace a node \

@@ -17,9 +17,9 @@ use larder_config::{NamedVariants, Routing};
 use larder_request::error_reply::ErrorReply;
 use larder_wire::slot::{SLOTS, Slot};
 use parking_lot::{Mutex, RwLock};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64};
-use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ pub struct Cluster {
     version: AtomicU64,
     view: RwLock<Arc<ClusterView>>,
     /// The thread that calls [`Cluster::park_until_next_view`].
-    view_watcher: OnceLock<Thread>,
+    view_watcher: Mutex<Option<Thread>>,
     clock: Arc<dyn Clock>,
     /// The time on the clock for leases when the node started.
     started: Duration,
@@ -230,7 +230,7 @@ impl Cluster {
             incarnation,
             version: AtomicU64::new(0),
             view: RwLock::new(Arc::new(view)),
-            view_watcher: OnceLock::new(),
+            view_watcher: Mutex::new(None),
             started: clock.lease_time(),
             clock,
             lease_until_us: AtomicU64::new(0),
@@ -367,13 +367,13 @@ impl Cluster {
         *self.view.write() = Arc::new(view);
         self.version.store(version, Relaxed);
         self.clear_cached_slots_reply();
-        self.view_watcher.get().into_iter().for_each(Thread::unpark);
+        self.view_watcher.lock().iter().for_each(Thread::unpark);
     }
 
-    /// Parks the calling thread until another view replaces this one, or for `time` at most. Only one thread may call
-    /// this.
+    /// Parks the calling thread until another view replaces this one, or for `time` at most. Only one thread at a time may
+    /// call this.
     pub fn park_until_next_view(&self, view: &ClusterView, time: Duration) {
-        self.view_watcher.get_or_init(std::thread::current);
+        *self.view_watcher.lock() = Some(std::thread::current());
         if self.view().version == view.version {
             std::thread::park_timeout(time);
         }
