@@ -2,7 +2,8 @@
 //!
 //! A change reaches every primary that serves at the time. So libraries differ only if a node was away, or has started from
 //! an older file or from none. A primary therefore compares them with those of the others whenever it begins to serve
-//! slots, and before it moves slots away. The later [stamp](larder_engine::functions) wins.
+//! slots, when another one is reachable again, and before it moves slots away. The later
+//! [stamp](larder_engine::functions) wins.
 
 use super::target_connection::TargetConnection;
 use super::{MoveError, RETRY_DELAY, connect};
@@ -26,29 +27,37 @@ pub struct FunctionSync {
     /// The primaries that were compared in this epoch.
     compared: BTreeSet<Id>,
     failed_at: Option<Instant>,
+    /// The nodes that were unreachable at the last call.
+    unreachable: BTreeSet<Id>,
 }
 
 impl FunctionSync {
     /// Takes a topology. Returns whether [`FunctionSync::run`] has work.
     pub fn is_due(&mut self, engine: &Engine, view: &ClusterView) -> bool {
         let has_slots = view.is_primary && view.slot_ranges().iter().any(|range| Some(range.shard) == view.shard);
-        let epoch = view.own_shard().filter(|_| has_slots).map(|shard| shard.epoch);
+        let epoch = view.own_shard().filter(|_| has_slots && engine.cluster.holds_lease(view)).map(|shard| shard.epoch);
         if epoch != self.epoch {
-            *self = FunctionSync { epoch, is_due: has_slots, ..FunctionSync::default() };
+            *self = FunctionSync { epoch, is_due: epoch.is_some(), ..FunctionSync::default() };
             engine.functions.set_compared(false);
         }
+        let peers = engine.cluster.peers();
+        let unreachable = peers.iter().filter(|(_, peer)| peer.health == Health::Failed).map(|(id, _)| *id).collect();
+        for id in &self.unreachable - &unreachable {
+            self.compared.remove(&id);
+            self.is_due = epoch.is_some();
+        }
+        self.unreachable = unreachable;
         self.is_due
     }
 
-    /// Compares with the other primaries. One that is down does so itself when it returns.
+    /// Compares with the other primaries that are reachable.
     pub fn run(&mut self, engine: &Engine, view: &ClusterView) {
         if !self.is_due || self.failed_at.is_some_and(|at| at.elapsed() < RETRY_DELAY) {
             return;
         }
-        let peers = engine.cluster.peers();
         let shards = view.slot_ranges().iter().filter_map(|range| view.topology.shard(range.shard));
         let mut others: BTreeSet<Id> = shards.map(|shard| shard.primary).collect();
-        others.retain(|id| *id != view.me && peers.get(id).is_none_or(|peer| peer.health != Health::Failed));
+        others.retain(|id| *id != view.me && !self.unreachable.contains(id));
         self.failed_at = None;
         for id in &others - &self.compared {
             match connect(engine, view, id).and_then(|mut other| compare(engine, view, &mut other, true)) {

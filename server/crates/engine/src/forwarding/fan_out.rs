@@ -13,14 +13,15 @@ pub struct NodeReply<'a> {
 impl ReplyMerge {
     /// Merges the nodes' replies. If one is an error, the first error is the result.
     pub fn merge(self, replies: &[NodeReply<'_>]) -> Vec<u8> {
+        let is_excused = |reply: &[u8]| self == ReplyMerge::AllServingOk && reply.starts_with(b"-CLUSTERDOWN ");
         if self != ReplyMerge::AnyOk
-            && let Some(error) = replies.iter().find(|reply| reply.reply.starts_with(b"-"))
+            && let Some(error) = replies.iter().find(|reply| reply.reply.starts_with(b"-") && !is_excused(reply.reply))
         {
             return error.reply.to_vec();
         }
         let merged = match self {
             ReplyMerge::Elements => elements(replies),
-            ReplyMerge::AnyOk => {
+            ReplyMerge::AnyOk | ReplyMerge::AllServingOk => {
                 let all = replies.iter().map(|reply| reply.reply);
                 all.min_by_key(|reply| (reply.starts_with(b"-"), reply.starts_with(b"-NOTBUSY"))).map(<[u8]>::to_vec)
             }

@@ -53,6 +53,8 @@ pub enum ReplyMerge {
     Min,
     /// Any reply, since all are `OK`.
     AllOk,
+    /// Like [`ReplyMerge::AllOk`], without the shards that are down. They catch up when they return.
+    AllServingOk,
     /// A reply that is no error, or else the first error that is not `NOTBUSY`.
     AnyOk,
     /// The distinct elements of arrays.

@@ -193,15 +193,13 @@ impl Call<'_> {
         {
             return Ok(CommandRoute::Wait(Wait::Until(u64::MAX)));
         }
-        if runs_on_all_shards(info)
-            && session.queue.is_none()
-            && !session.is_forwarder()
-            && session.kind != SessionKind::SlotImport
-        {
+        if runs_on_all_shards(info) && !session.is_forwarder() && session.kind != SessionKind::SlotImport {
             if changes_functions(info) {
                 self.check_all_can_change(info, slot_access.view)?;
             }
-            return self.route_to_all(info, slot_access.view);
+            if session.queue.is_none() {
+                return self.route_to_all(info, slot_access.view);
+            }
         }
         if let Some(plan) = self.plan_for_nodes(info, slot_access.view, session)? {
             if session.queue.is_some() {
@@ -335,6 +333,10 @@ impl Call<'_> {
         }
         let request = encode_request(self.words.iter());
         let plan = match info.fan_out {
+            // The others have made the change by the time that a shard turns out to be down.
+            FanOut::AllShards(_) if changes_functions(info) => {
+                ForwardPlan::All { request, gather: ReplyMerge::AllServingOk }
+            }
             FanOut::AllShards(gather) => ForwardPlan::All { request, gather },
             FanOut::Scan => {
                 let Some(cursor) = ClusterCursor::parse(self.words.get(1)) else { return Ok(CommandRoute::Local) };
