@@ -216,8 +216,8 @@ impl Node {
                 let saved = saving::save_last(&self.engine);
                 larder_operations::warm::write_last_list(&self.engine);
                 marks::close(&self.engine);
-                if logged.is_ok() {
-                    restore::last_stop::record(&self.engine);
+                if let Some(newest) = restore::complete_file(&self.engine).filter(|_| logged.is_ok()) {
+                    larder_operations::last_stop::record(&self.engine, &newest);
                 }
                 self.engine.announce(NodeEvent::Stopped);
                 logged.map_err(StopError::Aof).and(saved.map_err(StopError::Save))

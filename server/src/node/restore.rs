@@ -1,12 +1,11 @@
 //! Restores the data at startup: which file to load, the progress in the log, and how to handle a damaged file.
 
 mod append_only;
-pub mod last_stop;
 mod source;
 
 use append_only::AofLoadError;
 use larder_base::files::{self, FileIoError};
-use larder_config::{AppendSync, Config};
+use larder_config::Config;
 use larder_engine::aof::AofError;
 use larder_engine::feature::NodeEvent;
 use larder_engine::replication::Completeness;
@@ -14,11 +13,11 @@ use larder_engine::saving::file_locks::FileInUse;
 use larder_engine::{Engine, saving};
 use larder_observe::spans;
 use larder_operations::aof::{self, AofStart};
+use larder_operations::last_stop::{self, LastStop};
 use larder_operations::loading::{self, LeftOutKeys, LoadSummary, SnapshotLoadError};
 use larder_operations::warm::marks::{self, MarkTrust, MarkedFile};
 use larder_operations::{guards, roles, shard_role};
-use last_stop::LastStop;
-use source::DataSource;
+use source::{AofFiles, DataSource};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -97,7 +96,9 @@ pub fn start(engine: &Arc<Engine>, config: &Config, may_load: bool) -> Option<Jo
         engine.store.start_marking();
         if may_load {
             engine.warm.set_restored(None);
-            if config.warm {
+            // The folder may have append-only files, which will lack this run's writes.
+            last_stop::take(None);
+            if config.warm && !marks::are_of_replica(engine) {
                 engine.replication.restore_completeness(Completeness::Corrected, None);
             }
         }
@@ -152,7 +153,7 @@ fn find_data(engine: &Engine, config: &Config, may_load: bool) -> Result<Option<
     }
     if config.load.is_some() {
         // The operator has chosen the data, and what happened before says nothing about it.
-        marks::adopt(engine, MarkedFile::Snapshot, Path::new(&config.dbfilename));
+        marks::adopt(engine, MarkedFile::Snapshot, Path::new(&config.dbfilename), MarkTrust::Adopted);
     }
     if let Some(changes) = marks::changes_since(engine, MarkedFile::List)
         && !engine.loading.is_preloading()
@@ -170,13 +171,11 @@ fn restore(
     may_load: bool,
 ) -> Result<AofStart, RestoreError> {
     let Some(found) = &source else { return load_source(engine, config, source, may_load) };
-    let last_stop = found.paths().last().map_or(LastStop::Unclean, |newest| last_stop::take(newest));
+    let last_stop = last_stop::take(found.paths().last().map(AsRef::as_ref));
     let is_own = config.load.is_none() && !config.salvage;
-    let has_all_writes = match found {
-        DataSource::AppendOnly(_) => is_own && config.appendonly && config.appendfsync == AppendSync::Always,
-        DataSource::Snapshot(_) => false,
-    };
-    let has_exact_marks = matches!(found, DataSource::Snapshot(_))
+    let is_append_only = matches!(found, DataSource::AppendOnly(_));
+    let has_exact_marks = !is_append_only
+        && !marks::are_of_replica(engine)
         && marks::changes_since(engine, MarkedFile::Snapshot).is_some_and(|changes| changes.trust == MarkTrust::Exact);
     let is_of_earlier_version = !found.records_stops();
     let start = load_source(engine, config, source, may_load)?;
@@ -184,7 +183,7 @@ fn restore(
     let completeness = match last_stop {
         LastStop::Primary if !config.salvage => Completeness::Complete,
         _ if is_own && has_exact_marks => Completeness::Corrected,
-        _ if has_all_writes => Completeness::Assumed,
+        LastStop::Synced if is_own && is_append_only => Completeness::Assumed,
         LastStop::Unrecorded if is_of_earlier_version && has_guards() && last_stop::note_running() => {
             Completeness::Assumed
         }
@@ -205,7 +204,7 @@ fn load_source(
     may_load: bool,
 ) -> Result<AofStart, RestoreError> {
     // Append-only files that were not loaded are kept.
-    let others = || source::AofFiles::find(config).ok().flatten().and_then(|files| files.manifest);
+    let others = || AofFiles::find(config).ok().flatten().and_then(|files| files.manifest);
     match source {
         Some(DataSource::AppendOnly(files)) => {
             let changed = files.changed();
@@ -314,6 +313,8 @@ fn load(engine: &Engine, path: &Path, is_own: bool, is_salvaging: bool) -> Resul
 }
 
 fn log_left_out(path: &Path, LeftOutKeys { outdated, unbounded, filters }: LeftOutKeys) {
+    // `--load` does not look in `dir`.
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let file = path.display();
     if filters > 0 {
         tracing::warn!("{filters} filters of guards have changed after {file} was written. {}", guards::ADVICE);
@@ -326,8 +327,20 @@ fn log_left_out(path: &Path, LeftOutKeys { outdated, unbounded, filters }: LeftO
     }
     if unbounded > 0 {
         tracing::warn!(
-            "{unbounded} keys of {file} are not loaded, as they have no TTL and may be out of date: the machine has \
-             crashed, and the marks of later changes are incomplete (warm). The file is kept; --load {file} loads all its keys"
+            "{unbounded} keys of {file} are not loaded, as they have no TTL and may be out of date: the marks of later \
+             changes are incomplete, as after a crash of the machine (warm). The file is kept; --load {file} loads all its keys"
         );
     }
+}
+
+/// The file that has the last write, if any has.
+pub fn complete_file(engine: &Engine) -> Option<PathBuf> {
+    let config = engine.settings.config();
+    if config.appendonly {
+        return AofFiles::find(&config).ok()??.paths.pop();
+    }
+    let status = engine.saves.status(engine.change_count());
+    let is_saved = status.changes == 0 && status.failed.is_none();
+    let path = PathBuf::from(config.dbfilename);
+    (is_saved && engine.saves.file_locks.is_known(&path)).then_some(path)
 }

@@ -37,6 +37,8 @@ pub struct SnapshotSaver {
     /// Whether the last snapshot has to be written even if no key has changed, since the records of a feature or the offset
     /// of the stream have.
     pub has_new_records: AtomicBool,
+    /// Whether the record of the last stop says that the append-only file has each acknowledged write.
+    pub is_noted_as_synced: AtomicBool,
 }
 
 struct SaveState {
@@ -156,6 +158,7 @@ impl SnapshotSaver {
             replacing: Mutex::new(None),
             saves_at_shutdown: Mutex::new(None),
             has_new_records: AtomicBool::new(false),
+            is_noted_as_synced: AtomicBool::new(false),
         }
     }
 

@@ -71,8 +71,10 @@ pub fn set_incomplete(engine: &Engine, keys: &mut LockedKeys<'_>, filter: Key<'_
     true
 }
 
-/// Marks all filters as incomplete, since the node may have lost writes. The caller holds the barrier.
-pub(crate) fn mark_incomplete(engine: &Engine) {
+/// Marks all filters as incomplete, since the node may have lost writes. Returns whether any has changed. The caller
+/// holds the barrier.
+pub(crate) fn mark_incomplete(engine: &Engine) -> bool {
+    let mut has_changed = false;
     let context = engine.store.context(engine.clock.now_ms());
     for db in engine.store.databases_with_guards() {
         for guard in guard_names(engine, db) {
@@ -84,6 +86,7 @@ pub(crate) fn mark_incomplete(engine: &Engine) {
                 filters += u64::from(set_incomplete(engine, &mut keys, filter, true));
             }
             if filters > 0 {
+                has_changed = true;
                 let guard = guard.escape_ascii();
                 tracing::warn!(
                     db,
@@ -92,6 +95,7 @@ pub(crate) fn mark_incomplete(engine: &Engine) {
             }
         }
     }
+    has_changed
 }
 
 /// The guards that a database may have.

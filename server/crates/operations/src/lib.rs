@@ -13,6 +13,7 @@ pub mod failover;
 pub mod full_resync;
 pub mod guards;
 pub mod key_events;
+pub mod last_stop;
 pub mod loading;
 pub mod loads;
 pub mod notifications;

@@ -1,6 +1,6 @@
 //! Changes of the node's role: following another primary, and becoming one.
 
-use crate::guards;
+use crate::{guards, last_stop};
 use larder_engine::Engine;
 use larder_engine::clients::UnblockReason;
 use larder_engine::feature::NodeEvent;
@@ -28,6 +28,8 @@ pub(crate) fn switch_role(engine: &Engine, target: Option<(String, u16)>) -> boo
     if target.is_none() {
         replication.follows_valkey.store(false, Relaxed);
     } else {
+        store.marks().inspect(|marks| marks.header().is_of_replica.store(1, Relaxed));
+        last_stop::check_synced(engine);
         engine.announce(NodeEvent::UpstreamChanged);
         // Only the primary can write these keys now. Commands that wait for other nodes of the cluster are not
         // affected.
@@ -50,9 +52,12 @@ pub fn settle_data(engine: &Engine) {
     if engine.store.is_replica() || engine.cluster.is_on() && !engine.replication.has_lead() {
         return;
     }
-    if engine.replication.completeness() == Completeness::Unknown {
-        guards::mark_incomplete(engine);
+    // The append-only file gets such changes a moment later, so it does not count as synced yet.
+    let has_changed = engine.replication.completeness() == Completeness::Unknown && guards::mark_incomplete(engine);
+    if !has_changed {
+        last_stop::begin_synced(engine);
     }
+    engine.store.marks().inspect(|marks| marks.header().is_of_replica.store(0, Relaxed));
     engine.replication.set_completeness(Completeness::Complete);
 }
 

@@ -1,7 +1,7 @@
 //! Applies changed settings to the parts that have copies of them.
 
 use crate::warm::marks;
-use crate::{rules, users};
+use crate::{last_stop, rules, users};
 use larder_base::user_data;
 use larder_config::NamedVariants;
 use larder_config::policies::Policies;
@@ -42,6 +42,7 @@ pub fn apply(engine: &Engine) {
         Eviction::named(policy).expect("settings and store have the same policies"),
         engine.clock.now_ms(),
     );
+    last_stop::check_synced(engine);
     engine.announce(NodeEvent::SettingsChanged);
 }
 

@@ -47,6 +47,7 @@ pub struct MarksHeader {
     pub hash_seeds: [AtomicU64; 2],
     pub hash_probe: AtomicU64,
     pub open_in_boot: AtomicU64,
+    pub is_of_replica: AtomicU64,
     pub lanes: [LaneHeader; LANES],
 }
 

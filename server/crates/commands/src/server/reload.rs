@@ -4,7 +4,7 @@ use super::*;
 use larder_engine::replication::Completeness;
 use larder_engine::saving::SaveInProgress;
 use larder_operations::loading::{self, SnapshotLoadError, SnapshotLoader};
-use larder_operations::warm::marks::{self, MarkedFile};
+use larder_operations::warm::marks::{self, MarkTrust, MarkedFile};
 use larder_operations::{roles, saving};
 use std::fs::File;
 use std::io::Read;
@@ -46,7 +46,7 @@ pub fn reload(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         engine.replication.set_completeness(Completeness::Unknown);
         roles::settle_data(engine);
     }
-    marks::adopt(engine, MarkedFile::Snapshot, &path);
+    marks::adopt(engine, MarkedFile::Snapshot, &path, MarkTrust::Adopted);
     engine.announce(larder_engine::feature::NodeEvent::KeysReloaded);
     loaded.map_err(|error| ErrorReply::owned(format!("ERR {} was only partly loaded: {error}", path.display())))?;
     cx.reply.ok();

@@ -54,7 +54,7 @@ pub enum MarkTrust {
     Exact = 1,
     /// The file was there before the marks. The lane has the changes since the node first saw it.
     Adopted = 2,
-    /// Some were lost with the machine.
+    /// Some were lost, as with the machine.
     Doubtful = 3,
 }
 
@@ -102,6 +102,7 @@ pub fn hash_seeds(config: &Config, folder: &Path) -> [u64; 2] {
 /// Opens the marks in a folder, and gives each of its files a lane. The node has locked the files, and serves no client yet.
 pub fn open(engine: &Engine, folder: &Path) {
     let path = folder.join(MARKS_FILE);
+    let has_existed = fs::metadata(&path).is_ok_and(|file| file.len() > 0);
     let marks = map(engine, &path).or_else(|error| {
         tracing::warn!(
             "{} cannot be written: {error}. The next start cannot tell which keys have changed, and loads only hot keys \
@@ -118,6 +119,11 @@ pub fn open(engine: &Engine, folder: &Path) {
     let is_own = header.format.load(Relaxed) == FORMAT && header.hash_probe.load(Relaxed) == probe;
     let boot = process::boot_id().map(|id| digest::of(id.as_bytes()));
     let opened_in = header.open_in_boot.load(Relaxed);
+    // Marks of another hasher are not missed after a clean stop.
+    let are_lost = has_existed && !is_own && (header.format.load(Relaxed) != FORMAT || opened_in != CLOSED);
+    if are_lost {
+        tracing::warn!("{} is damaged, or was written by another version", path.display());
+    }
     for lane in &header.lanes {
         if !is_own {
             lane.file.store(NO_FILE, Relaxed);
@@ -128,6 +134,9 @@ pub fn open(engine: &Engine, folder: &Path) {
     for (saved, seed) in header.hash_seeds.iter().zip(engine.warm.hash_seeds.get().into_iter().flatten()) {
         saved.store(*seed, Relaxed);
     }
+    if engine.replication.upstream().is_some() {
+        header.is_of_replica.store(1, Relaxed);
+    }
     header.hash_probe.store(probe, Relaxed);
     header.format.store(FORMAT, Relaxed);
     header.open_in_boot.store(boot.unwrap_or(UNKNOWN_BOOT), Relaxed);
@@ -135,7 +144,7 @@ pub fn open(engine: &Engine, folder: &Path) {
     let snapshot = folder.join(engine.settings.dbfilename());
     for (kind, path) in [(MarkedFile::List, folder.join(FILE)), (MarkedFile::Snapshot, snapshot)] {
         if keep_lane_of(&lanes(&marks, kind), &path).is_none() {
-            adopt(engine, kind, &path);
+            adopt(engine, kind, &path, if are_lost { MarkTrust::Doubtful } else { MarkTrust::Adopted });
         }
     }
     if let Err(error) = marks.sync_header() {
@@ -176,14 +185,14 @@ pub fn close(engine: &Engine) {
 }
 
 /// Forgets the changes so far, and makes a file the one that later changes are marked for.
-pub fn adopt(engine: &Engine, kind: MarkedFile, path: &Path) {
+pub fn adopt(engine: &Engine, kind: MarkedFile, path: &Path, trust: MarkTrust) {
     let Some(marks) = engine.store.marks() else { return };
     let [lane, spare] = lanes(marks, kind);
     spare.header().file.store(NO_FILE, Relaxed);
     lane.header().file.store(NO_FILE, Relaxed);
     if let Ok(file) = fingerprint(path) {
         lane.clear();
-        assign(&lane, file, MarkTrust::Adopted);
+        assign(&lane, file, trust);
     }
 }
 
@@ -193,6 +202,11 @@ pub fn changes_since(engine: &Engine, kind: MarkedFile) -> Option<FileChanges> {
     let is_stored = |trust: &MarkTrust| *trust as u64 == lane.header().trust.load(Relaxed);
     let trust = [MarkTrust::Exact, MarkTrust::Adopted].into_iter().find(is_stored).unwrap_or(MarkTrust::Doubtful);
     Some(FileChanges { lane, trust })
+}
+
+/// Whether the node was a replica when it last ran. Its marks then lack what only the primary had.
+pub fn are_of_replica(engine: &Engine) -> bool {
+    engine.store.marks().is_some_and(|marks| marks.header().is_of_replica.load(Relaxed) != 0)
 }
 
 /// Like [`file::replace`], for a file with lanes. `write` must read all its data from the store after it is called.

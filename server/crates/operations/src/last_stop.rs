@@ -1,18 +1,21 @@
 //! The record of how the node stopped last, from which the next start knows the [`Completeness`] of its files.
 //!
 //! A clean stop writes the fingerprint of the file that has the last write. A start replaces the record before it serves,
-//! so that none is left after a crash. Only nodes with guards or in a cluster need one.
+//! so that none is left after a crash. Only nodes with guards or in a cluster need one. While a primary syncs each write
+//! before its reply, the record says that instead.
 
-use super::source::AofFiles;
 use larder_base::files;
+use larder_config::AppendSync;
 use larder_engine::Engine;
 use larder_engine::replication::Completeness;
 use larder_engine::saving::file_locks::fingerprint;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 
 const FILE: &str = "last-stop";
 
 const RUNNING: &str = "running\n";
+const RUNNING_SYNCED: &str = "running synced\n";
 
 /// What the record says about a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,20 +24,24 @@ pub enum LastStop {
     Unrecorded,
     /// The node has crashed, has not saved everything, or has saved another file.
     Unclean,
+    /// The node has crashed as a primary whose append-only file has all acknowledged writes.
+    Synced,
     Primary,
     /// The node had the stream of its shard to the end of this epoch.
     Replica(u64),
 }
 
 /// Reads the record and ends its validity. `newest` is the file with the last writes that the node loads.
-pub fn take(newest: &Path) -> LastStop {
+pub fn take(newest: Option<&Path>) -> LastStop {
     let Ok(text) = std::fs::read_to_string(FILE) else { return LastStop::Unrecorded };
     // A record that cannot be replaced would outlast a crash.
     if text == RUNNING || !note_running() {
         return LastStop::Unclean;
     }
-    let is_of_file = |word: &str| fingerprint(newest).is_ok_and(|file| word.parse() == Ok(file));
+    let is_of_file =
+        |word: &str| newest.is_some_and(|path| fingerprint(path).is_ok_and(|file| word.parse() == Ok(file)));
     match text.split_whitespace().collect::<Vec<_>>()[..] {
+        ["running", "synced"] => LastStop::Synced,
         ["saved", file, "primary"] if is_of_file(file) => LastStop::Primary,
         ["saved", file, "replica", epoch] if is_of_file(file) => {
             epoch.parse().map_or(LastStop::Unclean, LastStop::Replica)
@@ -48,8 +55,31 @@ pub fn note_running() -> bool {
     files::replace(Path::new(FILE), RUNNING.as_bytes()).is_ok()
 }
 
-/// Writes the record, if the files have all data. The node has stopped and saved.
-pub fn record(engine: &Engine) {
+/// Records that the append-only file of this primary has each acknowledged write, if it does.
+pub(crate) fn begin_synced(engine: &Engine) {
+    if syncs_each_write(engine)
+        && engine.aof.state.lock().is_complete()
+        && !engine.saves.is_noted_as_synced.swap(true, Relaxed)
+    {
+        // Without the record, the next start only is more careful.
+        let _ = files::replace(Path::new(FILE), RUNNING_SYNCED.as_bytes());
+    }
+}
+
+/// Takes that back if the role or the settings no longer allow it. The caller holds the barrier.
+pub(crate) fn check_synced(engine: &Engine) {
+    if !syncs_each_write(engine) && engine.saves.is_noted_as_synced.swap(false, Relaxed) && !note_running() {
+        // That needs no room on the disk.
+        let _ = std::fs::remove_file(FILE);
+    }
+}
+
+fn syncs_each_write(engine: &Engine) -> bool {
+    engine.settings.appendonly() && engine.settings.appendfsync() == AppendSync::Always && !engine.store.is_replica()
+}
+
+/// Writes the record after the node has stopped and saved. `newest` is the file that has the last write.
+pub fn record(engine: &Engine, newest: &Path) {
     if !engine.cluster.is_on() && engine.store.databases_with_guards().is_empty() || engine.loading.is_on() {
         return;
     }
@@ -58,20 +88,8 @@ pub fn record(engine: &Engine) {
         (_, Some(epoch)) => format!("replica {epoch}"),
         _ => return,
     };
-    let Some(file) = complete_file(engine).and_then(|path| fingerprint(&path).ok()) else { return };
+    let Ok(file) = fingerprint(newest) else { return };
     if let Err(error) = files::replace(Path::new(FILE), format!("saved {file} {role}\n").as_bytes()) {
         tracing::warn!("the next start cannot tell this stop from a crash: {error}");
     }
-}
-
-/// The file that has the last write, if any has.
-fn complete_file(engine: &Engine) -> Option<PathBuf> {
-    let config = engine.settings.config();
-    if config.appendonly {
-        return AofFiles::find(&config).ok()??.paths.pop();
-    }
-    let status = engine.saves.status(engine.change_count());
-    let is_saved = status.changes == 0 && status.failed.is_none();
-    let path = PathBuf::from(config.dbfilename);
-    (is_saved && engine.saves.file_locks.is_known(&path)).then_some(path)
 }
