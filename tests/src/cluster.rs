@@ -183,7 +183,8 @@ impl Cluster {
         }
     }
 
-    /// Prepares the nodes of a folder in `cluster-configs`, with free ports instead of the configured ones.
+    /// Prepares the nodes of a folder in `cluster-configs`, with free ports and their own folders instead of the
+    /// configured ones.
     pub fn from_configs(name: &str) -> Self {
         let folder = new_folder();
         let configs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../cluster-configs").join(name);
@@ -207,6 +208,7 @@ impl Cluster {
         }
         let member = |(number, (text, address)): (usize, (&String, &SocketAddr))| {
             let file = folder.join(format!("node-{}.toml", number + 1));
+            let text = text.replace(&format!("data/{name}/node-{}", number + 1), &format!("node-{number}"));
             fs::write(&file, text).expect("a file can be written");
             NodeProcess::at(*address, address.port() + 10_000, &folder, number, JoinMethod::File(file))
         };
@@ -276,6 +278,20 @@ impl Cluster {
     pub fn stop(&mut self, node: usize) {
         self.note_incarnation(node);
         self.members[node].stop();
+    }
+
+    /// Stops several nodes at the same time, and waits for their ends.
+    #[track_caller]
+    pub fn stop_together(&mut self, nodes: &[usize]) {
+        for node in nodes {
+            self.note_incarnation(*node);
+        }
+        for node in nodes {
+            self.request_stop(*node);
+        }
+        for node in nodes {
+            self.members[*node].wait_for_end();
+        }
     }
 
     /// Sends SIGTERM to a node, and does not wait for its end.

@@ -165,6 +165,12 @@ impl NodeProcess {
     #[track_caller]
     pub(super) fn stop(&mut self) {
         process::signal(self.id(), "TERM");
+        self.wait_for_end();
+    }
+
+    /// Waits until the process has exited.
+    #[track_caller]
+    pub(super) fn wait_for_end(&mut self) {
         wait_long(WAIT_MAX, "the node stops", || (self.has_exited(), self.log_tail()));
         self.kill();
     }

@@ -8,6 +8,7 @@
 //!   Otherwise they are ignored.
 //! * `cargo test -p larder-tests --test faults at_each_step -- --ignored --nocapture` interrupts slot migrations at
 //!   each step, in each way.
+//! * `LARDER_TEST_SEEDS=50 LARDER_TEST_EVENTS=9 cargo test -p larder-tests --test faults life::` plays more and longer lives.
 //!
 //! The nodes of a cluster are many processes, so each test waits for a permit, see `larder_tests::concurrency`. Only with
 //! `LARDER_TEST_LONG=1` do clients write at full speed, and do all nodes have the server's default timeouts.
@@ -23,12 +24,15 @@ mod emptied;
 mod every_type;
 mod exact_moves;
 mod faults;
+mod functions;
+mod hand_over;
 mod hot;
 mod inheritance;
 mod invalidation;
 mod json;
 mod kills;
 mod large_keys;
+mod life;
 mod load;
 mod lost;
 mod manual;
@@ -41,6 +45,7 @@ mod recovery;
 mod repairs;
 mod reporting;
 mod restarts;
+mod returns;
 mod rules;
 mod shared_links;
 mod start;

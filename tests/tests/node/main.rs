@@ -25,6 +25,7 @@ mod files;
 mod functions;
 mod generic;
 mod growth;
+mod guard_restarts;
 mod habits;
 mod json;
 mod json_budget;

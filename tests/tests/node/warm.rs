@@ -235,3 +235,103 @@ fn the_only_node_of_a_shard_preloads_its_keys_when_it_rejoins() {
         cluster.running_nodes().contains(&owner) && cluster.client(owner).call("GET key").as_bytes() == Some(b"value")
     });
 }
+
+fn kill(mut node: Node) {
+    node.signal("KILL");
+    node.wait_for_exit();
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_kill_undoes_no_change_and_the_newer_file_wins() {
+    for files in [["SAVE", "CACHE.WARM NOW"], ["CACHE.WARM NOW", "SAVE"]] {
+        let home = Launch::new();
+        let mut node = start(home.folder(), &[("--save", "3600 1")]);
+        node.check("MSET session:1 user kept old early old late old page:1 old", "OK");
+        node.check("CACHE.SET tagged old TAGS 1 prices", "OK");
+        assert!(!node.call(files[0]).is_error());
+        node.check("MSET early new added new", "OK");
+        assert!(!node.call(files[1]).is_error());
+        node.check("DEL session:1", "1");
+        node.check("SET late new", "OK");
+        node.check("CACHE.INVALIDATE prices", "1");
+        node.check("CACHE.CLEAR page:", "OK");
+        for _ in 0..2 {
+            kill(node);
+            node = start(home.folder(), &[("--save", "3600 1")]);
+            assert_eq!(preloaded(&mut node), "done");
+            node.check("EXISTS session:1 late tagged page:1", "0");
+            node.check("MGET kept early added", r#"["old", "new", "new"]"#);
+        }
+        let log = node.log();
+        let advice = log.split("--load ").nth(1).and_then(|rest| rest.split_once(" loads all its keys"));
+        let (snapshot, _) = advice.expect("the log says how to load all keys");
+        kill(node);
+        let mut node = start(home.folder(), &[("--load", snapshot)]);
+        node.check("GET session:1", "user");
+    }
+}
+
+#[test]
+fn after_a_crash_of_the_machine_only_keys_with_a_ttl_return() {
+    let home = Launch::new();
+    let mut node = start(home.folder(), &[("--save", "3600 1")]);
+    node.check("SET lasting old", "OK");
+    node.check("SET bounded old EX 600", "OK");
+    node.check("SAVE", "OK");
+    assert!(!node.call("CACHE.WARM NOW").is_error());
+    kill(node);
+    // The fifth word of the file names the boot in which it was open.
+    let path = home.folder().join("hot.marks");
+    let mut marks = fs::read(&path).unwrap();
+    marks[32] ^= 1;
+    fs::write(&path, marks).unwrap();
+    let mut node = start(home.folder(), &[("--save", "3600 1")]);
+    preloaded(&mut node);
+    node.check("KEYS *", r#"["bounded"]"#);
+    assert!(node.log().contains("dump.rdb are not loaded, as they have no TTL"));
+    node.check("SAVE", "OK");
+    let names = fs::read_dir(home.folder()).unwrap().flatten().map(|entry| entry.file_name().into_string().unwrap());
+    assert_eq!(names.filter(|name| name.starts_with("dump.rdb.kept-")).count(), 1);
+}
+
+#[test]
+fn changes_while_warm_was_off_are_not_undone() {
+    let home = Launch::new();
+    let mut node = start(home.folder(), &[]);
+    node.check("SET session:1 user", "OK");
+    stop(node);
+    let mut node = start(home.folder(), &[("--warm", "no")]);
+    node.check("DEL session:1", "0");
+    stop(node);
+    let mut node = start(home.folder(), &[]);
+    preloaded(&mut node);
+    node.check("GET session:1", "nil");
+}
+
+#[test]
+fn a_snapshot_that_an_operator_puts_in_place_is_loaded_whole() {
+    let home = Launch::new();
+    let snapshot = home.folder().join("dump.rdb");
+    let mut node = start(home.folder(), &[("--save", "3600 1")]);
+    node.check("SET k wanted", "OK");
+    node.check("SAVE", "OK");
+    let copy = fs::read(&snapshot).unwrap();
+    node.check("DEL k", "1");
+    stop(node);
+    fs::write(&snapshot, copy).unwrap();
+    start(home.folder(), &[("--save", "3600 1")]).check("GET k", "wanted");
+}
+
+#[test]
+fn with_damaged_marks_only_keys_with_a_ttl_are_loaded() {
+    let home = Launch::new();
+    let mut node = start(home.folder(), &[("--save", "3600 1")]);
+    node.check_all(&["SET session user", "SET bounded old EX 3600", "SAVE"], "OK");
+    node.check("DEL session", "1");
+    kill(node);
+    fs::write(home.folder().join("hot.marks"), [7; 100]).unwrap();
+    let mut node = start(home.folder(), &[("--save", "3600 1")]);
+    node.check("MGET session bounded", r#"[nil, "old"]"#);
+    assert!(node.log().contains("hot.marks is damaged"));
+}

@@ -134,6 +134,16 @@ impl TestClient {
         self.change(&[TopologyChange::Join { node: id(number), number: None, facts }]);
     }
 
+    /// Lists a replica as in sync.
+    pub fn set_in_sync(&self, number: u8) {
+        let view = self.node.cluster.view();
+        let node = view.topology.node(id(number)).expect("the node is a member");
+        let shard = node.shard.expect("the node has a shard");
+        let epoch = view.topology.shard(shard).expect("the shard exists").epoch;
+        let data_epoch = node.data_epoch;
+        self.change(&[TopologyChange::SetInSync { shard, epoch, node: id(number), data_epoch, is_in: true }]);
+    }
+
     /// Starts moving a slot from one shard to the other.
     pub fn begin_move(&self, slot: u16, to: u32) {
         let slots = SlotRanges::checked(&[(slot, slot)]).expect("the range is valid");

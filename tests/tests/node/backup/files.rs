@@ -45,6 +45,10 @@ fn guards_flags_and_ages_are_kept() {
     }
     target.check("DBSIZE", "3");
     assert!(MemcachedClient::connect(memcached).call(b"get flagged\r\n").starts_with(b"VALUE flagged 7 1"));
+    // The database may have got rows since the backup.
+    target.check_matches("CACHE.GET page:later", "*lease*");
+    target.check("SADD later page:later", "1");
+    target.check("CACHE.GUARD LOAD pages later", "1");
     for (key, status) in [("new", "hit"), ("old", "lease"), ("known", "lease"), ("unknown", "negative")] {
         let reply = target.text(&format!("CACHE.GET page:{key}"));
         assert!(reply.contains(status), "{key}: {reply}");

@@ -54,6 +54,8 @@ fn nodes_serve_or_redirect_by_slot() {
         TopologyChange::BeginMove { slots: one(1), to: ShardId(2) },
         TopologyChange::BeginMove { slots: one(9001), to: ShardId(1) },
     ]);
+    assert_eq!(error_of(&client, 2, false, &[0], READS), "MOVED 0 10.0.0.1:7001", "the replica lacks the data");
+    client.set_in_sync(2);
     let down = "CLUSTERDOWN The cluster is down";
     let crosses = "CROSSSLOT Keys in request don't hash to the same slot";
     for (number, leads, at, needed, expected) in [

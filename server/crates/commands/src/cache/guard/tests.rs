@@ -199,9 +199,9 @@ fn a_guard_can_be_created_inspected_and_deleted() {
     client.check("CACHE.GUARD ADD g a", ":0");
     let reply = run(&mut client, "CACHE.GUARD INFO g");
     let reply: Vec<&str> = reply.split(' ').collect();
-    assert_eq!(reply[..7], ["*10", "$7", "filters", ":16384", "$5", "items", ":3"]);
+    assert_eq!(reply[..7], ["*12", "$7", "filters", ":16384", "$5", "items", ":3"]);
     assert_eq!(reply[8..10], ["capacity", &*format!(":{}", 16384 * capacity_per_slot(1_000_000))]);
-    assert_eq!(reply[13..], ["$10", "error-rate", "$4", "0.01"]);
+    assert_eq!(reply[13..], ["$10", "error-rate", "$4", "0.01", "$10", "incomplete", ":0"]);
     client.check("SADD some x y z", ":3");
     client.check("RPUSH more a x 7", ":3");
     assert_eq!(run(&mut client, "CACHE.GUARD LOAD g some"), ":3");
@@ -277,7 +277,7 @@ fn people_see_a_guard_as_one_object() {
 }
 
 #[test]
-fn a_guard_moves_with_its_slots() {
+fn guards_and_negative_entries_move_with_their_slots() {
     let mut client = TestClient::new();
     assert_eq!(run(&mut client, "CACHE.GUARD RESERVE g 0.01 1000"), "+OK");
     client.check("CACHE.RULE SET n: absent-value none negative-ttl 10s", "+OK");
@@ -286,7 +286,7 @@ fn a_guard_moves_with_its_slots() {
     let moved = client.node.store.heats_in_slot(0, 0, client.node.store.context(1));
     let mut moved: Vec<String> = moved.iter().map(|(_, key)| String::from_utf8_lossy(key).into_owned()).collect();
     moved.sort_unstable();
-    assert_eq!(moved, ["g:{1bz}", key]);
+    assert_eq!(moved, ["g:{1bz}", absent, key]);
 }
 
 #[test]

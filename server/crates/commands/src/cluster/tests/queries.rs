@@ -27,6 +27,10 @@ fn slots_are_listed_as_ranges_with_their_nodes() {
             at("four.example", 4, named),
         )
     };
+    let primaries = format!("*2 *3 :0 :8191 {} *3 :8192 :16383 {}", at("10.0.0.1", 1, "*0"), at("10.0.0.3", 3, "*0"));
+    client.check("CLUSTER SLOTS", &primaries);
+    client.set_in_sync(2);
+    client.set_in_sync(4);
     let expected = all("*0", "*2 $2 ip $0 ");
     client.check("CLUSTER SLOTS", expected.trim_end());
     client.run("HELLO 3");
@@ -133,8 +137,8 @@ fn the_state_has_named_fields() {
                 cluster_slots_fail:0 cluster_known_nodes:5 cluster_size:2 cluster_current_epoch:10 cluster_my_epoch:7 \
                 cluster_stats_messages_sent:0 cluster_stats_messages_received:0 \
                 total_cluster_links_buffer_limit_exceeded:0 cluster_voters:0 cluster_voters_reachable:0 \
-                cluster_leader:none cluster_my_state:ok";
-    client.check("CLUSTER INFO", &format!("${} {text}", text.len() + 17));
+                cluster_functions_stamp:0 cluster_leader:none cluster_my_state:ok";
+    client.check("CLUSTER INFO", &format!("${} {text}", text.len() + 18));
     set_peer(&client, 3, Health::Suspected, 1);
     assert_eq!(
         ["state", "slots_pfail", "slots_ok"].map(|name| field(&mut client, &format!("cluster_{name}"))),

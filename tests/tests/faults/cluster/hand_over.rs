@@ -1,0 +1,178 @@
+//! Planned stops: what a node hands over before it ends, and what happens if it cannot.
+
+use crate::cluster::load::{StopOnDrop, pause};
+use crate::cluster::moves::wait_until_even;
+use crate::cluster::{side_by_side, under_load};
+use larder_tests::cluster::{Cluster, WAIT_MAX};
+use larder_tests::{Launch, TestClient, wait_until};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+const KEYS: usize = 600;
+
+/// Shards without replicas, whose keys are given up after the shortest time.
+const CACHE: [(&str, &str); 3] =
+    [("--cluster-replicas", "0"), ("--cluster-abandon-after", "3"), ("--routing", "forward")];
+
+fn start_cache(more: &[(&str, &str)]) -> Cluster {
+    let cluster = Cluster::start(3, &[&CACHE, more].concat());
+    fill(&mut cluster.client(0), "value");
+    cluster
+}
+
+fn fill(client: &mut TestClient, value: &str) {
+    for number in 0..KEYS {
+        client.check(&format!("SET key:{number} {value}"), "OK");
+    }
+}
+
+fn check_keys(client: &mut TestClient) {
+    for number in 0..KEYS {
+        client.check(&format!("GET key:{number}"), "value");
+    }
+}
+
+fn slots_of(cluster: &Cluster, node: usize) -> usize {
+    cluster.status().at(cluster.address(node).port()).map_or(0, |line| line.slot_count())
+}
+
+/// Increments counters of all shards through one node while `event` runs. Each reply must be the next number.
+fn while_counting(cluster: &mut Cluster, through: usize, event: impl FnOnce(&mut Cluster)) {
+    const COUNTERS: i64 = 30;
+    let is_over = AtomicBool::new(false);
+    let clients: Vec<TestClient> = (0..2).map(|_| cluster.client(through)).collect();
+    std::thread::scope(|scope| {
+        let _stop = StopOnDrop(&is_over);
+        for (number, mut client) in clients.into_iter().enumerate() {
+            client.int(&format!("DEL{}", (0..COUNTERS).map(|at| format!(" count:{number}:{at}")).collect::<String>()));
+            let is_over = &is_over;
+            scope.spawn(move || {
+                for round in (1..).take_while(|_| !is_over.load(Relaxed)) {
+                    (0..COUNTERS).for_each(|at| client.send(&format!("INCR count:{number}:{at}")));
+                    (0..COUNTERS).for_each(|_| client.expect(&round.to_string()));
+                    pause();
+                }
+            });
+        }
+        event(cluster);
+    });
+}
+
+#[test]
+fn a_node_without_a_replica_stops_without_an_error_or_a_miss_and_gets_its_share_back() {
+    let _permit = under_load();
+    let mut cluster = start_cache(&[]);
+    while_counting(&mut cluster, 0, |cluster| cluster.stop(1));
+    assert_eq!(slots_of(&cluster, 1), 0);
+    check_keys(&mut cluster.client(2));
+    cluster.client(0).check("SET key:0 value", "OK");
+    cluster.run(1);
+    wait_until_even(&cluster, 3);
+    check_keys(&mut cluster.client(1));
+    assert!(cluster.client(0).text("CLUSTER TOPOLOGY").contains("\"moves\":[]"));
+}
+
+#[test]
+fn a_primary_with_a_replica_serves_until_no_node_forwards_to_it() {
+    let _permit = under_load();
+    let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), ("--routing", "forward")]);
+    for _ in 0..3 {
+        let primary = cluster.primary_of("count:0:0");
+        let shard = [primary, cluster.replicas_of(primary)[0]];
+        let through = (0..4).find(|node| !shard.contains(node)).unwrap();
+        while_counting(&mut cluster, through, |cluster| cluster.stop(primary));
+        cluster.run(primary);
+        cluster.wait_until_healthy();
+    }
+}
+
+#[test]
+fn nodes_that_stop_together_move_no_slot() {
+    let _permit = side_by_side();
+    let mut cluster = start_cache(&[("--warm", "yes"), ("--cluster-abandon-after", "30")]);
+    let before = cluster.status().roles();
+    cluster.stop_together(&[0, 1, 2]);
+    cluster.run_all();
+    cluster.wait_until_healthy();
+    assert_eq!(cluster.status().roles(), before);
+    for node in 0..3 {
+        wait_until("the list is loaded", || cluster.client(node).text("INFO warm").contains("warm_state:on"));
+    }
+    check_keys(&mut cluster.client(0));
+}
+
+#[test]
+fn a_shard_whose_members_stop_together_hands_its_slots_over() {
+    let _permit = side_by_side();
+    let flags = [
+        ("--cluster-replicas", "1"),
+        ("--cluster-hand-over", "yes"),
+        ("--routing", "forward"),
+        ("--shutdown-timeout", "25"),
+    ];
+    let mut cluster = Cluster::start(6, &flags);
+    fill(&mut cluster.client(0), "value");
+    let primary = cluster.primary_of("key:0");
+    cluster.stop_together(&[primary, cluster.replicas_of(primary)[0]]);
+    assert_eq!(cluster.status().primaries().len(), 2);
+    check_keys(&mut cluster.client(cluster.running_nodes()[0]));
+}
+
+#[test]
+fn slots_that_have_not_moved_in_time_become_misses_at_once() {
+    let _permit = side_by_side();
+    let flags = [("--shutdown-timeout", "4"), ("--cluster-abandon-after", "600"), ("--enable-debug-command", "yes")];
+    let mut cluster = start_cache(&flags);
+    let own = (0..KEYS).find(|number| cluster.primary_of(&format!("key:{number}")) == 1).unwrap();
+    cluster.client(1).check("DEBUG MOVE-STOP cleared", "OK");
+    cluster.stop(1);
+    assert!(cluster.log(1).contains("slots have not moved within shutdown-timeout"));
+    cluster.client(0).check(&format!("GET key:{own}"), "nil");
+    fill(&mut cluster.client(0), "value");
+    cluster.client(0).check(&format!("DEL key:{own}"), "1");
+    cluster.run(1);
+    cluster.wait_until_healthy();
+    cluster.client(1).check(&format!("GET key:{own}"), "nil");
+}
+
+/// Three shards that may not evict, and are too full for two to hold all keys.
+fn start_full() -> Cluster {
+    let limits = [("--maxmemory", "16mb"), ("--maxmemory-policy", "noeviction"), ("--compress-values", "no")];
+    let mut cluster =
+        Cluster::start(3, &[&CACHE[..], &limits, &[("--cluster-abandon-after", "600"), ("--save", "3600 1")]].concat());
+    fill(&mut cluster.client(0), &"v".repeat(60_000));
+    cluster.run_until_settled();
+    cluster
+}
+
+#[test]
+fn a_stopping_node_keeps_the_slots_that_do_not_fit_elsewhere() {
+    let _permit = side_by_side();
+    let mut cluster = start_full();
+    cluster.stop(1);
+    assert!(cluster.log(1).contains("this node keeps the rest of its slots, since slots cannot move"));
+    cluster.run(1);
+    wait_until_even(&cluster, 3);
+    let mut client = cluster.cluster_client();
+    for number in 0..KEYS {
+        assert_eq!(client.call(WAIT_MAX, &["STRLEN", &format!("key:{number}")]).0.as_int(), Some(60_000));
+    }
+}
+
+#[test]
+fn a_drain_that_cannot_fit_ends_and_says_why() {
+    let _permit = side_by_side();
+    let cluster = start_full();
+    let (node, at) = (cluster.address(1), cluster.address(0));
+    let ended = Launch::new().args(&format!("cluster drain {node} --at {at}")).run();
+    assert!(!ended.status.success());
+    assert!(ended.stderr.contains("was cancelled") && ended.stderr.contains("has no room"), "{}", ended.stderr);
+    wait_until_even(&cluster, 3);
+    let mut client = cluster.client(0);
+    wait_until("the other nodes have room again", || {
+        (0..100).all(|number| client.text(&format!("SET new:{number} value")) == "OK")
+    });
+    for number in 0..KEYS {
+        client.check(&format!("STRLEN key:{number}"), "60000");
+    }
+}
