@@ -3,8 +3,9 @@
 There is no container engine: each pod is a process with the arguments, variables, user and folder that its image and description give
 it, in a network namespace with an address of its own. Other pods find it by name. Then the pods are replaced one after another, and
 one is killed. Each returns at another address with an empty folder, and all keys must still be there. A single pod keeps its folder.
-The file UPGRADE is the chart rendered with more nodes, which are then added as `helm upgrade` does. Secrets and config maps that
-the pods mount must be part of the description. Their files are in a temporary folder, to which the pods' paths are changed.
+The file UPGRADE is the chart rendered with more nodes, which are then added as `helm upgrade` does, and removed again.
+Secrets and config maps that the pods mount must be part of the description. Their files are in a temporary folder, to which the
+pods' paths are changed.
 
 Needs root, iproute2, redis-cli and PyYAML.
 """
@@ -18,6 +19,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -221,6 +223,15 @@ class Deployment:
         for pod in self.pods:
             self.wait_until_healthy(pod)
 
+    def shrink(self, count):
+        """Stops all pods after the first `count` at once, as Kubernetes does when `nodes` is lowered."""
+        self.pods, surplus = self.pods[:count], self.pods[count:]
+        with ThreadPoolExecutor(len(surplus)) as pool:
+            list(pool.map(lambda pod: self.children.stop(pod.name, 60), surplus))
+        for pod in surplus:
+            self.network.remove(pod.name)
+        self.network.publish(self.pods)
+
     def wait_until_healthy(self, pod):
         assert pod.health[0] == "larder"
 
@@ -277,6 +288,8 @@ def main():
             upgraded = list(pods_of_chart(filter(None, yaml.safe_load_all(Path(sys.argv[2]).read_text()))))
             deployment.upgrade(upgraded)
             deployment.check_keys(f"with {len(upgraded)} pods")
+            deployment.shrink(len(pods))
+            deployment.check_keys(f"with {len(pods)} pods again")
 
 
 if __name__ == "__main__":

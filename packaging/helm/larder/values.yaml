@@ -5,9 +5,9 @@
 # Pods. More than one form a cluster, which replaces failed nodes. A single node cannot become a cluster later.
 # Two are refused, as only one of them would vote.
 nodes: 1
-# Replicas of each shard. There are nodes / (replicas + 1) shards. Without replicas, a shard is down while its pod restarts.
-# After 10 s, the others take over its slots, empty. To keep its keys, set settings.cluster-abandon-after to a longer time, or to 0.
-# With settings.appendonly, the default is 0.
+# Replicas of each shard. There are nodes / (replicas + 1) shards. Without replicas, a pod that stops hands its keys to the others.
+# If one crashes, the others take over its slots after 10 s, empty. To keep its keys, set settings.cluster-abandon-after to a longer
+# time, or to 0. With settings.appendonly, the default is 0.
 replicas: 0
 
 image:
@@ -67,7 +67,7 @@ service:
   port: 6379
   annotations: {}
 
-# Saving takes time, and so does handing a shard over.
+# A pod of a cluster has two thirds of this time to hand its keys over (settings.shutdown-timeout), and the rest to save.
 terminationGracePeriodSeconds: 60
 
 podAnnotations: {}

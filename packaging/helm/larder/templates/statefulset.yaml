@@ -12,6 +12,11 @@
 {{- if and $isCluster (eq (int .Values.replicas) 0) (not $isDurable) }}
 {{- $_ := set $settings "cluster-abandon-after" "10s" }}
 {{- end }}
+{{- if $isCluster }}
+{{- $_ := set $settings "cluster-hand-over" "yes" }}
+{{- /* The last third of the grace period is for saving. */}}
+{{- $_ := set $settings "shutdown-timeout" (div (mul (int .Values.terminationGracePeriodSeconds) 2) 3) }}
+{{- end }}
 {{- range $setting, $value := .Values.settings }}
 {{- if not (hasKey $secrets $setting) }}
 {{- $_ := set $settings $setting $value }}
