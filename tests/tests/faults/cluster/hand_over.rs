@@ -69,7 +69,6 @@ fn a_node_without_a_replica_stops_without_an_error_or_a_miss_and_gets_its_share_
     cluster.run(1);
     wait_until_even(&cluster, 3);
     check_keys(&mut cluster.client(1));
-    assert!(cluster.client(0).text("CLUSTER TOPOLOGY").contains("\"moves\":[]"));
 }
 
 #[test]

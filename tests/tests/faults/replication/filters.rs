@@ -1,7 +1,7 @@
 //! Guards on replicas: Larder gets their filters, and Redis gets everything else.
 
-use larder_tests::Node;
 use larder_tests::chain::{ServerKind, follow, settle};
+use larder_tests::{Node, wait_until};
 
 /// Writes keys under the rule, also in a transaction.
 fn write(primary: &mut Node, name: &str) {
@@ -23,13 +23,19 @@ fn a_guard_works_on_a_promoted_replica() {
     write(&mut primary, "after");
     primary.check("CACHE.GUARD ADD g p:named", "1");
     settle(&mut [&mut primary, &mut replica]);
-    replica.check("REPLICAOF NO ONE", "OK");
+    primary.check("FAILOVER", "OK");
+    wait_until("the replica is promoted", || replica.text("ROLE").contains("master"));
     replica.check("CACHE.RULE SET p: guard g absent-value (none) negative-ttl 1s", "OK");
     replica.check("GET p:nosuch", r#""(none)""#);
     for key in ["p:before", "p:before:1", "p:after", "p:after:1", "p:named"] {
         replica.check(&format!("DEL {key}"), if key == "p:named" { "0" } else { "1" });
         replica.check(&format!("GET {key}"), "nil");
     }
+    // A replica that promotes itself may lack the latest keys of its primary.
+    settle(&mut [&mut replica, &mut primary]);
+    primary.check("REPLICAOF NO ONE", "OK");
+    primary.check("CACHE.RULE SET p: absent-value (none) negative-ttl 1s", "OK");
+    primary.check("GET p:nosuch", "nil");
 }
 
 #[test]
