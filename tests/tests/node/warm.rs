@@ -259,8 +259,9 @@ fn a_kill_undoes_no_change_and_the_newer_file_wins() {
         for _ in 0..2 {
             kill(node);
             node = start(home.folder(), &[("--save", "3600 1")]);
-            assert_eq!(preloaded(&mut node), "done");
+            let end = preloaded(&mut node);
             node.check("EXISTS session:1 late tagged page:1", "0");
+            assert_eq!(end, "done");
             node.check("MGET kept early added", r#"["old", "new", "new"]"#);
         }
         let log = node.log();

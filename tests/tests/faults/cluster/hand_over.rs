@@ -61,7 +61,7 @@ fn while_counting(cluster: &mut Cluster, through: usize, event: impl FnOnce(&mut
 #[test]
 fn a_node_without_a_replica_stops_without_an_error_or_a_miss_and_gets_its_share_back() {
     let _permit = under_load();
-    let mut cluster = start_cache(&[]);
+    let mut cluster = start_cache(&[("--shutdown-timeout", "25")]);
     while_counting(&mut cluster, 0, |cluster| cluster.stop(1));
     assert_eq!(slots_of(&cluster, 1), 0);
     check_keys(&mut cluster.client(2));
@@ -75,7 +75,7 @@ fn a_node_without_a_replica_stops_without_an_error_or_a_miss_and_gets_its_share_
 fn a_primary_with_a_replica_serves_until_no_node_forwards_to_it() {
     let _permit = under_load();
     let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), ("--routing", "forward")]);
-    for _ in 0..3 {
+    for _ in 0..5 {
         let primary = cluster.primary_of("count:0:0");
         let shard = [primary, cluster.replicas_of(primary)[0]];
         let through = (0..4).find(|node| !shard.contains(node)).unwrap();

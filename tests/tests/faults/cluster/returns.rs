@@ -192,7 +192,10 @@ fn a_removed_node_that_returns_rejoins_without_its_keys() {
     client.call(&format!("CLUSTER CHANGE leave {id}"));
     wait_until("the node can be removed", || !client.call(&format!("CLUSTER CHANGE forget {id}")).is_error());
     cluster.wait_for_log(2, "was removed from its cluster");
-    cluster.kill(2);
+    let snapshot = cluster.data(2).join("dump.rdb");
+    let old_keys = std::fs::read(&snapshot).unwrap();
+    cluster.stop(2);
+    std::fs::write(snapshot, old_keys).unwrap();
     for_all(&mut client, 100, "DEL key:#", "1");
     cluster.run(2);
     wait_until_even(&cluster, 3);
