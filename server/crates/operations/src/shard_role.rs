@@ -63,6 +63,7 @@ impl ShardRole {
             discard_data(engine);
         }
         if self.handing_over.is_some_and(|(epoch, _)| view.own_shard().map(|shard| shard.epoch) != Some(epoch)) {
+            engine.cluster.set_handed_over(engine.clock.steady_ms());
             self.end_hand_over(engine);
         }
         let was_known = std::mem::replace(&mut self.is_known, view.topology.node(view.me).is_some());

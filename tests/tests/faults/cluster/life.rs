@@ -82,7 +82,9 @@ struct Life<'a> {
 impl Life<'_> {
     fn prepare(&mut self) {
         self.serve_with_all();
-        let rule = format!("{ROW_PREFIX} lease on ttl-jitter 10% absent-value {ABSENT} negative-ttl 1h guard {GUARD}");
+        // A fill that a crash cuts off makes later ones doubtful for `lease-time`, which must end before misses count again.
+        let leases = "lease on lease-time 400ms lease-wait-max 100ms";
+        let rule = format!("{ROW_PREFIX} {leases} ttl-jitter 10% absent-value {ABSENT} negative-ttl 1h guard {GUARD}");
         self.cluster.client(0).check(&format!("CACHE.RULE SET {rule}"), "OK");
         for node in self.cluster.running_nodes() {
             wait_until("each node has the rule", || {
@@ -110,6 +112,7 @@ impl Life<'_> {
                 let new = self.cluster.add();
                 self.cluster.set(new, "--cluster-secret", "change this for more than one machine");
                 self.cluster.set(new, "--save", "3600 1");
+                self.cluster.set(new, "--shutdown-timeout", "30");
                 self.cluster.run(new);
             }
             Event::Drain => self.drain(node),

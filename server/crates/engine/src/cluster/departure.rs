@@ -3,13 +3,16 @@
 use super::view::Cluster;
 use larder_cluster::orchestrator::StopImpact;
 use parking_lot::Mutex;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 /// How long to wait for the cluster's leader to say what would be lost, if there is none and no majority to elect one.
 /// Its answer is valid for as long.
 pub const ANSWER_MAX: Duration = Duration::from_secs(3);
+
+/// How long a successor may take to learn that it is the primary, after its predecessor has.
+const SUCCESSOR_LEARNS_MS: u64 = 50;
 
 /// Whether the node is stopping, and the leader's answer with its time on [`Cluster::now`].
 #[derive(Default)]
@@ -18,6 +21,8 @@ pub(super) struct DepartureState {
     /// Whether there is a leader, or enough voters are reachable to elect one.
     is_answer_expected: AtomicBool,
     departure: Mutex<Option<(Duration, StopImpact)>>,
+    /// Until when the successor may not know that it has this node's shard, in `Clock::steady_ms`.
+    successor_learns_until_ms: AtomicU64,
 }
 
 impl Cluster {
@@ -47,6 +52,16 @@ impl Cluster {
         let view = self.view();
         let leads = view.is_primary && (self.holds_lease(&view) || self.is_between_leases());
         leads && view.own_shard().is_some_and(|shard| shard.in_sync.len() > 1)
+    }
+
+    /// Notes that the node has handed its shard to a replica.
+    pub fn set_handed_over(&self, steady_ms: u64) {
+        self.leaving.successor_learns_until_ms.store(steady_ms + SUCCESSOR_LEARNS_MS, Relaxed);
+    }
+
+    /// Whether the successor may still redirect clients back to this node.
+    pub fn has_just_handed_over(&self, steady_ms: u64) -> bool {
+        steady_ms < self.leaving.successor_learns_until_ms.load(Relaxed)
     }
 
     /// Marks the node as stopping.

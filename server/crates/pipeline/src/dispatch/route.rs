@@ -233,7 +233,9 @@ impl Call<'_> {
             Ok(()) if info.fan_out == FanOut::Single && !is_exec => return Ok(CommandRoute::Local),
             Ok(()) => None,
             // The new owner may not know yet that it has the slot.
-            Err(ErrorReply::Moved { .. }) if slots.is_some_and(|slots| self.engine.cluster.is_frozen(slots.first)) => {
+            Err(ErrorReply::Moved { .. })
+                if slots.is_some_and(|slots| self.has_just_left(slots.first, slot_access.view, session)) =>
+            {
                 return Ok(CommandRoute::Wait(Wait::RetryAt(self.engine.clock.steady_ms() + HANDOVER_RETRY_MS)));
             }
             Err(error) => Some(error),
@@ -264,6 +266,13 @@ impl Call<'_> {
             Some(slots) => self.route_by_keys(info, slot_access, session, slots, error),
             None => Err(error),
         }
+    }
+
+    /// Whether a slot has just got another primary, by a move or a hand-over. Other nodes repeat their requests themselves.
+    fn has_just_left(&self, slot: u16, view: &ClusterView, session: &Session) -> bool {
+        let cluster = &self.engine.cluster;
+        let may_be_handed_over = view.is_in_own_shard(slot) && !session.is_forwarder();
+        cluster.is_frozen(slot) || may_be_handed_over && cluster.has_just_handed_over(self.engine.clock.steady_ms())
     }
 
     /// Refuses a change of the functions before any primary has made it, if one could not.
