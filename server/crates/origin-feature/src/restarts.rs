@@ -64,8 +64,9 @@ pub fn import(engine: &Engine, record: &[u8]) {
 /// Decides about the keys that the node has loaded, and lets its feeds begin.
 pub fn start(engine: &Engine, has_files: bool) {
     let records = engine.read_through().saved_marks.lock().take().unwrap_or_default();
-    // The commands of an append-only file may have brought keys that reflect less.
-    let may_resume = !engine.store.is_replica() && !engine.settings.appendonly();
+    // The commands of an append-only file may have brought keys that reflect less. A cluster node has no role yet, and
+    // forgets the marks if it becomes a replica.
+    let may_resume = engine.replication.upstream().is_none() && !engine.settings.appendonly();
     let mut origins = engine.origins().all();
     origins.retain(|origin| !(may_resume && records.iter().any(|record| resume(engine, origin, record).is_some())));
     origins.iter().filter(|_| has_files).for_each(|origin| changes::distrust_loaded_keys(engine, &origin.name));
