@@ -137,6 +137,8 @@ enum MoveError {
     LargeKeyTooBusy,
     #[error("the replication stream is invalid")]
     InvalidStream,
+    #[error("its function libraries cannot be read")]
+    InvalidLibraries,
 }
 
 /// Moves slots until the node is stopping.
@@ -359,6 +361,8 @@ struct OutgoingMove<'a> {
     connection: TargetConnection,
     /// Whether the target takes write times. Earlier versions do not.
     sends_write_times: bool,
+    /// The version of this node's function libraries before they were merged with the target's.
+    functions_version: u64,
     cursor: StreamCursor<'a>,
     tracker: CopyTracker,
     /// Empty unless a large key is being sent.
@@ -390,9 +394,8 @@ impl<'a> OutgoingMove<'a> {
         let in_slots = slots.iter().flat_map(|slot| engine.store.databases_in_slot(slot.number()));
         connection.check_database(in_slots.max().unwrap_or(0))?;
         let sends_write_times = connection.has_command("CACHE.WRITTEN")?;
-        if connection.has_command("FUNCTION")? {
-            function_sync::compare(engine, view, &mut connection, view.topology.has_slots(target))?;
-        }
+        let functions_version = engine.functions.version();
+        function_sync::merge(engine, view, &mut connection)?;
         let mut is_moving = Box::new([false; SLOTS as usize]);
         slots.iter().for_each(|slot| is_moving[slot.index()] = true);
         let epochs = (own.epoch, other.epoch);
@@ -410,6 +413,7 @@ impl<'a> OutgoingMove<'a> {
             is_moving,
             connection,
             sends_write_times,
+            functions_version,
             cursor,
             tracker,
             deferred: DeferredWrites::default(),
@@ -430,6 +434,10 @@ impl<'a> OutgoingMove<'a> {
             self.connection.wait_for_replies(CONFIRM_MAX)?;
             // A target with a slow disk needs as long for the rest, which may also wait for a sync that has just started.
             let confirm_max = CONFIRM_MAX.min(HOLD_MAX + 2 * began.elapsed());
+            if engine.functions.version() != self.functions_version {
+                // A node that did not know about this move yet has not sent its change to the target.
+                function_sync::merge(engine, &engine.cluster.view(), &mut self.connection)?;
+            }
             self.step_done(SlotMoveStep::Confirmed);
             let slots = self.slots.clone();
             // Invalidations of key groups are applied here first, so that they reach the target through the stream.

@@ -3,16 +3,20 @@
 //! Changes come from commands that hold the barrier, or while the node loads its data. So there is never more than one
 //! at a time.
 //!
-//! In a cluster, the libraries have a **stamp**: the time of their last change. It travels with them in files and in the
-//! stream. When two primaries find that their libraries differ, as after a restart, those with the later stamp win.
+//! In a cluster, each library has a **stamp**: the time of its last change. The stamps travel with the libraries in files and
+//! in the stream. When two primaries differ, as after a restart, they merge their libraries, and the later stamp wins.
+
+mod stamps;
+
+pub use stamps::{StampedLibraries, Stamps};
 
 use larder_base::hash;
 use larder_base::hash::ProcessHasher;
-use larder_base::number::parse_i64;
 use larder_persist::rdb::{self, RestoreError};
 use larder_request::error_reply::ErrorReply;
 use larder_script::library::Library;
 use parking_lot::{Mutex, RwLock};
+use stamps::Stamp;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,12 +27,6 @@ static LAST_VERSION: AtomicU64 = AtomicU64::new(1);
 
 const RELAYED_MAX: usize = 1024;
 
-/// The start of the record that carries the stamp.
-const STAMP_PREFIX: &str = "larder-functions:";
-
-/// The field of `CLUSTER INFO` that shows the stamp.
-pub const STAMP_FIELD: &str = "cluster_functions_stamp";
-
 /// The libraries, and a version that differs after each change.
 #[derive(Default)]
 pub struct FunctionRegistry {
@@ -38,15 +36,12 @@ pub struct FunctionRegistry {
     changes: AtomicU64,
     /// Hashes of the latest changes that came from another primary, and that no client has asked of this node yet.
     relayed: Mutex<VecDeque<u64>>,
-    /// In milliseconds since 1970; 0 if there is none.
-    stamp: AtomicU64,
+    /// Written after the libraries and read before them, so that no reader sees old code under a new stamp.
+    stamps: Mutex<Stamps>,
     /// Whether the libraries were compared with those of the other primaries since this node got its slots.
     is_compared: AtomicBool,
-}
-
-/// The record that carries a stamp.
-pub fn stamp_record(stamp: u64) -> String {
-    format!("{STAMP_PREFIX}{stamp}")
+    /// The number of merges that have loaded or deleted a library.
+    merges: AtomicU64,
 }
 
 #[derive(Clone, Default)]
@@ -88,38 +83,83 @@ impl FunctionRegistry {
         self.changes.fetch_add(1, Relaxed);
     }
 
-    pub fn stamp(&self) -> u64 {
-        self.stamp.load(Relaxed)
+    pub fn merges(&self) -> u64 {
+        self.merges.load(Relaxed)
+    }
+
+    pub fn stamps(&self) -> Stamps {
+        self.stamps.lock().clone()
+    }
+
+    /// The libraries with their stamps.
+    pub fn stamped(&self) -> StampedLibraries {
+        let stamps = self.stamps();
+        let codes = self.libraries().iter().map(|library| (library.name.clone(), Box::from(&*library.code))).collect();
+        StampedLibraries { codes, stamps }
     }
 
     pub fn set_compared(&self, is_compared: bool) {
         self.is_compared.store(is_compared, Relaxed);
     }
 
-    /// Stamps a change, and returns the stamp. Libraries that may lack earlier changes get none, or they would win.
-    pub fn stamp_change(&self, now_ms: u64) -> Option<u64> {
-        if !self.is_compared.load(Relaxed) {
-            return None;
+    /// Stamps a library that a client has just loaded or deleted.
+    ///
+    /// `is_conditional` means that the load would have failed had the library existed. A node that has not compared yet may
+    /// just not know of it. Its load gets no stamp, or it would win although the other primaries have refused it.
+    pub fn stamp_change(&self, name: &[u8], is_conditional: bool, now_ms: u64) {
+        let is_deletion = !self.libraries().by_name.contains_key(name);
+        let mut stamps = self.stamps.lock();
+        let unix_ms = match stamps.get(name) {
+            Some(former) => now_ms.max(former.unix_ms.saturating_add(1)),
+            None if is_conditional && !self.is_compared.load(Relaxed) => return,
+            None => now_ms,
+        };
+        stamps.set(name, Stamp { unix_ms, is_deletion });
+    }
+
+    /// Takes what another primary has changed later than this one. Returns whether there was anything.
+    pub fn merge(&self, other: &StampedLibraries) -> bool {
+        let own = self.stamped();
+        let later = other.later_than(&own);
+        let mut changed: Vec<&[u8]> = later.iter().map(|(name, _)| *name).collect();
+        changed.retain(|name| own.codes.get(*name) != other.codes.get(*name));
+        // All are deleted first, since a function may have moved from one library to another.
+        for name in &changed {
+            self.delete(name);
         }
-        let stamp = now_ms.max(self.stamp() + 1);
-        self.stamp.store(stamp, Relaxed);
-        Some(stamp)
+        for name in &changed {
+            let code = other.codes.get(*name);
+            if let Some(code) = code {
+                self.keep(code);
+            }
+            // The client's own request may still be on its way here.
+            self.set_relayed(code.map_or(*name, |code| code), true);
+        }
+        if !changed.is_empty() {
+            tracing::info!(libraries = changed.len(), "taking later function libraries from another primary");
+            self.merges.fetch_add(1, Relaxed);
+        }
+        let mut stamps = self.stamps.lock();
+        for (name, stamp) in &later {
+            stamps.set(name, *stamp);
+        }
+        !later.is_empty()
     }
 
-    /// Takes a record, and returns whether it is a [`stamp_record`].
-    pub fn import_record(&self, record: &[u8]) -> bool {
-        let Some(stamp) = record.strip_prefix(STAMP_PREFIX.as_bytes()).and_then(parse_i64) else { return false };
-        self.stamp.store(stamp.unsigned_abs(), Relaxed);
-        true
+    /// Takes the stamps from a record, if it has them.
+    pub fn import_record(&self, record: &[u8]) {
+        if let Some(stamps) = Stamps::from_record(record) {
+            *self.stamps.lock() = stamps;
+        }
     }
 
-    /// Drops the libraries with their stamp, to load those of a primary.
+    /// Drops the libraries with their stamps, to load those of a primary.
     pub fn discard(&self) {
         self.clear();
-        self.stamp.store(0, Relaxed);
+        *self.stamps.lock() = Stamps::default();
     }
 
-    /// Notes whether the change with this code, name or payload came from another primary. Returns the former note.
+    /// Notes whether the change with this code or name came from another primary. Returns the former note.
     pub fn set_relayed(&self, change: &[u8], is_relayed: bool) -> bool {
         let (mut relayed, change) = (self.relayed.lock(), hash::of(change));
         let was_relayed = relayed.contains(&change);
@@ -152,7 +192,7 @@ impl FunctionRegistry {
     /// and for replicas, but has no functions.
     pub fn keep(&self, code: &[u8]) {
         let Err(error) = self.load(code, true) else { return };
-        let name = library_name(code).unwrap_or(b"unnamed");
+        let name = &*library_name(code);
         tracing::warn!(
             library = %String::from_utf8_lossy(name),
             "a function library cannot be used here: {error}. It is kept for snapshots and replicas"
@@ -228,6 +268,16 @@ pub fn read_dump(payload: &[u8]) -> Result<Vec<Vec<u8>>, ErrorReply> {
     })
 }
 
+/// The libraries of a `FUNCTION DUMP` with their stamps.
+///
+/// # Errors
+///
+/// Redis's error for an invalid payload.
+pub fn read_stamped(payload: &[u8], stamps: Stamps) -> Result<StampedLibraries, ErrorReply> {
+    let codes = read_dump(payload)?.into_iter().map(|code| (library_name(&code), code.into())).collect();
+    Ok(StampedLibraries { codes, stamps })
+}
+
 impl Libraries {
     /// All libraries, in the order of their names.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Library>> {
@@ -255,17 +305,6 @@ impl Libraries {
 
     pub fn with_code(&self, code: &[u8]) -> Option<Arc<Library>> {
         self.iter().find(|library| *library.code == *code && !library.functions.is_empty()).cloned()
-    }
-
-    /// Whether these include all libraries of a `FUNCTION DUMP`.
-    pub fn contain_dump(&self, payload: &[u8]) -> bool {
-        read_dump(payload).is_ok_and(|codes| codes.iter().all(|code| self.with_code(code).is_some()))
-    }
-
-    /// Whether a `FUNCTION DUMP` of another Larder has exactly these libraries.
-    pub fn equal_dump(&self, payload: &[u8]) -> bool {
-        read_dump(payload)
-            .is_ok_and(|codes| codes.iter().map(Vec::as_slice).eq(self.iter().map(|library| &*library.code)))
     }
 
     /// The payload of `FUNCTION DUMP`.
@@ -309,9 +348,12 @@ pub fn log(level: u8, text: &[u8]) {
 }
 
 /// The name of a library that may be invalid, from its first line: `#!lua name=lib`.
-fn library_name(code: &[u8]) -> Option<&[u8]> {
-    let line = code.strip_prefix(b"#!")?.split(|&byte| byte == b'\n').next()?;
-    line.split(u8::is_ascii_whitespace).find_map(|word| word.strip_prefix(b"name="))
+pub fn library_name(code: &[u8]) -> Box<[u8]> {
+    if let Ok(library) = Library::read(code) {
+        return library.name;
+    }
+    let line = code.strip_prefix(b"#!").and_then(|rest| rest.split(|&byte| byte == b'\n').next()).unwrap_or_default();
+    line.split(u8::is_ascii_whitespace).find_map(|word| word.strip_prefix(b"name=")).unwrap_or(b"unnamed").into()
 }
 
 #[cfg(test)]
@@ -342,6 +384,46 @@ mod tests {
         assert_eq!(replica.libraries().dump(), payload);
         assert!(replica.delete(b"other"));
         assert_eq!(names(&replica), ["lib"]);
+    }
+
+    #[test]
+    fn a_merge_keeps_a_change_that_has_not_reached_the_other_primary_yet() {
+        let [early, late] = [FunctionRegistry::default(), FunctionRegistry::default()];
+        for registry in [&early, &late] {
+            registry.keep(USABLE);
+            registry.stamp_change(b"lib", false, 1);
+        }
+        let read_before = late.stamped();
+        early.delete(b"lib");
+        early.stamp_change(b"lib", true, 2);
+        assert!(!early.merge(&read_before));
+        assert!(early.libraries().is_empty());
+        assert!(late.merge(&early.stamped()));
+        assert!(late.libraries().is_empty());
+        assert!(late.set_relayed(b"lib", false), "the deletion is confirmed when it arrives");
+    }
+
+    #[test]
+    fn a_merge_moves_a_function_between_libraries() {
+        let [old, new] = [FunctionRegistry::default(), FunctionRegistry::default()];
+        old.keep(USABLE);
+        new.keep(b"#!lua name=heir\nredis.register_function('f', function() end)");
+        new.stamp_change(b"lib", false, 1);
+        assert!(old.merge(&new.stamped()));
+        assert_eq!(names(&old), ["heir"]);
+        assert!(old.libraries().find(b"f").is_some());
+    }
+
+    #[test]
+    fn a_load_that_only_an_empty_primary_has_accepted_does_not_win() {
+        let [empty, other] = [FunctionRegistry::default(), FunctionRegistry::default()];
+        other.keep(USABLE);
+        other.stamp_change(b"lib", false, 1);
+        empty.keep(b"#!lua name=lib\nredis.register_function('refused', function() end)");
+        empty.stamp_change(b"lib", true, 2);
+        assert!(!other.merge(&empty.stamped()));
+        assert!(empty.merge(&other.stamped()));
+        assert!(empty.libraries().with_code(USABLE).is_some());
     }
 
     #[test]

@@ -417,20 +417,20 @@ impl Engine {
         self.features.all.iter().for_each(|feature| feature.handle(self, event));
     }
 
-    /// Collects the records of all features, and the stamp of the functions.
+    /// Collects the records of all features, and the stamps of the function libraries.
     pub fn export_records(&self, place: RecordPlace<'_>, mut emit: impl FnMut(&[u8])) {
-        let stamp = self.functions.stamp();
-        if stamp > 0 && matches!(place, RecordPlace::SnapshotStart | RecordPlace::EmptySnapshot) {
-            emit(functions::stamp_record(stamp).as_bytes());
+        if matches!(place, RecordPlace::SnapshotStart | RecordPlace::EmptySnapshot) {
+            let stamps = self.functions.stamps();
+            if !stamps.is_empty() {
+                emit(&stamps.to_record());
+            }
         }
         self.features.all.iter().for_each(|feature| feature.export(self, place, &mut emit));
     }
 
     /// Passes a record to all features.
     pub fn import_record(&self, record: &[u8], is_of_slot_move: bool) {
-        if self.functions.import_record(record) && is_of_slot_move {
-            self.replication.append_capability(record);
-        }
+        self.functions.import_record(record);
         self.features.all.iter().for_each(|feature| feature.import(self, record, is_of_slot_move));
     }
 

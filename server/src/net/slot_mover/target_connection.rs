@@ -172,29 +172,27 @@ impl TargetConnection {
     /// If there is no valid answer within `time`.
     pub fn topology_epoch(&mut self, time: Duration) -> Result<u64, TargetError> {
         self.connection.set_read_timeout(Some(time)).map_err(TargetError::Broken)?;
-        self.cluster_info("cluster_current_epoch")?.ok_or(TargetError::NoEpoch)
-    }
-
-    /// Asks for a number in `CLUSTER INFO`. All earlier commands must have been answered.
-    ///
-    /// # Errors
-    ///
-    /// If the connection is broken.
-    pub fn cluster_info(&mut self, field: &str) -> Result<Option<u64>, TargetError> {
         let info = self.connection.call(&["CLUSTER", "INFO"]).map_err(TargetError::Broken)?;
         let info = String::from_utf8_lossy(info.as_bytes().unwrap_or_default()).into_owned();
-        Ok(info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.trim().parse().ok()))
+        let epoch = info.lines().find_map(|line| line.strip_prefix("cluster_current_epoch:"));
+        epoch.and_then(|epoch| epoch.trim().parse().ok()).ok_or(TargetError::NoEpoch)
     }
 
-    /// Asks for the target's function libraries. All earlier commands must have been answered.
+    /// Asks for the record of the target's function stamps, which earlier versions lack, and for the dump of its libraries.
+    /// All earlier commands must have been answered.
     ///
     /// # Errors
     ///
     /// If the connection is broken, or the target refuses.
-    pub fn function_dump(&mut self) -> Result<Vec<u8>, TargetError> {
-        match self.connection.call(&["FUNCTION", "DUMP"]).map_err(TargetError::Broken)? {
-            Reply::Error(text) => Err(TargetError::Rejected(String::from_utf8_lossy(&text).into_owned())),
-            reply => Ok(reply.as_bytes().unwrap_or_default().to_vec()),
+    pub fn function_dump(&mut self) -> Result<(Option<Vec<u8>>, Vec<u8>), TargetError> {
+        let reply = self.connection.call(&["FUNCTION", "DUMP"]).map_err(TargetError::Broken)?;
+        if let Reply::Error(text) = &reply {
+            return Err(TargetError::Rejected(String::from_utf8_lossy(text).into_owned()));
+        }
+        let bytes = |reply: &Reply| reply.as_bytes().unwrap_or_default().to_vec();
+        match reply.as_slice() {
+            Some([record, dump]) => Ok((Some(bytes(record)), bytes(dump))),
+            _ => Ok((None, bytes(&reply))),
         }
     }
 

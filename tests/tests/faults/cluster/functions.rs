@@ -2,7 +2,7 @@
 
 use crate::cluster::side_by_side;
 use larder_tests::cluster::Cluster;
-use larder_tests::wait_until;
+use larder_tests::{TestClient, wait_until};
 
 /// The command that loads a library whose function of the same name returns a number.
 fn load(options: &str, name: &str, number: u32) -> String {
@@ -99,4 +99,84 @@ fn a_load_just_after_a_crash_is_either_refused_or_reaches_all_primaries() {
     cluster.run(2);
     cluster.wait_until_healthy();
     wait_until("the node has the same libraries", || call(&cluster, 2, "a") == expected);
+}
+
+#[test]
+fn a_change_reaches_a_primary_that_is_about_to_get_its_first_slots() {
+    let _permit = side_by_side();
+    let mut cluster = three(&[("--enable-debug-command", "local")]);
+    let mut client = cluster.client(0);
+    client.check(&load("", "deleted", 1), "deleted");
+    for source in 0..3 {
+        cluster.client(source).check("DEBUG MOVE-STOP confirmed", "OK");
+    }
+    let new = cluster.add();
+    cluster.run(new);
+    cluster.wait_for_log(0, "MOVE-STOP: the move to ");
+    assert_eq!(call(&cluster, new, "deleted"), "1");
+    client.check("FUNCTION DELETE deleted", "OK");
+    client.check("FUNCTION DELETE deleted", "ERR Library not found");
+    client.check("MULTI", "OK");
+    client.check(&load("", "added", 1), "QUEUED");
+    client.check("EXEC", "[\"added\"]");
+    check_everywhere(&cluster, "deleted", NOT_FOUND);
+    check_everywhere(&cluster, "added", "1");
+}
+
+#[test]
+fn a_change_holds_on_all_primaries_while_a_new_one_gets_its_slots() {
+    let _permit = side_by_side();
+    let mut cluster = three(&[("--routing", "forward")]);
+    cluster.client(0).check(&load("", "kept", 1), "kept");
+    let new = cluster.add();
+    cluster.run(new);
+    let port = cluster.address(new).port();
+    let slots_of_new = |cluster: &Cluster| cluster.status().at(port).map_or(0, |line| line.slot_count());
+    let mut clients: Vec<TestClient> = (0..=new).map(|node| cluster.client(node)).collect();
+    // Each move compares the libraries, so changes follow each other closely to meet one.
+    cluster.wait_until("the new shard has got slots in many moves", |cluster| {
+        let slots = slots_of_new(cluster);
+        let serving = if slots > 0 { 4 } else { 3 };
+        for origin in [0, 1, 2].repeat(5) {
+            let changes = [
+                (load("", "lib", 1), "lib", "1"),
+                (load("REPLACE", "lib", 2), "lib", "2"),
+                ("FUNCTION DELETE lib".to_owned(), "OK", NOT_FOUND),
+            ];
+            for (change, reply, result) in changes {
+                clients[origin].check(&change, reply);
+                for client in &mut clients[..serving] {
+                    client.check("FCALL lib 0", result);
+                    client.check("FCALL kept 0", "1");
+                }
+            }
+        }
+        slots >= 400
+    });
+}
+
+#[test]
+fn a_replica_keeps_the_libraries_and_deletions_that_its_primary_has_merged() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::start(6, &[("--cluster-replicas", "1")]);
+    let [late, other] =
+        [0, 1].map(|nth| (0..6).filter(|node| !cluster.replicas_of(*node).is_empty()).nth(nth).unwrap());
+    let replica = cluster.replicas_of(late)[0];
+    let mut client = cluster.client(other);
+    client.check(&load("", "deleted", 1), "deleted");
+    wait_until("the replica has the library", || cluster.client(replica).text("FUNCTION LIST").contains("deleted"));
+    for node in [late, replica] {
+        cluster.client(node).check("SAVE", "OK");
+    }
+    client.check("FUNCTION FLUSH", "OK");
+    client.check(&load("", "kept", 1), "kept");
+    cluster.kill(replica);
+    cluster.kill(late);
+    cluster.run_all();
+    cluster.wait_until_healthy();
+    let expected = client.text("FUNCTION LIST");
+    assert!(expected.contains("kept") && !expected.contains("deleted"), "{expected}");
+    for node in 0..6 {
+        wait_until("the node has the same libraries", || cluster.client(node).text("FUNCTION LIST") == expected);
+    }
 }

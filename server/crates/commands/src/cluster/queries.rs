@@ -6,7 +6,6 @@ use larder_cluster::id::{Id, ShardId};
 use larder_cluster::topology::{ClusterNode, NodeEndpoint, Shard};
 use larder_engine::Engine;
 use larder_engine::cluster::{Availability, ClusterView, Health, PeerStatuses, SlotMark, SlotRange};
-use larder_engine::functions::STAMP_FIELD;
 use larder_operations::topology;
 use larder_wire::slot::SLOTS;
 use std::collections::BTreeSet;
@@ -372,7 +371,6 @@ pub fn cluster_info_text(engine: &Engine, view: Arc<ClusterView>) -> String {
         ("total_cluster_links_buffer_limit_exceeded", 0),
         ("cluster_voters", availability.control.voters.len() as u64),
         ("cluster_voters_reachable", availability.reachable_voters() as u64),
-        (STAMP_FIELD, engine.functions.stamp()),
     ];
     let mut text = format!("cluster_state:{}\r\n", if is_ok { "ok" } else { "fail" });
     fields.iter().for_each(|(name, value)| {

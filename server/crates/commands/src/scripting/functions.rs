@@ -4,7 +4,7 @@ use super::{EVAL, EVAL_RO, SCRIPTING, kill_running};
 use crate::help::HELP;
 use larder_base::glob;
 use larder_engine::context::{Ctx, Outcome, REPLIED};
-use larder_engine::functions::{RestorePolicy, stamp_record};
+use larder_engine::functions::{Libraries, RestorePolicy, Stamps, library_name, read_dump, read_stamped};
 use larder_engine::row::{
     Command, CommandGroup, Flags, KeyAccess, LockScope, Reach, ReplyMerge, int, key, one_of, pattern, text, token,
 };
@@ -144,38 +144,58 @@ pub const FUNCTION: Command = Command {
 const ENGINE: &str = "LUA";
 
 /// Lets each primary of a cluster confirm a change once. The first one relays it to the others, but a cluster client
-/// also sends it to each of them. `in_effect` returns the result of a change that has already been made.
+/// also sends it to each of them. `changes` are the codes that it loads, or the name that it deletes. `in_effect` returns
+/// the result of a change that has already been made.
 fn once_per_primary<T>(
     cx: &Ctx<'_>,
-    change: &[u8],
+    changes: &[impl AsRef<[u8]>],
     result: Result<T, ErrorReply>,
     in_effect: impl FnOnce() -> Option<T>,
 ) -> Result<T, ErrorReply> {
     let is_relayed = match cx.session.kind {
         SessionKind::Forwarder(ForwardedClients { node: Some(node), .. }) if cx.session.atomic.is_none() => {
             let view = cx.engine.cluster.view();
-            node != view.me && view.topology.is_primary(node)
+            // A primary that waits for its first slots may lack libraries, so it leaves the verdict to the others.
+            let has_slots = view.shard.is_some_and(|shard| view.topology.has_slots(shard));
+            node != view.me && view.topology.is_primary(node) || !has_slots
         }
         _ => false,
     };
     let functions = &cx.engine.functions;
-    if result.is_ok() {
-        functions.set_relayed(change, is_relayed);
-        stamp_change(cx);
+    let error = match result {
+        Ok(done) => {
+            for change in changes {
+                functions.set_relayed(change.as_ref(), is_relayed);
+            }
+            return Ok(done);
+        }
+        Err(error) => error,
+    };
+    let was_relayed = || changes.iter().all(|change| functions.set_relayed(change.as_ref(), false));
+    match in_effect() {
+        Some(done) if is_relayed || cx.session.is_primary() || was_relayed() => Ok(done),
+        _ => Err(error),
     }
-    let may_repeat = || is_relayed || cx.session.is_primary() || functions.set_relayed(change, false);
-    result.or_else(|error| in_effect().filter(|_| may_repeat()).ok_or(error))
 }
 
-/// Stamps a client's change of the libraries. Replicas and other primaries bring their stamps along.
-fn stamp_change(cx: &Ctx<'_>) {
-    if cx.session.is_primary() || cx.session.kind == SessionKind::SlotImport {
+/// Stamps the libraries that a client has changed. Replicas and other primaries bring their stamps along.
+fn stamp_changes(cx: &Ctx<'_>, names: &[impl AsRef<[u8]>], is_conditional: bool) {
+    if !cx.engine.cluster.is_on() || cx.session.is_primary() || cx.session.kind == SessionKind::SlotImport {
         return;
     }
-    if let Some(stamp) = cx.engine.functions.stamp_change(cx.now_ms()) {
-        cx.replicate_as_is();
-        cx.replicate_addition(&[b"REPLCONF", b"CAPA", stamp_record(stamp).as_bytes()]);
+    for name in names {
+        cx.engine.functions.stamp_change(name.as_ref(), is_conditional, cx.now_ms());
     }
+    cx.replicate_as_is();
+    replicate_stamps(cx);
+}
+
+fn replicate_stamps(cx: &Ctx<'_>) {
+    cx.replicate_addition(&[b"REPLCONF", b"CAPA", &cx.engine.functions.stamps().to_record()]);
+}
+
+fn names_of(libraries: &Libraries) -> Vec<Box<[u8]>> {
+    libraries.iter().map(|library| library.name.clone()).collect()
 }
 
 fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
@@ -194,7 +214,9 @@ fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return REPLIED;
     }
     let functions = &cx.engine.functions;
-    let library = once_per_primary(cx, code, functions.load(code, replaces), || functions.libraries().with_code(code))?;
+    let loaded = functions.load(code, replaces);
+    let library = once_per_primary(cx, &[code], loaded, || functions.libraries().with_code(code))?;
+    stamp_changes(cx, &[&library.name], !replaces);
     cx.reply.bulk(&library.name);
     REPLIED
 }
@@ -202,7 +224,8 @@ fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
 fn delete(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let name = args.word()?;
     let deleted = cx.engine.functions.delete(name).then_some(()).ok_or(ErrorReply::text("ERR Library not found"));
-    once_per_primary(cx, name, deleted, || Some(()))?;
+    once_per_primary(cx, &[name], deleted, || Some(()))?;
+    stamp_changes(cx, &[name], false);
     cx.reply.ok();
     REPLIED
 }
@@ -214,13 +237,19 @@ fn flush(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     if !args.is_empty() && !args.take("SYNC") && !args.take("ASYNC") {
         return Err(ErrorReply::text("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
     }
+    let names = names_of(&cx.engine.functions.libraries());
     cx.engine.functions.clear();
-    stamp_change(cx);
+    stamp_changes(cx, &names, false);
     cx.reply.ok();
     REPLIED
 }
 
 fn dump(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
+    if cx.session.kind == SessionKind::SlotImport {
+        // Another primary asks, which needs the stamps for a merge.
+        cx.reply.array(2);
+        cx.reply.bulk(&cx.engine.functions.stamps().to_record());
+    }
     cx.reply.bulk(&cx.engine.functions.libraries().dump());
     REPLIED
 }
@@ -230,6 +259,11 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         return Err(ErrorReply::subcommand_syntax("FUNCTION", args.words().get(1)));
     }
     let payload = args.word()?;
+    if cx.session.kind == SessionKind::SlotImport
+        && let Some(stamps) = args.peek().and_then(Stamps::from_record)
+    {
+        return merge(cx, payload, stamps);
+    }
     let policy = if args.is_empty() || args.take("APPEND") {
         RestorePolicy::Append
     } else if args.take("REPLACE") {
@@ -242,11 +276,30 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         ));
     };
     let functions = &cx.engine.functions;
-    let in_effect = || (policy == RestorePolicy::Append && functions.libraries().contain_dump(payload)).then_some(());
-    if cx.session.is_primary() || cx.session.kind == SessionKind::SlotImport {
+    if cx.session.is_primary() {
         functions.keep_restored(payload, policy)?;
+        cx.reply.ok();
+        return REPLIED;
+    }
+    let codes = read_dump(payload)?;
+    let mut names = if policy == RestorePolicy::Flush { names_of(&functions.libraries()) } else { Vec::new() };
+    names.extend(codes.iter().map(|code| library_name(code)));
+    let are_loaded = || codes.iter().all(|code| functions.libraries().with_code(code).is_some());
+    let in_effect = || (policy == RestorePolicy::Append && are_loaded()).then_some(());
+    once_per_primary(cx, &codes, functions.restore(payload, policy), in_effect)?;
+    stamp_changes(cx, &names, policy == RestorePolicy::Append);
+    cx.reply.ok();
+    REPLIED
+}
+
+/// `FUNCTION RESTORE` from another primary, which has stamps in place of a policy. Replicas get the result.
+fn merge(cx: &mut Ctx<'_>, payload: &[u8], stamps: Stamps) -> Outcome {
+    let functions = &cx.engine.functions;
+    if functions.merge(&read_stamped(payload, stamps)?) {
+        cx.replicate(&[b"FUNCTION", b"RESTORE", &functions.libraries().dump(), b"FLUSH"]);
+        replicate_stamps(cx);
     } else {
-        once_per_primary(cx, payload, functions.restore(payload, policy), in_effect)?;
+        cx.replicate_nothing();
     }
     cx.reply.ok();
     REPLIED

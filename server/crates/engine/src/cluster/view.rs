@@ -17,6 +17,7 @@ use larder_config::{NamedVariants, Routing};
 use larder_request::error_reply::ErrorReply;
 use larder_wire::slot::{SLOTS, Slot};
 use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64};
@@ -151,6 +152,13 @@ impl ClusterView {
     /// The slots with an owner, in ascending order.
     pub fn slot_ranges(&self) -> &[SlotRange] {
         &self.slot_ranges
+    }
+
+    /// The shards that serve slots, and after them those that are about to get their first ones.
+    pub fn serving_and_importing_shards(&self) -> Vec<ShardId> {
+        let serving: BTreeSet<ShardId> = self.slot_ranges.iter().map(|range| range.shard).collect();
+        let importing: BTreeSet<ShardId> = self.topology.moves().values().map(|slot_move| slot_move.to).collect();
+        serving.iter().chain(importing.difference(&serving)).copied().collect()
     }
 
     /// Whether this node's shard serves all slots, so that no key is elsewhere.

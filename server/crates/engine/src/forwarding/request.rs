@@ -266,6 +266,9 @@ impl ForwardedRequest {
                 let keys: Vec<u32> = (0..((end - first) / step) as u32).collect();
                 self.split_keys(&keys, view)?.into_iter().map(ForwardedPart::due).collect()
             }
+            ForwardPlan::All { gather: ReplyMerge::AllServingOk, .. } => {
+                view.serving_and_importing_shards().into_iter().map(PartTarget::Shard).map(ForwardedPart::due).collect()
+            }
             ForwardPlan::All { .. } => {
                 shards(view).into_iter().map(PartTarget::Shard).map(ForwardedPart::due).collect()
             }

@@ -53,7 +53,8 @@ pub enum ReplyMerge {
     Min,
     /// Any reply, since all are `OK`.
     AllOk,
-    /// Like [`ReplyMerge::AllOk`], without the shards that are down. They catch up when they return.
+    /// Like [`ReplyMerge::AllOk`], without the shards that are down. They catch up when they return. Shards that
+    /// are about to get their first slots take part.
     AllServingOk,
     /// A reply that is no error, or else the first error that is not `NOTBUSY`.
     AnyOk,

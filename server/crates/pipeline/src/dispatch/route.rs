@@ -290,7 +290,7 @@ impl Call<'_> {
     /// `output_offset`, and is held until they have answered.
     pub fn relay_to_primaries(&self, requests: Vec<Arc<[u8]>>, output_offset: usize, session: &mut Session) {
         let view = self.engine.cluster.view();
-        let shards = view.slot_ranges().iter().filter_map(|range| view.topology.shard(range.shard));
+        let shards = view.serving_and_importing_shards().into_iter().filter_map(|shard| view.topology.shard(shard));
         let nodes: BTreeSet<Id> = shards.map(|shard| shard.primary).filter(|id| *id != view.me).collect();
         if nodes.is_empty() {
             return;
