@@ -226,7 +226,15 @@ pub(super) fn set_without_expiry_event(
     set_or_delete_expired(cx, key, kept.value(cx, value), kept.expiry_ms);
     kept.apply(cx, key);
     let applied = if kept.expiry_ms == requested { until } else { kept.expiry_ms };
-    if mode == SetMode::Conditional && cx.is_recorded() && kept.needs_condition_on_replicas(cx, key) {
+    if kept.meta.is_marker()
+        && cx.engine.cluster.is_on()
+        && let Some(until) = kept.expiry_ms
+        && !has_passed(until, cx.due_ms())
+    {
+        // Rules travel apart from the stream, so a replica may not have this one yet.
+        let mut digits = Digits::new();
+        cx.replicate(&[b"CACHE.SET", key.bytes, value, b"PXAT", digits.format(until).as_bytes(), b"NEGATIVE"]);
+    } else if mode == SetMode::Conditional && cx.is_recorded() && kept.needs_condition_on_replicas(cx, key) {
         replicate_conditional_set(cx, key, value, kept.expiry_ms);
     } else {
         replicate_set(cx, key, value, applied, expiry);
