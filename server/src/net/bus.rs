@@ -199,6 +199,8 @@ struct Bus {
     /// The policies that a member has sent while this node is joining.
     offered_policies: Option<String>,
     shard_role: ShardRole,
+    /// The earliest time at which this stopping node leaves its shard to others. Later restarts do not move it.
+    may_leave_at: Option<Duration>,
     /// The lease from the leader, as the keeper knows it.
     leader_lease: Option<(u64, Duration)>,
     ticks: u64,
@@ -271,6 +273,7 @@ impl Bus {
             membership,
             offered_policies: None,
             shard_role: ShardRole::new(options.keeps_data),
+            may_leave_at: None,
             leader_lease: None,
             ticks: 0,
             keeper,
@@ -499,7 +502,9 @@ impl Bus {
                     notifications::announce_slot_moves(&self.engine, &view);
                     let changes = self.shard_role.review_replicas(&self.engine, &view);
                     let changes = changes.into_iter().chain(self.engine.cluster.renouncement(&view));
-                    changes.for_each(|change| control.submit(now, 0, ControlRequest::Change(change)));
+                    for change in changes.chain(self.engine.cluster.withdrawal(&view)) {
+                        control.submit(now, 0, ControlRequest::Change(change));
+                    }
                     // A node that is about to stop hands over its shard without being asked.
                     let successor = if self.engine.cluster.departure().is_some_and(|impact| !impact.is_last_copy) {
                         self.shard_role.next_primary(&self.engine, &view)
@@ -510,7 +515,10 @@ impl Bus {
                     if self.engine.cluster.is_leaving() {
                         let is_linked = |id| self.links_by_node.contains_key(&id);
                         self.engine.cluster.set_departure_expected(knows_leader || control.can_elect(is_linked));
-                        if let Some(departure) = control.prepare_stop(now) {
+                        let may_leave_at = *self.may_leave_at.get_or_insert_with(|| self.keeper.others_rested_at());
+                        if let Some(departure) = control.prepare_stop(now)
+                            && (departure.is_last_copy || now >= may_leave_at)
+                        {
                             self.engine.cluster.set_departure(departure);
                         }
                     }

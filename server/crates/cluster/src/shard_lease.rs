@@ -141,6 +141,8 @@ pub struct ShardLeases {
     abandon_delay: Option<Duration>,
     /// Until then, promises from before the node's start may be in force.
     rested_at: Duration,
+    /// The same for the other nodes, as far as the topology has shown their restarts.
+    others_rested_at: Duration,
     /// Until then, promises of earlier voters, and promises to a node that has left the own shard, may be in force.
     voters_settled_at: Duration,
     members_settled_at: Duration,
@@ -191,6 +193,7 @@ impl ShardLeases {
             promise_times: PromiseTimes { since: now, by_shard: BTreeMap::new() },
             abandon_delay: None,
             rested_at,
+            others_rested_at: now,
             voters_settled_at: rested_at,
             members_settled_at: rested_at,
             term: None,
@@ -212,6 +215,12 @@ impl ShardLeases {
         if view.voters != self.view.voters && self.fingerprint != 0 {
             self.voters_settled_at = settled_at;
             self.promise_times.since = now;
+        }
+        for (id, node) in view.topology.nodes() {
+            let before = self.view.topology.node(*id);
+            if *id != self.me && before.is_some_and(|before| before.facts.incarnation != node.facts.incarnation) {
+                self.others_rested_at = settled_at;
+            }
         }
         let is_in_force = view.topology.has_shard_leases();
         if is_in_force != self.is_in_force && !self.view.topology.nodes().is_empty() {
@@ -329,6 +338,12 @@ impl ShardLeases {
 
     pub fn primary_contact(&self, now: Duration) -> PrimaryContact {
         PrimaryContact { silence: now.saturating_sub(self.primary_heard_at), is_known: self.is_known_to_primary }
+    }
+
+    /// When the promises of all nodes that have restarted count again. Until then, a shard that loses a member may have
+    /// no lease.
+    pub fn others_rested_at(&self) -> Duration {
+        self.others_rested_at
     }
 
     pub fn topology(&self) -> &Topology {

@@ -23,6 +23,9 @@ const LINGER_MAX: Duration = Duration::from_secs(2);
 /// How long a replica waits for the end of the stream if its primary stops, too.
 const STREAM_END_MAX: Duration = Duration::from_secs(3);
 
+/// How long a replica waits for the cluster to take it out of the in-sync set. That may need an election.
+const WITHDRAWAL_MAX: Duration = Duration::from_secs(3);
+
 /// How long a stopping node waits for these clients to disconnect.
 const MOVING_MAX: Duration = Duration::from_secs(2);
 
@@ -50,6 +53,19 @@ pub fn leave_cluster(engine: &Engine) {
     }
     if count > 0 {
         wait_for_clients_to_leave(engine);
+    }
+    leave_in_sync_set(engine, until);
+}
+
+/// Lets the primary stop waiting for this replica before it disconnects. Otherwise the writes that need all replicas in sync
+/// would stall until the primary has noticed, and could time out.
+///
+/// This comes last, because the primary adds a replica again that stays connected.
+fn leave_in_sync_set(engine: &Engine, until: Instant) {
+    let until = until.min(Instant::now() + WITHDRAWAL_MAX);
+    engine.cluster.set_withdrawing();
+    while Instant::now() < until && engine.cluster.withdrawal(&engine.cluster.view()).is_some() {
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -130,6 +130,22 @@ fn a_replica_is_advertised_and_serves_reads_once_it_is_in_sync() {
 }
 
 #[test]
+fn no_write_waits_for_a_member_that_has_stopped() {
+    let _permit = side_by_side();
+    // A primary needs longer than this to give up a replica that has merely disconnected.
+    let (mut cluster, primary, replica) = pair(&[("--durability-timeout", "450"), ("--save", "")]);
+    // The second stop hands the shard to a node that has just restarted.
+    for (stopped, serving) in [(replica, primary), (primary, replica)] {
+        let mut client = cluster.client(serving);
+        cluster.stop(stopped);
+        let reply = client.call("CACHE.INVALIDATE tag");
+        assert!(!reply.is_error(), "{reply:?}");
+        cluster.run(stopped);
+        cluster.wait_until_healthy();
+    }
+}
+
+#[test]
 fn after_a_stop_of_all_nodes_either_member_of_a_shard_serves_alone() {
     let _permit = side_by_side();
     let (mut cluster, ..) = pair(&[SHORT_NODE_TIMEOUT]);
@@ -158,7 +174,9 @@ fn a_replica_that_has_missed_writes_does_not_take_its_shard() {
     cluster.kill(primary);
     cluster.run(replica);
     cluster.wait_until("the primary counts as failed", |cluster| {
-        cluster.status_of(replica).is_some_and(|seen| seen.at(cluster.address(primary).port()).unwrap().is_failed)
+        // A node that has just started lists only itself.
+        let port = cluster.address(primary).port();
+        cluster.status_of(replica).is_some_and(|seen| seen.at(port).is_some_and(|line| line.is_failed))
     });
     wait_until("a claim would have been made", || field(&cluster, replica, "uptime_in_seconds") >= 6);
     cluster.client(replica).check_matches("GET k", "MOVED *");

@@ -1,7 +1,8 @@
 //! What a stopping node knows about the effect of its stop on the cluster. `operations::departure` waits for it.
 
-use super::view::Cluster;
+use super::view::{Cluster, ClusterView};
 use larder_cluster::orchestrator::StopImpact;
+use larder_cluster::topology::TopologyChange;
 use parking_lot::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -21,6 +22,8 @@ pub(super) struct DepartureState {
     /// Whether there is a leader, or enough voters are reachable to elect one.
     is_answer_expected: AtomicBool,
     departure: Mutex<Option<(Duration, StopImpact)>>,
+    /// Whether the node is about to disconnect from its primary.
+    is_withdrawing: AtomicBool,
     /// Until when the successor may not know that it has this node's shard, in `Clock::steady_ms`.
     successor_learns_until_ms: AtomicU64,
 }
@@ -52,6 +55,27 @@ impl Cluster {
         let view = self.view();
         let leads = view.is_primary && (self.holds_lease(&view) || self.is_between_leases());
         leads && view.own_shard().is_some_and(|shard| shard.in_sync.len() > 1)
+    }
+
+    /// Notes that the node is about to disconnect from its primary.
+    pub fn set_withdrawing(&self) {
+        self.leaving.is_withdrawing.store(true, Relaxed);
+    }
+
+    /// The change that takes this replica out of the in-sync set before it disconnects. There is none if the shard's other
+    /// copies stop too, since this one may be the first to return.
+    pub fn withdrawal(&self, view: &ClusterView) -> Option<TopologyChange> {
+        if !self.leaving.is_withdrawing.load(Relaxed) || view.is_primary || self.departure()?.is_last_copy {
+            return None;
+        }
+        let shard = view.own_shard().filter(|shard| shard.in_sync.contains(&view.me))?;
+        Some(TopologyChange::SetInSync {
+            shard: view.shard?,
+            epoch: shard.epoch,
+            node: view.me,
+            data_epoch: view.topology.node(view.me)?.data_epoch,
+            is_in: false,
+        })
     }
 
     /// Notes that the node has handed its shard to a replica.
