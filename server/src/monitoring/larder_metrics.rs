@@ -59,6 +59,7 @@ const RULE_METRICS: &[RuleMetric] = &[
     seconds("saved_ms", "larder_rule_saved_seconds_total", "Estimated load time saved by hits."),
     count("absent_set", "larder_rule_absent_set_total", "Values that were marked as absent."),
     count("guarded", "larder_rule_guarded_total", "Reads of keys that do not exist, answered by the guard."),
+    count("guard_bypasses", "larder_rule_guard_bypasses_total", "Reads of unknown keys that passed an unusable guard."),
     count("copy_reads", "larder_rule_copy_reads_total", "Reads answered from copies of hot keys."),
     count("replica_reads", "larder_rule_replica_reads_total", "Reads answered by a replica for its primary."),
     count("refused", "larder_rule_refused_total", "Commands rejected by one of the rule's limits."),

@@ -100,6 +100,8 @@ pub struct RuleStats {
     pub absent_set: SpreadCounter,
     /// GETs that the guard rejected.
     pub guarded: SpreadCounter,
+    /// GETs of unknown keys that the guard let pass, because their filter is missing, full or incomplete.
+    pub guard_bypasses: SpreadCounter,
     /// Reads for other nodes that were answered from copies of hot keys, and by a replica.
     pub copy_reads: SpreadCounter,
     pub replica_reads: SpreadCounter,
@@ -167,6 +169,7 @@ impl RuleStats {
             ("refused", self.refused.get()),
             ("connections", self.connections.load(Relaxed)),
             ("doubtful_writes", self.doubtful.get()),
+            ("guard_bypasses", self.guard_bypasses.get()),
         ]
     }
 }

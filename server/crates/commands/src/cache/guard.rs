@@ -132,14 +132,18 @@ fn is_unknown(cx: &mut Ctx<'_>, key: Key<'_>, guard: &[u8], rule: &Rule) -> bool
     let filter = cx.engine.store.key(name.write(guard, key.place.slot));
     // The lookup counts as an access, so eviction treats the filter as being as hot as the keys that it denies.
     let bloom = cx.store.access(filter).and_then(CacheEntry::object).and_then(Bloom::of);
-    let is_unknown = bloom.is_some_and(|bloom| bloom.has_room() && !bloom.contains(ItemHashes::of(key.bytes)));
-    let is_unknown = is_unknown
+    if bloom.is_some_and(|bloom| bloom.contains(ItemHashes::of(key.bytes))) {
+        return false;
+    }
+    let is_trusted = bloom.is_some_and(Bloom::has_room)
         && !is_incomplete(&cx.store, filter)
         && !cx.engine.features.loader.as_ref().is_some_and(|loader| loader.doubts_guard(cx, key));
-    if is_unknown {
+    if is_trusted {
         rule.counts.guarded.add(1);
+    } else {
+        rule.counts.guard_bypasses.add(1);
     }
-    is_unknown
+    is_trusted
 }
 
 /// Whether the rule's guard can tell anything about a key here. `true` if that cannot be found out now.

@@ -50,6 +50,25 @@ fn the_hash_tags_of_slots_never_change() {
 }
 
 #[test]
+fn unknown_keys_that_pass_an_unusable_guard_are_counted() {
+    let mut client = guarded("");
+    let bypasses_after_reads = |client: &mut TestClient| {
+        client.check("GET p:1", "$-1");
+        client.check("GET p:nosuch", "$-1");
+        count(client, "guard_bypasses")
+    };
+    assert_eq!(bypasses_after_reads(&mut client), 0);
+    assert_eq!(run(&mut client, "CACHE.GUARD RESERVE known 0.001 20000 REPLACE"), "+OK");
+    client.check("CACHE.GUARD ADD known p:1", ":1");
+    assert_eq!(bypasses_after_reads(&mut client), 1);
+    client.check("SADD names p:1", ":1");
+    assert_eq!(run(&mut client, "CACHE.GUARD LOAD known names"), ":0");
+    assert_eq!(bypasses_after_reads(&mut client), 1);
+    assert_eq!(run(&mut client, "CACHE.GUARD DEL known"), ":16384");
+    assert_eq!(bypasses_after_reads(&mut client), 3);
+}
+
+#[test]
 fn unknown_keys_are_answered_at_once() {
     let mut client = guarded("lease on");
     let mut other = client.connect();
