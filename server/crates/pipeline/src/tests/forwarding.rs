@@ -9,6 +9,7 @@ mod leases;
 
 use crate::dispatch::BatchEnd;
 use crate::testing::{TestClient, id};
+use larder_cluster::id::ShardId;
 use larder_cluster::slot_ranges::SlotRanges;
 use larder_cluster::topology::TopologyChange;
 use larder_config::Routing;
@@ -513,6 +514,21 @@ fn cluster_clients_are_redirected() {
     check_forwarded(&mut client, "GET foo", &[(3, "GET foo")]);
     let mut client = self::client();
     client.check("SSUBSCRIBE foo", MOVED);
+}
+
+#[test]
+fn a_former_primary_redirects_only_once_its_successor_can_know() {
+    let mut client = client_with(Routing::Redirect);
+    client.set_in_sync(2);
+    let epoch = client.node.cluster.view().own_shard().expect("it has a shard").epoch;
+    client.change(&[TopologyChange::Promote { shard: ShardId(1), epoch, node: id(2), forced: false }]);
+    client.clock.stop_at(1000);
+    client.node.cluster.set_handed_over(1000);
+    client.check("GET foo", "-MOVED 12182 10.0.0.3:7003");
+    client.check("GET b", "");
+    assert!(matches!(client.ended, BatchEnd::Wait { wait: Wait::RetryAt(_), .. }));
+    client.clock.stop_at(1050);
+    client.check("GET b", "-MOVED 3300 10.0.0.2:7002");
 }
 
 #[test]

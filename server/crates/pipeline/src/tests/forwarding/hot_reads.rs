@@ -1,7 +1,6 @@
 //! Reads of hot keys of another node, under a rule with `hot-copies`. `foo` (slot 12182) is on node 3.
 
 use super::*;
-use larder_cluster::id::ShardId;
 use larder_cluster::topology::TopologyChange;
 use larder_engine::session::{ForwardedClients, SessionKind};
 use larder_operations::{roles, rules};

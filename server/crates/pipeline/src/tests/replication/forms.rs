@@ -2,6 +2,8 @@
 
 use super::START_MS;
 use crate::testing::TestClient;
+use larder_operations::rules;
+use larder_rules::RulePolicy;
 use larder_store::StoreOptions;
 
 /// Runs the command before the arrow of each line, and compares what it records. Times are written as `now+10`.
@@ -136,6 +138,20 @@ fn a_blocked_command_is_recorded_after_the_write_that_ended_it() {
     client.check("RPUSH l a", ":1");
     let sent: Vec<Vec<u8>> = client.stream(number).iter().map(|words| words.join(&b' ')).collect();
     assert_eq!(sent, [&b"SELECT 0"[..], b"RPUSH l a", b"LPOP l"]);
+}
+
+#[test]
+fn a_cluster_records_negative_entries_for_replicas_that_lack_the_rule() {
+    let (mut client, number) = TestClient::in_cluster().with_replica();
+    client.clock.stop_at(START_MS);
+    let policy = |_: Option<&RulePolicy>| RulePolicy::parse("absent-value none negative-ttl 10s".split(' ')).map(Some);
+    assert_eq!(client.node.rules.update(b"b", policy), Ok(true));
+    rules::apply(&client.node);
+    client.grant_lease();
+    client.check("SET b none", "+OK");
+    client.check("SET b value", "+OK");
+    let sent: Vec<Vec<u8>> = client.stream(number).iter().map(|words| words.join(&b' ')).collect();
+    assert_eq!(sent[1..], [filled("CACHE.SET b none PXAT now+10000 NEGATIVE").as_bytes(), b"SET b value"]);
 }
 
 #[test]
