@@ -254,7 +254,7 @@ fn load(engine: &Engine, path: &Path, is_own: bool, is_salvaging: bool) -> Resul
     };
     // Expired keys are not dropped silently, because replicas may still have them. They are deleted later,
     // through the replication stream.
-    let changes = marks::changes_since(engine, MarkedFile::Snapshot).filter(|_| is_own);
+    let changes = if is_own { marks::changes_since(engine, MarkedFile::Snapshot) } else { None };
     let is_exact = changes.as_ref().is_some_and(|changes| changes.trust == MarkTrust::Exact);
     // The node may turn out to be a replica, whose primary has renewed keys that look expired here.
     engine.barrier.run_exclusive(|| engine.replication.begin_replay(&engine.store));

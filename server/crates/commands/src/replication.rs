@@ -2,6 +2,7 @@
 
 use crate::*;
 use larder_base::number::parse_i64;
+use larder_engine::Engine;
 use larder_engine::feature::NodeEvent;
 use larder_engine::replication::{FailoverOptions, ReadMisses, ReplicaHandshake, SyncRequest, role};
 use larder_engine::session::SessionKind;
@@ -224,6 +225,16 @@ const REPLCONF: Command = Command {
     ..SERVER
 };
 
+/// Applies what the primary says about its stream.
+fn follow_statement(engine: &Engine, statement: &[u8]) {
+    engine.import_record(statement, false);
+    engine.replication.follow_provenance(statement);
+    if engine.replication.follow_stream_end(statement) {
+        // The last snapshots of all members have the same offset then.
+        engine.saves.has_new_records.store(true, Relaxed);
+    }
+}
+
 fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let words = args.words();
     if words.len().is_multiple_of(2) {
@@ -255,12 +266,7 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
                 return REPLIED;
             }
             b"capa" if cx.session.is_primary() => {
-                cx.engine.import_record(value, false);
-                cx.engine.replication.follow_provenance(value);
-                if cx.engine.replication.follow_stream_end(value) {
-                    // The last snapshots of all members have the same offset then.
-                    cx.engine.saves.has_new_records.store(true, Relaxed);
-                }
+                follow_statement(cx.engine, value);
                 continue;
             }
             b"capa" if cx.session.kind == SessionKind::SlotImport => {

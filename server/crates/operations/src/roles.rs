@@ -28,7 +28,9 @@ pub(crate) fn switch_role(engine: &Engine, target: Option<(String, u16)>) -> boo
     if target.is_none() {
         replication.follows_valkey.store(false, Relaxed);
     } else {
-        store.marks().inspect(|marks| marks.header().is_of_replica.store(1, Relaxed));
+        if let Some(marks) = store.marks() {
+            marks.header().is_of_replica.store(1, Relaxed);
+        }
         last_stop::check_synced(engine);
         engine.announce(NodeEvent::UpstreamChanged);
         // Only the primary can write these keys now. Commands that wait for other nodes of the cluster are not
@@ -57,7 +59,9 @@ pub fn settle_data(engine: &Engine) {
     if !has_changed {
         last_stop::begin_synced(engine);
     }
-    engine.store.marks().inspect(|marks| marks.header().is_of_replica.store(0, Relaxed));
+    if let Some(marks) = engine.store.marks() {
+        marks.header().is_of_replica.store(0, Relaxed);
+    }
     engine.replication.set_completeness(Completeness::Complete);
 }
 

@@ -48,8 +48,12 @@ fn while_counting(cluster: &mut Cluster, through: usize, event: impl FnOnce(&mut
             let is_over = &is_over;
             scope.spawn(move || {
                 for round in (1..).take_while(|_| !is_over.load(Relaxed)) {
-                    (0..COUNTERS).for_each(|at| client.send(&format!("INCR count:{number}:{at}")));
-                    (0..COUNTERS).for_each(|_| client.expect(&round.to_string()));
+                    for at in 0..COUNTERS {
+                        client.send(&format!("INCR count:{number}:{at}"));
+                    }
+                    for _ in 0..COUNTERS {
+                        client.expect(&round.to_string());
+                    }
                     pause();
                 }
             });

@@ -375,7 +375,9 @@ impl Cluster {
         *self.view.write() = Arc::new(view);
         self.version.store(version, Relaxed);
         self.clear_cached_slots_reply();
-        self.view_watcher.lock().iter().for_each(Thread::unpark);
+        if let Some(thread) = &*self.view_watcher.lock() {
+            thread.unpark();
+        }
     }
 
     /// Parks the calling thread until another view replaces this one, or for `time` at most. Only one thread at a time may

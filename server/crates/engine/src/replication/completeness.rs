@@ -55,7 +55,10 @@ impl Replication {
     /// Tells the replicas of a shard that no write follows. Returns whether there are any.
     pub fn end_stream(&self) -> bool {
         let state = self.state.lock();
-        let Some(lead) = state.lead.filter(|_| !state.replicas.is_empty()) else { return false };
+        let Some(lead) = state.lead else { return false };
+        if state.replicas.is_empty() {
+            return false;
+        }
         drop(state);
         self.append_capability(format!("{FINAL_PREFIX}{}", lead.epoch).as_bytes());
         true

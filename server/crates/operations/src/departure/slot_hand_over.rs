@@ -60,7 +60,10 @@ impl SlotHandOver {
     /// Continues, with the leader's latest answer about the stop. Returns whether the node has to wait.
     pub fn step(&mut self, engine: &Engine, impact: Option<StopImpact>) -> bool {
         let view = engine.cluster.view();
-        let Some(impact) = impact.filter(|_| !self.is_over && view.is_primary) else { return false };
+        let Some(impact) = impact else { return false };
+        if self.is_over || !view.is_primary {
+            return false;
+        }
         // Without a majority, the whole cluster is stopping.
         let has_successor = engine.cluster.has_candidates() && !impact.is_last_copy;
         if has_successor || impact.is_vote_needed || view.topology.shards().len() < 2 {

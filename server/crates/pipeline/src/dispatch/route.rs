@@ -202,27 +202,15 @@ impl Call<'_> {
             }
         }
         if let Some(plan) = self.plan_for_nodes(info, slot_access.view, session)? {
-            if session.queue.is_some() {
-                return Err(not_in_transactions(info));
-            }
-            // Such a command may take long, and must not hold up a shared connection.
-            let number = session.forwarding().reserve_connections(slot_access.view.topology.nodes().len() as u64);
-            let dedicated = Some(DedicatedConnection { number, is_last: true, reply_if_closed: None });
-            return Ok(CommandRoute::Remote(RemoteCommand { dedicated, ..RemoteCommand::new(plan, true) }));
+            return route_to_nodes(info, plan, slot_access.view, session);
         }
         if session.is_forwarder() && info.fan_out != FanOut::Single && slot_access.view.is_outdated {
             // This node's role in the shard may have changed without its knowledge.
             return Err(ErrorReply::SlotUnserved);
         }
         let needed = session.access_needed(flags, info.has_shard_channels);
-        let reads_without_lease = || {
-            slot_access.view.is_primary
-                && info.row.flags.contains(Flags::READONLY)
-                && !info.row.flags.contains(Flags::RUNS_COMMANDS)
-                && self.engine.settings.cluster_allow_reads_when_down()
-                && session.durability(self.engine) != Durability::Quorum
-        };
-        let slot_access = SlotAccess { leads: slot_access.leads || reads_without_lease(), ..slot_access };
+        let leads = slot_access.leads || self.may_read_without_lease(info, slot_access.view, session);
+        let slot_access = SlotAccess { leads, ..slot_access };
         let error = match slot_access.admit(slots, needed) {
             Ok(()) if slots.is_some() => {
                 if session.is_watching_elsewhere() && (is_exec || info.row.flags.contains(Flags::WATCHES)) {
@@ -266,6 +254,15 @@ impl Call<'_> {
             Some(slots) => self.route_by_keys(info, slot_access, session, slots, error),
             None => Err(error),
         }
+    }
+
+    /// Whether `cluster-allow-reads-when-down` lets this primary run the command.
+    fn may_read_without_lease(&self, info: &CommandInfo, view: &ClusterView, session: &Session) -> bool {
+        view.is_primary
+            && info.row.flags.contains(Flags::READONLY)
+            && !info.row.flags.contains(Flags::RUNS_COMMANDS)
+            && self.engine.settings.cluster_allow_reads_when_down()
+            && session.durability(self.engine) != Durability::Quorum
     }
 
     /// Whether a slot has just got another primary, by a move or a hand-over. Other nodes repeat their requests themselves.
@@ -592,6 +589,21 @@ fn user_to_check(info: &CommandInfo, session: &Session) -> Option<Arc<[u8]>> {
     let queue = session.queue.as_ref().filter(|_| info.row.scope == LockScope::Transaction);
     let flags = queue.map_or(info.row.flags, |queue| queue.flags_with(info.row.flags));
     (session.is_restricted() && flags.contains(Flags::CHECKS_PERMISSIONS)).then(|| (*session.user.name).into())
+}
+
+/// Routes a command that is addressed to nodes. It may take long, and must not hold up a shared connection.
+fn route_to_nodes(
+    info: &CommandInfo,
+    plan: ForwardPlan,
+    view: &ClusterView,
+    session: &mut Session,
+) -> Result<CommandRoute, ErrorReply> {
+    if session.queue.is_some() {
+        return Err(not_in_transactions(info));
+    }
+    let number = session.forwarding().reserve_connections(view.topology.nodes().len() as u64);
+    let dedicated = Some(DedicatedConnection { number, is_last: true, reply_if_closed: None });
+    Ok(CommandRoute::Remote(RemoteCommand { dedicated, ..RemoteCommand::new(plan, true) }))
 }
 
 /// The route of a command whose keys are all on this node.
