@@ -216,7 +216,9 @@ impl Node {
                 let saved = saving::save_last(&self.engine);
                 larder_operations::warm::write_last_list(&self.engine);
                 marks::close(&self.engine);
-                if let Some(newest) = restore::complete_file(&self.engine).filter(|_| logged.is_ok()) {
+                if logged.is_ok()
+                    && let Some(newest) = restore::complete_file(&self.engine)
+                {
                     larder_operations::last_stop::record(&self.engine, &newest);
                 }
                 self.engine.announce(NodeEvent::Stopped);
@@ -236,9 +238,12 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        self.stop();
-        // Callers that need the result use `join`.
-        let _ = self.join_threads();
+        // After `join`, no thread is left and everything is saved.
+        if !self.threads.is_empty() {
+            self.stop();
+            // Callers that need the result use `join`.
+            let _ = self.join_threads();
+        }
     }
 }
 

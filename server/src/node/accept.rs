@@ -75,7 +75,10 @@ pub(super) fn run(
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         for client in engine.clients.all() {
-            client.kill();
+            // Replicas get the end of the stream once the other connections have closed.
+            if !client.is_replica.load(Relaxed) {
+                client.kill();
+            }
         }
     });
 }

@@ -20,9 +20,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const LINGER_MIN: Duration = Duration::from_millis(100);
 const LINGER_MAX: Duration = Duration::from_secs(2);
 
-/// How long a replica waits for the end of the stream if its primary stops, too.
-const STREAM_END_MAX: Duration = Duration::from_secs(3);
-
 /// How long a replica waits for the cluster to take it out of the in-sync set. That may need an election.
 const WITHDRAWAL_MAX: Duration = Duration::from_secs(3);
 
@@ -80,8 +77,8 @@ fn wait_for_forwarders(engine: &Engine, until: Instant) {
 }
 
 /// Lets a replica receive the last writes of a primary that stops with it, so that either can serve after the next start.
+/// The primary ends its stream after its last request, which may wait for other nodes that have already stopped.
 fn wait_for_stream_end(engine: &Engine, until: Instant) {
-    let until = until.min(Instant::now() + STREAM_END_MAX);
     let is_linked = || engine.replication.upstream().is_some_and(|upstream| upstream.link == LinkState::Connected);
     while Instant::now() < until && is_linked() {
         std::thread::sleep(POLL_INTERVAL);

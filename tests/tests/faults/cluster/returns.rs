@@ -22,8 +22,12 @@ fn pair(flags: &[(&str, &str)]) -> (Cluster, usize, usize) {
 fn for_all(client: &mut TestClient, count: usize, command: &str, expected: &str) {
     for from in (0..count).step_by(500) {
         let numbers = from..count.min(from + 500);
-        numbers.clone().for_each(|number| client.send(&command.replace('#', &number.to_string())));
-        numbers.for_each(|_| client.expect(expected));
+        for number in numbers.clone() {
+            client.send(&command.replace('#', &number.to_string()));
+        }
+        for _ in numbers {
+            client.expect(expected);
+        }
     }
 }
 
@@ -160,6 +164,23 @@ fn after_a_stop_of_all_nodes_either_member_of_a_shard_serves_alone() {
         cluster.run_all();
         cluster.wait_until_healthy();
     }
+}
+
+#[test]
+fn a_replica_gets_the_last_writes_of_a_primary_that_is_slow_to_stop() {
+    let _permit = side_by_side();
+    let (mut cluster, primary, replica) = pair(&[SHORT_NODE_TIMEOUT, ("--shutdown-timeout", "25")]);
+    let mut client = cluster.client(primary);
+    client.check("CONFIG SET shutdown-timeout 5", "OK");
+    client.check("SETRANGE large 30000000 v", "30000001");
+    client.check("SET k value", "OK");
+    // A reply that is never read keeps the primary until its timeout.
+    client.send("GET large");
+    cluster.stop_together(&[0, 1, 2]);
+    assert_eq!(cluster.log(primary).matches("saving before the node stops").count(), 1);
+    cluster.run(replica);
+    cluster.run(2);
+    wait_until("the shard is served", || cluster.client(replica).text("GET k") == "value");
 }
 
 #[test]
