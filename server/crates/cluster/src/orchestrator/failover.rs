@@ -103,12 +103,13 @@ pub(super) fn is_near(view: &OrchestratorView<'_>) -> bool {
 
 /// Chooses the replica with the highest offset among those that have all writes acknowledged at `quorum`.
 ///
-/// A replica that stops together with its primary is no candidate. Its promotion might only be committed at the next start,
-/// and would then depose a primary that has saved all writes.
+/// There is none while the whole cluster stops. The promotion might only be committed at the next start, and would then depose
+/// a primary that has saved all writes.
 fn best_replica(view: &OrchestratorView<'_>, shard: &Shard) -> Option<Id> {
-    let stops_with_primary = |id: Id| view.is_stopping(id) && view.is_stopping(shard.primary);
-    let is_candidate = |id: &Id| shard.has_complete_copy(*id) && view.is_alive(*id) && !stops_with_primary(*id);
-    let candidates = shard.replicas.iter().copied().filter(is_candidate);
+    if !view.topology.nodes().keys().any(|id| view.stays_up(*id)) {
+        return None;
+    }
+    let candidates = shard.replicas.iter().copied().filter(|id| shard.has_complete_copy(*id) && view.is_alive(*id));
     candidates.min_by_key(|id| {
         // A node that is being drained or stopped would have to hand over again.
         let is_staying = !view.is_leaving(*id) && !view.is_stopping(*id);

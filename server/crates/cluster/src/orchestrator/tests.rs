@@ -420,16 +420,17 @@ fn the_only_copy_is_abandoned_late_and_only_if_no_other_node_may_have_data() {
 }
 
 #[test]
-fn a_replica_that_stops_with_its_primary_is_not_promoted() {
-    for (stopping, is_promoted) in [(&[1, 2][..], false), (&[1], true), (&[2], true)] {
+fn no_replica_is_promoted_while_all_nodes_stop() {
+    for (stopping, is_promoted) in [(&[1, 2, 3][..], false), (&[1, 2], true), (&[1, 3], true)] {
         let mut scenario = Scenario::of(2, 1);
-        scenario.report_all(&[1, 2]);
+        scenario.make(TopologyChange::Join { node: id(3), number: None, facts: facts(3, 1) });
+        scenario.report_all(&[1, 2, 3]);
         for node in stopping {
             scenario.orchestrator.prepare_stop(scenario.now, &scenario.topology, &scenario.members, (id(*node), 1));
         }
         scenario.orchestrator.note_gone(id(1));
         scenario.pass(5000);
-        scenario.report_all(&[2]);
+        scenario.report_all(&[2, 3]);
         assert_eq!(scenario.decide().contains(&scenario.promote(2)), is_promoted, "{stopping:?}");
     }
 }
