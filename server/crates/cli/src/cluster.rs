@@ -325,7 +325,11 @@ impl AdminConnection {
     }
 
     fn drain(&mut self, node: &str, job: &ClusterCommand, config: &Config) -> Result<(), AdminError> {
-        let id = self.change("leave", node, false)?;
+        let id = self.named(node)?.id;
+        // An earlier call may have been interrupted.
+        if !self.details()?.leaving.contains(&id) {
+            self.change("leave", node, false)?;
+        }
         let mut bar = ProgressBar::on_terminal();
         let (mut most, mut last, mut since, mut last_shown) = (0, 0, Instant::now(), String::new());
         loop {
