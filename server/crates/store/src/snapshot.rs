@@ -128,6 +128,7 @@ pub struct LargeRecord {
     pub(super) expiry: Option<u64>,
     pub(super) date: Option<WriteTime>,
     pub(super) labels: KeyLabels,
+    pub(super) is_negative: bool,
     pub(super) policy: PolicyBits,
     pub(super) value: LargeValue,
 }
@@ -144,9 +145,9 @@ pub(super) enum LargeValue {
 impl LargeRecord {
     /// Calls `visit` with the record as it was when the snapshot began.
     pub fn view<R>(self, visit: impl FnOnce(RecordView<'_>) -> R) -> R {
-        let LargeRecord { db, key, expiry, date, labels, policy, value } = self;
+        let LargeRecord { db, key, expiry, date, labels, is_negative, policy, value } = self;
         let visit = |value: ValueRef<'_>| {
-            visit(RecordView { db, key: &key, expiry, date, labels: &labels, is_negative: false, policy, value })
+            visit(RecordView { db, key: &key, expiry, date, labels: &labels, is_negative, policy, value })
         };
         match value {
             LargeValue::Buffer(bytes) => visit(ValueRef::Bytes(&bytes)),

@@ -119,6 +119,7 @@ impl Stripe {
                 expiry,
                 date,
                 labels,
+                is_negative: false,
                 policy,
                 value: LargeValue::Edited(buffer, original),
             });
@@ -156,7 +157,7 @@ impl Stripe {
         let value = LargeValue::Object(Box::new(unsafe { record::object(at).as_mut() }.share()));
         let (db, key, expiry) = (record::db(at), record::key(at).into(), record::expiry(at));
         let (date, policy) = (record::date(at), header.policy());
-        snapshot.large.push(LargeRecord { db, key, expiry, date, labels, policy, value });
+        snapshot.large.push(LargeRecord { db, key, expiry, date, labels, is_negative: false, policy, value });
     }
 
     #[cold]
@@ -169,6 +170,7 @@ impl Stripe {
         let (header, labels) = (record::header(at), self.labels_at(at));
         let (db, key, expiry) = (record::db(at), record::key(at).into(), record::expiry(at));
         let (date, policy) = (record::date(at), header.policy());
+        let is_negative = record::cache_meta(at).is_marker();
         let original = self.take_original(found);
         let expiry = original.as_ref().map_or(expiry, |original| original.expiry);
         let value = match (header.kind(), original) {
@@ -180,7 +182,7 @@ impl Stripe {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.add_uncollected(bytes);
             // If this exceeds the limit, the snapshot has failed and is dropped with all its values.
-            snapshot.large.push(LargeRecord { db, key, expiry, date, labels, policy, value });
+            snapshot.large.push(LargeRecord { db, key, expiry, date, labels, is_negative, policy, value });
         }
     }
 
@@ -220,6 +222,7 @@ impl Stripe {
                     expiry: record::expiry(at),
                     date,
                     labels: labels.clone(),
+                    is_negative: record::cache_meta(at).is_marker(),
                     policy,
                     value: LargeValue::Compressed(frame),
                 });
@@ -360,6 +363,7 @@ impl Stripe {
             expiry,
             date,
             labels,
+            is_negative: record::cache_meta(at).is_marker(),
             policy,
             value: LargeValue::Buffer(bytes.into()),
         })
