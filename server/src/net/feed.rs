@@ -247,11 +247,11 @@ impl ReplicaSender<'_> {
     ) -> Result<(), ReplicaError> {
         let partial = match request {
             SyncRequest::Partial { id, next, requests_takeover } => {
-                if *requests_takeover && let Err(error) = failover::take_over(self.engine, id) {
+                let offset = u64::try_from(next - 1).unwrap_or(u64::MAX);
+                if *requests_takeover && let Err(error) = failover::take_over(self.engine, id, offset) {
                     self.send(format!("-{error}\r\n").as_bytes()).await?;
                     return Err(ReplicaError::FailoverRejected(error));
                 }
-                let offset = u64::try_from(next - 1).unwrap_or(u64::MAX);
                 self.engine.replication.attach_partial(replica.clone(), id, offset)
             }
             SyncRequest::Full => None,

@@ -2,6 +2,7 @@
 
 use larder_tests::{Launch, Node, wait_until};
 use std::path::Path;
+use std::process::Command;
 
 const ROWS: usize = 200;
 
@@ -139,4 +140,48 @@ fn a_replica_that_is_restarted_as_a_primary_has_no_complete_guard() {
         node.check("GET row:late", "nil");
         node.check_matches("CACHE.GUARD INFO rows", "*\"incomplete\", 16384]");
     }
+}
+
+#[test]
+fn a_forced_failover_to_a_replica_that_lacks_writes_gives_no_complete_guard() {
+    let (home, replica_home) = (Launch::new(), Launch::new());
+    let mut primary = with_new_rows(home.folder(), &[]);
+    let mut replica = start(replica_home.folder(), &[]);
+    replica.check(&format!("REPLICAOF 127.0.0.1 {}", primary.address().port()), "OK");
+    wait_until("the replica has the guard", || primary.text("WAIT 1 100") == "1");
+    replica.signal("STOP");
+    // More than the sockets hold.
+    for _ in 0..30 {
+        primary.check(&format!("SET filler {}", "v".repeat(1 << 20)), "OK");
+    }
+    primary.check("CACHE.GUARD ADD rows row:late", "1");
+    primary.check(&format!("FAILOVER TO 127.0.0.1 {} FORCE TIMEOUT 1", replica.address().port()), "OK");
+    wait_until("the primary steps down", || primary.text("ROLE").contains("slave"));
+    replica.signal("CONT");
+    wait_until("the replica takes over", || replica.text("ROLE").contains("master"));
+    replica.check("GET row:late", "nil");
+}
+
+#[test]
+fn a_copy_of_the_folder_of_a_running_node_has_no_complete_guard() {
+    let always = [("--appendonly", "yes"), ("--appendfsync", "always")];
+    let (home, copy) = (Launch::new(), Launch::new());
+    let mut node = with_new_rows(home.folder(), &always);
+    let copied = Command::new("cp").arg("-R").arg(home.folder().join(".")).arg(copy.folder()).status();
+    assert!(copied.unwrap().success());
+    node.check("CACHE.GUARD ADD rows row:late", "1");
+    let mut restored = start(copy.folder(), &always);
+    restored.check_matches("CACHE.GUARD INFO rows", "*\"items\", 200,*");
+    restored.check("GET row:late", "nil");
+}
+
+#[test]
+fn a_large_negative_entry_stays_negative_in_a_snapshot() {
+    let home = Launch::new();
+    let mut node = start(home.folder(), &[]);
+    node.check(&format!("CACHE.SET page {} EX 3600 NEGATIVE", "v".repeat(300_000)), "OK");
+    end(node, "TERM");
+    let mut node = start(home.folder(), &[]);
+    node.check("STRLEN page", "300000");
+    node.check("DBSIZE", "0");
 }

@@ -10,7 +10,7 @@ mod slot_tags;
 
 pub use active_rules::Rules;
 pub use admission::{ConnectionPermit, admit_connection, admit_rate};
-pub use guard_scan::GuardScan;
+pub use guard_scan::{GuardLoad, GuardLoads, GuardScan};
 pub use hits::{count_hit, reset_sampling};
 pub use leases::{InvalidationTarget, RecentInvalidations, TOKEN_BEFORE_START};
 pub use saved_rules::FILE as RULES_FILE;

@@ -103,16 +103,19 @@ fn cancel(engine: &Engine, why: &str) {
     engine.clients.hold_writes(false);
 }
 
-/// Becomes a primary at the request of the current one, whose history has this id.
+/// Becomes a primary at the request of the current one, whose history has this id and ends at `offset`. A forced failover
+/// comes before this node has all of it.
 ///
 /// # Errors
 ///
 /// The reply to the primary.
-pub fn take_over(engine: &Engine, id: &str) -> Result<(), ErrorReply> {
+pub fn take_over(engine: &Engine, id: &str, offset: u64) -> Result<(), ErrorReply> {
     engine.barrier.run_exclusive(|| {
         engine.replication.may_take_over(id)?;
         tracing::info!("now a primary, at the previous primary's request");
-        engine.replication.set_completeness(Completeness::Complete);
+        if engine.replication.offset() >= offset {
+            engine.replication.set_completeness(Completeness::Complete);
+        }
         roles::set_upstream(engine, None);
         Ok(())
     })

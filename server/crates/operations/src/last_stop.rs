@@ -15,7 +15,6 @@ use std::sync::atomic::Ordering::Relaxed;
 const FILE: &str = "last-stop";
 
 const RUNNING: &str = "running\n";
-const RUNNING_SYNCED: &str = "running synced\n";
 
 /// What the record says about a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +40,9 @@ pub fn take(newest: Option<&Path>) -> LastStop {
     let is_of_file =
         |word: &str| newest.is_some_and(|path| fingerprint(path).is_ok_and(|file| word.parse() == Ok(file)));
     match text.split_whitespace().collect::<Vec<_>>()[..] {
-        ["running", "synced"] => LastStop::Synced,
+        ["running", "synced", folder] if folder_inode().is_some_and(|own| folder.parse() == Ok(own)) => {
+            LastStop::Synced
+        }
         ["saved", file, "primary"] if is_of_file(file) => LastStop::Primary,
         ["saved", file, "replica", epoch] if is_of_file(file) => {
             epoch.parse().map_or(LastStop::Unclean, LastStop::Replica)
@@ -60,9 +61,10 @@ pub(crate) fn begin_synced(engine: &Engine) {
     if syncs_each_write(engine)
         && engine.aof.state.lock().is_complete()
         && !engine.saves.is_noted_as_synced.swap(true, Relaxed)
+        && let Some(folder) = folder_inode()
     {
         // Without the record, the next start only is more careful.
-        let _ = files::replace(Path::new(FILE), RUNNING_SYNCED.as_bytes());
+        let _ = files::replace(Path::new(FILE), format!("running synced {folder}\n").as_bytes());
     }
 }
 
@@ -72,6 +74,13 @@ pub(crate) fn check_synced(engine: &Engine) {
         // That needs no room on the disk.
         let _ = std::fs::remove_file(FILE);
     }
+}
+
+/// Tells the node's folder from a copy of it, which lacks the writes after the copy was made.
+fn folder_inode() -> Option<u64> {
+    // The number of the device may change with each start of a container.
+    let (_device, inode) = files::identity(&std::fs::metadata(".").ok()?)?;
+    Some(inode)
 }
 
 fn syncs_each_write(engine: &Engine) -> bool {

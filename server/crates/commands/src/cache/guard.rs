@@ -340,6 +340,7 @@ fn reserve(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
                 replicate_filter_change(cx, filter, &[b"DEL", filter.bytes]);
             }
             if keys.entry(filter).is_none() {
+                cx.engine.rules.guard_loads.note_new_filter(cx.session.db, guard);
                 keys.put_object(filter, empty.clone().into_object(), None);
                 replicate_filter_change(cx, filter, &[b"BF.LOADCHUNK", filter.bytes, b"1", &shape]);
                 set_incomplete(cx.engine, keys, filter, replaces);
@@ -442,6 +443,7 @@ fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             _ => return Err(ErrorReply::WrongType),
         });
         scan.view = Some(cx.engine.cluster.view());
+        scan.load = Some(cx.engine.rules.guard_loads.begin(cx.session.db, guard));
     }
     // Release the list's stripe, as the filters' stripes are locked one at a time. Nothing is left to replicate for the
     // list.
@@ -461,7 +463,9 @@ fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     while !scan.is_loaded && since.elapsed() <= STEP_TIME_MAX {
         scan.is_loaded = load_batch(cx, guard, &mut scan)?;
     }
-    let complete = |_: &mut GuardScan, keys: &mut LockedKeys<'_>, filter: Key<'_>| {
+    check_not_replaced(&scan)?;
+    let complete = |scan: &mut GuardScan, keys: &mut LockedKeys<'_>, filter: Key<'_>| {
+        check_not_replaced(scan)?;
         set_incomplete(cx.engine, keys, filter, false);
         Ok(())
     };
@@ -470,6 +474,15 @@ fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     }
     cx.reply.int(scan.items as i64);
     REPLIED
+}
+
+fn check_not_replaced(scan: &GuardScan) -> Result<(), ErrorReply> {
+    if scan.load.as_ref().is_some_and(|load| load.is_outdated()) {
+        return Err(ErrorReply::text(
+            "TRYAGAIN the guard was reserved anew during the load, so its filters lack names. Repeat the load",
+        ));
+    }
+    Ok(())
 }
 
 fn has_other_slots(before: &ClusterView, now: &ClusterView) -> bool {

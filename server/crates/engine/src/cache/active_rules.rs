@@ -6,6 +6,7 @@
 #[cfg(test)]
 mod tests;
 
+use super::GuardLoads;
 use super::saved_rules::{self, RuleChange, RulesFile};
 use larder_config::{LiveSettings, RuleLine};
 use larder_rules::rule_set::RULES_MAX;
@@ -44,6 +45,7 @@ pub struct Rules {
     /// since threads take it while they hold stripes.
     store_order: Mutex<()>,
     default_lease_rule: Arc<Rule>,
+    pub guard_loads: GuardLoads,
 }
 
 #[derive(Default)]
@@ -200,6 +202,7 @@ thread_local! {
 impl Default for Rules {
     fn default() -> Rules {
         Rules {
+            guard_loads: GuardLoads::default(),
             has_any: AtomicBool::default(),
             has_guards: AtomicBool::default(),
             has_rate_limits: AtomicBool::default(),

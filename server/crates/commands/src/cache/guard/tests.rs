@@ -69,6 +69,26 @@ fn unknown_keys_that_pass_an_unusable_guard_are_counted() {
 }
 
 #[test]
+fn a_load_fails_if_its_guard_is_replaced_meanwhile() {
+    let mut client = guarded("");
+    let names: String = (0..100_000).map(|number| format!(" p:{number}")).collect();
+    client.check(&format!("RPUSH names{names}"), ":100000");
+    let mut other = client.connect();
+    let mut load_during = |reserve: &str| {
+        assert_eq!(client.run("CACHE.GUARD LOAD known names"), "", "it takes several steps");
+        assert_eq!(run(&mut other, reserve), "+OK");
+        run(&mut client, "CACHE.GUARD LOAD known names")
+    };
+    assert!(load_during("CACHE.GUARD RESERVE unrelated 0.001 1000").starts_with(':'));
+    assert!(
+        load_during("CACHE.GUARD RESERVE known 0.001 1000 REPLACE").starts_with("-TRYAGAIN the guard was reserved")
+    );
+    assert!(run(&mut client, "CACHE.GUARD INFO known").ends_with("incomplete :16384"));
+    assert!(run(&mut client, "CACHE.GUARD LOAD known names").starts_with(':'));
+    assert!(run(&mut client, "CACHE.GUARD INFO known").ends_with("incomplete :0"));
+}
+
+#[test]
 fn unknown_keys_are_answered_at_once() {
     let mut client = guarded("lease on");
     let mut other = client.connect();
