@@ -38,8 +38,8 @@ use std::sync::Arc;
 pub use top::{survey, top_report};
 pub use versions::set_versioned;
 pub use write::{
-    ExpirySpec, WrittenValue, answers_lease, delete_missing, exempt_counter, note_refused_fill, remove_stale,
-    retention_of, set_expiry,
+    ExpirySpec, WrittenValue, answers_lease, delete_missing, exempt_counter, note_refused_fill, remove_expiry,
+    remove_stale, retention_of, set_expiry,
 };
 
 pub const COMMANDS: &[Command] = &[

@@ -1,8 +1,9 @@
 //! HyperLogLog: strings that estimate the number of distinct elements. `types/hll` has the algorithm.
 
-use super::string::{ValueBuffer, peek, read, value_bytes, write};
+use super::string::{ValueBuffer, has_stale_source, peek, read, replicate_rewrite, value_bytes};
 use super::*;
 use larder_operations::key_events::EmitEvents;
+use larder_operations::recording::Replicate;
 use larder_store::{Key, NewValue};
 use larder_types::hll::{self, Encoding, HllUnion};
 
@@ -45,7 +46,7 @@ fn pfadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         Encoding::Sparse => {
             let mut counter = counter.to_vec();
             add_all(cx, &mut counter, args)?;
-            write(cx, key, NewValue::built(&mut counter), expiry, "pfadd");
+            rewrite(cx, key, &mut counter, expiry);
         }
         Encoding::Dense if add_in_place(cx, key, args.clone()) => cx.event(EventClass::String, "pfadd", key.bytes),
         Encoding::Dense => return add_to_new(cx, key, args),
@@ -59,9 +60,16 @@ fn add_to_new(cx: &mut Ctx<'_>, key: Key<'_>, args: &mut Args<'_>) -> Outcome {
     let mut counter = hll::new();
     hll::invalidate(&mut counter);
     add_all(cx, &mut counter, args)?;
-    write(cx, key, NewValue::built(&mut counter), None, "pfadd");
+    rewrite(cx, key, &mut counter, None);
     cx.reply.int(1);
     REPLIED
+}
+
+/// Stores a changed or new counter. The key keeps its tags.
+fn rewrite(cx: &mut Ctx<'_>, key: Key<'_>, counter: &mut Vec<u8>, expiry: Option<u64>) {
+    cx.event_if_new(key);
+    cx.store.rewrite(key, NewValue::built(counter), expiry);
+    cx.event(EventClass::String, "pfadd", key.bytes);
 }
 
 fn add_all(cx: &Ctx<'_>, counter: &mut Vec<u8>, args: &mut Args<'_>) -> Result<(), ErrorReply> {
@@ -146,6 +154,7 @@ const PFMERGE: Command = Command {
 
 fn pfmerge(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let dest = args.clone().key()?;
+    let sources = args.clone();
     let mut union = HllUnion::default();
     while !args.is_empty() {
         add_key(cx, &mut union, args.key()?)?;
@@ -159,7 +168,11 @@ fn pfmerge(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         None => (hll::merge(&hll::new(), union, sparse_bytes_max), None),
     };
     let mut counter = merged?;
-    write(cx, dest, NewValue::built(&mut counter), expiry, "pfadd");
+    let replicated = (cx.is_recorded() && has_stale_source(cx, sources)).then(|| counter.clone());
+    rewrite(cx, dest, &mut counter, expiry);
+    if let Some(counter) = replicated {
+        replicate_rewrite(cx, dest, &counter, &[b"KEEPTTL"]);
+    }
     cx.reply.ok();
     REPLIED
 }

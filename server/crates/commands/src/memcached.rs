@@ -125,8 +125,7 @@ fn touch(cx: &mut Ctx<'_>, key: Key<'_>, exptime: i32) {
             cx.event(EventClass::Generic, "expire", key.bytes);
             cx.replicate_expiry(key, until);
         }
-        None if cx.store.entry(key).is_some_and(|entry| entry.expiry().is_some()) => {
-            cx.store.set_expiry(key, None);
+        None if cx.store.entry(key).is_some_and(|entry| entry.expiry().is_some()) && cache::remove_expiry(cx, key) => {
             cx.event(EventClass::Generic, "persist", key.bytes);
             cx.replicate(&[b"PERSIST", key.bytes]);
         }

@@ -227,6 +227,33 @@ fn reply_value(cx: &mut Ctx<'_>, key: Key<'_>) -> Result<Option<ExistingKey>, Er
     }
 }
 
+/// Whether one of these keys counts as missing here, but is kept to be served stale. A replica would read its value, so the
+/// command's result has to be replicated.
+pub(super) fn has_stale_source(cx: &Ctx<'_>, mut keys: Args<'_>) -> bool {
+    while let Ok(key) = keys.key() {
+        if cx.store.stale_entry(key).is_some() {
+            return true;
+        }
+    }
+    false
+}
+
+/// Replicates the result of a change in place as a `SET` with these options. That drops the key's labels, so they follow.
+pub(super) fn replicate_rewrite(cx: &Ctx<'_>, key: Key<'_>, value: &[u8], options: &[&[u8]]) {
+    if !cx.is_recorded() {
+        return;
+    }
+    cx.replicate(&[&[b"SET", key.bytes, value], options].concat());
+    let labels = cx.store.labels(key);
+    if !labels.tags.is_empty() {
+        let tags = labels.tags.iter().map(|tag| &tag[..]);
+        cx.replicate_to_larder(key, &Vec::from_iter([b"CACHE.TAG", key.bytes].into_iter().chain(tags)));
+    }
+    if labels.flags != 0 {
+        cx.replicate_addition(&[b"MEMCACHED.FLAGS", key.bytes, labels.flags.to_string().as_bytes()]);
+    }
+}
+
 /// Sets a key and publishes `event` for it.
 #[inline]
 pub(super) fn write(cx: &mut Ctx<'_>, key: Key<'_>, value: NewValue<'_>, expiry: Option<u64>, event: &'static str) {

@@ -115,6 +115,17 @@ pub fn set_expiry(cx: &mut Ctx<'_>, key: Key<'_>, until: u64, spec: ExpirySpec) 
     retention.expiry_ms.unwrap_or(until)
 }
 
+/// Removes the expiry of an existing key, and returns whether it has. A negative entry keeps its own, since it would
+/// otherwise hide a new row for ever.
+pub fn remove_expiry(cx: &mut Ctx<'_>, key: Key<'_>) -> bool {
+    let is_negative = cx.store.entry(key).is_some_and(|entry| entry.cache_meta().is_marker());
+    if is_negative && !cx.session.kind.is_replay() {
+        return false;
+    }
+    cx.store.set_expiry(key, None);
+    true
+}
+
 #[inline(never)]
 fn retention_by_rule(
     cx: &mut Ctx<'_>,

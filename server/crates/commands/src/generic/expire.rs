@@ -204,8 +204,7 @@ pub const PERSIST: Command = Command {
 fn persist(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let key = args.key()?;
     let expires = cx.store.access(key).is_some_and(|entry| entry.expiry().is_some());
-    if expires {
-        cx.store.set_expiry(key, None);
+    if expires && cache::remove_expiry(cx, key) {
         cx.event(EventClass::Generic, "persist", key.bytes);
     }
     cx.reply.int(i64::from(expires));

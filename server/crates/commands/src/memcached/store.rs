@@ -490,16 +490,13 @@ fn add(
     let Some(old) = old else { return Ok(Err(CounterError::NotNumeric)) };
     count(cx, if is_increment { MemcachedEvent::IncrHit } else { MemcachedEvent::DecrHit });
     let sum = if is_increment { old.wrapping_add(delta) } else { old.saturating_sub(delta) };
-    let (flags, mut digits) = (cx.store.memcached_meta(key).flags, Digits::new());
+    let mut digits = Digits::new();
     let text = digits.format(sum).as_bytes();
     cx.store.rewrite(key, NewValue::Set(text), expiry);
     cx.event(EventClass::String, "incrby", key.bytes);
-    cx.replicate(&[b"SET", key.bytes, text, b"KEEPTTL"]);
+    string::replicate_rewrite(cx, key, text, &[b"KEEPTTL"]);
     if let Some(until) = cache::exempt_counter(cx, key) {
         cx.replicate_expiry(key, until);
-    }
-    if flags != 0 {
-        set_flags(cx, key, flags);
     }
     Ok(Ok(sum))
 }

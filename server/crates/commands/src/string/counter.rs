@@ -118,7 +118,7 @@ fn incrbyfloat(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     cx.store.rewrite(key, NewValue::Verbatim(&text), expiry);
     cx.event(EventClass::String, "incrbyfloat", key.bytes);
     // A replica's floating-point library may round the last digit differently, so the result is replicated.
-    cx.replicate(&[b"SET", key.bytes, &text, b"KEEPTTL"]);
+    replicate_rewrite(cx, key, &text, &[b"KEEPTTL"]);
     if let Some(until) = cache::exempt_counter(cx, key) {
         cx.replicate_expiry(key, until);
     }

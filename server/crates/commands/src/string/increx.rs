@@ -66,14 +66,14 @@ fn increx(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     match (until, options.expiry) {
         (Some(until), _) => {
             let until = set_new_expiry(cx, key, until, options.expiry);
-            cx.replicate(&[b"SET", key.bytes, &text, b"PXAT", Digits::new().format(until).as_bytes()]);
+            replicate_rewrite(cx, key, &text, &[b"PXAT", Digits::new().format(until).as_bytes()]);
         }
         (None, ExpiryOption::Persist) if before.is_some() => {
             cx.store.set_expiry(key, None);
             cx.event(EventClass::Generic, "persist", key.bytes);
-            cx.replicate(&[b"SET", key.bytes, &text]);
+            replicate_rewrite(cx, key, &text, &[]);
         }
-        _ => cx.replicate(&[b"SET", key.bytes, &text, b"KEEPTTL"]),
+        _ => replicate_rewrite(cx, key, &text, &[b"KEEPTTL"]),
     }
     REPLIED
 }

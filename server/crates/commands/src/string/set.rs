@@ -464,8 +464,7 @@ fn getex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             cx.replicate_expiry(key, until);
             "expire"
         }
-        (None, ExpiryOption::Persist) if old.expiry.is_some() => {
-            cx.store.set_expiry(key, None);
+        (None, ExpiryOption::Persist) if old.expiry.is_some() && cache::remove_expiry(cx, key) => {
             cx.replicate(&[b"PERSIST", key.bytes]);
             "persist"
         }

@@ -49,7 +49,7 @@ fn lines(reply: &str) -> Vec<String> {
 }
 
 fn value(client: &mut TestClient, key: &str) -> Vec<String> {
-    let mut all = vec![client.run(&format!("PEXPIRETIME {key}"))];
+    let mut all = vec![client.run(&format!("PEXPIRETIME {key}")), client.run(&format!("CACHE.TAGS {key}"))];
     let kind = client.run(&format!("TYPE {key}"));
     match kind.trim_end() {
         "+string" => {
@@ -150,7 +150,7 @@ fn string_line(random: &mut Random, now: u64) -> String {
     let (count, p) = (key(random, 'n'), key(random, 'p'));
     let time = lifetime(random, now);
     let condition = pick(random, &["", "NX", "XX", "GET", "NX GET", "IFEQ v1", "IFNE v1", "KEEPTTL"]);
-    match random.below(26) {
+    match random.below(30) {
         0 | 1 => format!("SET {k} v{n} {time}"),
         2 => format!("SET {k} v{n} {condition}"),
         3 => format!("SET {k} v{n} {time} {}", if condition == "KEEPTTL" { "" } else { condition }),
@@ -175,6 +175,9 @@ fn string_line(random: &mut Random, now: u64) -> String {
         22 => format!("PFADD {p} a{n} b{n}"),
         23 => format!("PFCOUNT {p}"),
         24 => format!("PFMERGE {p} {}", key(random, 'p')),
+        25 => format!("INCREX {count} {}", pick(random, &["", "PERSIST", &time])),
+        26 | 27 => format!("CACHE.SET {k} v{n} PX {} STALE 2000", 1 + n),
+        28 => format!("CACHE.SET {count} {n} TAGS 1 t"),
         _ => format!("DELEX {k} IFEQ v{n}"),
     }
 }
@@ -183,7 +186,7 @@ fn generic_line(random: &mut Random, now: u64) -> String {
     let (k, other, n) = (any_key(random), any_key(random), random.below(150));
     let condition = pick(random, &["", "", "NX", "XX", "GT", "LT"]);
     let same = format!("{}{}", &k[..1], random.below(4));
-    match random.below(30) {
+    match random.below(34) {
         0..6 => format!("PEXPIRE {k} {n} {condition}"),
         6 => format!("EXPIRE {k} {} {condition}", n % 3),
         7 => format!("PEXPIREAT {k} {} {condition}", now + n as u64 - 20),
@@ -203,6 +206,7 @@ fn generic_line(random: &mut Random, now: u64) -> String {
         26 if n < 8 => "FLUSHALL".to_owned(),
         27 if n < 20 => "FLUSHDB".to_owned(),
         28 => format!("PUBLISH c {n}"),
+        29..33 => format!("CACHE.TAG {k} t{}", n % 3),
         _ => format!("SELECT {}", random.below(3)),
     }
 }

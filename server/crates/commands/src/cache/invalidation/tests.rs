@@ -14,6 +14,37 @@ fn removal_on_access_updates_the_memory_use() {
 }
 
 #[test]
+fn tags_survive_changes_in_place() {
+    for (create, change) in [
+        ("SET k 1", "INCRBYFLOAT k 1.5"),
+        ("SET k 1", "INCREX k EX 100"),
+        ("SET k 1", "APPEND k 1"),
+        ("SET k 1", "SETRANGE k 9 1"),
+        ("SET k 1", "SETBIT k 99 1"),
+        ("SET k 1", "BITFIELD k SET u8 99 1"),
+        ("PFADD k a", "PFADD k b"),
+        ("PFADD k a", "PFMERGE k other"),
+    ] {
+        let mut client = TestClient::new();
+        client.run(create);
+        client.check("CACHE.TAG k t", ":1");
+        client.run(change);
+        assert_eq!(client.run("CACHE.INVALIDATE t"), ":1\r\n", "{change}");
+    }
+}
+
+#[test]
+fn a_negative_entry_keeps_its_ttl() {
+    let mut client = TestClient::new().stopped();
+    client.check("CACHE.RULE SET k absent-value none negative-ttl 10s", "+OK");
+    client.check("SET k none", "+OK");
+    client.check("PERSIST k", ":1");
+    client.check("GETEX k PERSIST", "$4 none");
+    client.check("TTL k", ":10");
+    client.check("DBSIZE", ":0");
+}
+
+#[test]
 fn invalidating_a_tag_removes_its_keys() {
     let mut client = TestClient::new().stopped();
     client.check("CACHE.SET page:1 one TAGS 2 product:7 shop", "+OK");
