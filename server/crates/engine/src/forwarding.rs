@@ -29,6 +29,7 @@ use larder_request::reply::Reply;
 use larder_request::words::OwnedWords;
 pub use leases::{LaterRequest, LeaseRole, RemoteLeaseWait};
 pub use request::{DedicatedConnection, ForwardOutcome, ForwardPlan, ForwardedRequest};
+use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -56,6 +57,7 @@ pub struct Forwarding {
     dedicated_count: u64,
     /// The node on which the client watches keys, and the number of the dedicated connection for that.
     watching: Option<(Id, u64)>,
+    watched_slots: BTreeSet<u16>,
     /// Leases that the client got from other nodes, newest first.
     leases: VecDeque<leases::OpenLease>,
     /// The database that a finished transaction has selected for the commands after it.
@@ -218,12 +220,20 @@ impl Forwarding {
         self.watching
     }
 
-    pub fn set_watching(&mut self, node: Id, connection: u64) {
+    /// The slots of the keys that the client watches there.
+    pub fn watched_slots(&self) -> &BTreeSet<u16> {
+        &self.watched_slots
+    }
+
+    /// Records that the client watches keys of these slots, too.
+    pub fn set_watching(&mut self, node: Id, connection: u64, slots: &[u16]) {
         self.watching = Some((node, connection));
+        self.watched_slots.extend(slots);
     }
 
     /// Ends watching. Returns where the client watched keys.
     pub fn stop_watching(&mut self) -> Option<(Id, u64)> {
+        self.watched_slots.clear();
         self.watching.take()
     }
 

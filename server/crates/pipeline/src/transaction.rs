@@ -109,6 +109,19 @@ pub fn reject(info: Option<&CommandInfo>, engine: &Engine, session: &mut Session
     error
 }
 
+/// Replies to an `EXEC` or a further `WATCH`, after a watched key has got another primary. Nobody has watched it there, so it
+/// counts as changed.
+pub fn reply_after_lost_watch(engine: &Engine, session: &mut Session, reply: &mut Reply) {
+    if session.queue.is_some() {
+        reset(engine, session);
+        reply.null_array();
+    } else {
+        // The new keys are not watched, so the transaction has to fail even if the others return.
+        session.client.break_watch();
+        reply.ok();
+    }
+}
+
 /// The error of an `EXEC` that could not run for a reason outside the transaction.
 fn exec_aborted(error: ErrorReply, engine: &Engine) -> ErrorReply {
     let why = engine.barrier.explain_busy(error).to_string();

@@ -48,6 +48,19 @@ fn changes_in_a_transaction_reach_all_primaries_and_a_refused_one_reaches_none()
 }
 
 #[test]
+fn a_replica_takes_a_change_in_a_transaction() {
+    let _permit = side_by_side();
+    let cluster = Cluster::start(4, &[("--cluster-replicas", "1"), ("--routing", "forward")]);
+    let mut client = cluster.client(cluster.replicas_of(cluster.primary_of("k"))[0]);
+    client.check("MULTI", "OK");
+    client.check(&load("", "a", 1), "QUEUED");
+    client.check("EXEC", "[\"a\"]");
+    for primary in cluster.status().primaries() {
+        assert_eq!(call(&cluster, cluster.at_port(primary.port), "a"), "1");
+    }
+}
+
+#[test]
 fn a_node_that_returns_empty_or_with_old_libraries_gets_those_of_the_cluster() {
     let _permit = side_by_side();
     let mut cluster = three(&[]);

@@ -234,6 +234,11 @@ impl Call<'_> {
                     reply.out.extend_from_slice(&copy);
                     return Ok(REPLIED);
                 }
+                CommandRoute::WatchLost => {
+                    self.show_to_monitors(info, session);
+                    transaction::reply_after_lost_watch(self.engine, session, reply);
+                    return Ok(REPLIED);
+                }
                 CommandRoute::ReplicaOr(_) if self.reply_from_replica(info, session, reply) => {
                     self.show_to_monitors(info, session);
                     return Ok(REPLIED);

@@ -1,5 +1,7 @@
 //! Decides where a client's command runs, and which clients get `MOVED` instead.
 
+mod transactions;
+
 use super::{Call, HANDOVER_RETRY_MS, read_waits};
 use crate::{lease_order, maintenance, transaction};
 use larder_cluster::id::Id;
@@ -8,7 +10,6 @@ use larder_engine::clients::RemoteWait;
 use larder_engine::cluster::{AccessNeeded, ClusterView, Health, KeySlots, SlotAccess, SlotState};
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::Wait;
-use larder_engine::databases;
 use larder_engine::forwarding::{
     ClusterCursor, DedicatedConnection, FirstReady, ForwardPlan, ForwardedRequest, LeaseRole, RETRY_MS, RemoteLeaseWait,
 };
@@ -38,6 +39,8 @@ pub enum CommandRoute {
     Remote(RemoteCommand),
     /// Reply with this copy of a hot key.
     Copy(Arc<[u8]>),
+    /// Nowhere: it is an `EXEC` or a further `WATCH`, and a watched key has got another primary.
+    WatchLost,
     /// On this replica if it has a fresh value, and otherwise on its primary.
     ReplicaOr(RemoteCommand),
 }
@@ -193,6 +196,9 @@ impl Call<'_> {
         {
             return Ok(CommandRoute::Wait(Wait::Until(u64::MAX)));
         }
+        if self.meets_lost_watch(info, slot_access.view, session) {
+            return Ok(CommandRoute::WatchLost);
+        }
         if runs_on_all_shards(info) && !session.is_forwarder() && session.kind != SessionKind::SlotImport {
             if changes_functions(info) {
                 self.check_all_can_change(info, slot_access.view)?;
@@ -231,15 +237,7 @@ impl Call<'_> {
         if session.is_forwarder() && error.is_some() {
             return slot_access.admit_each(self.each_slot(info, session), needed).map(|()| CommandRoute::Local);
         }
-        let Some(error) = error else {
-            return match () {
-                () if is_exec && session.is_watching_elsewhere() => self.route_exec(slot_access, session, needed),
-                () if !self.applies_to_all_shards(info, session) => Ok(CommandRoute::Local),
-                () if session.queue.is_none() => self.route_to_all(info, slot_access.view),
-                () if is_wait(info) => Ok(CommandRoute::Local),
-                () => Err(not_in_transactions(info)),
-            };
-        };
+        let Some(error) = error else { return self.route_without_keys(info, slot_access, session, needed) };
         if session.is_redirected(self.engine, &error) || is_exec && matches!(error, ErrorReply::SlotUnserved) {
             return Err(error);
         }
@@ -253,6 +251,30 @@ impl Call<'_> {
             _ if is_exec => self.route_exec(slot_access, session, needed),
             Some(slots) => self.route_by_keys(info, slot_access, session, slots, error),
             None => Err(error),
+        }
+    }
+
+    /// Routes a command without keys that may concern other nodes, or the `EXEC` of such commands.
+    fn route_without_keys(
+        &self,
+        info: &'static CommandInfo,
+        slot_access: SlotAccess<'_>,
+        session: &mut Session,
+        needed: AccessNeeded,
+    ) -> Result<CommandRoute, ErrorReply> {
+        let needs_primary = self.needs_primary(info, slot_access.view, session);
+        if info.row.scope == LockScope::Transaction && (needs_primary || session.is_watching_elsewhere()) {
+            self.route_exec(slot_access, session, needed)
+        } else if needs_primary {
+            Ok(CommandRoute::Queued)
+        } else if !self.applies_to_all_shards(info, session) {
+            Ok(CommandRoute::Local)
+        } else if session.queue.is_none() {
+            self.route_to_all(info, slot_access.view)
+        } else if is_wait(info) {
+            Ok(CommandRoute::Local)
+        } else {
+            Err(not_in_transactions(info))
         }
     }
 
@@ -438,80 +460,6 @@ impl Call<'_> {
         })
     }
 
-    /// Forwards `WATCH` over a dedicated connection, which `EXEC` uses later. All watched keys must be on one node.
-    fn route_watch(
-        &self,
-        info: &'static CommandInfo,
-        slot_access: SlotAccess<'_>,
-        session: &mut Session,
-    ) -> Result<CommandRoute, ErrorReply> {
-        if info.row.scope == LockScope::Transaction {
-            return self.route_exec(slot_access, session, session.access_needed(Flags::WRITE, false));
-        }
-        let slots = self.each_slot(info, session);
-        let node = slot_access.view.common_primary(slots.iter().copied())?;
-        let before = session.forwarding().watching();
-        if before.is_some_and(|(at, _)| at != node) || !session.watched.is_empty() {
-            return Err(ErrorReply::CrossNode);
-        }
-        let number = before.map_or_else(|| session.forwarding().reserve_connections(1), |(_, number)| number);
-        session.forwarding().set_watching(node, number);
-        let reply_if_closed = before.map(|_| &b"+OK\r\n"[..]);
-        let plan = slot_plan(slots, encode_request(self.words.iter()), 1);
-        let dedicated = Some(DedicatedConnection { number, is_last: false, reply_if_closed });
-        Ok(CommandRoute::Remote(RemoteCommand {
-            plan,
-            dedicated,
-            is_repeatable: false,
-            is_cluster_wide: false,
-            copy_fetch: None,
-        }))
-    }
-
-    /// Decides where a transaction runs: on the node that has all its keys.
-    fn route_exec(
-        &self,
-        slot_access: SlotAccess<'_>,
-        session: &mut Session,
-        needed: AccessNeeded,
-    ) -> Result<CommandRoute, ErrorReply> {
-        let watching = session.forwarding.as_ref().and_then(|forwarding| forwarding.watching());
-        let Some(queue) = session.queue.as_ref().filter(|queue| !queue.is_aborted()) else {
-            return Ok(CommandRoute::Local);
-        };
-        let mut slots = transaction::slots_of(queue, self.engine);
-        if watching.is_none() && slot_access.admit_each(slots.iter().copied(), needed).is_ok() {
-            return Ok(local_route(session));
-        }
-        if let (Some((at, _)), true) = (watching, slots.is_empty()) {
-            slots.push(slot_of(slot_access.view, at).ok_or(ErrorReply::SlotUnserved)?);
-        }
-        let node = slot_access.view.common_primary(slots.iter().copied())?;
-        if watching.is_some_and(|(at, _)| at != node) {
-            return Err(ErrorReply::CrossNode);
-        }
-        if !session.watched.is_empty() {
-            // The watched keys are on this node, but the commands' keys are not. Or this node has lost its lease.
-            return Err(if node == slot_access.view.me { ErrorReply::ClusterDown } else { ErrorReply::CrossNode });
-        }
-        let (request, commands) = queue.to_request(databases::selectable(&self.engine.settings));
-        transaction::admit_queue(self, session)?;
-        let plan = slot_plan(slots, request.into(), commands);
-        let is_resp3 = session.client.protocol.load(Relaxed) == 3;
-        let reply_if_closed = Some(if is_resp3 { &b"_\r\n"[..] } else { b"*-1\r\n" });
-        let dedicated = watching.map(|(_, number)| DedicatedConnection { number, is_last: true, reply_if_closed });
-        if watching.is_some() {
-            session.forwarding().stop_watching();
-        }
-        Ok(CommandRoute::Remote(RemoteCommand {
-            plan,
-            dedicated,
-            is_repeatable: false,
-            is_cluster_wide: false,
-            copy_fetch: None,
-        }))
-    }
-
     /// Forwards a command. Its reply belongs at the current end of the output.
     ///
     /// # Errors
@@ -663,12 +611,4 @@ fn slot_plan(mut slots: Vec<u16>, request: Arc<[u8]>, commands: usize) -> Forwar
     slots.dedup();
     let slot = slots.pop().unwrap_or_default();
     ForwardPlan::Slot { slot, other_slots: slots, request, commands }
-}
-
-/// Any slot that a node serves.
-fn slot_of(view: &ClusterView, node: Id) -> Option<u16> {
-    view.slot_ranges()
-        .iter()
-        .find(|run| view.topology.shard(run.shard).is_some_and(|shard| shard.primary == node))
-        .map(|run| run.first)
 }

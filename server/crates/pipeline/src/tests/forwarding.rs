@@ -475,6 +475,43 @@ fn watch_works_on_another_node() {
 }
 
 #[test]
+fn a_watched_key_that_gets_another_primary_counts_as_changed() {
+    let fail_over = |client: &TestClient, shard: u32, number: u8| {
+        client.set_in_sync(number);
+        let epoch = client.node.cluster.view().topology.shard(ShardId(shard)).expect("it exists").epoch;
+        client.change(&[TopologyChange::Promote { shard: ShardId(shard), epoch, node: id(number), forced: false }]);
+    };
+    for (key, slot, shard, replica, is_moved) in
+        [("foo", 12182, 2, 4, false), ("foo", 12182, 2, 4, true), ("b", 3300, 1, 2, false), ("b", 3300, 1, 2, true)]
+    {
+        let other_shard = 3 - shard;
+        let event = |client: &TestClient| {
+            if is_moved { client.move_slot(slot, other_shard) } else { fail_over(client, shard, replica) }
+        };
+        for is_queued_before in [false, true] {
+            let mut client = client();
+            client.run(&format!("WATCH {key}"));
+            for request in outgoing(&mut client) {
+                answer(&request, "+OK");
+                done(&mut client, 0);
+            }
+            if !is_queued_before {
+                event(&client);
+                client.check("WATCH h", "+OK");
+            }
+            client.check("MULTI", "+OK");
+            client.check(&format!("SET {key} 1"), "+QUEUED");
+            if is_queued_before {
+                event(&client);
+            }
+            client.check("EXEC", "*-1");
+            client.check("DISCARD", "-ERR DISCARD without MULTI");
+            assert!(client.session.watched.is_empty() && !client.session.is_watching_elsewhere());
+        }
+    }
+}
+
+#[test]
 fn blocking_commands_get_a_dedicated_connection_and_can_be_unblocked() {
     use larder_engine::clients::UnblockReason;
     let mut client = client();
