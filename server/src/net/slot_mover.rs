@@ -125,8 +125,8 @@ enum MoveError {
     Stopping,
     #[error("the topology changed in the meantime")]
     TopologyChanged,
-    #[error("all keys were deleted meanwhile")]
-    AllKeysDeleted,
+    #[error("a database was flushed meanwhile")]
+    Flushed,
     #[error("it was cancelled")]
     Cancelled,
     /// The node's own stream grows faster than this thread reads it.
@@ -163,6 +163,8 @@ fn move_slots_until(engine: &Arc<Engine>, after_step: AfterStep<'_>, is_over: im
     let mut failures: BTreeMap<ShardId, (Instant, Duration)> = BTreeMap::new();
     let mut leftover_keys = LeftoverKeys::default();
     let mut functions = FunctionSync::default();
+    // A flush on either node interrupts a move. With fewer slots at once, it can end before the next one.
+    let mut slots_max = usize::from(SLOTS);
     while !is_over() {
         std::thread::sleep(CHECK_EVERY);
         let view = engine.cluster.view();
@@ -179,7 +181,7 @@ fn move_slots_until(engine: &Arc<Engine>, after_step: AfterStep<'_>, is_over: im
             functions.run(engine, &view);
         }
         leftover_keys.delete(engine, &view);
-        for (target, slots) in outgoing_slots(&view) {
+        for (target, mut slots) in outgoing_slots(&view) {
             let is_urgent = engine.cluster.is_leaving() || is_drained(&view);
             if failures
                 .get(&target)
@@ -187,6 +189,7 @@ fn move_slots_until(engine: &Arc<Engine>, after_step: AfterStep<'_>, is_over: im
             {
                 continue;
             }
+            slots.truncate(slots_max);
             let count = slots.len();
             let span = tracing::info_span!(
                 "slot move", larder.shard = %target, larder.slots = count as i64, otel.status_description = Empty
@@ -195,7 +198,14 @@ fn move_slots_until(engine: &Arc<Engine>, after_step: AfterStep<'_>, is_over: im
             let moved = start_move(engine, after_step, &view, target, &slots).and_then(OutgoingMove::finish);
             spans::record_result(&span, &moved);
             match moved {
-                Ok(keys) => tracing::info!(%target, slots = count, keys, "slots have moved"),
+                Ok(keys) => {
+                    tracing::info!(%target, slots = count, keys, "slots have moved");
+                    slots_max = usize::from(SLOTS).min(slots_max + slots_max.div_ceil(4));
+                }
+                Err(why @ (MoveError::Flushed | MoveError::Target(TargetError::Broken(_)))) if count > 1 => {
+                    tracing::warn!(%target, slots = count, "moving slots to this shard failed, retrying with fewer: {why}");
+                    slots_max = count / 2;
+                }
                 Err(MoveError::Target(why @ TargetError::Full { .. })) => {
                     // The start of a move makes the target delete what it has got of these slots.
                     let _ = start_move(engine, after_step, &view, target, &slots);
@@ -536,7 +546,8 @@ impl<'a> OutgoingMove<'a> {
         while cursor.position() < until && cursor.read()? {
             while let Some(command) = cursor.next()? {
                 match affected_keys(&command, is_moving) {
-                    AffectedKeys::All => return Err(MoveError::AllKeysDeleted),
+                    AffectedKeys::Database if !connection.has_used(command.db) => {}
+                    AffectedKeys::Database | AffectedKeys::All => return Err(MoveError::Flushed),
                     AffectedKeys::Keys { moving, has_others } => {
                         if tracker.decide(command.offset, &moving, has_others) == ReplayDecision::Replay {
                             key_copy::replay_write(engine, connection, deferred, &command, &moving)?;
@@ -662,6 +673,8 @@ impl Drop for FrozenSlots<'_> {
 /// The keys that a command of the stream affects.
 enum AffectedKeys {
     All,
+    /// Those of the selected database.
+    Database,
     Keys {
         /// The keys in the moving slots. With `has_others`, only those that it may change.
         moving: Vec<DbKey>,
@@ -675,8 +688,10 @@ fn affected_keys(command: &StreamCommand<'_>, is_moving: &[bool; SLOTS as usize]
     let Some(found) = command.info.filter(|found| found.row.flags.contains(Flags::WRITE)) else {
         return AffectedKeys::Keys { moving: Vec::new(), has_others: false };
     };
-    if ["FLUSHALL", "FLUSHDB", "SWAPDB"].contains(&found.row.name) {
-        return AffectedKeys::All;
+    match found.row.name {
+        "FLUSHALL" | "SWAPDB" => return AffectedKeys::All,
+        "FLUSHDB" => return AffectedKeys::Database,
+        _ => {}
     }
     let mut positions = found.key_positions(words);
     // `SORT` also reads the keys that its patterns name, so its destination is copied instead.
@@ -716,7 +731,7 @@ mod tests {
             let words = OwnedWords::of(line.split(' ').map(str::as_bytes));
             let (words, info) = (words.words(), gate::find(words.words()).ok());
             match affected_keys(&StreamCommand { offset: 0, db: 2, info, bytes: b"", words }, &is_moving) {
-                AffectedKeys::All => None,
+                AffectedKeys::All | AffectedKeys::Database => None,
                 AffectedKeys::Keys { moving, has_others } => Some((moving.len(), has_others)),
             }
         };

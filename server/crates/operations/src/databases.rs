@@ -19,7 +19,9 @@ pub fn index(engine: &Engine, session: &Session, number: i64) -> Result<usize, E
 
 /// Deletes every key of one database, or of all. The caller holds the barrier.
 pub fn flush(engine: &Engine, db: Option<usize>) {
-    engine.cluster.restart_imports();
+    if db.is_none_or(|db| has_imported_keys(engine, db)) {
+        engine.cluster.restart_imports();
+    }
     tracking::invalidate_all(engine);
     engine.hot_reads.forget_all();
     engine.warm.record_flush();
@@ -43,7 +45,9 @@ pub fn discard(engine: &Engine) {
 ///
 /// The background sweep reports and replicates each deletion, so replicas that lack this command follow, too.
 pub fn flush_strings(engine: &Engine, db: usize) {
-    engine.cluster.restart_imports();
+    if has_imported_keys(engine, db) {
+        engine.cluster.restart_imports();
+    }
     tracking::invalidate_all(engine);
     engine.hot_reads.forget_all();
     engine.warm.record_flush();
@@ -70,6 +74,13 @@ pub fn swap(engine: &Engine, one: usize, other: usize) {
     engine.key_watchers.mark_changed(|db, key| {
         (db == one || db == other) && (has_key(engine, one, key) || has_key(engine, other, key))
     });
+}
+
+/// Whether a database has keys in slots that are moving to this node.
+fn has_imported_keys(engine: &Engine, db: usize) -> bool {
+    let view = engine.cluster.view();
+    let mut incoming = view.topology.moves().iter().filter(|(_, one)| Some(one.to) == view.shard);
+    engine.cluster.is_on() && incoming.any(|(slot, _)| engine.store.databases_in_slot(slot.number()).contains(&db))
 }
 
 /// Whether a database, given by its physical number, has this key.

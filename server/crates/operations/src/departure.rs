@@ -157,6 +157,12 @@ fn warn_of_loss(engine: &Engine, departure: StopImpact) {
              they are saved and its data folder is kept. Start it again with the same folder. To replace a node \
              without losing data, wait until `larder cluster status` shows another copy in sync before you stop it"
         );
+        if let Some(delay) = view.own_shard().and_then(|shard| view.topology.abandon_delay(shard)) {
+            tracing::warn!(
+                "if the other nodes keep running, they give these keys up after {} s (cluster-abandon-after)",
+                delay.as_secs()
+            );
+        }
     }
     if departure.is_vote_needed && view.topology.nodes().len() > 1 {
         tracing::warn!(

@@ -6,6 +6,7 @@ use larder_replication::command_encoding::{push_command, push_select};
 use larder_store::DATABASES_USUAL;
 use larder_wire::connection::{Connection, Error, Options};
 use larder_wire::resp::Reply;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// Commands that may be in flight.
@@ -51,6 +52,8 @@ pub struct TargetConnection {
     db: usize,
     /// The target is known to have this many databases.
     databases: usize,
+    /// The databases in which keys were sent.
+    used_databases: BTreeSet<usize>,
 }
 
 impl TargetConnection {
@@ -63,7 +66,15 @@ impl TargetConnection {
         let peer = format!("{host}:{port}");
         let unreachable = |cause| TargetError::Unreachable { peer: peer.clone(), cause };
         let connection = dialer.connect_blocking((host, port), Options::default()).map_err(unreachable)?;
-        Ok(TargetConnection { connection, peer, out: Vec::new(), pending: 0, db: 0, databases: DATABASES_USUAL })
+        Ok(TargetConnection {
+            connection,
+            peer,
+            out: Vec::new(),
+            pending: 0,
+            db: 0,
+            databases: DATABASES_USUAL,
+            used_databases: BTreeSet::new(),
+        })
     }
 
     pub fn peer(&self) -> &str {
@@ -98,11 +109,17 @@ impl TargetConnection {
     /// See [`TargetConnection::check_database`].
     pub fn select(&mut self, db: usize) -> Result<(), TargetError> {
         self.check_database(db)?;
+        self.used_databases.insert(db);
         if std::mem::replace(&mut self.db, db) == db {
             return Ok(());
         }
         push_select(&mut self.out, db);
         self.count_command()
+    }
+
+    /// Whether the target may have got keys of a database.
+    pub fn has_used(&self, db: usize) -> bool {
+        self.used_databases.contains(&db)
     }
 
     /// Queues a command.

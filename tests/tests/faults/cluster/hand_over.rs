@@ -90,6 +90,60 @@ fn a_primary_with_a_replica_serves_until_no_node_forwards_to_it() {
 }
 
 #[test]
+fn flushes_of_another_database_do_not_hold_up_a_hand_over() {
+    const MORE_KEYS: i64 = 30_000;
+    let _permit = under_load();
+    let mut cluster = start_cache(&[("--shutdown-timeout", "25")]);
+    let mut client = cluster.client(0);
+    for from in (0..MORE_KEYS).step_by(1000) {
+        client.check(&format!("MSET{}", (from..from + 1000).map(|at| format!(" {at} v")).collect::<String>()), "OK");
+    }
+    let (mut flusher, is_over) = (cluster.client(0), AtomicBool::new(false));
+    flusher.check("SELECT 1", "OK");
+    let short_lived = format!("MSET{}", (0..10).map(|at| format!(" {at} v")).collect::<String>());
+    std::thread::scope(|scope| {
+        let _stop = StopOnDrop(&is_over);
+        scope.spawn(|| {
+            while !is_over.load(Relaxed) {
+                flusher.check(&short_lived, "OK");
+                flusher.check("FLUSHDB", "OK");
+                pause();
+            }
+        });
+        cluster.stop(1);
+    });
+    wait_until("no key is lost", || client.int("DBSIZE") == MORE_KEYS + KEYS as i64);
+    flusher.check("DBSIZE", "0");
+}
+
+#[test]
+fn a_watched_key_of_a_node_that_stops_counts_as_changed() {
+    let _permit = side_by_side();
+    let mut cluster = start_cache(&[("--shutdown-timeout", "25")]);
+    let key = (0..).map(|number| format!("key:{number}")).find(|key| cluster.primary_of(key) == 1).unwrap();
+    let mut client = cluster.client(0);
+    client.check(&format!("WATCH {key}"), "OK");
+    cluster.stop(1);
+    for expected in ["nil", "[OK]"] {
+        client.check("MULTI", "OK");
+        client.check(&format!("SET {key} new"), "QUEUED");
+        client.check("EXEC", expected);
+        client.check(&format!("WATCH {key}"), "OK");
+    }
+}
+
+#[test]
+fn a_drain_that_is_repeated_waits_like_the_first() {
+    let _permit = side_by_side();
+    let cluster = start_cache(&[]);
+    cluster.client(0).call(&format!("CLUSTER CHANGE leave {}", cluster.id(1)));
+    let (node, at) = (cluster.address(1), cluster.address(0));
+    let ended = Launch::new().args(&format!("cluster drain {node} --at {at}")).run();
+    assert!(ended.status.success(), "{}", ended.stderr);
+    assert_eq!(slots_of(&cluster, 1), 0);
+}
+
+#[test]
 fn nodes_that_stop_together_move_no_slot() {
     let _permit = side_by_side();
     let mut cluster = start_cache(&[("--warm", "yes"), ("--cluster-abandon-after", "30")]);
