@@ -5,11 +5,10 @@
 
 mod field;
 
-use super::string::{ValueBuffer, has_stale_source, peek, read, value_bytes, value_slices, write};
+use super::string::{ValueBuffer, peek, read, value_bytes, value_slices, write};
 use super::*;
 use larder_base::number::parse_i64;
 use larder_operations::key_events::EmitEvents;
-use larder_operations::recording::Replicate;
 use larder_store::{CacheEntry, NewValue, ValueRef};
 use larder_types::bits::{self, BitOp, BitOpResult, BitRange, BitRangeUnit};
 
@@ -237,7 +236,6 @@ fn bitop(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     }
     let length = length_of_longest(cx, args.clone())?;
     cx.check_value_size(dest, length)?;
-    let replicates_result = cx.is_recorded() && has_stale_source(cx, args.clone());
     let mut combined = BitOpResult::new(operation.unwrap_or(BitOp::Or), length);
     while !args.is_empty() {
         match cx.store.entry(args.key()?).map(CacheEntry::value) {
@@ -248,11 +246,6 @@ fn bitop(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let mut bytes = combined.into_bytes();
     if operation.is_none() {
         bits::invert(&mut bytes);
-    }
-    if replicates_result && bytes.is_empty() {
-        cx.replicate(&[b"DEL", dest.bytes]);
-    } else if replicates_result {
-        cx.replicate(&[b"SET", dest.bytes, &bytes]);
     }
     if !bytes.is_empty() {
         write(cx, dest, NewValue::built(&mut bytes), None, "set");

@@ -272,7 +272,8 @@ fn commit_rewrite(
     let replaced = state.manifest.files().chain(&state.manifest.history).filter(|file| file.sequence != sequence);
     let history: Vec<_> = replaced.map(|file| ManifestFile { role: FileRole::History, ..file.clone() }).collect();
     let increment = fs::metadata(folder.file(&files.increment.name)).map_or(0, |data| data.len());
-    let manifest = Manifest { base: Some(files.base), increments: vec![files.increment], history: history.clone() };
+    let base = Some(files.base);
+    let manifest = Manifest { base: base.clone(), increments: vec![files.increment], history: history.clone() };
     folder.write_manifest(&manifest)?;
     (state.manifest, state.committed_epoch) = (manifest, position.epoch);
     state.sizes = AofSizes { current: bytes + increment, base: bytes };
@@ -282,6 +283,10 @@ fn commit_rewrite(
     // Removing large files takes time, and the writer continues meanwhile.
     let discarded = folder.discard(&history, keeps_replaced, engine.clock.now_ms() / 1000).and_then(|()| {
         let manifest = &mut engine.aof.state.lock().manifest;
+        if manifest.base != base {
+            // The log has ended meanwhile, and the state no longer describes these files.
+            return Ok(());
+        }
         manifest.history.clear();
         folder.write_manifest(manifest)
     });
