@@ -97,7 +97,7 @@ pub fn start(engine: &Arc<Engine>, config: &Config, may_load: bool) -> Option<Jo
         if may_load {
             engine.warm.set_restored(None);
             // The folder may have append-only files, which will lack this run's writes.
-            last_stop::take(None);
+            last_stop::take(engine, None);
             if config.warm && !marks::are_of_replica(engine) {
                 engine.replication.restore_completeness(Completeness::Corrected, None);
             }
@@ -171,7 +171,7 @@ fn restore(
     may_load: bool,
 ) -> Result<AofStart, RestoreError> {
     let Some(found) = &source else { return load_source(engine, config, source, may_load) };
-    let last_stop = last_stop::take(found.paths().last().map(AsRef::as_ref));
+    let last_stop = last_stop::take(engine, found.paths().last().map(AsRef::as_ref));
     let is_own = config.load.is_none() && !config.salvage;
     let is_append_only = matches!(found, DataSource::AppendOnly(_));
     let has_exact_marks = !is_append_only

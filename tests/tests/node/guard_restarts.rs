@@ -164,15 +164,17 @@ fn a_forced_failover_to_a_replica_that_lacks_writes_gives_no_complete_guard() {
 
 #[test]
 fn a_copy_of_the_folder_of_a_running_node_has_no_complete_guard() {
-    let always = [("--appendonly", "yes"), ("--appendfsync", "always")];
-    let (home, copy) = (Launch::new(), Launch::new());
-    let mut node = with_new_rows(home.folder(), &always);
-    let copied = Command::new("cp").arg("-R").arg(home.folder().join(".")).arg(copy.folder()).status();
-    assert!(copied.unwrap().success());
-    node.check("CACHE.GUARD ADD rows row:late", "1");
-    let mut restored = start(copy.folder(), &always);
-    restored.check_matches("CACHE.GUARD INFO rows", "*\"items\", 200,*");
-    restored.check("GET row:late", "nil");
+    for flags in [&[("--warm", "yes")][..], &[("--appendonly", "yes"), ("--appendfsync", "always")]] {
+        let (home, copy) = (Launch::new(), Launch::new());
+        let mut node = with_new_rows(home.folder(), flags);
+        node.check("SAVE", "OK");
+        let copied = Command::new("cp").arg("-R").arg(home.folder().join(".")).arg(copy.folder()).status();
+        assert!(copied.unwrap().success());
+        node.check("CACHE.GUARD ADD rows row:late", "1");
+        let mut restored = start(copy.folder(), flags);
+        restored.check_matches("CACHE.GUARD INFO rows", "*\"items\", 200,*");
+        restored.check("GET row:late", "nil");
+    }
 }
 
 #[test]

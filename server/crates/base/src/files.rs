@@ -118,6 +118,15 @@ impl Drop for FileLock {
     }
 }
 
+/// A number that tells a file or folder from any copy of it, even one that takes its place. Unlike [`identity`], it stays
+/// the same when a container gets another device number.
+pub fn instance_id(data: &fs::Metadata) -> u64 {
+    let inode = identity(data).map_or(0, |(_, inode)| inode);
+    // Inode numbers are used again.
+    let created = data.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    inode ^ created.map_or(0, |since| since.as_nanos() as u64)
+}
+
 /// Identifies a file by its device and inode number, even if another file takes its name. `None` if the system has no
 /// such numbers.
 pub fn identity(data: &fs::Metadata) -> Option<(u64, u64)> {

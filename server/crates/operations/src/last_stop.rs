@@ -31,7 +31,7 @@ pub enum LastStop {
 }
 
 /// Reads the record and ends its validity. `newest` is the file with the last writes that the node loads.
-pub fn take(newest: Option<&Path>) -> LastStop {
+pub fn take(engine: &Engine, newest: Option<&Path>) -> LastStop {
     let Ok(text) = std::fs::read_to_string(FILE) else { return LastStop::Unrecorded };
     // A record that cannot be replaced would outlast a crash.
     if text == RUNNING || !note_running() {
@@ -40,7 +40,7 @@ pub fn take(newest: Option<&Path>) -> LastStop {
     let is_of_file =
         |word: &str| newest.is_some_and(|path| fingerprint(path).is_ok_and(|file| word.parse() == Ok(file)));
     match text.split_whitespace().collect::<Vec<_>>()[..] {
-        ["running", "synced", folder] if folder_inode().is_some_and(|own| folder.parse() == Ok(own)) => {
+        ["running", "synced", folder] if folder_id(engine).is_some_and(|own| folder.parse() == Ok(own)) => {
             LastStop::Synced
         }
         ["saved", file, "primary"] if is_of_file(file) => LastStop::Primary,
@@ -61,7 +61,7 @@ pub(crate) fn begin_synced(engine: &Engine) {
     if syncs_each_write(engine)
         && engine.aof.state.lock().is_complete()
         && !engine.saves.is_noted_as_synced.swap(true, Relaxed)
-        && let Some(folder) = folder_inode()
+        && let Some(folder) = folder_id(engine)
     {
         // Without the record, the next start only is more careful.
         let _ = files::replace(Path::new(FILE), format!("running synced {folder}\n").as_bytes());
@@ -76,11 +76,9 @@ pub(crate) fn check_synced(engine: &Engine) {
     }
 }
 
-/// Tells the node's folder from a copy of it, which lacks the writes after the copy was made.
-fn folder_inode() -> Option<u64> {
-    // The number of the device may change with each start of a container.
-    let (_device, inode) = files::identity(&std::fs::metadata(".").ok()?)?;
-    Some(inode)
+/// Tells the folder of the append-only files from a copy of it, which lacks the writes after the copy was made.
+fn folder_id(engine: &Engine) -> Option<u64> {
+    Some(files::instance_id(&std::fs::metadata(&engine.settings.config().appenddirname).ok()?))
 }
 
 fn syncs_each_write(engine: &Engine) -> bool {

@@ -49,6 +49,7 @@ pub struct MarksHeader {
     pub open_in_boot: AtomicU64,
     pub is_of_replica: AtomicU64,
     pub lanes: [LaneHeader; LANES],
+    pub file_id: AtomicU64,
 }
 
 /// What the header has for each lane.

@@ -8,7 +8,7 @@
 //! machine in which they are open. After a crash of the machine they may lack changes, and only a TTL bounds a value's age.
 
 use larder_base::digest;
-use larder_base::files::{FileIoError, FileLock};
+use larder_base::files::{self, FileIoError, FileLock};
 use larder_base::hash::random_seeds;
 use larder_config::Config;
 use larder_engine::Engine;
@@ -52,7 +52,7 @@ pub enum MarkedFile {
 pub enum MarkTrust {
     /// It has all of them.
     Exact = 1,
-    /// The file was there before the marks. The lane has the changes since the node first saw it.
+    /// The file was there before the marks, or these are a copy. The lane has the changes since the node first saw it.
     Adopted = 2,
     /// Some were lost, as with the machine.
     Doubtful = 3,
@@ -124,11 +124,16 @@ pub fn open(engine: &Engine, folder: &Path) {
     if are_lost {
         tracing::warn!("{} is damaged, or was written by another version", path.display());
     }
+    let file_id = fs::metadata(&path).map_or(0, |data| files::instance_id(&data));
+    let is_copy = header.file_id.swap(file_id, Relaxed) != file_id;
     for lane in &header.lanes {
         if !is_own {
             lane.file.store(NO_FILE, Relaxed);
         } else if opened_in != CLOSED && Some(opened_in) != boot {
             lane.trust.store(MarkTrust::Doubtful as u64, Relaxed);
+        } else if opened_in != CLOSED && is_copy && lane.trust.load(Relaxed) == MarkTrust::Exact as u64 {
+            // The node that had the original may have continued after the copy was made.
+            lane.trust.store(MarkTrust::Adopted as u64, Relaxed);
         }
     }
     for (saved, seed) in header.hash_seeds.iter().zip(engine.warm.hash_seeds.get().into_iter().flatten()) {
