@@ -1,9 +1,8 @@
 //! HyperLogLog: strings that estimate the number of distinct elements. `types/hll` has the algorithm.
 
-use super::string::{ValueBuffer, has_stale_source, peek, read, replicate_rewrite, value_bytes};
+use super::string::{ValueBuffer, peek, read, value_bytes};
 use super::*;
 use larder_operations::key_events::EmitEvents;
-use larder_operations::recording::Replicate;
 use larder_store::{Key, NewValue};
 use larder_types::hll::{self, Encoding, HllUnion};
 
@@ -154,7 +153,6 @@ const PFMERGE: Command = Command {
 
 fn pfmerge(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let dest = args.clone().key()?;
-    let sources = args.clone();
     let mut union = HllUnion::default();
     while !args.is_empty() {
         add_key(cx, &mut union, args.key()?)?;
@@ -168,11 +166,7 @@ fn pfmerge(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
         None => (hll::merge(&hll::new(), union, sparse_bytes_max), None),
     };
     let mut counter = merged?;
-    let replicated = (cx.is_recorded() && has_stale_source(cx, sources)).then(|| counter.clone());
     rewrite(cx, dest, &mut counter, expiry);
-    if let Some(counter) = replicated {
-        replicate_rewrite(cx, dest, &counter, &[b"KEEPTTL"]);
-    }
     cx.reply.ok();
     REPLIED
 }

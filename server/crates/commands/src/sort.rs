@@ -163,9 +163,8 @@ impl<'a> SortOptions<'a> {
 }
 
 impl SortOptions<'_> {
-    fn reads_fields(&self) -> bool {
-        matches!(self.by, SortBy::Pattern(pattern) if pattern.reads_field())
-            || self.get.iter().any(|get| get.reads_field())
+    fn has_patterns(&self) -> bool {
+        matches!(self.by, SortBy::Pattern(_)) || !self.get.is_empty()
     }
 }
 
@@ -179,7 +178,7 @@ fn sort(cx: &mut Ctx<'_>, args: &mut Args<'_>, may_store: bool) -> Outcome {
         None => reply(cx, &rows, &options.get),
         Some(destination) => {
             store(cx, &rows, &options.get, destination)?;
-            if cx.is_recorded() && options.reads_fields() {
+            if cx.is_recorded() && options.has_patterns() {
                 replicate_stored(cx, destination)?;
             }
         }
@@ -187,7 +186,7 @@ fn sort(cx: &mut Ctx<'_>, args: &mut Args<'_>, may_store: bool) -> Outcome {
     REPLIED
 }
 
-/// Replicates the stored list. Replicas may still have fields that have expired here, so they cannot repeat the
+/// Replicates the stored list. Replicas may still have values and fields that have expired here, so they cannot repeat the
 /// command.
 fn replicate_stored(cx: &Ctx<'_>, destination: Key<'_>) -> Result<(), ErrorReply> {
     cx.replicate(&[b"DEL", destination.bytes]);

@@ -227,17 +227,6 @@ fn reply_value(cx: &mut Ctx<'_>, key: Key<'_>) -> Result<Option<ExistingKey>, Er
     }
 }
 
-/// Whether one of these keys counts as missing here, but is kept to be served stale. A replica would read its value, so the
-/// command's result has to be replicated.
-pub(super) fn has_stale_source(cx: &Ctx<'_>, mut keys: Args<'_>) -> bool {
-    while let Ok(key) = keys.key() {
-        if cx.store.stale_entry(key).is_some() {
-            return true;
-        }
-    }
-    false
-}
-
 /// Replicates the result of a change in place as a `SET` with these options. That drops the key's labels, so they follow.
 pub(super) fn replicate_rewrite(cx: &Ctx<'_>, key: Key<'_>, value: &[u8], options: &[&[u8]]) {
     if !cx.is_recorded() {
@@ -250,7 +239,13 @@ pub(super) fn replicate_rewrite(cx: &Ctx<'_>, key: Key<'_>, value: &[u8], option
         cx.replicate_to_larder(key, &Vec::from_iter([b"CACHE.TAG", key.bytes].into_iter().chain(tags)));
     }
     if labels.flags != 0 {
-        cx.replicate_addition(&[b"MEMCACHED.FLAGS", key.bytes, labels.flags.to_string().as_bytes()]);
+        let flags = labels.flags.to_string();
+        let words = [b"MEMCACHED.FLAGS", key.bytes, flags.as_bytes()];
+        if cx.session.atomic.is_some() {
+            cx.replicate_to_larder(key, &words);
+        } else {
+            cx.replicate_addition(&words);
+        }
     }
 }
 

@@ -32,6 +32,8 @@ pub struct CommandInfo {
     pub reach: Option<Reach>,
     /// Whether calls name keys.
     pub has_keys: bool,
+    /// Whether it computes what it writes from keys that it only reads.
+    pub has_sources: bool,
     /// What a user needs for the key, if there is always one at the same position.
     pub needed_for_key: Option<KeyPermissions>,
 }
@@ -65,8 +67,11 @@ impl CommandInfo {
             ([spec], _) if lock_keys.is_one() && !is_worded => Some(KeyPermissions::needed(spec.flags)),
             _ => None,
         };
+        let has_sources =
+            row.flags.contains(Flags::WRITE) && specs.len() > 1 && specs.iter().any(|spec| spec.flags.contains(&"RO"));
         CommandInfo {
             has_keys: is_keyed,
+            has_sources,
             needed_for_key,
             fan_out,
             reach: Reach::of(row, None),

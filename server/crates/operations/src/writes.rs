@@ -104,6 +104,9 @@ fn run_and_commit(cx: &mut Ctx<'_>, args: &mut Args<'_>, writes: &mut [Write<'_>
         admitted?;
     }
     let recorded = is_recorded(cx).then(begin_recording).map(|()| cx.words);
+    if recorded.is_some() && cx.info.has_sources {
+        remove_stale_sources(cx);
+    }
     let changes = cx.store.changes();
     let outcome = (cx.command.run)(cx, args);
     let is_exclusive = cx.command.scope == LockScope::Exclusive;
@@ -116,6 +119,20 @@ fn run_and_commit(cx: &mut Ctx<'_>, args: &mut Args<'_>, writes: &mut [Write<'_>
         }
     }
     outcome
+}
+
+/// Deletes the stale values among the keys that a command reads. They count as missing here, but replicas would use them.
+#[cold]
+fn remove_stale_sources(cx: &mut Ctx<'_>) {
+    let words = Vec::from_iter(cx.words.iter());
+    for (at, flags) in key_args(cx.info, &words) {
+        let key = cx.engine.store.key(words[at]);
+        let is_source = !KeyPermissions::needed(flags).include(KeyPermissions::WRITE);
+        // The look-up applies an invalidation that is still pending.
+        if is_source && cx.store.holds(key.place.stripe()) && cx.store.peek(key).is_none() {
+            cx.store.remove_stale(key);
+        }
+    }
 }
 
 /// Whether [`run_fast`] reaches all observers. Key events need the handler, which knows their names.

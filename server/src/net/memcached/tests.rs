@@ -290,6 +290,40 @@ fn one_client_gets_the_task_to_load_a_key() {
 }
 
 #[test]
+fn a_value_that_is_stored_as_stale_is_no_hit_on_replicas() {
+    let (redis, number) = TestClient::primary_with_replica(StoreOptions::default());
+    let mut client = MemcachedClient::on(redis);
+    client.check("ms a 5|first -> HD");
+    let cas = number_after(&client.send(b"mg a c\r\n"), "c");
+    client.check("ms a 5|newer -> HD");
+    client.check(&format!("ms a 3 I C{cas}|old -> HD"));
+    let mut replica = TestClient::replica();
+    for words in client.redis.stream(number) {
+        replica.call(&Vec::from_iter(words.iter().map(Vec::as_slice)));
+    }
+    replica.connect().check("GET a", "$-1");
+}
+
+#[test]
+fn a_counter_keeps_its_flags_on_replicas_without_breaking_a_transaction_on_redis() {
+    let (redis, number) = TestClient::primary_with_replica(StoreOptions::default());
+    let mut client = MemcachedClient::on(redis);
+    client.check("set a 7 0 1|1 -> STORED");
+    let mut replica = TestClient::replica();
+    let mut follow = |primary: &TestClient| {
+        let sent = primary.stream(number);
+        for words in &sent {
+            replica.call(&Vec::from_iter(words.iter().map(Vec::as_slice)));
+        }
+        sent
+    };
+    follow(&client.redis);
+    client.redis.call_all(&["MULTI", "INCRBYFLOAT a 1", "SET b 1", "EXEC"]);
+    assert!(follow(&client.redis).iter().all(|words| words[0] != b"MEMCACHED.FLAGS"));
+    MemcachedClient::on(replica).check("get a -> VALUE a 7 1|2|END");
+}
+
+#[test]
 fn an_invalidation_rejects_the_load_that_began_before_it() {
     for (setup, read, code) in [
         (&["ms a 3 T100|old -> HD", "md a I -> HD"][..], "mg a c", "EX"),

@@ -283,6 +283,8 @@ fn try_store(cx: &mut Ctx<'_>, key: Key<'_>, value: &[u8], options: &StoreOption
             }
             if is_outdated {
                 cx.store.make_stale(key, STALE_MS);
+                // What the store records for that comes before the value.
+                cx.replicate(&[b"DEL", key.bytes]);
             }
         }
     }

@@ -46,11 +46,6 @@ impl<'a> SortPattern<'a> {
         }
     }
 
-    /// Whether the pattern refers to a field of a hash.
-    pub(super) fn reads_field(&self) -> bool {
-        matches!(self, SortPattern::Key { field: Some(_), .. })
-    }
-
     /// Looks up the value for an element. Counts as a read of that key. `name` is a reusable buffer for the key.
     pub(super) fn resolve<'f>(
         self,

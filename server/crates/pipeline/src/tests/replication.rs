@@ -539,6 +539,35 @@ fn a_replica_has_the_same_data_as_its_primary() {
 }
 
 #[test]
+fn a_replica_computes_nothing_from_a_stale_value() {
+    for (create, command) in [
+        ("SET s:k old", "BITOP OR result s:k"),
+        ("SET s:k old", "SORT names ALPHA GET s:* STORE result"),
+        ("PFADD s:k old", "PFMERGE result s:k"),
+        ("SADD s:k old", "SUNIONSTORE result s:k"),
+        ("SADD s:k 1", "SORT s:k STORE result"),
+        ("ZADD s:k 1 old", "ZUNIONSTORE result 1 s:k"),
+        ("ZADD s:k 1 old", "ZRANGESTORE result s:k 0 -1"),
+    ] {
+        let (mut primary, number) = TestClient::primary_with_replica(StoreOptions::default());
+        let mut replica = TestClient::replica();
+        for client in [&mut primary, &mut replica] {
+            client.connect().check("CACHE.RULE SET s: lease on stale-while-revalidate 100s", "+OK");
+        }
+        for line in ["RPUSH names k", create, "EXPIRE s:k 900", "CACHE.TAG s:k t"] {
+            primary.run(line);
+        }
+        primary.check("CACHE.INVALIDATE t SOFT", ":1");
+        assert!(!primary.run(command).starts_with('-'), "{command}");
+        for words in primary.stream(number) {
+            replica.call(&Vec::from_iter(words.iter().map(Vec::as_slice)));
+        }
+        let result = (0, "result".to_owned());
+        assert_eq!(state(&mut replica).get(&result), state(&mut primary).get(&result), "{command}");
+    }
+}
+
+#[test]
 fn a_replica_deletes_what_its_primary_evicts() {
     for eviction in [Eviction::AllkeysLarder, Eviction::VolatileLru] {
         let evicted =

@@ -155,21 +155,6 @@ fn a_cluster_records_negative_entries_for_replicas_that_lack_the_rule() {
 }
 
 #[test]
-fn a_stale_source_is_not_read_again_by_replicas() {
-    let (mut client, number) = TestClient::primary_with_replica(StoreOptions::default());
-    client.clock.stop_at(START_MS);
-    client.check("CACHE.SET stale old PX 10 STALE 5000", "+OK");
-    client.check("SET fresh new", "+OK");
-    client.clock.stop_at(START_MS + 20);
-    client.stream(number);
-    client.check("BITOP OR bits stale fresh", ":3");
-    client.check("PFMERGE counter stale", "+OK");
-    let sent = client.stream(number);
-    assert_eq!(sent[0].join(&b' '), b"SET bits new");
-    assert!(sent[1].join(&b' ').starts_with(b"SET counter HYLL"));
-}
-
-#[test]
 fn random_members_are_named() {
     let (mut client, number) = TestClient::primary_with_replica(StoreOptions::default());
     client.check("SADD s 1 2 3 4", ":4");
