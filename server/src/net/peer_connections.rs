@@ -118,7 +118,14 @@ impl PeerConnections {
                 connection
             }));
         };
-        let known = self.dedicated.get(&owner).filter(|connection| !connection.is_closed.get()).cloned();
+        let mut known = self.dedicated.get(&owner).filter(|connection| !connection.is_closed.get()).cloned();
+        if request.reply_handle.is_some()
+            && let Some(former) = known.take_if(|connection| connection.to != request.to)
+        {
+            // The node has refused a `WATCH`, since its keys have moved.
+            self.dedicated.remove(&owner);
+            former.enqueue(OutgoingRequest::unwatch(former.to, owner));
+        }
         if known.is_some() || request.must_exist {
             return known;
         }

@@ -114,8 +114,8 @@ impl Forwarding {
     }
 
     /// Whether a new command must wait for the pending ones. That is so for a command without keys, since its order
-    /// relative to all others matters. It is also so while a command must be sent again, uses a dedicated connection, or
-    /// selects a database.
+    /// relative to all others matters. It is also so while a command must be sent again, uses a dedicated connection,
+    /// selects a database, or is a flush.
     /// After a change of the topology, another node may have had the key before. A write must not overtake reads that wait
     /// for a copy, since these have not been sent.
     pub fn must_wait(&mut self, has_keys: bool, is_write: bool, view: &ClusterView) -> bool {
@@ -125,7 +125,10 @@ impl Forwarding {
             && self.pending.len() < PENDING_MAX
             && self.bytes < PENDING_BYTES_MAX
             && !self.has_refused
-            && self.pending.back().is_none_or(|last| last.dedicated.is_none() && last.selected_db.is_none());
+            && self
+                .pending
+                .back()
+                .is_none_or(|last| last.dedicated.is_none() && last.selected_db.is_none() && !last.is_flush);
         self.is_awaited = !self.is_idle() && !is_in_order;
         if self.is_awaited {
             // The write that reads wait for may be behind this command.
@@ -235,6 +238,13 @@ impl Forwarding {
     pub fn stop_watching(&mut self) -> Option<(Id, u64)> {
         self.watched_slots.clear();
         self.watching.take()
+    }
+
+    /// Sends no refused command again after this time, in `Clock::steady_ms`.
+    pub fn limit_retries(&mut self, until_ms: u64) {
+        for forwarded in &mut self.pending {
+            forwarded.limit_retries(until_ms);
+        }
     }
 
     /// Collects results. Once nothing else is pending, it sends refused commands again. Returns when to call this again

@@ -57,6 +57,17 @@ pub struct OutgoingRequest {
 }
 
 impl OutgoingRequest {
+    /// The last request on a dedicated connection on which a client may watch keys.
+    pub fn unwatch(to: Id, dedicated: (u64, u64)) -> OutgoingRequest {
+        let request = encode_request([&b"UNWATCH"[..]].into_iter());
+        OutgoingRequest {
+            dedicated: Some(dedicated),
+            is_last: true,
+            must_exist: true,
+            ..OutgoingRequest::without_reply(to, request)
+        }
+    }
+
     /// A single command whose reply is ignored, and which does not depend on the database.
     pub fn without_reply(to: Id, request: Arc<[u8]>) -> OutgoingRequest {
         let options =

@@ -4,7 +4,6 @@ use larder_engine::Engine;
 use larder_engine::peer_reply::OutgoingRequest;
 use larder_engine::session::Session;
 use larder_engine::transaction::WatchedKey;
-use larder_replication::command_encoding::push_command;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Drops the queued commands, if any, and unwatches all keys. The caller holds no stripe.
@@ -28,13 +27,5 @@ pub fn unwatch_all(engine: &Engine, session: &mut Session) {
 pub fn stop_remote_watch(session: &mut Session) {
     let Some(forwarding) = &mut session.forwarding else { return };
     let Some((to, number)) = forwarding.stop_watching() else { return };
-    let mut unwatch = Vec::new();
-    push_command(&mut unwatch, [&b"UNWATCH"[..]].into_iter());
-    let owner = (session.client.id, number);
-    forwarding.send_without_reply(OutgoingRequest {
-        dedicated: Some(owner),
-        is_last: true,
-        must_exist: true,
-        ..OutgoingRequest::without_reply(to, unwatch.into())
-    });
+    forwarding.send_without_reply(OutgoingRequest::unwatch(to, (session.client.id, number)));
 }

@@ -6,6 +6,9 @@ use larder_engine::forwarding::ForwardOutcome;
 use larder_engine::replication::{AckWaiter, AcksNeeded, HeldReply};
 use larder_pipeline::dispatch::read_waits::record_forwarded_reads;
 
+/// How long a stopping node keeps trying to forward a command. It learns of no new primary any more.
+const STOP_RETRY_MS: u64 = 500;
+
 impl Connection {
     /// Whether a reply is held, or still owed by another node.
     #[inline]
@@ -38,6 +41,9 @@ impl Connection {
         let client = self.session.client.clone();
         let forwarding = self.session.forwarding.as_mut().filter(|forwarding| !forwarding.is_idle())?;
         let view = engine.cluster.view();
+        if engine.is_stopping() {
+            forwarding.limit_retries(now_ms + STOP_RETRY_MS);
+        }
         let again_ms = forwarding.poll(&view, &client, now_ms);
         let mut replies = Vec::new();
         let note_wait = |key: &[u8], millis| {

@@ -133,6 +133,30 @@ fn a_watched_key_of_a_node_that_stops_counts_as_changed() {
 }
 
 #[test]
+fn a_watch_follows_its_slot() {
+    let _permit = under_load();
+    let cluster = start_cache(&[]);
+    let is_over = AtomicBool::new(false);
+    let clients: Vec<TestClient> = (0..16).map(|_| cluster.client(0)).collect();
+    std::thread::scope(|scope| {
+        let _stop = StopOnDrop(&is_over);
+        for (number, mut client) in clients.into_iter().enumerate() {
+            let is_over = &is_over;
+            scope.spawn(move || {
+                for round in (0..).take_while(|_| !is_over.load(Relaxed)) {
+                    client.check(&format!("WATCH key:{number}:{round}"), "OK");
+                    client.check("UNWATCH", "OK");
+                    pause();
+                }
+            });
+        }
+        let id = cluster.id(1);
+        cluster.client(0).call(&format!("CLUSTER CHANGE leave {id}"));
+        cluster.wait_until("the node is drained", |cluster| slots_of(cluster, 1) == 0);
+    });
+}
+
+#[test]
 fn a_drain_that_is_repeated_waits_like_the_first() {
     let _permit = side_by_side();
     let cluster = start_cache(&[]);

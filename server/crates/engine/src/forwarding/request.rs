@@ -149,6 +149,11 @@ pub struct ForwardedRequest {
     /// Whether all shards must run the command in the same topology epoch. Each result then includes its epoch, and the
     /// command is repeated until all match. Otherwise it could miss data that moves between shards.
     pub needs_one_epoch: bool,
+    /// Whether it is a flush, which is repeated once if slots move meanwhile. Keys may have arrived at a shard after its flush,
+    /// and left the other before that one's.
+    pub is_flush: bool,
+    /// Whether slots were moving when it was split.
+    has_seen_moves: bool,
     /// The expected epoch, and the epochs in the results.
     epoch: u64,
     epochs: Vec<u64>,
@@ -202,6 +207,8 @@ impl ForwardedRequest {
             options,
             is_repeatable,
             needs_one_epoch,
+            is_flush: false,
+            has_seen_moves: false,
             epoch,
             epochs,
             earlier,
@@ -266,7 +273,7 @@ impl ForwardedRequest {
                 let keys: Vec<u32> = (0..((end - first) / step) as u32).collect();
                 self.split_keys(&keys, view)?.into_iter().map(ForwardedPart::due).collect()
             }
-            ForwardPlan::All { gather: ReplyMerge::AllServingOk, .. } => {
+            ForwardPlan::All { gather, .. } if *gather == ReplyMerge::AllServingOk || self.is_flush => {
                 view.serving_and_importing_shards().into_iter().map(PartTarget::Shard).map(ForwardedPart::due).collect()
             }
             ForwardPlan::All { .. } => {
@@ -288,6 +295,7 @@ impl ForwardedRequest {
         }
         self.parts = parts;
         self.epoch = view.topology.epoch();
+        self.has_seen_moves = !view.topology.moves().is_empty();
         Ok(())
     }
 
@@ -583,6 +591,11 @@ impl ForwardedRequest {
         if self.options.protocol == 3 { b"_\r\n" } else { b"$-1\r\n" }
     }
 
+    /// Moves the deadline for sending it again forward, unless it is earlier already.
+    pub fn limit_retries(&mut self, until_ms: u64) {
+        self.until_ms = self.until_ms.min(until_ms);
+    }
+
     /// Gives up parts that are past their deadline.
     pub fn expire(&mut self, now_ms: u64) {
         if self.lease_wait.is_over(now_ms) {
@@ -624,11 +637,15 @@ impl ForwardedRequest {
         self.parts.iter_mut().for_each(|part| part.state = PartState::Done(reply.to_vec()));
     }
 
-    /// Repeats the command if all shards have replied, but not all in the expected epoch.
+    /// Repeats the command if all shards have replied, but it may have missed keys that have moved between them.
     pub fn restart_if_outdated(&mut self, view: &ClusterView) {
         let is_good = |part: &ForwardedPart| matches!(&part.state, PartState::Done(reply) if !reply.starts_with(b"-"));
-        let is_over = !self.needs_one_epoch || self.epochs.iter().all(|epoch| *epoch == self.epoch);
-        if is_over || self.is_lost || !self.parts.iter().all(is_good) {
+        let is_outdated = if self.is_flush {
+            self.earlier.is_empty() && (self.has_seen_moves || self.epoch != view.topology.epoch())
+        } else {
+            self.needs_one_epoch && self.epochs.iter().any(|epoch| *epoch != self.epoch)
+        };
+        if !is_outdated || self.is_lost || !self.parts.iter().all(is_good) {
             return;
         }
         self.epochs.clear();

@@ -500,6 +500,7 @@ impl Call<'_> {
             forwarded.select_in_turn(queue.selected_databases());
         }
         forwarded.needs_one_epoch = is_cluster_wide;
+        forwarded.is_flush = is_flush(info);
         forwarded.lease_wait = self.remote_lease_wait(info, session);
         forwarded.is_silent = matches!(session.replies, ReplyMode::Off | ReplyMode::Skip);
         forwarded.write = self.forwarded_write(info, session);
@@ -563,6 +564,11 @@ pub fn local_route(session: &mut Session) -> CommandRoute {
 /// Whether a command always applies to the whole cluster.
 pub fn is_cluster_wide(info: &CommandInfo) -> bool {
     info.row.group == CommandGroup::Cache && info.is_write() && matches!(info.fan_out, FanOut::AllShards(_))
+}
+
+/// Whether a command deletes all keys of databases.
+fn is_flush(info: &CommandInfo) -> bool {
+    info.is_write() && matches!(info.fan_out, FanOut::AllShards(_)) && !runs_on_all_shards(info)
 }
 
 /// Whether a command always runs on all shards. That includes loading a script, so that it can be called by its digest

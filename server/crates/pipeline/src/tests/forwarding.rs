@@ -638,6 +638,27 @@ fn cluster_wide_commands_repeat_until_all_epochs_match() {
 }
 
 #[test]
+fn a_flush_is_repeated_once_while_slots_move() {
+    let mut client = client_with(Routing::Forward);
+    let expected = [(1, "FLUSHDB"), (3, "FLUSHDB")];
+    let confirm = |sent: &[OutgoingRequest]| {
+        assert_eq!(sent.len(), 2);
+        for request in sent {
+            answer(request, "+OK");
+        }
+    };
+    confirm(&check_forwarded(&mut client, "FLUSHDB", &expected));
+    assert_eq!(done(&mut client, 0).as_deref(), Some("+OK"));
+    client.begin_move(3300, 2);
+    confirm(&check_forwarded(&mut client, "FLUSHDB", &expected));
+    client.check("SET foo 1", "");
+    assert!(waits(&client), "the repeat must not delete it");
+    assert_eq!(done(&mut client, 1000), None);
+    confirm(&outgoing(&mut client));
+    assert_eq!(done(&mut client, 1020).as_deref(), Some("+OK"));
+}
+
+#[test]
 fn commands_on_several_slots_run_on_the_node_that_has_all() {
     let mut client = client().stopped();
     client.check("MSETNX b 1 j 2", ":1");
