@@ -579,7 +579,7 @@ impl<'a> OutgoingMove<'a> {
             for slot in self.slots.iter().filter(|slot| self.is_pending(&view, **slot)) {
                 pending.entry(self.began[slot]).or_default().push(*slot);
             }
-            if pending.is_empty() || engine.is_stopping() {
+            if pending.is_empty() {
                 requests.values().for_each(|(ticket, _)| engine.cluster.forget_request(*ticket));
                 let is_there = |slot: &Slot| view.topology.owner(*slot) == Some(self.target);
                 let are_there = self.slots.iter().all(is_there);
@@ -589,6 +589,11 @@ impl<'a> OutgoingMove<'a> {
                 }
                 drop(held_slots);
                 return if are_there { Ok(()) } else { Err(MoveError::Cancelled) };
+            }
+            if engine.is_stopping() {
+                // A request may succeed after the node has ended, and clients are served until then.
+                std::mem::forget(held_slots);
+                return Err(MoveError::Stopping);
             }
             requests.retain(|began, (ticket, since)| {
                 let is_over = !pending.contains_key(began)

@@ -5,7 +5,7 @@ use crate::cluster::moves::wait_until_even;
 use crate::cluster::{side_by_side, under_load};
 use larder_tests::cluster::{Cluster, WAIT_MAX};
 use larder_tests::wait_until;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Two shards, and a slot that is going to move between them.
 pub struct SlotMove {
@@ -84,6 +84,42 @@ fn renewals_that_reach_the_target_late_keep_their_keys_and_fields() {
         client.check("HEXISTS {b}hash ended", "0");
         client.check("EXISTS {b}ended", "0");
     }
+}
+
+#[test]
+fn a_source_that_stops_before_it_learns_the_end_of_a_move_acknowledges_no_write_that_the_target_lacks() {
+    let _permit = side_by_side();
+    let flags = [("--cluster-replicas", "0"), ("--enable-debug-command", "local"), ("--save", "3600 1")];
+    let cluster = Cluster::start(3, &flags);
+    wait_until_even(&cluster, 3);
+    let source = cluster.primary_of("{b}");
+    let others = [(source + 1) % 3, (source + 2) % 3];
+    let mut moving = SlotMove { cluster, source, target: others[0] };
+    let mut client = moving.cluster.client(source);
+    client.check("SET {b}session ann", "OK");
+    client.check("DEBUG MOVE-STOP brought", "OK");
+    moving.start("{b}");
+    let cluster = &mut moving.cluster;
+    cluster.wait_for_log(source, "is paused after CaughtUp");
+    for node in others {
+        cluster.pause(node);
+    }
+    client.check("DEBUG MOVE-STOP asked", "OK");
+    cluster.wait_for_log(source, "is paused after EndRequested");
+    let mut operator = cluster.client(source);
+    operator.send("SHUTDOWN NOW");
+    // A stopping node serves a connection for as long as it is busy.
+    let until = Instant::now() + Duration::from_millis(300);
+    while Instant::now() < until && !client.is_closed() {}
+    let is_deleted = client.connection().call(&["DEL", "{b}session"]).is_ok_and(|reply| !reply.is_error());
+    for node in others {
+        cluster.resume(node);
+    }
+    cluster.stop(source);
+    cluster.run(source);
+    cluster.wait_until("the slot has moved", |cluster| cluster.primary_of("{b}") == moving.target);
+    let (exists, _) = cluster.cluster_client().call(WAIT_MAX, &["EXISTS", "{b}session"]);
+    assert_eq!(exists.as_int(), Some(i64::from(!is_deleted)));
 }
 
 #[test]

@@ -68,7 +68,9 @@ impl World {
             let Some((_, (_, any))) = holders.first_key_value() else { continue };
             let last = holders.keys().last().map_or(0, |shard| shard.0 as usize);
             let mut by_number = vec![None; last + 1];
-            holders.iter().for_each(|(shard, holder)| by_number[shard.0 as usize] = Some(holder));
+            for (shard, holder) in holders {
+                by_number[shard.0 as usize] = Some(holder);
+            }
             for (slot, owner) in any.view.slots().iter() {
                 let holder = owner.and_then(|owner| *by_number.get(owner.0 as usize)?);
                 let Some((id, _)) = holder.filter(|(_, node)| !node.fenced.contains_key(&slot)) else { continue };
