@@ -272,8 +272,8 @@ fn commit_rewrite(
     let replaced = state.manifest.files().chain(&state.manifest.history).filter(|file| file.sequence != sequence);
     let history: Vec<_> = replaced.map(|file| ManifestFile { role: FileRole::History, ..file.clone() }).collect();
     let increment = fs::metadata(folder.file(&files.increment.name)).map_or(0, |data| data.len());
-    let base = Some(files.base);
-    let manifest = Manifest { base: base.clone(), increments: vec![files.increment], history: history.clone() };
+    let base = Some(files.base.clone());
+    let manifest = Manifest { base, increments: vec![files.increment], history: history.clone() };
     folder.write_manifest(&manifest)?;
     (state.manifest, state.committed_epoch) = (manifest, position.epoch);
     state.sizes = AofSizes { current: bytes + increment, base: bytes };
@@ -281,17 +281,40 @@ fn commit_rewrite(
     state.are_known = true;
     drop(state);
     // Removing large files takes time, and the writer continues meanwhile.
-    let discarded = folder.discard(&history, keeps_replaced, engine.clock.now_ms() / 1000).and_then(|()| {
-        let manifest = &mut engine.aof.state.lock().manifest;
-        if manifest.base != base {
-            // The log has ended meanwhile, and the state no longer describes these files.
-            return Ok(());
-        }
-        manifest.history.clear();
-        folder.write_manifest(manifest)
-    });
+    let discarded = folder
+        .discard(&history, keeps_replaced, engine.clock.now_ms() / 1000)
+        .and_then(|()| forget_history(&mut engine.aof.state.lock(), folder, &files.base));
     if let Err(error) = discarded {
         tracing::warn!("cannot remove a file that the rewrite replaced: {error}");
     }
     Ok(())
+}
+
+/// Drops the removed files from the manifest of this base.
+fn forget_history(state: &mut AofState, folder: &AofFolder, base: &ManifestFile) -> Result<(), FileIoError> {
+    if state.manifest.base.as_ref() != Some(base) {
+        // The log has ended meanwhile, and the state no longer describes these files.
+        return Ok(());
+    }
+    state.manifest.history.clear();
+    folder.write_manifest(&state.manifest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use larder_config::Config;
+
+    #[test]
+    fn the_manifest_outlasts_a_log_that_ends_while_replaced_files_are_removed() {
+        let place = std::env::temp_dir().join(format!("larder-rewrite-{}", std::process::id()));
+        let config = Config { appenddirname: place.display().to_string(), ..Config::default() };
+        let folder = AofFolder::create(&config).unwrap();
+        let manifest = Manifest { base: Some(folder.base(2)), increments: vec![folder.increment(2)], history: vec![] };
+        folder.write_manifest(&manifest).unwrap();
+        forget_history(&mut AofState::default(), &folder, &folder.base(2)).unwrap();
+        let kept = folder.read_manifest();
+        fs::remove_dir_all(place).unwrap();
+        assert_eq!(kept.unwrap(), Some(manifest));
+    }
 }
