@@ -255,6 +255,19 @@ impl Call<'_> {
         if session.queue.is_some() && transaction::enqueue(info, self, session, reply)? {
             return Ok(REPLIED);
         }
+        self.run_admitted(info, slot_access, session, reply, pass)
+    }
+
+    /// Runs a command on this node, with the locks that its scope needs.
+    #[inline(always)]
+    fn run_admitted(
+        &self,
+        info: &'static CommandInfo,
+        slot_access: Option<SlotAccess<'_>>,
+        session: &mut Session,
+        reply: &mut Reply,
+        pass: &mut BarrierPass<'_>,
+    ) -> Result<Outcome, ErrorReply> {
         if self.engine.store.has_snapshot() {
             // Commands from the primary do not wait.
             let blocks = if session.is_primary() { usize::MAX } else { CAPTURE_BLOCKS };
