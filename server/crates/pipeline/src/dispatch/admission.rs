@@ -473,7 +473,12 @@ impl Call<'_> {
             slot_access.admit_import(slots)?;
             return Ok(CommandRoute::Local);
         }
-        let route = self.route(info, slot_access, session)?;
+        let route = self.route(info, slot_access, session).inspect_err(|_| {
+            if flags.contains(Flags::WATCHES) && session.is_forwarder() && !session.watched.is_empty() {
+                // The other node answers OK, since it cannot watch these keys elsewhere.
+                session.client.break_watch();
+            }
+        })?;
         if !matches!(route, CommandRoute::Local) {
             return self.pass_remote_gates(info, route, session, protocol);
         }

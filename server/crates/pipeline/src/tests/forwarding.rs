@@ -512,6 +512,20 @@ fn a_watched_key_that_gets_another_primary_counts_as_changed() {
 }
 
 #[test]
+fn a_further_forwarded_watch_that_is_refused_fails_the_transaction() {
+    // The other node repeats a first `WATCH`, and answers a further one with OK.
+    for (watches, result) in [(["WATCH foo", "WATCH b"], "*1 +OK"), (["WATCH b", "WATCH foo"], "*-1")] {
+        let mut client = client();
+        client.session.kind = SessionKind::Forwarder(ForwardedClients::default());
+        let replies = watches.map(|line| client.run(line));
+        assert!(replies.iter().any(|reply| reply.starts_with("-MOVED")), "{replies:?}");
+        client.check("MULTI", "+OK");
+        client.check("SET b 1", "+QUEUED");
+        client.check("EXEC", result);
+    }
+}
+
+#[test]
 fn blocking_commands_get_a_dedicated_connection_and_can_be_unblocked() {
     use larder_engine::clients::UnblockReason;
     let mut client = client();
