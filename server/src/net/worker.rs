@@ -136,7 +136,7 @@ pub fn run(
     worker.channels.board.register_worker(number);
     let tasks = LocalSet::new();
     tasks.spawn_local(rounds(worker.clone()));
-    tasks.spawn_local(request_syncs(worker.clone()));
+    tasks.spawn_local(request_aof_writes(worker.clone()));
     tasks.spawn_local(supervise_background_tasks(worker.clone()));
     served::register_blocked_handler(&worker);
     runtime.block_on(tasks.run_until(async move {
@@ -156,14 +156,14 @@ pub fn run(
     while_blocked::set_handler(None);
 }
 
-/// Requests the next sync of the append-only file once all requests that are ready have run, so that they share it.
-async fn request_syncs(worker: Rc<Worker>) {
+/// Requests the next write to the append-only file once all requests that are ready have run, so that they share it.
+async fn request_aof_writes(worker: Rc<Worker>) {
     loop {
         worker.disk_waits.notified().await;
-        // One round sends the replies that the last sync has released, and the next runs the requests that follow them.
+        // One round sends the replies that the last write has released, and the next runs the requests that follow them.
         yield_to_connections().await;
         yield_to_connections().await;
-        worker.engine.replication.request_sync();
+        worker.engine.replication.request_aof_write();
     }
 }
 

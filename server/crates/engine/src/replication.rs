@@ -26,7 +26,7 @@ use crate::clients::Client;
 use crate::ids::random_id;
 pub use acks::{AckWaiter, AcksNeeded, AwaitedAcks, HeldReply, QuorumRule, StreamMark};
 use aof_feed::AofReader;
-pub use aof_feed::{AofPosition, PendingWrites};
+pub use aof_feed::{AofPosition, DiskWait, PendingWrites};
 pub use completeness::Completeness;
 use failover::Failover;
 pub use failover::{FailoverOptions, FailoverStep};
@@ -93,14 +93,15 @@ pub struct Replication {
     lag_max_ms: AtomicU64,
     /// Whether the threads that read the stream sleep.
     is_feed_asleep: AtomicBool,
-    /// What is left to do after a batch, as bits: `WAKE_FEED`, `HOLD_REPLIES`, `AOF_FAILED`.
+    /// What is left to do after a batch, as bits: `WAKE_FEED`, `HOLD_REPLIES`, `AOF_FAILED`, and those of `aof_feed`.
     batch_duties: AtomicU8,
-    /// The offset up to which the stream is synced in the append-only file.
+    /// The offsets up to which the stream is written to the append-only file, and synced.
+    aof_written: AtomicU64,
     aof_synced: AtomicU64,
-    /// Connections whose replies wait for the append-only file, by client id, and the offset that each needs.
-    disk_waiters: Mutex<HashMap<u64, (u64, Arc<Client>), ProcessHasher>>,
-    /// Whether the next sync waits for [`Replication::request_sync`].
-    is_sync_deferred: AtomicBool,
+    /// Connections whose replies wait for the append-only file, by client id, and what each needs.
+    disk_waiters: Mutex<HashMap<u64, (DiskWait, Arc<Client>), ProcessHasher>>,
+    /// Whether the next write to the file waits for [`Replication::request_aof_write`].
+    is_aof_write_deferred: AtomicBool,
     /// The thread that writes the append-only file.
     aof_thread: Mutex<Option<Thread>>,
     /// The settings `durability` and `durability-timeout`, and whether any connection has ever asked for more than
@@ -188,9 +189,10 @@ impl Default for Replication {
             lag_max_ms: AtomicU64::new(10_000),
             is_feed_asleep: AtomicBool::new(false),
             batch_duties: AtomicU8::new(0),
+            aof_written: AtomicU64::new(0),
             aof_synced: AtomicU64::new(0),
             disk_waiters: Mutex::default(),
-            is_sync_deferred: AtomicBool::new(false),
+            is_aof_write_deferred: AtomicBool::new(false),
             aof_thread: Mutex::default(),
             durability: AtomicU8::new(0),
             durability_timeout_ms: AtomicU64::new(1000),

@@ -15,7 +15,7 @@ use larder_engine::barrier::BarrierPass;
 use larder_engine::cluster::{CachedView, KeySlots, SlotAccess};
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::{Ctx, Done, Outcome, Wait};
-use larder_engine::replication::{HeldReply, StreamMark};
+use larder_engine::replication::{DiskWait, HeldReply, StreamMark};
 use larder_engine::row::{CommandGroup, Flags, LockScope};
 use larder_engine::session::{Pending, ReplyMode, Session, SessionKind};
 use larder_engine::{Engine, key_watchers};
@@ -561,8 +561,16 @@ impl Call<'_> {
         let has_led =
             |slot_access: SlotAccess<'_>| self.engine.cluster.holds_lease(slot_access.view) || reads_anywhere();
         let mark = if is_read && !slot_access.is_none_or(has_led) { mark.superseded() } else { mark };
-        let mut hold =
-            HeldReply { from: start, to, mark, durability, is_read, is_cluster_wide, sync_offset: 0, until_ms: 0 };
+        let mut hold = HeldReply {
+            from: start,
+            to,
+            mark,
+            durability,
+            is_read,
+            is_cluster_wide,
+            disk: DiskWait::None,
+            until_ms: 0,
+        };
         if !replication.may_send(&hold) {
             // A timeout would restart the whole move of slots. Their old owner limits its own wait.
             let timeout_ms_min = if session.kind == SessionKind::SlotImport { IMPORT_TIMEOUT_MS_MIN } else { 0 };

@@ -1,6 +1,6 @@
-//! Replies that are inserted or released later: those of other nodes, and those that wait for replicas.
+//! Replies that are inserted or released later: those of other nodes, and those that wait for replicas or the disk.
 
-use super::Connection;
+use super::{Connection, NextAction};
 use larder_engine::Engine;
 use larder_engine::forwarding::ForwardOutcome;
 use larder_engine::replication::{AckWaiter, AcksNeeded, HeldReply};
@@ -21,6 +21,13 @@ impl Connection {
         self.reply.size() == 0
             && self.session.durable.held.is_empty()
             && self.session.forwarding.as_ref().is_some_and(|forwarding| forwarding.only_awaits_results())
+    }
+
+    /// Whether all requests have run, and replies wait for replicas or the disk. Their release wakes the connection.
+    pub fn only_awaits_release(&self) -> bool {
+        self.next_action == NextAction::Read
+            && !self.session.durable.held.is_empty()
+            && self.first_forwarded().is_none()
     }
 
     /// Releases held replies whose writes are acknowledged or whose time is over, and inserts replies from
@@ -98,7 +105,7 @@ impl Connection {
                 // A read may show older data than the write before it.
                 let last = self.session.durable.held.back().map_or(0, |last| last.mark.offset).max(hold.mark.offset);
                 let client = self.session.client.clone();
-                if !engine.replication.wait_for_disk(&client, hold.sync_offset) {
+                if !engine.replication.wait_for_disk(&client, hold.disk) {
                     if engine.replication.has_aof_failed() {
                         tracing::debug!(client = client.id, "closed: its writes cannot reach the append-only file");
                         client.kill();

@@ -6,6 +6,7 @@ use crate::net::round::{READ_BYTES, ReadBuffers, SLOT_BYTES};
 use crate::net::transport::Transport;
 use larder_engine::barrier::BarrierPass;
 use larder_engine::clients::{Client, unauthenticated};
+use larder_engine::replication::DiskWait;
 use larder_operations::{client_eviction, transactions};
 use larder_pipeline::maintenance;
 use std::cell::RefCell;
@@ -264,6 +265,8 @@ impl ServedConnection {
                 // Reading continues while a request waits, to notice a disconnect. Further requests run after
                 // the waiting one.
                 NextAction::Wait { .. } | NextAction::Read => match self.poll_receive(cx) {
+                    // The peer may have closed only its own direction.
+                    Poll::Ready(ReadOutcome::End) if self.connection.only_awaits_release() => return Poll::Pending,
                     Poll::Ready(ReadOutcome::End) => {
                         self.has_peer_closed = true;
                         return Poll::Ready(());
@@ -378,7 +381,7 @@ impl ServedConnection {
     /// Releases held replies. Returns whether any are left. A timer then wakes the connection when the first
     /// one times out.
     fn poll_release(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.connection.session.durable.held.front().is_some_and(|held| held.sync_offset != 0) {
+        if self.connection.session.durable.held.front().is_some_and(|held| held.disk != DiskWait::None) {
             self.worker.disk_waits.notify_one();
         }
         loop {

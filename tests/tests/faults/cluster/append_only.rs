@@ -48,6 +48,26 @@ fn pair_with_witness() -> (Cluster, usize, usize) {
 }
 
 #[test]
+fn with_everysec_a_write_during_a_slow_sync_does_not_wait_for_it_and_survives_a_kill() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::prepare(1, &[("--appendonly", "yes"), ("--cluster-replicas", "0")]);
+    cluster.give_slow_disks();
+    cluster.run_until_settled();
+    sync_files(&cluster, "kept", 0);
+    cluster.delay_syncs(WAIT_MAX);
+    let mut first = cluster.client(0);
+    first.check("SET session ann", "OK");
+    first.check("WAITAOF 1 0 100", "[0, 0]");
+    cluster.client(0).check("DEL session", "1");
+    first.check("WAITAOF 1 0 1", "[0, 0]");
+    cluster.kill(0);
+    cluster.delay_syncs(Duration::ZERO);
+    cluster.run_until_settled();
+    assert_eq!(run(&cluster, "EXISTS session"), "0");
+    assert_eq!(run(&cluster, "EXISTS kept"), "1");
+}
+
+#[test]
 fn with_always_no_acknowledged_write_is_lost() {
     let _permit = under_load();
     for replicas in ["0", "1"] {

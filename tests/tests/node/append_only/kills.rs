@@ -1,12 +1,14 @@
 //! Nodes that are killed while clients write.
 
-use crate::append_only::{ALWAYS, restart, start_in};
+use crate::append_only::{ALWAYS, aof_folder, names, recorded, restart, start_in};
 use larder_client::connection::Connection;
 use larder_client::resp::Reply;
 use larder_testing::{Random, seed, setting};
 use larder_tests::small_disk::{SmallDisk, with_small_disks};
 use larder_tests::{Launch, Node, TestClient, WAIT_MAX, render, wait_until};
-use std::net::SocketAddr;
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -63,10 +65,21 @@ fn list(number: usize) -> String {
 
 #[test]
 fn a_killed_node_loses_no_acknowledged_write() {
+    for policy in ["always", "everysec", "no"] {
+        kill_while_clients_write(policy);
+    }
+}
+
+fn kill_while_clients_write(policy: &str) {
     let launch = Launch::new();
     let mut random = Random::new(seed());
     // Small files are rewritten often, so that some kills hit a rewrite.
-    let flags = [&ALWAYS[..], &[("--auto-aof-rewrite-min-size", "8kb"), ("--workers", "2")]].concat();
+    let flags = [
+        ("--appendonly", "yes"),
+        ("--appendfsync", policy),
+        ("--auto-aof-rewrite-min-size", "8kb"),
+        ("--workers", "2"),
+    ];
     let mut known = [AppendProgress::default(); WRITERS];
     let mut node = start_in(launch.folder(), &flags);
     for _ in 0..setting("LARDER_TEST_KILLS").unwrap_or(8) {
@@ -90,25 +103,23 @@ fn a_killed_node_loses_no_acknowledged_write() {
 }
 
 #[test]
-fn a_killed_node_loses_only_the_last_second_of_writes() {
+fn a_write_is_in_the_file_before_its_reply_even_if_the_client_has_stopped_sending() {
     let launch = Launch::new();
-    let flags = [("--appendonly", "yes"), ("--auto-aof-rewrite-min-size", "8kb")];
-    let mut node = start_in(launch.folder(), &flags);
-    let (address, total) = (node.address(), AtomicUsize::new(0));
-    let (known, synced) = thread::scope(|scope| {
-        let writer = scope.spawn(|| append(address, "list", AppendProgress::default(), &total));
-        let mut waiting = node.connect();
-        wait_until("clients have written enough", || total.load(Relaxed) >= 500);
-        // All writes so far precede this one.
-        let synced = waiting.int("LLEN list") as usize;
-        waiting.check("SET mark 1", "OK");
-        waiting.check("WAITAOF 1 0 0", "[1, 0]");
-        node.signal("KILL");
-        (writer.join().expect("a writer does not fail"), synced)
-    });
-    restart(launch.folder(), &mut node, &flags);
-    check_list(&mut node, "list", AppendProgress { acknowledged: synced, ..known });
-    node.check("GET mark", r#""1""#);
+    let node = start_in(launch.folder(), &[("--appendonly", "yes"), ("--warm", "yes")]);
+    let folder = aof_folder(launch.folder());
+    let increment = names(&folder).into_iter().find(|name| name.ends_with(".incr.aof")).expect("the log is on");
+    for number in 0..200 {
+        let key = format!("session:{number}");
+        let mut socket = TcpStream::connect(node.address()).expect("the node listens");
+        socket.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is positive");
+        write!(socket, "SET {key} ann\r\nDEL {key}\r\n").expect("the node reads");
+        socket.shutdown(Shutdown::Write).expect("the socket is open");
+        let mut replies = [0; 9];
+        socket.read_exact(&mut replies).expect("both commands have a reply");
+        assert_eq!(&replies, b"+OK\r\n:1\r\n");
+        let logged = fs::read(folder.join(&increment)).expect("the file exists");
+        assert!(logged.ends_with(&recorded(&[&format!("DEL {key}")])), "a kill would undo the deletion of {key}");
+    }
 }
 
 #[test]

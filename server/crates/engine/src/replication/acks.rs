@@ -7,7 +7,7 @@
 //! Together this makes commands at `quorum` linearizable. If there is no other candidate, the primary's own copy is
 //! enough.
 
-use super::{ReplicaPhase, Replication, ReplicationState};
+use super::{DiskWait, ReplicaPhase, Replication, ReplicationState};
 use crate::clients::Client;
 use larder_cluster::id::Id;
 use larder_cluster::in_sync::ReplicaProgress;
@@ -103,8 +103,8 @@ pub struct AckWaiter {
     pub needed: AcksNeeded,
 }
 
-/// A reply that is held until replicas have acknowledged its write, or the writes that it shows. With `appendfsync
-/// always`, all replies of a batch are held together until these writes are on disk.
+/// A reply that is held until replicas have acknowledged its write, or the writes that it shows. All replies of a batch
+/// are held together for the append-only file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldReply {
     /// The range of the reply in the output buffer.
@@ -116,8 +116,8 @@ pub struct HeldReply {
     pub is_read: bool,
     /// Whether its command concerns the whole cluster, so that all replicas in sync must have it.
     pub is_cluster_wide: bool,
-    /// The offset up to which the append-only file must be synced as well; 0 if that does not matter.
-    pub sync_offset: u64,
+    /// What the append-only file must have as well.
+    pub disk: DiskWait,
     /// When to send an error instead, on the clock of `Clock::steady_ms`.
     pub until_ms: u64,
 }
@@ -272,7 +272,7 @@ impl Replication {
             AcksNeeded::Synced => self.has_no_synced_replica.load(Relaxed) || self.acked[3].load(Relaxed) >= offset,
             _ => self.is_durable(offset, held.durability),
         };
-        is_met && self.is_on_disk(held.sync_offset) && !self.is_superseded(held)
+        is_met && self.is_on_disk(held.disk) && !self.is_superseded(held)
     }
 
     /// Whether the node's role has changed since the reply was held. Then its offset will never be acknowledged.

@@ -1,11 +1,14 @@
 //! The append-only file's part of replication: it is written from the stream, like the data of a replica.
 //!
+//! The replies of a batch that has changed data wait until the file has these changes. So a killed process loses no
+//! acknowledged write.
+//!
 //! With `appendfsync always`, all replies of a batch wait until the stream up to its end is on disk. So no client sees
 //! data that a crash could take back, and one sync serves all batches that ended before it. A batch that has flushed a
 //! database or imported the keys of a slot waits in the same way, whatever the setting.
 //!
-//! A sync costs as much processor time as many requests. So after one that has released replies, the next is deferred
-//! until a worker has sent those and has run the requests that are ready. An idle worker requests it at once.
+//! A write or sync costs as much processor time as many requests. So after one that has released replies, the next is
+//! deferred until a worker has sent those and has run the requests that are ready. An idle worker requests it at once.
 
 use super::upstream::AOF_BEHIND;
 use super::{AOF_FAILED, HOLD_REPLIES, HeldReply, Provenance, Replication, ReplicationState, WAKE_FEED};
@@ -27,6 +30,19 @@ const REPLICA_UNWRITTEN_BYTES_MAX: u64 = 4 * UNWRITTEN_BYTES_MAX;
 
 /// A bit of `batch_duties`: a flush is not on disk yet.
 const FLUSH_UNSYNCED: u8 = 8;
+
+/// A bit of `batch_duties`: the writer has an open file that the stream continues.
+const FILE_OPEN: u8 = 16;
+
+/// What a reply waits for: how much of the stream the append-only file must have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskWait {
+    None,
+    /// The system has it up to this offset, so that it survives the process.
+    Written(u64),
+    /// The disk has it up to this offset.
+    Synced(u64),
+}
 
 /// The flushes of databases that the append-only file has not synced yet.
 #[derive(Debug, Default)]
@@ -125,7 +141,7 @@ impl Replication {
             aof.has_base = false;
             aof.flushes = UnsyncedFlushes::default();
             self.aof_synced.store(0, Relaxed);
-            self.batch_duties.fetch_and(!FLUSH_UNSYNCED, Relaxed);
+            self.batch_duties.fetch_and(!(FLUSH_UNSYNCED | FILE_OPEN), Relaxed);
             self.hold_replies_for_aof(false);
             self.set_refusal(AOF_BEHIND, false);
         }
@@ -183,13 +199,33 @@ impl Replication {
         self.state.lock().aof.as_ref().is_some_and(|aof| aof.is_replaced)
     }
 
-    /// Records that the append-only file has the stream up to an offset.
+    /// Records that the append-only file has the stream up to an offset, and wakes the connections that wait for it.
     pub fn aof_written(&self, epoch: u64, offset: u64) {
         let mut state = self.state.lock();
-        if let Some(aof) = state.aof.as_mut().filter(|aof| aof.epoch == epoch && !aof.is_replaced) {
-            aof.position = offset;
-            self.slow_down_for_aof(&state);
-        }
+        let Some(aof) = state.aof.as_mut().filter(|aof| aof.epoch == epoch && !aof.is_replaced) else { return };
+        aof.position = offset;
+        self.aof_written.store(offset, Relaxed);
+        self.batch_duties.fetch_or(FILE_OPEN, Relaxed);
+        self.slow_down_for_aof(&state);
+        drop(state);
+        self.release_disk_waiters(true);
+    }
+
+    /// Wakes the connections for which the file has enough. The next write is deferred if there are any, or with
+    /// `defers_if_unawaited` if none waits.
+    fn release_disk_waiters(&self, defers_if_unawaited: bool) {
+        let waiters = self.disk_waiters.lock();
+        // Each released or later waiter leads to a call of `request_aof_write`, after it has taken this lock.
+        let releases_any = waiters.values().any(|(needed, _)| self.is_on_disk(*needed));
+        self.is_aof_write_deferred.store(releases_any || defers_if_unawaited && waiters.is_empty(), Relaxed);
+        drop(waiters);
+        self.wake_disk_waiters(|needed| self.is_on_disk(needed));
+    }
+
+    /// Releases the replies that wait to be written, because the stream does not continue the writer's file.
+    fn abandon_aof_file(&self) {
+        self.batch_duties.fetch_and(!FILE_OPEN, Relaxed);
+        self.wake_disk_waiters(|_| true);
     }
 
     /// Records that the append-only file is synced up to an offset, and wakes the connections that wait for it.
@@ -203,25 +239,21 @@ impl Replication {
             }
             self.release_synced_flushes(&state);
             drop(state);
-            let waiters = self.disk_waiters.lock();
-            // Each of these leads to a call of `request_sync`, after it has taken this lock.
-            self.is_sync_deferred.store(waiters.values().any(|(needed, _)| *needed <= offset), Relaxed);
-            drop(waiters);
-            self.wake_disk_waiters(|needed| needed <= offset);
+            self.release_disk_waiters(false);
         }
     }
 
-    /// Whether the next sync should wait for [`Replication::request_sync`].
-    pub fn is_sync_deferred(&self) -> bool {
-        self.is_sync_deferred.load(Relaxed)
+    /// Whether the next write to the file should wait for [`Replication::request_aof_write`].
+    pub fn is_aof_write_deferred(&self) -> bool {
+        self.is_aof_write_deferred.load(Relaxed)
     }
 
-    /// Lets a deferred sync start, if there is anything to sync. A worker calls it once it has served the connections
+    /// Lets a deferred write start, if there is anything to write. A worker calls it once it has served the connections
     /// whose replies were held or released.
-    pub fn request_sync(&self) {
-        if self.is_sync_deferred()
-            && self.offset() > self.aof_synced.load(Relaxed)
-            && self.is_sync_deferred.swap(false, Relaxed)
+    pub fn request_aof_write(&self) {
+        if self.is_aof_write_deferred()
+            && self.offset() > self.aof_written.load(Relaxed)
+            && self.is_aof_write_deferred.swap(false, Relaxed)
             && let Some(thread) = &*self.aof_thread.lock()
         {
             thread.unpark();
@@ -269,7 +301,7 @@ impl Replication {
         self.set_refusal(AOF_BEHIND, behind > UNWRITTEN_BYTES_MAX);
     }
 
-    /// Sets whether replies wait for the append-only file.
+    /// Sets whether all replies wait for a sync of the append-only file.
     pub fn hold_replies_for_aof(&self, is_on: bool) {
         match is_on {
             true => _ = self.batch_duties.fetch_or(HOLD_REPLIES, Relaxed),
@@ -278,8 +310,8 @@ impl Replication {
         self.wake_disk_waiters(|_| true);
     }
 
-    /// Records whether the append-only file can be written. If not, connections whose replies wait for it are closed, as
-    /// it is unknown when their writes will be on disk.
+    /// Records whether the append-only file can be written. If not, connections whose replies wait for a sync are closed,
+    /// as it is unknown when their writes will be on disk.
     pub fn set_aof_failed(&self, has_failed: bool) {
         match has_failed {
             true => _ = self.batch_duties.fetch_or(AOF_FAILED, Relaxed),
@@ -296,35 +328,44 @@ impl Replication {
     pub fn invalidate_aof(&self, epoch: u64) {
         if let Some(aof) = self.state.lock().aof.as_mut().filter(|aof| aof.epoch == epoch) {
             aof.is_replaced = true;
+            self.abandon_aof_file();
         }
     }
 
-    /// Wakes the connections that wait for an offset for which `is_over` returns true.
-    fn wake_disk_waiters(&self, is_over: impl Fn(u64) -> bool) {
+    /// Wakes the connections for whose wait `is_over` returns true.
+    fn wake_disk_waiters(&self, is_over: impl Fn(DiskWait) -> bool) {
         let mut waiters = self.disk_waiters.lock();
         let woken: Vec<_> = waiters.extract_if(|_, (needed, _)| is_over(*needed)).collect();
         drop(waiters);
         woken.iter().for_each(|(_, (_, client))| client.wake());
     }
 
-    /// Registers a connection to be woken once the append-only file is synced up to an offset, or cannot be written.
+    /// Registers a connection to be woken once the append-only file has what it needs, or cannot be written.
     /// Returns whether it need not wait.
-    pub fn wait_for_disk(&self, client: &Arc<Client>, offset: u64) -> bool {
+    pub fn wait_for_disk(&self, client: &Arc<Client>, needed: DiskWait) -> bool {
         let mut waiters = self.disk_waiters.lock();
         // A change of the answer is followed by `wake_disk_waiters`, which takes this lock.
-        if self.is_on_disk(offset) {
+        if self.is_on_disk(needed) {
             return true;
         }
-        waiters.insert(client.id, (offset, client.clone()));
+        waiters.insert(client.id, (needed, client.clone()));
         false
     }
 
-    /// Whether replies that show the stream up to an offset need not wait for the append-only file.
+    /// Whether a reply need not wait for the append-only file any more.
     #[inline]
-    pub fn is_on_disk(&self, offset: u64) -> bool {
-        offset == 0
-            || self.batch_duties.load(Relaxed) & (HOLD_REPLIES | FLUSH_UNSYNCED) == 0
-            || self.aof_synced.load(Relaxed) >= offset
+    pub fn is_on_disk(&self, needed: DiskWait) -> bool {
+        let duties = || self.batch_duties.load(Relaxed);
+        match needed {
+            DiskWait::None => true,
+            // What a full disk refuses stays in the stream, and further writes are refused until the file has it.
+            DiskWait::Written(offset) => {
+                duties() & (FILE_OPEN | AOF_FAILED) != FILE_OPEN || self.aof_written.load(Relaxed) >= offset
+            }
+            DiskWait::Synced(offset) => {
+                duties() & (HOLD_REPLIES | FLUSH_UNSYNCED) == 0 || self.aof_synced.load(Relaxed) >= offset
+            }
+        }
     }
 
     /// Makes the replies of a client's current batch wait until the append-only file has synced the flush in it. Nothing
@@ -376,37 +417,47 @@ impl Replication {
         reply: &Reply,
     ) {
         let has_flushed = duties & FLUSH_UNSYNCED != 0 && self.request_flush_sync(client);
-        if (has_flushed || duties & HOLD_REPLIES != 0)
-            && let Some(held_replies) = held_replies
-        {
-            self.hold_until_synced(client, held_replies, reply);
+        if let Some(held_replies) = held_replies {
+            let needed = self.disk_wait_of(client, has_flushed || duties & HOLD_REPLIES != 0);
+            self.hold_for_disk(needed, held_replies, reply);
         }
         if has_flushed || duties & WAKE_FEED != 0 {
             self.wake_feed();
         }
     }
 
-    fn hold_until_synced(&self, client: &Client, held_replies: &mut VecDeque<HeldReply>, reply: &Reply) {
-        let end = match self.has_aof_failed() {
+    /// What the replies of the batch that a client has just ended wait for.
+    fn disk_wait_of(&self, client: &Client, needs_sync: bool) -> DiskWait {
+        let last_write = client.last_write_offset.load(Relaxed);
+        // That write may belong to an earlier stream with higher offsets.
+        let own_end = || last_write.min(self.offset());
+        match needs_sync {
             // Reads continue. No new write can be acknowledged.
-            true => client.last_write_offset.load(Relaxed).min(self.offset()),
-            false => self.offset(),
-        };
-        if self.is_on_disk(end) {
+            true if self.has_aof_failed() => DiskWait::Synced(own_end()),
+            true => DiskWait::Synced(self.offset()),
+            false if self.is_on_disk(DiskWait::Written(last_write)) => DiskWait::None,
+            false => DiskWait::Written(own_end()),
+        }
+    }
+
+    fn hold_for_disk(&self, needed: DiskWait, held_replies: &mut VecDeque<HeldReply>, reply: &Reply) {
+        if self.is_on_disk(needed) {
             return;
         }
         // Replies that wait for replicas already hold back those after them.
-        held_replies.iter_mut().filter(|held| held.sync_offset == 0).for_each(|held| held.sync_offset = end);
+        for held in held_replies.iter_mut().rev().take_while(|held| held.disk == DiskWait::None) {
+            held.disk = needed;
+        }
         let (from, to) = (held_replies.back().map_or(0, |last| last.to), reply.out.len());
         if from < to {
             held_replies.push_back(HeldReply {
                 from,
                 to,
-                mark: self.mark(end),
+                mark: self.mark(0),
                 durability: Durability::Async,
                 is_read: false,
                 is_cluster_wide: false,
-                sync_offset: end,
+                disk: needed,
                 until_ms: u64::MAX,
             });
         }
@@ -432,6 +483,7 @@ impl Replication {
             new_id_at: None,
         });
         self.aof_synced.store(0, Relaxed);
+        self.abandon_aof_file();
         state.aof_end(epoch)
     }
 
@@ -447,6 +499,7 @@ impl Replication {
     pub fn detach_aof(&self) {
         let mut state = self.state.lock();
         state.aof = None;
+        self.abandon_aof_file();
         self.release_synced_flushes(&state);
         self.slow_down_for_aof(&state);
         state.trim_backlog();

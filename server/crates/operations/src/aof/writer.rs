@@ -1,4 +1,6 @@
 //! The thread that appends the replication stream to the append-only file, and syncs it.
+//!
+//! Replies wait for its writes. So unless they wait for syncs too, another thread makes those.
 
 use super::RETRY;
 use larder_base::files::FileIoError;
@@ -12,12 +14,10 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice, Seek, SeekFrom, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
-/// How long to collect writes before the next system call, unless clients wait for the disk.
-const WRITE_PAUSE: Duration = Duration::from_millis(1);
-
-/// How long `appendfsync always` defers a sync at most, in case the workers are busy with slow commands.
+/// How long a write is deferred at most, in case no client waits for it or the workers are busy with slow commands.
 const DEFERRAL_MAX: Duration = Duration::from_millis(1);
 
 /// How often the file is synced with `appendfsync everysec`.
@@ -32,7 +32,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// The file that is being written.
 struct OpenFile {
     started: StartedFile,
-    file: File,
+    file: Arc<File>,
     path: PathBuf,
     /// Its length up to the last complete write.
     len: u64,
@@ -43,9 +43,17 @@ struct OpenFile {
     synced: u64,
     /// The offset that clients know to be synced.
     announced: Option<u64>,
-    /// Whether it was written since the last sync, and when that began.
+    /// Whether it was written since the last sync began, and when that was.
     is_unsynced: bool,
     synced_at: Instant,
+    running_sync: Option<BackgroundSync>,
+}
+
+/// A sync on another thread, which wakes the writer when it has the result.
+struct BackgroundSync {
+    /// The offset that was written when it began.
+    offset: u64,
+    result: Receiver<io::Result<()>>,
 }
 
 /// Follows the stream until the append-only file ends.
@@ -56,13 +64,9 @@ fn write_stream(engine: &Arc<Engine>) -> Result<(), AofError> {
         let is_ending = engine.aof.state.lock().is_ending;
         match step(engine, &mut open, sleeps, is_ending) {
             Ok(WriterStep::Continue) => sleeps = false,
-            Ok(WriterStep::Pause) => {
-                sleeps = false;
-                std::thread::sleep(WRITE_PAUSE);
-            }
             Ok(WriterStep::Defer) => {
                 sleeps = false;
-                wait_for_sync_request(engine);
+                wait_for_write_request(engine);
             }
             Ok(WriterStep::Sleep(_)) if is_ending => return Ok(()),
             // The thread must have announced that it sleeps, so that it is woken.
@@ -80,9 +84,9 @@ fn write_stream(engine: &Arc<Engine>) -> Result<(), AofError> {
     }
 }
 
-fn wait_for_sync_request(engine: &Engine) {
+fn wait_for_write_request(engine: &Engine) {
     let start = Instant::now();
-    while engine.replication.is_sync_deferred()
+    while engine.replication.is_aof_write_deferred()
         && let Some(left) = DEFERRAL_MAX.checked_sub(start.elapsed())
     {
         std::thread::park_timeout(left);
@@ -92,9 +96,7 @@ fn wait_for_sync_request(engine: &Engine) {
 /// What the thread does next.
 enum WriterStep {
     Continue,
-    /// Let writes collect.
-    Pause,
-    /// Let the workers run the requests that can share the next sync.
+    /// Let the workers run the requests that can share the next write.
     Defer,
     /// Nothing is left to do until the stream grows, for this time.
     Sleep(Duration),
@@ -125,6 +127,7 @@ fn step(engine: &Engine, open: &mut Option<OpenFile>, sleeps: bool, is_ending: b
     let policy = engine.settings.appendfsync();
     file.write(engine, &pending)?;
     let is_caught_up = file.written == pending.end;
+    file.poll_sync(engine)?;
     let is_due = match policy {
         AppendSync::Always => is_caught_up || file.written - file.synced >= SYNC_BYTES,
         AppendSync::EverySecond => {
@@ -133,16 +136,17 @@ fn step(engine: &Engine, open: &mut Option<OpenFile>, sleeps: bool, is_ending: b
         AppendSync::No => false,
     };
     let has_unsynced_flush = file.synced < pending.flush_end && pending.flush_end <= file.written;
-    if file.is_unsynced && (is_due || has_unsynced_flush || is_ending && is_caught_up) {
+    if is_ending && is_caught_up {
         file.sync(engine)?;
+    } else if file.is_unsynced && (is_due || has_unsynced_flush) {
+        if policy == AppendSync::Always { file.sync(engine)? } else { file.start_sync(engine)? }
     }
     file.announce(engine);
     super::report_recovery(engine);
     let has_written = !pending.chunks.is_empty();
-    Ok(match (has_written, file.is_unsynced) {
+    Ok(match (has_written, file.is_unsynced && file.running_sync.is_none()) {
         (true, _) if is_ending || !is_caught_up => WriterStep::Continue,
-        (true, _) if policy == AppendSync::Always => WriterStep::Defer,
-        (true, _) => WriterStep::Pause,
+        (true, _) => WriterStep::Defer,
         (false, true) if policy == AppendSync::EverySecond => {
             WriterStep::Sleep(SYNC_EVERY.saturating_sub(file.synced_at.elapsed()))
         }
@@ -160,7 +164,7 @@ fn next_mark(engine: &Engine, pending: &PendingWrites) -> Option<AofPosition> {
     pending.new_id_at.filter(|_| engine.cluster.is_on())
 }
 
-fn write_slices(file: &mut File, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+fn write_slices(mut file: &File, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
     while slices.iter().any(|slice| !slice.is_empty()) {
         match file.write_vectored(slices) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -184,7 +188,7 @@ impl OpenFile {
         let offset = started.position.offset;
         let mut open = OpenFile {
             started: started.clone(),
-            file,
+            file: Arc::new(file),
             path,
             len,
             is_cursor_at_end: false,
@@ -193,6 +197,7 @@ impl OpenFile {
             announced: None,
             is_unsynced: false,
             synced_at: Instant::now(),
+            running_sync: None,
         };
         let mut start = Vec::new();
         let id = engine.replication.aof_history_id(started.position.epoch).filter(|_| engine.cluster.is_on());
@@ -216,6 +221,7 @@ impl OpenFile {
             let _ = std::fs::remove_file(folder.file(&abandoned.file.name));
         }
         state.sizes.current += start.len() as u64;
+        engine.replication.aof_written(started.position.epoch, offset);
         (state.current, state.next) = (Some(started), None);
         drop(state);
         super::apply_policy(engine);
@@ -265,7 +271,7 @@ impl OpenFile {
     fn append(&mut self, slices: &mut [IoSlice<'_>]) -> Result<(), AofError> {
         let len: u64 = slices.iter().map(|slice| slice.len() as u64).sum();
         let cursor = if self.is_cursor_at_end { Ok(self.len) } else { self.file.seek(SeekFrom::Start(self.len)) };
-        let written = cursor.and_then(|_| write_slices(&mut self.file, slices));
+        let written = cursor.and_then(|_| write_slices(&self.file, slices));
         self.is_cursor_at_end = written.is_ok();
         if let Err(error) = written {
             // Without the incomplete end, the file stays valid. If this fails, the next attempt overwrites it.
@@ -277,19 +283,52 @@ impl OpenFile {
         Ok(())
     }
 
-    /// Syncs the file.
+    /// Syncs the file, and waits for that.
     fn sync(&mut self, engine: &Engine) -> Result<(), AofError> {
+        if let Some(running) = self.running_sync.take() {
+            self.end_sync(engine, running.offset, running.result.recv().map_err(|_| AofError::Panicked)?)?;
+        }
         self.synced_at = Instant::now();
-        if self.is_unsynced
-            && let Err(error) = self.file.sync_data()
-        {
+        let result = if std::mem::take(&mut self.is_unsynced) { self.file.sync_data() } else { Ok(()) };
+        self.end_sync(engine, self.written, result)
+    }
+
+    /// Starts a sync on another thread, unless one is running.
+    fn start_sync(&mut self, engine: &Engine) -> Result<(), AofError> {
+        if self.running_sync.is_some() {
+            return Ok(());
+        }
+        let (sender, result) = mpsc::channel();
+        let (file, writer) = (self.file.clone(), std::thread::current());
+        let started = std::thread::Builder::new().name("larder-aof-sync".into()).spawn(move || {
+            // The writer may have abandoned the file.
+            let _ = sender.send(file.sync_data());
+            writer.unpark();
+        });
+        if started.is_err() {
+            return self.sync(engine);
+        }
+        (self.is_unsynced, self.synced_at) = (false, Instant::now());
+        self.running_sync = Some(BackgroundSync { offset: self.written, result });
+        Ok(())
+    }
+
+    /// Takes the result of the sync on another thread, if it has one.
+    fn poll_sync(&mut self, engine: &Engine) -> Result<(), AofError> {
+        let Some(running) = &self.running_sync else { return Ok(()) };
+        let (offset, Ok(result)) = (running.offset, running.result.try_recv()) else { return Ok(()) };
+        self.running_sync = None;
+        self.end_sync(engine, offset, result)
+    }
+
+    fn end_sync(&mut self, engine: &Engine, offset: u64, result: io::Result<()>) -> Result<(), AofError> {
+        if let Err(error) = result {
             // The system may have dropped what it could not write, and would not try again. So the file is no longer
             // trusted, and starts again with all data.
             engine.replication.invalidate_aof(self.started.position.epoch);
             return Err(FileIoError::new("cannot sync", &self.path)(error).into());
         }
-        self.synced = self.written;
-        self.is_unsynced = false;
+        self.synced = offset;
         self.announce(engine);
         Ok(())
     }
