@@ -2,11 +2,13 @@
 
 mod files;
 pub mod marks;
+mod open_file;
 
 use super::replication::AofPosition;
 pub use files::AofFolder;
 use larder_base::files::FileIoError;
 use larder_persist::aof::manifest::{Manifest, ManifestFile};
+pub use open_file::{OpenFile, next_mark};
 use parking_lot::{Condvar, Mutex};
 use std::path::PathBuf;
 use std::thread::JoinHandle;
@@ -18,6 +20,8 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 /// The append-only file of a node.
 #[derive(Default)]
 pub struct AppendOnlyFile {
+    /// It is locked before `state`, and across writes and syncs. So workers only try to lock it.
+    pub open_file: Mutex<Option<OpenFile>>,
     pub state: Mutex<AofState>,
     /// Notified when the writer has started a file, or has ended.
     pub file_started: Condvar,

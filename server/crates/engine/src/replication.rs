@@ -324,7 +324,9 @@ impl Replication {
     pub fn wake_feed(&self) {
         self.batch_duties.fetch_and(!WAKE_FEED, Relaxed);
         self.is_feed_asleep.store(false, Relaxed);
-        if let Some(thread) = &*self.aof_thread.lock() {
+        if !self.is_aof_write_deferred()
+            && let Some(thread) = &*self.aof_thread.lock()
+        {
             thread.unpark();
         }
         if let Some(wake) = self.feed_wake_hook.get() {

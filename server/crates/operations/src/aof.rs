@@ -23,6 +23,7 @@ use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+pub use writer::write_at_once;
 
 /// How often to try again after the disk has refused data.
 const RETRY: Duration = Duration::from_secs(1);
@@ -148,6 +149,7 @@ pub fn end(engine: &Engine) -> Result<(), AofError> {
     let Some(writer) = writer else { return Ok(()) };
     writer.thread().unpark();
     let result = writer.join().unwrap_or(Err(AofError::Panicked));
+    *engine.aof.open_file.lock() = None;
     let ends_with_command = result.is_ok() && !engine.replication.is_aof_replaced();
     engine.replication.hold_replies_for_aof(false);
     engine.replication.set_aof_failed(false);

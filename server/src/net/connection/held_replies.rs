@@ -3,7 +3,8 @@
 use super::{Connection, NextAction};
 use larder_engine::Engine;
 use larder_engine::forwarding::ForwardOutcome;
-use larder_engine::replication::{AckWaiter, AcksNeeded, HeldReply};
+use larder_engine::replication::{AckWaiter, AcksNeeded, DiskWait, HeldReply};
+use larder_operations::aof;
 use larder_pipeline::dispatch::read_waits::record_forwarded_reads;
 
 /// How long a stopping node keeps trying to forward a command. It learns of no new primary any more.
@@ -21,6 +22,11 @@ impl Connection {
         self.reply.size() == 0
             && self.session.durable.held.is_empty()
             && self.session.forwarding.as_ref().is_some_and(|forwarding| forwarding.only_awaits_results())
+    }
+
+    /// What the first held reply needs of the append-only file.
+    pub fn disk_wait(&self) -> DiskWait {
+        self.session.durable.held.front().map_or(DiskWait::None, |hold| hold.disk)
     }
 
     /// Whether all requests have run, and replies wait for replicas or the disk. Their release wakes the connection.
@@ -99,6 +105,9 @@ impl Connection {
 
     pub(super) fn release_held(&mut self, engine: &Engine, now_ms: u64) -> Option<u64> {
         while let Some(hold) = self.session.durable.held.front() {
+            if matches!(hold.disk, DiskWait::Written(_)) && !engine.replication.is_on_disk(hold.disk) {
+                aof::write_at_once(engine);
+            }
             let is_due = engine.replication.may_send(hold);
             if !is_due && now_ms < hold.until_ms && !engine.replication.is_superseded(hold) {
                 let (until_ms, needed) = (hold.until_ms, hold.needed());

@@ -381,12 +381,13 @@ impl ServedConnection {
     /// Releases held replies. Returns whether any are left. A timer then wakes the connection when the first
     /// one times out.
     fn poll_release(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.connection.session.durable.held.front().is_some_and(|held| held.disk != DiskWait::None) {
-            self.worker.disk_waits.notify_one();
-        }
+        let has_awaited_sync = matches!(self.connection.disk_wait(), DiskWait::Synced(_));
         loop {
             let worker = self.worker.clone();
             let until_ms = self.connection.release(&worker.engine);
+            if has_awaited_sync || self.connection.disk_wait() != DiskWait::None {
+                worker.disk_waits.notify_one();
+            }
             self.send_forwarded();
             let Some(until_ms) = until_ms else {
                 self.held_reply_timer = None;

@@ -7,7 +7,7 @@
 //! data that a crash could take back, and one sync serves all batches that ended before it. A batch that has flushed a
 //! database or imported the keys of a slot waits in the same way, whatever the setting.
 //!
-//! A write or sync costs as much processor time as many requests. So after one that has released replies, the next is
+//! A sync costs as much processor time as many requests. So after one that has released replies, the next is
 //! deferred until a worker has sent those and has run the requests that are ready. An idle worker requests it at once.
 
 use super::upstream::AOF_BEHIND;
@@ -208,17 +208,6 @@ impl Replication {
         self.batch_duties.fetch_or(FILE_OPEN, Relaxed);
         self.slow_down_for_aof(&state);
         drop(state);
-        self.release_disk_waiters(true);
-    }
-
-    /// Wakes the connections for which the file has enough. The next write is deferred if there are any, or with
-    /// `defers_if_unawaited` if none waits.
-    fn release_disk_waiters(&self, defers_if_unawaited: bool) {
-        let waiters = self.disk_waiters.lock();
-        // Each released or later waiter leads to a call of `request_aof_write`, after it has taken this lock.
-        let releases_any = waiters.values().any(|(needed, _)| self.is_on_disk(*needed));
-        self.is_aof_write_deferred.store(releases_any || defers_if_unawaited && waiters.is_empty(), Relaxed);
-        drop(waiters);
         self.wake_disk_waiters(|needed| self.is_on_disk(needed));
     }
 
@@ -239,8 +228,23 @@ impl Replication {
             }
             self.release_synced_flushes(&state);
             drop(state);
-            self.release_disk_waiters(false);
+            let waiters = self.disk_waiters.lock();
+            // Each of these leads to a call of `request_aof_write`, after it has taken this lock.
+            self.is_aof_write_deferred.store(waiters.values().any(|(needed, _)| self.is_on_disk(*needed)), Relaxed);
+            drop(waiters);
+            self.wake_disk_waiters(|needed| self.is_on_disk(needed));
         }
+    }
+
+    /// Lets writes collect until a connection waits for the writer, unless one does already.
+    pub fn defer_aof_write(&self) {
+        let waiters = self.disk_waiters.lock();
+        self.is_aof_write_deferred.store(waiters.is_empty(), Relaxed);
+    }
+
+    /// Lets the growth of the stream wake the writer again.
+    pub fn end_aof_deferral(&self) {
+        self.is_aof_write_deferred.store(false, Relaxed);
     }
 
     /// Whether the next write to the file should wait for [`Replication::request_aof_write`].
