@@ -74,7 +74,13 @@ impl Store {
     pub fn invalidate_tag(&self, db: usize, tag: &[u8], plan: ExpiryPlan) {
         let physical = self.database(db);
         self.each_stripe(|stripe| stripe.invalidate_tag(physical, tag, plan));
-        self.mark_group(physical, MarkedGroup::Tag(tag));
+        self.note_invalidation(physical, MarkedGroup::Tag(tag));
+    }
+
+    /// Tells the files that they are outdated. Keys are removed later, so an invalidation counts as a change of its own.
+    fn note_invalidation(&self, physical: usize, group: MarkedGroup<'_>) {
+        self.with_stripe(0, |stripe| stripe.counters.changes += 1);
+        self.mark_group(physical, group);
     }
 
     /// The keys of a database with each of some distinct tags, including stale values and negative entries: at most
@@ -154,7 +160,7 @@ impl Store {
         let (ticket, bytes) = self.pending_prefixes.add(physical, prefix, plan);
         self.memory_limit.add_used(bytes as i64);
         self.each_stripe(|stripe| stripe.invalidate_prefix(physical, &ticket));
-        self.mark_group(physical, MarkedGroup::Prefix(prefix));
+        self.note_invalidation(physical, MarkedGroup::Prefix(prefix));
     }
 
     /// Frees some of the prefixes that no stripe needs. Returns whether more are left.

@@ -164,7 +164,9 @@ impl Stripe {
             self.mark_is_enough(db, key.place.hash);
             return false;
         };
-        if !self.make_stale(db, key.place, at, found, context.now_ms, keep_ms, context) {
+        if self.make_stale(db, key.place, at, found, context.now_ms, keep_ms, context) {
+            self.counters.changes += 1;
+        } else {
             self.remove(db, key, context);
         }
         true

@@ -386,3 +386,14 @@ fn counting_many_keys_yields_to_other_commands() {
     assert!(keys == ":48000" && steps > 1, "{keys} in {steps} steps");
     other.check("GET 2:2", "$-1");
 }
+
+#[test]
+fn an_invalidation_is_a_change_that_the_last_snapshot_lacks() {
+    for line in ["CACHE.INVALIDATE t", "CACHE.INVALIDATE t SOFT", "CACHE.CLEAR k", "CACHE.CLEAR k SOFT"] {
+        let mut client = TestClient::new();
+        client.check("CACHE.SET k old TAGS 1 t", "+OK");
+        let saved = client.node.change_count();
+        client.run(line);
+        assert!(client.node.change_count() > saved, "{line}");
+    }
+}
