@@ -196,6 +196,21 @@ fn commands_for_other_nodes_are_forwarded() {
 }
 
 #[test]
+fn the_reply_to_an_invalidation_waits_like_that_of_any_write() {
+    if Node::larder().is_none() {
+        return;
+    }
+    let (mut node, address) = start(&[("--durability-timeout", "1")]);
+    node.check("MSET a 1 b 2", "OK");
+    node.check("CONFIG SET durability replica", "OK");
+    let mut client = MemcachedClient::connect(address);
+    for command in ["md a\r\n", "md b I\r\n"] {
+        let reply = String::from_utf8(client.call(command.as_bytes())).expect("the reply is text");
+        assert!(reply.contains("NOTDURABLE"), "{command}: {reply}");
+    }
+}
+
+#[test]
 fn flushed_strings_stay_deleted_after_a_crash() {
     if Node::larder().is_none() {
         return;

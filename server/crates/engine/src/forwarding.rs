@@ -108,6 +108,11 @@ impl Forwarding {
         self.pending.iter().all(|forwarded| forwarded.is_pending() && !forwarded.is_due())
     }
 
+    /// Whether a command may wait for another client: for data, or for the end of a lease.
+    pub fn is_blocked(&self) -> bool {
+        self.pending.iter().any(|one| one.cancel_reply.is_some() || one.lease_wait.waited_since_ms().is_some())
+    }
+
     /// Whether a write is pending. Copies of hot keys may lack it.
     pub fn has_pending_writes(&self) -> bool {
         self.writes > 0

@@ -131,6 +131,8 @@ pub struct DurableReplies {
     pub held: VecDeque<HeldReply>,
     /// The stream offset after the last write whose reply was checked for durability.
     pub checked_write_offset: u64,
+    /// Whether a write of this batch has added nothing to the stream, like a second `DEL`. Its reply confirms the first.
+    pub confirms_earlier_writes: bool,
     /// The stream position that the current reply depends on, if it was taken while the command ran.
     pub read_mark: Option<StreamMark>,
 }
@@ -429,8 +431,9 @@ impl Session {
         }
         let duties = replication.batch_duties();
         if duties != 0 {
+            let confirms_earlier_writes = std::mem::take(&mut self.durable.confirms_earlier_writes);
             let held_replies = (!self.is_primary()).then_some(&mut self.durable.held);
-            replication.run_batch_duties(duties, &self.client, held_replies, reply);
+            replication.run_batch_duties(duties, &self.client, confirms_earlier_writes, held_replies, reply);
         }
     }
 }

@@ -117,6 +117,11 @@ fn run_and_commit(cx: &mut Ctx<'_>, args: &mut Args<'_>, writes: &mut [Write<'_>
         if is_exclusive {
             cx.engine.replication.raise_floor(offset);
         }
+    } else if recorded.is_some() && is_changed && !cx.session.in_transaction() {
+        // The store has recorded the change, as for a value that became stale.
+        cx.session.client.last_write_offset.store(cx.engine.replication.offset(), Relaxed);
+    } else if recorded.is_some() {
+        cx.session.durable.confirms_earlier_writes = true;
     }
     outcome
 }

@@ -1,9 +1,9 @@
 //! Replies that are inserted or released later: those of other nodes, and those that wait for replicas or the disk.
 
-use super::{Connection, NextAction};
+use super::Connection;
 use larder_engine::Engine;
 use larder_engine::forwarding::ForwardOutcome;
-use larder_engine::replication::{AckWaiter, AcksNeeded, DiskWait, HeldReply};
+use larder_engine::replication::{AckWaiter, AcksNeeded, AwaitedAcks, DiskWait, HeldReply};
 use larder_operations::aof;
 use larder_pipeline::dispatch::read_waits::record_forwarded_reads;
 
@@ -29,11 +29,11 @@ impl Connection {
         self.session.durable.held.front().map_or(DiskWait::None, |hold| hold.disk)
     }
 
-    /// Whether all requests have run, and replies wait for replicas or the disk. Their release wakes the connection.
-    pub fn only_awaits_release(&self) -> bool {
-        self.next_action == NextAction::Read
-            && !self.session.durable.held.is_empty()
-            && self.first_forwarded().is_none()
+    /// Whether replies are on their way that depend on no other client. They wake the connection.
+    pub fn expects_replies_soon(&self) -> bool {
+        self.has_held_replies()
+            && self.session.pending.blocked().is_none()
+            && self.session.forwarding.as_ref().is_none_or(|forwarding| !forwarding.is_blocked())
     }
 
     /// Releases held replies whose writes are acknowledged or whose time is over, and inserts replies from
@@ -103,7 +103,8 @@ impl Connection {
         }
     }
 
-    pub(super) fn release_held(&mut self, engine: &Engine, now_ms: u64) -> Option<u64> {
+    /// Like [`Connection::release`], without the replies of other nodes.
+    pub fn release_held(&mut self, engine: &Engine, now_ms: u64) -> Option<u64> {
         while let Some(hold) = self.session.durable.held.front() {
             if matches!(hold.disk, DiskWait::Written(_)) && !engine.replication.is_on_disk(hold.disk) {
                 aof::write_at_once(engine);
@@ -135,7 +136,13 @@ impl Connection {
                 self.reject_held_reply(&hold, engine);
             }
         }
-        engine.replication.cancel_ack_wait(self.session.client.id);
+        match self.session.pending.acks() {
+            // A connection has one wait for acknowledgements, which a `WAIT` behind these replies now gets back.
+            Some(&AwaitedAcks { offset, needed, .. }) => {
+                engine.replication.wait_for_acks(AckWaiter { client: self.session.client.clone(), offset, needed });
+            }
+            None => engine.replication.cancel_ack_wait(self.session.client.id),
+        }
         None
     }
 

@@ -266,7 +266,7 @@ impl ServedConnection {
                 // the waiting one.
                 NextAction::Wait { .. } | NextAction::Read => match self.poll_receive(cx) {
                     // The peer may have closed only its own direction.
-                    Poll::Ready(ReadOutcome::End) if self.connection.only_awaits_release() => return Poll::Pending,
+                    Poll::Ready(ReadOutcome::End) if self.connection.expects_replies_soon() => return Poll::Pending,
                     Poll::Ready(ReadOutcome::End) => {
                         self.has_peer_closed = true;
                         return Poll::Ready(());

@@ -7,7 +7,8 @@ use larder_client::resp::Reply;
 use larder_testing::{Random, seed};
 use larder_tests::cluster::{Cluster, WAIT_MAX};
 use larder_tests::{TestClient, free_address, render, wait_long};
-use std::net::SocketAddr;
+use std::io::Write;
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -52,6 +53,21 @@ fn a_script_is_known_and_runs_wherever_its_keys_are() {
     client.check("SCRIPT FLUSH", "OK");
     for node in 0..3 {
         cluster.client(node).check(&format!("SCRIPT EXISTS {digest}"), "[0]");
+    }
+}
+
+#[test]
+fn a_client_that_has_stopped_sending_gets_all_its_replies() {
+    let _permit = side_by_side();
+    let (cluster, _) = three();
+    let key = elsewhere(&cluster, "key");
+    for round in 0..20 {
+        let mut socket = TcpStream::connect(cluster.address(0)).expect("the node listens");
+        socket.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is positive");
+        write!(socket, "INCR {key}\r\nPING\r\nINCR {key}\r\n").expect("the node reads");
+        socket.shutdown(Shutdown::Write).expect("the socket is open");
+        let replies = std::io::read_to_string(socket).expect("the node closes the connection");
+        assert_eq!(replies, format!(":{}\r\n+PONG\r\n:{}\r\n", 2 * round + 1, 2 * round + 2));
     }
 }
 

@@ -27,6 +27,20 @@ fn waitaof_syncs_both_files_at_once() {
 }
 
 #[test]
+fn a_wait_in_one_pipeline_with_its_write_ends_once_that_is_acknowledged() {
+    for policy in ["everysec", "always"] {
+        repeat_on_a_primary(|primary| {
+            primary.check(&format!("CONFIG SET appendfsync {policy}"), "OK");
+            for (wait, expected) in [("WAIT 1 0", "1"), ("WAITAOF 1 0 0", "[1, *]"), ("WAITAOF 1 1 0", "[1, 1]")] {
+                primary.send_raw(format!("SET key value\r\n{wait}\r\n"));
+                primary.expect("OK");
+                primary.expect_matches(expected);
+            }
+        });
+    }
+}
+
+#[test]
 fn a_replica_reconnects_at_once() {
     repeat_on_a_primary(|primary| {
         primary.check("CLIENT KILL TYPE replica", "1");

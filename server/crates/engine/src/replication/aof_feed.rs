@@ -1,6 +1,6 @@
 //! The append-only file's part of replication: it is written from the stream, like the data of a replica.
 //!
-//! The replies of a batch that has changed data wait until the file has these changes. So a killed process loses no
+//! The replies of a batch with writes wait until the file has these. So a killed process loses no
 //! acknowledged write.
 //!
 //! With `appendfsync always`, all replies of a batch wait until the stream up to its end is on disk. So no client sees
@@ -417,12 +417,13 @@ impl Replication {
         &self,
         duties: u8,
         client: &Client,
+        confirms_earlier_writes: bool,
         held_replies: Option<&mut VecDeque<HeldReply>>,
         reply: &Reply,
     ) {
         let has_flushed = duties & FLUSH_UNSYNCED != 0 && self.request_flush_sync(client);
         if let Some(held_replies) = held_replies {
-            let needed = self.disk_wait_of(client, has_flushed || duties & HOLD_REPLIES != 0);
+            let needed = self.disk_wait_of(client, has_flushed || duties & HOLD_REPLIES != 0, confirms_earlier_writes);
             self.hold_for_disk(needed, held_replies, reply);
         }
         if has_flushed || duties & WAKE_FEED != 0 {
@@ -431,7 +432,7 @@ impl Replication {
     }
 
     /// What the replies of the batch that a client has just ended wait for.
-    fn disk_wait_of(&self, client: &Client, needs_sync: bool) -> DiskWait {
+    fn disk_wait_of(&self, client: &Client, needs_sync: bool, confirms_earlier_writes: bool) -> DiskWait {
         let last_write = client.last_write_offset.load(Relaxed);
         // That write may belong to an earlier stream with higher offsets.
         let own_end = || last_write.min(self.offset());
@@ -439,6 +440,7 @@ impl Replication {
             // Reads continue. No new write can be acknowledged.
             true if self.has_aof_failed() => DiskWait::Synced(own_end()),
             true => DiskWait::Synced(self.offset()),
+            false if confirms_earlier_writes => DiskWait::Written(self.offset()),
             false if self.is_on_disk(DiskWait::Written(last_write)) => DiskWait::None,
             false => DiskWait::Written(own_end()),
         }

@@ -118,7 +118,12 @@ fn replace_files(engine: &Engine) -> Result<u64, AofError> {
     // The file of an interrupted rewrite may have been announced to the writer, and not exist yet.
     let announced = state.next.as_ref().map_or(0, |next| next.file.sequence + 1);
     let sequence = folder.next_sequence(&state.manifest).max(announced);
+    let current = state.current.as_ref().map(|current| folder.file(&current.file.name));
     drop(state);
+    if let Some(path) = current {
+        // The writer syncs this file before it starts the next, while replies wait. It also reports any error.
+        let _ = fs::File::open(path).and_then(|file| file.sync_data());
+    }
     let files = NewFiles { base: folder.base(sequence), increment: folder.increment(sequence) };
     let is_over = || !engine.aof.is_on() || engine.aof.state.lock().is_ending;
     let (position, bytes) =

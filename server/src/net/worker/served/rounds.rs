@@ -7,6 +7,7 @@ use crate::net::round::{MEMBERS_MAX, ReadBuffers, SLOT_BYTES};
 use crate::net::worker::Worker;
 use larder_base::ticks::Ticks;
 use larder_engine::barrier::BarrierPass;
+use larder_engine::replication::DiskWait;
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -221,6 +222,10 @@ impl ServedConnection {
     fn finish_round(&mut self, now_ms: u64, io_batch: &IoBatch) {
         let worker = self.worker.clone();
         self.send_forwarded();
+        if matches!(self.connection.disk_wait(), DiskWait::Written(_)) && self.io_request.is_none() {
+            // The first member appends the writes of all to the file.
+            self.connection.release_held(&worker.engine, worker.engine.clock.steady_ms());
+        }
         let sent = match self.io_request.take() {
             Some(number) => io_batch.transferred(number),
             None if self.connection.output().is_empty() => 0,

@@ -45,9 +45,11 @@ fn a_writer_waits_for_an_open_file_and_a_reader_never() {
         writer.run("SET k 1");
         reader.run("GET k");
         assert!(reader.session.durable.held.is_empty());
-        let held = &writer.session.durable.held[0];
-        assert!(!replication.may_send(held));
+        let mut repeater = writer.connect();
+        repeater.check("SETNX k 1", ":0");
+        let held = [&writer, &repeater].map(|client| &client.session.durable.held[0]);
+        assert!(held.iter().all(|held| !replication.may_send(held)));
         end_wait(replication, start.epoch);
-        assert!(replication.may_send(held));
+        assert!(held.iter().all(|held| replication.may_send(held)));
     }
 }
