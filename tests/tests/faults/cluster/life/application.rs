@@ -9,12 +9,13 @@ use larder_client::resp::Reply;
 use larder_client::slot;
 use larder_testing::Random;
 use larder_tests::cluster::WAIT_MAX;
-use std::collections::{BTreeMap, BTreeSet};
+use larder_tests::render;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, RwLock};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 pub const WORKERS: usize = 2;
 pub const GUARD: &str = "rows";
@@ -26,6 +27,9 @@ pub const ABSENT: &str = "(none)";
 const ROWS: usize = 120;
 const GROUPS: usize = 12;
 const SESSIONS: usize = 10;
+
+/// How many commands of a key explain an incident.
+const HISTORY_MAX: usize = 12;
 
 /// Shorter than many events, so that a file's TTLs end before it is loaded.
 const SESSION_TTL: Duration = Duration::from_secs(4);
@@ -84,6 +88,8 @@ pub struct Worker<'a> {
     sessions: [Option<Login>; SESSIONS],
     /// The value of the counter, and the number of crashes when it was known.
     counter: Option<(i64, u64)>,
+    /// The last commands for each key and tag, with their times, nodes and replies.
+    history: BTreeMap<String, VecDeque<String>>,
 }
 
 impl<'a> Worker<'a> {
@@ -108,6 +114,7 @@ impl<'a> Worker<'a> {
             last_version: 0,
             sessions: [None; SESSIONS],
             counter: None,
+            history: BTreeMap::new(),
         }
     }
 
@@ -143,7 +150,28 @@ impl<'a> Worker<'a> {
     fn note_miss(&self, key: &str, seen_at: u64) {
         if !self.shared.is_recovering.load(Relaxed) && seen_at == self.crashes() {
             self.shared.incidents.lock().unwrap().misses.push(key.to_owned());
+            self.print_history(key);
+            if let Some(id) = self.rows.iter().position(|row| row.key == key) {
+                self.print_history(&self.tag(id % GROUPS));
+            }
         }
+    }
+
+    fn print_history(&self, name: &str) {
+        for line in self.history.get(name).into_iter().flatten() {
+            eprintln!("{line}");
+        }
+    }
+
+    /// Adds to the history of a key or tag. Times are minutes and seconds, as in the logs of nodes.
+    fn remember(&mut self, name: &str, event: &str) {
+        let now = UNIX_EPOCH.elapsed().unwrap();
+        let (minutes, seconds) = (now.as_secs() / 60 % 60, now.as_secs_f64() % 60.0);
+        let lines = self.history.entry(name.to_owned()).or_default();
+        if lines.len() == HISTORY_MAX {
+            lines.pop_front();
+        }
+        lines.push_back(format!("{minutes:02}:{seconds:06.3} {event}"));
     }
 
     fn read_row(&mut self, id: usize) {
@@ -266,7 +294,9 @@ impl<'a> Worker<'a> {
             let in_service = self.shared.in_service.lock().unwrap().clone();
             let any = in_service[self.random.below(in_service.len())];
             let address = self.nodes_by_slot.get(&slot).copied().unwrap_or(any);
-            match self.exchange(address, words) {
+            let result = self.exchange(address, words);
+            self.remember(key, &format!("{address} {words:?}: {:?}", result.as_ref().map(render)));
+            match result {
                 Ok(Reply::Error(text)) => {
                     let text = String::from_utf8_lossy(&text).into_owned();
                     let target = text.strip_prefix("MOVED ").and_then(|rest| rest.split(' ').nth(1)?.parse().ok());
