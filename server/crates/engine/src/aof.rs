@@ -8,7 +8,7 @@ use super::replication::AofPosition;
 pub use files::AofFolder;
 use larder_base::files::FileIoError;
 use larder_persist::aof::manifest::{Manifest, ManifestFile};
-pub use open_file::{OpenFile, next_mark};
+pub use open_file::{AofParts, OpenFile, next_mark};
 use parking_lot::{Condvar, Mutex};
 use std::path::PathBuf;
 use std::thread::JoinHandle;

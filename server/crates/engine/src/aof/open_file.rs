@@ -1,18 +1,25 @@
 //! The file to which the replication stream is appended.
 
 use super::{AofError, AofState, StartedFile, marks};
-use crate::Engine;
-use crate::replication::{AofPosition, PendingWrites};
+use crate::replication::{AofPosition, PendingWrites, Replication};
 use larder_base::files::FileIoError;
 use larder_replication::buffer::StreamChunk;
 use larder_replication::command_encoding;
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice, Seek, SeekFrom, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Instant;
+
+/// The parts of a node that its file depends on.
+#[derive(Clone, Copy)]
+pub struct AofParts<'a> {
+    pub replication: &'a Replication,
+    pub state: &'a Mutex<AofState>,
+    pub is_in_cluster: bool,
+}
 
 /// The file that is being written.
 pub struct OpenFile {
@@ -44,8 +51,8 @@ struct BackgroundSync {
 }
 
 /// Where the file needs a mark, because the replication id has changed. Only cluster nodes write marks.
-pub fn next_mark(engine: &Engine, pending: &PendingWrites) -> Option<AofPosition> {
-    pending.new_id_at.filter(|_| engine.cluster.is_on())
+pub fn next_mark(node: AofParts<'_>, pending: &PendingWrites) -> Option<AofPosition> {
+    pending.new_id_at.filter(|_| node.is_in_cluster)
 }
 
 fn write_slices(mut file: &File, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
@@ -66,8 +73,8 @@ impl OpenFile {
     /// # Errors
     ///
     /// If the disk refuses it.
-    pub fn open(engine: &Engine, started: StartedFile) -> Result<OpenFile, AofError> {
-        let mut state = engine.aof.state.lock();
+    pub fn open(node: AofParts<'_>, started: StartedFile) -> Result<OpenFile, AofError> {
+        let mut state = node.state.lock();
         let Some(folder) = state.folder.clone() else { return Err(AofError::Interrupted) };
         let path = folder.file(&started.file.name);
         let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
@@ -89,7 +96,7 @@ impl OpenFile {
             running_sync: None,
         };
         let mut start = Vec::new();
-        let id = engine.replication.aof_history_id(started.position.epoch).filter(|_| engine.cluster.is_on());
+        let id = node.replication.aof_history_id(started.position.epoch).filter(|_| node.is_in_cluster);
         match &id {
             Some(id) => marks::push_mark(&mut start, id, started.position),
             None => command_encoding::push_select(&mut start, started.position.db),
@@ -110,7 +117,7 @@ impl OpenFile {
             let _ = std::fs::remove_file(folder.file(&abandoned.file.name));
         }
         state.sizes.current += start.len() as u64;
-        engine.replication.aof_written(started.position.epoch, offset);
+        node.replication.aof_written(started.position.epoch, offset);
         (state.current, state.next) = (Some(started), None);
         drop(state);
         Ok(open)
@@ -130,13 +137,13 @@ impl OpenFile {
     /// # Errors
     ///
     /// If the disk refuses it.
-    pub fn mark_new_id(&mut self, engine: &Engine, position: AofPosition) -> Result<(), AofError> {
-        let Some(id) = engine.replication.aof_history_id(position.epoch) else { return Ok(()) };
+    pub fn mark_new_id(&mut self, node: AofParts<'_>, position: AofPosition) -> Result<(), AofError> {
+        let Some(id) = node.replication.aof_history_id(position.epoch) else { return Ok(()) };
         let mut mark = Vec::new();
         marks::push_mark(&mut mark, &id, position);
         self.append(&mut [IoSlice::new(&mark)])?;
-        engine.aof.state.lock().sizes.current += mark.len() as u64;
-        engine.replication.aof_marked(position.epoch, &id);
+        node.state.lock().sizes.current += mark.len() as u64;
+        node.replication.aof_marked(position.epoch, &id);
         Ok(())
     }
 
@@ -149,7 +156,7 @@ impl OpenFile {
     /// If the disk refuses it.
     pub fn write(
         &mut self,
-        engine: &Engine,
+        node: AofParts<'_>,
         pending: &PendingWrites,
         mut state: MutexGuard<'_, AofState>,
     ) -> Result<(), AofError> {
@@ -157,7 +164,7 @@ impl OpenFile {
             return Ok(());
         }
         let next = state.next.as_ref().filter(|next| next.position.epoch == pending.epoch);
-        let stops = next.map(|next| next.position).into_iter().chain(next_mark(engine, pending));
+        let stops = next.map(|next| next.position).into_iter().chain(next_mark(node, pending));
         let room = stops.map(|stop| stop.offset - pending.offset).min().unwrap_or(u64::MAX);
         let mut slices = Vec::with_capacity(pending.chunks.len());
         let mut len = 0u64;
@@ -169,11 +176,11 @@ impl OpenFile {
         state.sizes.current += len;
         drop(state);
         if let Err(error) = self.append(&mut slices) {
-            engine.aof.state.lock().sizes.current -= len;
+            node.state.lock().sizes.current -= len;
             return Err(error);
         }
         self.written = pending.offset + len;
-        engine.replication.aof_written(pending.epoch, self.written);
+        node.replication.aof_written(pending.epoch, self.written);
         Ok(())
     }
 
@@ -197,13 +204,13 @@ impl OpenFile {
     /// # Errors
     ///
     /// If the disk refuses it.
-    pub fn sync(&mut self, engine: &Engine) -> Result<(), AofError> {
+    pub fn sync(&mut self, node: AofParts<'_>) -> Result<(), AofError> {
         if let Some(running) = self.running_sync.take() {
-            self.end_sync(engine, running.offset, running.result.recv().map_err(|_| AofError::Panicked)?)?;
+            self.end_sync(node, running.offset, running.result.recv().map_err(|_| AofError::Panicked)?)?;
         }
         self.synced_at = Instant::now();
         let result = if std::mem::take(&mut self.is_unsynced) { self.file.sync_data() } else { Ok(()) };
-        self.end_sync(engine, self.written, result)
+        self.end_sync(node, self.written, result)
     }
 
     /// Starts a sync on another thread, unless one is running.
@@ -211,7 +218,7 @@ impl OpenFile {
     /// # Errors
     ///
     /// If the disk refuses it.
-    pub fn start_sync(&mut self, engine: &Engine) -> Result<(), AofError> {
+    pub fn start_sync(&mut self, node: AofParts<'_>) -> Result<(), AofError> {
         if self.running_sync.is_some() {
             return Ok(());
         }
@@ -223,7 +230,7 @@ impl OpenFile {
             writer.unpark();
         });
         if started.is_err() {
-            return self.sync(engine);
+            return self.sync(node);
         }
         (self.is_unsynced, self.synced_at) = (false, Instant::now());
         self.running_sync = Some(BackgroundSync { offset: self.written, result });
@@ -235,30 +242,30 @@ impl OpenFile {
     /// # Errors
     ///
     /// If the disk refuses it.
-    pub fn poll_sync(&mut self, engine: &Engine) -> Result<(), AofError> {
+    pub fn poll_sync(&mut self, node: AofParts<'_>) -> Result<(), AofError> {
         let Some(running) = &self.running_sync else { return Ok(()) };
         let (offset, Ok(result)) = (running.offset, running.result.try_recv()) else { return Ok(()) };
         self.running_sync = None;
-        self.end_sync(engine, offset, result)
+        self.end_sync(node, offset, result)
     }
 
-    fn end_sync(&mut self, engine: &Engine, offset: u64, result: io::Result<()>) -> Result<(), AofError> {
+    fn end_sync(&mut self, node: AofParts<'_>, offset: u64, result: io::Result<()>) -> Result<(), AofError> {
         if let Err(error) = result {
             // The system may have dropped what it could not write, and would not try again. So the file is no longer
             // trusted, and starts again with all data.
-            engine.replication.invalidate_aof(self.started.position.epoch);
+            node.replication.invalidate_aof(self.started.position.epoch);
             return Err(FileIoError::new("cannot sync", &self.path)(error).into());
         }
         self.synced = offset;
-        self.announce(engine);
+        self.announce(node);
         Ok(())
     }
 
     /// Wakes the clients that wait for what is synced, unless the base before this file is still missing.
-    pub fn announce(&mut self, engine: &Engine) {
+    pub fn announce(&mut self, node: AofParts<'_>) {
         let epoch = self.started.position.epoch;
-        if self.announced != Some(self.synced) && engine.aof.state.lock().committed_epoch == epoch {
-            engine.replication.aof_synced(epoch, self.synced);
+        if self.announced != Some(self.synced) && node.state.lock().committed_epoch == epoch {
+            node.replication.aof_synced(epoch, self.synced);
             self.announced = Some(self.synced);
         }
     }

@@ -6,7 +6,7 @@
 use super::RETRY;
 use larder_config::AppendSync;
 use larder_engine::Engine;
-use larder_engine::aof::{AofError, OpenFile, StartedFile, next_mark};
+use larder_engine::aof::{AofError, AofParts, OpenFile, StartedFile, next_mark};
 use larder_engine::replication::PendingWrites;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -68,14 +68,19 @@ fn wait_for_write_request(engine: &Engine) {
 ///
 /// Whatever could take long is left to the writer: errors, other files, and writes while the disk is busy with a sync.
 pub fn write_at_once(engine: &Engine) {
+    let node = parts_of(engine);
     let Some(mut open) = engine.aof.open_file.try_lock() else { return };
     let Some(pending) = engine.replication.pending_for_aof(false) else { return };
     if let Some(file) = open.as_mut().filter(|file| file.is_continued_by(&pending) && !file.is_syncing())
-        && next_mark(engine, &pending).is_none()
+        && next_mark(node, &pending).is_none()
         && let Some(state) = engine.aof.state.try_lock().filter(|state| state.next.is_none())
     {
-        let _ = file.write(engine, &pending, state);
+        let _ = file.write(node, &pending, state);
     }
+}
+
+fn parts_of(engine: &Engine) -> AofParts<'_> {
+    AofParts { replication: &engine.replication, state: &engine.aof.state, is_in_cluster: engine.cluster.is_on() }
 }
 
 /// What the thread does next.
@@ -88,14 +93,15 @@ enum WriterStep {
 }
 
 fn step(engine: &Engine, sleeps: bool, is_ending: bool) -> Result<WriterStep, AofError> {
+    let node = parts_of(engine);
     let mut open = engine.aof.open_file.lock();
     let Some(pending) = engine.replication.pending_for_aof(sleeps) else { return Ok(WriterStep::Sleep(SLEEP_MAX)) };
     let next = engine.aof.state.lock().next.clone();
     if let Some(next) = next.filter(|next| is_reached(next, &pending)) {
         if let Some(before) = open.as_mut().filter(|before| before.started.position.epoch == next.position.epoch) {
-            before.sync(engine)?;
+            before.sync(node)?;
         }
-        *open = Some(OpenFile::open(engine, next)?);
+        *open = Some(OpenFile::open(node, next)?);
         super::apply_policy(engine);
         engine.aof.file_started.notify_all();
         return Ok(WriterStep::Continue);
@@ -107,14 +113,14 @@ fn step(engine: &Engine, sleeps: bool, is_ending: bool) -> Result<WriterStep, Ao
         }
         return Ok(WriterStep::Sleep(SLEEP_MAX));
     };
-    if let Some(position) = next_mark(engine, &pending).filter(|position| position.offset <= pending.offset) {
-        file.mark_new_id(engine, position)?;
+    if let Some(position) = next_mark(node, &pending).filter(|position| position.offset <= pending.offset) {
+        file.mark_new_id(node, position)?;
         return Ok(WriterStep::Continue);
     }
     let policy = engine.settings.appendfsync();
-    file.write(engine, &pending, engine.aof.state.lock())?;
+    file.write(node, &pending, engine.aof.state.lock())?;
     let is_caught_up = file.written == pending.end;
-    file.poll_sync(engine)?;
+    file.poll_sync(node)?;
     let is_due = match policy {
         AppendSync::Always => is_caught_up || file.written - file.synced >= SYNC_BYTES,
         AppendSync::EverySecond => {
@@ -124,11 +130,11 @@ fn step(engine: &Engine, sleeps: bool, is_ending: bool) -> Result<WriterStep, Ao
     };
     let has_unsynced_flush = file.synced < pending.flush_end && pending.flush_end <= file.written;
     if is_ending && is_caught_up {
-        file.sync(engine)?;
+        file.sync(node)?;
     } else if file.is_unsynced && (is_due || has_unsynced_flush) {
-        if policy == AppendSync::Always { file.sync(engine)? } else { file.start_sync(engine)? }
+        if policy == AppendSync::Always { file.sync(node)? } else { file.start_sync(node)? }
     }
-    file.announce(engine);
+    file.announce(node);
     super::report_recovery(engine);
     let has_written = std::mem::replace(&mut file.seen, file.written) != file.written || !pending.chunks.is_empty();
     Ok(match (has_written, file.is_unsynced && !file.is_syncing()) {
