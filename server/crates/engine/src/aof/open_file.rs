@@ -52,7 +52,7 @@ struct BackgroundSync {
 
 /// Where the file needs a mark, because the replication id has changed. Only cluster nodes write marks.
 pub fn next_mark(node: AofParts<'_>, pending: &PendingWrites) -> Option<AofPosition> {
-    pending.new_id_at.filter(|_| node.is_in_cluster)
+    if node.is_in_cluster { pending.new_id_at } else { None }
 }
 
 fn write_slices(mut file: &File, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
@@ -96,7 +96,7 @@ impl OpenFile {
             running_sync: None,
         };
         let mut start = Vec::new();
-        let id = node.replication.aof_history_id(started.position.epoch).filter(|_| node.is_in_cluster);
+        let id = if node.is_in_cluster { node.replication.aof_history_id(started.position.epoch) } else { None };
         match &id {
             Some(id) => marks::push_mark(&mut start, id, started.position),
             None => command_encoding::push_select(&mut start, started.position.db),
@@ -112,7 +112,9 @@ impl OpenFile {
             folder.write_manifest(&manifest)?;
             state.manifest = manifest;
         }
-        if let Some(abandoned) = state.current.as_ref().filter(|_| !state.is_complete()) {
+        if !state.is_complete()
+            && let Some(abandoned) = &state.current
+        {
             // It belongs to a base that was never completed. If it stays, it is ignored.
             let _ = std::fs::remove_file(folder.file(&abandoned.file.name));
         }

@@ -436,14 +436,14 @@ impl Replication {
         let last_write = client.last_write_offset.load(Relaxed);
         // That write may belong to an earlier stream with higher offsets.
         let own_end = || last_write.min(self.offset());
-        match needs_sync {
-            // Reads continue. No new write can be acknowledged.
-            true if self.has_aof_failed() => DiskWait::Synced(own_end()),
-            true => DiskWait::Synced(self.offset()),
-            false if confirms_earlier_writes => DiskWait::Written(self.offset()),
-            false if self.is_on_disk(DiskWait::Written(last_write)) => DiskWait::None,
-            false => DiskWait::Written(own_end()),
+        if needs_sync {
+            // If the file has failed, reads continue. No new write can be acknowledged.
+            return DiskWait::Synced(if self.has_aof_failed() { own_end() } else { self.offset() });
         }
+        if confirms_earlier_writes {
+            return DiskWait::Written(self.offset());
+        }
+        if self.is_on_disk(DiskWait::Written(last_write)) { DiskWait::None } else { DiskWait::Written(own_end()) }
     }
 
     fn hold_for_disk(&self, needed: DiskWait, held_replies: &mut VecDeque<HeldReply>, reply: &Reply) {
