@@ -5,6 +5,7 @@
 
 mod backpressure;
 mod held_replies;
+mod input_end;
 mod lease_waits;
 
 use super::parser::{self, Parsed, Parser, ProtocolError, RequestLimits};

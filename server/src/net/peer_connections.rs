@@ -64,7 +64,7 @@ struct PeerConnection {
     /// Signals that the queue is no longer empty.
     wakeup: Notify,
     timeouts: LastTimeouts,
-    /// Whether the connection is closed, so that nothing takes requests from the queue.
+    /// Whether the connection is closed for sending, so that it takes no more requests.
     is_closed: Cell<bool>,
 }
 

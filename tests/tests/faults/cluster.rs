@@ -19,6 +19,7 @@ mod availability;
 mod blocked;
 mod commands;
 mod databases;
+mod departures;
 mod disks;
 mod emptied;
 mod every_type;

@@ -1,7 +1,7 @@
 //! The wire protocol: valid and malformed frames, inline commands, pipelines, and requests that arrive in pieces.
 
 use larder_client::resp::encode_request;
-use larder_tests::{Node, TestClient};
+use larder_tests::{Node, TestClient, wait_until};
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 use std::cell::RefCell;
 
@@ -219,6 +219,21 @@ fn a_half_closed_connection_is_closed_after_its_replies() {
     client.send_raw("SET k v\r\nGET k\r\n");
     client.expect_raw("+OK\r\n$1\r\nv\r\n");
     client.connection().finish_sending().expect("the connection is open");
+    client.expect_closed();
+}
+
+#[test]
+fn a_half_closed_connection_gets_long_replies_whole() {
+    let Some(mut node) = Node::larder() else { return };
+    let value = "x".repeat(100_000);
+    node.call_words(&["SET", "k", &value]);
+    let mut client = node.connect();
+    client.send_raw("GET k\r\n".repeat(200));
+    client.connection().finish_sending().expect("the connection is open");
+    wait_until("all replies are ready", || node.info_number("keyspace_hits") == 200);
+    for _ in 0..200 {
+        client.expect_raw(format!("$100000\r\n{value}\r\n"));
+    }
     client.expect_closed();
 }
 

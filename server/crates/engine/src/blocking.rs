@@ -174,6 +174,15 @@ impl BlockedCommand {
         self.is_served.load(Acquire)
     }
 
+    /// Ends the wait, so that no worker serves it any more. Returns false if one has, so that it has a reply.
+    pub fn end_unless_served(&self) -> bool {
+        let mut state = self.state.lock();
+        if !self.is_served() {
+            *state = BlockedState::Ended;
+        }
+        *state == BlockedState::Ended
+    }
+
     /// Ends its wait for a lease, unless it has its reply. The connection then has to run it again.
     pub fn end_lease_wait(&self) {
         self.must_yield.store(true, Relaxed);

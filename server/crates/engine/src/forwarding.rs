@@ -108,11 +108,6 @@ impl Forwarding {
         self.pending.iter().all(|forwarded| forwarded.is_pending() && !forwarded.is_due())
     }
 
-    /// Whether a command may wait for another client: for data, or for the end of a lease.
-    pub fn is_blocked(&self) -> bool {
-        self.pending.iter().any(|one| one.cancel_reply.is_some() || one.lease_wait.waited_since_ms().is_some())
-    }
-
     /// Whether a write is pending. Copies of hot keys may lack it.
     pub fn has_pending_writes(&self) -> bool {
         self.writes > 0
@@ -261,7 +256,9 @@ impl Forwarding {
         for forwarded in &mut self.pending {
             forwarded.collect_replies(now_ms);
             forwarded.restart_if_outdated(view);
-            if forwarded.continue_wait(view, now_ms) {
+            let must_send = forwarded.continue_wait(view, now_ms);
+            forwarded.continue_cancelling();
+            if must_send {
                 self.includes_self |= forwarded.send_again(view, client, now_ms, &mut self.outgoing);
             }
         }
@@ -313,7 +310,24 @@ impl Forwarding {
                 Some(error) => reply.error(error),
                 None => reply.out.extend_from_slice(reply_bytes),
             }
-            forwarded.cancel(&reply.out);
+            forwarded.cancel(ForwardOutcome::Reply(reply.out));
+        }
+    }
+
+    /// Lets a blocking command end without a reply if it finds no data, because the client has stopped sending. Returns
+    /// whether there was one.
+    pub fn withdraw_blocked(&mut self) -> bool {
+        let Some(last) = self.pending.back_mut().filter(|last| last.may_be_blocked()) else { return false };
+        last.cancel(ForwardOutcome::Withdrawn);
+        true
+    }
+
+    /// Sends no more requests, because the client has given up. Those that are under way still get their replies.
+    pub fn give_up(&mut self, now_ms: u64) {
+        self.limit_retries(now_ms);
+        self.stop_lease_waits(false);
+        if let Some(last) = self.pending.back_mut().filter(|last| last.cancel_reply.is_some()) {
+            last.cancel(ForwardOutcome::Withdrawn);
         }
     }
 

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Release};
+use std::task::{Context, Poll, Waker};
 
 /// Options of a connection to another node. Requests with the same options share a connection, which keeps their order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -132,8 +133,19 @@ pub trait NodeRequest: Send + Sync {
 #[derive(Default)]
 struct ReplyHandleState {
     result: Option<PeerResult>,
-    /// Whether the result is no longer needed.
-    is_abandoned: bool,
+    interest: ResultInterest,
+    /// Woken when the interest changes.
+    waker: Option<Waker>,
+}
+
+/// What the sender of a request still wants.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ResultInterest {
+    #[default]
+    Wanted,
+    /// The command must stop waiting for data. If it has found some, its reply is still wanted.
+    WantedNow,
+    Abandoned,
 }
 
 impl ReplyHandle {
@@ -187,12 +199,35 @@ impl ReplyHandle {
 
     /// Marks the result as no longer needed.
     pub fn abandon(&self) {
-        self.state.lock().is_abandoned = true;
+        self.set_interest(ResultInterest::Abandoned);
     }
 
     /// Whether the result is no longer needed.
     pub fn is_abandoned(&self) -> bool {
-        self.state.lock().is_abandoned
+        self.interest() == ResultInterest::Abandoned
+    }
+
+    pub fn interest(&self) -> ResultInterest {
+        self.state.lock().interest
+    }
+
+    pub fn set_interest(&self, interest: ResultInterest) {
+        let mut state = self.state.lock();
+        if std::mem::replace(&mut state.interest, interest) != interest
+            && let Some(waker) = state.waker.take()
+        {
+            waker.wake();
+        }
+    }
+
+    /// Ready once the interest differs from the known one.
+    pub fn poll_interest(&self, cx: &mut Context<'_>, known: ResultInterest) -> Poll<ResultInterest> {
+        let mut state = self.state.lock();
+        if state.interest != known {
+            return Poll::Ready(state.interest);
+        }
+        state.waker = Some(cx.waker().clone());
+        Poll::Pending
     }
 }
 

@@ -1,6 +1,6 @@
 //! Replies that are inserted or released later: those of other nodes, and those that wait for replicas or the disk.
 
-use super::Connection;
+use super::{Connection, NextAction};
 use larder_engine::Engine;
 use larder_engine::forwarding::ForwardOutcome;
 use larder_engine::replication::{AckWaiter, AcksNeeded, AwaitedAcks, DiskWait, HeldReply};
@@ -29,13 +29,6 @@ impl Connection {
         self.session.durable.held.front().map_or(DiskWait::None, |hold| hold.disk)
     }
 
-    /// Whether replies are on their way that depend on no other client. They wake the connection.
-    pub fn expects_replies_soon(&self) -> bool {
-        self.has_held_replies()
-            && self.session.pending.blocked().is_none()
-            && self.session.forwarding.as_ref().is_none_or(|forwarding| !forwarding.is_blocked())
-    }
-
     /// Releases held replies whose writes are acknowledged or whose time is over, and inserts replies from
     /// other nodes.
     ///
@@ -50,7 +43,7 @@ impl Connection {
     }
 
     /// Inserts the replies of other nodes, up to the first missing one. Returns when to check again.
-    pub(super) fn insert_forwarded_replies(&mut self, engine: &Engine, now_ms: u64) -> Option<u64> {
+    fn insert_forwarded_replies(&mut self, engine: &Engine, now_ms: u64) -> Option<u64> {
         let client = self.session.client.clone();
         let forwarding = self.session.forwarding.as_mut().filter(|forwarding| !forwarding.is_idle())?;
         let view = engine.cluster.view();
@@ -65,6 +58,7 @@ impl Connection {
         while let Some((at, outcome)) = forwarding.take_finished(&view, &client, now_ms, note_wait) {
             match outcome {
                 ForwardOutcome::Reply(reply) => replies.push((at, reply)),
+                ForwardOutcome::Withdrawn => self.next_action = NextAction::Close,
                 ForwardOutcome::Lost => {
                     tracing::info!(
                         client = client.id,

@@ -4,22 +4,24 @@ use super::{IdleConnections, PeerConnection};
 use crate::net::transport::Transport;
 use larder_cluster::bus::ProofPurpose;
 use larder_engine::Engine;
-use larder_engine::peer_reply::{OutgoingRequest, PeerResult, ReplyHandle, ResultDelivery, is_refusal};
+use larder_engine::peer_reply::{OutgoingRequest, PeerResult, ReplyHandle, ResultDelivery, ResultInterest, is_refusal};
 use larder_link::{Dialer, LinkError, NodeLink, within};
 use larder_operations::users;
 use larder_replication::command_encoding::push_select;
 use larder_store::DATABASES_USUAL;
 use larder_wire::resp::{Limits, Malformed, Scan};
 use std::collections::VecDeque;
+use std::future::{pending, poll_fn};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::io::AsyncWriteExt;
 
 /// Time limit for connecting and authenticating.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 
-/// How often to check whether replies are still wanted and can still arrive.
+/// How often to check whether replies can still arrive.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// How long to wait for a node that is no longer a primary, though the request was for one.
@@ -49,7 +51,7 @@ pub enum PeerConnectionError {
     UnexpectedReply,
     #[error("it was idle")]
     Idle,
-    /// The only client of a dedicated connection has disconnected.
+    /// The only client of a dedicated connection wants no reply any more.
     #[error("its client has disconnected")]
     ClientGone,
     #[error("it is no longer the primary of its shard")]
@@ -83,6 +85,9 @@ pub struct RequestPipeline {
     scan: Scan,
     /// When the last reply arrived, or when a request was sent on an idle connection.
     last_reply: Instant,
+    /// What the only client of a dedicated connection wants. To end its wait, this node stops sending. The other one then
+    /// closes the connection, after the reply if the command has found data.
+    interest: ResultInterest,
 }
 
 /// What is known of the other node's databases. It would run the requests after a failed `SELECT` in another database.
@@ -147,6 +152,7 @@ impl RequestPipeline {
             input,
             scan: Scan::new(Limits::NONE),
             last_reply: Instant::now(),
+            interest: ResultInterest::Wanted,
         })
     }
 
@@ -219,6 +225,11 @@ impl RequestPipeline {
                         return why;
                     }
                 }
+                interest = self.changed_interest(), if connection.is_dedicated && !has_more => {
+                    if let Err(why) = self.follow_interest(interest, connection).await {
+                        return why;
+                    }
+                }
                 () = tokio::time::sleep(CHECK_EVERY) => {
                     if let Some(why) = self.reason_to_close(connection, engine) {
                         return why;
@@ -234,6 +245,28 @@ impl RequestPipeline {
                 }
             }
         }
+    }
+
+    /// Waits until the sender of the oldest request changes what it wants.
+    async fn changed_interest(&self) -> ResultInterest {
+        match self.pending.front().and_then(|front| front.answer.as_ref()) {
+            Some(answer) => poll_fn(|cx| answer.poll_interest(cx, self.interest)).await,
+            None => pending().await,
+        }
+    }
+
+    async fn follow_interest(
+        &mut self,
+        interest: ResultInterest,
+        connection: &PeerConnection,
+    ) -> Result<(), PeerConnectionError> {
+        if interest == ResultInterest::Abandoned {
+            return Err(PeerConnectionError::ClientGone);
+        }
+        connection.is_closed.set(true);
+        self.interest = interest;
+        self.last_reply = Instant::now();
+        Ok(self.stream.shutdown().await?)
     }
 
     fn take_requests(&mut self, connection: &PeerConnection) {
@@ -404,7 +437,8 @@ impl RequestPipeline {
             return Some(PeerConnectionError::NotPrimary);
         }
         let silent_max = Duration::from_millis(engine.cluster.forward_timeout_ms());
-        (!connection.is_dedicated && silent > silent_max).then_some(PeerConnectionError::Silent(silent_max))
+        let may_block = connection.is_dedicated && self.interest == ResultInterest::Wanted;
+        (!may_block && silent > silent_max).then_some(PeerConnectionError::Silent(silent_max))
     }
 
     /// Reports for each pending request whether it may have run.
@@ -412,7 +446,8 @@ impl RequestPipeline {
         let sent = self.sent_before + (self.sent + self.stream.bytes_in_flight()) as u64;
         for pending in self.pending.drain(..) {
             if let Some(answer) = &pending.answer {
-                answer.complete(if pending.from < sent { PeerResult::Unknown } else { PeerResult::NotRun(Vec::new()) });
+                let may_have_run = pending.from < sent && self.interest != ResultInterest::WantedNow;
+                answer.complete(if may_have_run { PeerResult::Unknown } else { PeerResult::NotRun(Vec::new()) });
             }
         }
     }

@@ -71,6 +71,7 @@ fn open(handoff: ConnectionHandoff, worker: &Rc<Worker>) -> Option<(Rc<RefCell<S
         received: 0..0,
         round_part: None,
         has_peer_closed: false,
+        silent_since_ms: None,
         reads_alone: false,
         expects_long: false,
         wait_timer: None,
@@ -141,6 +142,8 @@ pub struct ServedConnection {
     round_part: Option<RoundPart>,
     /// Whether a read has found the connection closed or broken.
     has_peer_closed: bool,
+    /// Since when it has waited for input without receiving or sending anything, in `Clock::now_ms`.
+    silent_since_ms: Option<u64>,
     /// Whether it has to read by itself. That is so after a large read, or if the round could not read
     /// anything.
     reads_alone: bool,
@@ -265,28 +268,51 @@ impl ServedConnection {
                 // Reading continues while a request waits, to notice a disconnect. Further requests run after
                 // the waiting one.
                 NextAction::Wait { .. } | NextAction::Read => match self.poll_receive(cx) {
-                    // The peer may have closed only its own direction.
-                    Poll::Ready(ReadOutcome::End) if self.connection.expects_replies_soon() => return Poll::Pending,
-                    Poll::Ready(ReadOutcome::End) => {
-                        self.has_peer_closed = true;
-                        return Poll::Ready(());
-                    }
-                    Poll::Ready(ReadOutcome::Full) => has_run = true,
-                    Poll::Ready(ReadOutcome::Due) if self.is_stop_time_over() => return Poll::Ready(()),
-                    Poll::Ready(ReadOutcome::Due) => {
-                        // The task may wake for another reason before the round starts.
-                        self.joins_round = self.round_part.replace(RoundPart::ReadAndSend).is_none();
-                        return Poll::Pending;
-                    }
                     Poll::Ready(ReadOutcome::Some) => {}
-                    Poll::Pending if sent_all && self.worker.engine.is_stopping() => return self.poll_stop(cx),
-                    Poll::Pending => return Poll::Pending,
+                    Poll::Ready(ReadOutcome::Full) => has_run = true,
+                    Poll::Ready(ReadOutcome::Due) => return self.poll_round(),
+                    Poll::Ready(ReadOutcome::End) => {
+                        if !self.end_input() {
+                            let is_done = sent_all && self.connection.next_action() == NextAction::Read;
+                            return if is_done { Poll::Ready(()) } else { Poll::Pending };
+                        }
+                    }
+                    Poll::Pending => return self.poll_silence(cx, sent_all),
                 },
             }
             if self.is_stop_time_over() {
                 return Poll::Ready(());
             }
         }
+    }
+
+    /// Leaves the read to the next round.
+    fn poll_round(&mut self) -> Poll<()> {
+        if self.is_stop_time_over() {
+            return Poll::Ready(());
+        }
+        // The task may wake for another reason before the round starts.
+        self.joins_round = self.round_part.replace(RoundPart::ReadAndSend).is_none();
+        Poll::Pending
+    }
+
+    /// Waits for input. Ready if the node is stopping and none comes.
+    fn poll_silence(&mut self, cx: &mut Context<'_>, sent_all: bool) -> Poll<()> {
+        if self.silent_since_ms.is_none() {
+            self.silent_since_ms = Some(self.worker.engine.clock.now_ms());
+        }
+        if sent_all && self.worker.engine.is_stopping() { self.poll_stop(cx) } else { Poll::Pending }
+    }
+
+    /// Passes the end of the input on. Returns whether that has ended a wait.
+    fn end_input(&mut self) -> bool {
+        let engine = &self.worker.engine;
+        let silent_ms = match self.silent_since_ms {
+            Some(since_ms) if !self.has_peer_closed => engine.clock.now_ms().saturating_sub(since_ms),
+            _ => 0,
+        };
+        self.has_peer_closed = true;
+        self.connection.end_input(engine, silent_ms)
     }
 
     /// Whether a command has only yielded to other connections. It runs to its end even if the client has left, like a
@@ -426,6 +452,7 @@ impl ServedConnection {
     }
 
     fn note_sent(&mut self, bytes: usize, worker: &Worker) {
+        self.silent_since_ms = None;
         let stats = worker.engine.stats.worker(worker.number);
         stats.output_bytes.add(bytes as u64);
         self.connection.session.client.sent_bytes.add(bytes as u64);
@@ -528,7 +555,8 @@ impl ServedConnection {
         Poll::Ready(if len >= READ_BYTES { ReadOutcome::Full } else { ReadOutcome::Some })
     }
 
-    fn count_read(&self, bytes: usize) {
+    fn count_read(&mut self, bytes: usize) {
+        self.silent_since_ms = None;
         let stats = self.worker.engine.stats.worker(self.worker.number);
         stats.input_bytes.add(bytes as u64);
         self.connection.session.client.received_bytes.add(bytes as u64);

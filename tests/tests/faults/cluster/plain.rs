@@ -7,8 +7,7 @@ use larder_client::resp::Reply;
 use larder_testing::{Random, seed};
 use larder_tests::cluster::{Cluster, WAIT_MAX};
 use larder_tests::{TestClient, free_address, render, wait_long};
-use std::io::Write;
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -16,14 +15,14 @@ use std::thread;
 const FORWARDS: (&str, &str) = ("--routing", "auto");
 
 /// A cluster of three shards without replicas, and a client of its first node.
-fn three() -> (Cluster, TestClient) {
+pub fn three() -> (Cluster, TestClient) {
     let cluster = Cluster::start(3, &[("--cluster-replicas", "0"), FORWARDS]);
     let client = cluster.client(0);
     (cluster, client)
 }
 
 /// A key that the first node does not own.
-fn elsewhere(cluster: &Cluster, name: &str) -> String {
+pub fn elsewhere(cluster: &Cluster, name: &str) -> String {
     elsewhere_than(cluster, 0, name)
 }
 
@@ -53,21 +52,6 @@ fn a_script_is_known_and_runs_wherever_its_keys_are() {
     client.check("SCRIPT FLUSH", "OK");
     for node in 0..3 {
         cluster.client(node).check(&format!("SCRIPT EXISTS {digest}"), "[0]");
-    }
-}
-
-#[test]
-fn a_client_that_has_stopped_sending_gets_all_its_replies() {
-    let _permit = side_by_side();
-    let (cluster, _) = three();
-    let key = elsewhere(&cluster, "key");
-    for round in 0..20 {
-        let mut socket = TcpStream::connect(cluster.address(0)).expect("the node listens");
-        socket.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is positive");
-        write!(socket, "INCR {key}\r\nPING\r\nINCR {key}\r\n").expect("the node reads");
-        socket.shutdown(Shutdown::Write).expect("the socket is open");
-        let replies = std::io::read_to_string(socket).expect("the node closes the connection");
-        assert_eq!(replies, format!(":{}\r\n+PONG\r\n:{}\r\n", 2 * round + 1, 2 * round + 2));
     }
 }
 

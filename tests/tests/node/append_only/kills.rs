@@ -123,6 +123,21 @@ fn a_write_is_in_the_file_before_its_reply_even_if_the_client_has_stopped_sendin
 }
 
 #[test]
+fn a_synced_write_gets_its_reply_if_the_client_has_stopped_sending_behind_a_blocked_command() {
+    let launch = Launch::new();
+    let node = start_in(launch.folder(), &ALWAYS);
+    for (number, blocked) in
+        ["BLPOP list 0", "XREAD BLOCK 0 STREAMS stream $", "WAIT 1 0"].repeat(10).iter().enumerate()
+    {
+        let mut client = node.connect();
+        client.send_raw(format!("INCR count\r\n{blocked}\r\nINCR count\r\n"));
+        client.connection().finish_sending().expect("the connection is open");
+        client.expect(&(number + 1).to_string());
+        client.expect_closed();
+    }
+}
+
+#[test]
 #[cfg_attr(missing = "namespaces", ignore = "needs namespaces")]
 fn a_full_disk_refuses_writes_and_loses_none() {
     with_small_disks(|| {

@@ -25,8 +25,6 @@ pub struct FirstReady {
     /// When the command times out, in `Clock::steady_ms`. `None` waits forever.
     until_ms: Option<u64>,
     step: WaitStep,
-    /// The reply after `CLIENT UNBLOCK`, which arrived while a node was giving up an element.
-    cancelled: Option<Vec<u8>>,
 }
 
 enum WaitStep {
@@ -59,7 +57,6 @@ impl FirstReady {
             awaited: if info.row.group == CommandGroup::SortedSet { "ZSET" } else { "LIST" },
             until_ms: timeout.map(|ms| now_ms + ms),
             step: WaitStep::Finished,
-            cancelled: None,
         })
     }
 
@@ -97,9 +94,6 @@ impl FirstReady {
                 if !is_null(taken) {
                     return self.finish(taken);
                 }
-                if let Some(cancelled) = self.cancelled.take() {
-                    return self.finish(&cancelled);
-                }
                 if !rest.is_empty() {
                     return NextRequests::Ask(vec![rest.remove(0)]);
                 }
@@ -128,14 +122,9 @@ impl FirstReady {
         }
     }
 
-    /// Ends the command with this reply, unless a node may just have given up an element. Returns whether it has ended.
-    pub fn cancel(&mut self, reply: &[u8]) -> bool {
-        if let WaitStep::Take(_) = self.step {
-            self.cancelled = Some(reply.to_vec());
-            return false;
-        }
-        self.step = WaitStep::Finished;
-        true
+    /// Whether it is asking the nodes in turn, so that it has not begun to wait.
+    pub fn is_taking(&self) -> bool {
+        matches!(self.step, WaitStep::Take(_))
     }
 
     fn finish(&mut self, reply: &[u8]) -> NextRequests {

@@ -8,8 +8,8 @@ use crate::clients::{Client, RemoteWait};
 use crate::cluster::ClusterView;
 use crate::hot_reads::{CopyFetch, ForwardedWrite};
 use crate::peer_reply::{
-    OutgoingRequest, PeerConnectionOptions, PeerResult, RemoteLease, ReplyHandle, encode_request, first_key, granted,
-    keys_leased_ms, leased_ms, request_words, without_ran_mark,
+    OutgoingRequest, PeerConnectionOptions, PeerResult, RemoteLease, ReplyHandle, ResultInterest, encode_request,
+    first_key, granted, keys_leased_ms, leased_ms, request_words, without_ran_mark,
 };
 use crate::row::ReplyMerge;
 use larder_cluster::id::{Id, ShardId};
@@ -129,6 +129,8 @@ pub enum ForwardOutcome {
     Reply(Vec<u8>),
     /// The connection to the other node broke, so whether the command ran is unknown.
     Lost,
+    /// A blocking command has found no data, and its client has stopped sending.
+    Withdrawn,
 }
 
 pub struct ForwardedRequest {
@@ -161,6 +163,8 @@ pub struct ForwardedRequest {
     earlier: Vec<Vec<u8>>,
     /// The reply if a blocking command is cancelled.
     pub cancel_reply: Option<&'static [u8]>,
+    /// Set once a blocking command is cancelled: its outcome if it has found no data.
+    cancelled: Option<Box<ForwardOutcome>>,
     /// For a blocking command, what changes of its user are checked against.
     pub remote_wait: Option<Arc<RemoteWait>>,
     /// The deadline in `Clock::steady_ms` for sending it again, the time limit from which it follows, and when it was last
@@ -213,6 +217,7 @@ impl ForwardedRequest {
             epochs,
             earlier,
             cancel_reply,
+            cancelled: None,
             remote_wait: None,
             until_ms: now_ms + timeout_ms,
             timeout_ms,
@@ -539,15 +544,15 @@ impl ForwardedRequest {
 
     /// Replaces the parts of a wait, and abandons the results that are still to come.
     fn replace_parts(&mut self, parts: Vec<(Vec<u32>, PartState)>) {
-        self.abandon_results();
+        self.set_interest(ResultInterest::Abandoned);
         self.parts =
             parts.into_iter().map(|(keys, state)| ForwardedPart { target: PartTarget::Keys(keys), state }).collect();
     }
 
-    fn abandon_results(&self) {
+    fn set_interest(&self, interest: ResultInterest) {
         for part in self.parts.iter() {
             if let PartState::Sent(handle) = &part.state {
-                handle.abandon();
+                handle.set_interest(interest);
             }
         }
     }
@@ -626,15 +631,28 @@ impl ForwardedRequest {
         }
     }
 
-    /// Ends the command with this reply.
-    pub fn cancel(&mut self, reply: &[u8]) {
-        if let ForwardPlan::FirstReady(wait) = &mut self.plan
-            && !wait.cancel(reply)
-        {
+    /// Ends the wait of a blocking command. It gets this outcome, unless a node has already given it data.
+    pub fn cancel(&mut self, outcome: ForwardOutcome) {
+        self.cancelled.get_or_insert(Box::new(outcome));
+    }
+
+    /// Whether it is a blocking command that may be waiting for data, and has not been cancelled.
+    pub fn may_be_blocked(&self) -> bool {
+        let is_taking = matches!(&self.plan, ForwardPlan::FirstReady(wait) if wait.is_taking());
+        self.cancel_reply.is_some() && self.cancelled.is_none() && !is_taking
+    }
+
+    /// Asks the nodes to end the wait of a cancelled command. Once none can have given it data, it has no parts.
+    pub fn continue_cancelling(&mut self) {
+        if self.cancelled.is_none() {
             return;
         }
-        self.abandon_results();
-        self.parts.iter_mut().for_each(|part| part.state = PartState::Done(reply.to_vec()));
+        let takes_nothing = matches!(&self.plan, ForwardPlan::FirstReady(wait) if wait.is_repeatable());
+        if self.is_pending() && !takes_nothing {
+            self.set_interest(ResultInterest::WantedNow);
+        } else if self.is_pending() || self.is_due() {
+            self.replace_parts(Vec::new());
+        }
     }
 
     /// Repeats the command if all shards have replied, but it may have missed keys that have moved between them.
@@ -683,6 +701,11 @@ impl ForwardedRequest {
             let PartState::Done(reply) = &mut part.state else { return None };
             return Some(ForwardOutcome::Reply(std::mem::take(reply)));
         }
+        if self.parts.is_empty()
+            && let Some(outcome) = self.cancelled.take()
+        {
+            return Some(*outcome);
+        }
         let mut replies = Vec::with_capacity(self.parts.len());
         for part in self.parts.iter() {
             let PartState::Done(reply) = &part.state else { return None };
@@ -715,7 +738,7 @@ fn with_epoch(handle: &[u8]) -> (u64, &[u8]) {
 /// Abandons the results that are still to come.
 impl Drop for ForwardedRequest {
     fn drop(&mut self) {
-        self.abandon_results();
+        self.set_interest(ResultInterest::Abandoned);
     }
 }
 

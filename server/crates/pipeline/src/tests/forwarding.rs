@@ -15,7 +15,7 @@ use larder_cluster::topology::TopologyChange;
 use larder_config::Routing;
 use larder_engine::context::Wait;
 use larder_engine::forwarding::ForwardOutcome;
-use larder_engine::peer_reply::{OutgoingRequest, PeerResult};
+use larder_engine::peer_reply::{OutgoingRequest, PeerResult, ResultInterest};
 use larder_engine::session::{ForwardedClients, Pending, SessionKind};
 use std::time::Duration;
 
@@ -76,6 +76,7 @@ fn done(client: &mut TestClient, now_ms: u64) -> Option<String> {
     Some(match forwarding.take_finished(&view, &owner, 0, |_, _| ())?.1 {
         ForwardOutcome::Reply(reply) => String::from_utf8(reply).unwrap().trim_end().replace("\r\n", " "),
         ForwardOutcome::Lost => "lost".to_owned(),
+        ForwardOutcome::Withdrawn => "withdrawn".to_owned(),
     })
 }
 
@@ -539,9 +540,32 @@ fn blocking_commands_get_a_dedicated_connection_and_can_be_unblocked() {
         client.check("GET foo", "");
         assert!(waits(&client) && client.session.client.is_blocked());
         assert!(client.session.client.unblock(how));
+        assert_eq!(done(&mut client, 0), None, "the other node may just have given up an element");
+        let handle = sent[0].reply_handle.as_ref().unwrap();
+        assert_eq!(handle.interest(), ResultInterest::WantedNow);
+        handle.complete(PeerResult::NotRun(Vec::new()));
         assert_eq!(done(&mut client, 0).as_deref(), Some(expected), "{command}");
-        assert!(sent[0].reply_handle.as_ref().unwrap().is_abandoned() && !client.session.client.is_blocked());
+        assert!(outgoing(&mut client).is_empty() && !client.session.client.is_blocked());
     }
+    let sent = check_forwarded(&mut client, "BLPOP foo 0", &[(3, "BLPOP foo 0")]);
+    assert!(client.session.client.unblock(UnblockReason::TimedOut));
+    assert_eq!(done(&mut client, 0), None);
+    answer(&sent[0], "*2 $3 foo $1 x");
+    assert_eq!(done(&mut client, 0).as_deref(), Some("*2 $3 foo $1 x"));
+}
+
+#[test]
+fn nothing_is_sent_again_for_a_client_that_has_given_up() {
+    let mut client = client();
+    let sent = check_forwarded(&mut client, "SET foo old", &[(3, "SET foo old")]);
+    client.session.forwarding().give_up(0);
+    refuse(&sent[0], "-TRYAGAIN later");
+    assert_eq!(done(&mut client, 0).as_deref(), Some("-TRYAGAIN later"));
+    let sent = check_forwarded(&mut client, "BLPOP foo b 0", &[(3, "MULTI BLPOP foo 0 EXEC")]);
+    client.session.forwarding().give_up(0);
+    answer(&sent[0], "*1 *-1");
+    assert_eq!(done(&mut client, 0).as_deref(), Some("withdrawn"));
+    assert!(outgoing(&mut client).is_empty());
 }
 
 #[test]

@@ -1,0 +1,49 @@
+//! What becomes of a connection's requests when its input ends.
+//!
+//! The client may have closed only its sending direction, so every command that has run gets its reply. Commands that have
+//! not run yet depend on when the input ends:
+//!
+//! * Directly behind the requests: they run, up to one that blocks. As in Redis, that one has no reply.
+//! * After the client has waited: it has given up, and none runs. A late write could undo what the client has written since.
+
+use super::{Connection, NextAction};
+use larder_engine::Engine;
+use larder_engine::blocking::BlockedOn;
+use larder_pipeline::maintenance;
+
+/// A client that closes after a longer silence has given up.
+const GIVING_UP_MS: u64 = 50;
+
+impl Connection {
+    /// Takes the end of the input, which came after a silence of `silent_ms`. The owner of the socket calls this whenever
+    /// it would read. Returns whether that has ended a wait, so that replies may be ready.
+    pub fn end_input(&mut self, engine: &Engine, silent_ms: u64) -> bool {
+        let has_given_up = silent_ms > GIVING_UP_MS;
+        let mut has_withdrawn = false;
+        if let Some(forwarding) = &mut self.session.forwarding {
+            if has_given_up {
+                forwarding.give_up(engine.clock.steady_ms());
+            }
+            has_withdrawn = forwarding.withdraw_blocked();
+        }
+        let must_close = has_given_up || self.waits_for_other_clients(engine);
+        if !must_close || self.session.pending.blocked().is_some_and(|blocked| !blocked.end_unless_served()) {
+            return has_withdrawn;
+        }
+        let _pass = engine.barrier.enter(self.session.worker);
+        maintenance::abandon_pending(engine, &mut self.session);
+        self.next_action = NextAction::Close;
+        true
+    }
+
+    /// Whether the current command waits on this node for data, for replicas or for the end of a pause.
+    fn waits_for_other_clients(&self, engine: &Engine) -> bool {
+        if self.next_action == NextAction::Read || self.session.awaits_forwarded() {
+            return false;
+        }
+        match self.session.pending.blocked() {
+            Some(blocked) => blocked.blocked_on != BlockedOn::Value,
+            None => self.session.client.is_blocked() || engine.clients.paused().is_some(),
+        }
+    }
+}
