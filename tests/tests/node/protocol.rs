@@ -4,6 +4,8 @@ use larder_client::resp::encode_request;
 use larder_tests::{Node, TestClient, wait_until};
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 use std::cell::RefCell;
+use std::thread;
+use std::time::Duration;
 
 /// Sends bytes on a connection of their own and expects exactly this reply, followed by a disconnect.
 #[track_caller]
@@ -235,6 +237,28 @@ fn a_half_closed_connection_gets_long_replies_whole() {
         client.expect_raw(format!("$100000\r\n{value}\r\n"));
     }
     client.expect_closed();
+}
+
+#[test]
+fn a_half_closed_connection_waits_for_the_end_of_a_failover() {
+    let Some(mut primary) = Node::larder() else { return };
+    let mut replica = Node::start();
+    replica.check(&format!("REPLICAOF 127.0.0.1 {}", primary.address().port()), "OK");
+    wait_until("the replica is in sync", || replica.info("master_link_status").as_deref() == Some("up"));
+    primary.check("SET k 0", "OK");
+    primary.check("WAIT 1 0", "1");
+    replica.signal("STOP");
+    primary.check("INCR k", "1");
+    primary.check("FAILOVER", "OK");
+    let mut client = primary.connect();
+    client.send_raw("PING\r\nINCR k\r\n");
+    client.connection().finish_sending().expect("the connection is open");
+    client.expect("PONG");
+    thread::sleep(Duration::from_millis(100));
+    primary.check("FAILOVER ABORT", "OK");
+    client.expect("2");
+    client.expect_closed();
+    replica.signal("CONT");
 }
 
 #[test]

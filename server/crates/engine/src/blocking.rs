@@ -177,10 +177,12 @@ impl BlockedCommand {
     /// Ends the wait, so that no worker serves it any more. Returns false if one has, so that it has a reply.
     pub fn end_unless_served(&self) -> bool {
         let mut state = self.state.lock();
-        if !self.is_served() {
-            *state = BlockedState::Ended;
+        if self.is_served() {
+            return false;
         }
-        *state == BlockedState::Ended
+        *state = BlockedState::Ended;
+        self.client.take_unblocked();
+        true
     }
 
     /// Ends its wait for a lease, unless it has its reply. The connection then has to run it again.

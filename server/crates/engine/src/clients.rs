@@ -631,6 +631,10 @@ impl Clients {
         }
     }
 
+    pub fn holds_writes(&self) -> bool {
+        self.holds_writes.load(Relaxed)
+    }
+
     /// Updates whether commands may have to wait. The caller holds the lock of the pause.
     fn update_may_be_paused(&self, ends: &PauseEnds) {
         self.may_be_paused.store(ends.all_ms.max(ends.writes_ms) > 0 || self.holds_writes.load(Relaxed), Relaxed);

@@ -77,6 +77,8 @@ pub struct Forwarding {
     includes_self: bool,
     /// When refused commands are sent again, in `Clock::steady_ms`.
     retry_at_ms: u64,
+    /// Whether the client has stopped sending.
+    has_input_ended: bool,
     /// Whether another node may have written for this connection.
     pub has_written: bool,
     /// The number of pending writes, and of reads that wait for a copy of a hot key.
@@ -314,10 +316,13 @@ impl Forwarding {
         }
     }
 
-    /// Lets a blocking command end without a reply if it finds no data, because the client has stopped sending. Returns
-    /// whether there was one.
-    pub fn withdraw_blocked(&mut self) -> bool {
-        let Some(last) = self.pending.back_mut().filter(|last| last.may_be_blocked()) else { return false };
+    /// Ends the waits of a client that has stopped sending. Reads get nil, and a blocking command that finds no data has no
+    /// reply. Returns whether there may have been a wait.
+    pub fn end_input(&mut self) -> bool {
+        self.has_input_ended = true;
+        let has_waiting_reads = self.has_yielding_reads || self.has_delaying_reads;
+        self.stop_lease_waits(false);
+        let Some(last) = self.pending.back_mut().filter(|last| last.may_be_blocked()) else { return has_waiting_reads };
         last.cancel(ForwardOutcome::Withdrawn);
         true
     }
@@ -325,7 +330,6 @@ impl Forwarding {
     /// Sends no more requests, because the client has given up. Those that are under way still get their replies.
     pub fn give_up(&mut self, now_ms: u64) {
         self.limit_retries(now_ms);
-        self.stop_lease_waits(false);
         if let Some(last) = self.pending.back_mut().filter(|last| last.cancel_reply.is_some()) {
             last.cancel(ForwardOutcome::Withdrawn);
         }

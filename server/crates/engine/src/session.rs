@@ -98,6 +98,8 @@ pub struct Session {
 pub struct LeaseUse {
     /// Whether a `GET` may wait for a lease. The connection decides that by what has arrived behind it.
     pub may_await: bool,
+    /// Whether the client has stopped sending, so that it cannot set a key any more.
+    pub has_input_ended: bool,
     /// The hash of the key whose lease a request of the current read got. 0 if none has, `SEVERAL` if more than one
     /// key was leased.
     pub granted_in_read: u64,
@@ -173,6 +175,7 @@ impl Session {
             atomic: None,
             leases: LeaseUse {
                 may_await: true,
+                has_input_ended: false,
                 granted_in_read: 0,
                 last_load: None,
                 is_shared: false,

@@ -3,7 +3,8 @@
 //! The client may have closed only its sending direction, so every command that has run gets its reply. Commands that have
 //! not run yet depend on when the input ends:
 //!
-//! * Directly behind the requests: they run, up to one that blocks. As in Redis, that one has no reply.
+//! * Directly behind the requests: they run, up to one that blocks. As in Redis, that one has no reply. Reads neither
+//!   wait for a lease nor count as its loaders.
 //! * After the client has waited: it has given up, and none runs. A late write could undo what the client has written since.
 
 use super::{Connection, NextAction};
@@ -19,31 +20,39 @@ impl Connection {
     /// it would read. Returns whether that has ended a wait, so that replies may be ready.
     pub fn end_input(&mut self, engine: &Engine, silent_ms: u64) -> bool {
         let has_given_up = silent_ms > GIVING_UP_MS;
-        let mut has_withdrawn = false;
+        self.session.leases.has_input_ended = true;
+        let mut has_ended_wait = false;
         if let Some(forwarding) = &mut self.session.forwarding {
             if has_given_up {
                 forwarding.give_up(engine.clock.steady_ms());
             }
-            has_withdrawn = forwarding.withdraw_blocked();
+            has_ended_wait = forwarding.end_input();
         }
-        let must_close = has_given_up || self.waits_for_other_clients(engine);
-        if !must_close || self.session.pending.blocked().is_some_and(|blocked| !blocked.end_unless_served()) {
-            return has_withdrawn;
+        let blocked = self.session.pending.blocked();
+        let next_action = if has_given_up {
+            NextAction::Close
+        } else if blocked.is_some_and(|blocked| blocked.blocked_on == BlockedOn::Value) {
+            // The read runs again, now without a lease.
+            NextAction::Run
+        } else if self.waits_for_other_clients(engine) {
+            NextAction::Close
+        } else {
+            return has_ended_wait;
+        };
+        if blocked.is_some_and(|blocked| !blocked.end_unless_served()) {
+            return has_ended_wait;
         }
         let _pass = engine.barrier.enter(self.session.worker);
         maintenance::abandon_pending(engine, &mut self.session);
-        self.next_action = NextAction::Close;
+        self.next_action = next_action;
         true
     }
 
-    /// Whether the current command waits on this node for data, for replicas or for the end of a pause.
+    /// Whether the current command waits on this node for data, for replicas or for the end of `CLIENT PAUSE`.
     fn waits_for_other_clients(&self, engine: &Engine) -> bool {
         if self.next_action == NextAction::Read || self.session.awaits_forwarded() {
             return false;
         }
-        match self.session.pending.blocked() {
-            Some(blocked) => blocked.blocked_on != BlockedOn::Value,
-            None => self.session.client.is_blocked() || engine.clients.paused().is_some(),
-        }
+        self.session.client.is_blocked() || engine.clients.paused().is_some() && !engine.clients.holds_writes()
     }
 }

@@ -113,3 +113,29 @@ fn a_client_that_has_given_up_starts_no_late_write() {
     assert_eq!(std::io::read_to_string(socket).expect("the node closes the connection"), ":1\r\n");
     client.check(&format!("GET {here}"), "new");
 }
+
+#[test]
+fn readers_that_have_left_neither_wait_for_a_lease_nor_count_as_its_loaders() {
+    let _permit = side_by_side();
+    let (cluster, mut client) = three();
+    client.check("CACHE.RULE SET key lease on lease-mget on lease-time 10m lease-wait-max 9m", "OK");
+    let has_rule = |cluster: &Cluster| cluster.client(1).text("CACHE.RULE GET key").contains("lease");
+    cluster.wait_until("the owner has the rule", has_rule);
+    for key in [key_at(&cluster, 0), key_at(&cluster, 1)] {
+        let mut owner = cluster.client(cluster.primary_of(&key));
+        // After a slow load, the next turn is far away.
+        client.check(&format!("GET {key}"), "nil");
+        thread::sleep(Duration::from_secs(1));
+        client.check(&format!("SET {key} old PX 1"), "OK");
+        wait_until("the key has expired", || owner.text(&format!("EXISTS {key}")) == "0");
+        client.check(&format!("GET {key}"), "nil");
+        for _ in 0..5 {
+            assert_eq!(finish(send(&cluster, &format!("GET {key}\r\n"))), "$-1\r\n");
+            assert_eq!(finish(send(&cluster, &format!("MGET {key}\r\n"))), "*1\r\n$-1\r\n");
+        }
+        owner.send(&format!("GET {key}"));
+        wait_for_blocked_client(&mut cluster.client(cluster.primary_of(&key)));
+        client.check(&format!("SET {key} new"), "OK");
+        owner.expect("new");
+    }
+}

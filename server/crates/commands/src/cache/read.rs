@@ -244,11 +244,15 @@ pub fn count_read(cx: &Ctx<'_>, key: Key<'_>, found: CacheMeta) {
     }
 }
 
-/// Whether the connection may be granted a lease or wait for one. Transactions, subscribers, replicas and the stream of
-/// a primary may not.
+/// Whether the connection may be granted a lease or wait for one. Transactions, subscribers, replicas, the stream of
+/// a primary and clients that have stopped sending may not.
 pub(super) fn may_take_lease(cx: &Ctx<'_>) -> bool {
     let session = &cx.session;
-    !session.in_transaction() && !session.is_primary() && !session.is_subscriber() && !cx.engine.store.is_replica()
+    !session.in_transaction()
+        && !session.is_primary()
+        && !session.is_subscriber()
+        && !session.leases.has_input_ended
+        && !cx.engine.store.is_replica()
 }
 
 /// Tells the advisor that a lease could hold the command that has just missed a key, if the connection allows that.

@@ -167,6 +167,7 @@ impl Forwarding {
             |later: &ForwardedRequest| later.lease_wait.role == LeaseRole::Set && later.key() == Some(&lease.key);
         let is_of_key = |OpenLease { lease: known, .. }: &OpenLease| known.db == lease.db && known.key == lease.key;
         if lease.token == NO_TOKEN
+            && !self.has_input_ended
             && let Some(to) = view.primary_id_of(slot::of(&lease.key).number())
         {
             let request = encode_request([&b"CLUSTER"[..], b"MISSED", &lease.key].into_iter());
