@@ -10,9 +10,10 @@
 use super::{Connection, NextAction};
 use larder_engine::Engine;
 use larder_engine::blocking::BlockedOn;
+use larder_engine::session::ReplyMode;
 use larder_pipeline::maintenance;
 
-/// A client that closes after a longer silence has given up.
+/// A client that closes after waiting longer for a reply has given up.
 const GIVING_UP_MS: u64 = 50;
 
 impl Connection {
@@ -46,6 +47,14 @@ impl Connection {
         maintenance::abandon_pending(engine, &mut self.session);
         self.next_action = next_action;
         true
+    }
+
+    /// Whether the client expects a reply that is not ready.
+    #[inline]
+    pub fn keeps_client_waiting(&self) -> bool {
+        (self.has_held_replies() || matches!(self.next_action, NextAction::Wait { .. }))
+            && self.output().is_empty()
+            && self.session.replies == ReplyMode::On
     }
 
     /// Whether the current command waits on this node for data, for replicas or for the end of `CLIENT PAUSE`.

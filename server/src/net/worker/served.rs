@@ -142,7 +142,8 @@ pub struct ServedConnection {
     round_part: Option<RoundPart>,
     /// Whether a read has found the connection closed or broken.
     has_peer_closed: bool,
-    /// Since when it has waited for input without receiving or sending anything, in `Clock::now_ms`.
+    /// Since when it has been ready for input and has sent nothing, in `Clock::now_ms`. Input resets it, unless the client
+    /// is waiting for an earlier reply.
     silent_since_ms: Option<u64>,
     /// Whether it has to read by itself. That is so after a large read, or if the round could not read
     /// anything.
@@ -556,7 +557,9 @@ impl ServedConnection {
     }
 
     fn count_read(&mut self, bytes: usize) {
-        self.silent_since_ms = None;
+        if !self.connection.keeps_client_waiting() {
+            self.silent_since_ms = None;
+        }
         let stats = self.worker.engine.stats.worker(self.worker.number);
         stats.input_bytes.add(bytes as u64);
         self.connection.session.client.received_bytes.add(bytes as u64);

@@ -102,10 +102,11 @@ fn a_client_that_has_given_up_starts_no_late_write() {
     let (here, there) = (key_at(&cluster, 0), key_at(&cluster, 1));
     client.check(&format!("SET {there} 0"), "OK");
     cluster.pause(1);
-    let socket = send(&cluster, &format!("INCR {there}\r\nPING\r\nSET {here} old\r\n"));
+    let mut socket = send(&cluster, &format!("INCR {there}\r\nPING\r\nSET {here} old\r\n"));
     wait_until("the node has read the requests", || client.text("CLIENT LIST").contains("cmd=ping"));
     // The client's time limit.
     thread::sleep(Duration::from_millis(200));
+    socket.write_all(b"QUIT\r\n").expect("the node reads");
     socket.shutdown(Shutdown::Write).expect("the socket is open");
     client.check(&format!("SET {here} new"), "OK");
     thread::sleep(Duration::from_millis(100));
