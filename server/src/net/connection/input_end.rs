@@ -35,7 +35,7 @@ impl Connection {
         } else if blocked.is_some_and(|blocked| blocked.blocked_on == BlockedOn::Value) {
             // The read runs again, now without a lease.
             NextAction::Run
-        } else if self.waits_for_other_clients(engine) {
+        } else if self.may_wait_long(engine) {
             NextAction::Close
         } else {
             return has_ended_wait;
@@ -57,11 +57,13 @@ impl Connection {
             && self.session.replies == ReplyMode::On
     }
 
-    /// Whether the current command waits on this node for data, for replicas or for the end of `CLIENT PAUSE`.
-    fn waits_for_other_clients(&self, engine: &Engine) -> bool {
+    /// Whether the current command waits on this node for data, replicas, its user's limits or the end of `CLIENT PAUSE`.
+    fn may_wait_long(&self, engine: &Engine) -> bool {
         if self.next_action == NextAction::Read || self.session.awaits_forwarded() {
             return false;
         }
-        self.session.client.is_blocked() || engine.clients.paused().is_some() && !engine.clients.holds_writes()
+        let is_paused = engine.clients.paused().is_some() && !engine.clients.holds_writes();
+        let is_over_limit = self.session.quota.as_ref().is_some_and(|quota| quota.delayed_bytes().is_some());
+        self.session.client.is_blocked() || is_paused || is_over_limit
     }
 }
