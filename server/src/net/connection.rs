@@ -8,6 +8,8 @@ mod held_replies;
 mod input_end;
 mod lease_waits;
 
+pub use input_end::ReplyWait;
+
 use super::parser::{self, Parsed, Parser, ProtocolError, RequestLimits};
 use larder_base::quote;
 use larder_commands::table;

@@ -170,6 +170,12 @@ impl PeerConnection {
         queue.push_back(request);
     }
 
+    /// Puts a request before all others. Only the connection's own task does that.
+    fn enqueue_first(&self, request: OutgoingRequest) {
+        self.queued_bytes.set(self.queued_bytes.get() + request.request.len());
+        self.queue.borrow_mut().push_front(request);
+    }
+
     /// Keeps the connection for the next client that needs a dedicated one.
     fn keep_idle(self: &Rc<PeerConnection>, idle: &IdleConnections) {
         let mut idle = idle.borrow_mut();

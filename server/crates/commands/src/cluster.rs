@@ -421,6 +421,14 @@ const CLUSTER: Command = Command {
             ..ROW
         },
         Command {
+            name: "RESEND",
+            run: peer::resend,
+            summary: "Confirms that clients still wait for the next forwarded commands. Used internally by cluster nodes.",
+            since: SINCE_LARDER,
+            flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION),
+            ..ROW
+        },
+        Command {
             name: "RESET",
             run: members::reset,
             summary: "Makes this node leave its cluster and discard its data.",

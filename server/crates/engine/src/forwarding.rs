@@ -21,7 +21,7 @@ mod request;
 use super::clients::{Client, UnblockReason};
 use crate::blocking::ReadTiming;
 use crate::cluster::ClusterView;
-use crate::peer_reply::OutgoingRequest;
+use crate::peer_reply::{OutgoingRequest, is_refusal};
 pub use fan_out::ClusterCursor;
 pub use first_ready::FirstReady;
 use larder_cluster::id::Id;
@@ -79,6 +79,8 @@ pub struct Forwarding {
     retry_at_ms: u64,
     /// Whether the client has stopped sending.
     has_input_ended: bool,
+    /// Whether it has done so after a long wait for a reply.
+    is_impatient: bool,
     /// Whether another node may have written for this connection.
     pub has_written: bool,
     /// The number of pending writes, and of reads that wait for a copy of a hot key.
@@ -327,12 +329,23 @@ impl Forwarding {
         true
     }
 
-    /// Sends no more requests, because the client has given up. Those that are under way still get their replies.
-    pub fn give_up(&mut self, now_ms: u64) {
-        self.limit_retries(now_ms);
-        if let Some(last) = self.pending.back_mut().filter(|last| last.cancel_reply.is_some()) {
-            last.cancel(ForwardOutcome::Withdrawn);
+    /// Sends no pending command again, because the client has closed after a long wait. Those that have run still get
+    /// their replies.
+    pub fn stop_retries(&mut self, now_ms: u64) {
+        self.is_impatient = true;
+        for forwarded in &mut self.pending {
+            forwarded.stop_retries(now_ms);
         }
+    }
+
+    /// Drops the requests that have not left this node, because the client has given up.
+    pub fn withdraw(&self) {
+        self.pending.iter().for_each(ForwardedRequest::withdraw);
+    }
+
+    /// Whether the connection ends with this reply: the command has not run for lack of a retry, so later ones must not.
+    pub fn is_last_reply(&self, reply: &[u8]) -> bool {
+        self.is_impatient && is_refusal(reply)
     }
 
     /// Takes the oldest command if its reply is complete. Returns the output offset for the reply, and the result.

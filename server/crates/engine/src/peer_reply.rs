@@ -4,10 +4,11 @@ use crate::clients::Client;
 use larder_cluster::id::Id;
 use larder_config::{Durability, NamedVariants};
 use larder_replication::command_encoding::push_command;
+use larder_request::error_reply::RETURNED;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::task::{Context, Poll, Waker};
 
 /// Options of a connection to another node. Requests with the same options share a connection, which keeps their order.
@@ -116,6 +117,7 @@ pub struct ReplyHandle {
     request: Arc<[u8]>,
     /// Set while `state` is locked. A connection asks for many results that have not arrived, and needs no lock for that.
     is_complete: AtomicBool,
+    is_withdrawn: AtomicBool,
     state: Mutex<ReplyHandleState>,
 }
 
@@ -143,7 +145,7 @@ struct ReplyHandleState {
 pub enum ResultInterest {
     #[default]
     Wanted,
-    /// The command must stop waiting for data. If it has found some, its reply is still wanted.
+    /// The command must stop waiting, for data or for its node. If it has run, its reply is still wanted.
     WantedNow,
     Abandoned,
 }
@@ -155,7 +157,8 @@ impl ReplyHandle {
     }
 
     fn with_receiver(receiver: ResultReceiver, request: Arc<[u8]>) -> Arc<ReplyHandle> {
-        Arc::new(ReplyHandle { receiver, request, is_complete: AtomicBool::new(false), state: Mutex::default() })
+        let (is_complete, is_withdrawn, state) = Default::default();
+        Arc::new(ReplyHandle { receiver, request, is_complete, is_withdrawn, state })
     }
 
     /// The command that releases a lease if it was granted after the client had left.
@@ -205,6 +208,15 @@ impl ReplyHandle {
     /// Whether the result is no longer needed.
     pub fn is_abandoned(&self) -> bool {
         self.interest() == ResultInterest::Abandoned
+    }
+
+    /// Keeps the request from being sent, if it is still queued.
+    pub fn withdraw(&self) {
+        self.is_withdrawn.store(true, Relaxed);
+    }
+
+    pub fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn.load(Relaxed)
     }
 
     pub fn interest(&self) -> ResultInterest {
@@ -272,6 +284,11 @@ pub const LEASED: &str = "LEASED";
 
 /// Like [`LEASED`], for a read of several keys.
 pub const KEYS_LEASED: &str = "TRYAGAIN The keys are being loaded for";
+
+/// Whether a reply says that the command is [returned](crate::session::AfterHold).
+pub fn is_returned(reply: &[u8]) -> bool {
+    reply.strip_prefix(b"-").is_some_and(|error| error.starts_with(RETURNED.as_bytes()))
+}
 
 /// The error code for a forwarded read whose client should load the key, followed by a token. The forwarding node replies
 /// nil to its client, and releases the lease if the client leaves.

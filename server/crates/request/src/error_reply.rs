@@ -5,6 +5,9 @@ mod of_types;
 use std::borrow::Cow;
 use std::fmt;
 
+/// The text of [`ErrorReply::Returned`].
+pub const RETURNED: &str = "TRYAGAIN The command has waited, so its client may have left";
+
 /// An error reply. Its `Display` is the text on the wire, without the leading `-`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ErrorReply {
@@ -52,6 +55,8 @@ pub enum ErrorReply {
     SlotUnserved,
     /// The node is the primary of the slot's shard but has no valid lease.
     ClusterDown,
+    /// A forwarded command has waited here, so the other node must check whether its client still wants it.
+    Returned,
     /// The node has become a replica, so a blocked command can only be served by the new primary.
     Demoted,
     /// The user has as many connections as `max-connections` permits.
@@ -87,7 +92,7 @@ impl ErrorReply {
         ErrorReply::Bytes([&head[..], shown, b"'. Try ", container.as_bytes(), b" HELP."].concat())
     }
 
-    /// Whether the error says that this node does not serve the keys' slots.
+    /// Whether the error says that this node does not serve the keys' slots, or not at the moment.
     pub fn is_slot_error(&self) -> bool {
         matches!(
             self,
@@ -96,6 +101,7 @@ impl ErrorReply {
                 | ErrorReply::CrossNode
                 | ErrorReply::SlotUnserved
                 | ErrorReply::ClusterDown
+                | ErrorReply::Returned
         )
     }
 
@@ -184,6 +190,7 @@ impl fmt::Display for ErrorReply {
             ),
             ErrorReply::SlotUnserved => f.write_str("CLUSTERDOWN Hash slot not served"),
             ErrorReply::ClusterDown => f.write_str("CLUSTERDOWN The cluster is down"),
+            ErrorReply::Returned => f.write_str(RETURNED),
             ErrorReply::Demoted => f.write_str(
                 "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)",
             ),

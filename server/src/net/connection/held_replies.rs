@@ -57,7 +57,12 @@ impl Connection {
         };
         while let Some((at, outcome)) = forwarding.take_finished(&view, &client, now_ms, note_wait) {
             match outcome {
-                ForwardOutcome::Reply(reply) => replies.push((at, reply)),
+                ForwardOutcome::Reply(reply) => {
+                    if forwarding.is_last_reply(&reply) {
+                        self.next_action = NextAction::Close;
+                    }
+                    replies.push((at, reply));
+                }
                 ForwardOutcome::Withdrawn => self.next_action = NextAction::Close,
                 ForwardOutcome::Lost => {
                     tracing::info!(

@@ -5,7 +5,10 @@
 //!
 //! * Directly behind the requests: they run, up to one that blocks. As in Redis, that one has no reply. Reads neither
 //!   wait for a lease nor count as its loaders.
-//! * After the client has waited: it has given up, and none runs. A late write could undo what the client has written since.
+//! * After the client has waited in silence: it has given up, and none runs. A late write could undo what the client has
+//!   written since.
+//! * After it has kept sending without getting a reply: it may be a long pipeline, or many callers who have given up. The
+//!   commands run, up to one that a node refuses or holds.
 
 use super::{Connection, NextAction};
 use larder_engine::Engine;
@@ -13,19 +16,53 @@ use larder_engine::blocking::BlockedOn;
 use larder_engine::session::ReplyMode;
 use larder_pipeline::maintenance;
 
-/// A client that closes after waiting longer for a reply has given up.
+/// A client that closes after waiting longer for a reply may have given up.
 const GIVING_UP_MS: u64 = 50;
 
+/// A time in which a client has got no reply. Times are those of `Clock::now_ms`.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplyWait {
+    since_ms: u64,
+    /// Since when the node has been ready for input, and none has come.
+    silent_since_ms: Option<u64>,
+    longest_silence_ms: u64,
+}
+
+impl ReplyWait {
+    pub fn new(now_ms: u64) -> ReplyWait {
+        ReplyWait { since_ms: now_ms, silent_since_ms: None, longest_silence_ms: 0 }
+    }
+
+    pub fn note_silence(&mut self, now_ms: u64) {
+        self.silent_since_ms.get_or_insert(now_ms);
+    }
+
+    /// Notes input, or its end.
+    pub fn end_silence(&mut self, now_ms: u64) {
+        if let Some(since_ms) = self.silent_since_ms.take() {
+            self.longest_silence_ms = self.longest_silence_ms.max(now_ms.saturating_sub(since_ms));
+        }
+    }
+}
+
 impl Connection {
-    /// Takes the end of the input, which came after a silence of `silent_ms`. The owner of the socket calls this whenever
-    /// it would read. Returns whether that has ended a wait, so that replies may be ready.
-    pub fn end_input(&mut self, engine: &Engine, silent_ms: u64) -> bool {
-        let has_given_up = silent_ms > GIVING_UP_MS;
+    /// Takes the end of the input, which came during this wait. The owner of the socket calls this whenever it would read.
+    /// Returns whether that has ended the wait of a command, so that replies may be ready.
+    pub fn end_input(&mut self, engine: &Engine, wait: Option<ReplyWait>) -> bool {
+        let now_ms = engine.clock.now_ms();
+        let mut wait = wait.unwrap_or(ReplyWait::new(now_ms));
+        wait.end_silence(now_ms);
+        let has_waited = now_ms.saturating_sub(wait.since_ms) > GIVING_UP_MS;
+        let is_held = matches!(self.next_action, NextAction::Wait { is_woken: false, .. }) && !self.has_backpressure();
+        let has_given_up = wait.longest_silence_ms > GIVING_UP_MS || has_waited && is_held;
         self.session.leases.has_input_ended = true;
         let mut has_ended_wait = false;
         if let Some(forwarding) = &mut self.session.forwarding {
+            if has_waited {
+                forwarding.stop_retries(engine.clock.steady_ms());
+            }
             if has_given_up {
-                forwarding.give_up(engine.clock.steady_ms());
+                forwarding.withdraw();
             }
             has_ended_wait = forwarding.end_input();
         }

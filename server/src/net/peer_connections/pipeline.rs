@@ -4,7 +4,9 @@ use super::{IdleConnections, PeerConnection};
 use crate::net::transport::Transport;
 use larder_cluster::bus::ProofPurpose;
 use larder_engine::Engine;
-use larder_engine::peer_reply::{OutgoingRequest, PeerResult, ReplyHandle, ResultDelivery, ResultInterest, is_refusal};
+use larder_engine::peer_reply::{
+    OutgoingRequest, PeerResult, ReplyHandle, ResultDelivery, ResultInterest, encode_request, is_refusal, is_returned,
+};
 use larder_link::{Dialer, LinkError, NodeLink, within};
 use larder_operations::users;
 use larder_replication::command_encoding::push_select;
@@ -14,7 +16,6 @@ use std::collections::VecDeque;
 use std::future::{pending, poll_fn};
 use std::io;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
 
@@ -33,6 +34,9 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 /// Bytes that are collected before they are sent, and bytes per read.
 const SEND_BATCH_BYTES: usize = 256 * 1024;
 const READ_BYTES: usize = 64 * 1024;
+
+/// Ends the returning of requests, and permits the next.
+const RESEND: [&str; 2] = ["CLUSTER", "RESEND"];
 
 /// Why a connection to another node could not be opened, or was closed. Clients see the texts.
 #[derive(Debug, thiserror::Error)]
@@ -78,6 +82,8 @@ pub struct RequestPipeline {
     /// All bytes that went through `out` before its current content.
     sent_before: u64,
     pending: VecDeque<PendingReply>,
+    /// Requests that the other node has [returned](larder_engine::session::AfterHold). The queue waits until all are back.
+    returned: VecDeque<OutgoingRequest>,
     /// The database that the last request has selected. `None` if that depends on its result.
     selected_db: Option<usize>,
     databases: PeerDatabases,
@@ -127,10 +133,13 @@ struct PendingReply {
     selects: Option<usize>,
     /// An earlier reply of the request that says that it did not run.
     refusal: Option<Vec<u8>>,
-    answer: Option<Arc<ReplyHandle>>,
-    db: Option<usize>,
-    /// Whether the connection becomes idle after this request.
-    is_last: bool,
+    request: OutgoingRequest,
+}
+
+impl PendingReply {
+    fn answer(&self) -> Option<&ReplyHandle> {
+        self.request.reply_handle.as_deref()
+    }
 }
 
 impl RequestPipeline {
@@ -147,6 +156,7 @@ impl RequestPipeline {
             sent: 0,
             sent_before: 0,
             pending: VecDeque::new(),
+            returned: VecDeque::new(),
             selected_db: Some(0),
             databases: PeerDatabases { present: DATABASES_USUAL, absent: usize::MAX, is_asking: false },
             input,
@@ -171,6 +181,10 @@ impl RequestPipeline {
             link.push_optional_login(&["AUTH", &password]);
         }
         link.push_login(&["CLUSTER", "FORWARD", &me, &proof]);
+        if !connection.is_dedicated {
+            // Nodes up to `3ac0d07` do not know it.
+            link.push_optional_login(&RESEND);
+        }
         if connection.options.protocol == 3 {
             link.push_login(&["HELLO", "3"]);
         }
@@ -203,6 +217,9 @@ impl RequestPipeline {
         let is_primary = || engine.cluster.view().topology.is_primary(connection.to);
         let mut was_primary = is_primary();
         loop {
+            if self.pending.is_empty() && !self.returned.is_empty() {
+                self.queue_returned(connection);
+            }
             self.take_requests(connection);
             if let Err(error) = self.flush() {
                 return error.into();
@@ -211,7 +228,7 @@ impl RequestPipeline {
                 idle_since = Instant::now();
             }
             let has_more = !self.out.is_empty();
-            if !has_more && !self.databases.is_asking && !connection.queue.borrow().is_empty() {
+            if !has_more && !self.holds_queue() && !connection.queue.borrow().is_empty() {
                 // The queue had more than one batch. Other tasks get a turn before the next.
                 tokio::task::yield_now().await;
                 connection.wakeup.notify_one();
@@ -249,7 +266,7 @@ impl RequestPipeline {
 
     /// Waits until the sender of the oldest request changes what it wants.
     async fn changed_interest(&self) -> ResultInterest {
-        match self.pending.front().and_then(|front| front.answer.as_ref()) {
+        match self.pending.front().and_then(PendingReply::answer) {
             Some(answer) => poll_fn(|cx| answer.poll_interest(cx, self.interest)).await,
             None => pending().await,
         }
@@ -269,13 +286,32 @@ impl RequestPipeline {
         Ok(self.stream.shutdown().await?)
     }
 
+    /// Whether queued requests must wait for the replies to earlier ones.
+    fn holds_queue(&self) -> bool {
+        self.databases.is_asking || !self.returned.is_empty()
+    }
+
+    /// Queues the returned requests whose clients still wait, ahead of the others.
+    fn queue_returned(&mut self, connection: &PeerConnection) {
+        for request in self.returned.drain(..).rev() {
+            match &request.reply_handle {
+                Some(answer) if answer.interest() != ResultInterest::Wanted => {
+                    answer.complete(PeerResult::NotRun(Vec::new()));
+                }
+                _ => connection.enqueue_first(request),
+            }
+        }
+        let resend = encode_request(RESEND.iter().map(|word| word.as_bytes()));
+        connection.enqueue_first(OutgoingRequest::without_reply(connection.to, resend));
+    }
+
     fn take_requests(&mut self, connection: &PeerConnection) {
         let mut queue = connection.queue.borrow_mut();
-        if self.out.is_empty() && !self.databases.is_asking {
+        if self.out.is_empty() && !self.holds_queue() {
             self.out.reserve(connection.queued_bytes.get().min(SEND_BATCH_BYTES));
         }
         while self.out.len() < SEND_BATCH_BYTES
-            && !self.databases.is_asking
+            && !self.holds_queue()
             && let Some(request) = queue.pop_front()
         {
             if self.pending.is_empty() {
@@ -284,10 +320,14 @@ impl RequestPipeline {
             let highest = request.db.unwrap_or(0).max(request.highest_selected_db);
             if (self.databases.present..self.databases.absent).contains(&highest) {
                 queue.push_front(request);
-                self.ask_for_database(highest);
+                self.ask_for_database(highest, connection);
                 break;
             }
             connection.queued_bytes.set(connection.queued_bytes.get() - request.request.len());
+            if let Some(answer) = request.reply_handle.as_ref().filter(|answer| answer.is_withdrawn()) {
+                answer.complete(PeerResult::NotRun(Vec::new()));
+                continue;
+            }
             if highest >= self.databases.absent {
                 if let Some(answer) = &request.reply_handle {
                     answer.complete(no_database(highest));
@@ -306,33 +346,18 @@ impl RequestPipeline {
             }
             let from = self.sent_before + self.out.len() as u64;
             self.out.extend_from_slice(&request.request);
-            self.pending.push_back(PendingReply {
-                from,
-                replies,
-                selects,
-                refusal: None,
-                answer: request.reply_handle,
-                db: request.db,
-                is_last: request.is_last,
-            });
+            self.pending.push_back(PendingReply { from, replies, selects, refusal: None, request });
         }
     }
 
     /// Sends a `SELECT` only to see whether the other node has the database.
-    fn ask_for_database(&mut self, db: usize) {
+    fn ask_for_database(&mut self, db: usize, connection: &PeerConnection) {
         let from = self.sent_before + self.out.len() as u64;
         push_select(&mut self.out, db);
         self.selected_db = None;
         self.databases.is_asking = true;
-        self.pending.push_back(PendingReply {
-            from,
-            replies: 1,
-            selects: Some(db),
-            refusal: None,
-            answer: None,
-            db: None,
-            is_last: false,
-        });
+        let request = OutgoingRequest::without_reply(connection.to, Default::default());
+        self.pending.push_back(PendingReply { from, replies: 1, selects: Some(db), refusal: None, request });
     }
 
     /// Sends as much as the socket takes now.
@@ -404,8 +429,12 @@ impl RequestPipeline {
                 None if is_refusal(reply) => PeerResult::NotRun(reply.to_vec()),
                 None => PeerResult::Reply(reply.to_vec()),
             };
-            let Some(answered) = self.pending.pop_front() else { break };
-            if let Some(answer) = &answered.answer {
+            let Some(PendingReply { request: answered, .. }) = self.pending.pop_front() else { break };
+            if matches!(&result, PeerResult::NotRun(refusal) if is_returned(refusal)) {
+                self.returned.push_back(answered);
+                continue;
+            }
+            if let Some(answer) = &answered.reply_handle {
                 if let Some(request) = answer.lease_release(&result) {
                     let release = OutgoingRequest::without_reply(connection.to, request.into());
                     connection.enqueue(OutgoingRequest { db: answered.db, ..release });
@@ -427,7 +456,7 @@ impl RequestPipeline {
     fn reason_to_close(&self, connection: &PeerConnection, engine: &Engine) -> Option<PeerConnectionError> {
         let front = self.pending.front()?;
         let silent = self.last_reply.elapsed();
-        if connection.is_dedicated && front.answer.as_ref().is_some_and(|answer| answer.is_abandoned()) {
+        if connection.is_dedicated && front.answer().is_some_and(ReplyHandle::is_abandoned) {
             return Some(PeerConnectionError::ClientGone);
         }
         let view = engine.cluster.view();
@@ -444,8 +473,11 @@ impl RequestPipeline {
     /// Reports for each pending request whether it may have run.
     pub fn fail_pending(&mut self) {
         let sent = self.sent_before + (self.sent + self.stream.bytes_in_flight()) as u64;
+        for answer in self.returned.drain(..).filter_map(|request| request.reply_handle) {
+            answer.complete(PeerResult::NotRun(Vec::new()));
+        }
         for pending in self.pending.drain(..) {
-            if let Some(answer) = &pending.answer {
+            if let Some(answer) = pending.answer() {
                 let may_have_run = pending.from < sent && self.interest != ResultInterest::WantedNow;
                 answer.complete(if may_have_run { PeerResult::Unknown } else { PeerResult::NotRun(Vec::new()) });
             }

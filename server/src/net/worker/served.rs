@@ -1,7 +1,7 @@
 //! Serves connections with their sockets.
 
 use super::{ConnectionHandoff, Worker};
-use crate::net::connection::{Connection, NextAction, PreparedRequests, WorkerScratch};
+use crate::net::connection::{Connection, NextAction, PreparedRequests, ReplyWait, WorkerScratch};
 use crate::net::round::{READ_BYTES, ReadBuffers, SLOT_BYTES};
 use crate::net::transport::Transport;
 use larder_engine::barrier::BarrierPass;
@@ -71,7 +71,7 @@ fn open(handoff: ConnectionHandoff, worker: &Rc<Worker>) -> Option<(Rc<RefCell<S
         received: 0..0,
         round_part: None,
         has_peer_closed: false,
-        silent_since_ms: None,
+        reply_wait: None,
         reads_alone: false,
         expects_long: false,
         wait_timer: None,
@@ -142,9 +142,8 @@ pub struct ServedConnection {
     round_part: Option<RoundPart>,
     /// Whether a read has found the connection closed or broken.
     has_peer_closed: bool,
-    /// Since when it has been ready for input and has sent nothing, in `Clock::now_ms`. Input resets it, unless the client
-    /// is waiting for an earlier reply.
-    silent_since_ms: Option<u64>,
+    /// Begins when it is ready for input and none comes. A reply ends it, and so does input unless the client is waiting.
+    reply_wait: Option<ReplyWait>,
     /// Whether it has to read by itself. That is so after a large read, or if the round could not read
     /// anything.
     reads_alone: bool,
@@ -299,21 +298,19 @@ impl ServedConnection {
 
     /// Waits for input. Ready if the node is stopping and none comes.
     fn poll_silence(&mut self, cx: &mut Context<'_>, sent_all: bool) -> Poll<()> {
-        if self.silent_since_ms.is_none() {
-            self.silent_since_ms = Some(self.worker.engine.clock.now_ms());
-        }
+        self.note_silence(self.worker.engine.clock.now_ms());
         if sent_all && self.worker.engine.is_stopping() { self.poll_stop(cx) } else { Poll::Pending }
+    }
+
+    fn note_silence(&mut self, now_ms: u64) {
+        self.reply_wait.get_or_insert(ReplyWait::new(now_ms)).note_silence(now_ms);
     }
 
     /// Passes the end of the input on. Returns whether that has ended a wait.
     fn end_input(&mut self) -> bool {
-        let engine = &self.worker.engine;
-        let silent_ms = match self.silent_since_ms {
-            Some(since_ms) if !self.has_peer_closed => engine.clock.now_ms().saturating_sub(since_ms),
-            _ => 0,
-        };
+        let wait = self.reply_wait.filter(|_| !self.has_peer_closed);
         self.has_peer_closed = true;
-        self.connection.end_input(engine, silent_ms)
+        self.connection.end_input(&self.worker.engine, wait)
     }
 
     /// Whether a command has only yielded to other connections. It runs to its end even if the client has left, like a
@@ -453,7 +450,7 @@ impl ServedConnection {
     }
 
     fn note_sent(&mut self, bytes: usize, worker: &Worker) {
-        self.silent_since_ms = None;
+        self.reply_wait = None;
         let stats = worker.engine.stats.worker(worker.number);
         stats.output_bytes.add(bytes as u64);
         self.connection.session.client.sent_bytes.add(bytes as u64);
@@ -557,8 +554,11 @@ impl ServedConnection {
     }
 
     fn count_read(&mut self, bytes: usize) {
-        if !self.connection.keeps_client_waiting() {
-            self.silent_since_ms = None;
+        if let Some(wait) = &mut self.reply_wait {
+            wait.end_silence(self.worker.engine.clock.now_ms());
+            if !self.connection.keeps_client_waiting() {
+                self.reply_wait = None;
+            }
         }
         let stats = self.worker.engine.stats.worker(self.worker.number);
         stats.input_bytes.add(bytes as u64);

@@ -1,15 +1,22 @@
 //! Clients that close their connection, or only its sending direction, while other nodes run their commands.
 
 use crate::cluster::plain::{elsewhere, three};
-use crate::cluster::side_by_side;
+use crate::cluster::{side_by_side, under_load};
 use larder_tests::cluster::Cluster;
-use larder_tests::{TestClient, WAIT_MAX, wait_until};
+use larder_tests::{TestClient, WAIT_MAX, free_address, wait_until};
+use std::collections::VecDeque;
 use std::io::Write;
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const ROUNDS: usize = 20;
+
+/// With one worker, a node has seen what happened on other connections by the time that it answers a second request.
+const ONE_WORKER: [(&str, &str); 2] = [("--workers", "1"), ("--routing", "auto")];
+
+/// How long an impatient client waits for a reply.
+const TIME_LIMIT: Duration = Duration::from_millis(120);
 
 /// A key that this node owns.
 fn key_at(cluster: &Cluster, node: usize) -> String {
@@ -18,7 +25,11 @@ fn key_at(cluster: &Cluster, node: usize) -> String {
 
 /// Sends requests to the first node.
 fn send(cluster: &Cluster, requests: &str) -> TcpStream {
-    let mut socket = TcpStream::connect(cluster.address(0)).expect("the node listens");
+    send_to(cluster.address(0), requests)
+}
+
+fn send_to(address: SocketAddr, requests: &str) -> TcpStream {
+    let mut socket = TcpStream::connect(address).expect("the node listens");
     socket.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is positive");
     socket.write_all(requests.as_bytes()).expect("the node reads");
     socket
@@ -28,6 +39,11 @@ fn send(cluster: &Cluster, requests: &str) -> TcpStream {
 fn finish(socket: TcpStream) -> String {
     socket.shutdown(Shutdown::Write).expect("the socket is open");
     std::io::read_to_string(socket).expect("the node closes the connection")
+}
+
+/// Waits until a node with [`ONE_WORKER`] has seen what its other clients have done so far.
+fn catch_up(client: &mut TestClient) {
+    client.check_all(&["PING", "PING", "PING"], "PONG");
 }
 
 fn wait_for_blocked_client(owner: &mut TestClient) {
@@ -98,14 +114,14 @@ fn an_element_that_arrives_as_a_wait_ends_is_delivered_or_stays() {
 #[test]
 fn a_client_that_has_given_up_starts_no_late_write() {
     let _permit = side_by_side();
-    let (mut cluster, mut client) = three();
-    let (here, there) = (key_at(&cluster, 0), key_at(&cluster, 1));
+    let mut cluster = Cluster::start(3, &[&ONE_WORKER[..], &[("--cluster-replicas", "0")]].concat());
+    let mut client = cluster.client(0);
+    let (here, there, unconnected) = (key_at(&cluster, 0), key_at(&cluster, 1), key_at(&cluster, 2));
     client.check(&format!("SET {there} 0"), "OK");
     cluster.pause(1);
     let mut socket = send(&cluster, &format!("INCR {there}\r\nPING\r\nSET {here} old\r\n"));
     wait_until("the node has read the requests", || client.text("CLIENT LIST").contains("cmd=ping"));
-    // The client's time limit.
-    thread::sleep(Duration::from_millis(200));
+    thread::sleep(TIME_LIMIT);
     socket.write_all(b"QUIT\r\n").expect("the node reads");
     socket.shutdown(Shutdown::Write).expect("the socket is open");
     client.check(&format!("SET {here} new"), "OK");
@@ -113,6 +129,154 @@ fn a_client_that_has_given_up_starts_no_late_write() {
     cluster.resume(1);
     assert_eq!(std::io::read_to_string(socket).expect("the node closes the connection"), ":1\r\n");
     client.check(&format!("GET {here}"), "new");
+
+    // This write waits on the first node, which has no connection to its owner yet.
+    cluster.pause(2);
+    let socket = send(&cluster, &format!("SET {unconnected} old\r\n"));
+    catch_up(&mut client);
+    thread::sleep(TIME_LIMIT);
+    drop(socket);
+    catch_up(&mut client);
+    cluster.resume(2);
+    client.check(&format!("EXISTS {unconnected}"), "0");
+}
+
+#[test]
+fn writes_that_their_owner_has_held_run_only_for_clients_that_still_wait() {
+    let _permit = side_by_side();
+    let mut cluster = Cluster::prepare(3, &[&ONE_WORKER[..], &[("--cluster-replicas", "0")]].concat());
+    let memcached = free_address();
+    cluster.set(0, "--memcached-port", &memcached.port().to_string());
+    cluster.run_until_settled();
+    let (mut client, mut owner, mut patient) = (cluster.client(0), cluster.client(1), cluster.client(0));
+    let tag = format!("{{{}}}", key_at(&cluster, 1));
+    client.check("ACL SETUSER app on >secret ~{* +@all -@admin", "OK");
+    wait_until("the owner has the user", || owner.text("ACL USERS").contains("app"));
+    let first = cluster.address(0);
+    let late_writes = [
+        (first, format!("SET {tag}plain old\r\n")),
+        (first, format!("MULTI\r\nGET {tag}read\r\nSET {tag}queued old\r\nEXEC\r\n")),
+        (first, format!("SELECT 3\r\nSET {tag}third old\r\n")),
+        (first, format!("HELLO 3 AUTH app secret\r\nEVAL \"redis.call('SET', KEYS[1], 1)\" 1 {tag}script\r\n")),
+        (first, format!("WATCH {tag}other\r\nMULTI\r\nSET {tag}watching old\r\nEXEC\r\n")),
+        (first, format!("MSET {tag}one old {tag}two old\r\n")),
+        (memcached, format!("set {tag}memcached 0 0 3\r\nold\r\n")),
+    ];
+    for (round, mode) in ["WRITE", "WRITE", "ALL"].into_iter().enumerate() {
+        // A pause of all commands cannot be lifted.
+        owner.check(&format!("CLIENT PAUSE {} {mode}", if mode == "ALL" { 3000 } else { 60_000 }), "OK");
+        patient.send_raw(format!("MULTI\r\nGET {tag}missing\r\nDEL {tag}missing\r\nEXEC\r\n"));
+        let mut sockets = Vec::new();
+        for (address, requests) in &late_writes {
+            patient.send(&format!("INCR {tag}count"));
+            sockets.push(send_to(*address, requests));
+            catch_up(&mut client);
+        }
+        thread::sleep(TIME_LIMIT);
+        sockets.iter().for_each(|socket| socket.shutdown(Shutdown::Write).expect("the socket is open"));
+        catch_up(&mut client);
+        // This one ends without the owner's consent, since it has a connection of its own there.
+        std::io::read_to_string(sockets.remove(4)).expect("the node closes the connection");
+        owner.check("CLIENT UNPAUSE", "OK");
+        patient.expect_raw("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n$-1\r\n:0\r\n");
+        (1..=late_writes.len()).for_each(|number| patient.expect(&(round * late_writes.len() + number).to_string()));
+        for socket in sockets {
+            std::io::read_to_string(socket).expect("the node closes the connection");
+        }
+        owner.check("KEYS *", &format!("[\"{tag}count\"]"));
+        assert!(!owner.text("INFO keyspace").contains("db3"), "{mode}");
+    }
+    // The same requests do write if their clients wait.
+    for (address, requests) in &late_writes {
+        finish(send_to(*address, requests));
+    }
+    owner.check("DBSIZE", "8");
+    assert!(owner.text("INFO keyspace").contains("db3"));
+}
+
+#[test]
+fn a_new_primary_runs_no_write_whose_client_has_given_up_during_the_failover() {
+    let _permit = under_load();
+    let mut cluster = Cluster::start(4, &[&ONE_WORKER[..], &[("--cluster-replicas", "1")]].concat());
+    let is_in_other_shard = |key: &String| {
+        let primary = cluster.primary_of(key);
+        primary != 0 && !cluster.replicas_of(primary).contains(&0)
+    };
+    let tag = (0..).map(|number| format!("{{{number}}}")).find(is_in_other_shard).expect("a number");
+    let primary = cluster.primary_of(&tag);
+    let (mut client, mut heir) = (cluster.client(0), cluster.client(cluster.replicas_of(primary)[0]));
+    cluster.kill(primary);
+    let (mut waiting, mut given_up) = (VecDeque::new(), Vec::new());
+    for number in 0.. {
+        assert!(number < 6000, "the replica takes over");
+        let key = format!("{tag}{number}");
+        waiting.push_back((send(&cluster, &format!("SET {key} old\r\n")), key));
+        catch_up(&mut client);
+        thread::sleep(TIME_LIMIT / 12);
+        let Some((socket, key)) = (waiting.len() >= 12).then(|| waiting.pop_front()).flatten() else { continue };
+        drop(socket);
+        catch_up(&mut client);
+        if heir.text("ROLE").contains("master") && heir.text("CLUSTER INFO").contains("cluster_state:ok") {
+            break;
+        }
+        given_up.push(key);
+    }
+    for (socket, _) in waiting {
+        finish(socket);
+    }
+    client.check(&format!("SET {tag} new"), "OK");
+    client.check(&format!("EXISTS {}", given_up.join(" ")), "0");
+}
+
+#[test]
+fn a_client_that_keeps_sending_while_the_owner_hangs_has_not_given_up() {
+    let _permit = under_load();
+    let (mut cluster, mut client) = three();
+    let key = key_at(&cluster, 1);
+    // More than a node forwards at once.
+    let (batch, batches) = (format!("INCR {key}\r\n").repeat(250), 40);
+    for attempt in 0.. {
+        assert!(attempt < ROUNDS, "the machine lets the client send without a break");
+        client.check(&format!("SET {key} 0"), "OK");
+        cluster.pause(1);
+        let mut socket = send(&cluster, "");
+        let mut longest_gap = Duration::ZERO;
+        for _ in 0..batches {
+            let before = Instant::now();
+            socket.write_all(batch.as_bytes()).expect("the node reads");
+            thread::sleep(Duration::from_millis(2));
+            catch_up(&mut client);
+            longest_gap = longest_gap.max(before.elapsed());
+        }
+        socket.shutdown(Shutdown::Write).expect("the socket is open");
+        catch_up(&mut client);
+        cluster.resume(1);
+        let replies = std::io::read_to_string(socket).expect("the node closes the connection");
+        if longest_gap < Duration::from_millis(25) {
+            assert_eq!(replies.lines().last(), Some(":10000"));
+            break;
+        }
+    }
+}
+
+#[test]
+fn clients_that_have_stopped_sending_lose_nothing_while_slots_move() {
+    let _permit = under_load();
+    let (mut cluster, mut client) = three();
+    let requests: String = (0..200).map(|number| format!("INCR count{}\r\n", number / 2)).collect();
+    let new = cluster.add();
+    cluster.run(new);
+    let mut rounds = 0;
+    cluster.wait_until("the new node has its slots", |cluster| {
+        for _ in 0..10 {
+            let expected = format!(":{}\r\n:{}\r\n", 2 * rounds + 1, 2 * rounds + 2).repeat(100);
+            assert_eq!(finish(send(cluster, &requests)), expected);
+            rounds += 1;
+        }
+        let status = cluster.status();
+        status.is_settled && status.at(cluster.address(new).port()).is_some_and(|line| line.slot_count() > 4000)
+    });
+    client.check("GET count0", &format!("\"{}\"", 2 * rounds));
 }
 
 #[test]

@@ -111,6 +111,26 @@ impl TlsCluster {
 }
 
 #[test]
+fn a_held_write_is_dropped_if_its_client_has_given_up() {
+    let mut cluster = TlsCluster::prepare("departures", 2, TestLoad::UnderLoad);
+    cluster.found(2, &format!("{ONLY_TLS} --cluster-replicas 0 --routing auto --workers 1"));
+    cluster.wait_for_halves();
+    let (mut patient, mut impatient, mut owner) = (cluster.client(0), cluster.client(0), cluster.client(1));
+    (0..20).for_each(|number| patient.check(&format!("SET key{number} 0"), "OK"));
+    let key = owner.text("RANDOMKEY");
+    owner.check("CLIENT PAUSE 60000 WRITE", "OK");
+    impatient.send(&format!("SET {key} late"));
+    cluster.wait_for(1, "INFO clients", "blocked_clients:1");
+    patient.send(&format!("INCR {key}"));
+    // The impatient client's time limit.
+    std::thread::sleep(Duration::from_millis(120));
+    drop(impatient);
+    cluster.client(0).check_all(&["PING", "PING"], "PONG");
+    owner.check("CLIENT UNPAUSE", "OK");
+    patient.expect("1");
+}
+
+#[test]
 fn slots_move_and_commands_are_forwarded_without_a_plain_port() {
     let mut cluster = TlsCluster::prepare("moves", 2, TestLoad::UnderLoad);
     let flags = format!("{ONLY_TLS} --cluster-replicas 0 --routing forward --forward-timeout 60000");

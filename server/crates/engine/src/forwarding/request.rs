@@ -129,7 +129,7 @@ pub enum ForwardOutcome {
     Reply(Vec<u8>),
     /// The connection to the other node broke, so whether the command ran is unknown.
     Lost,
-    /// A blocking command has found no data, and its client has stopped sending.
+    /// The command was still waiting when its client stopped sending.
     Withdrawn,
 }
 
@@ -163,7 +163,7 @@ pub struct ForwardedRequest {
     earlier: Vec<Vec<u8>>,
     /// The reply if a blocking command is cancelled.
     pub cancel_reply: Option<&'static [u8]>,
-    /// Set once a blocking command is cancelled: its outcome if it has found no data.
+    /// Set once its wait on a dedicated connection is cancelled: its outcome if it has not run, or has found no data.
     cancelled: Option<Box<ForwardOutcome>>,
     /// For a blocking command, what changes of its user are checked against.
     pub remote_wait: Option<Arc<RemoteWait>>,
@@ -460,7 +460,9 @@ impl ForwardedRequest {
 
     /// Collects the results that have arrived.
     pub fn collect_replies(&mut self, now_ms: u64) {
-        let (is_repeatable, dedicated) = (self.is_repeatable, self.dedicated);
+        let is_repeatable = self.is_repeatable;
+        // This node closes the connection of a cancelled command itself.
+        let dedicated = self.dedicated.filter(|_| self.cancelled.is_none());
         let null = self.null();
         let mut is_refused = false;
         for part in self.parts.iter_mut() {
@@ -599,6 +601,29 @@ impl ForwardedRequest {
     /// Moves the deadline for sending it again forward, unless it is earlier already.
     pub fn limit_retries(&mut self, until_ms: u64) {
         self.until_ms = self.until_ms.min(until_ms);
+    }
+
+    /// Sends it no second time, and ends its wait on a dedicated connection.
+    pub fn stop_retries(&mut self, now_ms: u64) {
+        self.limit_retries(now_ms);
+        if self.dedicated.is_none() {
+            self.set_interest(ResultInterest::WantedNow);
+        } else if self.has_keys() {
+            self.cancel(ForwardOutcome::Withdrawn);
+        }
+    }
+
+    /// Drops its requests that are still queued. A command for the whole cluster continues, so that the nodes stay equal.
+    pub fn withdraw(&self) {
+        for part in self.parts.iter().filter(|_| self.has_keys()) {
+            if let PartState::Sent(handle) = &part.state {
+                handle.withdraw();
+            }
+        }
+    }
+
+    fn has_keys(&self) -> bool {
+        matches!(self.plan, ForwardPlan::Slot { .. } | ForwardPlan::Keys { .. } | ForwardPlan::FirstReady(_))
     }
 
     /// Gives up parts that are past their deadline.

@@ -49,6 +49,20 @@ pub struct ForwardedClients {
     pub are_one_user: bool,
     /// The most bytes of one reply that they may get. 0 means no limit.
     pub reply_bytes_max: u64,
+    pub after_hold: AfterHold,
+}
+
+/// What becomes of forwarded commands that have waited for this node's lease, a hand-over or the end of a pause. Their
+/// clients may have given up meanwhile, and have written the same keys again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AfterHold {
+    /// They run.
+    #[default]
+    Run,
+    /// They are returned to the other node, which sends those again that are still wanted.
+    Return,
+    /// One has waited. To keep their order, all commands with keys are returned until the next `CLUSTER RESEND`.
+    Returning,
 }
 
 impl SessionKind {
@@ -64,6 +78,20 @@ impl SessionKind {
     /// Whether another node of the cluster has already applied its size limits to the session's requests.
     pub fn is_relayed(self) -> bool {
         matches!(self, SessionKind::Forwarder(_) | SessionKind::SlotImport)
+    }
+
+    /// Notes that a command has to wait before it starts.
+    pub fn note_hold(&mut self) {
+        if let SessionKind::Forwarder(clients) = self
+            && clients.after_hold == AfterHold::Return
+        {
+            clients.after_hold = AfterHold::Returning;
+        }
+    }
+
+    /// See [`AfterHold::Returning`].
+    pub fn is_returning(self) -> bool {
+        matches!(self, SessionKind::Forwarder(ForwardedClients { after_hold: AfterHold::Returning, .. }))
     }
 
     /// Whether the session repeats writes that a node has accepted earlier, by its own clock.

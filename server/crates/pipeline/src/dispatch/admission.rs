@@ -163,6 +163,9 @@ impl Call<'_> {
             closed = closed.without(gate);
             let route = self.pass_gate(gate, caller, info, flags, session)?;
             if !matches!(route, CommandRoute::Local) {
+                if matches!((gate, &route), (Gate::Cluster | Gate::Pause, CommandRoute::Wait(_))) {
+                    session.kind.note_hold();
+                }
                 return Ok(route);
             }
         }
@@ -484,6 +487,9 @@ impl Call<'_> {
         }
         if self.engine.cluster.has_frozen_slots() && self.must_wait_for_handover(info, flags, session) {
             return Ok(self.retry_soon());
+        }
+        if session.kind.is_returning() && slots.is_some() && self.pause_end(info, session).is_none() {
+            return Err(ErrorReply::Returned);
         }
         Ok(CommandRoute::Local)
     }

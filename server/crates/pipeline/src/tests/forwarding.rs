@@ -16,7 +16,9 @@ use larder_config::Routing;
 use larder_engine::context::Wait;
 use larder_engine::forwarding::ForwardOutcome;
 use larder_engine::peer_reply::{OutgoingRequest, PeerResult, ResultInterest};
-use larder_engine::session::{ForwardedClients, Pending, SessionKind};
+use larder_engine::session::{AfterHold, ForwardedClients, Pending, SessionKind};
+use larder_request::error_reply::RETURNED;
+use larder_wire::slot;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -558,14 +560,36 @@ fn blocking_commands_get_a_dedicated_connection_and_can_be_unblocked() {
 fn nothing_is_sent_again_for_a_client_that_has_given_up() {
     let mut client = client();
     let sent = check_forwarded(&mut client, "SET foo old", &[(3, "SET foo old")]);
-    client.session.forwarding().give_up(0);
+    client.session.forwarding().stop_retries(0);
     refuse(&sent[0], "-TRYAGAIN later");
     assert_eq!(done(&mut client, 0).as_deref(), Some("-TRYAGAIN later"));
     let sent = check_forwarded(&mut client, "BLPOP foo b 0", &[(3, "MULTI BLPOP foo 0 EXEC")]);
-    client.session.forwarding().give_up(0);
+    client.session.forwarding().stop_retries(0);
     answer(&sent[0], "*1 *-1");
     assert_eq!(done(&mut client, 0).as_deref(), Some("withdrawn"));
     assert!(outgoing(&mut client).is_empty());
+}
+
+#[test]
+fn commands_behind_a_held_one_are_returned_to_a_node_that_can_send_them_again() {
+    let returned = format!("-{RETURNED}");
+    for (after_hold, executed, read) in
+        [(AfterHold::Run, "*1 +OK", "$3 old"), (AfterHold::Return, returned.as_str(), returned.as_str())]
+    {
+        let mut client = client();
+        let kind = SessionKind::Forwarder(ForwardedClients { after_hold, ..ForwardedClients::default() });
+        client.session.kind = kind;
+        client.check("MULTI", "+OK");
+        client.check("SET b old", "+QUEUED");
+        client.node.cluster.freeze([slot::of(b"b")].into_iter(), true);
+        client.check("EXEC", "");
+        client.node.cluster.freeze([slot::of(b"b")].into_iter(), false);
+        client.check("EXEC", executed);
+        client.check("GET b", read);
+        client.check("PING", "+PONG");
+        client.session.kind = kind;
+        client.check("EXISTS b", if after_hold == AfterHold::Run { ":1" } else { ":0" });
+    }
 }
 
 #[test]

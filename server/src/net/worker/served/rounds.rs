@@ -238,10 +238,10 @@ impl ServedConnection {
             self.connection.publish(now_ms);
         }
         self.connection.publish_output(&worker.engine);
-        let is_at_rest = self.connection.is_idle()
-            && (!self.connection.has_held_replies() || self.connection.only_awaits_other_nodes());
-        if is_at_rest {
-            self.silent_since_ms.get_or_insert(now_ms);
+        let has_held_replies = self.connection.has_held_replies();
+        let is_at_rest = self.connection.is_idle() && (!has_held_replies || self.connection.only_awaits_other_nodes());
+        if is_at_rest && has_held_replies {
+            self.note_silence(now_ms);
         }
         if !is_at_rest || !self.connection.output().is_empty() || worker.engine.is_stopping() {
             self.connection.session.client.wake();
