@@ -14,7 +14,7 @@ mod pipeline;
 use larder_cluster::id::Id;
 use larder_engine::Engine;
 use larder_engine::cluster::Availability;
-use larder_engine::peer_reply::{OutgoingRequest, PeerConnectionOptions, PeerResult};
+use larder_engine::peer_reply::{OutgoingRequest, PeerConnectionOptions, PeerResult, ReplyHandle};
 use larder_link::LinkError;
 use pipeline::{PeerConnectionError, RequestPipeline};
 use std::cell::{Cell, RefCell};
@@ -176,6 +176,13 @@ impl PeerConnection {
         self.queue.borrow_mut().push_front(request);
     }
 
+    /// Notes that a request has not run, and will be sent again. On a shared connection, its client may have more.
+    fn note_refusal(&self, answer: &ReplyHandle) {
+        if !self.is_dedicated {
+            answer.stop_later_requests();
+        }
+    }
+
     /// Keeps the connection for the next client that needs a dedicated one.
     fn keep_idle(self: &Rc<PeerConnection>, idle: &IdleConnections) {
         let mut idle = idle.borrow_mut();
@@ -199,7 +206,7 @@ async fn run(connection: Rc<PeerConnection>, idle: IdleConnections, engine: Arc<
         Ok(mut pipeline) => {
             connection.timeouts.borrow_mut().remove(&connection.to);
             let why = pipeline.run(&connection, &idle, &engine).await;
-            pipeline.fail_pending();
+            pipeline.fail_pending(&connection);
             why
         }
         Err(why) => why,
@@ -219,6 +226,7 @@ async fn run(connection: Rc<PeerConnection>, idle: IdleConnections, engine: Arc<
     for request in connection.queue.borrow_mut().drain(..) {
         if let Some(answer) = &request.reply_handle {
             let error = error.clone().into_bytes();
+            connection.note_refusal(answer);
             answer.complete(if is_down { PeerResult::Reply(error) } else { PeerResult::NotRun(error) });
         }
     }

@@ -423,7 +423,7 @@ const CLUSTER: Command = Command {
         Command {
             name: "RESEND",
             run: peer::resend,
-            summary: "Confirms that clients still wait for the next forwarded commands. Used internally by cluster nodes.",
+            summary: "Confirms that the next forwarded commands may still run. Used internally by cluster nodes.",
             since: SINCE_LARDER,
             flags: BEFORE_LOGIN.union(Flags::CHANGES_CONNECTION),
             ..ROW

@@ -68,6 +68,8 @@ pub struct Client {
     pub wants_no_endpoint: AtomicBool,
     /// Whether its commands were forwarded to other nodes, and it has not identified itself as a cluster client since.
     pub is_forwarded: AtomicBool,
+    /// Whether one of its forwarded requests must be sent again before any other leaves this node.
+    pub has_refused_request: AtomicBool,
     pub subscribed: Subscribed,
     pub tracked: TrackingState,
     last_command: AtomicPtr<CommandInfo>,
@@ -223,6 +225,7 @@ impl Client {
             maintenance: AtomicBool::new(false),
             wants_no_endpoint: AtomicBool::new(false),
             is_forwarded: AtomicBool::new(false),
+            has_refused_request: AtomicBool::new(false),
             subscribed: Subscribed::default(),
             tracked: TrackingState::default(),
             last_command: AtomicPtr::new(std::ptr::null_mut()),

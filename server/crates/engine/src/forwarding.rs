@@ -32,6 +32,7 @@ pub use request::{DedicatedConnection, ForwardOutcome, ForwardPlan, ForwardedReq
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The interval in milliseconds at which refused commands are sent again while the topology stays the same.
 pub const RETRY_MS: u64 = 20;
@@ -271,12 +272,17 @@ impl Forwarding {
             self.copy_waits = self.pending.iter().filter(|forwarded| forwarded.awaits_copy()).count();
         }
         self.has_refused = self.has_refused();
+        let is_pending = || self.pending.iter().any(ForwardedRequest::is_pending);
+        if !self.has_refused || !is_pending() {
+            // Nothing can overtake: the next requests are the refused ones, in their order.
+            client.has_refused_request.store(false, Relaxed);
+        }
         let lease_waits = self.pending.iter().filter(|forwarded| forwarded.awaits_lease()).count();
         if !self.has_refused && lease_waits == 0 {
             self.lease_waits = 0;
             return None;
         }
-        if self.pending.iter().any(ForwardedRequest::is_pending) {
+        if is_pending() {
             return None;
         }
         // One of the reads that wait asks for all. Once it has its reply, the others ask at once.

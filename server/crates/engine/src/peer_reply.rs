@@ -215,8 +215,18 @@ impl ReplyHandle {
         self.is_withdrawn.store(true, Relaxed);
     }
 
-    pub fn is_withdrawn(&self) -> bool {
-        self.is_withdrawn.load(Relaxed)
+    /// Keeps the client's other requests from being sent, because this one has not run and they would overtake it.
+    pub fn stop_later_requests(&self) {
+        if let ResultReceiver::Client(client) = &self.receiver {
+            client.has_refused_request.store(true, Relaxed);
+        }
+    }
+
+    /// Whether the request may leave this node now. Otherwise its result is that it has not run.
+    pub fn may_be_sent(&self) -> bool {
+        let would_overtake =
+            matches!(&self.receiver, ResultReceiver::Client(client) if client.has_refused_request.load(Relaxed));
+        !would_overtake && !self.is_withdrawn.load(Relaxed)
     }
 
     pub fn interest(&self) -> ResultInterest {
@@ -285,7 +295,7 @@ pub const LEASED: &str = "LEASED";
 /// Like [`LEASED`], for a read of several keys.
 pub const KEYS_LEASED: &str = "TRYAGAIN The keys are being loaded for";
 
-/// Whether a reply says that the command is [returned](crate::session::AfterHold).
+/// Whether a reply says that the command is [returned](crate::session::AfterInterruption).
 pub fn is_returned(reply: &[u8]) -> bool {
     reply.strip_prefix(b"-").is_some_and(|error| error.starts_with(RETURNED.as_bytes()))
 }
@@ -348,17 +358,14 @@ pub fn request_words(request: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Whether a reply says that the command did not run. The node does not serve the keys, is not ready, or another client
 /// is loading the value.
 pub fn is_refusal(reply: &[u8]) -> bool {
-    const STARTS: [&[u8]; 8] = [
-        b"-MOVED ",
-        b"-ASK ",
-        b"-TRYAGAIN ",
-        b"-CLUSTERDOWN ",
-        b"-LOADING ",
-        b"-MASTERDOWN ",
-        b"-READONLY ",
-        b"-LEASED ",
-    ];
-    reply.starts_with(b"-") && STARTS.iter().any(|start| reply.starts_with(start))
+    reply.starts_with(b"-")
+        && (is_unserved(reply) || reply.starts_with(b"-TRYAGAIN ") || reply.starts_with(b"-LEASED "))
+}
+
+/// Whether a reply says that the node does not serve the keys, or is not ready.
+pub fn is_unserved(reply: &[u8]) -> bool {
+    const STARTS: [&[u8]; 6] = [b"-MOVED ", b"-ASK ", b"-CLUSTERDOWN ", b"-LOADING ", b"-MASTERDOWN ", b"-READONLY "];
+    STARTS.iter().any(|start| reply.starts_with(start))
 }
 
 /// Precedes an error of a forwarded script that the forwarding node would take for a refusal or a lease. A script may

@@ -17,7 +17,7 @@ use crate::cluster::{AccessNeeded, ClusterView};
 use crate::forwarding::Forwarding;
 use crate::replication::{AcksNeeded, HeldReply, ReplicaHandshake, Replication, StreamMark, SyncRequest};
 use crate::transaction::{TransactionQueue, WatchedKey};
-pub use kind::{AfterHold, AtomicRun, ForwardedClients, SessionKind, WriteCause};
+pub use kind::{AfterInterruption, AtomicRun, ForwardedClients, SessionKind, WriteCause};
 use larder_config::Durability;
 use larder_request::reply::Reply;
 pub use loads::{JoinedLoads, PolledReads};

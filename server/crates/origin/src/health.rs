@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn retry_after_holds_the_key_or_the_source_for_a_limited_time() {
+    fn retry_after_interruptions_the_key_or_the_source_for_a_limited_time() {
         let mut test = Test::new();
         test.each(0, 0..1, Some(Unavailable));
         let attempt = test.attempt(0, 0);

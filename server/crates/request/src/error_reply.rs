@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 /// The text of [`ErrorReply::Returned`].
-pub const RETURNED: &str = "TRYAGAIN The command has waited, so its client may have left";
+pub const RETURNED: &str = "TRYAGAIN A command of this connection was held or refused";
 
 /// An error reply. Its `Display` is the text on the wire, without the leading `-`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub enum ErrorReply {
     SlotUnserved,
     /// The node is the primary of the slot's shard but has no valid lease.
     ClusterDown,
-    /// A forwarded command has waited here, so the other node must check whether its client still wants it.
+    /// A forwarded command was held, or is behind a held or refused one. The other node must check whether it may still run.
     Returned,
     /// The node has become a replica, so a blocked command can only be served by the new primary.
     Demoted,

@@ -64,13 +64,11 @@ impl Connection {
                     replies.push((at, reply));
                 }
                 ForwardOutcome::Withdrawn => self.next_action = NextAction::Close,
-                ForwardOutcome::Lost => {
-                    tracing::info!(
-                        client = client.id,
-                        "closed: the connection to another node broke, and that node may have run the client's command"
-                    );
-                    client.kill();
-                }
+                ForwardOutcome::Lost if client.kill() => tracing::info!(
+                    client = client.id,
+                    "closed: the connection to another node broke, and that node may have run the client's command"
+                ),
+                ForwardOutcome::Lost => {}
             }
         }
         forwarding.shift(0, replies.iter().map(|(_, reply)| reply.len() as isize).sum());

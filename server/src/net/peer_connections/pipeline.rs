@@ -6,6 +6,7 @@ use larder_cluster::bus::ProofPurpose;
 use larder_engine::Engine;
 use larder_engine::peer_reply::{
     OutgoingRequest, PeerResult, ReplyHandle, ResultDelivery, ResultInterest, encode_request, is_refusal, is_returned,
+    is_unserved,
 };
 use larder_link::{Dialer, LinkError, NodeLink, within};
 use larder_operations::users;
@@ -25,7 +26,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// How often to check whether replies can still arrive.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// How long to wait for a node that is no longer a primary, though the request was for one.
+/// How long to wait for a failed node that is no longer a primary, though the request was for one.
 const DEPOSED_MAX: Duration = Duration::from_millis(500);
 
 /// How long an idle dedicated connection is kept.
@@ -82,7 +83,7 @@ pub struct RequestPipeline {
     /// All bytes that went through `out` before its current content.
     sent_before: u64,
     pending: VecDeque<PendingReply>,
-    /// Requests that the other node has [returned](larder_engine::session::AfterHold). The queue waits until all are back.
+    /// Requests that the other node has [returned](larder_engine::session::AfterInterruption). The queue waits until all are back.
     returned: VecDeque<OutgoingRequest>,
     /// The database that the last request has selected. `None` if that depends on its result.
     selected_db: Option<usize>,
@@ -324,7 +325,9 @@ impl RequestPipeline {
                 break;
             }
             connection.queued_bytes.set(connection.queued_bytes.get() - request.request.len());
-            if let Some(answer) = request.reply_handle.as_ref().filter(|answer| answer.is_withdrawn()) {
+            if let Some(answer) =
+                request.reply_handle.as_ref().filter(|answer| !connection.is_dedicated && !answer.may_be_sent())
+            {
                 answer.complete(PeerResult::NotRun(Vec::new()));
                 continue;
             }
@@ -439,6 +442,9 @@ impl RequestPipeline {
                     let release = OutgoingRequest::without_reply(connection.to, request.into());
                     connection.enqueue(OutgoingRequest { db: answered.db, ..release });
                 }
+                if matches!(&result, PeerResult::NotRun(refusal) if is_unserved(refusal)) {
+                    connection.note_refusal(answer);
+                }
                 delivery.complete(answer, result);
             }
             if answered.is_last {
@@ -462,7 +468,12 @@ impl RequestPipeline {
         let view = engine.cluster.view();
         let known = view.topology.node(connection.to);
         let is_deposed = known.is_none_or(|it| it.shard.is_some()) && !view.topology.is_primary(connection.to);
-        if is_deposed && silent > DEPOSED_MAX {
+        // A node that has handed over may have held the requests for a while, and is about to refuse them.
+        let has_failed = || {
+            silent > engine.settings.cluster_node_timeout()
+                || engine.cluster.peers().get(&connection.to).is_some_and(|peer| !peer.health.is_up())
+        };
+        if is_deposed && silent > DEPOSED_MAX && has_failed() {
             return Some(PeerConnectionError::NotPrimary);
         }
         let silent_max = Duration::from_millis(engine.cluster.forward_timeout_ms());
@@ -471,14 +482,16 @@ impl RequestPipeline {
     }
 
     /// Reports for each pending request whether it may have run.
-    pub fn fail_pending(&mut self) {
+    pub fn fail_pending(&mut self, connection: &PeerConnection) {
         let sent = self.sent_before + (self.sent + self.stream.bytes_in_flight()) as u64;
         for answer in self.returned.drain(..).filter_map(|request| request.reply_handle) {
+            connection.note_refusal(&answer);
             answer.complete(PeerResult::NotRun(Vec::new()));
         }
         for pending in self.pending.drain(..) {
             if let Some(answer) = pending.answer() {
                 let may_have_run = pending.from < sent && self.interest != ResultInterest::WantedNow;
+                connection.note_refusal(answer);
                 answer.complete(if may_have_run { PeerResult::Unknown } else { PeerResult::NotRun(Vec::new()) });
             }
         }

@@ -6,11 +6,12 @@ use larder_client::connection::Connection;
 use larder_client::resp::Reply;
 use larder_testing::{Random, seed};
 use larder_tests::cluster::{Cluster, WAIT_MAX};
-use larder_tests::{TestClient, free_address, render, wait_long};
+use larder_tests::{TestClient, free_address, render, wait_long, wait_until};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
+use std::time::Duration;
 
 const FORWARDS: (&str, &str) = ("--routing", "auto");
 
@@ -311,6 +312,49 @@ fn no_command_is_lost_or_repeated_while_nodes_join_and_leave() {
     });
     eprintln!("commands, breaks: {sums:?}");
     assert!(sums.iter().all(|(done, breaks)| *done > 500 && *breaks == 0), "{sums:?}");
+}
+
+/// Increments a key in long pipelines, and checks that each reply is the next number.
+fn count_in_order(address: SocketAddr, key: &str, stop: &AtomicBool) {
+    let mut connection = Connection::open(address).expect("the node listens");
+    let requests = vec![["INCR", key]; 3000];
+    let mut count = 0;
+    while !stop.load(Relaxed) {
+        for reply in connection.pipeline(&requests).expect("they are answered") {
+            count += 1;
+            assert_eq!(reply.as_int(), Some(count), "{}", render(&reply));
+        }
+    }
+}
+
+#[test]
+fn a_pipeline_keeps_its_order_and_connection_through_failovers_to_a_slow_replica() {
+    let _permit = under_load();
+    let mut cluster = Cluster::start(4, &[("--cluster-replicas", "1"), FORWARDS]);
+    let mut primary = cluster.primary_of("{a}");
+    let mut heir = cluster.replicas_of(primary)[0];
+    let others = (0..4).filter(|node| ![primary, heir].contains(node));
+    let addresses: Vec<SocketAddr> = others.map(|node| cluster.address(node)).collect();
+    let stop = &AtomicBool::new(false);
+    thread::scope(|scope| {
+        let _stop = StopOnDrop(stop);
+        for address in addresses {
+            scope.spawn(move || count_in_order(address, &format!("{{a}}{address}"), stop));
+        }
+        for _ in 0..15 {
+            cluster.client(heir).check("CLUSTER FAILOVER", "OK");
+            let mut observer = cluster.client(primary);
+            wait_until("the nodes have changed their roles", || {
+                cluster.pause(heir);
+                thread::sleep(Duration::from_millis(30));
+                let has_changed = observer.text("ROLE").contains("slave");
+                cluster.resume(heir);
+                has_changed
+            });
+            cluster.wait_until_healthy();
+            (primary, heir) = (heir, primary);
+        }
+    });
 }
 
 #[test]

@@ -6,7 +6,7 @@ use super::{Args, BlockedOn, BlockingWait, Ctx, ErrorReply, Outcome, REPLIED, vi
 use larder_cluster::bus::{ProofPurpose, verify_peer_proof};
 use larder_cluster::id::Id;
 use larder_engine::blocking::parse_timeout_millis;
-use larder_engine::session::{AfterHold, ForwardedClients, SessionKind};
+use larder_engine::session::{AfterInterruption, ForwardedClients, SessionKind};
 use larder_operations::blocked_commands::BlockOnKeys;
 use larder_store::Key;
 use larder_types::list::List;
@@ -74,12 +74,13 @@ pub fn limit_replies(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     REPLIED
 }
 
-/// `CLUSTER RESEND`: clients still wait for the commands that follow. If one has to wait here, it is
-/// [returned](AfterHold) together with those behind it.
+/// `CLUSTER RESEND`: the commands that follow may still run. Once this node holds or refuses one, the rest are
+/// [returned](AfterInterruption).
 pub fn resend(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> Outcome {
     let clients = forwarded_clients(cx)
         .ok_or(ErrorReply::text("ERR CLUSTER RESEND requires CLUSTER FORWARD on the same connection"))?;
-    cx.session.kind = SessionKind::Forwarder(ForwardedClients { after_hold: AfterHold::Return, ..clients });
+    cx.session.kind =
+        SessionKind::Forwarder(ForwardedClients { after_interruption: AfterInterruption::Return, ..clients });
     cx.reply.ok();
     REPLIED
 }

@@ -49,19 +49,19 @@ pub struct ForwardedClients {
     pub are_one_user: bool,
     /// The most bytes of one reply that they may get. 0 means no limit.
     pub reply_bytes_max: u64,
-    pub after_hold: AfterHold,
+    pub after_interruption: AfterInterruption,
 }
 
-/// What becomes of forwarded commands that have waited for this node's lease, a hand-over or the end of a pause. Their
-/// clients may have given up meanwhile, and have written the same keys again.
+/// What becomes of a connection's commands after this node has held or refused one, for example for lack of its lease.
+/// Clients may have given up during a hold, and no command may overtake a refused one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum AfterHold {
+pub enum AfterInterruption {
     /// They run.
     #[default]
     Run,
-    /// They are returned to the other node, which sends those again that are still wanted.
+    /// They are returned to the other node, which sends those again that may still run.
     Return,
-    /// One has waited. To keep their order, all commands with keys are returned until the next `CLUSTER RESEND`.
+    /// It has happened. All commands with keys are returned until the next `CLUSTER RESEND`.
     Returning,
 }
 
@@ -80,18 +80,21 @@ impl SessionKind {
         matches!(self, SessionKind::Forwarder(_) | SessionKind::SlotImport)
     }
 
-    /// Notes that a command has to wait before it starts.
-    pub fn note_hold(&mut self) {
+    /// Notes that a command is held or refused before it starts.
+    pub fn note_interruption(&mut self) {
         if let SessionKind::Forwarder(clients) = self
-            && clients.after_hold == AfterHold::Return
+            && clients.after_interruption == AfterInterruption::Return
         {
-            clients.after_hold = AfterHold::Returning;
+            clients.after_interruption = AfterInterruption::Returning;
         }
     }
 
-    /// See [`AfterHold::Returning`].
+    /// See [`AfterInterruption::Returning`].
     pub fn is_returning(self) -> bool {
-        matches!(self, SessionKind::Forwarder(ForwardedClients { after_hold: AfterHold::Returning, .. }))
+        matches!(
+            self,
+            SessionKind::Forwarder(ForwardedClients { after_interruption: AfterInterruption::Returning, .. })
+        )
     }
 
     /// Whether the session repeats writes that a node has accepted earlier, by its own clock.

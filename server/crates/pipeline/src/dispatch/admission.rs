@@ -11,7 +11,7 @@ use super::{Call, EVICTIONS_MAX, HANDOVER_RETRY_MS};
 use crate::{gate, scripting, transaction};
 use larder_engine::access_args::KeyPermissions;
 use larder_engine::cache::{admit_connection, admit_rate};
-use larder_engine::cluster::{CachedView, SlotAccess};
+use larder_engine::cluster::{CachedView, KeySlots, SlotAccess};
 use larder_engine::command_info::CommandInfo;
 use larder_engine::context::{Done, Wait};
 use larder_engine::key_args::key_args;
@@ -141,6 +141,7 @@ impl Call<'_> {
         // In a cluster, any key may be on another node, and the memory can run out at any command.
         let closed = ClosedGates::among(caller.gates(), engine, session, None)
             .with(Gate::Cluster, engine.cluster.is_on())
+            .with(Gate::Returning, session.kind.is_returning())
             .with(Gate::Memory, lacks_memory)
             .with(Gate::Permissions, is_read_only)
             .with(Gate::Replication, caller.is_loader());
@@ -161,12 +162,14 @@ impl Call<'_> {
         };
         while let Some(gate) = next(closed) {
             closed = closed.without(gate);
-            let route = self.pass_gate(gate, caller, info, flags, session)?;
-            if !matches!(route, CommandRoute::Local) {
-                if matches!((gate, &route), (Gate::Cluster | Gate::Pause, CommandRoute::Wait(_))) {
-                    session.kind.note_hold();
+            let route = self.pass_gate(gate, caller, info, flags, session);
+            if !matches!(route, Ok(CommandRoute::Local)) {
+                if matches!(gate, Gate::Cluster | Gate::Replication | Gate::Loading | Gate::Pause)
+                    && matches!(route, Ok(CommandRoute::Wait(_)) | Err(_))
+                {
+                    session.kind.note_interruption();
                 }
-                return Ok(route);
+                return route;
             }
         }
         Ok(CommandRoute::Local)
@@ -242,6 +245,11 @@ impl Call<'_> {
             }
             Gate::Pause if !caller.is_loader() => return Ok(self.pass_pause(info, session)),
             Gate::Pause if engine.clients.paused().is_some() => return Ok(self.retry_soon()),
+            Gate::Returning
+                if self.slots_of_request(info, session).is_some() && !session.pending.is_bound_to_node() =>
+            {
+                return Err(ErrorReply::Returned);
+            }
             Gate::RateLimits if session.kind != SessionKind::SlotImport => self.check_rate_limits(info)?,
             Gate::Transaction if session.kind != SessionKind::SlotImport => {
                 value_size::check_queued(&engine.store, info, self.words)?;
@@ -254,6 +262,7 @@ impl Call<'_> {
             // These refuse nothing. They keep a request off the fast path, as `pass_gates` and `finish` have work to do.
             Gate::Peer
             | Gate::Pause
+            | Gate::Returning
             | Gate::RateLimits
             | Gate::Transaction
             | Gate::Waiting
@@ -464,8 +473,7 @@ impl Call<'_> {
             // The command runs here already, and may itself have moved its slot away.
             return Ok(CommandRoute::Local);
         }
-        let queue = session.queue.as_ref().filter(|_| info.row.scope == LockScope::Transaction);
-        let slots = queue.map_or_else(|| self.slots(info), |queue| queue.slots());
+        let slots = self.slots_of_request(info, session);
         let may_use_keys = slots.is_some() || flags.contains(Flags::RUNS_COMMANDS);
         // A script without keys finds out too late that it needs the lease.
         let awaits_renewal = || slots.is_none() && self.engine.cluster.has_just_lost_lease(slot_access.view);
@@ -488,10 +496,13 @@ impl Call<'_> {
         if self.engine.cluster.has_frozen_slots() && self.must_wait_for_handover(info, flags, session) {
             return Ok(self.retry_soon());
         }
-        if session.kind.is_returning() && slots.is_some() && self.pause_end(info, session).is_none() {
-            return Err(ErrorReply::Returned);
-        }
         Ok(CommandRoute::Local)
+    }
+
+    /// The slots of a command, or of the transaction that it runs.
+    fn slots_of_request(&self, info: &CommandInfo, session: &Session) -> Option<KeySlots> {
+        let queue = session.queue.as_ref().filter(|_| info.row.scope == LockScope::Transaction);
+        queue.map_or_else(|| self.slots(info), |queue| queue.slots())
     }
 
     /// Counts the connection and the command for their user, and delays the command until its turn.

@@ -65,10 +65,8 @@ gates! { |engine, session, slot_access|
     Peer: session.is_detached() || matches!(session.kind, SessionKind::Primary | SessionKind::SlotImport),
     /// Rules limit the number of connections that use their keys.
     ConnectionLimits: engine.rules.has_connection_limits(),
-    /// This node serves no writes, slots are being handed over, or forwarded commands are returned after such a time.
-    Cluster: slot_access.is_some_and(|slot_access| {
-        !slot_access.leads || engine.cluster.has_frozen_slots() || session.kind.is_returning()
-    }),
+    /// This node serves no writes, or slots are being handed over.
+    Cluster: slot_access.is_some_and(|slot_access| !slot_access.leads || engine.cluster.has_frozen_slots()),
     /// The memory limit is exceeded. Commands that skip the gates check it themselves.
     Memory: false,
     /// Snapshots or the append-only file cannot be written.
@@ -81,6 +79,8 @@ gates! { |engine, session, slot_access|
     Loading: engine.loading.lacks_keys(),
     /// `CLIENT PAUSE`, or a failover.
     Pause: engine.clients.may_be_paused(),
+    /// An earlier gate has held or refused a command that another node has forwarded on this connection.
+    Returning: slot_access.is_some() && session.kind.is_returning(),
     /// Rules limit the rate of requests for their keys.
     RateLimits: engine.rules.has_rate_limits(),
     /// `MULTI`: commands are queued.

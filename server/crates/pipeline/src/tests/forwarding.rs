@@ -16,7 +16,7 @@ use larder_config::Routing;
 use larder_engine::context::Wait;
 use larder_engine::forwarding::ForwardOutcome;
 use larder_engine::peer_reply::{OutgoingRequest, PeerResult, ResultInterest};
-use larder_engine::session::{AfterHold, ForwardedClients, Pending, SessionKind};
+use larder_engine::session::{AfterInterruption, ForwardedClients, Pending, SessionKind};
 use larder_request::error_reply::RETURNED;
 use larder_wire::slot;
 use std::time::Duration;
@@ -571,13 +571,32 @@ fn nothing_is_sent_again_for_a_client_that_has_given_up() {
 }
 
 #[test]
+fn no_request_leaves_between_a_refusal_and_its_repetition() {
+    let mut client = client();
+    let may_be_sent = |one: &OutgoingRequest| one.reply_handle.as_ref().unwrap().may_be_sent();
+    let first = check_forwarded(&mut client, "SET foo 1", &[(3, "SET foo 1")]).remove(0);
+    first.reply_handle.as_ref().unwrap().stop_later_requests();
+    refuse(&first, "-MOVED 12182 10.0.0.4:7004");
+    // The connection reads on before it has seen the refusal.
+    let second = check_forwarded(&mut client, "SET foo 2", &[(3, "SET foo 2")]).remove(0);
+    assert_eq!(done(&mut client, 0), None);
+    assert!(!may_be_sent(&second));
+    refuse(&second, "");
+    assert_eq!(done(&mut client, 0), None);
+    let again = outgoing(&mut client);
+    assert_eq!(shown(&again), [(3, "SET foo 1".to_owned()), (3, "SET foo 2".to_owned())]);
+    assert!(again.iter().all(may_be_sent));
+}
+
+#[test]
 fn commands_behind_a_held_one_are_returned_to_a_node_that_can_send_them_again() {
     let returned = format!("-{RETURNED}");
-    for (after_hold, executed, read) in
-        [(AfterHold::Run, "*1 +OK", "$3 old"), (AfterHold::Return, returned.as_str(), returned.as_str())]
-    {
+    for (after_interruption, executed, read) in [
+        (AfterInterruption::Run, "*1 +OK", "$3 old"),
+        (AfterInterruption::Return, returned.as_str(), returned.as_str()),
+    ] {
         let mut client = client();
-        let kind = SessionKind::Forwarder(ForwardedClients { after_hold, ..ForwardedClients::default() });
+        let kind = SessionKind::Forwarder(ForwardedClients { after_interruption, ..ForwardedClients::default() });
         client.session.kind = kind;
         client.check("MULTI", "+OK");
         client.check("SET b old", "+QUEUED");
@@ -588,7 +607,7 @@ fn commands_behind_a_held_one_are_returned_to_a_node_that_can_send_them_again() 
         client.check("GET b", read);
         client.check("PING", "+PONG");
         client.session.kind = kind;
-        client.check("EXISTS b", if after_hold == AfterHold::Run { ":1" } else { ":0" });
+        client.check("EXISTS b", if after_interruption == AfterInterruption::Run { ":1" } else { ":0" });
     }
 }
 

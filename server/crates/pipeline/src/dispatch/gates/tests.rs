@@ -6,7 +6,7 @@ use crate::testing::TestClient;
 use larder_commands::table;
 use larder_engine::cluster::CachedView;
 use larder_engine::saving::SaveError;
-use larder_engine::session::SessionKind;
+use larder_engine::session::{AfterInterruption, ForwardedClients, SessionKind};
 use larder_persist::rdb::RdbVersion;
 use larder_persist::rdb::file_write::{EntryEncoder, SnapshotFormat};
 use larder_store::snapshot::SnapshotEncoder;
@@ -21,7 +21,8 @@ fn run_all(client: &mut TestClient, lines: &[&str]) -> String {
 /// A connection for which a gate is closed, and its replies to `SET b 1` and `GET b`.
 fn with_closed(gate: Gate) -> (TestClient, Option<TestClient>, &'static str) {
     let mut other = None;
-    let mut client = if gate == Gate::Cluster { TestClient::in_cluster() } else { TestClient::new() };
+    let mut client =
+        if matches!(gate, Gate::Cluster | Gate::Returning) { TestClient::in_cluster() } else { TestClient::new() };
     let replies = match gate {
         Gate::Login => {
             client.configure("requirepass", "secret");
@@ -79,6 +80,13 @@ fn with_closed(gate: Gate) -> (TestClient, Option<TestClient>, &'static str) {
         Gate::Pause => {
             client.check("CLIENT PAUSE 100000 ALL", "+OK");
             ""
+        }
+        Gate::Returning => {
+            let clients =
+                ForwardedClients { after_interruption: AfterInterruption::Return, ..ForwardedClients::default() };
+            client.session.kind = SessionKind::Forwarder(clients);
+            client.check("SET foo 1", "-MOVED 12182 10.0.0.3:7003");
+            "-TRYAGAIN"
         }
         Gate::RateLimits => {
             client.check("CACHE.RULE SET b max-rate 1", "+OK");
