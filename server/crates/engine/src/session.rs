@@ -120,6 +120,8 @@ pub struct ClusterAwareness {
     pub is_cluster_client: bool,
     /// Whether the client has sent `INFO` without a section.
     pub has_read_info: bool,
+    /// The node that sends slots over the connection.
+    pub import_source: Option<larder_cluster::id::Id>,
     /// The topology version for which its subscriptions were last checked.
     topology_seen: u64,
 }
@@ -369,6 +371,11 @@ impl Session {
     /// Whether the next command waits for replies to forwarded commands.
     pub fn awaits_forwarded(&self) -> bool {
         self.forwarding.as_ref().is_some_and(|forwarding| forwarding.is_awaited())
+    }
+
+    /// The node that sends slots over the connection, unless its attempt has ended.
+    pub fn import_source(&self) -> Option<larder_cluster::id::Id> {
+        self.cluster.import_source.filter(|_| !self.client.is_killed())
     }
 
     /// Whether this was the link from a primary that the node no longer follows.

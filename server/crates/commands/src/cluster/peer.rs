@@ -28,7 +28,7 @@ pub fn is_authenticated(cx: &Ctx<'_>, args: &mut Args<'_>, purpose: ProofPurpose
     Ok(verify_peer_proof(purpose, secret, (source, view.me), cx.engine.cluster.incarnation(), &proof))
 }
 
-fn parse_id(word: &[u8]) -> Option<Id> {
+pub(super) fn parse_id(word: &[u8]) -> Option<Id> {
     std::str::from_utf8(word).ok()?.parse().ok()
 }
 

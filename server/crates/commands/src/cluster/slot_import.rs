@@ -12,12 +12,12 @@ use std::sync::atomic::Ordering::Relaxed;
 /// `CLUSTER IMPORT node-id proof`: the connection transfers slots. Its writes are answered once a quorum has them.
 pub fn import(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let refusal = ErrorReply::text("ERR only nodes of the cluster can migrate slots; use 'larder cluster rebalance'");
+    let source = args.peek().and_then(peer::parse_id);
     let is_peer = peer::is_authenticated(cx, args, ProofPurpose::Import)?;
-    if !is_peer {
-        return Err(refusal);
-    }
+    let source = source.filter(|_| is_peer).ok_or(refusal)?;
+    cx.session.cluster.import_source = Some(source);
     cx.session.log_in_node(SessionKind::SlotImport);
-    cx.engine.cluster.add_import(&cx.session.client);
+    cx.engine.cluster.add_import(source, &cx.session.client);
     cx.session.durable.chosen = Some(Durability::Quorum);
     cx.reply.ok();
     REPLIED
@@ -33,7 +33,7 @@ pub fn clear(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     while !args.is_empty() {
         let slot =
             u16::try_from(args.int()?).ok().filter(|slot| *slot < SLOTS).ok_or(ErrorReply::text("ERR Invalid slot"))?;
-        stand.admit_import(Some(KeySlots { first: slot, crosses: false }))?;
+        stand.admit_import(Some(KeySlots { first: slot, crosses: false }), cx.session.import_source())?;
         while slot_keys::delete_some_in_slot(cx.engine, slot) {}
     }
     // Hold the reply until the replicas have deleted the keys, too.

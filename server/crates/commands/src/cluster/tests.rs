@@ -217,7 +217,7 @@ fn the_owner_serves_a_migrating_slot() {
     client.check("GET foo", "-MOVED 12182 10.0.0.3:7003");
     let nodes = client.run("CLUSTER NODES");
     assert!(nodes.contains(&format!(" 0-8191 [3300->-{}] [12182-<-{}]\n", id(3), id(3))), "{nodes}");
-    client.session.kind = SessionKind::SlotImport;
+    (client.session.kind, client.session.cluster.import_source) = (SessionKind::SlotImport, Some(id(3)));
     client.check("SET foo 1", "+OK");
     client.session.kind = SessionKind::Client;
     client.change(&[TopologyChange::CancelMove { slots: one(12182) }]);
@@ -232,7 +232,7 @@ fn the_primarys_stream_and_slot_imports_pass() {
     client.check("SET foo 1", "+OK");
     client.session.kind = SessionKind::Client;
     client.check("SET foo 1", "-MOVED 12182 10.0.0.3:7003");
-    client.session.kind = SessionKind::SlotImport;
+    (client.session.kind, client.session.cluster.import_source) = (SessionKind::SlotImport, Some(id(3)));
     let refusal = "-ERR the slot is not being imported, or this node is not the primary of its shard";
     client.check("SET foo 1", refusal);
     client.change(&[TopologyChange::BeginMove { slots: one(12182), to: ShardId(1) }]);
@@ -243,17 +243,46 @@ fn the_primarys_stream_and_slot_imports_pass() {
     client.check("SET b 2", refusal);
 }
 
+fn import_proof(client: &TestClient, source: larder_cluster::id::Id) -> String {
+    let (me, incarnation) = (client.node.cluster.me().unwrap(), client.node.cluster.incarnation());
+    let proof = peer_proof(ProofPurpose::Import, b"secret", source, me, incarnation);
+    proof.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[test]
+fn an_earlier_attempt_to_move_a_slot_changes_nothing_any_more() {
+    let refusal = "-ERR the slot is not being imported, or this node is not the primary of its shard";
+    let node = TestClient::in_cluster();
+    node.node.cluster.set_secret(b"secret");
+    node.begin_move(12182, 1);
+    let import_from = |source: u8| {
+        let mut client = node.connect();
+        client.check(&format!("CLUSTER IMPORT {} {}", id(source), import_proof(&node, id(source))), "+OK");
+        client
+    };
+    let mut first = import_from(3);
+    first.check("INCR foo", ":1");
+    let mut second = import_from(3);
+    assert!(first.session.client.is_killed());
+    second.check("CLUSTER CLEARSLOTS 12182", "+OK");
+    second.check("INCR foo", ":1");
+    let mut of_successor = import_from(4);
+    of_successor.check("CLUSTER CLEARSLOTS 12182", refusal);
+    let epoch = node.node.cluster.view().topology.shard(ShardId(2)).unwrap().epoch;
+    node.change(&[TopologyChange::Promote { shard: ShardId(2), epoch, node: id(4), forced: true }]);
+    of_successor.check("CLUSTER CLEARSLOTS 12182", "+OK");
+    of_successor.check("INCR foo", ":1");
+    second.check("INCR foo", refusal);
+    second.check("CLUSTER CLEARSLOTS 12182", refusal);
+    of_successor.check("INCR foo", ":2");
+}
+
 #[test]
 fn slot_imports_require_proof() {
     let mut client = TestClient::in_cluster();
     let refusal = "-ERR only nodes of the cluster can migrate slots; use 'larder cluster rebalance'";
-    let (me, incarnation) = (client.node.cluster.me().unwrap(), client.node.cluster.incarnation());
-    let proof = |source| -> String {
-        peer_proof(ProofPurpose::Import, b"secret", source, me, incarnation)
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect()
-    };
+    let observer = client.connect();
+    let proof = |source| import_proof(&observer, source);
     let import = |source, proof: &str| format!("CLUSTER IMPORT {source} {proof}");
     client.check(&import(id(3), &proof(id(3))), refusal);
     client.node.cluster.set_secret(b"secret");

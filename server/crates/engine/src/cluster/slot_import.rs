@@ -2,12 +2,13 @@
 //! which commands of clients the old owner holds during the handover.
 //!
 //! The old owner copies keys with `RESTORE` and repeats later writes to them. For this node and its replicas these are
-//! ordinary commands. They are accepted only for slots that are being imported, and only from authenticated nodes of
-//! the cluster.
+//! ordinary commands. They are accepted only for slots that are being imported, and only from the current primary of
+//! their shard. What an earlier attempt still sends would be applied on top of the new copies.
 
 use super::slot_access::{KeySlots, SlotAccess};
 use super::view::{Cluster, SlotState};
 use crate::clients::Client;
+use larder_cluster::id::Id;
 use larder_request::error_reply::ErrorReply;
 use larder_wire::slot::{SLOTS, Slot};
 use parking_lot::Mutex;
@@ -28,8 +29,8 @@ pub struct SlotMoves {
     frozen_count: AtomicUsize,
     /// Whether their reads are held, too.
     holds_reads_back: AtomicBool,
-    /// The connections over which slots arrive.
-    imports: Mutex<Vec<Weak<Client>>>,
+    /// The connections over which slots arrive, with their nodes.
+    imports: Mutex<Vec<(Id, Weak<Client>)>>,
     /// When a shard last had no room for slots of this node, on [`Cluster::now`], and a text for operators.
     refusal: Mutex<Option<(Duration, String)>>,
 }
@@ -43,17 +44,22 @@ impl Default for SlotBits {
 }
 
 impl Cluster {
-    /// Records that slots arrive over a connection.
-    pub fn add_import(&self, client: &Arc<Client>) {
+    /// Records that slots arrive over a connection. A node makes one attempt at a time, so this ends its earlier ones.
+    pub fn add_import(&self, source: Id, client: &Arc<Client>) {
         let mut imports = self.slot_moves.imports.lock();
-        imports.retain(|import| import.strong_count() > 0);
-        imports.push(Arc::downgrade(client));
+        imports.retain(|(_, import)| import.strong_count() > 0);
+        for (_, import) in imports.iter().filter(|(node, _)| *node == source) {
+            if let Some(earlier) = import.upgrade().filter(|earlier| earlier.id < client.id) {
+                earlier.kill();
+            }
+        }
+        imports.push((source, Arc::downgrade(client)));
     }
 
     /// Makes the old owners start over, because keys that they have sent are gone.
     pub fn restart_imports(&self) {
         let imports = std::mem::take(&mut *self.slot_moves.imports.lock());
-        for client in imports.iter().filter_map(Weak::upgrade) {
+        for client in imports.iter().filter_map(|(_, import)| import.upgrade()) {
             client.kill();
         }
     }
@@ -110,15 +116,16 @@ impl Cluster {
 }
 
 impl SlotAccess<'_> {
-    /// Checks whether a command of the old owner can be accepted: the slot is being imported, and this node is the
-    /// primary.
+    /// Checks whether a command of the old owner can be accepted: the slot is being imported, and this node and the
+    /// `source` are the primaries.
     ///
     /// # Errors
     ///
     /// A refusal, after which the old owner starts over.
-    pub fn admit_import(&self, slots: Option<KeySlots>) -> Result<(), ErrorReply> {
+    pub fn admit_import(&self, slots: Option<KeySlots>, source: Option<Id>) -> Result<(), ErrorReply> {
         let Some(slots) = slots else { return Ok(()) };
         let is_importing = self.leads && !slots.crosses && self.view.slot_state(slots.first) == SlotState::Importing;
-        if is_importing { Ok(()) } else { Err(ErrorReply::text(NOT_IMPORTING)) }
+        let is_from_primary = self.view.primary_id_of(slots.first) == source;
+        if is_importing && is_from_primary { Ok(()) } else { Err(ErrorReply::text(NOT_IMPORTING)) }
     }
 }

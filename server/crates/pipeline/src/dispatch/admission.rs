@@ -481,7 +481,7 @@ impl Call<'_> {
             return Ok(self.retry_soon());
         }
         if session.kind == SessionKind::SlotImport {
-            slot_access.admit_import(slots)?;
+            slot_access.admit_import(slots, session.import_source())?;
             return Ok(CommandRoute::Local);
         }
         let route = self.route(info, slot_access, session).inspect_err(|_| {
