@@ -142,6 +142,17 @@ impl Forwarding {
         self.is_awaited
     }
 
+    /// Whether a command must wait because the pending ones use another connection to their nodes: one that names the
+    /// user, or one that does not.
+    pub fn must_wait_for_connection(&mut self, names_user: bool) -> bool {
+        let uses_other = self.pending.back().is_some_and(|last| last.options.user.is_some() != names_user);
+        if uses_other {
+            self.is_awaited = true;
+            self.stop_lease_waits(false);
+        }
+        uses_other
+    }
+
     /// Whether a command must wait for a pending transaction that selects a database.
     pub fn must_wait_for_db(&mut self) -> bool {
         let selects = self.pending.back().is_some_and(|last| last.selected_db.is_some());

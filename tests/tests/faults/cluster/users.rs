@@ -109,6 +109,23 @@ fn permissions_and_limits_hold_through_every_node() {
 }
 
 #[test]
+fn the_scripts_of_a_restricted_user_keep_their_place_in_a_forwarded_pipeline() {
+    let _permit = side_by_side();
+    let cluster = Cluster::start(2, &[("--cluster-replicas", "0"), ("--routing", "forward")]);
+    cluster.client(0).check("ACL SETUSER u on nopass ~* +@all -@dangerous", "OK");
+    cluster
+        .wait_until("both have the user", |cluster| (0..2).all(|node| cluster.client(node).text("AUTH u x") == "OK"));
+    let mut user = cluster.client(1 - cluster.primary_of("count"));
+    user.check("AUTH u x", "OK");
+    let script = "EVAL \"return redis.call('INCR', KEYS[1])\" 1 count\r\n";
+    user.send_raw(format!("INCR count\r\n{script}INCR count\r\nMULTI\r\n{script}EXEC\r\n").repeat(50));
+    for before in (0..200).step_by(4) {
+        (1..=3).for_each(|step| user.expect(&(before + step).to_string()));
+        ["OK", "QUEUED", &format!("[{}]", before + 4)].into_iter().for_each(|reply| user.expect(reply));
+    }
+}
+
+#[test]
 fn replies_to_a_forwarded_pipeline_do_not_pile_up_at_their_node() {
     let _permit = side_by_side();
     let cluster = Cluster::start(2, &[("--cluster-replicas", "0"), ("--routing", "forward")]);

@@ -141,9 +141,13 @@ impl Call<'_> {
         {
             return None;
         }
+        let is_restricted = session.is_restricted();
         if let Some(forwarding) = &mut session.forwarding {
             forwarding.note_request(session.db, || Some(lease_order::classify(info, self.words)));
-            if forwarding.must_wait(true, may_write(info), slot_access.view) || is_local && forwarding.must_wait_here()
+            if forwarding.must_wait(true, may_write(info), slot_access.view)
+                || is_local && forwarding.must_wait_here()
+                || is_restricted
+                    && forwarding.must_wait_for_connection(info.row.flags.contains(Flags::CHECKS_PERMISSIONS))
             {
                 return None;
             }
@@ -190,9 +194,11 @@ impl Call<'_> {
         let flags = queue.map_or(info.row.flags, |queue| queue.flags_with(info.row.flags));
         let slots = queue.map_or_else(|| self.slots(info), |queue| queue.slots());
         let needs_dedicated = needs_dedicated(info);
+        let names_user = session.is_restricted() && flags.contains(Flags::CHECKS_PERMISSIONS);
         if let Some(forwarding) = &mut session.forwarding
             && (session.queue.is_none() || is_exec)
-            && forwarding.must_wait(slots.is_some() && !needs_dedicated, flags.intersects(WRITES), slot_access.view)
+            && (forwarding.must_wait(slots.is_some() && !needs_dedicated, flags.intersects(WRITES), slot_access.view)
+                || forwarding.must_wait_for_connection(names_user))
         {
             return Ok(CommandRoute::Wait(Wait::Until(u64::MAX)));
         }
