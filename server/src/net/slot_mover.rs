@@ -181,6 +181,10 @@ fn move_slots_until(engine: &Arc<Engine>, after_step: AfterStep<'_>, is_over: im
             functions.run(engine, &view);
         }
         leftover_keys.delete(engine, &view);
+        if engine.loading.is_preloading() {
+            // The slots would leave without their listed keys.
+            continue;
+        }
         for (target, mut slots) in outgoing_slots(&view) {
             let is_urgent = engine.cluster.is_leaving() || is_drained(&view);
             if failures

@@ -78,7 +78,8 @@ pub fn write_last_list(engine: &Engine) {
 /// Writes the list periodically until the node stops. It lowers the priority of the calling thread.
 pub fn write_periodically(engine: &Engine) {
     process::lower_thread_priority();
-    let mut schedule = ListSchedule { due: Instant::now(), seen: 0, flushes: engine.warm.flushes.load(Relaxed) };
+    let flushes = engine.warm.flushes.load(Relaxed);
+    let mut schedule = ListSchedule { due: Instant::now(), seen: 0, flushes, slots: own_slots(engine) };
     if let Some(every) = engine.settings.warm_every() {
         schedule.due += every;
     }
@@ -97,6 +98,8 @@ struct ListSchedule {
     /// The number of reads and changes at the last list. If it stays the same, no new list is needed.
     seen: u64,
     flushes: u64,
+    /// The number of slots that the node had when none were last moving.
+    slots: usize,
 }
 
 impl ListSchedule {
@@ -107,6 +110,13 @@ impl ListSchedule {
             list::remove(Path::new(FILE), "the data was replaced, or replicas have it");
             self.flushes = flushes;
             self.seen = 0;
+        }
+        if engine.cluster.view().topology.moves().is_empty() {
+            let before = std::mem::replace(&mut self.slots, own_slots(engine));
+            if self.slots > before {
+                // The keys that have arrived are on no list.
+                self.due = self.due.min(Instant::now() + engine.warm.last_list().cpu * REST_FACTOR);
+            }
         }
         let every = engine.settings.warm_every();
         let is_due = every.is_some() && Instant::now() >= self.due;
@@ -125,6 +135,12 @@ impl ListSchedule {
         let seen = counters.hits.wrapping_add(counters.misses).wrapping_add(counters.changes);
         seen != std::mem::replace(&mut self.seen, seen)
     }
+}
+
+/// The number of slots of the node's shard.
+fn own_slots(engine: &Engine) -> usize {
+    let view = engine.cluster.view();
+    view.shard.map_or(0, |shard| view.topology.slots_of(shard).len())
 }
 
 /// Whether the node lacks only its lease to keep a list, which is usually a matter of moments.

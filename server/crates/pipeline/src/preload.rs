@@ -361,7 +361,9 @@ fn insert(
 ) -> bool {
     let tags: Vec<&[u8]> = metadata.labels.tags.iter().map(|tag| &tag[..]).collect();
     let place = engine.store.place(&entry.key);
-    let is_served = !engine.cluster.is_on() || engine.cluster.view().slot_state(place.slot) == SlotState::Here;
+    // Slots that are to leave wait for the end of the load.
+    let is_own = || matches!(engine.cluster.view().slot_state(place.slot), SlotState::Here | SlotState::Migrating);
+    let is_served = !engine.cluster.is_on() || is_own();
     let is_listed = is_served && list::may_list_key(engine, &entry.key);
     let loader = engine.features.loader.as_ref();
     if loader.is_some_and(|loader| loader.replaces_listed(db, &entry.key, &tags, is_listed)) {

@@ -183,6 +183,39 @@ fn nodes_that_stop_together_move_no_slot() {
 }
 
 #[test]
+fn a_node_that_stops_right_after_a_crash_loads_its_list_before_it_hands_over() {
+    let _permit = under_load();
+    let mut cluster =
+        start_cache(&[("--warm", "yes"), ("--cluster-abandon-after", "30"), ("--shutdown-timeout", "60")]);
+    let mut client = cluster.client(0);
+    cluster.client(2).check_matches("CACHE.WARM NOW", "*\"list-status\", \"ok\"*");
+    cluster.kill(2);
+    cluster.run(2);
+    // It begins to serve only after its former lease has ended.
+    wait_until("the node is a member", || cluster.client(2).text("CLUSTER INFO").contains("cluster_my_state:ok"));
+    cluster.stop(2);
+    check_keys(&mut client);
+}
+
+#[test]
+fn a_node_lists_the_keys_that_it_has_got_back_without_waiting_for_its_interval() {
+    let _permit = under_load();
+    let mut cluster = start_cache(&[("--warm", "yes"), ("--warm-every", "3600"), ("--cluster-abandon-after", "30")]);
+    cluster.stop(2);
+    cluster.run_until_settled();
+    let mut direct = cluster.client(2);
+    wait_until("the list has all its keys", || {
+        let keyspace = direct.text("INFO keyspace");
+        let keys = keyspace.split("keys=").nth(1).and_then(|rest| rest.split(',').next()).unwrap_or("none");
+        direct.text("CACHE.WARM STATUS").contains(&format!("\"list-keys\", {keys},"))
+    });
+    cluster.kill(2);
+    cluster.run_until_settled();
+    wait_until("the list is loaded", || cluster.client(2).text("INFO warm").contains("warm_state:on"));
+    check_keys(&mut cluster.client(0));
+}
+
+#[test]
 fn a_shard_whose_members_stop_together_hands_its_slots_over() {
     let _permit = side_by_side();
     let flags = [
