@@ -273,7 +273,7 @@ fn push_slots(status: &ClusterStatus<'_>, node: &ClusterNode, is_me: bool, text:
     if !is_me {
         return;
     }
-    for (slot, mark) in status.node.cluster.slot_marks(&status.view) {
+    for (slot, mark) in status.node.cluster.slot_marks() {
         let _ = match mark {
             _ if topology.moves().contains_key(&slot) => Ok(()),
             SlotMark::Migrating(target) => write!(text, " [{slot}->-{target}]"),

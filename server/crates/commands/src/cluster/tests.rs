@@ -243,6 +243,16 @@ fn the_primarys_stream_and_slot_imports_pass() {
     client.check("SET b 2", refusal);
 }
 
+#[test]
+fn a_slot_that_has_moved_away_and_back_has_no_mark() {
+    let mut client = TestClient::in_cluster();
+    client.check(&format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(3)), "+OK");
+    assert!(client.run("CLUSTER NODES").contains("[3300->-"));
+    client.move_slot(3300, 2);
+    client.move_slot(3300, 1);
+    assert!(!client.run("CLUSTER NODES").contains("[3300"));
+}
+
 fn import_proof(client: &TestClient, source: larder_cluster::id::Id) -> String {
     let (me, incarnation) = (client.node.cluster.me().unwrap(), client.node.cluster.incarnation());
     let proof = peer_proof(ProofPurpose::Import, b"secret", source, me, incarnation);

@@ -42,11 +42,14 @@ impl Cluster {
         };
     }
 
-    /// The marks that still apply: a slot can only leave its owner, and only arrive elsewhere.
-    pub fn slot_marks(&self, view: &ClusterView) -> BTreeMap<Slot, SlotMark> {
+    pub fn slot_marks(&self) -> BTreeMap<Slot, SlotMark> {
+        self.manual.marks.lock().clone()
+    }
+
+    /// Keeps the marks that still apply: a slot can only leave its owner, and only arrive elsewhere.
+    pub(super) fn drop_outdated_marks(&self, view: &ClusterView) {
         let mut marks = self.manual.marks.lock();
         marks.retain(|slot, mark| matches!(mark, SlotMark::Migrating(_)) == view.is_in_own_shard(slot.number()));
-        marks.clone()
     }
 
     /// The node to which a slot may migrate.

@@ -372,6 +372,7 @@ impl Cluster {
             self.registered_us.store(self.now().as_micros().max(1) as u64, Relaxed);
         }
         self.note_removed_nodes(&self.view(), &view);
+        self.drop_outdated_marks(&view);
         *self.view.write() = Arc::new(view);
         self.version.store(version, Relaxed);
         self.clear_cached_slots_reply();
