@@ -357,7 +357,9 @@ impl Forwarding {
 
     /// Drops the requests that have not left this node, because the client has given up.
     pub fn withdraw(&self) {
-        self.pending.iter().for_each(ForwardedRequest::withdraw);
+        for forwarded in &self.pending {
+            forwarded.withdraw();
+        }
     }
 
     /// Whether the connection ends with this reply: the command has not run for lack of a retry, so later ones must not.

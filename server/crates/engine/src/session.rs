@@ -375,7 +375,7 @@ impl Session {
 
     /// The node that sends slots over the connection, unless its attempt has ended.
     pub fn import_source(&self) -> Option<larder_cluster::id::Id> {
-        self.cluster.import_source.filter(|_| !self.client.is_killed())
+        if self.client.is_killed() { None } else { self.cluster.import_source }
     }
 
     /// Whether this was the link from a primary that the node no longer follows.

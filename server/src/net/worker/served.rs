@@ -308,7 +308,7 @@ impl ServedConnection {
 
     /// Passes the end of the input on. Returns whether that has ended a wait.
     fn end_input(&mut self) -> bool {
-        let wait = self.reply_wait.filter(|_| !self.has_peer_closed);
+        let wait = if self.has_peer_closed { None } else { self.reply_wait };
         self.has_peer_closed = true;
         self.connection.end_input(&self.worker.engine, wait)
     }

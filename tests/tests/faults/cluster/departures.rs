@@ -173,7 +173,9 @@ fn writes_that_their_owner_has_held_run_only_for_clients_that_still_wait() {
             catch_up(&mut client);
         }
         thread::sleep(TIME_LIMIT);
-        sockets.iter().for_each(|socket| socket.shutdown(Shutdown::Write).expect("the socket is open"));
+        for socket in &sockets {
+            socket.shutdown(Shutdown::Write).expect("the socket is open");
+        }
         catch_up(&mut client);
         // This one ends without the owner's consent, since it has a connection of its own there.
         std::io::read_to_string(sockets.remove(4)).expect("the node closes the connection");

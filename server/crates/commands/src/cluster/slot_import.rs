@@ -14,7 +14,7 @@ pub fn import(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
     let refusal = ErrorReply::text("ERR only nodes of the cluster can migrate slots; use 'larder cluster rebalance'");
     let source = args.peek().and_then(peer::parse_id);
     let is_peer = peer::is_authenticated(cx, args, ProofPurpose::Import)?;
-    let source = source.filter(|_| is_peer).ok_or(refusal)?;
+    let (Some(source), true) = (source, is_peer) else { return Err(refusal) };
     cx.session.cluster.import_source = Some(source);
     cx.session.log_in_node(SessionKind::SlotImport);
     cx.engine.cluster.add_import(source, &cx.session.client);

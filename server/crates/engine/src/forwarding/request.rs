@@ -462,7 +462,7 @@ impl ForwardedRequest {
     pub fn collect_replies(&mut self, now_ms: u64) {
         let is_repeatable = self.is_repeatable;
         // This node closes the connection of a cancelled command itself.
-        let dedicated = self.dedicated.filter(|_| self.cancelled.is_none());
+        let dedicated = if self.cancelled.is_none() { self.dedicated } else { None };
         let null = self.null();
         let mut is_refused = false;
         for part in self.parts.iter_mut() {
@@ -615,7 +615,10 @@ impl ForwardedRequest {
 
     /// Drops its requests that are still queued. A command for the whole cluster continues, so that the nodes stay equal.
     pub fn withdraw(&self) {
-        for part in self.parts.iter().filter(|_| self.has_keys()) {
+        if !self.has_keys() {
+            return;
+        }
+        for part in self.parts.iter() {
             if let PartState::Sent(handle) = &part.state {
                 handle.withdraw();
             }

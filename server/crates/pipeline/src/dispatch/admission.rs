@@ -501,8 +501,10 @@ impl Call<'_> {
 
     /// The slots of a command, or of the transaction that it runs.
     fn slots_of_request(&self, info: &CommandInfo, session: &Session) -> Option<KeySlots> {
-        let queue = session.queue.as_ref().filter(|_| info.row.scope == LockScope::Transaction);
-        queue.map_or_else(|| self.slots(info), |queue| queue.slots())
+        match &session.queue {
+            Some(queue) if info.row.scope == LockScope::Transaction => queue.slots(),
+            _ => self.slots(info),
+        }
     }
 
     /// Counts the connection and the command for their user, and delays the command until its turn.
