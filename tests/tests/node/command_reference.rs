@@ -41,7 +41,7 @@ fn page() -> String {
          Words in capitals are literal and not case-sensitive. `[]` marks optional parts, `|` separates alternatives, \
          and what comes before `...` may be repeated.\n\
          *Covers* is what a command without keys applies to on a cluster's [`forward-port`](../guides/cluster-clients.md#use-a-plain-client).\n\n\
-         This page is generated from the rows in `server/crates/` by `{UPDATE}`.\n"
+         This page is generated from the rows in `server/` by `{UPDATE}`.\n"
     );
     assert!(
         table::all_with_subcommands().all(|info| GROUPS.iter().any(|(group, _)| *group == info.row.group)),

@@ -251,7 +251,7 @@ fn put(out: &mut String, text: std::fmt::Arguments<'_>) {
 const PAGE_HEAD: &str = "\
 # Settings
 
-<!-- Generated from server/crates/config/src/table.rs by `UPDATE_DOCS=1 cargo test -p larder-config`. -->
+<!-- Generated from server/core/config/src/table.rs by `UPDATE_DOCS=1 cargo test -p larder-config`. -->
 
 A setting can come from four sources. The first of them that contains it wins:
 

@@ -54,20 +54,20 @@ const INHERENT_CYCLES: &[(&str, &str, &str)] = &[
 ];
 
 /// The only file with methods of `Engine`.
-const ENGINE: &str = "server/crates/engine/src/lib.rs";
+const ENGINE: &str = "server/core/engine/src/lib.rs";
 
 /// Layers and crates that may await. Functions of all others return without waiting.
 const AWAITING: &[&str] =
     &["net", "node", "launch", "cli", "link", "origin", "origin-feature", "sites-feature", "traces"];
 
 /// The file that reads the system's clock for the node.
-const CLOCK: &str = "server/crates/engine/src/clock.rs";
+const CLOCK: &str = "server/core/engine/src/clock.rs";
 
 /// Lines of a file without its unit tests. A longer one has more than one idea.
 const LINES_MAX: usize = 800;
 
 /// Files that may be longer, since they are lists of rows.
-const LISTS: &[&str] = &["server/crates/config/src/table.rs"];
+const LISTS: &[&str] = &["server/core/config/src/table.rs"];
 
 #[test]
 fn the_modules_of_a_layer_form_no_cycle() {
@@ -189,7 +189,7 @@ fn packages_use_their_dependencies() {
 fn the_core_knows_no_feature() {
     let mut found = Findings::default();
     for layer in ["engine", "operations", "commands", "pipeline", "link"] {
-        let file = format!("server/crates/{layer}/Cargo.toml");
+        let file = format!("server/core/{layer}/Cargo.toml");
         for (line, text) in dependency_lines(&read(&file), |table| table.ends_with("dependencies")) {
             if ["-feature", "-sites", "-origin", "-capture", "-backup", "https"].iter().any(|it| text.contains(it)) {
                 found.add_at(&file, line, text);
@@ -279,7 +279,7 @@ fn a_release_is_optimized() {
 
 #[test]
 fn recommended_subcommands_exist() {
-    let flags = read("server/crates/config/src/cluster_flags.rs");
+    let flags = read("server/core/config/src/cluster_flags.rs");
     let (_, group) = flags.split_once("fn command() -> Command").expect("the subcommands of `larder cluster`");
     let known: Vec<&str> = group.split("subcommand(").filter_map(|rest| rest.trim().split('"').nth(1)).collect();
     let mut found = Findings::default();

@@ -1,6 +1,6 @@
 //! Finds the modules that a file imports, and the cycles among them.
 
-use super::source::{Source, words};
+use super::source::{Source, role, words};
 use std::collections::BTreeSet;
 
 /// A use of one module of a layer by another one. The layer's root file is the module with the layer's name.
@@ -26,7 +26,7 @@ pub fn between_siblings<'a>(layer: &str, files: &[&'a Source]) -> Vec<Import<'a>
     for &source in files {
         let module = module_of(source);
         let from = sibling(&module).expect("the file is in the layer");
-        let crate_depth = if source.file.starts_with("server/crates/") { 2 } else { 1 };
+        let crate_depth = if role(&source.file).is_some() { 2 } else { 1 };
         for (line, path) in paths(&source.code, &module, crate_depth) {
             if let Some(to) = sibling(&path).filter(|to| *to != from) {
                 imports.push(Import { source, line, from: from.clone(), to });

@@ -4,7 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-/// The packages of the workspace, beside those under `server/crates/`.
+/// The folders of crates under `server/`, from the bottom up.
+pub const ROLES: &[&str] = &["libs", "storage", "cluster", "core", "features", "tools"];
+
+/// The packages of the workspace, beside those in [`ROLES`].
 const PACKAGES: &[&str] = &["server", "client", "client/wire", "benches", "tests", "tests/network"];
 
 pub struct Source {
@@ -82,10 +85,19 @@ pub fn words(line: &str) -> impl Iterator<Item = (usize, &str)> {
         .map(move |word| (word.as_ptr() as usize - line.as_ptr() as usize, word))
 }
 
+/// The entry of [`ROLES`] that a path from the root of the workspace is in.
+pub fn role(path: &str) -> Option<&'static str> {
+    let folder = path.strip_prefix("server/")?.split('/').next()?;
+    ROLES.iter().copied().find(|role| *role == folder)
+}
+
 fn module(file: &str) -> String {
     let path = file.trim_end_matches(".rs");
     let path = path.strip_suffix("/mod").unwrap_or(path);
-    let path = path.replacen("/src", "", 1).replacen("/crates", "", 1);
+    let mut path = path.replacen("/src", "", 1);
+    if let Some(role) = role(file) {
+        path = path.replacen(&format!("/{role}"), "", 1);
+    }
     path.strip_suffix("/lib").unwrap_or(&path).to_owned()
 }
 
@@ -156,9 +168,13 @@ fn closing(inside: &str, mark: char) -> Option<usize> {
 }
 
 pub fn packages() -> Vec<String> {
-    let crates = fs::read_dir(root().join("server/crates")).expect("the server's crates are there").flatten();
-    let crates = crates.map(|entry| format!("server/crates/{}", entry.file_name().to_string_lossy()));
-    PACKAGES.iter().map(|package| package.to_string()).chain(crates).collect()
+    let mut packages: Vec<String> = PACKAGES.iter().map(ToString::to_string).collect();
+    for role in ROLES {
+        for entry in fs::read_dir(root().join("server").join(role)).expect("each role has a folder").flatten() {
+            packages.push(format!("server/{role}/{}", entry.file_name().to_string_lossy()));
+        }
+    }
+    packages
 }
 
 /// The sources of all packages, which all tests share.
@@ -192,7 +208,7 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
 }
 
 pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("the package is in server/crates")
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("the package is in server/libs")
 }
 
 pub fn read(file: &str) -> String {
@@ -219,8 +235,9 @@ fn files_are_modules() {
     assert_eq!(module("server/src/store/mod.rs"), "server/store");
     assert_eq!(module("server/src/store/lock.rs"), "server/store/lock");
     assert_eq!(module("server/src/lib.rs"), "server");
-    assert_eq!(module("server/crates/store/src/lib.rs"), "server/store");
-    assert_eq!(module("server/crates/store/src/stripe/chain.rs"), "server/store/stripe/chain");
+    assert_eq!(module("server/storage/store/src/lib.rs"), "server/store");
+    assert_eq!(module("server/storage/store/src/stripe/chain.rs"), "server/store/stripe/chain");
+    assert_eq!(module("server/cluster/cluster/src/topology.rs"), "server/cluster/topology");
     assert_eq!(module("tests/tests/strings.rs"), "tests/tests/strings");
     assert_eq!(module("tests/src/client.rs"), "tests/client");
 }
