@@ -17,6 +17,7 @@ use super::acceptor::{Acceptor, ListeningSocket};
 use larder_cluster::bus::{ChangeOutcome, Message, PeerIdentity};
 use larder_cluster::consensus::MemberId;
 use larder_cluster::consensus::journal::{self, Journal, JournalStart, LockedFolder, RecoveredLog};
+use larder_cluster::control_plane::AnnouncedVersion;
 use larder_cluster::control_plane::{ControlError, ControlOutput, ControlPlane, ControlRequest, LocalNode, TICK};
 use larder_cluster::id::Id;
 use larder_cluster::identity::NodeIdentity;
@@ -24,6 +25,7 @@ use larder_cluster::joining::{JoinAttempt, JoinStep};
 use larder_cluster::orchestrator::OrchestratorSettings;
 use larder_cluster::slot_ranges::SlotRanges;
 use larder_cluster::topology::{ChangeError, NodeFacts, Topology, TopologyChange};
+use larder_cluster::version::ProtocolVersion;
 use larder_engine::Engine;
 use larder_engine::cluster::{ClusterRequest, ClusterRequestError, ClusterView};
 use larder_operations::shard_role::{HandoverStep, ShardRole};
@@ -156,7 +158,13 @@ pub fn run(
 /// How this node introduces itself to others.
 fn peer_identity(identity: &NodeIdentity, facts: &NodeFacts) -> PeerIdentity {
     let (cluster, number) = identity.membership.map_or((None, 0), |(id, number)| (Some(id), number));
-    PeerIdentity { cluster, node: identity.node, number, incarnation: facts.incarnation }
+    PeerIdentity {
+        cluster,
+        node: identity.node,
+        number,
+        incarnation: facts.incarnation,
+        version: ProtocolVersion::CURRENT,
+    }
 }
 
 async fn participate(
@@ -467,6 +475,8 @@ impl Bus {
         self.offer_policies(peer.node, &message);
         match &mut self.membership {
             MembershipState::Joined(control) => {
+                control
+                    .note_version(peer.node, AnnouncedVersion { incarnation: peer.incarnation, version: peer.version });
                 if let Err(rejected) = control.receive(now, (peer.node, peer.number), message) {
                     self.warn(format!("node {} sent {rejected}", peer.node));
                 }

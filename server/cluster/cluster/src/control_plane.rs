@@ -16,6 +16,7 @@ mod recovery;
 mod requests;
 #[cfg(test)]
 mod tests;
+mod versions;
 
 use super::bus::{ChangeOutcome, Message};
 use super::codec::DecodeError;
@@ -29,6 +30,7 @@ use super::primary_lease::PrimaryLease;
 use super::round_trips::RoundTrips;
 use super::shard_lease::{LeaseView, PrimaryContact};
 use super::topology::{ChangeError, NodeFacts, Topology, TopologyChange, decode_change};
+use super::version::ProtocolVersion;
 use leader::LeaderState;
 pub use notices::ClusterNotice;
 pub use recovery::{RecoveryError, RecoveryPreview};
@@ -37,6 +39,7 @@ use requests::{PendingRequests, RequestOrigin};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+pub use versions::AnnouncedVersion;
 
 /// The time between two calls of [`ControlPlane::tick`].
 pub const TICK: Duration = Duration::from_millis(50);
@@ -102,6 +105,8 @@ pub struct ControlPlane<D> {
     results: BTreeMap<u64, Result<(), ChangeError>>,
     /// The ids behind Raft numbers, as the nodes themselves announced them. The topology may not contain them yet.
     ids_by_number: BTreeMap<u64, Id>,
+    /// The versions of this node, and of those that it has heard from.
+    announced_versions: BTreeMap<Id, AnnouncedVersion>,
     /// The latest health summary from the leader.
     health: HealthSummary,
     hand_over_to: Option<Id>,
@@ -182,8 +187,10 @@ impl<D: Disk> ControlPlane<D> {
     ) -> Result<ControlPlane<D>, ControlError> {
         let options = consensus::ConsensusOptions { member: MemberId(me.number), incarnation: me.facts.incarnation };
         let consensus = Consensus::new(options, recovered).map_err(ControlError::Log)?;
+        let own_version = AnnouncedVersion { incarnation: me.facts.incarnation, version: ProtocolVersion::CURRENT };
         Ok(ControlPlane {
             pending: PendingRequests::new(me.facts.incarnation),
+            announced_versions: BTreeMap::from([(me.node, own_version)]),
             me,
             settings,
             consensus,
@@ -236,6 +243,9 @@ impl<D: Disk> ControlPlane<D> {
             leader.resume_after_pause(now);
         }
         self.register(now);
+        if self.ticks.is_multiple_of(REPORT_TICKS) {
+            self.raise_version(now);
+        }
         if self.ticks.is_multiple_of(if self.topology.has_shard_leases() {
             REPORT_TICKS
         } else {
@@ -490,7 +500,11 @@ impl<D: Disk> ControlPlane<D> {
             epoch: self.topology.epoch(),
             offset: self.offset,
             contact: self.topology.has_shard_leases().then_some(self.contact),
-            stream_epoch: self.stream_epoch.filter(|_| self.topology.has_stream_epochs()),
+            stream_epoch: if self.topology.version() >= ProtocolVersion::STREAM_EPOCHS {
+                self.stream_epoch
+            } else {
+                None
+            },
         };
         if self.is_leader() {
             if let Some(reply) = self.reply_to_report(now, report) {

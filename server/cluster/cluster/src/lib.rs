@@ -18,3 +18,4 @@ mod round_trips;
 pub mod shard_lease;
 pub mod slot_ranges;
 pub mod topology;
+pub mod version;

@@ -26,6 +26,7 @@ mod tests;
 use super::id::{Id, ShardId};
 use super::placement::SlotMap;
 use super::slot_ranges::SlotRanges;
+use super::version::ProtocolVersion;
 use abandonment::AbandonmentState;
 pub use change::{ChangeError, TopologyChange};
 pub use codec::{decode_change, encode_change};
@@ -76,6 +77,8 @@ pub struct Topology {
     /// not interpret them.
     users: BTreeMap<String, String>,
     abandonment: AbandonmentState,
+    /// `None` up to [`ProtocolVersion::MARKED_MAX`], so that builds without this field can read the topology.
+    version: Option<ProtocolVersion>,
     /// The numbers of the next node and the next shard.
     next_node: u64,
     next_shard: u32,
@@ -214,6 +217,7 @@ impl Default for Topology {
             rules: BTreeMap::new(),
             users: BTreeMap::new(),
             abandonment: AbandonmentState::default(),
+            version: None,
             next_node: 1,
             next_shard: 1,
         }
@@ -227,6 +231,19 @@ impl Topology {
 
     pub fn epoch(&self) -> u64 {
         self.epoch
+    }
+
+    /// The newest version of the protocol that all nodes know.
+    pub fn version(&self) -> ProtocolVersion {
+        self.version.unwrap_or_else(|| {
+            let marked = self.nodes.values().map(|node| ProtocolVersion::marked_in(node.facts.incarnation));
+            marked.min().unwrap_or(ProtocolVersion::MARKED_MAX)
+        })
+    }
+
+    /// Whether all nodes know [shard leases](crate::shard_lease). Otherwise the leader grants the leases.
+    pub fn has_shard_leases(&self) -> bool {
+        self.version() >= ProtocolVersion::SHARD_LEASES
     }
 
     /// The number of nodes that founded the cluster. They have the lowest numbers.

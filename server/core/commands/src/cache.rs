@@ -23,6 +23,7 @@ use super::*;
 pub use freshness::{fresh_until, stale_at};
 pub use hot_copies::copy_for_node;
 pub use invalidation::{add_tags, remove_invalidated};
+use larder_cluster::version::ProtocolVersion;
 use larder_engine::cache::GuardScan;
 pub use larder_engine::value_view::{ValueView, WholeString};
 pub use larder_operations::guards::is_marker;
@@ -162,22 +163,22 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> Outcome {
             ));
         }
         // Such a node would ignore the whole rule.
-        let topology = &engine.cluster.view().topology;
+        let version = engine.cluster.view().topology.version();
         let has_marker_field = new.absent_value.as_ref().and_then(AbsentMarker::notation).is_some();
         let is_shorter_on_error = !new.stale_if_error.is_zero() && new.stale_if_error < new.stale_while_revalidate;
         let fields = [
-            ("compress", !new.compress && !topology.has_stream_epochs()),
-            ("sites", new.sites.is_some() && !topology.has_stream_epochs()),
-            ("site-winner", new.site_winner.is_some() && !topology.has_conflict_fields()),
-            ("site-locks", new.site_locks.is_some() && !topology.has_conflict_fields()),
-            ("site-invalidate-on", new.only_deletions_cross && !topology.has_conflict_fields()),
-            ("lease-wait-max", new.lease_wait_max.is_some() && !topology.has_lease_contract()),
-            ("shorten-doubtful", !new.shorten_doubtful && !topology.has_lease_contract()),
-            ("stale-if-error below stale-while-revalidate", is_shorter_on_error && !topology.has_lease_contract()),
-            ("evict", !new.evict && !topology.has_evict_field()),
-            ("absent-marker", has_marker_field && !topology.has_lease_contract()),
+            ("compress", !new.compress, ProtocolVersion::STREAM_EPOCHS),
+            ("sites", new.sites.is_some(), ProtocolVersion::STREAM_EPOCHS),
+            ("site-winner", new.site_winner.is_some(), ProtocolVersion::CONFLICT_FIELDS),
+            ("site-locks", new.site_locks.is_some(), ProtocolVersion::CONFLICT_FIELDS),
+            ("site-invalidate-on", new.only_deletions_cross, ProtocolVersion::CONFLICT_FIELDS),
+            ("lease-wait-max", new.lease_wait_max.is_some(), ProtocolVersion::LEASE_CONTRACT),
+            ("shorten-doubtful", !new.shorten_doubtful, ProtocolVersion::LEASE_CONTRACT),
+            ("stale-if-error below stale-while-revalidate", is_shorter_on_error, ProtocolVersion::LEASE_CONTRACT),
+            ("evict", !new.evict, ProtocolVersion::EVICT_FIELD),
+            ("absent-marker", has_marker_field, ProtocolVersion::LEASE_CONTRACT),
         ];
-        if let Some((field, _)) = fields.iter().find(|(_, is_unknown)| *is_unknown) {
+        if let Some((field, ..)) = fields.iter().find(|(_, is_set, since)| *is_set && version < *since) {
             return Err(ErrorReply::owned(format!(
                 "ERR a node of the cluster runs an earlier version, which lacks the field {field}: upgrade it first"
             )));

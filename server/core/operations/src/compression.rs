@@ -5,6 +5,7 @@
 //! copy values out and to put one back, and never the barrier. Writers that outrun it continue its search themselves:
 //! see [`crate::room`].
 
+use larder_cluster::version::ProtocolVersion;
 use larder_compress::{Backoff, FloodDetector, GroupPath, Rejection, Traffic};
 use larder_engine::Engine;
 use larder_engine::compression::{CompressionSearch, CompressionWork};
@@ -51,7 +52,9 @@ fn is_wanted(engine: &Engine) -> bool {
 /// Compression is as new as stream epochs. Data that the node loads or replicates has to fit in any case.
 fn has_outdated_peer(engine: &Engine) -> bool {
     let serves_own_data = !engine.store.is_replica() && !engine.loading.is_on();
-    serves_own_data && engine.cluster.is_on() && !engine.cluster.view().topology.has_stream_epochs()
+    serves_own_data
+        && engine.cluster.is_on()
+        && engine.cluster.view().topology.version() < ProtocolVersion::STREAM_EPOCHS
 }
 
 /// Wakes the thread if it has work. Called at every tick. Once a second, it may also free dictionaries.

@@ -4,11 +4,11 @@
 use super::leases::LeaseKeeper;
 use crate::net::transport::Transport;
 use larder_cluster::bus::{
-    FRAME_BYTES_MAX, FrameReader, FrameWriter, HandshakeProgress, Message, PeerHandshake, PeerIdentity, PeerRejection,
-    VerifiedPeer, decode, encode,
+    FRAME_BYTES_MAX, FrameReader, FrameWriter, HandshakeProgress, Message, NONCE_BYTES, PeerHandshake, PeerIdentity,
+    PeerRejection, VerifiedPeer, decode, encode,
 };
 use larder_cluster::id::Id;
-use larder_cluster::topology::NodeFacts;
+use larder_cluster::version::ProtocolVersion;
 use larder_link::{Dialer, LinkError};
 use larder_tls::context::ClusterTls;
 use larder_tls::session::TlsError;
@@ -102,7 +102,7 @@ pub struct LinkSetup {
     pub tls: Option<ClusterTls>,
     pub secret: Vec<u8>,
     /// Random bytes that no other link uses.
-    pub nonce: [u8; 32],
+    pub nonce: [u8; NONCE_BYTES],
     pub events: Sender<LinkEvent>,
     pub keeper: Arc<LeaseKeeper>,
     /// Held until the handshake of an incoming connection has ended.
@@ -264,7 +264,7 @@ async fn send_messages(
     mut queue: Receiver<Message>,
     to: PeerIdentity,
 ) {
-    let reads_all = NodeFacts::is_with_shard_leases(to.incarnation);
+    let reads_all = to.version >= ProtocolVersion::SHARD_LEASES;
     let mut out = Vec::new();
     while let Some(message) = queue.recv().await {
         let mut next = Some(message);

@@ -1,7 +1,7 @@
 //! The handshake of two nodes on the cluster bus. Bytes go in; bytes and a result come out.
 //!
 //! ```text
-//! caller: greeting                      magic, version, cluster, node, number, incarnation, nonce
+//! caller: greeting                      magic, format, cluster, node, number, incarnation, protocol version, nonce
 //! called: greeting, proof over both     so the caller can verify the peer before it proves anything itself
 //! caller: proof over both
 //! ```
@@ -12,17 +12,23 @@
 use super::frame::{FrameReader, FrameWriter, compute_hmac, verify_hmac};
 use crate::codec::{ByteReader, ByteWriter, DecodeError};
 use crate::id::Id;
+use crate::version::ProtocolVersion;
 
 /// The start of every greeting, in all versions.
 const MAGIC: &[u8; 4] = b"LDRB";
 
-/// The version of the bus protocol.
+/// The format of greetings and frames. Unlike the [`ProtocolVersion`], it must be equal on both ends.
 const VERSION: u8 = 1;
 
-/// The length of a greeting: magic, version, whether there is a cluster, cluster, node, number, incarnation, nonce.
-const GREETING_BYTES: usize = 4 + 1 + 1 + 20 + 20 + 8 + 8 + NONCE_BYTES;
+/// The length of a greeting: magic, format, whether there is a cluster, cluster, node, number, incarnation, protocol version, nonce.
+const GREETING_BYTES: usize = 4 + 1 + 1 + 20 + 20 + 8 + 8 + VERSION_LABEL.len() + 2 + NONCE_BYTES;
 
-const NONCE_BYTES: usize = 32;
+/// Precedes the protocol version. Builds up to `3ac0d07` have neither, and take their bytes for the start of a longer nonce.
+const VERSION_LABEL: &[u8; 8] = b"VERSION=";
+
+/// The random bytes in a greeting.
+pub const NONCE_BYTES: usize = 22;
+
 const PROOF_BYTES: usize = 32;
 
 /// The identity that a node announces.
@@ -35,6 +41,7 @@ pub struct PeerIdentity {
     pub number: u64,
     /// A number that is different after every start of the process.
     pub incarnation: u64,
+    pub version: ProtocolVersion,
 }
 
 /// Why a connection between two nodes is refused. The texts are for operators.
@@ -121,6 +128,8 @@ impl PeerHandshake {
         greeting.byte(VERSION).flag(own.cluster.is_some()).id(&own.cluster.unwrap_or(Id::new([0; 20]))).id(&own.node);
         greeting.0.extend_from_slice(&own.number.to_be_bytes());
         greeting.0.extend_from_slice(&own.incarnation.to_be_bytes());
+        greeting.0.extend_from_slice(VERSION_LABEL);
+        greeting.0.extend_from_slice(&own.version.0.to_be_bytes());
         greeting.0.extend_from_slice(&nonce);
         PeerHandshake {
             secret: secret.to_vec(),
@@ -182,10 +191,14 @@ impl PeerHandshake {
         let mut from = ByteReader::new(&greeting[MAGIC.len() + 1..]);
         let mut read = || Ok((from.flag()?, from.id()?, from.id()?));
         let (has_cluster, cluster, node) = read().map_err(PeerRejection::Code)?;
-        let at = GREETING_BYTES - NONCE_BYTES - 16;
+        let at = GREETING_BYTES - from.rest().len();
         let word = |at: usize| u64::from_be_bytes(std::array::from_fn(|byte| greeting[at + byte]));
         let (number, incarnation) = (word(at), word(at + 8));
-        let peer = PeerIdentity { cluster: has_cluster.then_some(cluster), node, number, incarnation };
+        let version = match greeting[at + 16..].strip_prefix(VERSION_LABEL) {
+            Some(&[high, low, ..]) => ProtocolVersion(u16::from_be_bytes([high, low])),
+            _ => ProtocolVersion::marked_in(incarnation),
+        };
+        let peer = PeerIdentity { cluster: has_cluster.then_some(cluster), node, number, incarnation, version };
         Ok(Some((peer, greeting)))
     }
 

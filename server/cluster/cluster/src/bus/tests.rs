@@ -6,13 +6,15 @@ use crate::id::{Id, ShardId};
 use crate::meeting::Invitation;
 use crate::orchestrator::{NodeReport, ReportReply, StopImpact};
 use crate::topology::TopologyChange;
+use crate::version::{ProtocolVersion, marked_incarnation};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 const CLUSTER: Id = Id::new([9; 20]);
 
 fn peer(number: u8) -> PeerIdentity {
-    PeerIdentity { cluster: Some(CLUSTER), node: Id::new([number; 20]), number: 3, incarnation: number.into() }
+    let version = ProtocolVersion(300 + u16::from(number));
+    PeerIdentity { cluster: Some(CLUSTER), node: Id::new([number; 20]), number: 3, incarnation: number.into(), version }
 }
 
 /// One end of a connection, and the secret that it knows.
@@ -25,8 +27,8 @@ fn connect(
     piece: usize,
 ) -> (Result<VerifiedPeer, PeerRejection>, Result<VerifiedPeer, PeerRejection>) {
     let mut wires = [Vec::new(), Vec::new()];
-    let first = PeerHandshake::initiate(caller.0, caller.1, [1; 32], &mut wires[0]);
-    let mut ends = [first, PeerHandshake::accept(called.0, called.1, [2; 32])];
+    let first = PeerHandshake::initiate(caller.0, caller.1, [1; NONCE_BYTES], &mut wires[0]);
+    let mut ends = [first, PeerHandshake::accept(called.0, called.1, [2; NONCE_BYTES])];
     let mut results: [Option<Result<VerifiedPeer, PeerRejection>>; 2] = [None, None];
     while results.iter().any(Option::is_none) {
         let before = wires.clone();
@@ -54,6 +56,20 @@ fn connect(
 
 fn rejection(result: Result<VerifiedPeer, PeerRejection>) -> String {
     result.map(|peer| peer.identity).expect_err("should be rejected").to_string()
+}
+
+#[test]
+fn a_node_that_announces_no_version_has_that_of_its_incarnation() {
+    let mut own_greeting = Vec::new();
+    let mut caller = PeerHandshake::initiate(peer(1), b"s", [1; NONCE_BYTES], &mut own_greeting);
+    // What a node of `3ac0d07` replies.
+    let incarnation = marked_incarnation(5).to_be_bytes();
+    let greeting = [&b"LDRB\x01\x01"[..], &[9; 20], &[2; 20], &3_u64.to_be_bytes(), &incarnation, &[7; 32]].concat();
+    assert_eq!(own_greeting.len(), greeting.len());
+    let proof = frame::compute_hmac(b"s", &[b"proof of the called", &own_greeting, &greeting]);
+    let progress = caller.feed(&[&greeting[..], &proof].concat(), &mut Vec::new());
+    let Ok(HandshakeProgress::Done(verified)) = progress else { panic!("{progress:?}") };
+    assert_eq!(verified.identity.version, ProtocolVersion::CONFLICT_FIELDS);
 }
 
 #[test]
@@ -107,9 +123,9 @@ fn foreign_peers_are_rejected_with_a_hint() {
 
     let mut out = Vec::new();
     let response =
-        |bytes: &[u8]| PeerHandshake::accept(peer(2), b"s", [2; 32]).feed(bytes, &mut Vec::new()).unwrap_err();
+        |bytes: &[u8]| PeerHandshake::accept(peer(2), b"s", [2; NONCE_BYTES]).feed(bytes, &mut Vec::new()).unwrap_err();
     assert_eq!(response(b"GET / HTTP/1.1\r\n"), PeerRejection::NotLarderBus);
-    PeerHandshake::initiate(peer(1), b"s", [1; 32], &mut out);
+    PeerHandshake::initiate(peer(1), b"s", [1; NONCE_BYTES], &mut out);
     out[4] = 2;
     assert_eq!(
         response(&out).to_string(),
@@ -147,8 +163,8 @@ fn frames_cannot_be_added_changed_removed_or_repeated() {
     assert_eq!(open.next_message(), Err(FrameError::BadMac), "the frame was repeated");
     // A proof from another connection is invalid, because the nonces differ.
     let mut wire = Vec::new();
-    PeerHandshake::initiate(peer(1), b"s", [1; 32], &mut wire);
-    let mut called = PeerHandshake::accept(peer(2), b"s", [3; 32]);
+    PeerHandshake::initiate(peer(1), b"s", [1; NONCE_BYTES], &mut wire);
+    let mut called = PeerHandshake::accept(peer(2), b"s", [3; NONCE_BYTES]);
     assert!(matches!(called.feed(&wire, &mut Vec::new()), Ok(HandshakeProgress::NeedsInput)));
     assert_eq!(called.feed(&[5; 32], &mut Vec::new()).err(), Some(PeerRejection::Secret));
 }
@@ -213,7 +229,7 @@ proptest! {
     fn any_bytes_can_be_decoded_without_a_panic(bytes: Vec<u8>, kind in 0u8..10) {
         let _ = decode(&bytes);
         let _ = decode(&[&[kind], &bytes[..]].concat());
-        let _ = PeerHandshake::accept(peer(2), b"s", [2; 32]).feed(&bytes, &mut Vec::new());
+        let _ = PeerHandshake::accept(peer(2), b"s", [2; NONCE_BYTES]).feed(&bytes, &mut Vec::new());
     }
 }
 

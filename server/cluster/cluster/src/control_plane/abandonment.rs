@@ -7,6 +7,7 @@ use crate::consensus::journal::Disk;
 use crate::id::Id;
 use crate::shard_lease::QuietShards;
 use crate::topology::TopologyChange;
+use crate::version::ProtocolVersion;
 use std::time::Duration;
 
 impl<D: Disk> ControlPlane<D> {
@@ -42,7 +43,8 @@ impl<D: Disk> ControlPlane<D> {
     pub(super) fn abandonment_version_error(&self, change: &TopologyChange) -> Option<String> {
         let is_refused = match change {
             TopologyChange::Join { facts, .. } | TopologyChange::Meet { facts, .. } => {
-                !facts.has_shard_leases() && self.topology.uses_abandonment()
+                ProtocolVersion::marked_in(facts.incarnation) < ProtocolVersion::SHARD_LEASES
+                    && self.topology.uses_abandonment()
             }
             TopologyChange::SetAbandonDelay { .. } => !self.topology.has_shard_leases(),
             _ => false,

@@ -27,7 +27,7 @@ pub(super) enum RequestOrigin {
     Local(u64),
     /// Another node, with its request number.
     Peer(Id, u64),
-    /// This node, to register its facts.
+    /// This node, to register its facts or the version of the cluster.
     Registration,
     /// The orchestrator on this node, which is the leader.
     Orchestrator,
@@ -126,7 +126,7 @@ impl<D: Disk> ControlPlane<D> {
 
     /// Handles a request from another node.
     pub(super) fn handle_peer_request(&mut self, now: Duration, from: Id, number: u64, request: ControlRequest) {
-        if let Some(error) = self.duplicate_id_error(now, &request) {
+        if let Some(error) = self.duplicate_id_error(now, &request).or_else(|| self.outdated_joiner_error(&request)) {
             let outcome = ChangeOutcome::Refused(error);
             return self.out.messages.push((from, Message::ChangeOutcome { number, outcome }));
         }

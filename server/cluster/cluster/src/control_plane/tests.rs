@@ -7,6 +7,7 @@ mod host;
 mod membership;
 mod random_faults;
 mod scale;
+mod versions;
 
 use std::time::Duration;
 

@@ -3,6 +3,7 @@
 use super::{LeaseView, ShardLeases};
 use crate::id::{Id, ShardId};
 use crate::topology::{NodeEndpoint, NodeFacts, Topology, TopologyChange};
+use crate::version::marked_incarnation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +32,7 @@ impl LeaseNetwork {
     /// All nodes know the topology, and none has asked yet.
     fn new() -> LeaseNetwork {
         let now = Duration::from_secs(10);
-        let incarnation = NodeFacts::incarnation_from(1);
+        let incarnation = marked_incarnation(1);
         let nodes = ALL.iter().map(|node| (*node, ShardLeases::new(now, (id(*node), incarnation), false))).collect();
         let mut network = LeaseNetwork { now, topology: Topology::default(), nodes };
         network.commit(TopologyChange::FoundCluster { cluster: id(9), first: 0, replicas_wanted: 1 }, &[]);
@@ -80,7 +81,7 @@ impl LeaseNetwork {
 
     /// Returns the new incarnation.
     fn restart(&mut self, node: u8) -> u64 {
-        let incarnation = NodeFacts::incarnation_from(2);
+        let incarnation = marked_incarnation(2);
         self.nodes.insert(node, ShardLeases::new(self.now, (id(node), incarnation), true));
         incarnation
     }
@@ -202,7 +203,7 @@ fn promises_wait_for_the_lease_that_the_predecessor_has_from_the_leader() {
     network.check(3000, &[ALL], None);
     let lease = (network.epoch(), network.now + Duration::from_millis(800));
     network.node(1).set_leader_lease(Some(lease));
-    network.commit(join(6, NodeFacts::incarnation_from(2)), &[2, 3, 4, 5]);
+    network.commit(join(6, marked_incarnation(2)), &[2, 3, 4, 5]);
     network.commit(TopologyChange::Forget { node: id(1), forced: true }, &[2, 3, 4, 5]);
     network.check(500, &[ALL], Some(1));
     network.check(2500, &[ALL], Some(2));

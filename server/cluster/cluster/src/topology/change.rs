@@ -6,6 +6,7 @@ use super::{
 };
 use crate::id::{Id, ShardId};
 use crate::slot_ranges::SlotRanges;
+use crate::version::ProtocolVersion;
 use larder_wire::slot::Slot;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -75,6 +76,8 @@ pub enum TopologyChange {
     SuspendShard { shard: ShardId, epoch: u64 },
     /// Removes a shard in which no member serves in this epoch. Its slots become unowned, and their data is lost.
     AbandonShard { shard: ShardId, epoch: u64 },
+    /// Records that all nodes know this version of the protocol.
+    RaiseVersion { version: ProtocolVersion },
 }
 
 /// Why a change was rejected.
@@ -230,6 +233,10 @@ impl Topology {
             }
             TopologyChange::SuspendShard { shard, epoch } => self.suspend_shard(index, *shard, *epoch)?,
             TopologyChange::AbandonShard { shard, epoch } => self.abandon_shard(index, *shard, *epoch)?,
+            TopologyChange::RaiseVersion { version } => {
+                ensure(*version > self.version().max(ProtocolVersion::MARKED_MAX), || ChangeError::NoChange)?;
+                self.version = Some(*version);
+            }
         }
         self.abandonment.prune(&self.nodes);
         self.shards.values_mut().filter(|shard| shard.has_quorum()).for_each(|shard| shard.eligible.clear());

@@ -8,13 +8,14 @@ use super::{
 use crate::codec::{ByteReader, ByteWriter, DecodeError};
 use crate::id::{Id, ShardId};
 use crate::slot_ranges::SlotRanges;
+use crate::version::ProtocolVersion;
 use larder_wire::slot::{SLOTS, Slot};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The version of the encoding. A node that does not know it stops, as it could not
 /// follow the topology of the others.
-const VERSION: u8 = 6;
+const VERSION: u8 = 7;
 
 /// The version without manual placement. It is still written where it suffices, so that nodes with an earlier version
 /// can be in the same cluster.
@@ -29,6 +30,9 @@ const VERSION_WITHOUT_TLS: u8 = 4;
 /// The version without `cluster-abandon-after`, likewise.
 const VERSION_WITHOUT_ABANDONMENT: u8 = 5;
 
+/// The version without a [`ProtocolVersion`], likewise.
+const VERSION_WITHOUT_PROTOCOL: u8 = 6;
+
 const WRONG_SLOT: DecodeError = DecodeError::Invalid("invalid slot number");
 
 /// The earliest version that has a change.
@@ -39,7 +43,8 @@ fn version_of(change: &TopologyChange) -> u8 {
         }
         TopologyChange::SetAbandonDelay { .. }
         | TopologyChange::SuspendShard { .. }
-        | TopologyChange::AbandonShard { .. } => VERSION,
+        | TopologyChange::AbandonShard { .. } => VERSION_WITHOUT_PROTOCOL,
+        TopologyChange::RaiseVersion { .. } => VERSION,
         TopologyChange::SetUser { .. } => VERSION_WITHOUT_TLS,
         change if change.is_manual() => VERSION_WITHOUT_USERS,
         _ => VERSION_WITHOUT_MANUAL,
@@ -132,6 +137,9 @@ pub fn encode_change(change: &TopologyChange) -> Vec<u8> {
         TopologyChange::AbandonShard { shard, epoch } => {
             to.byte(26).number(shard.0.into()).number(*epoch);
         }
+        TopologyChange::RaiseVersion { version } => {
+            to.byte(27).number(version.0.into());
+        }
     }
     to.0
 }
@@ -201,6 +209,7 @@ pub fn decode_change(bytes: &[u8]) -> Result<TopologyChange, DecodeError> {
         }
         25 => TopologyChange::SuspendShard { shard: read_shard(from)?, epoch: from.number()? },
         26 => TopologyChange::AbandonShard { shard: read_shard(from)?, epoch: from.number()? },
+        27 => TopologyChange::RaiseVersion { version: ProtocolVersion(from.small()?) },
         _ => return Err(DecodeError::Invalid("unknown type of change")),
     };
     from.end()?;
@@ -212,7 +221,8 @@ impl Topology {
     pub fn encode(&self) -> Vec<u8> {
         let mut to = ByteWriter::default();
         let version = match (self.users.is_empty(), self.has_manual_placement()) {
-            _ if self.uses_abandonment() => VERSION,
+            _ if self.version.is_some() => VERSION,
+            _ if self.uses_abandonment() => VERSION_WITHOUT_PROTOCOL,
             _ if self.nodes.values().any(|node| node.facts.client_ports.is_some()) => VERSION_WITHOUT_ABANDONMENT,
             (false, _) => VERSION_WITHOUT_TLS,
             (true, true) => VERSION_WITHOUT_USERS,
@@ -264,6 +274,9 @@ impl Topology {
         }
         if version > VERSION_WITHOUT_ABANDONMENT {
             self.abandonment.write(&mut to);
+        }
+        if let Some(protocol) = self.version {
+            to.number(protocol.0.into());
         }
         to.0
     }
@@ -319,6 +332,9 @@ impl Topology {
         }
         if version > VERSION_WITHOUT_ABANDONMENT {
             topology.abandonment = AbandonmentState::read(from)?;
+        }
+        if version > VERSION_WITHOUT_PROTOCOL {
+            topology.version = Some(ProtocolVersion(from.small()?));
         }
         from.end()?;
         Ok(topology)

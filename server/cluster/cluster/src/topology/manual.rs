@@ -7,87 +7,14 @@ use super::change::{ChangeError, check_facts, ensure};
 use super::{NODES_MAX, NodeFacts, SlotMove, Topology, TopologyChange};
 use crate::id::{Id, ShardId};
 use crate::slot_ranges::SlotRanges;
+use crate::version::ProtocolVersion;
 use larder_wire::slot::Slot;
 
-/// Set in the incarnations of nodes that can read manual placement. Earlier versions of Larder never set it.
-const READS_MANUAL: u64 = 1 << 63;
-
-/// The bits below [`READS_MANUAL`] that mark nodes which make [promises](crate::shard_lease), and their pattern. The
-/// incarnation of an earlier version has it by chance once in eight million starts.
-const VERSION_BITS: u64 = 0x7f_ffff << 40;
-const HAS_SHARD_LEASES: u64 = 0x4c_4502 << 40;
-
-/// The bits below those that mark nodes which read the stream epoch of a report, and their pattern.
-const STREAM_EPOCH_BITS: u64 = 0xff << 32;
-const READS_STREAM_EPOCHS: u64 = 0xa5 << 32;
-
-/// The bits below those that tell which fields of rules a node knows, and their patterns. Each pattern includes those
-/// before it. Versions share these bits, since the remaining ones must stay random to tell a node's starts apart.
-const RULE_FIELD_BITS: u64 = 0xff << 24;
-const KNOWS_EVICT: u64 = 0x5e << 24;
-const KNOWS_LEASE_CONTRACT: u64 = 0x5f << 24;
-const KNOWS_CONFLICT_FIELDS: u64 = 0x60 << 24;
-
-impl NodeFacts {
-    /// Makes an incarnation from a random number. It also says what the node's version can read.
-    pub fn incarnation_from(random: u64) -> u64 {
-        random & !(VERSION_BITS | STREAM_EPOCH_BITS | RULE_FIELD_BITS)
-            | KNOWS_CONFLICT_FIELDS
-            | READS_MANUAL
-            | HAS_SHARD_LEASES
-            | READS_STREAM_EPOCHS
-    }
-
-    /// Whether the node with this incarnation knows [shard leases](crate::shard_lease), and their messages.
-    pub fn is_with_shard_leases(incarnation: u64) -> bool {
-        incarnation & (READS_MANUAL | VERSION_BITS) == READS_MANUAL | HAS_SHARD_LEASES
-    }
-
-    /// Whether the node knows [shard leases](crate::shard_lease).
-    pub fn has_shard_leases(&self) -> bool {
-        NodeFacts::is_with_shard_leases(self.incarnation)
-    }
-
-    fn reads_manual_placement(&self) -> bool {
-        self.incarnation & READS_MANUAL != 0
-    }
-}
-
 impl Topology {
-    /// Whether all nodes know [shard leases](crate::shard_lease). Otherwise the leader grants the leases.
-    pub fn has_shard_leases(&self) -> bool {
-        self.nodes.values().all(|node| node.facts.has_shard_leases())
-    }
-
-    /// Whether all nodes can read a [`NodeReport::stream_epoch`](crate::orchestrator::NodeReport::stream_epoch).
-    pub fn has_stream_epochs(&self) -> bool {
-        self.has_shard_leases()
-            && self.nodes.values().all(|node| node.facts.incarnation & STREAM_EPOCH_BITS == READS_STREAM_EPOCHS)
-    }
-
-    /// Whether all nodes know the rule field `evict`.
-    pub fn has_evict_field(&self) -> bool {
-        self.has_rule_fields(&[KNOWS_EVICT, KNOWS_LEASE_CONTRACT, KNOWS_CONFLICT_FIELDS])
-    }
-
-    /// Whether all nodes keep the contract of leases, and know the rule fields of that version, such as `absent-marker`.
-    pub fn has_lease_contract(&self) -> bool {
-        self.has_rule_fields(&[KNOWS_LEASE_CONTRACT, KNOWS_CONFLICT_FIELDS])
-    }
-
-    /// Whether all nodes know the rule fields `site-winner`, `site-locks` and `site-invalidate-on`.
-    pub fn has_conflict_fields(&self) -> bool {
-        self.has_rule_fields(&[KNOWS_CONFLICT_FIELDS])
-    }
-
-    fn has_rule_fields(&self, patterns: &[u64]) -> bool {
-        self.has_stream_epochs()
-            && self.nodes.values().all(|node| patterns.contains(&(node.facts.incarnation & RULE_FIELD_BITS)))
-    }
-
     /// The node that could not follow the log after this change, because it runs an earlier version of Larder.
     pub fn outdated_node(&self, change: &TopologyChange) -> Option<Id> {
-        let is_outdated = |facts: &NodeFacts| !facts.reads_manual_placement();
+        let is_outdated =
+            |facts: &NodeFacts| ProtocolVersion::marked_in(facts.incarnation) < ProtocolVersion::MANUAL_PLACEMENT;
         match change {
             TopologyChange::Join { node, facts, .. } if self.has_manual_placement() => {
                 is_outdated(facts).then_some(*node)

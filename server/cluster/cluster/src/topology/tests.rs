@@ -506,9 +506,9 @@ proptest! {
 fn a_newer_version_is_reported() {
     let mut bytes = encode_change(&join(1));
     assert_eq!(bytes[0], 2, "nodes of the previous version can read changes that they know");
-    bytes[0] = 7;
+    bytes[0] = 8;
     let error = decode_change(&bytes).unwrap_err().to_string();
-    assert_eq!(error, "it has version 7, but this node only knows versions up to 6: upgrade this node");
+    assert_eq!(error, "it has version 8, but this node only knows versions up to 7: upgrade this node");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use super::write::with_lease;
 use super::{Args, BlockedOn, BlockingWait, Ctx, ErrorReply, Outcome, Reply, entry_state, freshness};
 use larder_base::cache_meta::CacheMeta;
+use larder_cluster::version::ProtocolVersion;
 use larder_engine::cache::Rules;
 use larder_engine::context::REPLIED;
 use larder_engine::peer_reply::{GRANTED, KEYS_LEASED, LEASED};
@@ -157,7 +158,7 @@ pub fn read_hash(cx: &mut Ctx<'_>, key: Key<'_>, mut reply: impl FnMut(&mut Repl
 /// never wait for each other. `None` if it can be answered now.
 fn wait_for_many(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> Option<Outcome> {
     // A node of an earlier version would not end the wait.
-    if cx.session.is_forwarder() && !cx.engine.cluster.view().topology.has_lease_contract() {
+    if cx.session.is_forwarder() && cx.engine.cluster.view().topology.version() < ProtocolVersion::LEASE_CONTRACT {
         return None;
     }
     let mut awaited = Vec::new();

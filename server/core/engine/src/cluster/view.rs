@@ -12,7 +12,8 @@ use super::requests::OpenRequests;
 use super::slot_import::SlotMoves;
 use crate::clock::Clock;
 use larder_cluster::id::{Id, ShardId};
-use larder_cluster::topology::{NodeFacts, Shard, Topology, TopologyChange};
+use larder_cluster::topology::{Shard, Topology, TopologyChange};
+use larder_cluster::version::marked_incarnation;
 use larder_config::{NamedVariants, Routing};
 use larder_request::error_reply::ErrorReply;
 use larder_wire::slot::{SLOTS, Slot};
@@ -492,7 +493,7 @@ impl Cluster {
 /// A random number that is unique in practice.
 fn random_incarnation() -> u64 {
     use std::hash::{BuildHasher, Hasher};
-    NodeFacts::incarnation_from(std::hash::RandomState::new().build_hasher().finish())
+    marked_incarnation(std::hash::RandomState::new().build_hasher().finish())
 }
 
 fn healths(peers: &PeerStatuses) -> Vec<(Id, Health)> {

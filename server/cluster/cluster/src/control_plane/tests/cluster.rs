@@ -8,10 +8,12 @@ use crate::bus::{self, ChangeOutcome, Message};
 use crate::consensus::MemberId;
 use crate::consensus::journal::simulated::SimulatedDisk;
 use crate::consensus::journal::{Journal, JournalOwner, JournalStart, RecoveredLog};
+use crate::control_plane::AnnouncedVersion;
 use crate::control_plane::{ControlPlane, ControlRequest, LocalNode};
 use crate::id::{Id, ShardId};
 use crate::orchestrator::OrchestratorSettings;
 use crate::topology::{NodeEndpoint, NodeFacts, Shard, Topology, TopologyChange};
+use crate::version::{ProtocolVersion, marked_incarnation};
 use larder_testing::Random;
 use larder_wire::slot::Slot;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +70,8 @@ pub(super) struct SimulatedCluster {
     pub down: BTreeMap<Node, (SimulatedDisk, u64)>,
     /// Nodes that are about to join.
     pub joining: BTreeMap<Node, NodeFacts>,
+    /// What those nodes announce in their greetings.
+    pub joiner_version: ProtocolVersion,
     /// The nodes that run a version without shard leases after their next start.
     pub old: BTreeSet<Node>,
     /// Messages from the first node of a pair to the second are lost.
@@ -98,6 +102,7 @@ impl SimulatedCluster {
             hosts: BTreeMap::new(),
             down: BTreeMap::new(),
             joining: BTreeMap::new(),
+            joiner_version: ProtocolVersion::CURRENT,
             old: old.iter().copied().collect(),
             cuts: BTreeSet::new(),
             round_trip: LOCAL_ROUND_TRIP,
@@ -135,7 +140,7 @@ impl SimulatedCluster {
     fn new_facts(&mut self, node: Node) -> NodeFacts {
         let random = self.random.next();
         // In earlier versions of Larder, the first bit is 0.
-        let incarnation = if self.old.contains(&node) { random >> 1 } else { NodeFacts::incarnation_from(random) };
+        let incarnation = if self.old.contains(&node) { random >> 1 } else { marked_incarnation(random) };
         let address = NodeEndpoint { host: format!("h{}", node % ADDRESSES), port: 6379, bus_port: 16379 };
         NodeFacts { address, incarnation, is_witness: false, weight: 100, zone: String::new(), client_ports: None }
     }
@@ -270,6 +275,10 @@ impl SimulatedCluster {
                 }
                 input => input,
             };
+            if let Some(facts) = self.joining.get(&from) {
+                let announced = AnnouncedVersion { incarnation: facts.incarnation, version: self.joiner_version };
+                host.control.note_version(id(from), announced);
+            }
             host.enqueue(input);
             if let Some(meter) = self.meter.as_mut().filter(|meter| meter.node == to) {
                 meter.received += 1;

@@ -7,6 +7,7 @@ use crate::control_plane::{ControlError, ControlOutput, ControlPlane, ControlReq
 use crate::id::{Id, ShardId};
 use crate::shard_lease::{LeaseMessage, ShardLeases};
 use crate::topology::{Shard, Topology, TopologyChange};
+use crate::version::ProtocolVersion;
 use larder_wire::slot::Slot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -91,7 +92,7 @@ impl Host {
 
     /// Whether the node runs a version without shard leases.
     pub fn is_old(&self) -> bool {
-        !self.control.me.facts.has_shard_leases()
+        ProtocolVersion::marked_in(self.control.me.facts.incarnation) < ProtocolVersion::SHARD_LEASES
     }
 
     /// Whether a topology knows this start of the node.

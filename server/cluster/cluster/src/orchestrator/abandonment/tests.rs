@@ -5,6 +5,7 @@ use crate::orchestrator::{MemberNumbers, NodeReport, Orchestrator, OrchestratorS
 use crate::shard_lease::{LeaseView, ShardLeases};
 use crate::slot_ranges::SlotRanges;
 use crate::topology::{NodeEndpoint, NodeFacts, Topology, TopologyChange, decode_change, encode_change};
+use crate::version::marked_incarnation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ fn id(node: u8) -> Id {
 }
 
 fn incarnation() -> u64 {
-    NodeFacts::incarnation_from(1)
+    marked_incarnation(1)
 }
 
 struct ThreeShards {
