@@ -3,6 +3,7 @@
 mod dependencies;
 mod explanation;
 mod value_sets;
+mod version;
 mod watch;
 
 use crate::analysis::{analyze, parse, unparsable};

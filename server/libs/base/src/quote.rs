@@ -189,6 +189,19 @@ pub fn push_quoted(out: &mut Vec<u8>, text: &[u8]) {
     out.push(b'"');
 }
 
+/// A text as a string literal of Rust. It is part of digests that nodes exchange and store, so its escapes must not change.
+pub fn string_literal(text: impl AsRef<str>) -> String {
+    let mut literal = String::from('"');
+    for letter in text.as_ref().chars() {
+        if letter == '\'' {
+            literal.push(letter);
+        } else {
+            literal.extend(letter.escape_debug());
+        }
+    }
+    literal + "\""
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,6 @@ use crate::analysis::{
 use crate::catalog::{Catalog, Column, Dialect, ForeignKey, Relation, RelationKind, Spelling, TableName, words};
 use crate::comparison::always_narrows;
 use crate::dependent::{Dependent, Mapping, PartKind, Query};
-use crate::part_tags::stable_hash;
 use crate::problem::Problem;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,22 +90,6 @@ impl Dependencies {
             })
     }
 
-    pub(super) fn version(&self) -> u64 {
-        let relations = self.relations.iter().map(|(name, it)| (name, &it.kind, &it.children, &it.fingerprint));
-        let columns = self.read_columns().map(|it| (&it.name, &it.definition, it.equality, it.is_generated));
-        let (relations, columns): (Vec<_>, Vec<_>) = (relations.collect(), columns.collect());
-        let facts = (
-            relations,
-            columns,
-            &self.reads,
-            &self.value_sets,
-            &self.cascades,
-            &self.definitions,
-            self.problem.is_some(),
-        );
-        stable_hash(&format!("{facts:?}"))
-    }
-
     /// The tables of an occurrence whose log lacks the old value of a column that narrows it.
     pub(super) fn tables_lacking_old_values(&self, read: &TableRead) -> impl Iterator<Item = &TableName> {
         let is_lacking = |it: &Column| {
@@ -117,7 +100,7 @@ impl Dependencies {
     }
 
     /// The columns of tables that are read, and all those of views.
-    fn read_columns(&self) -> impl Iterator<Item = &Column> {
+    pub(super) fn read_columns(&self) -> impl Iterator<Item = &Column> {
         let of_tables = self.reads.iter().flat_map(|read| {
             let columns = self.family(&read.table).into_iter().flat_map(|(_, relation)| &relation.columns);
             columns.filter(|column| read.columns.as_ref().is_none_or(|names| names.contains(&column.name)))

@@ -8,7 +8,7 @@ use crate::read_set::ReadSetQuery;
 /// The values of a column in the rows of an occurrence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ValueSet {
-    rows: TableRead,
+    pub(super) rows: TableRead,
     pub(super) column: String,
     pub(super) equality: Equality,
 }

@@ -167,6 +167,35 @@ fn a_changed_catalog_affects_the_dependents_of_what_has_changed() {
     assert_eq!(summary(effects), "all all");
 }
 
+/// The values are those of `3ac0d07`. With others, an upgrade would invalidate the keys of all rules.
+#[test]
+fn versions_are_the_same_in_all_builds() {
+    let mut catalog = catalog();
+    catalog.definitions.insert("net".to_owned(), Definition { version: "7".to_owned(), mentions: words("") });
+    let others = [
+        ("hidden", relation(RelationKind::HiddenView("denied".to_owned()), "id")),
+        ("stored", relation(RelationKind::Materialized, "id code:ascii")),
+        ("parted", Relation { children: vec![name("t"), name("g")], ..relation(RelationKind::Table, "id x") }),
+    ];
+    catalog.relations.extend(others.map(|(table, relation)| (name(table), relation)));
+    let child = catalog.relations.get_mut(&name("u")).unwrap();
+    child.fingerprint = "it's \"quoted\"\\\n\t\0 é e\u{301} 日本 \u{7f}".to_owned();
+    let parent_columns = vec!["id".to_owned(), "x".to_owned()];
+    child.silent_cascades.push(ForeignKey { parent: name("t"), parent_columns, on_delete: true, on_update: false });
+    let pinned = [
+        ("SELECT * FROM t WHERE id = $1", Integer, 0x11cb_2805_4784_d975),
+        ("SELECT net(id), uid, code, price FROM w WHERE lower(title) = lower($1)", Text, 0xf255_4b10_588a_21d4),
+        ("SELECT u.z FROM t JOIN u ON u.t_id = t.id WHERE t.x = $1", Integer, 0x6b41_a27c_4625_7b46),
+        ("SELECT id FROM nested WHERE id = $1", Integer, 0xb1cf_b97d_3372_2f66),
+        ("SELECT guarded.id FROM guarded, bypassed WHERE guarded.id = $1", Integer, 0x887b_68eb_21c2_27da),
+        ("SELECT * FROM parted, stored WHERE parted.id = $1", Integer, 0x4a27_3e4f_c1a0_79ad),
+        ("SELECT * FROM hidden, remote WHERE hidden.id = $1", Integer, 0xe9b0_4f1d_a8d4_7f3e),
+    ];
+    for (sql, kind, version) in pinned {
+        assert_eq!(plan_of(Dialect::Postgres, &catalog, query(sql, &[kind])).version(0), version, "{sql}");
+    }
+}
+
 #[test]
 fn a_version_follows_only_the_columns_and_definitions_that_are_used() {
     let version = |change: fn(&mut Catalog)| {

@@ -8,9 +8,10 @@ use crate::capture::{CaptureDefinition, Target};
 use crate::origin::Origin;
 use crate::pattern::PartType;
 use crate::source::Source;
+use larder_base::quote::string_literal;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -59,14 +60,32 @@ pub(crate) struct OriginEntry {
 
 impl OriginEntry {
     /// A digest of what decides the answers and tags of the origin. Secrets are left out, so that they can be rotated.
+    ///
+    /// A node stores it across restarts and upgrades, so the hashed text must not change.
     pub(crate) fn meaning(&self) -> u64 {
         let url = self.url.as_str();
-        let around_password = password_in(url).map_or((url, ""), |password| {
+        let (head, tail) = password_in(url).map_or((url, ""), |password| {
             let start = password.as_ptr().addr() - url.as_ptr().addr();
             (&url[..start], &url[start + password.len()..])
         });
-        let headers: Vec<_> = self.definition.fields.iter().filter(|(name, _)| name.starts_with("header")).collect();
-        digest(&(around_password, headers, self.origin.tag(), self.origin.capture().is_some()))
+        let optional = |text: Option<&str>| {
+            text.map_or_else(|| "None".to_owned(), |text| format!("Some({})", string_literal(text)))
+        };
+        let mut headers = Vec::new();
+        for (name, value) in &self.definition.fields {
+            if name.starts_with("header") {
+                headers.push(format!("({}, {})", string_literal(name), optional(value.as_deref())));
+            }
+        }
+        let text = format!(
+            "(({}, {}), [{}], {}, {})",
+            string_literal(head),
+            string_literal(tail),
+            headers.join(", "),
+            optional(self.origin.tag().as_deref()),
+            self.origin.capture().is_some()
+        );
+        larder_base::digest::of(text.as_bytes())
     }
 }
 
@@ -100,8 +119,9 @@ pub(crate) struct MappingEntry {
     pub(crate) place: TablePlace,
 }
 
-fn digest(value: &impl Debug) -> u64 {
-    larder_base::digest::of(format!("{value:?}").as_bytes())
+/// A digest for comparisons within this process.
+fn digest(value: &impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }
 
 /// The line that has the byte at an offset.

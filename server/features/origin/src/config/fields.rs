@@ -2,6 +2,7 @@
 
 use super::definition::{Definition, FileLog, TablePlace, line_at};
 use super::{OriginFileError, OriginFileProblem};
+use larder_base::quote::string_literal;
 use larder_base::secret;
 use larder_rules::duration_text;
 use std::ops::RangeInclusive;
@@ -211,15 +212,25 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// A text for a value that does not depend on its quotes, layout or position.
+/// A text for a value that does not depend on its quotes, layout or position. That of strings and tables is part of a
+/// [stored digest](super::definition::OriginEntry::meaning), and must not change.
 fn canonical(value: &DeValue<'_>) -> String {
+    let nested = |value: &DeValue<'_>| string_literal(canonical(value));
+    let list = |items: Vec<String>| format!("[{}]", items.join(", "));
     match value {
-        DeValue::Array(items) => format!("{:?}", items.iter().map(|it| canonical(it.get_ref())).collect::<Vec<_>>()),
+        DeValue::Array(items) => list(items.iter().map(|item| nested(item.get_ref())).collect()),
         DeValue::Table(table) => {
-            let fields = table.iter().map(|(name, it)| (name.get_ref(), canonical(it.get_ref())));
-            format!("{:?}", fields.collect::<Vec<_>>())
+            let mut fields = Vec::new();
+            for (name, value) in table {
+                fields.push(format!("({}, {})", string_literal(name.get_ref()), nested(value.get_ref())));
+            }
+            list(fields)
         }
-        scalar => format!("{scalar:?}"),
+        DeValue::String(text) => format!("String({})", string_literal(text)),
+        DeValue::Integer(number) => format!("Integer({number})"),
+        DeValue::Float(number) => format!("Float({number})"),
+        DeValue::Boolean(flag) => format!("Boolean({flag})"),
+        DeValue::Datetime(time) => format!("Datetime({time})"),
     }
 }
 

@@ -145,3 +145,13 @@ fn a_mistake_changes_nothing() {
         assert!(Arc::ptr_eq(&before, &test.source("a:1")));
     }
 }
+
+/// The value is that of `3ac0d07`. With another, a node would distrust the keys that it has saved before an upgrade.
+#[test]
+fn the_digest_of_an_origin_is_the_same_in_all_builds() {
+    let test = TestOrigins::new(
+        "[origin.api]\nurl = 'http://127.0.0.1:1'\nheaders = { Accept = 'a \"b\" \\ c', X-Tenant = \"it's\" }\n\
+         [[rule]]\npattern = 'p:{id}'\norigin = 'api'\npath = '/p/{id}'\n",
+    );
+    assert_eq!(test.origins.digest_of(&test.source("p:1").origin), 14_616_336_112_052_031_365);
+}
