@@ -339,15 +339,26 @@ fn rules_load_from_files_and_flags_and_errors_name_the_line() {
             "node.toml:2: rule: found 'a leas yes': a rule has no field 'leas'",
         ),
         ("[[rule]]\nprefix = \"a\"\nttl-jitter = \"100%\"\n", "is too high"),
-        (
-            "[[rule]]\nprefix = \"a\"\nlease = true\n[[rule]]\nprefix = \"a\"\nlease = true\n",
-            "there is already a rule for 'a'",
-        ),
     ] {
         let ended = Launch::new().file("node.toml", text).args("node.toml").run();
         let output = format!("{}{}", ended.stdout, ended.stderr);
         assert!(!ended.status.success() && output.contains(expected), "{text}: {output}");
     }
+}
+
+#[test]
+fn tables_for_one_prefix_merge_and_are_rewritten_as_one() {
+    let text = "[[rule]]\nprefix = 'a:'\nlease = true\n[[rule]]\nprefix = 'a:'\nlease-wait = '2s'\n";
+    let launch = Launch::new().file("node.toml", text);
+    let file = launch.folder().join("node.toml");
+    let args = format!("{} --port {}", file.display(), launch.port());
+    let mut node = launch.args(&args).node();
+    node.check("CACHE.RULE GET a:", r#"["lease", "on", "lease-wait", "2s"]"#);
+    node.check("CACHE.RULE SET a: ttl-jitter 5%", "OK");
+    node.check("CONFIG REWRITE", "OK");
+    let written = std::fs::read_to_string(file).unwrap();
+    assert_eq!(written.matches("[[rule]]").count(), 1, "{written}");
+    assert!(written.contains("lease-wait") && written.contains("ttl-jitter"), "{written}");
 }
 
 /// Stops a node, and starts the next one in its folder with the same configuration.

@@ -9,7 +9,7 @@ use super::site_peers::{SITE_PEERS_MAX, check_site_name};
 pub use super::table::Config;
 use super::table::{self, Setting, SettingId};
 use super::typed::Typed;
-use super::value::{BindAddress, RuleLine, SettingValue};
+use super::value::{BindAddress, RuleLine, SettingValue, UserLine};
 use super::{spelling, system_values};
 use larder_rules::RulePolicy;
 use larder_rules::rule_set::check_prefix;
@@ -83,8 +83,11 @@ pub fn check(raw: &RawConfig, machine: &HostResources) -> (SettingValues, Vec<Co
         let mut names = BTreeSet::new();
         for entry in raw.of(id) {
             let is_same_source = rank == Some(entry.source.precedence());
-            let added = check_entry(entry, current, machine)
-                .and_then(|value| add_entry(entry, value, is_same_source, current, &mut names));
+            let added = match earlier_rule(entry, current) {
+                Some(rule) if is_same_source => merge_rule(rule, entry),
+                _ => check_entry(entry, current, machine)
+                    .and_then(|value| add_entry(entry, value, is_same_source, current, &mut names)),
+            };
             errors.extend(added.err().filter(|_| !INVALID_IS_SKIPPED.contains(&id.row().name)));
             rank = Some(entry.source.precedence());
         }
@@ -171,7 +174,20 @@ pub(super) fn inconsistent_sites(raw: &RawConfig, values: &SettingValues) -> Opt
     })
 }
 
-/// Applies the value of an entry to the current one. `names` has the users or prefixes in the current value.
+/// The rule in the current value that has the prefix of an entry.
+fn earlier_rule<'a>(entry: &RawSetting, current: &'a mut SettingValue) -> Option<&'a mut RuleLine> {
+    let SettingValue::Rules(rules) = current else { return None };
+    rules.iter_mut().find(|rule| entry.args.first() == Some(&rule.prefix))
+}
+
+/// Sets the fields that an entry names and keeps the others, as `CACHE.RULE SET` does.
+fn merge_rule(rule: &mut RuleLine, entry: &RawSetting) -> Result<(), ConfigError> {
+    let fields = entry.args.iter().skip(1).map(String::as_str);
+    rule.policy = rule.policy.with(fields).map_err(|error| ConfigError::invalid_value(entry, &error.to_string()))?;
+    Ok(())
+}
+
+/// Applies the value of an entry to the current one. `names` has the users in the current value.
 fn add_entry(
     entry: &RawSetting,
     value: SettingValue,
@@ -179,18 +195,17 @@ fn add_entry(
     current: &mut SettingValue,
     names: &mut BTreeSet<String>,
 ) -> Result<(), ConfigError> {
-    let named = match &value {
-        SettingValue::Users(users) => users.first().map(|user| ("a user", &user.name)),
-        SettingValue::Rules(rules) => rules.first().map(|rule| ("a rule for", &rule.prefix)),
+    let user = match &value {
+        SettingValue::Users(users) => users.first(),
         _ => None,
     };
-    if !is_same_source || named.is_none() {
+    if !is_same_source || user.is_none() {
         names.clear();
     }
-    if let Some((kind, name)) = named
+    if let Some(UserLine { name, .. }) = user
         && !names.insert(name.clone())
     {
-        return Err(ConfigError::invalid_value(entry, &format!("there is already {kind} '{name}'")));
+        return Err(ConfigError::invalid_value(entry, &format!("there is already a user '{name}'")));
     }
     match (current, value) {
         // Lines from one source accumulate, as in a `redis.conf`. An empty one resets the list.

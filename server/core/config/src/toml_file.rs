@@ -241,9 +241,11 @@ fn set_rules(text: &str, id: SettingId, rules: &[RuleLine]) -> Option<String> {
         }
         let end = section_end(&lines, at) + 1;
         let table = lines[at..end].join("\n");
-        let old = rule_of_table(&table)?;
-        match missing.remove(old.prefix.as_str()) {
-            Some(rule) if *rule == old => out.push(table),
+        let words = rule_words(&table)?;
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        // The first table of a prefix gets all its fields, so later ones are removed.
+        match missing.remove(*words.first()?) {
+            Some(rule) if RuleLine::parse(&words).is_ok_and(|old| old == *rule) => out.push(table),
             Some(rule) => out.push(rule_table(rule)),
             None => {}
         }
@@ -258,12 +260,10 @@ fn set_rules(text: &str, id: SettingId, rules: &[RuleLine]) -> Option<String> {
     Some(out.join("\n") + "\n")
 }
 
-/// The rule in the text of a single table.
-fn rule_of_table(text: &str) -> Option<RuleLine> {
-    let parsed = read(Path::new(""), text);
-    let [entry] = parsed.entries.as_slice() else { return None };
-    let args: Vec<&str> = entry.args.iter().map(String::as_str).collect();
-    RuleLine::parse(&args).ok()
+/// The prefix and the fields in the text of a single table.
+fn rule_words(text: &str) -> Option<Vec<String>> {
+    let [entry] = <[_; 1]>::try_from(read(Path::new(""), text).entries).ok()?;
+    Some(entry.args)
 }
 
 fn rule_table(rule: &RuleLine) -> String {
