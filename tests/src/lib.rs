@@ -51,7 +51,7 @@ pub use long::{check_duration, is_long, runs};
 pub use node::Node;
 pub use pattern::matches;
 pub use ports::free_address;
-pub use process::{kill_with_test, own_binary as program};
+pub use process::{kill_with_test, own_binary as program, send_signal};
 pub use render::render;
 pub use wait::{WAIT_MAX, poll, wait_long, wait_until};
 pub use words::split;

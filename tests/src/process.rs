@@ -170,10 +170,39 @@ pub(crate) fn remove_own_settings(command: &mut Command) {
     });
 }
 
-/// Sends a signal to a process, given by its name without `SIG`, such as `INT`.
+/// Sends a signal to a process, given by its name without `SIG`, such as `INT`. Returns whether the process exists.
+///
+/// # Panics
+///
+/// If the name is unknown.
+pub fn send_signal(process_id: u32, name: &str) -> bool {
+    let number = match name {
+        "ABRT" => libc::SIGABRT,
+        "ALRM" => libc::SIGALRM,
+        "BUS" => libc::SIGBUS,
+        "CONT" => libc::SIGCONT,
+        "FPE" => libc::SIGFPE,
+        "HUP" => libc::SIGHUP,
+        "ILL" => libc::SIGILL,
+        "INT" => libc::SIGINT,
+        "KILL" => libc::SIGKILL,
+        "PIPE" => libc::SIGPIPE,
+        "QUIT" => libc::SIGQUIT,
+        "SEGV" => libc::SIGSEGV,
+        "STOP" => libc::SIGSTOP,
+        "TERM" => libc::SIGTERM,
+        "XFSZ" => libc::SIGXFSZ,
+        _ => panic!("there is no signal {name}"),
+    };
+    // Other numbers would name groups of processes.
+    let Ok(id @ 1..) = libc::pid_t::try_from(process_id) else { return false };
+    // SAFETY: the call takes only numbers.
+    unsafe { libc::kill(id, number) == 0 }
+}
+
+/// Like [`send_signal`], for a process that must exist. After `STOP`, it waits until the process has stopped.
 pub(crate) fn signal(process_id: u32, name: &str) {
-    let sent = Command::new("kill").arg(format!("-{name}")).arg(process_id.to_string()).status();
-    assert!(sent.is_ok_and(|status| status.success()), "`kill` cannot reach the server");
+    assert!(send_signal(process_id, name), "the server has ended");
     if name == "STOP" {
         wait_until("every thread of the server is stopped", || is_stopped(process_id));
     }

@@ -2,7 +2,6 @@
 
 use super::Cluster;
 use super::slow_disk::SlowDisk;
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -25,9 +24,9 @@ impl Cluster {
 
     /// Pauses all running nodes together, and returns when they run again.
     pub fn pause_all_for(&self, time: Duration) {
-        self.signal_running("-STOP");
+        self.signal_running("STOP");
         thread::sleep(time);
-        self.signal_running("-CONT");
+        self.signal_running("CONT");
     }
 
     /// Lets all running nodes run for only about a tenth of this time, and returns when it is over.
@@ -39,12 +38,10 @@ impl Cluster {
         }
     }
 
-    /// Uses a single call of `kill`, so that the nodes get the signal at almost the same time.
+    /// Does not wait for any node, so that all get the signal at almost the same time.
     fn signal_running(&self, signal: &str) {
-        let ids: Vec<String> = self.running_nodes().into_iter().map(|node| self.process_id(node).to_string()).collect();
-        if !ids.is_empty() {
-            let sent = Command::new("kill").arg(signal).args(ids).status();
-            assert!(sent.is_ok_and(|status| status.success()), "`kill` cannot reach the nodes");
+        for node in self.running_nodes() {
+            assert!(crate::send_signal(self.process_id(node), signal), "node {node} has ended");
         }
     }
 }

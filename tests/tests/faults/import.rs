@@ -61,9 +61,7 @@ impl Importer {
     }
 
     fn signal(&self, name: &str) {
-        assert!(
-            Command::new("kill").args([&format!("-{name}"), &self.child.id().to_string()]).status().unwrap().success()
-        );
+        assert!(larder_tests::send_signal(self.child.id(), name));
     }
 
     /// Takes a cutover up to the moment at which clients may switch. Returns the pause in milliseconds.

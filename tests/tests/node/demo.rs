@@ -151,7 +151,7 @@ fn an_interrupted_demo_removes_its_nodes() {
         ports = node_ports(temporary.folder());
         ports.len() == 2 && ports.iter().all(listens)
     });
-    Command::new("kill").arg("-INT").arg(demo.id().to_string()).status().unwrap();
+    assert!(larder_tests::send_signal(demo.id(), "INT"));
     let output = demo.wait_with_output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stderr), "the demo was interrupted\n");
     assert!(node_ports(temporary.folder()).is_empty() && !ports.iter().any(listens));

@@ -318,12 +318,11 @@ fn a_node_waits_for_the_last_snapshot_of_its_predecessor() {
     old.check("SET k 1", "OK");
     let new = launch_beside(&folder);
     let address = ("127.0.0.1", new.port());
-    let old_process = old.process_id().to_string();
+    let old_process = old.process_id();
     let mut new = std::thread::scope(|scope| {
         scope.spawn(|| {
             wait_until("the new node listens", || TcpStream::connect(address).is_ok());
-            let sent = std::process::Command::new("kill").arg(&old_process).status();
-            assert!(sent.is_ok_and(|status| status.success()), "the old node is there");
+            assert!(larder_tests::send_signal(old_process, "TERM"), "the old node is there");
         });
         new.node()
     });

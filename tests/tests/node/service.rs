@@ -13,7 +13,9 @@ struct Daemon(String);
 impl Drop for Daemon {
     fn drop(&mut self) {
         // It has usually stopped already.
-        let _ = std::process::Command::new("kill").args(["-9", &self.0]).output();
+        if let Ok(id) = self.0.trim().parse() {
+            larder_tests::send_signal(id, "KILL");
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use larder_tests::load::requests;
 use larder_tests::{Launch, Node, TestClient, free_address, programs, wait_until};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
@@ -292,7 +292,7 @@ fn the_live_view_leaves_the_terminal_as_it_was() {
 
     let terminal = Terminal::top(&node);
     terminal.wait_for("user:");
-    assert!(Command::new("kill").arg(terminal.file("id")).status().is_ok_and(|status| status.success()));
+    assert!(larder_tests::send_signal(terminal.file("id").trim().parse().unwrap(), "TERM"));
     terminal.check_end("0");
 
     let terminal = Terminal::top(&node);

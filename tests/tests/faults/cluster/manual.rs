@@ -6,7 +6,7 @@ use larder_tests::cluster::{Cluster, ClusterStatus, WAIT_MAX, WriteHistory, chec
 use larder_tests::programs;
 use larder_tests::wait_long;
 use std::io::Write;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::thread;
@@ -20,11 +20,11 @@ fn run_redis_cli(arguments: &[&str]) -> Output {
     // `fix` prompts anyway. Other subcommands exit without reading the input.
     let _ = child.stdin.take().map(|mut answers| answers.write_all(b"yes\n"));
     // It waits without a limit for nodes that never agree.
-    let id = child.id().to_string();
+    let id = child.id();
     let (sender, output) = std::sync::mpsc::channel();
     thread::spawn(move || sender.send(child.wait_with_output().expect("its output can be read")));
     output.recv_timeout(5 * WAIT_MAX).unwrap_or_else(|_| {
-        let _ = Command::new("kill").arg(id).status();
+        larder_tests::send_signal(id, "TERM");
         panic!("redis-cli --cluster {arguments:?} does not end")
     })
 }

@@ -7,7 +7,7 @@ use larder_tests::digest::check_same_data;
 use larder_tests::{FaultProxy, Node, WAIT_MAX, poll, programs, wait_until};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 use std::{fs, thread};
 
@@ -110,17 +110,14 @@ fn a_slow_replica_gets_an_intact_length_prefixed_snapshot() {
 
 /// Repeatedly pauses and resumes a process that reads through `link`. The link must be set to stall.
 fn stop_now_and_then(link: &FaultProxy, process_id: u32) {
-    let signal = |name: &str| {
-        let sent = Command::new("kill").args([name, &process_id.to_string()]).status();
-        assert!(sent.is_ok_and(|status| status.success()), "the reader has left");
-    };
+    let signal = |name: &str| assert!(larder_tests::send_signal(process_id, name), "the reader has left");
     for _ in 0..STOPS {
         wait_until("the data arrives", || !link.is_waiting());
-        signal("-STOP");
+        signal("STOP");
         link.heal();
         thread::sleep(STOP);
         link.stall_after(READ_BETWEEN as u64);
-        signal("-CONT");
+        signal("CONT");
     }
     wait_until("the data arrives", || !link.is_waiting());
     link.heal();
