@@ -396,7 +396,8 @@ pub struct Call<'a> {
 }
 
 impl Call<'_> {
-    fn run(
+    /// Runs a request on the general route, which passes all closed gates.
+    fn run_gated(
         &self,
         run: &RequestRun,
         slot_access: Option<SlotAccess<'_>>,

@@ -14,8 +14,21 @@ use larder_engine::key_watchers;
 use larder_engine::session::Session;
 use larder_request::reply::Reply;
 
+/// The route of a request that has not taken the fast path.
+enum Route<'a> {
+    /// It runs here, and skips the gates.
+    Ungated(&'static CommandInfo),
+    /// It is sent to the owner of its slot, and skips the gates.
+    Forwarded {
+        info: &'static CommandInfo,
+        slot: u16,
+        access: SlotAccess<'a>,
+    },
+    Gated,
+}
+
 impl Call<'_> {
-    /// Runs a request of a batch. Also returns whether it has passed the gates, whose state may have changed then.
+    /// Runs a request of a batch. Also returns whether the state of the gates may have changed.
     #[inline]
     pub(super) fn run_in_batch(
         &self,
@@ -26,56 +39,68 @@ impl Call<'_> {
         pass: &mut BarrierPass<'_>,
         timer: &mut CommandTimer,
     ) -> (Done, bool) {
-        let slot_access = gates.slot_access;
-        match run.info {
-            Some(info)
-                if gates.are_open
-                    && run.error.is_none()
-                    && self.may_skip_gates(info, slot_access)
-                    && (!gates.is_restricted || self.is_permitted(info, session)) =>
-            {
-                (self.run_ungated(info, slot_access, session, reply, timer), false)
+        match self.choose_route(run, gates, session) {
+            Route::Ungated(info) => (self.run_ungated(info, gates.slot_access, session, reply, timer), false),
+            // The first forwarded command closes a gate.
+            Route::Forwarded { info, slot, access } => {
+                (self.forward_ungated(info, slot, access, session, reply, timer), gates.are_open)
             }
-            info => {
-                if gates.are_open_for_forwarding
-                    && run.error.is_none()
-                    && let Some(info) = info
-                    && let Some(done) = self.run_or_forward(info, slot_access, session, reply, timer)
-                {
-                    // The first forwarded command closes a gate.
-                    return (done, gates.are_open);
-                }
-                (self.run(run, slot_access, session, reply, pass, timer), true)
-            }
+            Route::Gated => (self.run_gated(run, gates.slot_access, session, reply, pass, timer), true),
         }
     }
 
-    /// Runs or forwards a command whose keys are in one slot. Returns `None` if it has to pass the gates.
+    #[inline(always)]
+    fn choose_route<'a>(&self, run: &RequestRun, gates: &GateState<'a>, session: &mut Session) -> Route<'a> {
+        let (Some(info), None) = (run.info, &run.error) else { return Route::Gated };
+        if gates.are_open
+            && self.may_skip_gates(info, gates.slot_access)
+            && (!gates.is_restricted || self.is_permitted(info, session))
+        {
+            return Route::Ungated(info);
+        }
+        match gates.slot_access {
+            Some(access) if gates.are_open_for_forwarding => self.choose_route_by_slot(info, access, session),
+            _ => Route::Gated,
+        }
+    }
+
     #[inline(never)]
-    fn run_or_forward(
+    fn choose_route_by_slot<'a>(
         &self,
         info: &'static CommandInfo,
-        slot_access: Option<SlotAccess<'_>>,
+        access: SlotAccess<'a>,
+        session: &mut Session,
+    ) -> Route<'a> {
+        if !info.is_key_only || !self.is_permitted(info, session) {
+            return Route::Gated;
+        }
+        match self.route_by_slot(info, access, session) {
+            Some(SlotRoute::Local) if !self.engine.store.is_over() => Route::Ungated(info),
+            Some(SlotRoute::Remote(slot)) => Route::Forwarded { info, slot, access },
+            _ => Route::Gated,
+        }
+    }
+
+    #[inline(never)]
+    fn forward_ungated(
+        &self,
+        info: &'static CommandInfo,
+        slot: u16,
+        access: SlotAccess<'_>,
         session: &mut Session,
         reply: &mut Reply,
         timer: &mut CommandTimer,
-    ) -> Option<Done> {
-        let access = slot_access.filter(|_| info.is_key_only && self.is_permitted(info, session))?;
-        let slot = match self.route_by_slot(info, access, session)? {
-            SlotRoute::Local if self.engine.store.is_over() => return None,
-            SlotRoute::Local => return Some(self.run_ungated(info, slot_access, session, reply, timer)),
-            SlotRoute::Remote(slot) => slot,
-        };
+    ) -> Done {
         let start = reply.start_reply();
         session.client.set_last_command(Some(info));
         let remote = RemoteCommand::new(self.plan_for_slot(slot), !may_write(info));
         let passed = self.forward(info, remote, access, session, reply);
         if passed.is_err() || session.read_timing.is_some() {
-            return Some(self.finish(Some(info), passed.map(|()| REPLIED), start, slot_access, session, reply, timer));
+            return self.finish(Some(info), passed.map(|()| REPLIED), start, Some(access), session, reply, timer);
         }
         timer.add(info);
         self.time(info, 0, session, timer);
-        Some(Done::Replied)
+        Done::Replied
     }
 
     /// Whether a command may skip the gates that the batch has found open.
