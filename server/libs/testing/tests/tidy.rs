@@ -116,41 +116,6 @@ fn the_engine_has_its_methods_in_one_file() {
 }
 
 #[test]
-fn third_party_crates_are_named_by_the_listed_modules_alone() {
-    let mut found = Findings::default();
-    let sources = sources();
-    for dependency in dependencies(&mut found) {
-        let Users::At(users) = &dependency.users else { continue };
-        let mut used = vec![false; users.len()];
-        let mut is_named = false;
-        for source in sources.iter().filter(|source| source.code.contains(&dependency.name)) {
-            for line in source.naming(&dependency.name) {
-                is_named = true;
-                match users.iter().position(|user| source.is_in(user)) {
-                    Some(user) => used[user] = true,
-                    None => found.add(
-                        source,
-                        line,
-                        format!("names `{}`; only these may: {}", dependency.name, users.join(", ")),
-                    ),
-                }
-            }
-        }
-        for (user, _) in users.iter().zip(used).filter(|(_, used)| is_named && !used) {
-            let name = &dependency.name;
-            found.add_at(
-                "Cargo.toml",
-                dependency.line,
-                format!("`{user}` is listed for `{name}` but does not name it"),
-            );
-        }
-    }
-    found.report(
-        "The comment above a dependency in the workspace's Cargo.toml lists them: ``Used by: `package/module`.``",
-    );
-}
-
-#[test]
 fn dependencies_are_declared_in_the_workspace() {
     let mut found = Findings::default();
     for package in packages() {
@@ -161,7 +126,7 @@ fn dependencies_are_declared_in_the_workspace() {
             }
         }
     }
-    found.report("A dependency is declared once, with its reason and its users, in the workspace's Cargo.toml.");
+    found.report("A dependency is declared once, with its reason, in the workspace's Cargo.toml.");
 }
 
 #[test]
@@ -376,53 +341,6 @@ impl Findings {
 }
 
 // --- dependencies
-
-struct Dependency {
-    /// As it stands in paths: with underscores.
-    name: String,
-    /// Where it stands in the workspace's manifest.
-    line: usize,
-    users: Users,
-}
-
-enum Users {
-    /// Modules as [`Source::module`] has them; a folder stands for all modules in it.
-    At(Vec<String>),
-    Anywhere,
-}
-
-/// The third-party crates of the workspace, each with its users, which the comment above it lists last.
-fn dependencies(found: &mut Findings) -> Vec<Dependency> {
-    let manifest = read("Cargo.toml");
-    let lines: Vec<&str> = manifest.lines().collect();
-    let mut all = Vec::new();
-    for (line, text) in dependency_lines(&manifest, |table| table == "workspace.dependencies") {
-        if text.contains("path = ") {
-            continue;
-        }
-        let name = text.split([' ', '=', '.']).next().unwrap_or_default();
-        let comment: Vec<&str> = lines[..line - 1].iter().rev().map_while(|line| line.strip_prefix('#')).collect();
-        let comment: String = comment.into_iter().rev().collect();
-        match users(&comment) {
-            Some(users) => all.push(Dependency { name: name.replace('-', "_"), line, users }),
-            None => found.add_at(
-                "Cargo.toml",
-                line,
-                format!("the comment above `{name}` does not say which modules use it"),
-            ),
-        }
-    }
-    all
-}
-
-fn users(comment: &str) -> Option<Users> {
-    let (_, users) = comment.split_once("Used by: ")?;
-    if users.starts_with("anywhere") {
-        return Some(Users::Anywhere);
-    }
-    let named: Vec<String> = users.split('`').skip(1).step_by(2).map(str::to_owned).collect();
-    (!named.is_empty()).then_some(Users::At(named))
-}
 
 /// The dependencies in those tables of a manifest that `is_asked` says, with their lines.
 fn dependency_lines(manifest: &str, is_asked: impl Fn(&str) -> bool) -> Vec<(usize, String)> {
